@@ -174,6 +174,22 @@ impl Client {
     /// messages were published.
     pub async fn publish(&self, batch: Arc<Batch>) -> Result<Vec<PublishException>, CommandError> {
         self.0.wait_to_publish(&batch).await?;
+        self.publish_now(batch).await
+    }
+
+    /// As [`Client::publish`], for those who tell their client to try again later.
+    ///
+    /// # Errors
+    /// As [`Client::publish`]; [`CommandError::Limit`] where that would wait first.
+    pub async fn try_publish(
+        &self,
+        batch: Arc<Batch>,
+    ) -> Result<Vec<PublishException>, CommandError> {
+        self.0.try_to_publish(&batch)?;
+        self.publish_now(batch).await
+    }
+
+    async fn publish_now(&self, batch: Arc<Batch>) -> Result<Vec<PublishException>, CommandError> {
         let bytes = batch.chunk.len() as u64;
         let publish =
             |token| Command::Publish(Publish { token, batch, transaction: None, apart: true });
