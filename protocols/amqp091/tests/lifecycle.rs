@@ -413,7 +413,7 @@ fn dead_letters_have_x_death() {
             death("first", DeathReason::Expired, Some(10)),
         ],
         delay_spent: false,
-        recalled: false,
+        ..Annotations::default()
     };
     let mut delivery = sample_delivery(head, Some(annotations));
     delivery.delivery_count = 3;

@@ -92,6 +92,10 @@ impl Directory {
             }
             SettingKind::Policy
             | SettingKind::OperatorPolicy
+            | SettingKind::Topic
+            | SettingKind::Subscription
+            | SettingKind::IdentityPolicy
+            | SettingKind::Role
             | SettingKind::Parameter
             | SettingKind::VhostProperties
             | SettingKind::GlobalParameter
@@ -134,6 +138,10 @@ impl Directory {
             }
             SettingKind::Policy
             | SettingKind::OperatorPolicy
+            | SettingKind::Topic
+            | SettingKind::Subscription
+            | SettingKind::IdentityPolicy
+            | SettingKind::Role
             | SettingKind::Parameter
             | SettingKind::VhostProperties
             | SettingKind::GlobalParameter

@@ -570,6 +570,9 @@ mod tests {
             delayed: 1,
             attributes: table.into(),
             is_durable: true,
+            is_exclusive: false,
+            auto_delete: false,
+            consumers: 0,
             arguments: Table::default(),
             options: Box::new(options),
         };

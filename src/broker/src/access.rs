@@ -128,6 +128,11 @@ pub trait Access: Send {
     /// Whether every publish would be allowed, so that none need be looked at.
     fn writes_everything(&mut self) -> bool;
 
+    /// Whether this is the broker itself, which alone may make and remove bindings with a mark.
+    fn is_broker(&self) -> bool {
+        false
+    }
+
     /// The client has said which of its user's clients it is. Said again after each change of what
     /// the user may do, and for the same connection always the same.
     fn identify(&mut self, client: &str) {
@@ -144,6 +149,10 @@ pub trait Access: Send {
 pub struct Unrestricted;
 
 impl Access for Unrestricted {
+    fn is_broker(&self) -> bool {
+        true
+    }
+
     fn check(&mut self, _: Action, _: Resource<'_>) -> Result<(), Denied> {
         Ok(())
     }

@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use isthmus_cluster::SingleOptions;
 use isthmus_contract::{ChannelCounts, CloseReason, Description, Session, Shortage};
+use isthmus_core::filtering::Readers;
 use isthmus_core::paging::PageKey;
 use isthmus_core::retained::Size;
-use isthmus_core::{Counters, DispatcherOptions, Formats, QueueChanges, QueueTotals, Watch};
-use isthmus_model::{Batch, CommandError, Encodings, SessionId, Time};
+use isthmus_core::{
+    Counters, DispatcherOptions, Formats, QueueChanges, QueueTotals, Settings, Watch,
+};
+use isthmus_model::{Batch, BindingFilters, CommandError, Encodings, SessionId, Time};
 use isthmus_storage::threads::{Receiver, Threads};
 use isthmus_storage::{
     Error as StorageError, FORMAT_VERSION, SharedStorage, WriterEvent, state_format,
@@ -37,6 +40,7 @@ use crate::noted;
 use crate::numbers::PageNumbers;
 use crate::pager::Pager;
 use crate::peer::Peer;
+use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
 use crate::recovery::{RecoveredLedger, RecoveryError, recover};
 use crate::refusals::RefusalLog;
@@ -55,6 +59,8 @@ pub struct BrokerOptions {
     pub node: SingleOptions,
     /// How the properties of messages are read.
     pub encodings: Encodings,
+    /// How the filters of bindings are compiled.
+    pub filters: BindingFilters,
     /// Who may log in.
     pub authenticate: Arc<dyn Authenticate>,
     /// Told the ledger at the start, and again whenever its settings have changed, in a turn:
@@ -167,6 +173,7 @@ pub(crate) struct Inner {
     checkpoints_end: Mutex<Receiver<()>>,
     leads: watch::Receiver<bool>,
     formats: watch::Receiver<Formats>,
+    settings: watch::Receiver<Settings>,
     traced: Arc<Feed>,
     /// What makes it a member of a cluster, if it is one.
     membership: Option<Membership>,
@@ -358,6 +365,16 @@ impl Broker {
         self.0.connections.encodings
     }
 
+    /// What routing needs to look into messages.
+    pub fn readers(&self) -> Readers {
+        self.0.connections.prefilter.readers
+    }
+
+    /// The settings as this node has them. A change is here before its author is answered.
+    pub fn settings(&self) -> watch::Receiver<Settings> {
+        self.0.settings.clone()
+    }
+
     /// Lets a connection close in its protocol's way, for an operator; `false` if it is not there.
     pub fn close_connection(&self, id: SessionId) -> bool {
         self.0.connections.registry.close(id, CloseReason::Forced)
@@ -488,6 +505,8 @@ pub(crate) struct Assembly {
     traced: Arc<Feed>,
     pressure: Arc<Pressure>,
     stop: watch::Sender<bool>,
+    prefilter: Arc<Prefilter>,
+    settings: watch::Sender<Settings>,
     pub(crate) rounds: Rounds,
     pub(crate) checkpoint: Arc<Latest>,
     /// In a cluster: how far the log is durable here.
@@ -519,8 +538,11 @@ impl Assembly {
         let on_log_failure = std::mem::replace(&mut options.on_log_failure, Box::new(|_| {}));
         let on_log_failure = noted::noting(Arc::clone(&options.storage), on_log_failure);
         let registry = Arc::<Registry>::default();
+        let readers = Readers { encodings: options.encodings, filters: options.filters };
         Assembly {
             options,
+            prefilter: Arc::new(Prefilter::new(readers)),
+            settings: watch::Sender::default(),
             start: Instant::now(),
             on_failure: Arc::new(OnFailure(Mutex::new(Some(on_log_failure)))),
             log_syncs: Arc::default(),
@@ -555,7 +577,12 @@ impl Assembly {
         checkpoints: Option<async_mpsc::UnboundedSender<(u64, u64)>>,
     ) -> Prepared {
         let options = &mut self.options;
-        let on_settings = std::mem::replace(&mut options.on_settings, Box::new(|_| {}));
+        let mut tell = std::mem::replace(&mut options.on_settings, Box::new(|_| {}));
+        let settings = self.settings.clone();
+        let on_settings: OnSettings = Box::new(move |ledger| {
+            tell(ledger);
+            settings.send_replace(ledger.settings().clone());
+        });
         let (registry, changes) = (Arc::clone(&self.registry), Arc::clone(&self.changes));
         let (timer, timer_set) = watch::channel(Time::NEVER);
         let (leads, led) = watch::channel(false);
@@ -576,6 +603,7 @@ impl Assembly {
             start: self.start,
             dispatcher: DispatcherOptions {
                 encodings: options.encodings,
+                filters: options.filters,
                 outbox_bytes_max: options.outbox_bytes_max,
                 page_bytes_max: options.page_bytes_max,
                 retained_bytes_max: options.retained_bytes_max,
@@ -591,6 +619,7 @@ impl Assembly {
             // Twice of what makes a round due: there is as much time to write as to gather.
             unpaged_bytes_held: options.paging.unpaged_bytes_max.saturating_mul(2),
             pressure: Arc::clone(&self.pressure),
+            prefilter: Arc::clone(&self.prefilter),
             on_settings,
             on_change: Box::new(move |change| changes.tell(&registry, change)),
             traced: Arc::clone(&self.traced),
@@ -653,6 +682,7 @@ impl Assembly {
             threads: threads.clone(),
             pressure: Arc::clone(&pressure),
             encodings: options.encodings,
+            prefilter: self.prefilter,
             refusals: Arc::default(),
             changes: self.changes,
             logins: LoginCounts::default(),
@@ -669,6 +699,7 @@ impl Assembly {
             checkpoints_end: Mutex::new(checkpoints_end),
             leads,
             formats,
+            settings: self.settings.subscribe(),
             traced: self.traced,
             membership,
             threads,

@@ -30,6 +30,7 @@ use crate::driver::Driver;
 use crate::logins::LoginCounts;
 use crate::owned::Owned;
 use crate::peer::Peer;
+use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
 use crate::quota::{Share, read_bytes_max};
 use crate::refusals::{RefusalKind, RefusalLog};
@@ -75,6 +76,8 @@ pub(crate) struct Common {
     pub(crate) pressure: Arc<Pressure>,
     /// How the properties of messages are read.
     pub(crate) encodings: Encodings,
+    /// Evaluates the filters of bindings before publishes reach the shard.
+    pub(crate) prefilter: Arc<Prefilter>,
     /// Where refused clients are logged.
     pub(crate) refusals: Arc<RefusalLog>,
     /// Who changes definitions.
@@ -438,6 +441,7 @@ impl Connection {
     fn submit_commands(&mut self) {
         if !self.commands.is_empty() {
             let commands = std::mem::take(&mut self.commands);
+            self.common.prefilter.apply(self.vhost.as_ref(), &commands);
             self.common.driver.submit(Input::Commands { session: self.id(), commands });
         }
     }

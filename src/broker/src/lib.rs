@@ -36,6 +36,7 @@ mod pager;
 mod peer;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
+mod prefilter;
 mod pressure;
 mod quota;
 mod recovery;
@@ -55,7 +56,7 @@ pub use isthmus_core::{
     ConsumerStatus, Counters, ExchangeCounters, QueueChanges, QueueCounters, QueueFigures,
     QueueStatus, QueueTotals, Watch,
 };
-pub use isthmus_core::{policy, topology};
+pub use isthmus_core::{branches, filtering, policy, topology};
 pub use isthmus_storage as storage;
 
 pub use access::{

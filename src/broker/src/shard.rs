@@ -37,6 +37,7 @@ use tokio::time::Instant;
 use self::leading::{ENTRIES_IN_FLIGHT_MAX, Leading, LogAccess};
 use self::replica::{Applied, Replica};
 use crate::clock::{ClockSource, monotonic};
+use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
 use crate::trace::Feed;
 
@@ -81,6 +82,7 @@ pub(crate) struct Around {
     /// Bytes in memory and in no page at which publishers are held until paging has caught up.
     pub(crate) unpaged_bytes_held: u64,
     pub(crate) pressure: Arc<Pressure>,
+    pub(crate) prefilter: Arc<Prefilter>,
     pub(crate) on_settings: OnSettings,
     /// Told of committed changes of definitions.
     pub(crate) on_change: OnChange,
@@ -134,6 +136,7 @@ pub struct Shard {
     paging_fails: bool,
     turn_times: TurnTimes,
     pressure: Arc<Pressure>,
+    prefilter: Arc<Prefilter>,
     on_change: OnChange,
     traced: Arc<Feed>,
     threads: Threads,
@@ -240,6 +243,7 @@ impl Shard {
             paging_fails: false,
             turn_times: TurnTimes::default(),
             pressure: around.pressure,
+            prefilter: around.prefilter,
             on_change: around.on_change,
             traced: around.traced,
             threads: around.threads,
@@ -304,6 +308,7 @@ impl Shard {
                 // Nobody listens any more only when the process is about to end.
                 self.pages.send(key).ok();
             }
+            self.prefilter.follow(leading.dispatcher.topology());
             leading.dispatcher.take_changes().into_iter().for_each(&self.on_change);
             if !is_frozen {
                 leading.post(wakes);
@@ -396,6 +401,7 @@ impl Shard {
     fn step_down(&mut self) {
         if let Role::Leading(leading) = std::mem::replace(&mut self.role, Role::Standby(None)) {
             self.leads.send_replace(false);
+            self.prefilter.clear();
             self.proposed_time = self.proposed_time.max(leading.log_time());
             leading.step_down();
         }

@@ -15,8 +15,8 @@ use isthmus_contract::{
     Publish, Reply, Token, TopologyChange, TransactOp,
 };
 use isthmus_model::{
-    Action, BindingDef, ConsumerId, Destination, Lifetime, QueueDef, QueueOptions, Resource,
-    SharedOptions, Table, TransactionId, Will,
+    Action, BindingDef, ConsumerId, Destination, IfOpen, Lifetime, QueueDef, QueueOptions,
+    Resource, SharedOptions, Table, TransactionId, Will,
 };
 use isthmus_test_support::seeds::{Announce, seeds};
 use tokio::io::AsyncWriteExt;
@@ -27,7 +27,14 @@ const TX: TransactionId = TransactionId(1);
 const LIVES: u64 = 4;
 
 fn open(token: Token, client: &str, expiry_ms: u64) -> OpenSession {
-    OpenSession { token, client: client.into(), clean: false, expiry_ms, will: None }
+    OpenSession {
+        token,
+        client: client.into(),
+        clean: false,
+        expiry_ms,
+        will: None,
+        if_open: IfOpen::TakeOver,
+    }
 }
 
 fn will(exchange: &str, key: &str, body: &str) -> Option<Will> {

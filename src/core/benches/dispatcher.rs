@@ -31,6 +31,7 @@ impl Core {
     fn new() -> Core {
         let options = DispatcherOptions {
             encodings: Encodings(&[]),
+            filters: isthmus_model::BindingFilters::default(),
             outbox_bytes_max: u64::MAX,
             page_bytes_max: u64::MAX,
             retained_bytes_max: 0,

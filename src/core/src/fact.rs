@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, BindingDef, ExchangeDef, QueueDef, QueueId, Sequence, SettingKey, Table,
-    Time,
+    Annotations, Batch, BindingDef, BranchKey, ExchangeDef, QueueDef, QueueId, Sequence,
+    SettingKey, Table, Time,
 };
 
 use crate::answers::Answer;
+use crate::branches::Branch;
 use crate::clients::{ClientChange, ClientKey};
 use crate::dedup::{DedupKey, DedupScope};
 use crate::leases::Lease;
@@ -293,6 +294,23 @@ pub enum Fact {
         of: DedupScope,
         /// Those that end by this time.
         until: Time,
+    },
+    /// Messages have other annotations from now on.
+    Annotate {
+        /// Which: the queue, the first sequence, how many.
+        runs: Vec<(QueueId, Sequence, u64)>,
+        /// What the broker writes beside them.
+        annotations: Arc<Annotations>,
+        /// When they came, for a replica that has them in a page; `None` if they came with this entry.
+        enqueued_at: Option<Time>,
+    },
+    /// A branch of a two-phase transaction was stored or removed. What that does to queues is in other
+    /// facts of the same entry.
+    Branch {
+        /// Which.
+        key: BranchKey,
+        /// The branch; `None` if it was removed.
+        branch: Option<Arc<Branch>>,
     },
     /// The number of the term's latest entry, in a checkpoint.
     EntryNumber(u64),

@@ -1,6 +1,6 @@
 //! Groups: messages of a queue that belong together and stay in order.
 
-use isthmus_model::{Batch, Encodings, Record, Table, Value};
+use isthmus_model::{Batch, Encoding, Encodings, Record, Table, Value};
 
 use crate::dedup::DedupKey;
 
@@ -46,12 +46,34 @@ const GROUP_HEADER: &str = "JMSXGroupID";
 pub(crate) fn group_of(encodings: Encodings, batch: &Batch, record: &Record) -> u32 {
     let Some(encoding) = encodings.get(batch.encoding) else { return 0 };
     let head = batch.head(record);
-    if let Some(group) = encoding.property(head, GROUP_PROPERTY) {
-        return number_of(&group);
+    if !encoding.may_have_group(head) {
+        return 0;
     }
-    let properties = encoding.properties(head);
+    match encoding.property(head, GROUP_PROPERTY) {
+        Some(group) => number_of(&group),
+        None => membership(encoding, head).map_or(0, |member| member.group),
+    }
+}
+
+/// The header with a message's number in its group. A negative one closes a sticky group.
+const SEQUENCE_HEADER: &str = "JMSXGroupSeq";
+
+/// A message's part in its group.
+pub(crate) struct Member {
+    /// The number of the group.
+    pub(crate) group: u32,
+    /// Whether it is the group's last message.
+    pub(crate) closes: bool,
+}
+
+/// `None` if the message with this head is in no group.
+pub(crate) fn membership(encoding: &dyn Encoding, head: &[u8]) -> Option<Member> {
+    let properties = encoding.may_have_group(head).then(|| encoding.properties(head))?;
     let by_header = || properties.headers.get(GROUP_HEADER).and_then(Value::as_str);
-    properties.group_id.as_deref().or_else(by_header).map_or(0, number_of)
+    let group = number_of(properties.group_id.as_deref().or_else(by_header)?);
+    let number = |value: &Value| value.as_i64().or_else(|| value.as_str()?.parse().ok());
+    let sequence = properties.headers.get(SEQUENCE_HEADER).and_then(number);
+    Some(Member { group, closes: sequence.is_some_and(|sequence| sequence < 0) })
 }
 
 #[cfg(test)]

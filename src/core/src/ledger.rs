@@ -20,6 +20,7 @@ use isthmus_model::{
 use rpds::{ListSync, RedBlackTreeMapSync};
 
 use crate::answers::Answers;
+use crate::branches::Branches;
 use crate::clients::Clients;
 use crate::dedup::{DedupScope, DedupWindow};
 use crate::leases::Leases;
@@ -50,6 +51,7 @@ pub struct Ledger {
     /// Shared with copies of the ledger until they differ.
     answers: BTreeMap<DedupScope, Arc<Answers>>,
     clients: Clients,
+    branches: Branches,
     retained: Retained,
     next_queue: QueueId,
     term: u64,
@@ -186,6 +188,7 @@ impl Ledger {
             windows: BTreeMap::new(),
             answers: BTreeMap::new(),
             clients: Clients::default(),
+            branches: Branches::default(),
             retained: Retained::default(),
             next_queue: QueueId(1),
             term: 0,
@@ -221,6 +224,11 @@ impl Ledger {
     /// Deduplication windows of durable exchanges and queues, as far as keys are in them.
     pub fn windows(&self) -> &BTreeMap<DedupScope, Arc<DedupWindow>> {
         &self.windows
+    }
+
+    /// Two-phase transactions that are prepared, or that an operator has completed.
+    pub fn branches(&self) -> &Branches {
+        &self.branches
     }
 
     /// The ledger of a durable queue.
@@ -383,6 +391,15 @@ impl Ledger {
             | Fact::QueueAttributes { .. }
             | Fact::RememberAnswers { .. }
             | Fact::ForgetAnswers { .. } => self.apply_invisible(fact),
+            Fact::Annotate { runs, annotations, enqueued_at } => {
+                for (id, first, len) in runs {
+                    self.change(*id, |q| q.runs.annotate(*first, *len, annotations, *enqueued_at));
+                }
+            }
+            Fact::Branch { key, branch } => match branch {
+                Some(branch) => self.branches.insert_mut(key.clone(), Arc::clone(branch)),
+                None => drop(self.branches.remove_mut(key)),
+            },
             Fact::EntryNumber(number) => self.number = *number,
             Fact::Setting { key, value } => self.settings.set(key, value.as_ref()),
             Fact::Client { key, change } => self.clients.apply(key, change),
@@ -456,6 +473,9 @@ impl Ledger {
                 self.settings.forget_vhost(name);
                 self.clients.forget_vhost(name);
                 self.retained.forget_vhost(name);
+                for key in self.branches.clone().keys().filter(|key| key.vhost == *name) {
+                    self.branches.remove_mut(key);
+                }
             }
             Fact::DeleteExchange { vhost, name } => {
                 let (host, exchange) = (Arc::clone(vhost), Arc::clone(name));

@@ -3,22 +3,26 @@
 //! Everything here is synchronous, reads no clock, opens no file and starts no thread.
 //!
 //! - [`topology`]: exchanges, bindings and queues by name; where a message goes.
+//! - [`filtering`]: where and when the filters of bindings are evaluated.
 //! - [`LogEntry`], [`Fact`]: what the log says; [`codec`]: as bytes.
 //! - [`clients`]: sessions that outlive their connections.
 //! - [`leases`]: messages that nobody gets before some time; [`groups`]: those that stay in order.
 //! - [`dedup`]: messages that were seen before; [`answers`]: what they were answered with.
+//! - [`branches`]: two-phase transactions that are prepared.
 //! - [`paging`]: messages that are on disk and no longer in memory.
 //! - [`retained`]: the latest message of each routing key, which topic exchanges retain.
 //! - [`Ledger`]: what is true on every replica, a fold over the log.
 //! - [`Dispatcher`]: what the leader decides; it proposes facts and delivers what is committed.
 
 pub mod answers;
+pub mod branches;
 pub mod clients;
 pub mod codec;
 pub mod dedup;
 mod dispatcher;
 mod fact;
 mod few;
+pub mod filtering;
 pub mod groups;
 pub mod leases;
 mod ledger;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::{Annotations, Batch, RecordFlags, Sequence, Time};
 
-use crate::paging::{Page, PagedRun, WrittenRun};
+use crate::paging::{Moved, Page, PagedRun, WrittenRun};
 
 /// About how many bytes a run takes in memory beside its messages.
 const RUN_BYTES: u64 = 160;
@@ -114,6 +114,14 @@ pub enum Part {
 }
 
 impl Part {
+    /// Its annotations, as far as they are in memory.
+    fn annotations(&self) -> Option<&Arc<Annotations>> {
+        match self {
+            Part::Here(run) => run.annotations.as_ref(),
+            Part::Paged(run) => Some(&run.over.as_ref()?.moved.as_ref()?.annotations),
+        }
+    }
+
     /// The first sequence.
     pub fn first(&self) -> Sequence {
         match self {
@@ -462,6 +470,35 @@ impl RunMap {
         }
     }
 
+    /// Replaces the annotations of the messages in `first..first + len`. Those in a page need to be told
+    /// when they came, unless they were just moved.
+    pub(crate) fn annotate(
+        &mut self,
+        first: Sequence,
+        len: u64,
+        annotations: &Arc<Annotations>,
+        enqueued_at: Option<Time>,
+    ) {
+        let end = first.saturating_add(len);
+        self.split_at(first);
+        self.split_at(end);
+        let mut paged = Vec::new();
+        for (key, part) in self.runs.range_mut(first..end) {
+            match part {
+                Part::Here(run) => run.annotations = Some(Arc::clone(annotations)),
+                Part::Paged(_) => paged.push(*key),
+            }
+        }
+        for key in paged {
+            let Some(Part::Paged(run)) = self.take(key) else { continue };
+            let enqueued_at = enqueued_at.unwrap_or_else(|| run.enqueued_from());
+            let moved = Moved { enqueued_at, annotations: Arc::clone(annotations) };
+            // The leader had them in one run, so they have one count.
+            let count = run.delivery_count(0);
+            self.insert_part(Part::Paged(run.moved(key, moved).with_count(count)));
+        }
+    }
+
     /// Joins the run that begins at `at` to the one before it, if nothing tells them apart.
     fn join_at(&mut self, at: Sequence) {
         let Some((key, before)) = self.runs.range(..at).next_back() else { return };
@@ -507,12 +544,19 @@ impl RunMap {
     pub(crate) fn page_out(&mut self, page: &Arc<Page>, written: &[WrittenRun]) {
         // Position, how many, and the delivery count if it differs from the page.
         let mut found: Vec<(u32, u32, Option<u32>)> = Vec::new();
+        // Messages that were annotated while the page was written.
+        let mut annotated = Vec::new();
         for run in written {
             self.remove(run.first, u64::from(run.len), |part| {
                 let position = (part.first() - page.first) as u32;
                 let len = (part.end() - part.first()) as u32;
                 let count = Some(part.delivery_count(0)).filter(|c| *c != run.delivery_count);
                 found.push((position, len, count));
+                if let Some(own) =
+                    part.annotations().filter(|own| Some(*own) != run.annotations.as_ref())
+                {
+                    annotated.push((part.first(), len, Arc::clone(own), part.enqueued_from()));
+                }
             });
         }
         // Messages with another count get a run of their own; the others share one, with a bit for each
@@ -525,6 +569,9 @@ impl RunMap {
                 None => run,
             };
             self.insert_part(Part::Paged(run));
+        }
+        for (first, len, annotations, enqueued_at) in annotated {
+            self.annotate(first, len.into(), &annotations, Some(enqueued_at));
         }
     }
 

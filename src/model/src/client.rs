@@ -7,11 +7,13 @@ use crate::{Batch, Token};
 /// [`OpenSession::expiry_ms`] of a session that is kept until it is ended.
 pub const NEVER_EXPIRES: u64 = u64::MAX;
 
+/// What the client ids of bridges begin with. Clients may not use such ids.
+pub const BRIDGE_CLIENT_PREFIX: &str = "isthmus-bridge:";
+
 /// A request to open the lasting session of a client (a session of MQTT, a durable subscriber of
 /// JMS). It has the queues that it holds ([`TopologyChange::HoldQueue`]) and what its protocol
 /// notes in it ([`Note`]), outlives the connection by its expiry, and is open on one connection at
-/// a time: the connection that has it is closed, and what that held is ready again before this one
-/// is answered. Answer: [`Reply::Session`].
+/// a time: see [`IfOpen`]. Answer: [`Reply::Session`].
 ///
 /// [`Reply::Session`]: crate::Reply::Session
 /// [`TopologyChange::HoldQueue`]: crate::TopologyChange::HoldQueue
@@ -30,6 +32,19 @@ pub struct OpenSession {
     pub expiry_ms: u64,
     /// What is published if the connection ends without a goodbye.
     pub will: Option<Will>,
+    /// What happens if another connection of the same user has the session open.
+    pub if_open: IfOpen,
+}
+
+/// What happens when a client opens a session that is open on another connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IfOpen {
+    /// The other connection is closed. What it held is ready again before this one is answered.
+    TakeOver,
+    /// This one is refused with [`Locked`](crate::CommandError::Locked).
+    Refuse,
+    /// It takes over if the other connection gave the same connection id, and is refused otherwise.
+    TakeOverSame(Arc<str>),
 }
 
 /// A message that a client leaves behind.

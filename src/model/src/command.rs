@@ -4,8 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::{
-    Attach, Batch, ChangeLeases, ConsumerId, Credit, Enqueue, Note, NotesOf, OpenSession, Recall,
-    SettingKey, Settlement, Table, Take, Time, Token, TopologyChange, TransactionId, WindowId,
+    Attach, Batch, BranchKey, ChangeLeases, ConsumerId, Credit, Enqueue, Note, NotesOf,
+    OpenSession, Recall, Resolution, SettingKey, Settlement, Table, Take, Time, Token,
+    TopologyChange, TransactionId, TwoPhaseOp, WindowId,
 };
 
 /// A request of a session. The set is as large as the protocols need together, and no protocol
@@ -98,6 +99,14 @@ pub enum Command {
         /// To take effect with this transaction only.
         transaction: Option<TransactionId>,
     },
+    /// Add headers to messages that are checked out, before they are requeued or dead-lettered
+    /// ([`Annotations::headers`](crate::Annotations::headers)). It is not answered.
+    Annotate {
+        /// The deliveries; their outcome is not looked at.
+        deliveries: Vec<Settlement>,
+        /// The headers; they replace earlier ones of the same name.
+        headers: Table,
+    },
     /// Move the deadline of deliveries to consumers. For messages that were taken, there is
     /// [`Command::ChangeLeases`].
     Extend {
@@ -128,6 +137,13 @@ pub enum Command {
         transaction: TransactionId,
         /// What to do with it.
         op: TransactOp,
+    },
+    /// Take a step of a two-phase transaction.
+    TwoPhase {
+        /// Names the answer.
+        token: Token,
+        /// Which step.
+        op: TwoPhaseOp,
     },
     /// Act on a queue as an operator would.
     Manage {
@@ -225,6 +241,13 @@ pub enum ManageOp {
     DeleteVhost {
         /// Its name.
         name: Arc<str>,
+    },
+    /// Complete a two-phase transaction in place of its coordinator.
+    Resolve {
+        /// Which.
+        branch: BranchKey,
+        /// How.
+        resolution: Resolution,
     },
     /// End the lasting session of a client, whoever has it open.
     EndSession {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Properties, Table, Value};
+use crate::{Properties, Table, Typed, Value};
 
 /// The encoding of a message's head. The number is stored with each message, so it never changes. A
 /// new protocol takes the next one; 255 is for tests.
@@ -18,10 +18,17 @@ impl EncodingId {
     pub const STOMP: EncodingId = EncodingId(3);
     /// What SQS knows of a message: its id, checksums, group and attributes.
     pub const AWS: EncodingId = EncodingId(4);
+    /// The sections of an AMQP 1.0 message beside its body.
+    pub const AMQP_1_0: EncodingId = EncodingId(5);
+    /// The fields of an OpenWire message beside its body.
+    pub const OPENWIRE: EncodingId = EncodingId(6);
 }
 
 /// Reads the heads of one protocol. Protocols implement it. The core uses it where a property
 /// matters (headers exchanges), and other protocols to convert messages for their clients.
+///
+/// Bodies need no conversion: the publisher's session stores them plain (UTF-8, not compressed, maps
+/// and streams as [JSON](Typed::to_json)), and keeps in the head what restores the original.
 pub trait Encoding: Send + Sync {
     /// The user's headers in `head`, in their order; empty if there are none.
     fn headers(&self, head: &[u8]) -> Table;
@@ -54,6 +61,23 @@ pub trait Encoding: Send + Sync {
             body_is_text: None,
             headers: self.headers(head),
         }
+    }
+
+    /// The body with its types, if the publisher sent a map ([`Typed::Map`]) or a stream
+    /// ([`Typed::List`]).
+    fn typed_body(&self, _head: &[u8], _body: &[u8]) -> Option<Typed> {
+        None
+    }
+
+    /// The user's headers with the types of JMS, if the protocol has those.
+    fn typed_headers(&self, _head: &[u8]) -> Option<Vec<(String, Typed)>> {
+        None
+    }
+
+    /// False only if the message is in no group. Queues with groups ask this of every message, so it
+    /// should cost much less than [`Encoding::properties`].
+    fn may_have_group(&self, _head: &[u8]) -> bool {
+        true
     }
 
     /// A head with these properties, for messages that come from no client of the protocol; `None` if

@@ -148,6 +148,12 @@ pub struct QueueDescription {
     pub attributes: Arc<Table>,
     /// Whether it is durable and nobody's own.
     pub is_durable: bool,
+    /// Whether it belongs to one connection.
+    pub is_exclusive: bool,
+    /// Whether it is deleted with its last consumer.
+    pub auto_delete: bool,
+    /// Its consumers.
+    pub consumers: u32,
     /// The arguments it was declared with, and what they mean with its policies.
     pub arguments: Table,
     /// The options in effect.

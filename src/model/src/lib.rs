@@ -6,6 +6,7 @@
 //! never copied on its way from one connection to any number of others.
 
 mod access;
+pub mod binding;
 mod client;
 mod command;
 mod delivery;
@@ -24,11 +25,15 @@ mod request;
 mod setting;
 mod time;
 mod topology;
+mod two_phase;
+mod typed;
 mod value;
 
 pub use access::{Action, Resource, Use};
+pub use binding::{BindingFilter, BindingFilters, CompileFilter, Filtered};
 pub use client::{
-    NEVER_EXPIRES, NOTE_KEY_BYTES_MAX, NOTE_VALUE_BYTES_MAX, Note, NotesOf, OpenSession, Will,
+    BRIDGE_CLIENT_PREFIX, IfOpen, NEVER_EXPIRES, NOTE_KEY_BYTES_MAX, NOTE_VALUE_BYTES_MAX, Note,
+    NotesOf, OpenSession, Will,
 };
 pub use command::{Command, Credentials, ManageOp, Publish, Secret, TransactOp, Transfer};
 pub use delivery::Delivery;
@@ -57,4 +62,6 @@ pub use topology::{
     BindingDef, Destination, ExchangeDef, ExchangeKind, Lifetime, Overflow, QUORUM_DELIVERY_LIMIT,
     QueueDef, QueueOptions, REPLY_QUEUE_PREFIX, SharedOptions, TTL_MS_MAX,
 };
+pub use two_phase::{BranchKey, BranchState, Resolution, TwoPhaseOp, Xid};
+pub use typed::Typed;
 pub use value::{Table, Value};

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{EncodingId, Forms, Time};
+use crate::binding::BatchVerdicts;
+use crate::{EncodingId, Forms, Table, Time};
 
 /// A range of bytes of a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -173,12 +174,20 @@ pub struct Batch {
     pub records: Vec<Record>,
     /// What protocols have made of it.
     pub forms: Forms,
+    /// What the filters of bindings decided about it, until it is routed.
+    pub verdicts: BatchVerdicts,
 }
 
 impl Batch {
     /// A batch of `records` that point into `chunk`, whose heads are encoded in `encoding`.
     pub fn new(encoding: EncodingId, chunk: Bytes, records: Vec<Record>) -> Batch {
-        Batch { encoding, chunk, records, forms: Forms::default() }
+        Batch {
+            encoding,
+            chunk,
+            records,
+            forms: Forms::default(),
+            verdicts: BatchVerdicts::default(),
+        }
     }
 
     /// The exchange that `record` was published to; spans of a batch are checked to be UTF-8
@@ -310,7 +319,7 @@ pub struct Death {
 }
 
 /// What the broker writes beside a message that it moved.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Annotations {
     /// The exchange it went through last, where that is not the publisher's.
     pub exchange: Option<Arc<str>>,
@@ -322,6 +331,10 @@ pub struct Annotations {
     pub delay_spent: bool,
     /// Whether it is not news but what an exchange has kept ([`RecordFlags::RETAIN`]).
     pub recalled: bool,
+    /// The mark of the binding that it followed ([`binding::MARK`](crate::binding::MARK)).
+    pub mark: Option<Arc<str>>,
+    /// Headers that consumers added when they gave it back.
+    pub headers: Table,
 }
 
 impl Annotations {

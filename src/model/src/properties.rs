@@ -41,8 +41,9 @@ pub struct Properties {
 
 impl Properties {
     /// Leaves out what the message has asked for and does not any more, so that who sends it on does
-    /// not ask for it again.
+    /// not ask for it again. Adds the headers that consumers have added.
     pub fn spend(&mut self, annotations: &Annotations) {
+        self.headers.merge(&annotations.headers);
         if annotations.delay_spent {
             self.spend_delay();
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::{Batch, Enqueued, LeaseAnswer, Note, QueueDescription, Taken};
+use crate::{Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Table, Taken, Xid};
 
 /// The good outcome of a command.
 #[derive(Clone, Debug)]
@@ -53,6 +53,14 @@ pub enum Reply {
     Leases(Vec<LeaseAnswer>),
     /// How a queue is.
     QueueDescription(Box<QueueDescription>),
+    /// The arguments of each binding that was found.
+    Bindings(Vec<Table>),
+    /// The names of the queues that were found, in order.
+    Names(Vec<Arc<str>>),
+    /// The state of a branch of a two-phase transaction.
+    Branch(BranchState),
+    /// Branches that wait for their coordinator.
+    Xids(Vec<Xid>),
 }
 
 /// A message that no queue took.

@@ -49,13 +49,16 @@ pub enum TopologyChange {
         name: Arc<str>,
     },
     /// As [`TopologyChange::DeclareQueue`], unless the user may not do what the queue is for:
-    /// otherwise it would be left behind by the refusal of that.
+    /// otherwise it would be left behind by the refusal of that. A new queue has sticky groups
+    /// ([`attributes::GROUPS`](crate::attributes::GROUPS)).
     DeclareQueueFor {
         /// The queue.
         def: QueueDef,
         /// What is going to be asked for once it is there.
         uses: Vec<Use>,
     },
+    /// Ask whether the user may do these things. Nothing changes.
+    Check(Vec<Use>),
     /// Declare a queue under a name that the broker makes: the prefix, and after it what nobody
     /// can guess. Answer: [`Reply::Queue`](crate::Reply::Queue).
     MakeQueue {
@@ -71,6 +74,13 @@ pub enum TopologyChange {
     LookUpQueue {
         /// Its name.
         name: Arc<str>,
+    },
+    /// Find up to 1,000 queues by name, leaving out exclusive ones and those with reserved names. It
+    /// needs no permission, so the names are not for the client to see. Answer:
+    /// [`Reply::Names`](crate::Reply::Names).
+    FindQueues {
+        /// A binding key: words between dots, `*` for one, `#` for any number.
+        pattern: Arc<str>,
     },
     /// Delete a queue with what is in it; one that does not exist counts as deleted.
     /// Answer: [`Reply::Messages`](crate::Reply::Messages), how many went with it.
@@ -101,6 +111,9 @@ pub enum TopologyChange {
     Bind(BindingDef),
     /// Unbind; a binding that does not exist counts as unbound, also where an end of it is missing.
     Unbind(BindingDef),
+    /// Find the bindings with this source, destination and key, whatever their arguments. Answer:
+    /// [`Reply::Bindings`](crate::Reply::Bindings).
+    LookUpBindings(BindingDef),
 }
 
 /// How a consumer takes messages.
@@ -116,7 +129,7 @@ pub enum AttachMode {
     Browse,
 }
 
-/// Permission to deliver, in one of three forms; every protocol's flow control is one of them.
+/// Permission to deliver, in the form that the protocol's flow control has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Credit {
     /// So many unsettled deliveries at a time; settlement refills it. `limit: None` does not
@@ -137,6 +150,14 @@ pub enum Credit {
         drain: bool,
         /// Until when it waits before it does.
         deadline: Time,
+    },
+    /// As [`Credit::Explicit`] without a deadline, but counted from the attach, so that deliveries
+    /// which are on their way to the session count too.
+    UpTo {
+        /// Deliveries allowed since the consumer was attached.
+        total: u64,
+        /// Whether credit that cannot be used is given up.
+        drain: bool,
     },
     /// No limit but the bytes that wait in the outbox.
     Unlimited,
@@ -173,6 +194,17 @@ pub struct Attach {
     pub arguments: Table,
     /// The name under which operators see it.
     pub tag: Arc<str>,
+}
+
+impl Attach {
+    /// An argument, true for an exclusive consumer of JMS: the first such consumer gets all messages,
+    /// and the queue's other consumers stand by until it leaves.
+    pub const SOLE: &str = "x-sole-consumer";
+    /// An argument, true for a browser that also sees the messages which arrive later.
+    pub const KEEPS_BROWSING: &str = "x-keep-browsing";
+    /// An argument, true for a consumer to which messages count as redelivered only if a delivery has
+    /// failed, or may have with an earlier leader. JMS clients give back what they only prefetched.
+    pub const FLAGS_FAILED_ONLY: &str = "x-flag-failed-only";
 }
 
 /// A request for what a topic exchange keeps ([`RecordFlags::RETAIN`](crate::RecordFlags)): copies

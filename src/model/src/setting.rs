@@ -36,6 +36,14 @@ pub enum SettingKind {
     KeyRing = 12,
     /// An access key of a user, for signed requests; its name is the key's id.
     AccessKey = 13,
+    /// The attributes of an SNS topic.
+    Topic = 14,
+    /// A subscription to an SNS topic.
+    Subscription = 15,
+    /// An IAM policy of a user or a role.
+    IdentityPolicy = 16,
+    /// An IAM role.
+    Role = 17,
 }
 
 /// The field of [`SettingKind::VhostProperties`] that is true if the virtual host must not be deleted.
@@ -49,7 +57,7 @@ const COMPONENT_END: char = '\n';
 
 impl SettingKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [SettingKind; 13] = [
+    pub const ALL: [SettingKind; 17] = [
         SettingKind::User,
         SettingKind::Permission,
         SettingKind::TopicPermission,
@@ -63,6 +71,10 @@ impl SettingKind {
         SettingKind::ComponentParameter,
         SettingKind::KeyRing,
         SettingKind::AccessKey,
+        SettingKind::Topic,
+        SettingKind::Subscription,
+        SettingKind::IdentityPolicy,
+        SettingKind::Role,
     ];
 
     /// The kind of a stored number.
@@ -80,6 +92,7 @@ impl SettingKind {
                 | SettingKind::GlobalParameter
                 | SettingKind::KeyRing
                 | SettingKind::AccessKey
+                | SettingKind::IdentityPolicy
         )
     }
 }

@@ -81,6 +81,12 @@ impl Table {
         self.0.iter().find(|(n, _)| n == name).map(|(_, v)| v)
     }
 
+    /// Adds the entries of `newer`, which replace those of the same name.
+    pub fn merge(&mut self, newer: &Table) {
+        self.0.retain(|(name, _)| newer.get(name).is_none());
+        self.0.extend_from_slice(&newer.0);
+    }
+
     /// Whether nothing is in it.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -29,7 +29,7 @@ mod value;
 
 use thiserror::Error;
 
-pub use message::{Selected, matches};
+pub use message::{Selected, binding_filter, matches};
 pub use value::Value;
 
 /// Maximum length of a selector in bytes.

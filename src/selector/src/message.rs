@@ -1,8 +1,12 @@
 //! What a selector compares of a message: the fields that JMS defines, and headers.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use isthmus_model::{Candidate, Encodings, Filter, Properties, Value as Header};
+use isthmus_model::{
+    BindingFilter, Candidate, Encodings, Filter, Filtered, Properties, Table, Value as Header,
+    binding,
+};
 
 use crate::{Selector, Value};
 
@@ -37,6 +41,22 @@ impl Filter for Selected {
         // Reading the headers takes a nanosecond or two a byte.
         1 + (2 * u64::from(header_bytes) + self.selector.takes_ns(header_bytes)) / LOOK_NS
     }
+}
+
+impl BindingFilter for Selector {
+    fn passes(&self, message: &mut Filtered<'_>) -> bool {
+        matches(self, message.properties(), false)
+    }
+}
+
+/// Compiles the selector in the arguments of a binding ([`binding::SELECTOR`]).
+///
+/// # Errors
+/// What is wrong with it.
+pub fn binding_filter(arguments: &Table) -> Result<Arc<dyn BindingFilter>, String> {
+    let text =
+        arguments.get(binding::SELECTOR).and_then(Header::as_str).ok_or("it must be text")?;
+    Ok(Arc::new(Selector::parse(text).map_err(|error| error.to_string())?))
 }
 
 /// Whether a message with these properties is what `selector` asks for.

@@ -151,6 +151,7 @@ fn broker_options(
         node: SingleOptions::default(),
         encodings: ENCODINGS,
         authenticate: Arc::new(AcceptAll::default()),
+        filters: isthmus_model::BindingFilters::default(),
         on_settings: Box::new(|_| {}),
         vhosts: vec![VHOST.to_owned()],
         outbox_bytes_max: 64 << 10,

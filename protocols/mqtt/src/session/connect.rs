@@ -6,7 +6,7 @@ use std::time::Duration;
 use isthmus_contract::{
     CloseReason, Command, CommandError, IdleTimer, OpenSession, Reply, Session,
 };
-use isthmus_model::{NEVER_EXPIRES, Time, Token, Will};
+use isthmus_model::{IfOpen, NEVER_EXPIRES, Time, Token, Will};
 
 use super::MqttSession;
 use super::aliases::AssignedAliases;
@@ -496,6 +496,7 @@ impl MqttSession {
             clean: self.client.is_clean,
             expiry_ms: self.client.expiry_ms,
             will: self.client.will.take(),
+            if_open: IfOpen::TakeOver,
         }));
     }
 

@@ -155,6 +155,7 @@ impl World {
             },
             encodings: monitoring::ENCODINGS,
             authenticate: Arc::new(EVERYBODY),
+            filters: isthmus_model::BindingFilters::default(),
             on_settings: Box::new(move |ledger| {
                 let settings = ledger.settings().iter();
                 let directory = Directory::new(settings, |key, error| {

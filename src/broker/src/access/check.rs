@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use isthmus_contract::{Command, ManageOp, Publish};
 use isthmus_model::{
-    Batch, CommandError, Encodings, RecordFlags, Span, Token, TopologyChange, TransactionId,
+    BRIDGE_CLIENT_PREFIX, Batch, CommandError, Encodings, RecordFlags, Span, Token, TopologyChange,
+    TransactionId,
 };
 
 use super::needs::{
@@ -121,6 +122,12 @@ fn look_at(
             let (rest, token) = (up_to(publish, at), publish.token);
             return Checked::denied(rest, command, token, denied);
         }
+        Command::OpenSession(open) if open.client.starts_with(BRIDGE_CLIENT_PREFIX) => {
+            let text = format!(
+                "client ids that begin with '{BRIDGE_CLIENT_PREFIX}' are reserved for bridges"
+            );
+            (open.token, Err(CommandError::Refused(text).into()))
+        }
         Command::OpenSession(open) => {
             owned.set_client(&open.client);
             if let Some(client) = owned.client() {
@@ -157,6 +164,8 @@ fn look_at(
         | Command::Settle { .. }
         | Command::Extend { .. }
         | Command::GiveUp { .. }
+        | Command::Annotate { .. }
+        | Command::TwoPhase { .. }
         | Command::Transact { .. } => return Checked::allowed(command),
     };
     match result {

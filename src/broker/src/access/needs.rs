@@ -9,9 +9,10 @@
 //! published in its name, and so is checked when it is left.
 
 use isthmus_contract::Recall;
+use isthmus_model::binding::MARK;
 use isthmus_model::{
-    Action, Batch, BindingDef, Destination, Encodings, QueueDef, REPLY_QUEUE_PREFIX, RecordFlags,
-    Resource, Table, TopologyChange, Transfer, Use, Value, attributes,
+    Action, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef, REPLY_QUEUE_PREFIX,
+    RecordFlags, Resource, Table, TopologyChange, Transfer, Use, Value, attributes,
 };
 
 use super::{Access, Denied};
@@ -88,6 +89,7 @@ pub(super) fn check_change(
         TopologyChange::LookUpExchange { .. }
         | TopologyChange::LookUpQueue { .. }
         | TopologyChange::DescribeQueue { .. }
+        | TopologyChange::FindQueues { .. }
         | TopologyChange::DeclareOwnQueue(_)
         | TopologyChange::ReleaseQueue { .. } => Ok(()),
         // It is the session's own from then on.
@@ -118,13 +120,18 @@ pub(super) fn check_change(
             check_queue(access, &def.name, def)?;
             uses.iter().try_for_each(|each| check_later(access, owned, each))
         }
+        TopologyChange::Check(uses) => {
+            uses.iter().try_for_each(|each| check_later(access, owned, each))
+        }
         TopologyChange::MakeQueue { prefix, def } => check_queue(access, prefix, def),
+        // A reply queue is exclusive, so the core refuses every session but its own.
+        TopologyChange::DeleteQueue { name, .. } if name.starts_with(REPLY_QUEUE_PREFIX) => Ok(()),
         TopologyChange::DeleteQueue { name, .. } => {
             access.check(Action::Configure, Resource::Queue(name))
         }
-        TopologyChange::Bind(binding) | TopologyChange::Unbind(binding) => {
-            check_binding(access, owned, binding)
-        }
+        TopologyChange::Bind(binding)
+        | TopologyChange::Unbind(binding)
+        | TopologyChange::LookUpBindings(binding) => check_binding(access, owned, binding),
     }
 }
 
@@ -174,6 +181,10 @@ fn check_binding(
     owned: &mut Owned,
     binding: &BindingDef,
 ) -> Result<(), Denied> {
+    if binding.arguments.get(MARK).is_some() && !access.is_broker() {
+        let text = format!("bindings with '{MARK}' belong to SNS: use Subscribe and Unsubscribe");
+        return Err(CommandError::Refused(text).into());
+    }
     match &binding.destination {
         Destination::Queue(name) => check_use(access, owned, Action::Write, name)?,
         Destination::Exchange(name) => access.check(Action::Write, Resource::Exchange(name))?,

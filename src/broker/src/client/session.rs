@@ -99,6 +99,7 @@ struct Limited {
 /// broker while `inbox` is locked: it could run a turn that waits for that very lock.
 pub(super) struct ClientSession {
     pub(super) common: Arc<Common>,
+    vhost: Option<Arc<str>>,
     id: SessionId,
     mailbox: Arc<Mailbox>,
     sorter: Waker,
@@ -145,6 +146,7 @@ impl ClientSession {
         });
         let session = Arc::new_cyclic(|this| ClientSession {
             common,
+            vhost: vhost.clone(),
             id,
             mailbox,
             sorter: Arc::new(Sorter(Weak::clone(this))).into(),
@@ -198,6 +200,7 @@ impl ClientSession {
     }
 
     fn commands(&self, commands: Vec<Command>) -> Input {
+        self.common.prefilter.apply(self.vhost.as_ref(), &commands);
         Input::Commands { session: self.id, commands }
     }
 

@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use isthmus_core::topology::{Properties, Topology};
+use isthmus_core::filtering::Readers;
+use isthmus_core::topology::Topology;
 use isthmus_model::{
-    Batch, DeathReason, Delivery, Encoding, Encodings, IdMap, PublishRefusal, QueueId, Record,
-    RecordFlags, Sequence, SessionId, Settlement, Table, Token,
+    Batch, DeathReason, Delivery, IdMap, PublishRefusal, QueueId, RecordFlags, Sequence, SessionId,
+    Settlement, Token,
 };
 
 use super::notes::{DeadLetter, Note, Turn};
@@ -181,7 +182,8 @@ impl Resolver {
             Note::Published { token, batch, in_transaction, .. } => {
                 let mut first = 0;
                 while first < batch.records.len() {
-                    let way = Way::of(&turn.topology, &vhost, self.common.encodings, batch, first);
+                    let readers = self.common.prefilter.readers;
+                    let way = Way::of(&turn.topology, &vhost, readers, batch, first);
                     let names = way.queues.iter();
                     let queues: Vec<_> =
                         names.filter_map(|id| self.queues.find(*id, &turn.topology)).collect();
@@ -267,57 +269,10 @@ struct Way {
 }
 
 impl Way {
-    fn of(
-        topology: &Topology,
-        vhost: &str,
-        encodings: Encodings,
-        batch: &Batch,
-        first: usize,
-    ) -> Way {
-        let record = &batch.records[first];
-        let encoding = encodings.get(batch.encoding);
-        let mut properties = OfMessage { encoding, head: batch.head(record), was_asked: false };
-        let (exchange, key) = (batch.exchange(record), batch.routing_key(record));
-        let more = match encoding {
-            Some(encoding) if record.flags.has(RecordFlags::MORE_KEYS) => {
-                encoding.more_routing_keys(properties.head)
-            }
-            _ => Vec::new(),
-        };
-        let keys: Vec<&str> = std::iter::once(key).chain(more.iter().map(String::as_str)).collect();
+    fn of(topology: &Topology, vhost: &str, readers: Readers, batch: &Batch, first: usize) -> Way {
+        let mut message = readers.message(batch, first as u32);
         let mut queues = Vec::new();
-        if !record.flags.has(RecordFlags::FORBIDDEN) {
-            // That an exchange does not exist is told by the refusal.
-            topology.route(vhost, exchange, &keys, &mut properties, &mut queues).ok();
-        }
-        let is_alike = |other: &Record| {
-            other.flags == record.flags
-                && (batch.exchange(other), batch.routing_key(other)) == (exchange, key)
-        };
-        let len = if properties.was_asked || record.flags.has(RecordFlags::MORE_KEYS) {
-            1
-        } else {
-            1 + batch.records[first + 1..].iter().take_while(|other| is_alike(other)).count()
-        };
-        Way { queues, len }
-    }
-}
-
-/// What routing may ask of a message.
-struct OfMessage<'m> {
-    encoding: Option<&'static dyn Encoding>,
-    head: &'m [u8],
-    was_asked: bool,
-}
-
-impl Properties for OfMessage<'_> {
-    fn headers(&mut self) -> Table {
-        self.was_asked = true;
-        self.encoding.map(|encoding| encoding.headers(self.head)).unwrap_or_default()
-    }
-
-    fn property(&mut self, name: &str) -> Option<String> {
-        self.was_asked = true;
-        self.encoding?.property(self.head, name)
+        message.route(topology, vhost, &mut queues);
+        Way { queues, len: message.alike() as usize }
     }
 }

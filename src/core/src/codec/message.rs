@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use isthmus_model::{
     Annotations, Batch, Death, DeathReason, EncodingId, NO_TTL, QueueId, Record, RecordFlags, Span,
-    Time, TtlMs,
+    Table, Time, TtlMs,
 };
 
+use super::value::{put_table, table};
 use super::wire::{DecodeError, Reader, put_bytes, put_opt_str, put_opt_uint, put_uint};
 use crate::Placement;
 
@@ -119,7 +120,10 @@ pub(super) fn enqueue(r: &mut Reader<'_>) -> Result<(Arc<Batch>, Vec<Placement>)
 
 pub(super) fn put_annotations(out: &mut Vec<u8>, a: &Annotations) {
     // Yes or no shares a byte with whether an exchange is named.
-    let flags = u8::from(a.delay_spent) << 1 | u8::from(a.recalled) << 2;
+    let flags = u8::from(a.delay_spent) << 1
+        | u8::from(a.recalled) << 2
+        | u8::from(a.mark.is_some()) << 3
+        | u8::from(!a.headers.is_empty()) << 4;
     out.push(u8::from(a.exchange.is_some()) | flags);
     if let Some(exchange) = &a.exchange {
         put_bytes(out, exchange.as_bytes());
@@ -141,6 +145,12 @@ pub(super) fn put_annotations(out: &mut Vec<u8>, a: &Annotations) {
         d.routing_keys.iter().for_each(|k| put_bytes(out, k.as_bytes()));
         put_opt_uint(out, d.original_ttl_ms);
     }
+    if let Some(mark) = &a.mark {
+        put_bytes(out, mark.as_bytes());
+    }
+    if !a.headers.is_empty() {
+        put_table(out, &a.headers);
+    }
 }
 
 pub(super) fn put_opt_annotations(out: &mut Vec<u8>, a: Option<&Annotations>) {
@@ -156,7 +166,7 @@ pub(super) fn opt_annotations(r: &mut Reader<'_>) -> Result<Option<Arc<Annotatio
 
 pub(super) fn annotations(r: &mut Reader<'_>) -> Result<Arc<Annotations>, DecodeError> {
     let flags = r.u8()?;
-    if flags > 7 {
+    if flags > 31 {
         return Err(r.error("unknown flags of annotations"));
     }
     Ok(Arc::new(Annotations {
@@ -165,6 +175,8 @@ pub(super) fn annotations(r: &mut Reader<'_>) -> Result<Arc<Annotations>, Decode
         exchange: if flags & 1 != 0 { Some(r.arc_str()?) } else { None },
         routing_key: r.opt_str()?,
         deaths: r.list(death)?,
+        mark: if flags & 8 != 0 { Some(r.arc_str()?) } else { None },
+        headers: if flags & 16 != 0 { table(r)? } else { Table::default() },
     }))
 }
 

@@ -5,6 +5,7 @@
 //! the two numbers of the position, eight bytes each, little-endian. A message is written once, however
 //! many queues it was enqueued in. A reader keeps the payload in memory as the chunk of its batches.
 
+mod branches;
 mod clients;
 mod dedup;
 mod invisible;
@@ -261,6 +262,16 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
         | Fact::QueueAttributes { .. }
         | Fact::RememberAnswers { .. }
         | Fact::ForgetAnswers { .. } => invisible::put(out, fact),
+        Fact::Annotate { runs, annotations, enqueued_at } => {
+            out.push(60);
+            put_uint(out, runs.len() as u64);
+            for number in runs.iter().flat_map(|(queue, first, len)| [queue.0, *first, *len]) {
+                put_uint(out, number);
+            }
+            message::put_annotations(out, annotations);
+            put_opt_uint(out, enqueued_at.map(|at| at.0));
+        }
+        Fact::Branch { key, branch } => branches::put(out, key, branch.as_deref()),
         Fact::Client { key, change } => {
             out.push(30);
             clients::put_client(out, key, change);
@@ -383,6 +394,12 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             let (key, change) = clients::client(r)?;
             Fact::Client { key, change }
         }
+        60 => Fact::Annotate {
+            runs: r.list(|r| Ok((QueueId(r.uint()?), r.uint()?, r.uint()?)))?,
+            annotations: message::annotations(r)?,
+            enqueued_at: r.opt_uint()?.map(Time),
+        },
+        branches::BRANCH => branches::read(r)?,
         retained::RETAIN => retained::read_retain(r, enqueued)?,
         retained::REMOVE_RETAINED => {
             Fact::RemoveRetained { vhost: r.arc_str()?, exchange: r.arc_str()?, key: r.arc_str()? }

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, BindingDef, Death, DeathReason, Destination, EncodingId, ExchangeDef,
-    ExchangeKind, LeaseEpoch, Lifetime, NO_TTL, Note, Overflow, QueueDef, QueueOptions, Record,
-    RecordFlags, SettingKey, SettingKind, Span, Table, TtlMs, Value, Will,
+    Annotations, Batch, BindingDef, BranchKey, BranchState, Death, DeathReason, Destination,
+    EncodingId, ExchangeDef, ExchangeKind, LeaseEpoch, Lifetime, NO_TTL, Note, Outcome, Overflow,
+    QueueDef, QueueOptions, Record, RecordFlags, SettingKey, SettingKind, Span, Table, TtlMs,
+    Value, Will, Xid,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -19,6 +20,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::Placement;
 use crate::answers::Answer;
+use crate::branches::{Branch, Consumed};
 use crate::clients::{ClientChange, ClientKey};
 use crate::dedup::{DedupKey, DedupScope};
 use crate::leases::Lease;
@@ -181,11 +183,19 @@ fn annotations() -> impl Strategy<Value = Arc<Annotations>> {
                     original_ttl_ms,
                 }
             });
-    (option::of(name()), option::of(name()), vec(death, 0..3), any::<(bool, bool)>()).prop_map(
-        |(exchange, routing_key, deaths, (delay_spent, recalled))| {
-            Arc::new(Annotations { exchange, routing_key, deaths, delay_spent, recalled })
-        },
-    )
+    let added = (option::of(name()), table());
+    (option::of(name()), option::of(name()), vec(death, 0..3), any::<(bool, bool)>(), added)
+        .prop_map(|(exchange, routing_key, deaths, (delay_spent, recalled), (mark, headers))| {
+            Arc::new(Annotations {
+                exchange,
+                routing_key,
+                deaths,
+                delay_spent,
+                recalled,
+                mark,
+                headers,
+            })
+        })
 }
 
 fn setting() -> impl Strategy<Value = Fact> {
@@ -293,6 +303,10 @@ fn invisible() -> impl Strategy<Value = Fact> {
             len,
             lease
         }),
+        (vec(range(), 0..3), annotations(), option::of(number().prop_map(Time))).prop_map(
+            |(runs, annotations, enqueued_at)| Fact::Annotate { runs, annotations, enqueued_at }
+        ),
+        branch().boxed(),
         range().prop_map(|(queue, first, len)| Fact::EndLease { queue, first, len }),
         (range(), vec((number().prop_map(QueueId), number()), 0..4), annotations(), any::<u32>())
             .prop_map(|((queue, sequence, at), to, annotations, delivery_count)| Fact::MoveOn {
@@ -311,6 +325,32 @@ fn invisible() -> impl Strategy<Value = Fact> {
             .prop_map(|(of, answers)| Fact::RememberAnswers { of, answers }),
         (scope(), number()).prop_map(|(of, until)| Fact::ForgetAnswers { of, until: Time(until) }),
     ]
+}
+
+fn branch() -> impl Strategy<Value = Fact> {
+    use BranchState::{CommittedByOperator, Prepared, RolledBackByOperator};
+    let id = || vec(any::<u8>(), 0..9).prop_map(Arc::from);
+    let xid = (any::<i32>(), id(), id()).prop_map(|(format, global, branch)| Xid {
+        format,
+        global,
+        branch,
+    });
+    let modified = any::<(bool, bool)>().prop_map(|(delivery_failed, undeliverable_here)| {
+        Outcome::Modify { delivery_failed, undeliverable_here }
+    });
+    let plain = prop::sample::select(vec![Outcome::Accept, Outcome::Requeue, Outcome::Reject]);
+    let consumed = (number().prop_map(QueueId), number(), number(), prop_oneof![plain, modified])
+        .prop_map(|(queue, first, len, outcome)| Consumed { queue, first, len, outcome });
+    let state = prop::sample::select(vec![Prepared, CommittedByOperator, RolledBackByOperator]);
+    let compact = batch().prop_map(|b| Arc::new(b.compacted(0, b.records.len() as u32)));
+    let branch = (state, number().prop_map(Time), vec(compact, 0..3), vec(consumed, 0..3))
+        .prop_map(|(state, prepared_at, batches, consumed)| {
+            Arc::new(Branch { state, prepared_at, batches, consumed })
+        });
+    (name(), name(), xid, option::of(branch)).prop_map(|(vhost, user, xid, branch)| Fact::Branch {
+        key: BranchKey { vhost, user, xid },
+        branch,
+    })
 }
 
 fn client() -> impl Strategy<Value = Fact> {

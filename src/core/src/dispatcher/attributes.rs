@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    CommandError, QueueDef, QueueDescription, QueueId, Reply, SessionId, Table, Value, attributes,
+    CommandError, Lifetime, QueueDef, QueueDescription, QueueId, Reply, SessionId, Table, Value,
+    attributes,
 };
 
 use super::Dispatcher;
@@ -154,6 +155,14 @@ impl Dispatcher {
         self.mark_dirty(id);
     }
 
+    /// Gives a new queue sticky groups, if the log can hold that.
+    pub(super) fn make_sticky(&mut self, id: QueueId) {
+        if self.logs_attributes {
+            let sticky = (attributes::GROUPS.to_owned(), Value::String("sticky".to_owned()));
+            self.replace_attributes(id, Table(vec![sticky]));
+        }
+    }
+
     /// Lets the log say that a queue is dying.
     pub(super) fn log_dying(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get(&id).filter(|queue| queue.is_durable()) else { return };
@@ -180,6 +189,9 @@ impl Dispatcher {
             delayed: queue.leased().map_or(0, |leased| leased.hidden.delayed()),
             attributes: queue.attributes().cloned().unwrap_or_default(),
             is_durable: queue.is_durable(),
+            is_exclusive: matches!(queue.def.lifetime, Lifetime::Exclusive(_)),
+            auto_delete: queue.def.auto_delete,
+            consumers: queue.consumers.len() as u32,
             arguments: queue.def.arguments.clone(),
             options: Box::new(queue.options().clone()),
         })))

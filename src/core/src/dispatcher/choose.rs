@@ -37,7 +37,7 @@ pub(super) enum Turn {
 }
 
 impl Dispatcher {
-    /// Delivers from a queue with consumers that choose.
+    /// Delivers from a queue with consumers that choose, or with strict groups.
     pub(super) fn serve_choosing(&mut self, ledger: &Ledger, id: QueueId) -> Served {
         self.wake_choosing(id);
         let looks_end = self.budget.looks() + self.budget.looks_of_queue;
@@ -46,11 +46,16 @@ impl Dispatcher {
             if self.has_gathered_enough() {
                 break Served::Enough;
             }
-            if !self.expire_front(ledger, id) {
+            if !self.expire_front(ledger, id) || !self.look_at_groups(ledger, id) {
                 break if self.has_gathered_enough() { Served::Enough } else { Served::Fully };
             }
             let Some(queue) = self.queues.get(&id) else { return Served::Fully };
-            if queue.ready.is_empty() || queue.waits_for_returns() {
+            let is_strict = queue.ready.groups().is_some();
+            let all_wait = match queue.ready.groups() {
+                Some(groups) => groups.is_empty() && !queue.ready.is_chosen_from(),
+                None => queue.waits_for_returns(),
+            };
+            if queue.ready.is_empty() || all_wait {
                 break Served::Fully;
             }
             if self.budget.looks() >= looks_end {
@@ -58,7 +63,10 @@ impl Dispatcher {
             }
             let Some((key, credit, room)) = self.next_consumer(id) else { break Served::Fully };
             let chooses = self.queues.get(&id).is_some_and(|queue| queue.ready.is_choosing(key));
-            let turn = if chooses {
+            let by_groups = is_strict && self.consumers[key].mode != AttachMode::Browse;
+            let turn = if by_groups {
+                self.deliver_groups(ledger, id, key, credit, room)
+            } else if chooses {
                 let looks = looks_end - self.budget.looks();
                 let allowance = Allowance { messages: u64::from(credit), bytes: room, looks };
                 self.choose(ledger, id, key, allowance)
@@ -71,15 +79,15 @@ impl Dispatcher {
             if turn == Turn::Used {
                 continue;
             }
-            let priority = self.consumers[key].priority;
+            let consumer = &mut self.consumers[key];
             if let Some(queue) = self.queues.get_mut(&id) {
-                queue.turns.take_back(priority);
+                queue.turns.take_back(consumer.priority);
             }
-            if turn == Turn::WaitsForPage {
-                waiting.push((priority, key));
-            } else {
-                self.consumers[key].has_turn = false;
-                self.consumers[key].has_seen_all = true;
+            consumer.has_seen_all = turn == Turn::HasSeenAll;
+            // With strict groups it keeps its turn: what is available changes with every settlement.
+            consumer.has_turn = by_groups || turn == Turn::WaitsForPage;
+            if consumer.has_turn {
+                waiting.push((consumer.priority, key));
             }
         };
         if let Some(queue) = self.queues.get_mut(&id) {
@@ -89,7 +97,7 @@ impl Dispatcher {
     }
 
     /// If there are new messages, serves consumers again that had seen all.
-    pub(super) fn wake_choosing(&mut self, id: QueueId) {
+    fn wake_choosing(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         if !queue.ready.take_news() {
             return;
@@ -101,13 +109,7 @@ impl Dispatcher {
     }
 
     /// Lets one consumer look at the next messages that it has not seen.
-    pub(super) fn choose(
-        &mut self,
-        ledger: &Ledger,
-        id: QueueId,
-        key: usize,
-        allowance: Allowance,
-    ) -> Turn {
+    fn choose(&mut self, ledger: &Ledger, id: QueueId, key: usize, allowance: Allowance) -> Turn {
         let Some(queue) = self.queues.get_mut(&id) else { return Turn::HasSeenAll };
         let Some(range) = queue.ready.peek_unseen(key) else { return Turn::HasSeenAll };
         let filter = self.consumers[key].filter.as_ref();
@@ -138,10 +140,10 @@ impl Dispatcher {
         let allowance = Allowance { messages: allowance.messages.min(turns), ..allowance };
         let Some(queue) = self.queues.get(&id) else { return Turn::HasSeenAll };
         let consumer = &self.consumers[key];
-        let owners = queue.rare().and_then(|rare| rare.owners.as_deref());
-        let owners = owners.filter(|_| consumer.mode != AttachMode::Browse);
+        let owners = queue.owners().filter(|_| consumer.mode != AttachMode::Browse);
         let scan = Scan {
             filter: consumer.filter.as_ref(),
+            declined: consumer.declined.as_deref(),
             groups: owners.map(|owners| (owners, consumer.number, self.options.encodings)),
             redelivered,
             expires_below: if queue.can_expire && !goes_on { queue.new_from } else { 0 },
@@ -155,7 +157,7 @@ impl Dispatcher {
             let range = range.part(at, u64::from(stretch.len));
             let run = run.part(range.first, range.len);
             at += range.len;
-            self.carry_verdict_out(id, key, range, run, redelivered, stretch);
+            self.carry_verdict_out(ledger, key, range, run, redelivered, stretch);
         }
         if is_paged {
             self.read_ahead_from(ledger, id, range.first + at);
@@ -165,13 +167,14 @@ impl Dispatcher {
 
     fn carry_verdict_out(
         &mut self,
-        id: QueueId,
+        ledger: &Ledger,
         key: usize,
         range: Range,
         run: MessageRun,
         redelivered: bool,
         stretch: Stretch,
     ) {
+        let id = self.consumers[key].queue;
         let browses = self.consumers[key].mode == AttachMode::Browse;
         let Some(queue) = self.queues.get_mut(&id) else { return };
         if browses || stretch.verdict == Verdict::Leave {
@@ -199,7 +202,7 @@ impl Dispatcher {
                     self.give_groups(id, key, &run);
                 }
                 self.spend_credit(key, run.len, stretch.cost);
-                self.send_delivery(id, key, redelivered, run, stretch.cost);
+                self.send_delivery(ledger, id, key, redelivered, run, stretch.cost);
             }
         }
     }

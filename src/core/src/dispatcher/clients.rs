@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, CloseReason, CommandError, Event, OpenSession, QueueId, Reply, SessionId, Time, Token,
-    Will,
+    Batch, CloseReason, CommandError, Event, IfOpen, OpenSession, QueueId, Reply, SessionId, Time,
+    Token, Will,
 };
 
 use super::Dispatcher;
@@ -27,6 +27,8 @@ pub(super) struct OpenClients {
     pub(super) lasting: Clients,
     /// The connection that has each session open, whether the log has the session or not.
     open: BTreeMap<ClientKey, SessionId>,
+    /// The connection ids that clients gave for open sessions ([`IfOpen::TakeOverSame`]).
+    connection_ids: BTreeMap<ClientKey, Arc<str>>,
     /// When a closed session ends or its will is due, in log time.
     due: BTreeSet<(Time, ClientKey)>,
     /// The time of each session in `due`.
@@ -56,6 +58,12 @@ impl OpenClients {
             self.due.insert((at, key.clone()));
             self.timers.insert(key.clone(), at);
         }
+    }
+
+    /// The session is open on no connection any more.
+    fn close(&mut self, key: &ClientKey) {
+        self.open.remove(key);
+        self.connection_ids.remove(key);
     }
 
     fn clear_timer(&mut self, key: &ClientKey) {
@@ -236,6 +244,7 @@ impl Dispatcher {
         self.check_owner(&key, &user)?;
         let holder = self.clients.open.get(&key).copied();
         if let Some(holder) = holder {
+            self.check_takeover(&key, holder, &open.if_open)?;
             self.tell(holder, Event::Closed(CloseReason::TakenOver));
             self.replace_session(ledger, holder);
         }
@@ -261,6 +270,9 @@ impl Dispatcher {
         }
         self.clients.clear_timer(&key);
         self.clients.open.insert(key.clone(), id);
+        if let IfOpen::TakeOverSame(connection_id) = open.if_open {
+            self.clients.connection_ids.insert(key.clone(), connection_id);
+        }
         self.counters.sessions_opened += 1;
         if let Some(session) = self.sessions.get_mut(&id) {
             let is_passing = !present && expiry_ms == 0;
@@ -268,6 +280,28 @@ impl Dispatcher {
         }
         let notes = notes.iter().flat_map(Notes::iter).collect();
         Ok((Reply::Session { present, notes }, waits))
+    }
+
+    /// Refuses a client that may not take its session from the connection `holder`.
+    fn check_takeover(
+        &self,
+        key: &ClientKey,
+        holder: SessionId,
+        if_open: &IfOpen,
+    ) -> Result<(), CommandError> {
+        let may = match if_open {
+            IfOpen::TakeOver => true,
+            IfOpen::Refuse => false,
+            IfOpen::TakeOverSame(id) => self.clients.connection_ids.get(key) == Some(id),
+        };
+        // A connection that has ended may not be cleared away yet.
+        if may || self.sessions.get(&holder).is_none_or(|session| session.has_left) {
+            return Ok(());
+        }
+        let ClientKey { vhost, client } = key;
+        Err(CommandError::Locked(format!(
+            "client identifier '{client}' in vhost '{vhost}' is in use by another connection"
+        )))
     }
 
     /// Refuses the session of another user.
@@ -350,7 +384,7 @@ impl Dispatcher {
         publish_will: bool,
     ) {
         let key = &open.key;
-        self.clients.open.remove(key);
+        self.clients.close(key);
         let Some(client) = self.clients.lasting.get(key).cloned() else { return };
         let expiry_ms = expiry_ms.unwrap_or(client.expiry_ms);
         if expiry_ms == 0 {
@@ -368,7 +402,7 @@ impl Dispatcher {
 
     /// Another connection has the lasting session now, and decides what happens to it.
     pub(super) fn client_taken_over(&mut self, open: &OpenClient) {
-        self.clients.open.remove(&open.key);
+        self.clients.close(&open.key);
     }
 
     /// Ends a lasting session. Its will is published if it still has one and `publish_will`; queues
@@ -443,6 +477,7 @@ impl Dispatcher {
     pub(super) fn forget_clients_of(&mut self, vhost: &str) {
         self.clients.lasting.forget_vhost(vhost);
         self.clients.open.retain(|key, _| &*key.vhost != vhost);
+        self.clients.connection_ids.retain(|key, _| &*key.vhost != vhost);
         self.clients.due.retain(|(_, key)| &*key.vhost != vhost);
         self.clients.timers.retain(|key, _| &*key.vhost != vhost);
     }

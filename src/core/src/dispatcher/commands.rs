@@ -12,6 +12,7 @@ use isthmus_model::{
 
 use super::Dispatcher;
 use super::departures::Departure;
+use super::find::QueueSearch;
 use super::formats::storable;
 use super::proposals::Effect;
 use super::purge::PurgeProgress;
@@ -37,6 +38,10 @@ pub(super) enum Request {
     Purge(Box<PurgeProgress>),
     /// The deletion of a virtual host that goes on.
     DeleteVhost(Box<VhostDeletion>),
+    /// A search for queues that goes on.
+    FindQueues(Box<QueueSearch>),
+    /// Does nothing, but waits until what its session has done is committed.
+    AwaitCommit,
     /// The connection has ended; nothing comes behind this.
     Leave(Box<Departure>),
 }
@@ -130,7 +135,11 @@ impl Dispatcher {
             };
             let sees_messages = match next {
                 Request::Command(command) => self.sees_messages(session, command),
-                Request::Refused { .. } | Request::DeleteVhost(_) | Request::Leave(_) => false,
+                Request::Refused { .. }
+                | Request::DeleteVhost(_)
+                | Request::FindQueues(_)
+                | Request::Leave(_) => false,
+                Request::AwaitCommit => true,
                 // No more of it is on its way through the log than one step makes.
                 Request::Recall(_) | Request::Purge(_) => true,
             };
@@ -187,11 +196,14 @@ impl Dispatcher {
             Request::Recall(recall) => self.go_on_recalling(ledger, id, recall),
             Request::Purge(purge) => self.go_on_purging(ledger, id, purge),
             Request::DeleteVhost(deletion) => self.go_on_deleting_vhost(ledger, id, deletion),
+            Request::FindQueues(search) => self.go_on_finding(ledger, id, search),
+            Request::AwaitCommit => {}
             Request::Leave(departure) => self.go_on_leaving(ledger, id, departure),
         }
     }
 
     fn carry_out(&mut self, ledger: &Ledger, id: SessionId, command: Command) {
+        self.ensure_policies_for(id, &command);
         match command {
             // Whoever accepts the connection answers these.
             Command::Authenticate { .. } | Command::Enter { .. } => {}
@@ -212,6 +224,9 @@ impl Dispatcher {
             Command::Take(take) => self.take(ledger, id, &take),
             Command::GiveUp { take } => self.give_up(ledger, id, take),
             Command::ChangeLeases(change) => self.change_leases(ledger, id, &change),
+            Command::Topology { token, change: TopologyChange::FindQueues { pattern } } => {
+                self.find_queues(ledger, id, token, &pattern);
+            }
             Command::Topology { token, change } => self.change_topology(ledger, id, token, change),
             Command::Recall(recall) => {
                 self.go_on_recalling(ledger, id, Box::new(RecallProgress::new(&recall)));
@@ -234,6 +249,10 @@ impl Dispatcher {
                 TransactOp::Commit => self.commit(ledger, id, token, transaction),
                 TransactOp::Rollback => self.rollback(ledger, id, token, transaction),
             },
+            Command::TwoPhase { token, op } => self.step_two_phase(ledger, id, token, op),
+            Command::Annotate { deliveries, headers } => {
+                self.annotate(ledger, id, deliveries, headers);
+            }
             Command::Manage { token, op } => self.manage(ledger, id, token, op),
         }
     }
@@ -252,6 +271,10 @@ impl Dispatcher {
                 self.answer_committed(ledger, id, token, Ok(Reply::Ok));
             }
             ManageOp::DeleteVhost { name } => self.delete_vhost(ledger, id, token, name),
+            ManageOp::Resolve { branch, resolution } => {
+                let result = self.resolve(ledger, id, &branch, resolution);
+                self.answer_committed(ledger, id, token, result);
+            }
             ManageOp::EndSession { vhost, client } => {
                 self.end_session_of(ledger, id, token, &ClientKey { vhost, client });
             }

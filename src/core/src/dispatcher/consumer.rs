@@ -5,17 +5,22 @@ use std::sync::Arc;
 
 use isthmus_model::{
     Attach, AttachMode, CommandError, ConsumerId, Credit, DetachReason, Event, QueueId, Reply,
-    Sequence, SessionId, SharedFilter, Time, Token, WindowId,
+    Sequence, SessionId, SharedFilter, Time, Token, Value, WindowId,
 };
 
 use super::Dispatcher;
+use super::checkouts::Checkout;
 use super::keys::Keys;
+use super::ranges::Ranges;
 use crate::Ledger;
 use crate::policy::{CONSUMER_TIMEOUT, milliseconds};
 
 /// The order in which consumers become the single active one, the smallest first: by priority, then the
 /// oldest.
 pub(super) type Seniority = (Reverse<i64>, u64);
+
+/// Ranges of declined messages that are remembered for a consumer; the oldest are offered to it again.
+const DECLINED_MAX: usize = 4096;
 
 /// One consumer.
 #[derive(Debug)]
@@ -30,6 +35,8 @@ pub(super) struct Consumer {
     pub(super) look: bool,
     /// Whether messages of its own session are not enqueued for it.
     pub(super) no_local: bool,
+    /// See [`Attach::FLAGS_FAILED_ONLY`].
+    pub(super) flags_failed_only: bool,
     /// Higher ones are served first.
     pub(super) priority: i64,
     pub(super) credit: Credit,
@@ -39,6 +46,10 @@ pub(super) struct Consumer {
     pub(super) times_out: bool,
     /// Deliveries that it has not settled.
     pub(super) unsettled: u32,
+    /// Deliveries since it was attached.
+    delivered: u64,
+    /// Messages that it has given back as undeliverable here, if any.
+    pub(super) declined: Option<Box<Ranges>>,
     /// Whether it is among the queue's turns.
     pub(super) has_turn: bool,
     /// What it wants; `None` for everything.
@@ -86,6 +97,17 @@ impl Consumer {
             }
             Credit::Window { .. } | Credit::Unlimited => u32::MAX,
             Credit::Explicit { credit, .. } => credit,
+            Credit::UpTo { total, .. } => {
+                u32::try_from(total.saturating_sub(self.delivered)).unwrap_or(u32::MAX)
+            }
+        }
+    }
+
+    /// Sets its credit. What is counted from the attach becomes explicit credit.
+    fn set_credit(&mut self, credit: Credit) {
+        self.credit = credit;
+        if let Credit::UpTo { drain, .. } = credit {
+            self.credit = Credit::Explicit { credit: self.own_credit(), drain, deadline: Time(0) };
         }
     }
 
@@ -99,6 +121,11 @@ impl Consumer {
         matches!(self.credit, Credit::Explicit { credit, drain: true, deadline }
             if credit > 0 && deadline <= now)
     }
+}
+
+/// Whether a consumer has set an argument to true.
+fn asks_for(attach: &Attach, argument: &str) -> bool {
+    attach.arguments.get(argument) == Some(&Value::Bool(true))
 }
 
 /// The priority that a consumer asks for.
@@ -161,11 +188,14 @@ impl Dispatcher {
             mode: attach.mode,
             look: attach.look,
             no_local: attach.no_local,
+            flags_failed_only: asks_for(attach, Attach::FLAGS_FAILED_ONLY),
             priority,
             credit: attach.credit,
             lease_ms: attach.lease_ms.or(timeout_ms),
             times_out: attach.lease_ms.is_none() && timeout_ms.is_some(),
             unsettled: 0,
+            delivered: 0,
+            declined: None,
             has_turn: false,
             filter: attach.filter.clone(),
             tag: Arc::clone(&attach.tag),
@@ -173,11 +203,12 @@ impl Dispatcher {
             waits_for_window: false,
             waits_for_outbox: false,
         });
-        if attach.mode == AttachMode::Browse {
+        self.consumers[key].set_credit(attach.credit);
+        let browses = attach.mode == AttachMode::Browse;
+        if browses && !asks_for(attach, Attach::KEEPS_BROWSING) {
             // Later messages are not shown, so that browsing ends.
             queue.ready.begin_choosing(key, queue.next);
-        } else if attach.filter.is_some() || queue.rare().is_some_and(|rare| rare.owners.is_some())
-        {
+        } else if browses || attach.filter.is_some() || queue.owners().is_some() {
             queue.ready.begin_choosing(key, Sequence::MAX);
         }
         self.next_consumer_number += 1;
@@ -190,10 +221,57 @@ impl Dispatcher {
             self.mark_used(queue_id);
         } else {
             queue.add_consumer(key, self.consumers[key].seniority(), attach.exclusive);
+            if asks_for(attach, Attach::SOLE) && !browses && !one_at_a_time {
+                self.add_sole(queue_id, key);
+            }
         }
         self.watch_drain(key);
         self.wake_consumer(key);
         Ok(queue_id)
+    }
+
+    /// Adds a consumer that wants its queue for itself. If it is the first, the others stand by.
+    fn add_sole(&mut self, id: QueueId, key: usize) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        queue.rare_mut().sole.push_back(key);
+        if queue.sole_consumer() != Some(key) {
+            return;
+        }
+        let mut turns = std::mem::take(&mut queue.turns);
+        while let Some(other) = turns.pop() {
+            self.consumers[other].has_turn = false;
+            self.queue_for_turn(other);
+        }
+        self.take_groups_back(id, |_| true);
+    }
+
+    /// A consumer has left. If it had its queue for itself, the next such consumer is served, or all.
+    fn remove_sole(&mut self, id: QueueId, key: usize) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let Some(served) = queue.sole_consumer() else { return };
+        queue.rare_mut().sole.remove(key);
+        if served == key {
+            let next = queue.sole_consumer().map_or_else(|| queue.receivers(), |next| vec![next]);
+            next.into_iter().for_each(|next| self.wake_consumer(next));
+        }
+    }
+
+    /// Keeps the messages of a delivery from its consumer from now on.
+    pub(super) fn decline(&mut self, delivery: &Checkout) {
+        let (key, number) = (delivery.holder.consumer, delivery.holder.consumer_number);
+        let Some(consumer) = self.consumers.get_mut(key).filter(|c| c.number == number) else {
+            return;
+        };
+        let declined = consumer.declined.get_or_insert_default();
+        declined.add(delivery.first, delivery.len.into());
+        if let Some((first, len)) = declined.first().filter(|_| declined.count() > DECLINED_MAX) {
+            declined.take(first, len);
+        }
+        if let Some(queue) = self.queues.get_mut(&consumer.queue)
+            && !queue.ready.is_choosing(key)
+        {
+            queue.ready.begin_choosing(key, Sequence::MAX);
+        }
     }
 
     /// Detaches the consumers of other sessions from a queue when the lasting session that holds it is
@@ -277,7 +355,8 @@ impl Dispatcher {
             }
             queue.ready.end_choosing(key);
         }
-        self.take_groups_back(&consumer);
+        self.take_groups_back(consumer.queue, |owner| owner == consumer.number);
+        self.remove_sole(consumer.queue, key);
         if let Some(next) = next_active {
             self.wake_consumer(next);
         }
@@ -325,7 +404,7 @@ impl Dispatcher {
         let key = self.sessions.get(&session).and_then(|s| s.consumers.get(consumer)).copied();
         let Some(key) = key else { return };
         self.stop_waiting(key);
-        self.consumers[key].credit = credit;
+        self.consumers[key].set_credit(credit);
         self.watch_drain(key);
         self.wake_consumer(key);
     }
@@ -380,6 +459,7 @@ impl Dispatcher {
         if consumer.mode == AttachMode::Consume {
             consumer.unsettled += len;
         }
+        consumer.delivered += u64::from(len);
         if let Credit::Explicit { credit, .. } = &mut consumer.credit {
             *credit = credit.saturating_sub(len);
         }
@@ -388,6 +468,17 @@ impl Dispatcher {
             if let Some(window) = window {
                 session.windows.get_or_default(window).used += len;
             }
+        }
+    }
+
+    /// Counts earlier deliveries as unsettled again, against the windows of their consumer.
+    pub(super) fn count_unsettled(&mut self, key: usize, len: u32) {
+        let consumer = &mut self.consumers[key];
+        consumer.unsettled += len;
+        if let Some(window) = consumer.window()
+            && let Some(session) = self.sessions.get_mut(&consumer.session)
+        {
+            session.windows.get_or_default(window).used += len;
         }
     }
 
@@ -407,7 +498,10 @@ impl Dispatcher {
         let mut drains = false;
         for key in q.receivers() {
             let consumer = &mut self.consumers[key];
-            let drained = (is_empty || consumer.has_seen_all) && consumer.drains_at(now);
+            let stands_by =
+                !consumer.look && self.queues.get(&queue).is_some_and(|queue| !queue.serves(key));
+            let drained =
+                (is_empty || stands_by || consumer.has_seen_all) && consumer.drains_at(now);
             let Credit::Explicit { credit, drain: drain @ true, .. } = &mut consumer.credit else {
                 continue;
             };

@@ -9,7 +9,8 @@ use isthmus_model::{
 use super::Dispatcher;
 use super::proposals::Effect;
 use super::queue::Queue;
-use super::route::{LazyProperties, headers_of};
+use super::route::headers_of;
+use crate::filtering::Marks;
 use crate::{Fact, Ledger, MessageRun, Part, Placement};
 
 /// Where a message is when it is dead-lettered.
@@ -21,6 +22,13 @@ pub(super) enum Origin {
     Memory,
     /// Not in the queue, which refused it.
     Publisher,
+}
+
+/// The queues that a message is moved to.
+#[derive(Default)]
+pub(super) struct Targets {
+    pub(super) queues: Vec<QueueId>,
+    pub(super) marks: Marks,
 }
 
 /// Messages that are dead-lettered in one step, to bound a turn.
@@ -122,13 +130,13 @@ impl Dispatcher {
         let may_return = keeps.is_some() && reason == DeathReason::DeliveryLimit;
         let targets =
             if is_copied && self.proposals.bytes() + run.payload_bytes() > COPIED_BYTES_MAX {
-                Vec::new()
+                Targets::default()
             } else {
                 self.dead_letter_targets(&vhost, run, &annotations, keeps_keys, may_return)
             };
         if let Some(queue) = self.queues.get_mut(&id) {
             let (counters, totals) = (queue.counters_mut(), &mut self.counters);
-            let (count, total) = match targets.is_empty() {
+            let (count, total) = match targets.queues.is_empty() {
                 true => (&mut counters.dropped, &mut totals.dropped),
                 false => (&mut counters.dead_lettered, &mut totals.dead_lettered),
             };
@@ -136,7 +144,7 @@ impl Dispatcher {
             *total += 1;
         }
         let annotations = Arc::new(annotations);
-        let is_delayed = self.is_holding_queue(&targets);
+        let is_delayed = self.is_holding_queue(&targets.queues);
         self.move_message(id, run, from, targets, &annotations, keeps);
         if let (Some(exchange), Some(key)) = (&annotations.exchange, &annotations.routing_key)
             && !is_delayed
@@ -169,7 +177,7 @@ impl Dispatcher {
         id: QueueId,
         run: &MessageRun,
         from: Origin,
-        targets: Vec<QueueId>,
+        Targets { queues: targets, marks }: Targets,
         annotations: &Arc<Annotations>,
         keeps: Option<(Time, u32)>,
     ) {
@@ -221,6 +229,9 @@ impl Dispatcher {
             self.proposals.add(fact, 128 + TARGET_BYTES * to.len() as u64 + run.payload_bytes());
             self.proposals.add_move();
             for (queue, first) in &to {
+                if let Some(marked) = marks.added_to(annotations, *queue) {
+                    self.log_marked(marked, vec![(*queue, *first, 1)]);
+                }
                 self.proposals.after_next(Effect::Ready { queue: *queue, first: *first, len: 1 });
                 if let Some((since, _)) = keeps {
                     self.note_age(*queue, since);
@@ -243,7 +254,9 @@ impl Dispatcher {
             let run = MessageRun {
                 enqueued_at: self.clock.log,
                 delivery_count: 0,
-                annotations: Some(Arc::clone(annotations)),
+                annotations: marks
+                    .added_to(annotations, queue)
+                    .or_else(|| Some(Arc::clone(annotations))),
                 ..run.clone()
             };
             if let Some(queue) = self.queues.get_mut(&queue) {
@@ -262,18 +275,17 @@ impl Dispatcher {
     /// The queues that a dead letter goes to. Queues that it came from are left out if it would go
     /// round in a circle without any consumer, unless it `may_return`.
     fn dead_letter_targets(
-        &self,
+        &mut self,
         vhost: &str,
         run: &MessageRun,
         annotations: &Annotations,
         keeps_keys: bool,
         may_return: bool,
-    ) -> Vec<QueueId> {
+    ) -> Targets {
         let (Some(exchange), Some(key)) = (&annotations.exchange, &annotations.routing_key) else {
-            return Vec::new();
+            return Targets::default();
         };
-        let record = &run.batch.records[run.record as usize];
-        let mut head = LazyProperties::of(self.options.encodings, &run.batch, record);
+        let mut head = self.routed(&run.batch, run.record);
         let more = if keeps_keys { head.more_keys() } else { Vec::new() };
         let keys: Vec<&str> = std::iter::once(&**key).chain(more.iter().map(|k| &**k)).collect();
         let mut targets = Vec::new();
@@ -283,13 +295,13 @@ impl Dispatcher {
             self.topology.route(vhost, exchange, &keys, &mut head, &mut targets)
         };
         if routed.is_err() {
-            return Vec::new();
+            return Targets::default();
         }
         targets.retain(|id| {
             let queue = self.queues.get(id);
             queue.is_some_and(|q| may_return || !is_cycle(&q.def.name, &annotations.deaths))
         });
-        targets
+        Targets { marks: self.end_routing(head, &targets), queues: targets }
     }
 
     /// The annotations of a message, with its death in `queue` added. Deaths in the same queue for the
@@ -337,6 +349,8 @@ impl Dispatcher {
             delay_spent: old.delay_spent,
             // To the consumers of its new queue it is a new message.
             recalled: false,
+            mark: old.mark,
+            headers: old.headers,
         }
     }
 }

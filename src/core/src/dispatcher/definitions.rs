@@ -114,7 +114,7 @@ impl DefinitionChange {
 }
 
 /// Whether only the broker declares this queue.
-fn is_own(def: &QueueDef) -> bool {
+pub(super) fn is_own(def: &QueueDef) -> bool {
     def.name.starts_with(RESERVED_PREFIX)
 }
 
@@ -135,6 +135,9 @@ pub(super) fn is_of_definitions(change: &TopologyChange) -> bool {
         | TopologyChange::MakeQueue { .. }
         | TopologyChange::LookUpQueue { .. }
         | TopologyChange::DescribeQueue { .. }
+        | TopologyChange::Check(_)
+        | TopologyChange::FindQueues { .. }
+        | TopologyChange::LookUpBindings(_)
         | TopologyChange::SetQueueAttributes { .. }
         | TopologyChange::HoldQueue { .. }
         | TopologyChange::ReleaseQueue { .. } => false,

@@ -18,9 +18,10 @@ use isthmus_model::{
 };
 
 use super::Dispatcher;
-use super::deadletter::Origin;
-use super::route::{LazyProperties, headers_of};
+use super::deadletter::{Origin, Targets};
+use super::route::headers_of;
 use crate::dedup::DedupScope;
+use crate::filtering::Routed;
 use crate::topology::{HOLDING_PREFIX, Properties, delay_ms, holding_queue};
 use crate::{Ledger, MessageRun, Part};
 
@@ -140,7 +141,7 @@ impl Dispatcher {
         let old = run.annotations.as_deref().cloned().unwrap_or_default();
         let record = &run.batch.records[run.record as usize];
         let exchange = if exchange.is_empty() { run.batch.exchange(record) } else { exchange };
-        let mut head = LazyProperties::of(self.options.encodings, &run.batch, record);
+        let mut head = self.routed(&run.batch, run.record);
         let own = run.batch.routing_key(record);
         let key = old.routing_key.as_deref().unwrap_or(own);
         // As with dead letters, a replaced routing key is the only one.
@@ -149,6 +150,7 @@ impl Dispatcher {
         let mut routes = Vec::new();
         // If it fails, the exchange is being deleted.
         let _ = self.topology.route_now(&vhost, exchange, &keys, &mut head, &mut routes);
+        let marks = self.end_routing(head, &routes);
         if routes.is_empty() {
             self.counters.unroutable += 1;
         }
@@ -156,14 +158,14 @@ impl Dispatcher {
         let annotations = Arc::new(Annotations { delay_spent: true, ..old.clone() });
         let late = MessageRun { annotations: Some(Arc::clone(&annotations)), ..run.clone() };
         routes.retain(|target| self.admits(*target, &late));
-        self.move_message(id, run, from, routes, &annotations, None);
+        self.move_message(id, run, from, Targets { queues: routes, marks }, &annotations, None);
         self.retain_moved(&vhost, exchange, key, run, &annotations);
     }
 
     /// Whether the virtual host delays a message. An exchange that `delays` does it itself.
     pub(super) fn is_delayed_by_vhost(
         record: &Record,
-        properties: &mut LazyProperties<'_>,
+        properties: &mut Routed<'_>,
         delays: bool,
     ) -> bool {
         record.flags.has(RecordFlags::DELAYED)

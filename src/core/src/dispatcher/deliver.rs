@@ -69,6 +69,7 @@ impl Dispatcher {
 
     /// Delivers from one queue until it is empty or nobody has credit.
     fn serve(&mut self, ledger: &Ledger, id: QueueId) {
+        self.ensure_policies(id);
         self.discard_awaiting_pages(ledger, id);
         if self.queues.get(&id).is_some_and(|q| q.delays.is_some()) {
             return self.release_due(ledger, id);
@@ -77,9 +78,8 @@ impl Dispatcher {
         if rare.is_some_and(|rare| rare.leased.is_some() || rare.retention.is_some()) {
             self.serve_leases(ledger, id);
         }
-        let served = if self.queues.get(&id).is_some_and(|q| q.ready.groups().is_some()) {
-            self.serve_groups(ledger, id)
-        } else if self.queues.get(&id).is_some_and(|q| q.ready.is_chosen_from()) {
+        let ready = self.queues.get(&id).map(|queue| &queue.ready);
+        let served = if ready.is_some_and(|r| r.groups().is_some() || r.is_chosen_from()) {
             self.serve_choosing(ledger, id)
         } else {
             self.serve_in_order(ledger, id)
@@ -109,13 +109,16 @@ impl Dispatcher {
                 // The expired messages at the head must not be delivered.
                 return if self.has_gathered_enough() { Served::Enough } else { Served::Fully };
             }
-            if self.queues.get(&id).is_none_or(|q| q.ready.is_empty() || q.waits_for_returns()) {
+            let Some(queue) = self.queues.get(&id) else { return Served::Fully };
+            if queue.ready.is_empty() || queue.waits_for_returns() {
                 return Served::Fully;
             }
+            if queue.ready.is_chosen_from() {
+                // The last delivery has given a sticky group its owner.
+                return self.serve_choosing(ledger, id);
+            }
             // No page is read for a queue whose consumers have no credit.
-            if self.queues.get(&id).is_none_or(|q| q.turns.is_empty())
-                || !self.front_is_here(ledger, id)
-            {
+            if queue.turns.is_empty() || !self.front_is_here(ledger, id) {
                 return Served::Fully;
             }
             let Some((key, credit, room)) = self.next_consumer(id) else { return Served::Fully };
@@ -149,8 +152,9 @@ impl Dispatcher {
     ) {
         let front = self.take_front(ledger, id, Some(key), u64::from(credit), room);
         let Some(Front { run, redelivered, cost, is_paged }) = front else { return };
+        self.give_groups(id, key, &run);
         self.spend_credit(key, run.len, cost);
-        self.send_delivery(id, key, redelivered, run, cost);
+        self.send_delivery(ledger, id, key, redelivered, run, cost);
         if is_paged {
             self.read_ahead(ledger, id);
         }
@@ -212,9 +216,10 @@ impl Dispatcher {
     /// Sends messages to a consumer: they wait for their settlement, or are settled at once.
     pub(super) fn send_delivery(
         &mut self,
+        ledger: &Ledger,
         id: QueueId,
         key: usize,
-        redelivered: bool,
+        mut redelivered: bool,
         run: MessageRun,
         bytes: u64,
     ) {
@@ -224,6 +229,9 @@ impl Dispatcher {
         let lease = consumer.lease_ms.filter(|_| consumer.mode == AttachMode::Consume);
         let now = self.clock.monotonic;
         let deadline = lease.map_or(Time::NEVER, |ms| now + Duration::from_millis(ms));
+        if redelivered && consumer.flags_failed_only && run.delivery_count == 0 {
+            redelivered = ledger.queue(id).is_some_and(|held| run.first < held.redelivered_below);
+        }
         if redelivered && consumer.mode != AttachMode::Browse {
             self.counters.redelivered += u64::from(run.len);
         }
@@ -235,15 +243,8 @@ impl Dispatcher {
                     consumer_number: consumer.number,
                     window: consumer.window(),
                 };
-                if let Some(queue) = self.queues.get_mut(&id) {
-                    let (first, len) = (run.first, run.len);
-                    let checkouts = queue.checkouts_mut();
-                    checkouts.insert(Checkout { first, len, epoch, deadline, holder });
-                    if checkouts.needs_timer(deadline) {
-                        self.timers.wake_at(deadline, id);
-                    }
-                }
-                self.note_checkout(session, id);
+                let (first, len) = (run.first, run.len);
+                self.check_out(id, Checkout { first, len, epoch, deadline, holder });
             }
             AttachMode::ConsumeSettled => {
                 self.counters.acknowledged += u64::from(run.len);
@@ -266,6 +267,18 @@ impl Dispatcher {
             annotations: run.annotations,
         };
         self.outputs.push((session, Output::Delivery { delivery, bytes }));
+    }
+
+    /// Notes deliveries that wait for their settlement.
+    pub(super) fn check_out(&mut self, id: QueueId, checkout: Checkout) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            let checkouts = queue.checkouts_mut();
+            checkouts.insert(checkout);
+            if checkouts.needs_timer(checkout.deadline) {
+                self.timers.wake_at(checkout.deadline, id);
+            }
+        }
+        self.note_checkout(checkout.holder.session, id);
     }
 
     /// Removes messages from a queue for good. They are neither ready nor delivered any more.

@@ -114,6 +114,7 @@ impl Dispatcher {
                 return self.go_on_later(id, Request::Leave(departure), GoesOn::NextTurn);
             }
             session.transactions = None;
+            self.two_phase.forget_session(id);
             if self.end_take_of(id) {
                 self.budget.add_steps(1);
                 continue;

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Batch, CommandError, NO_TTL, NOT_YET, SettingKind, Table, TtlMs, Value};
+use isthmus_model::{
+    Batch, CommandError, EncodingId, NO_TTL, NOT_YET, Record, RecordFlags, SettingKind, Table,
+    TtlMs, Value,
+};
 use isthmus_pattern::Pattern;
 
 use super::Dispatcher;
@@ -48,12 +51,29 @@ pub(super) fn storable(ledger: &Ledger, batch: Arc<Batch>) -> Arc<Batch> {
 
 /// Refuses what needs leases, or attributes of queues, while some members of the cluster do not read them.
 pub(super) fn check_leases(ledger: &Ledger) -> Result<(), CommandError> {
+    check_newest(ledger, "delays and visibility timeouts of messages")
+}
+
+/// Refuses `what` while some members of the cluster do not read it.
+pub(super) fn check_newest(ledger: &Ledger, what: &str) -> Result<(), CommandError> {
     if ledger.format() >= FORMAT_3 {
         return Ok(());
     }
-    let text =
-        format!("delays and visibility timeouts of messages cannot be stored yet: {NOT_YET}");
-    Err(CommandError::NotImplemented(text))
+    Err(CommandError::NotImplemented(format!("{what} cannot be stored yet: {NOT_YET}")))
+}
+
+/// Refuses messages for the log whose properties some members of the cluster cannot read yet.
+#[inline]
+pub(super) fn check_encoding(ledger: &Ledger, batch: &Batch) -> Result<(), CommandError> {
+    let is_logged =
+        |r: &Record| r.flags.has(RecordFlags::DURABLE) || r.flags.has(RecordFlags::RETAIN);
+    if ledger.format() < FORMAT_3
+        && matches!(batch.encoding, EncodingId::AWS | EncodingId::AMQP_1_0 | EncodingId::OPENWIRE)
+        && batch.records.iter().any(is_logged)
+    {
+        return check_newest(ledger, "durable messages of this protocol");
+    }
+    Ok(())
 }
 
 /// Whether the log may hold attributes of queues.
@@ -69,6 +89,8 @@ pub(super) fn check_kind(ledger: &Ledger, kind: SettingKind) -> Result<(), Comma
         SettingKind::ComponentParameter => "parameters",
         SettingKind::KeyRing => "the key ring",
         SettingKind::AccessKey => "access keys",
+        SettingKind::Topic | SettingKind::Subscription => "topics and subscriptions of SNS",
+        SettingKind::IdentityPolicy | SettingKind::Role => "IAM policies and roles",
         _ => return Ok(()),
     };
     if ledger.format() >= FORMAT_3 {

@@ -10,6 +10,7 @@ use isthmus_model::{
 use super::Dispatcher;
 use super::formats::check_leases;
 use super::takes::is_lost;
+use super::two_phase::IN_DOUBT;
 use crate::leases::{Lease, LeasedRun};
 use crate::{Fact, Ledger};
 
@@ -198,6 +199,7 @@ impl Dispatcher {
             lease.epoch == change.epoch || (is_for_all && lease.epoch != Lease::NOBODY)
         };
         let place = match queue.leased().and_then(|leased| leased.hidden.get(change.sequence)) {
+            Some(IN_DOUBT) => Place::Taken,
             Some(lease) if may_change(&lease) => {
                 return self.change_lasting(ledger, id, change, lease);
             }

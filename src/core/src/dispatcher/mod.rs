@@ -28,6 +28,7 @@
 //!    [`take_outputs`](Dispatcher::take_outputs), to pass them on to the sessions.
 
 mod agenda;
+mod annotate;
 mod answers;
 mod attributes;
 mod budget;
@@ -47,6 +48,7 @@ mod departures;
 mod enqueue;
 mod exchange_figures;
 mod figures;
+mod find;
 mod formats;
 mod group_line;
 mod hidden;
@@ -82,12 +84,14 @@ mod topology;
 mod transaction;
 mod transfer;
 mod turns;
+mod two_phase;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Delivery, Encodings, Event, IdMap, QueueId, Reply, SessionId, SharedOptions, Time,
+    BindingFilters, Delivery, Encodings, Event, IdMap, QueueId, Reply, SessionId, SharedOptions,
+    Time,
 };
 use slab::Slab;
 
@@ -109,6 +113,7 @@ use self::retained::RetainedView;
 use self::session::Session;
 use self::takes::Takes;
 use self::timers::Timers;
+use self::two_phase::TwoPhase;
 use crate::dedup::DedupScope;
 use crate::groups::Groups;
 use crate::policy::Policies;
@@ -177,6 +182,8 @@ pub struct Clock {
 pub struct DispatcherOptions {
     /// How the properties of messages are read.
     pub encodings: Encodings,
+    /// How the filters of bindings are compiled.
+    pub filters: BindingFilters,
     /// Bytes that may wait in a session's outbox before its consumers get no more.
     pub outbox_bytes_max: u64,
     /// Bytes of pages that are kept in memory.
@@ -214,11 +221,14 @@ pub struct Dispatcher {
     /// Boxed: the table is half empty at times.
     sessions: IdMap<SessionId, Box<Session>>,
     clients: OpenClients,
+    two_phase: TwoPhase,
     consumers: Slab<Consumer>,
     remains: AllRemains,
     /// Queues that nobody needs any more, and whose bindings are removed one after the other.
     dying: BTreeSet<QueueId>,
-    /// Whether the log may hold attributes of queues.
+    /// Those of them that a client is deleting. Its request removes their bindings.
+    deleting: BTreeSet<QueueId>,
+    /// Whether the log may hold attributes of queues, and marks and added headers of messages.
     logs_attributes: bool,
     next_consumer_number: u64,
     next_epoch: u64,
@@ -264,9 +274,11 @@ impl Dispatcher {
             announced: Retained::default(),
             sessions: IdMap::default(),
             clients: OpenClients::recovered(ledger.clients()),
+            two_phase: TwoPhase::recover(ledger),
             consumers: Slab::new(),
             remains: AllRemains::new(),
             dying: BTreeSet::new(),
+            deleting: BTreeSet::new(),
             logs_attributes: formats::has_attributes(ledger),
             next_consumer_number: 1,
             next_epoch: 1,
@@ -290,7 +302,6 @@ impl Dispatcher {
             for entry in ledger.topology().all_queues(vhost).unwrap_or_default() {
                 let def = Arc::clone(&entry.def);
                 let mut queue = Queue::new(vhost, def, entry.id, options.encodings);
-                queue.set_policies(dispatcher.policies.of_queue(vhost, &entry.def));
                 let held = ledger.queue(entry.id);
                 if let Some(held) = held {
                     queue.set_attributes(&held.attributes);
@@ -308,7 +319,7 @@ impl Dispatcher {
                     dispatcher.set_owners(entry.id, true);
                 }
                 dispatcher.mark_used(entry.id);
-                dispatcher.mark_dirty(entry.id);
+                dispatcher.serve_once_matched(vhost, entry.id);
                 dispatcher.note_figures(entry.id);
             }
         }
@@ -365,6 +376,7 @@ impl Dispatcher {
     /// # Panics
     /// If none was taken.
     pub fn committed(&mut self, ledger: &Ledger) {
+        self.logs_attributes = formats::has_attributes(ledger);
         for effect in self.proposals.commit() {
             self.take_effect(ledger, effect);
         }

@@ -10,7 +10,6 @@ use isthmus_model::Batch;
 
 use super::Dispatcher;
 use super::publish::RoutedBatch;
-use super::route::LazyProperties;
 use crate::Ledger;
 use crate::retained::{Retained, RetainedMessage};
 
@@ -62,7 +61,7 @@ impl Dispatcher {
         for (at, record) in news.records.iter().enumerate() {
             let mut routes = std::mem::take(&mut self.routes);
             routes.clear();
-            let mut head = LazyProperties::of(self.options.encodings, news, record);
+            let mut head = self.routed(news, at as u32);
             let key = news.routing_key(record);
             if self.topology.route_own(vhost, exchange, key, &mut head, &mut routes).is_ok() {
                 for queue in &routes {

@@ -1,38 +1,73 @@
-//! Groups that stay with one consumer until it leaves.
+//! Sticky groups: a group stays with one consumer until that leaves, or a message closes the group.
+//!
+//! Most queues with sticky groups never see a group. Their consumers are served in order, and begin to
+//! choose only when the first group has an owner.
 
 use isthmus_model::{AttachMode, IdMap, QueueId, Sequence};
 
 use super::Dispatcher;
 use super::consumer::Consumer;
+use super::queue::Queue;
 use crate::MessageRun;
-use crate::groups::group_of;
+use crate::groups::membership;
 
-/// Groups are told apart by so many numbers. Those that share one share a consumer, which breaks no
-/// order, and applications may have any number of groups.
+/// Groups of a queue that have an owner of their own, at the most.
+const GROUPS_MAX: usize = 8192;
+
+/// Further groups are told apart by so many numbers. Those that share one share a consumer, which breaks
+/// no order; they cannot be closed.
 const SHARES: u32 = 4096;
 
 /// Which consumer has which groups, by the consumer's number.
 #[derive(Debug, Default)]
-pub(super) struct Owners(IdMap<u32, u64>);
+pub(super) struct Owners {
+    groups: IdMap<u32, u64>,
+    shares: IdMap<u32, u64>,
+    /// Whether any group has had an owner.
+    is_used: bool,
+}
 
 impl Owners {
+    fn of(&self, group: u32) -> Option<u64> {
+        self.groups.get(&group).or_else(|| self.shares.get(&(group % SHARES))).copied()
+    }
+
     /// Whether a consumer may get messages of a group; 0 stands for no group.
     pub(super) fn admit(&self, group: u32, consumer: u64) -> bool {
-        group == 0 || self.0.get(&(group % SHARES)).is_none_or(|owner| *owner == consumer)
+        group == 0 || self.of(group).is_none_or(|owner| owner == consumer)
     }
 
     /// A consumer gets a message of a group, which stays with it.
     fn give(&mut self, group: u32, consumer: u64) {
-        if group != 0 {
-            self.0.entry(group % SHARES).or_insert(consumer);
+        self.is_used = true;
+        if self.of(group).is_some() {
+            return;
+        }
+        if self.groups.len() < GROUPS_MAX {
+            self.groups.insert(group, consumer);
+        } else {
+            self.shares.insert(group % SHARES, consumer);
         }
     }
 
-    /// A consumer has left; returns whether it had any groups.
-    fn take_back(&mut self, consumer: u64) -> bool {
-        let before = self.0.len();
-        self.0.retain(|_, owner| *owner != consumer);
-        self.0.len() < before
+    /// Frees the groups whose owner `loses` them; returns whether there were any.
+    fn take_back(&mut self, loses: impl Fn(u64) -> bool) -> bool {
+        let before = self.groups.len() + self.shares.len();
+        self.groups.retain(|_, owner| !loses(*owner));
+        self.shares.retain(|_, owner| !loses(*owner));
+        self.groups.len() + self.shares.len() < before
+    }
+}
+
+impl Queue {
+    /// Whether it has sticky groups.
+    pub(super) fn is_sticky(&self) -> bool {
+        self.rare().is_some_and(|rare| rare.owners.is_some())
+    }
+
+    /// Its sticky groups, once any has had an owner.
+    pub(super) fn owners(&self) -> Option<&Owners> {
+        self.rare()?.owners.as_deref().filter(|owners| owners.is_used)
     }
 }
 
@@ -41,49 +76,69 @@ impl Dispatcher {
     pub(super) fn give_groups(&mut self, id: QueueId, key: usize, run: &MessageRun) {
         let encodings = self.options.encodings;
         let consumer = &self.consumers[key];
-        let queue = self.queues.get_mut(&id).filter(|queue| queue.rare().is_some());
         // Whoever fetches single messages does not stay.
-        let Some(queue) = queue.filter(|_| !consumer.look) else { return };
-        let Some(owners) = queue.rare_mut().owners.as_mut() else { return };
+        let queue = self.queues.get_mut(&id).filter(|queue| queue.is_sticky() && !consumer.look);
+        let Some(owners) = queue.and_then(|queue| queue.rare_mut().owners.as_mut()) else { return };
+        let Some(encoding) = encodings.get(run.batch.encoding) else { return };
+        let (was_used, mut has_closed) = (owners.is_used, false);
         for record in &run.batch.records[run.record as usize..(run.record + run.len) as usize] {
-            owners.give(group_of(encodings, &run.batch, record), consumer.number);
+            match membership(encoding, run.batch.head(record)) {
+                None => {}
+                Some(member) if member.closes => {
+                    has_closed |= owners.groups.remove(&member.group).is_some();
+                }
+                Some(member) => owners.give(member.group, consumer.number),
+            }
+        }
+        if owners.is_used != was_used {
+            self.update_choosing(id);
+        }
+        if has_closed {
+            self.offer_anew(id, Some(key));
         }
     }
 
-    /// The groups of a consumer that has left are for the others.
-    pub(super) fn take_groups_back(&mut self, gone: &Consumer) {
-        let queue = self.queues.get_mut(&gone.queue).filter(|queue| queue.rare().is_some());
-        let Some(queue) = queue else { return };
-        let owners = queue.rare_mut().owners.as_mut();
-        if owners.is_some_and(|owners| owners.take_back(gone.number)) {
-            let others = queue.ready.choosing();
-            queue.ready.choose_anew(&others);
-            self.mark_dirty(gone.queue);
+    /// Frees the groups of a queue whose owner, by its number, `loses` them.
+    pub(super) fn take_groups_back(&mut self, id: QueueId, loses: impl Fn(u64) -> bool) {
+        let queue = self.queues.get_mut(&id).filter(|queue| queue.is_sticky());
+        let owners = queue.and_then(|queue| queue.rare_mut().owners.as_mut());
+        if owners.is_some_and(|owners| owners.take_back(loses)) {
+            self.offer_anew(id, None);
         }
+    }
+
+    /// A group is free: consumers look again at what they have passed over, so that its next owner
+    /// begins with its oldest message.
+    fn offer_anew(&mut self, id: QueueId, except: Option<usize>) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let mut keys = queue.ready.choosing();
+        keys.retain(|key| Some(*key) != except && self.consumers[*key].mode != AttachMode::Browse);
+        queue.ready.choose_anew(&keys);
+        self.mark_dirty(id);
     }
 
     /// Lets the groups of a queue stay with their consumers, or no longer.
     pub(super) fn set_owners(&mut self, id: QueueId, are_kept: bool) {
-        let Some(queue) = self.queues.get_mut(&id) else { return };
-        if queue.rare().is_some_and(|rare| rare.owners.is_some()) == are_kept {
-            return;
+        if let Some(queue) = self.queues.get_mut(&id).filter(|q| q.is_sticky() != are_kept) {
+            queue.rare_mut().owners = are_kept.then(Box::default);
+            self.update_choosing(id);
         }
-        queue.rare_mut().owners = are_kept.then(Box::default);
-        // Those that take any message choose only where groups are kept; those that browse always
-        // do.
-        let takes_any = |key: &usize| {
-            let consumer = &self.consumers[*key];
-            consumer.filter.is_none() && consumer.mode != AttachMode::Browse
+    }
+
+    /// Consumers that take any message choose only while groups have owners.
+    fn update_choosing(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let keys = queue.receivers();
+        let takes_any = |c: &Consumer| {
+            c.filter.is_none() && c.declined.is_none() && c.mode != AttachMode::Browse
         };
-        for key in queue.consumers.iter().filter(takes_any) {
-            match are_kept {
-                true => queue.ready.begin_choosing(key, Sequence::MAX),
-                false => queue.ready.end_choosing(key),
+        for key in keys.iter().filter(|key| takes_any(&self.consumers[**key])) {
+            match queue.owners() {
+                Some(_) => queue.ready.begin_choosing(*key, Sequence::MAX),
+                None => queue.ready.end_choosing(*key),
             }
         }
-        for key in queue.consumers.iter().collect::<Vec<_>>() {
-            self.wake_consumer(key);
-        }
+        keys.into_iter().for_each(|key| self.wake_consumer(key));
     }
 }
 
@@ -96,10 +151,17 @@ mod tests {
         let mut owners = Owners::default();
         owners.give(5, 1);
         owners.give(5, 2);
-        owners.give(0, 1);
         assert!(owners.admit(5, 1) && !owners.admit(5, 2) && owners.admit(6, 2));
-        assert!(!owners.admit(5 + SHARES, 2), "it has the same number");
         assert!(owners.admit(0, 2));
-        assert!(!owners.take_back(2) && owners.take_back(1) && owners.admit(5, 2));
+        assert!(!owners.take_back(|c| c == 2) && owners.take_back(|c| c == 1));
+        assert!(owners.admit(5, 2));
+    }
+
+    #[test]
+    fn any_number_of_groups_have_owners_in_bounded_memory() {
+        let mut owners = Owners::default();
+        (1..50_000).for_each(|group| owners.give(group, 1));
+        assert!((1..50_000).all(|group| !owners.admit(group, 2)));
+        assert_eq!(owners.groups.len() + owners.shares.len(), GROUPS_MAX + SHARES as usize);
     }
 }

@@ -3,11 +3,15 @@
 //! Policies that have changed are applied in rounds. A round compares them with every queue, some in
 //! each turn, and the policies that change meanwhile wait for the next. So an import of a thousand
 //! policies goes through the queues a few times, not a thousand times, and holds nobody up.
+//!
+//! A new leader matches its queues over several turns too. A queue that is used before its turn is
+//! matched at that moment, so none is ever used without its policies.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::{QueueId, SettingKey};
+use isthmus_model::{Command, ManageOp, QueueId, SessionId, SettingKey, TopologyChange};
 
 use super::Dispatcher;
 use super::queue::{Expiry, Queue};
@@ -80,12 +84,14 @@ pub(super) struct PolicyRound {
     exchanges: Vec<(Arc<str>, Arc<str>)>,
     /// Changes since the round began.
     next: Vec<Change>,
+    /// Queues that were not matched with the policies in this term.
+    unmatched: BTreeSet<QueueId>,
 }
 
 impl PolicyRound {
     /// Whether there is anything left to apply.
     pub(super) fn is_under_way(&self) -> bool {
-        !self.changes.is_empty() || !self.next.is_empty()
+        !self.changes.is_empty() || !self.next.is_empty() || !self.unmatched.is_empty()
     }
 }
 
@@ -99,6 +105,44 @@ impl Dispatcher {
             for name in self.exchange_names(vhost) {
                 self.apply_exchange_policy(vhost, &name);
             }
+        }
+        self.apply_changed_policies();
+    }
+
+    /// Lets a queue that a new leader has taken over be served, once its policies are known.
+    pub(super) fn serve_once_matched(&mut self, vhost: &str, id: QueueId) {
+        if self.policies.is_empty(vhost) {
+            self.apply_queue_policies(id);
+        } else {
+            self.policy_round.unmatched.insert(id);
+        }
+    }
+
+    /// Applies the policies of a queue that is about to be used, if this leader has not done so yet.
+    #[inline]
+    pub(super) fn ensure_policies(&mut self, id: QueueId) {
+        if !self.policy_round.unmatched.is_empty() && self.policy_round.unmatched.remove(&id) {
+            self.apply_queue_policies(id);
+        }
+    }
+
+    /// The same for the queue whose options a command reads.
+    pub(super) fn ensure_policies_for(&mut self, session: SessionId, command: &Command) {
+        if self.policy_round.unmatched.is_empty() {
+            return;
+        }
+        let name = match command {
+            Command::Attach(attach) => &attach.queue,
+            Command::Recall(recall) => &recall.queue,
+            Command::Enqueue(enqueue) => &enqueue.queue,
+            Command::Take(take) => &take.queue,
+            Command::ChangeLeases(change) => &change.queue,
+            Command::Manage { op: ManageOp::Transfer(transfer), .. } => &transfer.to,
+            Command::Topology { change: TopologyChange::DescribeQueue { name }, .. } => name,
+            _ => return,
+        };
+        if let Ok((id, _)) = self.usable_queue(session, name) {
+            self.ensure_policies(id);
         }
     }
 
@@ -118,6 +162,11 @@ impl Dispatcher {
     pub(super) fn apply_changed_policies(&mut self) {
         let mut comparisons = 0;
         while comparisons < COMPARISONS_MAX && self.policy_round.is_under_way() {
+            if let Some(id) = self.policy_round.unmatched.pop_first() {
+                comparisons += self.queues.get(&id).map_or(1, |q| self.applying_costs(&q.vhost));
+                self.apply_queue_policies(id);
+                continue;
+            }
             if self.policy_round.changes.is_empty() {
                 self.begin_policy_round();
             }

@@ -13,7 +13,9 @@ use isthmus_model::{
 };
 
 use super::Dispatcher;
+use super::commands::Request;
 use super::deadletter::Origin;
+use super::formats::check_encoding;
 use super::proposals::{Effect, Mark};
 use super::queue::Queue;
 use super::route::Route;
@@ -38,7 +40,16 @@ pub(super) struct RoutedBatch {
     annotations: Option<Arc<Annotations>>,
     /// Facts about what exchanges retain.
     retained: Vec<Fact>,
+    /// The annotations of the copies that are being enqueued, if their binding has a mark.
+    mark: Option<Arc<Annotations>>,
+    /// The marked messages among those for the log.
+    marked: Vec<(Arc<Annotations>, Runs)>,
+    /// Whether queues take the messages even if they are full.
+    is_promised: bool,
 }
+
+/// Messages of queues: the queue, the first sequence, how many.
+type Runs = Vec<(QueueId, Sequence, u64)>;
 
 impl Dispatcher {
     /// Publishes a batch, or adds it to a transaction.
@@ -50,6 +61,13 @@ impl Dispatcher {
         batch: Arc<Batch>,
         transaction: Option<TransactionId>,
     ) {
+        if let Err(error) = check_encoding(ledger, &batch) {
+            return self.go_on_with(
+                ledger,
+                session,
+                Request::Refused { token, error, transaction },
+            );
+        }
         if let Some(transaction) = transaction {
             let result = self.add_to_transaction(session, transaction, token, batch);
             return self.answer(ledger, session, token, result);
@@ -80,22 +98,29 @@ impl Dispatcher {
         session: SessionId,
         batch: &Arc<Batch>,
     ) -> Vec<PublishException> {
-        let mark = self.proposals.mark();
         let mut routed = RoutedBatch::default();
-        match self.vhost_of(session) {
-            Ok(vhost) => {
-                let state = self.sessions.get_mut(&session);
-                let skipped = state.and_then(|session| session.no_local.take());
-                self.route_batch(&vhost, batch, skipped.as_deref(), &mut routed);
-                if let Some(session) = self.sessions.get_mut(&session) {
-                    session.no_local = skipped;
-                }
-            }
+        let Ok(vhost) = self.vhost_of(session) else {
             // The client must not believe that anything was published.
-            Err(_) => {
-                let len = batch.records.len() as u32;
-                routed.refuse(batch, 0, len, PublishRefusal::NoExchange);
-            }
+            routed.refuse(batch, 0, batch.records.len() as u32, PublishRefusal::NoExchange);
+            return routed.exceptions;
+        };
+        self.publish_in(ledger, session, &vhost, batch, routed)
+    }
+
+    /// The same in `vhost`, which an operator's session is not in.
+    pub(super) fn publish_in(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        vhost: &Arc<str>,
+        batch: &Arc<Batch>,
+        mut routed: RoutedBatch,
+    ) -> Vec<PublishException> {
+        let mark = self.proposals.mark();
+        let skipped = self.sessions.get_mut(&session).and_then(|session| session.no_local.take());
+        self.route_batch(vhost, batch, skipped.as_deref(), &mut routed);
+        if let Some(session) = self.sessions.get_mut(&session) {
+            session.no_local = skipped;
         }
         self.apply_routed(ledger, session, mark, batch, routed)
     }
@@ -108,9 +133,9 @@ impl Dispatcher {
         session: SessionId,
         mark: Mark,
         batch: &Arc<Batch>,
-        routed: RoutedBatch,
+        mut routed: RoutedBatch,
     ) -> Vec<PublishException> {
-        self.log_routed(batch, routed.placements, routed.annotations, routed.retained);
+        self.log_batch(batch, &mut routed);
         self.follow_facts_since(mark, session);
         if routed.has_duplicates {
             // The original may still be on its way through the log. Its duplicate is safe only when
@@ -129,8 +154,32 @@ impl Dispatcher {
     pub(super) fn publish_internal(&mut self, vhost: &Arc<str>, batch: &Arc<Batch>) -> Vec<Effect> {
         let mut routed = RoutedBatch::default();
         self.route_batch(vhost, batch, None, &mut routed);
-        self.log_routed(batch, routed.placements, routed.annotations, routed.retained);
+        self.log_batch(batch, &mut routed);
         routed.effects
+    }
+
+    /// Adds the facts of a routed batch.
+    fn log_batch(&mut self, batch: &Arc<Batch>, routed: &mut RoutedBatch) {
+        let placements = std::mem::take(&mut routed.placements);
+        // Mostly all copies have the same mark, which then needs no fact of its own.
+        if let [(_, runs)] = &routed.marked[..]
+            && runs.iter().map(|run| run.2).sum::<u64>()
+                == placements.iter().map(|p| u64::from(p.len)).sum::<u64>()
+        {
+            routed.annotations = routed.marked.pop().map(|(annotations, _)| annotations);
+        }
+        let retained = std::mem::take(&mut routed.retained);
+        self.log_routed(batch, placements, routed.annotations.take(), retained);
+        for (annotations, runs) in routed.marked.drain(..) {
+            self.log_marked(annotations, runs);
+        }
+    }
+
+    /// Adds a fact about the mark of messages that come into their queues with the same entry.
+    pub(super) fn log_marked(&mut self, annotations: Arc<Annotations>, runs: Runs) {
+        let mark_bytes = annotations.mark.as_deref().map_or(0, str::len) as u64;
+        let bytes = mark_bytes + runs.len() as u64 * ENTRY_OVERHEAD_BYTES;
+        self.proposals.add(Fact::Annotate { runs, annotations, enqueued_at: None }, bytes);
     }
 
     pub(super) fn log_routed(
@@ -141,8 +190,12 @@ impl Dispatcher {
         retained: Vec<Fact>,
     ) {
         if !placements.is_empty() {
-            let bytes = placements.iter().map(|p| {
-                batch.payload_bytes(p.record, p.len) + u64::from(p.len) * ENTRY_OVERHEAD_BYTES
+            // A message is written once, however many queues get it.
+            let copies = placements.chunk_by(|a, b| (a.record, a.len) == (b.record, b.len));
+            let bytes = copies.map(|copies| {
+                let Placement { record, len, .. } = copies[0];
+                let overheads = u64::from(len) + copies.len() as u64 - 1;
+                batch.payload_bytes(record, len) + overheads * ENTRY_OVERHEAD_BYTES
             });
             let bytes = bytes.sum();
             let batch = Arc::clone(batch);
@@ -174,11 +227,11 @@ impl Dispatcher {
             }
             let mut queues = std::mem::take(&mut self.routes);
             queues.clear();
-            let route = self.route(vhost, batch, record, &mut queues);
+            let route = self.route(vhost, batch, first, &mut queues);
             if let Some(skipped) = skipped {
                 queues.retain(|queue| !skipped.contains(queue));
             }
-            let len = route.len(batch, first);
+            let len = route.len;
             // What is refused for another reason was never in an exchange.
             if matches!(route.refusal, None | Some(PublishRefusal::Unroutable)) {
                 let exchange = batch.exchange(record);
@@ -187,6 +240,10 @@ impl Dispatcher {
             self.enqueue_routed(&route, batch, first as u32, len as u32, &queues, routed);
             self.routes = queues;
             first += len;
+        }
+        if self.topology.has_had_filters() {
+            // The batch may stay in its queues for long.
+            batch.verdicts.replace(None);
         }
         routed.exceptions.sort_by_key(|e| e.record);
         routed.exceptions.dedup_by_key(|e| e.record);
@@ -209,7 +266,9 @@ impl Dispatcher {
         let target = route.retain_at.as_ref();
         let target =
             target.filter(|_| matches!(route.refusal, None | Some(PublishRefusal::Unroutable)));
-        if target.is_some_and(|target| !self.has_room_to_retain(target, batch, record)) {
+        if !routed.is_promised
+            && target.is_some_and(|target| !self.has_room_to_retain(target, batch, record))
+        {
             return routed.refuse(batch, record, len, PublishRefusal::Full);
         }
         if queues.is_empty() {
@@ -223,6 +282,7 @@ impl Dispatcher {
             Some(refusal) => routed.refuse(batch, record, len, refusal),
             None => {
                 for queue in queues {
+                    routed.mark = route.marks.of(*queue).cloned();
                     self.enqueue_deduplicated(*queue, batch, record, len, routed);
                 }
             }
@@ -296,13 +356,15 @@ impl Dispatcher {
         let (mut at, end) = (record, record + len);
         while at < end {
             let Some(queue) = self.queues.get_mut(&id) else { return };
-            let fitting = queue.room_for(batch, at, end - at);
+            let fitting =
+                if routed.is_promised { end - at } else { queue.room_for(batch, at, end - at) };
             if fitting > 0 {
                 self.enqueue(id, batch, at, fitting, routed);
                 at += fitting;
             }
             if at < end {
-                let run = self.new_run(batch, at, 1);
+                let run =
+                    MessageRun { annotations: routed.mark.clone(), ..self.new_run(batch, at, 1) };
                 self.dead_letter_refused(id, &run);
                 routed.refuse(batch, at, 1, PublishRefusal::Full);
                 at += 1;
@@ -349,7 +411,7 @@ impl Dispatcher {
         queue.pending_bytes += batch.body_bytes(record, len);
         let is_durable = batch.records[record as usize].flags.has(RecordFlags::DURABLE);
         if !(is_durable && queue.is_durable()) {
-            let annotations = routed.annotations.clone();
+            let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
             let run = MessageRun { annotations, ..self.new_run(batch, record, len) };
             routed.effects.push(Effect::EnqueueVolatile { queue: id, run });
             return;
@@ -365,6 +427,13 @@ impl Dispatcher {
             }
             _ => routed.placements.push(Placement { queue: id, first, record, len }),
         }
+        if let Some(mark) = &routed.mark {
+            let run = (id, first, u64::from(len));
+            match routed.marked.last_mut() {
+                Some((last, runs)) if last.mark == mark.mark => runs.push(run),
+                _ => routed.marked.push((Arc::clone(mark), vec![run])),
+            }
+        }
         routed.make_ready(id, first, u64::from(len));
     }
 
@@ -378,6 +447,12 @@ impl Dispatcher {
 }
 
 impl RoutedBatch {
+    /// A batch of a two-phase transaction. The limits of queues were checked when it was prepared, and
+    /// its commit must not fail.
+    pub(super) fn promised() -> RoutedBatch {
+        RoutedBatch { is_promised: true, ..RoutedBatch::default() }
+    }
+
     /// A batch with annotations, to be enqueued.
     pub(super) fn annotated(annotations: Arc<Annotations>) -> RoutedBatch {
         RoutedBatch { annotations: Some(annotations), ..RoutedBatch::default() }

@@ -125,6 +125,9 @@ pub(super) struct RareState {
     pub(super) active_consumer: Option<usize>,
     /// The others, in the order in which their turn comes.
     successors: BTreeSet<(Seniority, usize)>,
+    /// Consumers that want the queue for themselves ([`Attach::SOLE`](isthmus_model::Attach::SOLE)),
+    /// oldest first. While there are any, only the first is served.
+    pub(super) sole: Keys,
     /// Messages that are requeued once their failed delivery is committed; and one for each connection
     /// that has ended and has not given all of its deliveries back.
     pub(super) returning: u64,
@@ -405,14 +408,26 @@ impl Queue {
 
     /// Whether a consumer of this queue may get messages.
     pub(super) fn serves(&self, consumer: usize) -> bool {
-        !self.options().single_active_consumer || self.active_consumer() == Some(consumer)
+        if self.options().single_active_consumer {
+            return self.active_consumer() == Some(consumer);
+        }
+        self.sole_consumer().is_none_or(|sole| sole == consumer)
+    }
+
+    /// The consumer that has the queue for itself while others stand by, if it asked for that.
+    pub(super) fn sole_consumer(&self) -> Option<usize> {
+        self.rare()?.sole.iter().next()
     }
 
     /// Whether deliveries wait for messages that are being requeued. Whoever is the only one to consume,
-    /// or the single active consumer, gets them in the queue's order: what was refused comes next.
+    /// or the only one that is served, or has a group, gets them in the queue's order: what was refused
+    /// comes next.
     pub(super) fn waits_for_returns(&self) -> bool {
         self.rare().is_some_and(|rare| rare.returning > 0)
-            && (self.consumers.len() <= 1 || self.options().single_active_consumer)
+            && (self.consumers.len() <= 1
+                || self.options().single_active_consumer
+                || self.sole_consumer().is_some()
+                || self.owners().is_some())
     }
 
     pub(super) fn is_durable(&self) -> bool {

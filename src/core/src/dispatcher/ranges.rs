@@ -36,6 +36,11 @@ impl Ranges {
         self.0.range(at..).next().map(|(first, len)| (*first, *len))
     }
 
+    /// Whether a sequence is here.
+    pub(super) fn contains(&self, sequence: Sequence) -> bool {
+        self.next_from(sequence).is_some_and(|(first, _)| first == sequence)
+    }
+
     /// Adds sequences of which some may be here.
     pub(super) fn add(&mut self, first: Sequence, len: u64) {
         let (mut from, mut end) = (first, first + len);

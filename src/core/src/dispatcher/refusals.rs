@@ -96,8 +96,8 @@ impl Dispatcher {
         let mut first = 0;
         while first < batch.records.len() {
             routes.clear();
-            let route = self.route(vhost, batch, &batch.records[first], &mut routes);
-            let len = route.len(batch, first);
+            let route = self.route(vhost, batch, first, &mut routes);
+            let len = route.len;
             let refuse = |record: usize, refusal| PublishException {
                 batch: Arc::clone(batch),
                 record: record as u32,

@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{
-    Batch, Encoding, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table, Time,
-};
+use isthmus_model::{Batch, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table, Time};
 
 use super::Dispatcher;
 use super::retained::RetainTarget;
 use crate::dedup::{DedupKey, DedupOptions, DedupScope};
-use crate::topology::{Properties, Topology};
+use crate::filtering::{Marks, Readers, Routed};
+use crate::topology::Topology;
 
 /// How a message is routed, beside the queues that it goes to.
 #[derive(Default)]
 pub(super) struct Route {
     /// Why it goes nowhere.
     pub(super) refusal: Option<PublishRefusal>,
-    /// Whether more than exchange and routing key decided this, so that messages with the same may
-    /// go elsewhere.
-    is_individual: bool,
+    /// How many messages from this one on take the same route.
+    pub(super) len: usize,
+    /// Which of its copies are marked.
+    pub(super) marks: Marks,
     /// Whether its exchange has seen it before.
     pub(super) is_duplicate: bool,
     /// What its exchange remembers once the message is enqueued.
@@ -40,62 +40,6 @@ impl Route {
     fn refused(self, refusal: PublishRefusal) -> Route {
         Route { refusal: Some(refusal), ..self }
     }
-
-    /// How many records from `first` on take the same route.
-    pub(super) fn len(&self, batch: &Batch, first: usize) -> usize {
-        let (chunk, records) = (&batch.chunk[..], &batch.records);
-        let head = &records[first];
-        let address = (head.exchange.of(chunk), head.routing_key.of(chunk));
-        let is_alike = |r: &Record| {
-            !self.is_individual
-                && r.flags == head.flags
-                && (r.exchange.of(chunk), r.routing_key.of(chunk)) == address
-        };
-        1 + records[first + 1..].iter().take_while(|r| is_alike(r)).count()
-    }
-}
-
-/// The properties of a message, decoded only if routing asks for them.
-pub(super) struct LazyProperties<'m> {
-    encodings: Encodings,
-    batch: &'m Batch,
-    record: &'m Record,
-    was_asked: bool,
-}
-
-impl<'m> LazyProperties<'m> {
-    pub(super) fn of(
-        encodings: Encodings,
-        batch: &'m Batch,
-        record: &'m Record,
-    ) -> LazyProperties<'m> {
-        LazyProperties { encodings, batch, record, was_asked: false }
-    }
-
-    fn encoding(&self) -> Option<&'static dyn Encoding> {
-        self.encodings.get(self.batch.encoding)
-    }
-
-    /// The routing keys that the message names beside its own (CC and BCC).
-    pub(super) fn more_keys(&self) -> Vec<String> {
-        if !self.record.flags.has(RecordFlags::MORE_KEYS) {
-            return Vec::new();
-        }
-        let head = self.batch.head(self.record);
-        self.encoding().map(|e| e.more_routing_keys(head)).unwrap_or_default()
-    }
-}
-
-impl Properties for LazyProperties<'_> {
-    fn headers(&mut self) -> Table {
-        self.was_asked = true;
-        headers_of(self.encodings, self.batch, self.record)
-    }
-
-    fn property(&mut self, name: &str) -> Option<String> {
-        self.was_asked = true;
-        self.encoding()?.property(self.batch.head(self.record), name)
-    }
 }
 
 /// The user's headers of a message.
@@ -104,12 +48,38 @@ pub(super) fn headers_of(encodings: Encodings, batch: &Batch, record: &Record) -
 }
 
 impl Dispatcher {
+    /// The message at `record` of `batch`, for routing.
+    pub(super) fn routed<'m>(&self, batch: &'m Batch, record: u32) -> Routed<'m> {
+        let (encodings, filters) = (self.options.encodings, self.options.filters);
+        Readers { encodings, filters }.message(batch, record)
+    }
+
+    /// Ends the routing of a message that has reached `queues`, and returns the marks of its copies.
+    pub(super) fn end_routing(&mut self, message: Routed<'_>, queues: &[QueueId]) -> Marks {
+        self.budget.add_steps(message.steps());
+        queues.iter().for_each(|queue| self.ensure_policies(*queue));
+        if self.logs_attributes { message.into_marks() } else { Marks::default() }
+    }
+
     /// Adds the queues that a message goes to to `queues`, none if it is refused or a duplicate.
     pub(super) fn route(
+        &mut self,
+        vhost: &Arc<str>,
+        batch: &Batch,
+        record: usize,
+        queues: &mut Vec<QueueId>,
+    ) -> Route {
+        let mut message = self.routed(batch, record as u32);
+        let route = self.find_route(vhost, batch, &batch.records[record], &mut message, queues);
+        Route { len: message.alike() as usize, marks: self.end_routing(message, queues), ..route }
+    }
+
+    fn find_route(
         &self,
         vhost: &Arc<str>,
         batch: &Batch,
         record: &Record,
+        message: &mut Routed<'_>,
         queues: &mut Vec<QueueId>,
     ) -> Route {
         let exchange = batch.exchange(record);
@@ -127,10 +97,11 @@ impl Dispatcher {
                 Ok(entrance) => entrance,
             };
             route.retain_at = RetainTarget::of(vhost, def, batch.routing_key(record), record.flags);
-            route.is_individual = route.retain_at.is_some();
+            if route.retain_at.is_some() || dedup.is_some() {
+                message.set_apart();
+            }
             delays = def.delayed;
             if let Some(options) = dedup {
-                route.is_individual = true;
                 route.dedup = self.dedup_key(options, batch, record).map(|key| DedupEntry {
                     window: DedupScope::Exchange {
                         vhost: Arc::clone(vhost),
@@ -149,18 +120,15 @@ impl Dispatcher {
             }
         }
         let key = batch.routing_key(record);
-        let mut properties = LazyProperties::of(self.options.encodings, batch, record);
-        let is_delayed = Self::is_delayed_by_vhost(record, &mut properties, delays);
+        let is_delayed = Self::is_delayed_by_vhost(record, message, delays);
         let find = if is_delayed { Topology::route_now } else { Topology::route };
         let result = if record.flags.has(RecordFlags::MORE_KEYS) {
-            route.is_individual = true;
-            let more = properties.more_keys();
+            let more = message.more_keys();
             let keys: Vec<&str> = std::iter::once(key).chain(more.iter().map(|k| &**k)).collect();
-            find(&self.topology, vhost, exchange, &keys, &mut properties, queues)
+            find(&self.topology, vhost, exchange, &keys, message, queues)
         } else {
-            find(&self.topology, vhost, exchange, &[key], &mut properties, queues)
+            find(&self.topology, vhost, exchange, &[key], message, queues)
         };
-        route.is_individual |= properties.was_asked;
         if result.is_err() {
             return route.refused(PublishRefusal::NoExchange);
         }

@@ -4,6 +4,7 @@ use isthmus_model::{Candidate, Encodings, Sequence, SharedFilter, Time};
 
 use super::deliver::outbox_cost;
 use super::owners::Owners;
+use super::ranges::Ranges;
 use crate::MessageRun;
 use crate::groups::group_of;
 
@@ -39,6 +40,8 @@ pub(super) struct Allowance {
 pub(super) struct Scan<'c> {
     /// What the consumer wants; `None` for everything.
     pub(super) filter: Option<&'c SharedFilter>,
+    /// Messages that it does not want again.
+    pub(super) declined: Option<&'c Ranges>,
     /// Where groups stay with their consumers: who has which, and the consumer's number.
     pub(super) groups: Option<(&'c Owners, u64, Encodings)>,
     /// Whether the messages may have been delivered before.
@@ -90,6 +93,9 @@ impl Scan<'_> {
         let may_expire = run.first + u64::from(offset) < self.expires_below;
         if may_expire && run.expires_at(offset, self.ttl_ms) <= self.now {
             return (Verdict::Expired, 1);
+        }
+        if self.declined.is_some_and(|all| all.contains(run.first + u64::from(offset))) {
+            return (Verdict::Leave, 1);
         }
         let record = &run.batch.records[(run.record + offset) as usize];
         if let Some((owners, consumer, encodings)) = self.groups
@@ -162,6 +168,7 @@ mod tests {
         let scan = Scan {
             filter: Some(&filter),
             groups: None,
+            declined: None,
             redelivered: false,
             expires_below: 0,
             ttl_ms: Some(1),
@@ -183,6 +190,7 @@ mod tests {
         let scan = Scan {
             filter: None,
             groups: None,
+            declined: None,
             redelivered: false,
             expires_below: 4,
             ttl_ms: Some(10),

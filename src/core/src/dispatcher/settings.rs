@@ -84,7 +84,7 @@ impl Dispatcher {
         let all_at_once = self.sessions.get(&session).is_none_or(|s| s.closing);
         while let Some(id) = deletion.queues.pop() {
             if self.queues.get(&id).is_some_and(|queue| queue.vhost == deletion.name) {
-                if !all_at_once && self.unbind_some_of_queue(id) {
+                if !all_at_once && self.die_in_part(id) {
                     deletion.queues.push(id);
                 } else {
                     self.remove_queue(id);
@@ -110,6 +110,7 @@ impl Dispatcher {
             self.report_with_next(change);
             self.windows.forget_exchanges_of(name);
             self.forget_clients_of(name);
+            self.two_phase.forget_vhost(name);
             self.retained.forget_vhost(name);
             self.exchange_figures.forget_vhost(name);
             self.proposals.after_next(Effect::ForgetPolicies { vhost });

@@ -176,7 +176,21 @@ impl Dispatcher {
     }
 
     fn settle_checkout(&mut self, ledger: &Ledger, id: QueueId, c: &Checkout, outcome: Outcome) {
-        let (first, len) = (c.first, u64::from(c.len));
+        if matches!(outcome, Outcome::Modify { undeliverable_here: true, .. }) {
+            self.decline(c);
+        }
+        self.settle_range(ledger, id, c.first, c.len.into(), outcome);
+    }
+
+    /// Settles messages that are neither ready, hidden nor checked out any more.
+    pub(super) fn settle_range(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        first: Sequence,
+        len: u64,
+        outcome: Outcome,
+    ) {
         if outcome != Outcome::Accept {
             self.budget.add_steps(1);
         }

@@ -201,7 +201,7 @@ impl Dispatcher {
             prefetch: match consumer.credit {
                 Credit::Window { limit, .. } => limit,
                 Credit::Explicit { credit, .. } => Some(credit),
-                Credit::Unlimited => None,
+                Credit::UpTo { .. } | Credit::Unlimited => None,
             },
             priority: consumer.priority,
             unacked: consumer.unsettled,

@@ -1,12 +1,11 @@
 //! Queues with strict groups: nobody gets a message while an earlier one of its group is away.
 
-use isthmus_model::{AttachMode, Candidate, DeathReason, QueueId, Sequence};
+use isthmus_model::{Candidate, DeathReason, QueueId, Sequence};
 
 use super::Dispatcher;
-use super::choose::{Served, Turn};
+use super::choose::Turn;
 use super::deliver::outbox_cost;
 use super::figures::count_delivery;
-use super::scan::Allowance;
 use super::takes::{Found, Search};
 use crate::groups::group_of;
 use crate::{Ledger, MessageRun, Part};
@@ -23,7 +22,7 @@ const OFFERED_MAX: usize = 2000;
 impl Dispatcher {
     /// Looks at the groups of messages that came in, as far as there is room. Returns whether that is all:
     /// if not, a page must be read first, or the turn has done enough, and the queue is served again.
-    fn look_at_groups(&mut self, ledger: &Ledger, id: QueueId) -> bool {
+    pub(super) fn look_at_groups(&mut self, ledger: &Ledger, id: QueueId) -> bool {
         loop {
             let Some(queue) = self.queues.get(&id) else { return true };
             let Some(groups) = queue.ready.groups().filter(|groups| groups.has_room()) else {
@@ -74,58 +73,8 @@ impl Dispatcher {
         Some(records.iter().map(|record| group_of(encodings, &run.batch, record)).collect())
     }
 
-    /// Delivers from a queue with strict groups.
-    pub(super) fn serve_groups(&mut self, ledger: &Ledger, id: QueueId) -> Served {
-        self.wake_choosing(id);
-        let looks_end = self.budget.looks() + self.budget.looks_of_queue;
-        // Consumers that got nothing keep their turns: what is available changes with every settlement.
-        let mut waiting = Vec::new();
-        let served = loop {
-            if self.has_gathered_enough() {
-                break Served::Enough;
-            }
-            if !self.expire_front(ledger, id) || !self.look_at_groups(ledger, id) {
-                break if self.has_gathered_enough() { Served::Enough } else { Served::Fully };
-            }
-            let Some(queue) = self.queues.get(&id) else { return Served::Fully };
-            let has_available = queue.ready.groups().is_some_and(|groups| !groups.is_empty());
-            if queue.ready.is_empty() || (!has_available && !queue.ready.is_chosen_from()) {
-                break Served::Fully;
-            }
-            if self.budget.looks() >= looks_end {
-                break Served::InPart;
-            }
-            let Some((key, credit, room)) = self.next_consumer(id) else { break Served::Fully };
-            let shows = self.consumers[key].mode == AttachMode::Browse;
-            let turn = if shows {
-                let looks = looks_end - self.budget.looks();
-                let allowance = Allowance { messages: credit.into(), bytes: room, looks };
-                self.choose(ledger, id, key, allowance)
-            } else {
-                self.deliver_groups(ledger, id, key, credit, room)
-            };
-            if turn == Turn::Used {
-                continue;
-            }
-            let consumer = &mut self.consumers[key];
-            let priority = consumer.priority;
-            consumer.has_seen_all = turn == Turn::HasSeenAll;
-            consumer.has_turn = !(shows && consumer.has_seen_all);
-            if consumer.has_turn {
-                waiting.push((priority, key));
-            }
-            if let Some(queue) = self.queues.get_mut(&id) {
-                queue.turns.take_back(priority);
-            }
-        };
-        if let Some(queue) = self.queues.get_mut(&id) {
-            waiting.into_iter().for_each(|(priority, key)| queue.turns.push(priority, key));
-        }
-        served
-    }
-
     /// Delivers to one consumer what is available.
-    fn deliver_groups(
+    pub(super) fn deliver_groups(
         &mut self,
         ledger: &Ledger,
         id: QueueId,
@@ -148,7 +97,7 @@ impl Dispatcher {
                 count_delivery(&mut self.counters, queue, consumer, len, redelivered);
             }
             self.spend_credit(key, run.len, cost);
-            self.send_delivery(id, key, redelivered, run, cost);
+            self.send_delivery(ledger, id, key, redelivered, run, cost);
         }
         Turn::Used
     }
@@ -238,7 +187,11 @@ impl Dispatcher {
         let may_expire = queue.can_expire && first < queue.new_from;
         let is_over = |at: u32| may_expire && run.expires_at(at, ttl_ms) <= now;
         let filter = consumer.and_then(|key| self.consumers[key].filter.as_ref());
+        let declined = consumer.and_then(|key| self.consumers[key].declined.as_deref());
         let wants = |at: u32| {
+            if declined.is_some_and(|all| all.contains(first + u64::from(at))) {
+                return false;
+            }
             filter.is_none_or(|filter| {
                 let record = &run.batch.records[(run.record + at) as usize];
                 filter.0.wants(&Candidate {

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use isthmus_model::binding::MARK;
 use isthmus_model::{
-    BindingDef, Command, CommandError, Destination, Lifetime, QueueDef, QueueId,
+    BindingDef, Command, CommandError, Destination, ExchangeKind, Lifetime, QueueDef, QueueId,
     REPLY_QUEUE_PREFIX, Reply, SessionId, SettingKey, SettingKind, SharedOptions, Table, Token,
     TopologyChange,
 };
@@ -12,10 +13,11 @@ use super::Dispatcher;
 use super::attributes::after_changes;
 use super::commands::{GoesOn, Request};
 use super::definitions::is_of_definitions;
+use super::formats::check_newest;
 use super::queue::Queue;
 use crate::codec::LEVELS_MAX;
 use crate::dedup::{DedupOptions, DedupScope};
-use crate::topology::{Declared, DeclaredQueue, Removed, TopologyError, holding_queue};
+use crate::topology::{Declared, DeclaredQueue, Removed, TopologyError, has_filter, holding_queue};
 use crate::{Fact, Ledger};
 
 /// About how many bytes a declaration has in the log.
@@ -27,6 +29,9 @@ const GENERATED_PREFIX: &str = "amq.gen-";
 /// Bindings with which a queue or an exchange is deleted at once. If it has more, others need not wait
 /// for all of them: the rest is removed before, in several turns.
 const BINDINGS_AT_ONCE: usize = 200;
+
+/// The longest mark of a binding, in bytes.
+const MARK_BYTES_MAX: usize = 1024;
 
 /// Steps that the removal of a binding counts for.
 const UNBINDING_STEPS: u64 = 4;
@@ -108,8 +113,15 @@ impl Dispatcher {
                 self.fill_in_queue_type(ledger, vhost, &mut def);
                 self.make_queue(ledger, vhost, GENERATED_PREFIX, def)
             }
-            TopologyChange::DeclareQueue(mut def)
-            | TopologyChange::DeclareQueueFor { mut def, .. } => {
+            TopologyChange::DeclareQueueFor { mut def, .. } => {
+                self.fill_in_queue_type(ledger, vhost, &mut def);
+                let reply = self.declare_queue(ledger, vhost, def, Declarer::Client)?;
+                if let Reply::Queue { name, is_new: true, .. } = &reply {
+                    self.make_sticky(self.topology.queue(vhost, name)?.id);
+                }
+                Ok(reply)
+            }
+            TopologyChange::DeclareQueue(mut def) => {
                 self.fill_in_queue_type(ledger, vhost, &mut def);
                 self.declare_queue(ledger, vhost, def, Declarer::Client)
             }
@@ -170,9 +182,20 @@ impl Dispatcher {
                 }
                 Ok(Reply::Ok)
             }
+            // Permissions are checked before a command comes here.
+            TopologyChange::Check(_) => Ok(Reply::Ok),
+            TopologyChange::FindQueues { .. } => unreachable!("a search is a request of its own"),
+            TopologyChange::LookUpBindings(def) => {
+                self.check_destination(id, &def)?;
+                let found = self.topology.bindings_to(vhost, &def.destination)?;
+                let found =
+                    found.filter(|b| b.source == def.source && b.routing_key == def.routing_key);
+                Ok(Reply::Bindings(found.map(|b| b.arguments.clone()).collect()))
+            }
             TopologyChange::Bind(def) => {
                 check_nesting(&def.arguments)?;
                 self.check_destination(id, &def)?;
+                self.check_rule(ledger, vhost, &def)?;
                 let declared = self.topology.bind(vhost, &def)?;
                 if declared == Declared::New && self.topology.is_durable(vhost, &def)? {
                     let vhost = Arc::clone(vhost);
@@ -236,7 +259,16 @@ impl Dispatcher {
     fn unbind_some(&mut self, id: SessionId, vhost: &Arc<str>, change: &TopologyChange) -> bool {
         let all_at_once = self.sessions.get(&id).is_none_or(|s| s.closing);
         let end = self.end_to_delete(id, vhost, change).filter(|_| !all_at_once);
-        end.is_some_and(|end| self.unbind_some_of(vhost, &end))
+        let Some(end) = end else { return false };
+        let Destination::Queue(name) = &end else { return self.unbind_some_of(vhost, &end) };
+        let Ok(queue) = self.topology.queue(vhost, name).map(|entry| entry.id) else {
+            return false;
+        };
+        let goes_on = self.die_in_part(queue);
+        if goes_on {
+            self.deleting.insert(queue);
+        }
+        goes_on
     }
 
     /// Removes some of the bindings of a queue that is going to be deleted, if it has very many. Returns
@@ -285,7 +317,8 @@ impl Dispatcher {
                 let queue = self.queues.get(&entry.id)?;
                 let is_refused = (*if_unused && !queue.consumers.is_empty())
                     || (*if_empty && !queue.ready.is_empty());
-                (!is_refused).then(|| Destination::Queue(Arc::clone(&entry.def.name)))
+                (!is_refused || self.dying.contains(&entry.id))
+                    .then(|| Destination::Queue(Arc::clone(&entry.def.name)))
             }
             // One with a reserved name is not deleted, nor one that is used if that matters.
             TopologyChange::DeleteExchange { name, if_unused: false }
@@ -296,6 +329,32 @@ impl Dispatcher {
             }
             _ => None,
         }
+    }
+
+    /// Refuses a filter or a mark that is wrong, or that another leader would ignore.
+    fn check_rule(
+        &self,
+        ledger: &Ledger,
+        vhost: &str,
+        def: &BindingDef,
+    ) -> Result<(), CommandError> {
+        let mark = def.arguments.get(MARK);
+        if mark.is_none() && !has_filter(def) {
+            return Ok(());
+        }
+        if mark.is_some_and(|mark| mark.as_str().is_none_or(|mark| mark.len() > MARK_BYTES_MAX)) {
+            let text =
+                format!("invalid arg '{MARK}': it must be text of up to {MARK_BYTES_MAX} bytes");
+            return Err(CommandError::Precondition(text));
+        }
+        if self.topology.exchange(vhost, &def.source)?.kind == ExchangeKind::ConsistentHash {
+            let text = "bindings of a consistent hash exchange cannot have filters";
+            return Err(CommandError::Precondition(text.to_owned()));
+        }
+        if mark.is_some() || self.topology.is_durable(vhost, def)? {
+            check_newest(ledger, "filters on bindings")?;
+        }
+        self.options.filters.compile(&def.arguments).map(drop).map_err(CommandError::Precondition)
     }
 
     fn check_destination(&self, id: SessionId, def: &BindingDef) -> Result<(), CommandError> {
@@ -454,10 +513,12 @@ impl Dispatcher {
         let refused = |why| {
             Err(CommandError::Precondition(format!("queue '{name}' in vhost '{vhost}' {why}")))
         };
-        if if_unused && !queue.consumers.is_empty() {
+        // The conditions held when its deletion began.
+        let is_alive = !self.dying.contains(&id);
+        if is_alive && if_unused && !queue.consumers.is_empty() {
             return refused("in use");
         }
-        if if_empty && !queue.ready.is_empty() {
+        if is_alive && if_empty && !queue.ready.is_empty() {
             return refused("is not empty");
         }
         let messages = queue.ready.len();
@@ -469,6 +530,7 @@ impl Dispatcher {
     pub(super) fn remove_queue(&mut self, id: QueueId) {
         let Some(mut queue) = self.queues.remove(&id) else { return };
         self.counters.queues_deleted += 1;
+        self.deleting.remove(&id);
         self.dying.remove(&id);
         self.figures.forget(&mut queue, self.queues.len());
         let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
@@ -524,22 +586,28 @@ impl Dispatcher {
     /// Deletes a queue that nobody needs any more. If it has very many bindings, others need not wait for
     /// all of them: it is gone for everybody, and they are removed in several turns.
     pub(super) fn let_die(&mut self, id: QueueId) {
-        // If the leader fails meanwhile, the next one must know that the queue is dying: the session that
-        // held it may be gone from the log. Where the log cannot say so yet, all goes in one entry.
-        let is_durable = self.queues.get(&id).is_some_and(|queue| queue.is_durable());
-        if (!is_durable || self.logs_attributes) && self.unbind_some_of_queue(id) {
-            if self.dying.insert(id) {
-                self.log_dying(id);
-            }
-        } else {
+        if !self.die_in_part(id) {
             self.remove_queue(id);
         }
+    }
+
+    /// If a queue has very many bindings, removes some and marks it as dying. Returns false if it is to
+    /// be deleted at once instead.
+    pub(super) fn die_in_part(&mut self, id: QueueId) -> bool {
+        // If the leader fails meanwhile, the next one must finish the deletion, or the queue would stay
+        // with some bindings missing. Where the log cannot say so yet, all goes in one entry.
+        let is_durable = self.queues.get(&id).is_some_and(|queue| queue.is_durable());
+        let goes_on = (!is_durable || self.logs_attributes) && self.unbind_some_of_queue(id);
+        if goes_on && self.dying.insert(id) {
+            self.log_dying(id);
+        }
+        goes_on
     }
 
     /// Removes as many bindings of dying queues as one turn may.
     pub(super) fn go_on_dying(&mut self) {
         while !self.has_gathered_enough()
-            && let Some(id) = self.dying.first().copied()
+            && let Some(id) = self.dying.difference(&self.deleting).next().copied()
         {
             if !self.unbind_some_of_queue(id) {
                 self.remove_queue(id);

@@ -26,7 +26,7 @@ pub(super) struct Transaction {
     /// Bytes of heads and bodies in the batches, with something for each settlement.
     bytes: u64,
     /// Whether a command under it was refused: nothing of it takes effect.
-    is_spoiled: bool,
+    pub(super) is_spoiled: bool,
 }
 
 /// Bytes of a transaction at the most: it becomes one log entry, whose size is limited.
@@ -59,7 +59,7 @@ impl Transaction {
     }
 
     /// Gives up what was gathered: nothing of it takes effect.
-    fn spoil(&mut self) {
+    pub(super) fn spoil(&mut self) {
         *self = Transaction { bytes: self.bytes, is_spoiled: true, ..Transaction::default() };
     }
 
@@ -74,6 +74,30 @@ impl Transaction {
         self.grow(batch.payload_bytes(0, batch.records.len() as u32) + rest)?;
         if !self.is_spoiled {
             self.batches.push((token, batch));
+        }
+        Ok(())
+    }
+
+    /// What it publishes.
+    pub(super) fn batches(&self) -> impl Iterator<Item = &Arc<Batch>> {
+        self.batches.iter().map(|(_, batch)| batch)
+    }
+
+    /// Adds the work of another transaction, for a branch of a two-phase transaction.
+    ///
+    /// # Errors
+    /// As [`Transaction::grow`], and if the other has notes: they belong to one connection.
+    pub(super) fn append(&mut self, other: Transaction) -> Result<(), CommandError> {
+        self.grow(other.bytes)?;
+        if !other.notes.is_empty() {
+            self.spoil();
+            return Err(CommandError::Invalid("a two-phase transaction cannot hold notes".into()));
+        }
+        if self.is_spoiled || other.is_spoiled {
+            self.spoil();
+        } else {
+            self.batches.extend(other.batches);
+            self.settlements.extend(other.settlements);
         }
         Ok(())
     }
@@ -171,7 +195,7 @@ impl Dispatcher {
             Ok(transaction) => transaction,
             Err(error) => return self.answer(ledger, id, token, Err(error)),
         };
-        let refused = self.predict_refusals(id, gathered.batches.iter().map(|(_, b)| b));
+        let refused = self.predict_refusals(id, gathered.batches());
         // A session with notes learns what became of each message; for others, one refusal undoes
         // the whole transaction.
         if gathered.notes.is_empty() && !refused.is_empty() {
@@ -241,6 +265,19 @@ impl Dispatcher {
             Reply::Ok
         });
         self.answer(ledger, id, token, result);
+    }
+
+    /// Takes out what a transaction has gathered, and frees its id.
+    pub(super) fn end_transaction(
+        &mut self,
+        id: SessionId,
+        tx: TransactionId,
+    ) -> Result<Transaction, CommandError> {
+        let gathered = std::mem::take(self.transaction(id, tx)?);
+        if let Some(open) = self.sessions.get_mut(&id).and_then(|s| s.transactions.as_mut()) {
+            open.remove(&tx);
+        }
+        Ok(gathered)
     }
 
     /// An open transaction of a session.

@@ -12,7 +12,7 @@ use isthmus_model::{
 
 use super::Dispatcher;
 use super::commands::{GoesOn, Request};
-use super::deadletter::Origin;
+use super::deadletter::{Origin, Targets};
 use super::pages::Need;
 use crate::{Ledger, MessageRun, Part};
 
@@ -101,7 +101,8 @@ impl Dispatcher {
             for at in 0..run.len {
                 let (first, record) = (run.first + u64::from(at), run.record + at);
                 let one = MessageRun { first, record, len: 1, ..run.clone() };
-                self.move_message(from, &one, origin, vec![to], &annotations, None);
+                let targets = Targets { queues: vec![to], ..Targets::default() };
+                self.move_message(from, &one, origin, targets, &annotations, None);
                 count += 1;
             }
         }

@@ -195,7 +195,11 @@ impl Ledger {
             })
         });
         let facts = self.topology_facts().into_iter().chain(windows).chain(self.client_facts());
-        let facts = facts.chain(self.answer_facts());
+        let branches = self.branches.iter().map(|(key, branch)| Fact::Branch {
+            key: key.clone(),
+            branch: Some(Arc::clone(branch)),
+        });
+        let facts = facts.chain(self.answer_facts()).chain(branches);
         let mut facts = facts.chain(self.retained_facts()).chain(messages);
         std::iter::from_fn(move || {
             let mut entry = LogEntry { time, facts: Vec::new() };
@@ -209,6 +213,7 @@ impl Ledger {
                     Fact::Remember { keys, .. } => keys.len() as u64 * KEY_BYTES,
                     Fact::RememberAnswers { answers, .. } => answers.len() as u64 * ANSWER_BYTES,
                     Fact::Client { key, change } => client_bytes(key, change),
+                    Fact::Branch { branch: Some(branch), .. } => branch.bytes(),
                     Fact::Page(page) => u64::from(page.span),
                     Fact::Paged { gone: Some(bits), .. } => bits.len() as u64 * 8,
                     _ => 0,

@@ -52,7 +52,7 @@ pub struct Page {
 }
 
 /// Changes of messages since their page was written, which replace what the page says.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Over {
     /// Deliveries known to have failed.
     pub delivery_count: u32,
@@ -61,7 +61,7 @@ pub struct Over {
 }
 
 /// How messages were moved to another queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Moved {
     /// When, in log time.
     pub enqueued_at: Time,
@@ -71,7 +71,7 @@ pub struct Moved {
 
 /// Consecutive sequences of a queue whose messages are at consecutive positions of a page. Some may have
 /// been removed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct PagedRun {
     /// The first sequence.
     pub first: Sequence,

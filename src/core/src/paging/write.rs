@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use isthmus_model::{Encodings, NO_TTL, QueueId, RecordFlags, Sequence, Time};
+use isthmus_model::{Annotations, Encodings, NO_TTL, QueueId, RecordFlags, Sequence, Time};
 
 use super::{Column, Page, PageContent, PageKey, PagedRun};
 use crate::codec::{self, DecodeError};
@@ -29,7 +29,7 @@ pub struct Gathered {
 }
 
 /// A run as it was when its page was written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct WrittenRun {
     /// The first sequence.
     pub first: Sequence,
@@ -37,6 +37,8 @@ pub struct WrittenRun {
     pub len: u32,
     /// Deliveries known to have failed, as the page has it.
     pub delivery_count: u32,
+    /// The annotations, as the page has them.
+    pub annotations: Option<Arc<Annotations>>,
 }
 
 /// A page that is encoded and not stored yet.
@@ -84,7 +86,12 @@ impl Gathered {
         let groups = self.has_groups.then(|| groups_of(&runs, first, span, encodings));
         let written: Vec<WrittenRun> = runs
             .iter()
-            .map(|r| WrittenRun { first: r.first, len: r.len, delivery_count: r.delivery_count })
+            .map(|r| WrittenRun {
+                first: r.first,
+                len: r.len,
+                delivery_count: r.delivery_count,
+                annotations: r.annotations.clone(),
+            })
             .collect();
         let page = Page {
             key: PageKey::default(),
@@ -202,8 +209,7 @@ fn joins(a: &MessageRun, b: &MessageRun) -> bool {
     a.end() == b.first
         && a.batch.encoding == b.batch.encoding
         && a.delivery_count == b.delivery_count
-        && a.annotations.is_none()
-        && b.annotations.is_none()
+        && a.annotations == b.annotations
         && a.enqueued_at.0 / SAME_TIME_NS == b.enqueued_at.0 / SAME_TIME_NS
 }
 

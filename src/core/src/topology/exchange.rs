@@ -8,6 +8,7 @@ use super::bindings::{Binding, Bindings};
 use super::by_text::ByText;
 use super::hash::{self, Hash, HashOn, HashRoutes};
 use super::headers::HeaderRoutes;
+use super::rule::Rule;
 use super::targets::{Reached, Target, Targets};
 use super::trie::{self, Trie, WORDS_MAX};
 use super::{Message, TopologyError, headers};
@@ -135,8 +136,15 @@ impl Exchange {
         }
     }
 
+    /// `target`, behind the rule of its binding if that has one. A hash picks one binding and asks none.
+    fn with_rule(&self, binding: &Arc<Binding>, target: &Target) -> Target {
+        let rule = Rule::of(binding, target).filter(|_| !matches!(self.routes, Routes::Hash(..)));
+        rule.map_or_else(|| target.clone(), |rule| Target::Rule(Arc::new(rule)))
+    }
+
     /// Adds `binding`, which was checked and is not there yet, to `target`.
     pub(super) fn add(&mut self, binding: &Arc<Binding>, target: &Target) {
+        let target = &self.with_rule(binding, target);
         let def = &binding.def;
         match &mut self.routes {
             Routes::Implicit => unreachable!("the default exchange's bindings are refused"),
@@ -157,7 +165,8 @@ impl Exchange {
     }
 
     /// Removes `binding`, which is there, and leads to `target`.
-    pub(super) fn remove(&mut self, binding: &Binding, target: &Target) {
+    pub(super) fn remove(&mut self, binding: &Arc<Binding>, target: &Target) {
+        let target = &self.with_rule(binding, target);
         let def = &binding.def;
         match &mut self.routes {
             Routes::Implicit => unreachable!("the default exchange's bindings are refused"),
@@ -206,6 +215,13 @@ impl Exchange {
                     }
                 };
                 routes.reach(hash, reached);
+            }
+        }
+        if !reached.rules.is_empty() {
+            for rule in std::mem::take(&mut reached.rules) {
+                if message.properties.follows(rule) {
+                    reached.add(&rule.target);
+                }
             }
         }
     }

@@ -105,7 +105,7 @@ fn followed(
 ) -> Vec<BindingDef> {
     let (mut queues, mut exchanges) = (Vec::new(), Vec::new());
     {
-        let mut reached = Reached { queues: &mut queues, exchanges: Vec::new(), any: false };
+        let mut reached = Reached::new(&mut queues);
         exchange.reach(message, &mut reached);
         exchanges.append(&mut reached.exchanges);
     }
@@ -143,7 +143,7 @@ fn leads_alone(
     let mut alone = Exchange::new(def.clone());
     alone.add(binding, target);
     let mut queues = Vec::new();
-    let mut reached = Reached { queues: &mut queues, exchanges: Vec::new(), any: false };
+    let mut reached = Reached::new(&mut queues);
     alone.reach(message, &mut reached);
     let is_exchange_reached = !reached.exchanges.is_empty();
     is_exchange_reached || !queues.is_empty()

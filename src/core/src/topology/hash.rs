@@ -194,11 +194,7 @@ impl HashRoutes {
             several => several.iter().filter_map(best_of).max_by(weigh),
         };
         let Some((_, _, candidate)) = best else { return };
-        reached.any = true;
-        match &candidate.target {
-            Target::Queue(id) => reached.queues.push(*id),
-            Target::Exchange(name) => reached.exchanges.push(name),
-        }
+        reached.add(&candidate.target);
     }
 }
 

@@ -14,6 +14,7 @@
 //! | `vhost` | both ends of every binding, and what goes with what when something is removed |
 //! | `exchange` | which structure each kind of exchange routes with |
 //! | `explain` | why a message goes where it goes |
+//! | `rule` | bindings with a filter or a mark |
 //! | `holding` | which messages are delayed, and where they wait |
 //! | `trie`, `headers`, `hash`, `targets` | those structures |
 //! | `bindings`, `by_text`, `tree` | sets of bindings, maps by name, and the map that they and `targets` are made of |
@@ -28,6 +29,7 @@ mod explain;
 mod hash;
 mod headers;
 mod holding;
+mod rule;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -43,6 +45,9 @@ use rpds::HashTrieMapSync;
 
 pub use error::{ResourceKind, TopologyError};
 pub use explain::Step;
+pub use rule::Rule;
+pub(crate) use rule::has_filter;
+pub(crate) use trie::KeyPattern;
 pub use trie::WORDS_MAX;
 pub(crate) use values::write_value;
 use vhost::{Declarer, VirtualHost};
@@ -58,6 +63,11 @@ pub trait Properties {
 
     /// The property called so ([`Encoding::property`](isthmus_model::Encoding::property)).
     fn property(&mut self, name: &str) -> Option<String>;
+
+    /// Whether it follows a binding that has a filter or a mark, and whose key matches.
+    fn follows(&mut self, _rule: &Rule) -> bool {
+        true
+    }
 }
 
 /// Headers alone.
@@ -146,6 +156,7 @@ pub struct Topology {
     vhosts: HashTrieMapSync<Arc<str>, VirtualHost>,
     /// Grows with every change, and with some attempts that change nothing.
     revision: u64,
+    has_had_filters: bool,
 }
 
 impl Topology {
@@ -301,7 +312,18 @@ impl Topology {
     /// [`TopologyError::TooManyWords`]. Whether the session may use the queue is for
     /// [`Topology::queue_for`] to say.
     pub fn bind(&mut self, vhost: &str, binding: &BindingDef) -> Result<Declared, TopologyError> {
+        self.has_had_filters |= has_filter(binding);
         self.vhost_mut(vhost)?.bind(binding)
+    }
+
+    /// False if no binding has ever had a filter.
+    pub fn has_had_filters(&self) -> bool {
+        self.has_had_filters
+    }
+
+    /// Whether a binding of a virtual host has a filter.
+    pub(crate) fn has_filters(&self, vhost: &str) -> bool {
+        self.vhosts.get(vhost).is_some_and(|vhost| vhost.filters > 0)
     }
 
     /// Removes a binding; if it is not there, nothing.

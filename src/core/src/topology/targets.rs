@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_model::QueueId;
-use rpds::RedBlackTreeMapSync;
 
+use super::rule::Rule;
 use super::tree::Tree;
 
 /// Where a binding leads, with a queue's name resolved.
@@ -12,6 +12,8 @@ use super::tree::Tree;
 pub(super) enum Target {
     Queue(QueueId),
     Exchange(Arc<str>),
+    /// One of the others, for messages that follow this rule.
+    Rule(Arc<Rule>),
 }
 
 /// The destinations of some bindings, each with how many of the bindings lead there: several may
@@ -19,21 +21,21 @@ pub(super) enum Target {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Targets {
     queues: QueueCounts,
-    /// `None` where there is none, as nearly everywhere.
-    exchanges: Option<Arc<ExchangeCounts>>,
+    /// Exchanges and rules; `None` where there is none, as nearly everywhere.
+    others: Option<Arc<Tree<Target, u32>>>,
 }
-
-type ExchangeCounts = RedBlackTreeMapSync<Arc<str>, u32>;
 
 impl Targets {
     /// Counts one binding more to `target`.
     pub(super) fn add(&mut self, target: &Target) {
         match target {
             Target::Queue(id) => self.queues.add(*id),
-            Target::Exchange(name) => {
-                let exchanges = Arc::make_mut(self.exchanges.get_or_insert_default());
-                let count = exchanges.get(name).copied().unwrap_or(0);
-                exchanges.insert_mut(name.clone(), count + 1);
+            Target::Exchange(_) | Target::Rule(_) => {
+                let others = Arc::make_mut(self.others.get_or_insert_default());
+                match others.get_mut(|each| each.cmp(target)) {
+                    Some(count) => *count += 1,
+                    None => others.insert(target.clone(), 1),
+                }
             }
         }
     }
@@ -45,18 +47,16 @@ impl Targets {
     pub(super) fn remove(&mut self, target: &Target) {
         match target {
             Target::Queue(id) => self.queues.remove(*id),
-            Target::Exchange(name) => {
-                let exchanges = Arc::make_mut(self.exchanges.get_or_insert_default());
-                match exchanges.get(name) {
-                    None => panic!("no binding to exchange '{name}' was counted"),
-                    Some(1) => drop(exchanges.remove_mut(name)),
-                    Some(count) => {
-                        let count = count - 1;
-                        exchanges.insert_mut(name.clone(), count);
-                    }
+            Target::Exchange(_) | Target::Rule(_) => {
+                let others = Arc::make_mut(self.others.get_or_insert_default());
+                let count = others.get_mut(|each| each.cmp(target));
+                let Some(count) = count else { panic!("no binding to {target:?} was counted") };
+                *count -= 1;
+                if *count == 0 {
+                    others.remove(|each| each.cmp(target));
                 }
-                if exchanges.is_empty() {
-                    self.exchanges = None;
+                if others.is_empty() {
+                    self.others = None;
                 }
             }
         }
@@ -64,7 +64,7 @@ impl Targets {
 
     /// Whether no binding is counted.
     pub(super) fn is_empty(&self) -> bool {
-        self.queues.is_empty() && self.exchanges.is_none()
+        self.queues.is_empty() && self.others.is_none()
     }
 
     /// Adds all of them to `reached`.
@@ -73,10 +73,8 @@ impl Targets {
             reached.any = true;
             self.queues.collect(reached.queues);
         }
-        // Not even an iterator is made where there is nothing, as nearly always: it allocates.
-        if let Some(exchanges) = &self.exchanges {
-            reached.any = true;
-            reached.exchanges.extend(exchanges.keys().map(|name| &**name));
+        if let Some(others) = &self.others {
+            others.for_each(|(target, _)| reached.add(target));
         }
     }
 }
@@ -89,6 +87,25 @@ pub(super) struct Reached<'t, 'o> {
     pub(super) exchanges: Vec<&'t str>,
     /// Whether anything at all was reached since this was last cleared.
     pub(super) any: bool,
+    /// Rules that are still to be asked.
+    pub(super) rules: Vec<&'t Rule>,
+}
+
+impl<'t, 'o> Reached<'t, 'o> {
+    /// Nothing but what is in `queues`.
+    pub(super) fn new(queues: &'o mut Vec<QueueId>) -> Self {
+        Reached { queues, exchanges: Vec::new(), any: false, rules: Vec::new() }
+    }
+
+    /// Adds one target.
+    pub(super) fn add(&mut self, target: &'t Target) {
+        match target {
+            Target::Queue(id) => self.queues.push(*id),
+            Target::Exchange(name) => self.exchanges.push(name),
+            Target::Rule(rule) => return self.rules.push(rule),
+        }
+        self.any = true;
+    }
 }
 
 /// A persistent set of queues with counts: what a fanout runs over. A single queue, which is all

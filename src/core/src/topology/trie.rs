@@ -8,6 +8,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use isthmus_model::QueueId;
+
+use super::TopologyError;
 use super::by_text::ByText;
 use super::targets::{Reached, Target, Targets};
 
@@ -235,6 +238,28 @@ impl Trie {
     pub(super) fn reach<'t>(&'t self, key: &str, reached: &mut Reached<'t, '_>) {
         let mut search = Search { reached, entered: HashSet::new(), nested: false };
         search.visit(&self.root, (!key.is_empty()).then_some(key));
+    }
+}
+
+/// One binding key, to compare names with.
+#[derive(Debug)]
+pub(crate) struct KeyPattern(Trie);
+
+impl KeyPattern {
+    pub(crate) fn new(key: &str) -> Result<KeyPattern, TopologyError> {
+        let words = words(key);
+        if words > WORDS_MAX {
+            return Err(TopologyError::TooManyWords { words });
+        }
+        let mut trie = Trie::default();
+        trie.add(key, &Target::Queue(QueueId(0)));
+        Ok(KeyPattern(trie))
+    }
+
+    pub(crate) fn matches(&self, name: &str) -> bool {
+        let mut queues = Vec::new();
+        self.0.reach(name, &mut Reached::new(&mut queues));
+        !queues.is_empty()
     }
 }
 

@@ -11,6 +11,7 @@ use super::by_text::ByText;
 use super::equivalence;
 use super::exchange::{self, Exchange};
 use super::holding::{HOLDING_PREFIX, delay_ms, holding_queue};
+use super::rule::has_filter;
 use super::targets::{Reached, Target};
 use super::{Declared, DeclaredQueue, Message, QueueEntry, Removed, ResourceKind, TopologyError};
 
@@ -42,6 +43,8 @@ pub(super) struct VirtualHost {
     queues: ByText<Queue>,
     /// How many queues there are without those that hold what exchanges delay.
     visible: usize,
+    /// How many bindings have a filter.
+    pub(super) filters: usize,
 }
 
 impl VirtualHost {
@@ -50,7 +53,13 @@ impl VirtualHost {
         for exchange in Exchange::predeclared() {
             exchanges.insert_mut(exchange.def.name.clone(), exchange);
         }
-        VirtualHost { name: name.into(), exchanges, queues: ByText::default(), visible: 0 }
+        VirtualHost {
+            name: name.into(),
+            exchanges,
+            queues: ByText::default(),
+            visible: 0,
+            filters: 0,
+        }
     }
 
     pub(super) fn exchange(&self, name: &str) -> Result<&Exchange, TopologyError> {
@@ -289,13 +298,14 @@ impl VirtualHost {
     fn attach(&mut self, binding: &Arc<Binding>, target: &Target) {
         let source = self.exchanges.get_mut(&binding.def.source).expect("the source was resolved");
         source.add(binding, target);
+        self.filters += usize::from(has_filter(&binding.def));
         self.inbound_mut(&binding.def.destination).insert(binding.clone());
     }
 
     /// Removes `binding` from both of its ends and notes it, if it is there.
     fn detach(&mut self, binding: &Binding, removed: &mut Removed) -> bool {
         let Some(source) = self.exchanges.get(&binding.def.source) else { return false };
-        let Some(kept) = source.outbound.get(binding) else { return false };
+        let Some(kept) = source.outbound.get(binding).cloned() else { return false };
         let def = kept.def.clone();
         let target = match &def.destination {
             Destination::Queue(name) => {
@@ -304,7 +314,8 @@ impl VirtualHost {
             Destination::Exchange(name) => Target::Exchange(name.clone()),
         };
         let source = self.exchanges.get_mut(&def.source).expect("it was just found");
-        source.remove(binding, &target);
+        source.remove(&kept, &target);
+        self.filters -= usize::from(has_filter(&def));
         let was_there = self.inbound_mut(&def.destination).remove(binding);
         assert!(was_there, "a binding is at both of its ends");
         removed.bindings.push(def);
@@ -371,7 +382,7 @@ impl VirtualHost {
         if start.is_own && !message.is_own {
             return Err(self.not_found(ResourceKind::Exchange, exchange));
         }
-        let mut reached = Reached { queues: out, exchanges: Vec::new(), any: false };
+        let mut reached = Reached::new(out);
         self.follow(start, message, &mut reached);
         if !reached.exchanges.is_empty() {
             let mut visited = HashSet::from([exchange]);

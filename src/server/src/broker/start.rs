@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isthmus_broker::cluster::SingleOptions;
 use isthmus_broker::storage::{self, LogOptions, RealStorage, SharedStorage, Threads};
 use isthmus_broker::{BrokerOptions, Combining, PagingOptions, RecoveryError, ScrubOptions};
-use isthmus_contract::model::Encodings;
+use isthmus_contract::model::{BindingFilters, Encodings, binding};
 
 use crate::cluster::Peers;
 use crate::config::Config;
@@ -23,6 +23,10 @@ const PAGE_FILE_BYTES: u64 = 32 << 20;
 
 /// Messages of durable queues may take this part of the memory limit: a fourth.
 const CACHE_OF_MEMORY: u64 = 4;
+
+/// The languages of filters on bindings.
+const FILTERS: BindingFilters =
+    BindingFilters(&[(binding::SELECTOR, isthmus_selector::binding_filter)]);
 
 /// Why the broker cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -94,6 +98,7 @@ pub(super) fn start(
         storage,
         node: SingleOptions { log: log.clone(), ..SingleOptions::default() },
         encodings,
+        filters: FILTERS,
         authenticate: users.logins.clone(),
         on_settings: users.follow(),
         vhosts: vec![config.amqp.default_vhost.clone()],

@@ -87,6 +87,10 @@ fn changed(action: Action, definition: &Definition) -> Changed {
                 SettingKind::VhostProperties => "vhost_properties",
                 SettingKind::KeyRing => "key_ring",
                 SettingKind::AccessKey => "access_key",
+                SettingKind::Topic => "topic",
+                SettingKind::Subscription => "subscription",
+                SettingKind::IdentityPolicy => "identity_policy",
+                SettingKind::Role => "role",
                 SettingKind::Parameter
                 | SettingKind::GlobalParameter
                 | SettingKind::ComponentParameter => "parameter",

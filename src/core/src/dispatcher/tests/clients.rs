@@ -1,8 +1,9 @@
 //! Lasting sessions: opening, taking over, expiry and notes.
 
 use isthmus_model::{
-    Command, ExchangeKind, ManageOp, NEVER_EXPIRES, NOTE_KEY_BYTES_MAX, NOTE_VALUE_BYTES_MAX, Note,
-    NotesOf, OpenSession, Overflow, Token, TopologyChange, TransactionId, Will,
+    Command, ExchangeKind, IfOpen, ManageOp, NEVER_EXPIRES, NOTE_KEY_BYTES_MAX,
+    NOTE_VALUE_BYTES_MAX, Note, NotesOf, OpenSession, Overflow, Token, TopologyChange,
+    TransactionId, Will,
 };
 
 use super::rig::*;
@@ -19,6 +20,7 @@ pub(super) fn lasting(client: &str) -> OpenSession {
         clean: false,
         expiry_ms: HOUR_MS,
         will: None,
+        if_open: IfOpen::TakeOver,
     }
 }
 

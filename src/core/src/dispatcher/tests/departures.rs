@@ -244,3 +244,20 @@ fn virtual_host_with_many_queues_is_deleted_in_several_turns() {
     rig.crash();
     assert_eq!(rig.dispatcher.queue_totals().queues, 0);
 }
+
+#[test]
+fn the_next_leader_finishes_a_deletion_that_has_removed_some_bindings() {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    rig.declare("anna", queue("q"));
+    for n in 0..1000 {
+        rig.bind("anna", "amq.direct", &n.to_string(), "q");
+    }
+    rig.run();
+    rig.delete("anna", "q");
+    assert!(rig.propose() && rig.commit());
+    assert!((1..1000).contains(&rig.ledger.topology().binding_count(VHOST, "amq.direct")));
+    rig.crash();
+    rig.run();
+    assert!(rig.find_status("q").is_none());
+}

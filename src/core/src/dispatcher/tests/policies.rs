@@ -153,3 +153,25 @@ fn patterns_that_backtrack_are_compared_with_few_queues_in_a_turn() {
     rig.run();
     assert_eq!(with_policy(&rig), QUEUES);
 }
+
+#[test]
+fn a_new_leader_matches_queues_over_several_turns_and_each_before_its_use() {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    for n in 0..3000 {
+        rig.declare("anna", queue(&format!("q{n}")));
+    }
+    let full = table(&[("max-length", Value::Int(1)), ("overflow", text("reject-publish"))]);
+    rig.set("anna", SettingKind::Policy, "p", Some(policy("^q", full)));
+    rig.run();
+    rig.crash();
+    let limited = |rig: &Rig| {
+        rig.dispatcher.queues.values().filter(|q| q.options().length_max.is_some()).count()
+    };
+    assert!(limited(&rig) < 1000);
+    rig.open("anna");
+    let token = rig.publish("anna", numbered("q2999", 2));
+    rig.run();
+    assert_eq!(rig.heard("anna"), [format!("done {token} save 1 Full")]);
+    assert_eq!(limited(&rig), 3000);
+}

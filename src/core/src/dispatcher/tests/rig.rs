@@ -28,7 +28,7 @@ pub(super) const VHOST: &str = "/";
 /// The exchange for announcements of the broker itself.
 pub(super) const OWN_EXCHANGE: &str = "amq.own";
 
-/// The user of all sessions.
+/// The default user of sessions.
 const USER: &str = "guest";
 
 /// Heads of messages in tests: fields apart by `;`, of which `+key` is one more routing key,
@@ -112,6 +112,7 @@ impl Rig {
     pub(super) fn with_outbox(outbox_bytes_max: u64) -> Rig {
         let options = DispatcherOptions {
             encodings: ENCODINGS,
+            filters: super::filters::FILTERS,
             outbox_bytes_max,
             page_bytes_max: u64::MAX,
             retained_bytes_max: 100_000,
@@ -168,10 +169,15 @@ impl Rig {
 
     /// Opens a session in a virtual host.
     pub(super) fn open_in(&mut self, name: &str, vhost: &str) -> SessionId {
+        self.open_as(name, vhost, USER)
+    }
+
+    /// Opens a session of a user.
+    pub(super) fn open_as(&mut self, name: &str, vhost: &str, user: &str) -> SessionId {
         let id = SessionId(self.next_session);
         self.next_session += 1;
         self.sessions.insert(name.into(), id);
-        self.dispatcher.open_session(id, &vhost.into(), &USER.into());
+        self.dispatcher.open_session(id, &vhost.into(), &user.into());
         id
     }
 
@@ -610,6 +616,13 @@ impl Rig {
         self.outputs(name).iter().map(in_words).collect()
     }
 
+    /// Does all that is to do, and returns the session's last answer without its token.
+    pub(super) fn last_answer(&mut self, name: &str) -> String {
+        self.run();
+        let answer = self.heard(name).pop().unwrap();
+        answer.split_once(": ").map_or("done", |(_, what)| what).to_owned()
+    }
+
     /// The messages that the session got since this was last called; other events are dropped.
     pub(super) fn got(&mut self, name: &str) -> Vec<Got> {
         self.outputs(name).iter().flat_map(Got::of).collect()
@@ -789,6 +802,12 @@ fn reply_in_words(token: Token, reply: &Reply) -> String {
         Reply::Taken(taken) => {
             let got: Vec<Got> = taken.deliveries.iter().flat_map(Got::of_run).collect();
             format!("taken {token}: {}", bodies(&got).join(" "))
+        }
+        Reply::Branch(state) => format!("done {token}: {state:?}"),
+        Reply::Names(names) => format!("done {token}: {}", names.join(" ")),
+        Reply::Xids(xids) => {
+            let xids: Vec<String> = xids.iter().map(ToString::to_string).collect();
+            format!("done {token}: [{}]", xids.join(" "))
         }
         Reply::Leases(answers) => format!("done {token}: {answers:?}"),
         Reply::Enqueued(each) => {

@@ -121,7 +121,7 @@ fn x_headers_count_where_the_binding_asks_for_them() {
 /// The numbers of the patterns in `trie` that `key` matches.
 fn matches(trie: &Trie, key: &str) -> Vec<u64> {
     let mut queues = Vec::new();
-    trie.reach(key, &mut Reached { queues: &mut queues, exchanges: Vec::new(), any: false });
+    trie.reach(key, &mut Reached::new(&mut queues));
     queues.sort_unstable();
     queues.dedup();
     queues.into_iter().map(|id| id.0).collect()

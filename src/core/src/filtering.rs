@@ -1,0 +1,223 @@
+//! Evaluating the filters of bindings.
+//!
+//! The publisher's task routes each batch through a snapshot of the topology, asks the filters that it
+//! meets, and leaves their verdicts with the batch ([`Readers::prefilter`]). The dispatcher routes with
+//! the real topology and looks the verdicts up. It asks a filter itself only if there is no verdict:
+//! the binding is newer than the snapshot, or the message has no publisher (a dead letter, a delayed
+//! message, a will). So an old snapshot costs time and never changes where a message goes.
+
+use std::sync::Arc;
+
+use isthmus_model::binding::Verdicts;
+use isthmus_model::{
+    Annotations, Batch, BindingFilter, BindingFilters, Encoding, Encodings, Filtered, QueueId,
+    RecordFlags, Table,
+};
+
+use crate::topology::{Properties, Rule, Topology};
+
+/// Bytes of a message that a filter parses in one step of a turn's budget, about.
+const PARSED_IN_A_STEP: u64 = 256;
+
+/// What routing needs to look into messages.
+#[derive(Clone, Copy, Debug)]
+pub struct Readers {
+    /// How heads are read.
+    pub encodings: Encodings,
+    /// How filters are compiled.
+    pub filters: BindingFilters,
+}
+
+impl Readers {
+    /// The message at `record` of `batch`, for routing.
+    #[inline]
+    pub fn message(self, batch: &Batch, record: u32) -> Routed<'_> {
+        Routed {
+            filters: self.filters,
+            message: Filtered::new(self.encodings, batch, &batch.records[record as usize]),
+            record,
+            alike_until: u32::MAX,
+            verdicts: None,
+            evaluated: Vec::new(),
+            marks: Vec::new(),
+        }
+    }
+
+    /// Asks the filters that the messages of `batch` meet in `topology`, and leaves the verdicts with
+    /// the batch.
+    pub fn prefilter(self, topology: &Topology, vhost: &str, batch: &Batch) {
+        // The default exchange has no bindings.
+        if batch.records.iter().all(|r| r.exchange.len == 0) || !topology.has_filters(vhost) {
+            return;
+        }
+        let (mut all, mut queues) = (Vec::new(), Vec::new());
+        let mut first = 0;
+        while (first as usize) < batch.records.len() {
+            let mut message = self.message(batch, first);
+            message.route(topology, vhost, &mut queues);
+            queues.clear();
+            let len = message.alike();
+            add_verdicts(&mut all, first, message.evaluated);
+            first += len;
+        }
+        if all.iter().any(|verdicts| !verdicts.filters.is_empty()) {
+            batch.verdicts.replace(Some(Arc::new(all)));
+        }
+    }
+}
+
+/// A filter, and whether a message passes it.
+type Verdict = (Arc<dyn BindingFilter>, bool);
+
+/// Identifies a filter. Verdicts keep their filters alive, so no other filter can get the address.
+fn address(filter: &Arc<dyn BindingFilter>) -> usize {
+    Arc::as_ptr(filter).cast::<()>().addr()
+}
+
+/// Adds the verdicts on the message `first`, unless they are those on the message before.
+fn add_verdicts(all: &mut Vec<Verdicts>, first: u32, mut evaluated: Vec<Verdict>) {
+    evaluated.sort_unstable_by_key(|(filter, _)| address(filter));
+    let word = |some: &[Verdict]| some.iter().rfold(0, |bits, v| bits << 1 | u64::from(v.1));
+    let passed: Vec<u64> = evaluated.chunks(64).map(word).collect();
+    let addresses = evaluated.iter().map(|(filter, _)| address(filter));
+    let filters = match all.last().filter(|last| last.filters.iter().map(address).eq(addresses)) {
+        Some(last) if last.passed == passed => return,
+        Some(last) => Arc::clone(&last.filters),
+        None => evaluated.into_iter().map(|(filter, _)| filter).collect(),
+    };
+    all.push(Verdicts { first, filters, passed });
+}
+
+/// A message that is being routed. It is decoded only as far as routing asks.
+pub struct Routed<'m> {
+    filters: BindingFilters,
+    message: Filtered<'m>,
+    record: u32,
+    /// Up to this record, messages with the same address and flags take the same route.
+    alike_until: u32,
+    /// The batch's verdicts, and which of them are on this message.
+    verdicts: Option<(Arc<Vec<Verdicts>>, usize)>,
+    /// The filters that were asked, as there was no verdict.
+    evaluated: Vec<Verdict>,
+    marks: Vec<(QueueId, Arc<Annotations>)>,
+}
+
+impl Routed<'_> {
+    /// Adds the queues that the message reaches by its own exchange and keys; none if it is refused.
+    pub fn route(&mut self, topology: &Topology, vhost: &str, queues: &mut Vec<QueueId>) {
+        let Filtered { batch, record, .. } = self.message;
+        if record.flags.has(RecordFlags::FORBIDDEN) {
+            return;
+        }
+        let (key, more) = (batch.routing_key(record), self.more_keys());
+        let keys: Vec<&str> = std::iter::once(key).chain(more.iter().map(|k| &**k)).collect();
+        topology.route(vhost, batch.exchange(record), &keys, self, queues).ok();
+    }
+
+    /// How many messages from this one on take the route that it has taken.
+    #[inline]
+    pub fn alike(&self) -> u32 {
+        let Filtered { batch, record: own, .. } = self.message;
+        let chunk = &batch.chunk[..];
+        let address = (own.exchange.of(chunk), own.routing_key.of(chunk));
+        let end = batch.records.len().min(self.alike_until as usize);
+        let alike = batch.records[self.record as usize + 1..end].iter().take_while(|r| {
+            r.flags == own.flags && (r.exchange.of(chunk), r.routing_key.of(chunk)) == address
+        });
+        1 + alike.count() as u32
+    }
+
+    /// Its route depends on more than its address, so its neighbours may go elsewhere.
+    pub(crate) fn set_apart(&mut self) {
+        self.alike_until = self.record + 1;
+    }
+
+    /// Reads the head, which sets the message apart.
+    fn read<T: Default>(&mut self, read: impl FnOnce(&dyn Encoding, &[u8]) -> T) -> T {
+        self.set_apart();
+        let Filtered { encodings, batch, record, .. } = self.message;
+        encodings.get(batch.encoding).map(|e| read(e, batch.head(record))).unwrap_or_default()
+    }
+
+    /// The routing keys that the message names beside its own (CC and BCC).
+    pub(crate) fn more_keys(&mut self) -> Vec<String> {
+        if !self.message.record.flags.has(RecordFlags::MORE_KEYS) {
+            return Vec::new();
+        }
+        self.read(|encoding, head| encoding.more_routing_keys(head))
+    }
+
+    /// What the filters that had to be asked count in a turn's budget.
+    pub(crate) fn steps(&self) -> u64 {
+        match self.evaluated.len() as u64 {
+            0 => 0,
+            asked => asked + self.message.batch.payload_bytes(self.record, 1) / PARSED_IN_A_STEP,
+        }
+    }
+
+    /// The marks of the bindings that it has followed.
+    pub(crate) fn into_marks(mut self) -> Marks {
+        // A queue gets one copy, with the mark of the first of its bindings.
+        self.marks.sort_by_key(|(queue, _)| *queue);
+        self.marks.dedup_by_key(|(queue, _)| *queue);
+        Marks(self.marks)
+    }
+
+    /// The verdict that came with the batch.
+    fn verdict(&mut self, filter: &Arc<dyn BindingFilter>) -> Option<bool> {
+        if self.verdicts.is_none() && self.evaluated.is_empty() {
+            let all = self.message.batch.verdicts.get()?;
+            let next = all.partition_point(|verdicts| verdicts.first <= self.record);
+            self.alike_until = self.alike_until.min(all.get(next).map_or(u32::MAX, |v| v.first));
+            self.verdicts = Some((all, next.checked_sub(1)?));
+        }
+        let (all, own) = self.verdicts.as_ref()?;
+        let Verdicts { filters, passed, .. } = &all[*own];
+        let at = filters.binary_search_by_key(&address(filter), address).ok()?;
+        Some(passed[at / 64] >> (at % 64) & 1 == 1)
+    }
+
+    fn passes(&mut self, filter: &Arc<dyn BindingFilter>) -> bool {
+        self.verdict(filter).unwrap_or_else(|| {
+            self.set_apart();
+            let passes = filter.passes(&mut self.message);
+            self.evaluated.push((Arc::clone(filter), passes));
+            passes
+        })
+    }
+}
+
+impl Properties for Routed<'_> {
+    fn headers(&mut self) -> Table {
+        self.read(|encoding, head| encoding.headers(head))
+    }
+
+    fn property(&mut self, name: &str) -> Option<String> {
+        self.read(|encoding, head| encoding.property(head, name))
+    }
+
+    fn follows(&mut self, rule: &Rule) -> bool {
+        let follows = rule.filter(self.filters).is_none_or(|filter| self.passes(filter));
+        if follows {
+            self.marks.extend(rule.mark());
+        }
+        follows
+    }
+}
+
+/// The queues whose copies of a message are marked, in order, each with annotations that hold only the
+/// mark.
+#[derive(Debug, Default)]
+pub(crate) struct Marks(Vec<(QueueId, Arc<Annotations>)>);
+
+impl Marks {
+    /// The annotations of a new message's copy in `queue`, if that is marked.
+    pub(crate) fn of(&self, queue: QueueId) -> Option<&Arc<Annotations>> {
+        self.0.binary_search_by_key(&queue, |(queue, _)| *queue).ok().map(|at| &self.0[at].1)
+    }
+
+    /// The same for a message that has annotations already.
+    pub(crate) fn added_to(&self, old: &Annotations, queue: QueueId) -> Option<Arc<Annotations>> {
+        Some(Arc::new(Annotations { mark: self.of(queue)?.mark.clone(), ..old.clone() }))
+    }
+}

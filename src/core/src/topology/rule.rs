@@ -1,0 +1,73 @@
+//! Bindings with a filter or a mark.
+
+use std::cmp::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use isthmus_model::binding::{FILTER_ARGUMENTS, MARK};
+use isthmus_model::{Annotations, BindingDef, BindingFilter, BindingFilters, QueueId, Value};
+
+use super::bindings::Binding;
+use super::targets::Target;
+
+/// The filter and the mark of a binding that has either. Rules are ordered as their bindings are.
+#[derive(Debug)]
+pub struct Rule {
+    binding: Arc<Binding>,
+    pub(super) target: Target,
+    /// The annotations of new messages that follow it, if it has a mark.
+    marked: Option<Arc<Annotations>>,
+    /// Compiled at its first use, so that standbys and new leaders compile nothing.
+    filter: OnceLock<Option<Arc<dyn BindingFilter>>>,
+}
+
+/// Whether a binding has a filter.
+pub(crate) fn has_filter(def: &BindingDef) -> bool {
+    FILTER_ARGUMENTS.iter().any(|name| def.arguments.get(name).is_some())
+}
+
+impl Rule {
+    /// The rule of a binding that leads to `target`; `None` for an ordinary binding.
+    pub(super) fn of(binding: &Arc<Binding>, target: &Target) -> Option<Rule> {
+        let mark = binding.def.arguments.get(MARK).and_then(Value::as_str);
+        let marked = |mark: &str| Annotations { mark: Some(mark.into()), ..Annotations::default() };
+        (mark.is_some() || has_filter(&binding.def)).then(|| Rule {
+            binding: Arc::clone(binding),
+            target: target.clone(),
+            marked: mark.map(marked).map(Arc::new),
+            filter: OnceLock::new(),
+        })
+    }
+
+    /// The binding's filter. One that does not compile lets everything pass: only a release that
+    /// ignored the argument can have stored it.
+    pub fn filter(&self, filters: BindingFilters) -> Option<&Arc<dyn BindingFilter>> {
+        let compile = || filters.compile(&self.binding.def.arguments).ok().flatten();
+        self.filter.get_or_init(compile).as_ref()
+    }
+
+    /// The queue whose copy it marks, and the annotations with the mark.
+    pub(crate) fn mark(&self) -> Option<(QueueId, Arc<Annotations>)> {
+        let Target::Queue(queue) = self.target else { return None };
+        Some((queue, self.marked.clone()?))
+    }
+}
+
+impl PartialEq for Rule {
+    fn eq(&self, other: &Rule) -> bool {
+        self.binding == other.binding
+    }
+}
+
+impl Eq for Rule {}
+
+impl PartialOrd for Rule {
+    fn partial_cmp(&self, other: &Rule) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Rule {
+    fn cmp(&self, other: &Rule) -> Ordering {
+        self.binding.cmp(&other.binding)
+    }
+}
