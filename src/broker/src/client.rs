@@ -189,6 +189,14 @@ impl Client {
         self.publish_now(batch).await
     }
 
+    /// Counts `batch` against the user's rates, for a publish that follows by [`Client::ask`].
+    ///
+    /// # Errors
+    /// [`CommandError::Limit`] where [`Client::publish`] would wait.
+    pub fn admit(&self, batch: &Batch) -> Result<(), CommandError> {
+        self.0.try_to_publish(batch)
+    }
+
     async fn publish_now(&self, batch: Arc<Batch>) -> Result<Vec<PublishException>, CommandError> {
         let bytes = batch.chunk.len() as u64;
         let publish =
