@@ -18,15 +18,12 @@
 
 use std::borrow::Cow;
 
+use isthmus_contract::jms::{
+    self, NAME_BYTES_MAX, TOPIC_EXCHANGE, percent_decoded, percent_encoded,
+};
 use isthmus_model::REPLY_QUEUE_PREFIX;
 
 use crate::fault::Fault;
-
-/// The exchange of topics.
-pub const TOPIC_EXCHANGE: &str = "amq.topic";
-
-/// Bytes of a name of a queue or exchange at the most (AMQP 0-9-1's short strings).
-const NAME_BYTES_MAX: usize = 255;
 
 /// Where messages go to or come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,20 +68,20 @@ impl<'a> Destination<'a> {
     fn split(text: &'a str) -> Result<Destination<'a>, Fault> {
         let of = |prefix: &str| text.strip_prefix(prefix);
         Ok(if let Some(name) = of("/queue/") {
-            Destination::Queue(decoded(name))
+            Destination::Queue(percent_decoded(name))
         } else if let Some(key) = of("/topic/") {
-            Destination::Topic(decoded(key))
+            Destination::Topic(percent_decoded(key))
         } else if let Some(rest) = of("/exchange/") {
             let (name, key) = rest.split_once('/').unwrap_or((rest, ""));
-            Destination::Exchange { name: decoded(name), key: decoded(key) }
+            Destination::Exchange { name: percent_decoded(name), key: percent_decoded(key) }
         } else if let Some(name) = of("/amq/queue/") {
-            Destination::Existing(decoded(name))
+            Destination::Existing(percent_decoded(name))
         } else if let Some(name) = of("/temp-queue/") {
-            Destination::Temporary(decoded(name))
+            Destination::Temporary(percent_decoded(name))
         } else if let Some(name) = of("/temp-topic/") {
-            Destination::TemporaryTopic(decoded(name))
+            Destination::TemporaryTopic(percent_decoded(name))
         } else if let Some(name) = of("/reply-queue/") {
-            Destination::Reply(decoded(name))
+            Destination::Reply(percent_decoded(name))
         } else if !text.starts_with('/') {
             Destination::Queue(text.into())
         } else {
@@ -188,72 +185,15 @@ pub fn split_destinations(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.
-pub fn binding_key(topic: &str) -> Cow<'_, str> {
-    match topic.strip_suffix('>') {
-        Some("") => "#".into(),
-        Some(before) if before.ends_with('.') => format!("{before}#").into(),
-        _ => topic.into(),
-    }
-}
-
-/// Whether a queue's name is a pattern for ActiveMQ and Artemis: it has a word that stands for
-/// others.
-pub fn is_pattern(queue: &str) -> bool {
-    queue.split('.').any(|word| matches!(word, "*" | ">" | "#"))
-}
-
-/// The topic whose messages come into a queue of this name, which is one of ActiveMQ's virtual
-/// topics (<https://activemq.apache.org/components/classic/documentation/virtual-destinations>).
-pub fn virtual_topic(queue: &str) -> Option<&str> {
-    let (_consumer, topic) = queue.strip_prefix("Consumer.")?.split_once('.')?;
-    topic.starts_with("VirtualTopic.").then_some(topic)
-}
-
 /// The destination that a message with this exchange and routing key was sent to.
 pub fn written(exchange: &str, key: &str) -> String {
     match exchange {
         "" if key.starts_with(REPLY_QUEUE_PREFIX) => {
-            format!("/reply-queue/{}", encoded(key, false))
+            format!("/reply-queue/{}", percent_encoded(key, false))
         }
-        "" => format!("/queue/{}", encoded(key, false)),
-        TOPIC_EXCHANGE => format!("/topic/{}", encoded(key, false)),
-        _ if key.is_empty() => format!("/exchange/{}", encoded(exchange, true)),
-        _ => format!("/exchange/{}/{}", encoded(exchange, true), encoded(key, false)),
+        "" => format!("/queue/{}", percent_encoded(key, false)),
+        _ => jms::Destination::new(exchange, key).reply_to(),
     }
-}
-
-/// `text` with its percent-encoded bytes decoded. Invalid encodings stay as they are.
-fn decoded(text: &str) -> Cow<'_, str> {
-    if memchr::memchr(b'%', text.as_bytes()).is_none() {
-        return text.into();
-    }
-    let digit = |b: Option<&u8>| b.and_then(|b| char::from(*b).to_digit(16)).map(|d| d as u8);
-    let bytes = text.as_bytes();
-    let (mut out, mut at) = (Vec::with_capacity(bytes.len()), 0);
-    while let Some(&byte) = bytes.get(at) {
-        match (byte, digit(bytes.get(at + 1)), digit(bytes.get(at + 2))) {
-            (b'%', Some(high), Some(low)) => {
-                out.push(high << 4 | low);
-                at += 3;
-            }
-            _ => {
-                out.push(byte);
-                at += 1;
-            }
-        }
-    }
-    String::from_utf8(out).map_or(text.into(), Cow::Owned)
-}
-
-/// `text` as [`decoded`] gives it back; `is_part` if a slash ends it.
-fn encoded(text: &str, is_part: bool) -> Cow<'_, str> {
-    let needs = |c: char| c == '%' || is_part && c == '/';
-    if !text.contains(needs) {
-        return text.into();
-    }
-    let text = text.replace('%', "%25");
-    if is_part { text.replace('/', "%2F").into() } else { text.into() }
 }
 
 /// A reply-to header as the neutral address that it is: the routing key of a queue, for what a
@@ -278,7 +218,7 @@ pub(crate) fn reply_to_of(address: &str) -> Cow<'_, str> {
     if is_whole && *address_of(address) == *address {
         return address.into();
     }
-    format!("/reply-queue/{}", encoded(address, false)).into()
+    format!("/reply-queue/{}", percent_encoded(address, false)).into()
 }
 
 #[cfg(test)]
@@ -343,30 +283,6 @@ mod tests {
         let parsed = |text| Destination::parse_as(text, true).expect(text);
         assert_eq!(parsed("news"), Destination::Topic("news".into()));
         assert_eq!(parsed("/queue/news"), Destination::Queue("news".into()));
-    }
-
-    #[test]
-    fn virtual_topics_and_patterns_are_told_by_the_name() {
-        for (queue, topic) in [
-            ("Consumer.A.VirtualTopic.Orders", Some("VirtualTopic.Orders")),
-            ("Consumer.A.VirtualTopic.>", Some("VirtualTopic.>")),
-            ("Consumer.A.Orders", None),
-            ("Consumer.VirtualTopic.Orders", None),
-            ("VirtualTopic.Orders", None),
-        ] {
-            assert_eq!(virtual_topic(queue), topic, "{queue}");
-        }
-        let patterns = ["a.>", ">", "a.*", "*.b", "a.#"];
-        assert!(patterns.into_iter().all(is_pattern));
-        assert!(!["a", "a>", "a*.b", "a.b#"].into_iter().any(is_pattern));
-    }
-
-    #[test]
-    fn trailing_greater_than_matches_any_number_of_words() {
-        let keys = [("a.>", "a.#"), (">", "#"), ("a.b", "a.b"), ("a>", "a>"), ("a.*", "a.*")];
-        for (topic, key) in keys {
-            assert_eq!(binding_key(topic), key);
-        }
     }
 
     proptest! {

@@ -27,6 +27,7 @@
 //! - [`Unacked`]: deliveries by the tag that the client knows them by;
 //! - [`Confirms`]: publishes that the client waits for;
 //! - [`declare`]: what the arguments of declarations mean;
+//! - [`jms`]: destinations and subscriptions of JMS clients;
 //! - [`typed`]: values of any type as text.
 
 mod backpressure;
@@ -36,6 +37,7 @@ mod confirms;
 pub mod declare;
 mod description;
 mod input;
+pub mod jms;
 mod keep_alive;
 mod outbox;
 mod session;
@@ -59,4 +61,4 @@ pub use keep_alive::{HeartbeatTimer, IdleTimer};
 pub use outbox::Outbox;
 pub use session::Session;
 pub use tokens::TokenCounter;
-pub use unacked::{Unacked, UnackedTag};
+pub use unacked::{Unacked, UnackedTag, push_merged};

@@ -1,6 +1,7 @@
 //! The trait that every protocol implements.
 
 use std::sync::Arc;
+use std::task::Context;
 
 use isthmus_model::Time;
 
@@ -75,6 +76,13 @@ pub trait Session: Send {
 
     /// Whether the conversation is over.
     fn is_closed(&self) -> bool;
+
+    /// Takes in what other sessions of its protocol have shared with it in memory, and has `cx` woken
+    /// when there is more. Returns whether there was anything. The driver calls it in each round.
+    fn poll_shared(&mut self, cx: &mut Context<'_>) -> bool {
+        let _ = cx;
+        false
+    }
 
     /// Whether the client closes the connection first after the end of the conversation. Until it
     /// does, or for a short while, [`Session::handle_bytes`] is called with what it still sends, and

@@ -280,11 +280,13 @@ impl Unacked {
     }
 }
 
-/// Appends `next`, as part of the last settlement where they are neighbours.
-fn push_merged(settlements: &mut Vec<Settlement>, next: Settlement) {
+/// Appends `next`, as part of the last settlement if they are neighbours with the same outcome.
+#[inline]
+pub fn push_merged(settlements: &mut Vec<Settlement>, next: Settlement) {
     if let Some(last) = settlements.last_mut()
         && last.queue == next.queue
         && last.epoch == next.epoch
+        && last.outcome == next.outcome
         && last.first + u64::from(last.len) == next.first
     {
         last.len += next.len;

@@ -2,7 +2,7 @@
 
 use isthmus_model::{Encoding, Properties, Table};
 
-use super::properties::{header_of, timestamp_ms, to_neutral, user_headers};
+use super::properties::{GROUP_ID, header_of, timestamp_ms, to_neutral, user_headers};
 use super::stored::read_head;
 use crate::codec::truth;
 use crate::destination::address_of;
@@ -36,6 +36,10 @@ impl Encoding for StompEncoding {
             "reply_to" => Some(address_of(&headers.get("reply-to")?).into_owned()),
             name => Some(headers.get(header_of(name)?)?.into_owned()),
         }
+    }
+
+    fn may_have_group(&self, head: &[u8]) -> bool {
+        memchr::memchr_iter(b'J', head).any(|at| head[at..].starts_with(GROUP_ID.as_bytes()))
     }
 
     fn properties(&self, head: &[u8]) -> Properties {

@@ -67,11 +67,11 @@ const OF_PROPERTIES: [&str; 17] = [
 
 const MESSAGE_ID: &str = "amqp-message-id";
 const CORRELATION_ID: &str = "correlation-id";
-const GROUP_ID: &str = "JMSXGroupID";
+pub(super) const GROUP_ID: &str = "JMSXGroupID";
 const TIMESTAMP: &str = "isthmus-timestamp";
 const BODY_IS_TEXT: &str = "isthmus-body-is-text";
 /// ActiveMQ's delay, in milliseconds.
-pub(crate) const DELAY: &str = "AMQ_SCHEDULED_DELAY";
+pub(crate) const DELAY: &str = isthmus_contract::jms::SCHEDULED_DELAY;
 /// The header that exchanges look at which hold messages back.
 pub(crate) const X_DELAY: &str = "x-delay";
 /// In front of the name of a header that means something else in STOMP.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_contract::{
     CloseReason, Command as Ask, CommandError, Credentials, HeartbeatTimer, IdleTimer, Reply,
     Secret,
@@ -12,7 +13,6 @@ use isthmus_model::{Time, Token, TopologyChange};
 
 use super::StompSession;
 use crate::codec::{Command, Frame, Headers, Rules, Version, write_frame};
-use crate::destination::TOPIC_EXCHANGE;
 use crate::fault::Fault;
 
 /// How far the conversation is.

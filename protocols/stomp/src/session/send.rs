@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use isthmus_contract::jms::{SCHEDULED_PREFIX, TOPIC_EXCHANGE};
 use isthmus_contract::{Command as Ask, Input, Publish};
 use isthmus_model::{Action, NO_TTL, RecordFlags, TopologyChange, TransactionId, TtlMs, Use};
 
@@ -13,7 +14,7 @@ use super::repeated::Template;
 use crate::codec::{Frame, Headers, Raw, frame, header, truth};
 use crate::convert::properties::DELAY;
 use crate::convert::stored::{Draft, Drafts, place_of};
-use crate::destination::{Destination, TOPIC_EXCHANGE, split_destinations, written};
+use crate::destination::{Destination, split_destinations, written};
 use crate::fault::Fault;
 
 /// Bytes of input that become one chunk at the most: offsets into it have 32 bits.
@@ -25,9 +26,6 @@ const COPIES_BYTES_MAX: u64 = 64 << 20;
 
 /// Bytes of such messages at which a run ends, so that the next goes into another entry.
 const COPIES_BYTES_ENOUGH: u64 = 4 << 20;
-
-/// The prefix of ActiveMQ's headers for scheduled delivery.
-const SCHEDULED: &str = "AMQ_SCHEDULED_";
 
 /// The longest delay, in milliseconds: 49 days.
 const DELAY_MS_MAX: i64 = u32::MAX as i64;
@@ -96,7 +94,7 @@ impl<'a> KnownHeaders<'a> {
                 self.expires = true;
                 return;
             }
-            name if name.starts_with(SCHEDULED) => {
+            name if name.starts_with(SCHEDULED_PREFIX) => {
                 // An unsupported header must be found even if a supported one comes first.
                 if self.scheduled.is_none_or(|known| known == DELAY) {
                     self.scheduled = Some(name);

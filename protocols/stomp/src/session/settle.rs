@@ -4,7 +4,7 @@
 //! and 1.1 call it `message-id`, those of 1.2 `id`. It is unique in the connection, so the header
 //! `subscription`, which 1.1 has beside it, is not looked at: some clients send none, or another.
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::{Command as Ask, push_merged};
 use isthmus_model::{ConsumerId, Outcome, SessionId, Settlement, Token};
 
 use super::StompSession;
@@ -108,15 +108,6 @@ impl StompSession {
             });
             return;
         };
-        match settlements.last_mut() {
-            Some(last)
-                if (last.queue, last.epoch, last.outcome)
-                    == (settlement.queue, settlement.epoch, settlement.outcome)
-                    && last.first + u64::from(last.len) == settlement.first =>
-            {
-                last.len += settlement.len;
-            }
-            _ => settlements.push(settlement),
-        }
+        push_merged(settlements, settlement);
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use isthmus_contract::jms::{TOPIC_EXCHANGE, binding_key, is_pattern, virtual_topic};
 use isthmus_contract::{
     Attach, AttachMode, Command as Ask, Credit, Recall, TopologyChange, Unacked,
 };
@@ -22,9 +23,7 @@ use super::queues::{is_durable, number, switch};
 use super::send::is_multicast;
 use super::transaction::Ack;
 use crate::codec::{Frame, Headers, Rules, header};
-use crate::destination::{
-    Destination, TOPIC_EXCHANGE, binding_key, is_pattern, split_destinations, virtual_topic,
-};
+use crate::destination::{Destination, split_destinations};
 use crate::fault::Fault;
 
 /// How a client acknowledges.

@@ -1,0 +1,104 @@
+//! Names with a meaning: wildcards, virtual topics, percent-encoding.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// The exchange of topics.
+pub const TOPIC_EXCHANGE: &str = "amq.topic";
+
+/// Bytes of a name of a queue or exchange at the most (AMQP 0-9-1's short strings).
+pub const NAME_BYTES_MAX: usize = 255;
+
+/// The queue for messages that a JMS client gives up on, if their own queue has no dead-letter
+/// exchange.
+pub const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
+
+/// The name of a JMS client's lasting session. The prefix keeps it from ending the session of an
+/// MQTT client with the same id.
+pub fn session_name(client_id: &str) -> Arc<str> {
+    format!("jms:{client_id}").into()
+}
+
+/// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.
+pub fn binding_key(topic: &str) -> Cow<'_, str> {
+    match topic.strip_suffix('>') {
+        Some("") => "#".into(),
+        Some(before) if before.ends_with('.') => format!("{before}#").into(),
+        _ => topic.into(),
+    }
+}
+
+/// Whether a queue's name is a pattern for ActiveMQ and Artemis: it has a word that stands for
+/// others.
+pub fn is_pattern(queue: &str) -> bool {
+    queue.split('.').any(|word| matches!(word, "*" | ">" | "#"))
+}
+
+/// The topic whose messages come into a queue of this name, which is one of ActiveMQ's virtual
+/// topics (<https://activemq.apache.org/components/classic/documentation/virtual-destinations>).
+pub fn virtual_topic(queue: &str) -> Option<&str> {
+    let (_consumer, topic) = queue.strip_prefix("Consumer.")?.split_once('.')?;
+    topic.starts_with("VirtualTopic.").then_some(topic)
+}
+
+/// `text` with its percent-encoded bytes decoded. Invalid encodings stay as they are.
+pub fn percent_decoded(text: &str) -> Cow<'_, str> {
+    if !text.contains('%') {
+        return text.into();
+    }
+    let digit = |b: Option<&u8>| b.and_then(|b| char::from(*b).to_digit(16)).map(|d| d as u8);
+    let bytes = text.as_bytes();
+    let (mut out, mut at) = (Vec::with_capacity(bytes.len()), 0);
+    while let Some(&byte) = bytes.get(at) {
+        match (byte, digit(bytes.get(at + 1)), digit(bytes.get(at + 2))) {
+            (b'%', Some(high), Some(low)) => {
+                out.push(high << 4 | low);
+                at += 3;
+            }
+            _ => {
+                out.push(byte);
+                at += 1;
+            }
+        }
+    }
+    String::from_utf8(out).map_or(text.into(), Cow::Owned)
+}
+
+/// `text` as [`percent_decoded`] gives it back; `is_part` if a slash ends it.
+pub fn percent_encoded(text: &str, is_part: bool) -> Cow<'_, str> {
+    let needs = |c: char| c == '%' || is_part && c == '/';
+    if !text.contains(needs) {
+        return text.into();
+    }
+    let text = text.replace('%', "%25");
+    if is_part { text.replace('/', "%2F").into() } else { text.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn virtual_topics_and_patterns_are_told_by_the_name() {
+        for (queue, topic) in [
+            ("Consumer.A.VirtualTopic.Orders", Some("VirtualTopic.Orders")),
+            ("Consumer.A.VirtualTopic.>", Some("VirtualTopic.>")),
+            ("Consumer.A.Orders", None),
+            ("Consumer.VirtualTopic.Orders", None),
+            ("VirtualTopic.Orders", None),
+        ] {
+            assert_eq!(virtual_topic(queue), topic, "{queue}");
+        }
+        let patterns = ["a.>", ">", "a.*", "*.b", "a.#"];
+        assert!(patterns.into_iter().all(is_pattern));
+        assert!(!["a", "a>", "a*.b", "a.b#"].into_iter().any(is_pattern));
+    }
+
+    #[test]
+    fn trailing_greater_than_matches_any_number_of_words() {
+        let keys = [("a.>", "a.#"), (">", "#"), ("a.b", "a.b"), ("a>", "a>"), ("a.*", "a.*")];
+        for (topic, key) in keys {
+            assert_eq!(binding_key(topic), key);
+        }
+    }
+}
