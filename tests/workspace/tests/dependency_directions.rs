@@ -13,6 +13,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-front", &[]),
     ("isthmus-outbound", &[]),
     ("isthmus-pattern", &[]),
+    ("isthmus-iam", &[]),
     ("isthmus-core", &["isthmus-model", "isthmus-pattern"]),
     ("isthmus-storage", &[]),
     ("isthmus-oauth2", &[]),
@@ -35,6 +36,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-contract",
             "isthmus-broker",
             "isthmus-pattern",
+            "isthmus-iam",
             "isthmus-oauth2",
             "isthmus-ldap",
         ],
@@ -53,6 +55,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-aws",
         &[
+            "isthmus-iam",
             "isthmus-model",
             "isthmus-contract",
             "isthmus-broker",
