@@ -149,7 +149,19 @@ impl Member {
     ///
     /// # Errors
     /// If the log or the options are invalid.
-    pub async fn start(
+    // An `async fn` is compiled in the crate that polls it. Boxed, all of openraft is compiled here,
+    // once, and not in the server and in each test program.
+    #[inline(never)]
+    pub fn start(
+        options: MemberOptions,
+        network: Network,
+        log: RaftLog,
+        replica: Arc<dyn Replica>,
+    ) -> BoxFuture<'static, io::Result<Member>> {
+        Box::pin(Member::build(options, network, log, replica))
+    }
+
+    async fn build(
         options: MemberOptions,
         network: Network,
         log: RaftLog,

@@ -125,10 +125,14 @@ impl PeerServer {
     }
 
     /// Serves one connection to its end. Errors go to [`Handler::failed`].
-    pub async fn serve(&self, stream: BoxedStream, remote: &str) {
-        if let Err(error) = self.shared.serve(stream).await {
-            self.shared.handler.failed(remote, &error);
-        }
+    // Boxed, so that it is compiled and optimised in this crate.
+    #[inline(never)]
+    pub fn serve<'a>(&'a self, stream: BoxedStream, remote: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.shared.serve(stream).await {
+                self.shared.handler.failed(remote, &error);
+            }
+        })
     }
 }
 
