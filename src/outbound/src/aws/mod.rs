@@ -1,0 +1,243 @@
+//! Finds AWS credentials and signs requests with them (Signature Version 4), both by reqsign.
+
+mod context;
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::{DATE, HeaderValue};
+use hyper::{Request, Response};
+use reqsign_aws_core::signing::{SigV4SigningOptions, sign_request_parts};
+use reqsign_aws_core::{
+    AssumeRoleWithWebIdentityCredentialProvider, Credential, DefaultCredentialProvider,
+    ECSCredentialProvider, EnvCredentialProvider, IMDSv2CredentialProvider, PercentEncodingMode,
+    StaticCredentialProvider,
+};
+use reqsign_core::hash::hex_sha256;
+use reqsign_core::time::Timestamp;
+use reqsign_core::{Context, ProvideCredentialDyn};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use self::context::{Host, context};
+use crate::{Error, Pending, with_causes};
+
+/// Credentials are renewed this long before they expire. Those without an expiry are read again at
+/// this interval, because their file may have changed.
+const RENEWAL_S: i64 = 300;
+
+/// The pause after a failed renewal, while the old credentials are still valid.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
+
+/// The time allowed for finding credentials.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Smaller differences between our clock and the service's are not corrected.
+const SKEW_S_MIN: i64 = 60;
+
+/// Where credentials come from.
+#[derive(Clone, PartialEq, Eq)]
+pub enum CredentialSource {
+    /// An access key.
+    Static {
+        /// The key's id.
+        key_id: String,
+        /// Its secret.
+        secret: String,
+        /// The session token of a temporary key.
+        token: Option<String>,
+    },
+    /// The first of the sources below that has any, as with AWS's tools.
+    Default,
+    /// `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and `AWS_SESSION_TOKEN`.
+    Environment,
+    /// A profile of the shared files: keys, a role to assume, SSO or a process.
+    Profile(String),
+    /// `AWS_WEB_IDENTITY_TOKEN_FILE` and `AWS_ROLE_ARN`.
+    WebIdentity,
+    /// The credentials endpoint of ECS or EKS.
+    Container,
+    /// EC2's instance metadata, version 2.
+    Instance,
+}
+
+impl FromStr for CredentialSource {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(match (text, text.strip_prefix("profile:")) {
+            (_, Some(name)) if !name.is_empty() => Self::Profile(name.to_owned()),
+            ("default", _) => Self::Default,
+            ("environment", _) => Self::Environment,
+            ("web-identity", _) => Self::WebIdentity,
+            ("container", _) => Self::Container,
+            ("instance", _) => Self::Instance,
+            _ => {
+                let all = "default, environment, profile:NAME, web-identity, container or instance";
+                return Err(format!("expected {all}"));
+            }
+        })
+    }
+}
+
+/// Shows the source's name, and no secret.
+impl fmt::Debug for CredentialSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Static { .. } => "static",
+            Self::Default => "default",
+            Self::Environment => "environment",
+            Self::Profile(name) => return write!(f, "profile:{name}"),
+            Self::WebIdentity => "web-identity",
+            Self::Container => "container",
+            Self::Instance => "instance",
+        })
+    }
+}
+
+type Provider = Box<dyn ProvideCredentialDyn<Credential = Credential>>;
+
+impl CredentialSource {
+    fn provider(&self, region: &str) -> Provider {
+        let web_identity = || {
+            let provider = AssumeRoleWithWebIdentityCredentialProvider::new();
+            provider.with_region(region.to_owned()).with_regional_sts_endpoint()
+        };
+        let chain = || DefaultCredentialProvider::builder().web_identity(web_identity());
+        match self {
+            Self::Static { key_id, secret, token } => {
+                let key = StaticCredentialProvider::new(key_id, secret);
+                Box::new(token.iter().fold(key, |key, token| key.with_session_token(token)))
+            }
+            Self::Default => Box::new(chain().build()),
+            Self::Environment => Box::new(EnvCredentialProvider::new()),
+            Self::Profile(name) => {
+                Box::new(chain().no_env().no_ecs().no_imds().with_profile(name).build())
+            }
+            Self::WebIdentity => Box::new(web_identity()),
+            Self::Container => Box::new(ECSCredentialProvider::new()),
+            Self::Instance => Box::new(IMDSv2CredentialProvider::new()),
+        }
+    }
+}
+
+/// Signs requests for one region. It looks for credentials at the first request, and renews them
+/// before they expire.
+pub struct Signer {
+    source: CredentialSource,
+    provider: Provider,
+    context: Context,
+    region: String,
+    /// The credentials, and when to renew them.
+    cached: Mutex<Option<(Arc<Credential>, Instant)>>,
+    /// How far the service's clock is ahead of ours.
+    skew_s: AtomicI64,
+}
+
+impl Signer {
+    /// A signer with credentials from `source`.
+    pub fn new(source: CredentialSource, region: &str) -> Signer {
+        Signer {
+            provider: source.provider(region),
+            source,
+            context: context(),
+            region: region.to_owned(),
+            cached: Mutex::new(None),
+            skew_s: AtomicI64::new(0),
+        }
+    }
+
+    /// Signs the headers and the body of a request to `service`, such as `sqs`.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if there are no credentials.
+    #[inline(never)]
+    pub fn sign<'a>(
+        &'a self,
+        service: &'a str,
+        request: Request<Bytes>,
+    ) -> Pending<'a, Request<Bytes>> {
+        Box::pin(async move { self.sign_with(&*self.credential().await?, service, request) })
+    }
+
+    fn sign_with(
+        &self,
+        credential: &Credential,
+        service: &str,
+        request: Request<Bytes>,
+    ) -> Result<Request<Bytes>, Error> {
+        let (mut head, body) = request.into_parts();
+        let options = SigV4SigningOptions {
+            service,
+            region: &self.region,
+            percent_encoding_mode: match service {
+                "s3" => PercentEncodingMode::Single,
+                _ => PercentEncodingMode::Double,
+            },
+            uses_s3_express_session_token: false,
+        };
+        let signed = hex_sha256(&Host, &body).and_then(|hash| {
+            head.headers.insert("x-amz-content-sha256", HeaderValue::try_from(hash)?);
+            let now = Timestamp::from_second(self.now_s())?;
+            sign_request_parts(&Host, &mut head, credential, None, now, options)
+        });
+        signed.map_err(|error| Error::Invalid(format!("cannot sign the request: {error}")))?;
+        Ok(Request::from_parts(head, body))
+    }
+
+    /// Adopts the service's time from a response that refused a request. Returns whether the clocks
+    /// differed, so that the request is worth another try.
+    pub fn correct_clock(&self, refusal: &Response<Bytes>) -> bool {
+        let date = refusal.headers().get(DATE).and_then(|date| date.to_str().ok());
+        let Some(Ok(theirs)) = date.map(Timestamp::parse_rfc2822) else { return false };
+        let differs = (theirs.as_second() - self.now_s()).abs() >= SKEW_S_MIN;
+        if differs {
+            self.skew_s.store(theirs.as_second() - Timestamp::now().as_second(), Ordering::Relaxed);
+        }
+        differs
+    }
+
+    /// The service's time.
+    fn now_s(&self) -> i64 {
+        Timestamp::now().as_second() + self.skew_s.load(Ordering::Relaxed)
+    }
+
+    fn seconds_left(&self, credential: &Credential) -> Option<i64> {
+        credential.expires_in.map(|end| end.as_second() - self.now_s())
+    }
+
+    async fn credential(&self) -> Result<Arc<Credential>, Error> {
+        let mut cached = self.cached.lock().await;
+        if let Some((credential, _)) = cached.as_ref().filter(|(_, due)| Instant::now() < *due) {
+            return Ok(Arc::clone(credential));
+        }
+        let (credential, keep) = match (Box::pin(self.search()).await, cached.take()) {
+            (Ok(new), _) => {
+                let before_expiry = |left: i64| (left - RENEWAL_S).max(left / 2).max(1);
+                let keep_s = self.seconds_left(&new).map_or(RENEWAL_S, before_expiry);
+                (Arc::new(new), Duration::from_secs(keep_s.unsigned_abs()))
+            }
+            (Err(_), Some((old, _))) if self.seconds_left(&old).is_some_and(|left| left > 0) => {
+                (old, RENEWAL_PAUSE)
+            }
+            (Err(error), _) => return Err(error),
+        };
+        *cached = Some((Arc::clone(&credential), Instant::now() + keep));
+        Ok(credential)
+    }
+
+    async fn search(&self) -> Result<Credential, Error> {
+        let search = self.provider.provide_credential_dyn(&self.context);
+        let reason = match timeout(SEARCH_TIMEOUT, search).await {
+            Ok(Ok(Some(credential))) => return Ok(credential),
+            Ok(Ok(None)) => "none are set".to_owned(),
+            Ok(Err(error)) => with_causes(&error),
+            Err(_) => "timed out".to_owned(),
+        };
+        Err(Error::Invalid(format!("no AWS credentials from source '{:?}': {reason}", self.source)))
+    }
+}

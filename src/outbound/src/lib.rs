@@ -1,0 +1,46 @@
+//! Connections that the broker opens itself, for bridges and web hooks.
+//!
+//! A [`Connector`] opens TCP and TLS connections. An [`HttpClient`] sends requests over them, and
+//! [`aws::Signer`] signs requests to AWS. Nothing here follows redirects or uses a proxy, so a
+//! request goes only to the host that it names.
+
+pub mod aws;
+mod connect;
+mod http;
+mod tls;
+
+use std::pin::Pin;
+use std::time::Duration;
+
+pub use connect::{Connector, Io, Stream};
+pub use http::HttpClient;
+pub use tls::Tls;
+
+/// Work under way. It is boxed so that it is compiled here, and not in each crate that awaits it.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+
+/// Why a connection or a request failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    /// The check of addresses refused the host ([`Connector::with_check`]).
+    #[error("{0}")]
+    Forbidden(String),
+    /// A URL, a certificate file or credentials cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+    /// No connection was made, so nothing was sent.
+    #[error("{0}")]
+    Connect(String),
+    /// The connection broke. The request may have arrived.
+    #[error("{0}")]
+    Broken(String),
+    /// No complete response came in time. The request may have arrived.
+    #[error("no response within {0:?}")]
+    TimedOut(Duration),
+}
+
+/// An error and its causes in one line.
+fn with_causes(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}
