@@ -29,12 +29,13 @@ const TRACE_HEADER_BYTES_MAX: usize = 4_096;
 
 /// An attribute of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Attribute<'a> {
-    pub(crate) name: Cow<'a, str>,
+pub struct Attribute<'a> {
+    /// Its name.
+    pub name: Cow<'a, str>,
     /// `String`, `Number` or `Binary`, with or without a label behind a dot.
-    pub(crate) kind: Cow<'a, str>,
+    pub kind: Cow<'a, str>,
     /// The text, or the bytes.
-    pub(crate) value: Cow<'a, [u8]>,
+    pub value: Cow<'a, [u8]>,
 }
 
 impl<'a> Attribute<'a> {
@@ -57,12 +58,12 @@ impl<'a> Attribute<'a> {
     }
 
     /// Its text; `None` for bytes.
-    pub(crate) fn text(&self) -> Option<&str> {
+    pub fn text(&self) -> Option<&str> {
         if self.is_binary() { None } else { std::str::from_utf8(&self.value).ok() }
     }
 
     /// What it counts towards the size of its message.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.name.len() + self.kind.len() + self.value.len()
     }
 
@@ -196,7 +197,7 @@ fn check_name(name: &str) -> Result<(), Error> {
 }
 
 /// Whether a text has only characters that XML has, too: the others cannot be answered.
-pub(crate) fn is_legal(text: &str) -> bool {
+pub fn is_legal(text: &str) -> bool {
     let is_suspicious =
         |byte: u8| (byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')) || byte == 0xef;
     // U+FFFE and U+FFFF begin with EF, as many others do.

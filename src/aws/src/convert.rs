@@ -23,10 +23,11 @@ use crate::protocol::Protocol;
 use crate::value::{Fields, Value as Given};
 
 /// Says that the body is base64 of what others get.
-pub(crate) const ENCODING: &str = "Isthmus.Encoding";
+pub const ENCODING: &str = "Isthmus.Encoding";
 /// The value of [`ENCODING`].
-pub(crate) const BASE64: &str = "base64";
-const MORE: &str = "Isthmus.More";
+pub const BASE64: &str = "base64";
+/// The attribute that holds all those without a place of their own.
+pub const MORE: &str = "Isthmus.More";
 const CORRELATION_ID: &str = "JMS_SQSCorrelationID";
 const REPLY_TO: &str = "JMS_SQSReplyToQueueName";
 const MESSAGE_ID: &str = "Isthmus.MessageId";
@@ -110,7 +111,7 @@ fn properties_of(head: Head<'_>) -> Properties {
 }
 
 /// Puts an attribute where it belongs.
-fn take(neutral: &mut Properties, attribute: &Attribute<'_>) {
+pub fn take(neutral: &mut Properties, attribute: &Attribute<'_>) {
     let text = || attribute.text().map(str::to_owned);
     match &*attribute.name {
         ENCODING => {}
@@ -221,7 +222,7 @@ fn attribute_of<'p>(name: &'p str, value: &'p Value) -> Option<Attribute<'p>> {
 
 /// The attributes of a message of another protocol. `is_base64` says that SQS clients get its body
 /// so.
-pub(crate) fn attributes(neutral: &Properties, is_base64: bool) -> Vec<Attribute<'_>> {
+pub fn attributes(neutral: &Properties, is_base64: bool) -> Vec<Attribute<'_>> {
     let text = |name: &'static str, value: &'_ Option<String>| -> Option<Attribute<'static>> {
         value.clone().map(|value| Attribute::of_text(name, "String", value))
     };

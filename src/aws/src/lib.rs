@@ -49,6 +49,12 @@ pub use endpoint::{Endpoint, Options};
 pub use figures::Figures;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
 
+/// Converts between properties and message attributes, for clients of SQS and SNS.
+pub mod mapping {
+    pub use crate::attributes::{Attribute, is_legal};
+    pub use crate::convert::{BASE64, ENCODING, MORE, attributes, take};
+}
+
 /// Milliseconds since 1970.
 fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
