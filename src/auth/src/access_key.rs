@@ -259,14 +259,34 @@ impl AccessKeys {
     /// [`AuthError::LoopbackOnly`] if the user may not log in from there, [`AuthError::Refused`] if he is
     /// not there any more.
     pub fn user(&self, key: &AccessKey, peer: &Peer) -> Result<Arc<dyn LoggedIn>, AuthError> {
-        let user = self.directory.load().user(&key.user).cloned().ok_or(AuthError::Refused)?;
-        // Everybody knows the default key.
-        let is_local = user.loopback_only || key.stored.is_none();
-        allowed_from(is_local, peer.address.ip())?;
-        if let Some(stored) = &key.stored {
-            stored.last_used.store(now_ms(), Ordering::Relaxed);
+        let user = self.user_named(&key.user, peer)?;
+        match &key.stored {
+            Some(stored) => stored.last_used.store(now_ms(), Ordering::Relaxed),
+            // Everybody knows the default key.
+            None => allowed_from(true, peer.address.ip())?,
         }
-        Ok(Arc::new(DirectoryUser::new(&key.user, &self.directory)))
+        Ok(user)
+    }
+
+    /// The user called `name`, as if logged in from `peer`.
+    ///
+    /// # Errors
+    /// As [`AccessKeys::user`].
+    pub fn user_named(&self, name: &str, peer: &Peer) -> Result<Arc<dyn LoggedIn>, AuthError> {
+        let user = self.directory.load().user(name).cloned().ok_or(AuthError::Refused)?;
+        allowed_from(user.loopback_only, peer.address.ip())?;
+        Ok(Arc::new(DirectoryUser::new(&name.into(), &self.directory)))
+    }
+
+    /// The user of the default key, if that key works from `peer`.
+    pub fn default_user(&self, peer: &Peer) -> Option<Arc<dyn LoggedIn>> {
+        let key = self.find(DEFAULT_ACCESS_KEY).filter(|key| key.stored.is_none())?;
+        self.user(&key, peer).ok()
+    }
+
+    /// The users who can have keys, with their policies and roles.
+    pub fn directory(&self) -> &SharedDirectory {
+        &self.directory
     }
 
     /// The setting of a new key.

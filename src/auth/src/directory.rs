@@ -6,9 +6,10 @@ use arc_swap::ArcSwap;
 use isthmus_model::{SettingKey, SettingKind, Table};
 use rpds::HashTrieMapSync;
 
+use crate::iam::{self, Identity, Role};
 use crate::{FormError, Limits, Permission, StoredAccessKey, TopicPermission, User};
 
-/// A virtual host and a user.
+/// A virtual host, and a user or a role.
 type VhostAndUser = (Arc<str>, Arc<str>);
 
 /// A snapshot of users, permissions and limits, indexed for look-ups. A change creates a new
@@ -21,6 +22,8 @@ pub struct Directory {
     user_limits: HashTrieMapSync<Arc<str>, Limits>,
     vhost_limits: HashTrieMapSync<Arc<str>, Limits>,
     access_keys: HashTrieMapSync<Arc<str>, Arc<StoredAccessKey>>,
+    identities: HashTrieMapSync<Arc<str>, Arc<Identity>>,
+    roles: HashTrieMapSync<VhostAndUser, Arc<Role>>,
 }
 
 /// The current directory.
@@ -90,12 +93,16 @@ impl Directory {
             SettingKind::AccessKey => {
                 self.access_keys.remove_mut(&key.name);
             }
+            SettingKind::IdentityPolicy => {
+                self.identities.remove_mut(&key.name);
+            }
+            SettingKind::Role => {
+                self.roles.remove_mut(&vhost_and_user());
+            }
             SettingKind::Policy
             | SettingKind::OperatorPolicy
             | SettingKind::Topic
             | SettingKind::Subscription
-            | SettingKind::IdentityPolicy
-            | SettingKind::Role
             | SettingKind::Parameter
             | SettingKind::VhostProperties
             | SettingKind::GlobalParameter
@@ -136,12 +143,16 @@ impl Directory {
             SettingKind::AccessKey => {
                 self.access_keys.insert_mut(name(), Arc::new(StoredAccessKey::read(table)?));
             }
+            SettingKind::IdentityPolicy => {
+                self.identities.insert_mut(name(), Arc::new(iam::identity(table)));
+            }
+            SettingKind::Role => {
+                self.roles.insert_mut(vhost_and_user(), Arc::new(iam::role(table)?));
+            }
             SettingKind::Policy
             | SettingKind::OperatorPolicy
             | SettingKind::Topic
             | SettingKind::Subscription
-            | SettingKind::IdentityPolicy
-            | SettingKind::Role
             | SettingKind::Parameter
             | SettingKind::VhostProperties
             | SettingKind::GlobalParameter
@@ -199,6 +210,17 @@ impl Directory {
     /// All access keys by their ids, in no order.
     pub fn access_keys(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<StoredAccessKey>)> {
         self.access_keys.iter()
+    }
+
+    /// The IAM policies of a user; `None` if only permissions restrict the user.
+    pub fn identity(&self, user: &str) -> Option<&Arc<Identity>> {
+        // Asked for every signed request, and most brokers have none: they need not hash the name.
+        if self.identities.is_empty() { None } else { self.identities.get(user) }
+    }
+
+    /// The role `name` of a virtual host.
+    pub fn role(&self, vhost: &str, name: &str) -> Option<&Arc<Role>> {
+        self.roles.get(&(Arc::from(vhost), Arc::from(name)))
     }
 
     /// The limits of a user.

@@ -8,6 +8,7 @@
 //! - [`Logins`]: authenticates a client by asking one [`Backend`] after the other: [`Internal`]
 //!   (the users above, by password or certificate), [`OAuth2`] (access tokens), [`Ldap`].
 //! - [`KeyRing`]: the keys that all nodes share; [`AccessKeys`]: the users' keys for signed requests.
+//! - [`iam`]: the IAM policies of users, and roles.
 //! - [`Access`]: what an internal user may do in one virtual host; checked for every action.
 
 mod access;
@@ -17,6 +18,7 @@ mod backend;
 mod cipher;
 mod directory;
 mod hashers;
+pub mod iam;
 mod internal;
 mod key_ring;
 mod ldap;

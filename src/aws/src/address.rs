@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use blake2::{Blake2s256, Digest};
 use isthmus_broker::Broker;
+pub use isthmus_iam::is_account;
 use isthmus_model::CommandError;
 use parking_lot::Mutex;
 
@@ -18,14 +19,6 @@ use crate::signature::encode;
 
 /// The account of the default virtual host, unless it has another.
 const FIRST_ACCOUNT: &str = "000000000000";
-
-/// Digits of an account.
-const ACCOUNT_DIGITS: usize = 12;
-
-/// Whether `text` has the form of an account.
-pub fn is_account(text: &str) -> bool {
-    text.len() == ACCOUNT_DIGITS && text.bytes().all(|byte| byte.is_ascii_digit())
-}
 
 /// A queue as a request names it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! A request that was signed, on its way through an operation.
+//! A request on its way through an operation.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use isthmus_model::{Action, Resource};
 use crate::address::{Address, is_account, url};
 use crate::answer::{Answer, Service};
 use crate::connection::{Caller, Connection};
-use crate::error::Error;
+use crate::error::{Code, Error};
 use crate::protocol::{Protocol, wants_json};
-use crate::settings::{Naming, Queue};
+use crate::queue::{Naming, Queue};
 use crate::value::Fields;
 
 /// See the module's documentation.
@@ -73,32 +73,69 @@ impl Call<'_> {
         Ok(Account { id, vhost, client })
     }
 
-    /// The queue at an address.
-    ///
-    /// # Errors
-    /// If there is none, or the user may not enter its virtual host.
-    pub(crate) async fn queue_at(&self, address: &Address<'_>) -> Result<Named, Error> {
+    /// The queue at an address, without a look at policies.
+    async fn find(&self, address: &Address<'_>) -> Result<Named, Error> {
         let account = self.account(address.account.as_deref()).await?;
         let queues = &self.connection.shared.queues;
         let queue = queues.get(&account.client, &account.vhost, &address.name).await?;
         Ok(Named { account, queue })
     }
 
-    /// The queue that a request names by its URL, which may also be the request's own.
+    /// The queue at an address, for `action`.
+    ///
+    /// # Errors
+    /// If there is none, the user may not enter its virtual host, or policies refuse the action.
+    pub(crate) async fn queue_at(
+        &self,
+        address: &Address<'_>,
+        action: &str,
+    ) -> Result<Named, Error> {
+        let named = self.find(address).await?;
+        if named.queue.policy.is_some() || !self.has_no_policies() {
+            Box::pin(self.check_policies(&named, action)).await?;
+        }
+        Ok(named)
+    }
+
+    async fn check_policies(&self, named: &Named, action: &str) -> Result<(), Error> {
+        let Named { account, queue } = named;
+        let checked =
+            self.authorize_queue(action, account, &queue.name, queue.policy.as_deref()).await;
+        if checked.is_err() {
+            self.check_sees(account, &queue.name).await?;
+        }
+        checked
+    }
+
+    /// The address in a request's `QueueUrl`, or else in its own URL.
+    fn address<'a>(&'a self, given: Option<&'a str>) -> Result<Address<'a>, Error> {
+        let url = given.filter(|url| !url.is_empty()).unwrap_or(self.path);
+        if url.trim_matches('/').is_empty() {
+            return Err(Error::missing("QueueUrl"));
+        }
+        Address::of_url(url).ok_or_else(Error::no_queue)
+    }
+
+    /// The queue that a request names, for the request's operation.
     ///
     /// # Errors
     /// As [`Call::queue_at`].
     pub(crate) async fn queue(&self, fields: Fields<'_, '_>) -> Result<Named, Error> {
-        let given = fields.text("QueueUrl")?.filter(|url| !url.is_empty());
-        let url = match &given {
-            Some(url) => url,
-            None => self.path,
+        let given = fields.text("QueueUrl")?;
+        self.queue_at(&self.address(given.as_deref())?, self.operation).await
+    }
+
+    /// As [`Call::queue`], for a request that replaces the queue's policy and nothing else.
+    pub(crate) async fn queue_for_policy(&self, fields: Fields<'_, '_>) -> Result<Named, Error> {
+        let refused = match self.queue(fields).await {
+            Err(error) if error.code == Code::AccessDenied && self.may_replace_policy() => error,
+            result => return result,
         };
-        if url.trim_matches('/').is_empty() {
-            return Err(Error::missing("QueueUrl"));
-        }
-        let address = Address::of_url(url).ok_or_else(Error::no_queue)?;
-        self.queue_at(&address).await
+        let given = fields.text("QueueUrl")?;
+        let named = self.find(&self.address(given.as_deref())?).await?;
+        let own =
+            self.authorize_queue(self.operation, &named.account, &named.queue.name, None).await;
+        own.map(|()| named).map_err(|_| refused)
     }
 
     /// As [`Call::queue`], and as it is now.

@@ -9,13 +9,15 @@ use hyper::header::{ACCEPT_LANGUAGE, HOST};
 use hyper::{HeaderMap, Method, Uri};
 use isthmus_broker::{Client, Closing, Peer, Refusal, RefusalKind, User};
 use isthmus_front::origin;
-use isthmus_model::CommandError;
+use isthmus_iam::Role;
 use parking_lot::Mutex;
 
+use crate::access::first_vhost;
 use crate::answer::hex;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::keys::AccessKey;
+use crate::session::{Assumed, Credentials, Session};
 use crate::signature::{Claim, Head, signing_key};
 
 /// What operators see as the protocol of clients.
@@ -31,13 +33,34 @@ const HOST_BYTES_MAX: usize = 260;
 /// noted then, too.
 const ASKED_EVERY: Duration = Duration::from_secs(60);
 
-/// Somebody who signs requests.
+/// Somebody who makes requests.
 pub(crate) struct Caller {
+    /// The id of the key that signs them; empty if they are not signed.
     key: String,
     revision: u64,
+    /// The name of the user who owns the key.
+    pub(crate) signer: Arc<str>,
+    /// Whose permissions and limits apply: the signer's, unless a role names another user.
     pub(crate) user: Arc<dyn User>,
     /// From where, as far as it is believed.
     pub(crate) peer: Peer,
+    pub(crate) session: Option<Arc<Session>>,
+    pub(crate) role: Option<Arc<Role>>,
+}
+
+impl Caller {
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.key.is_empty()
+    }
+
+    pub(crate) fn assumed(&self) -> Option<&Assumed> {
+        self.session.as_ref()?.grant.assumed.as_ref()
+    }
+
+    /// The id and revision of the caller's access key, or of the key that the session depends on.
+    pub(crate) fn permanent_key(&self) -> (&str, u64) {
+        (self.session.as_ref().map_or(&self.key, |session| &session.grant.key), self.revision)
+    }
 }
 
 /// A signing key, which is good for a day, a region and a service.
@@ -52,6 +75,7 @@ struct Signer {
 #[derive(Default)]
 struct Known {
     signer: Option<Arc<Signer>>,
+    session: Option<Arc<Session>>,
     caller: Option<Arc<Caller>>,
     /// When it was last asked whether he may come.
     asked: Option<Instant>,
@@ -80,7 +104,21 @@ impl Connection {
 
     /// Whether somebody has signed a request on it.
     pub(crate) fn has_caller(&self) -> bool {
-        self.known.lock().caller.is_some()
+        self.known.lock().caller.as_ref().is_some_and(|caller| !caller.is_anonymous())
+    }
+
+    /// The credentials that a request names, if they are valid. A token beside a permanent key is
+    /// ignored: setups for emulators often send a dummy.
+    pub(crate) fn credentials(&self, id: &str, head: &Head<'_>) -> Option<Credentials> {
+        let keys = &*self.shared.keys;
+        if let Some(key) = keys.find(id) {
+            return Some(Credentials { key, session: None, role: None });
+        }
+        let token = head.session_token()?;
+        let known = self.known.lock().session.take().filter(|known| known.is_reusable(id, token));
+        let session = known.or_else(|| Session::open(keys, id, token).map(Arc::new))?;
+        self.known.lock().session = Some(Arc::clone(&session));
+        Credentials::of_session(keys, session)
     }
 
     /// Finds out who has signed a request.
@@ -90,11 +128,11 @@ impl Connection {
     pub(crate) fn authenticate(
         &self,
         claim: &Claim<'_>,
-        key: Option<&AccessKey>,
+        key: Option<&Credentials>,
         head: &Head<'_>,
         body: &[u8],
     ) -> Result<Arc<Caller>, Error> {
-        let verified = self.verify(claim, key, head, body);
+        let verified = self.verify(claim, key.map(|named| &named.key), head, body);
         let user = claim.key_id();
         let caller = match (verified, key) {
             (Ok(is_by_proxy), Some(key)) => self.caller(user, key, head, is_by_proxy),
@@ -180,15 +218,19 @@ impl Connection {
     fn caller(
         &self,
         id: &str,
-        key: &AccessKey,
+        Credentials { key, session, role }: &Credentials,
         head: &Head<'_>,
         is_by_proxy: bool,
     ) -> Result<Arc<Caller>, Error> {
+        if let Some(session) = session {
+            session.check_time(crate::now_s())?;
+        }
         let peer = self.believed_peer(head, is_by_proxy);
         let mut known = self.known.lock();
         let is_same = |known: &&Arc<Caller>| {
             known.key == id
                 && known.revision == key.revision
+                && known.role.as_ref().map(Arc::as_ptr) == role.as_ref().map(Arc::as_ptr)
                 && known.peer.address.ip() == peer.address.ip()
         };
         let same = known.caller.as_ref().filter(is_same).cloned();
@@ -196,26 +238,43 @@ impl Connection {
         if let Some(caller) = same.as_ref().filter(|_| is_fresh) {
             return Ok(Arc::clone(caller));
         }
-        let user = self.shared.keys.user(id, &peer);
-        let user = user.map_err(|why| Error::new(Code::AccessDenied, why))?;
+        let (keys, denied) = (&self.shared.keys, |why: String| Error::new(Code::AccessDenied, why));
+        let permanent = session.as_ref().map_or(id, |session| &session.grant.key);
+        let mut user = keys.user(permanent, &peer).map_err(denied)?;
+        let signer = Arc::clone(user.name());
+        if let Some(name) = role.as_ref().and_then(|role| role.user.as_ref()) {
+            user = keys.user_named(name, &peer).map_err(denied)?;
+        }
         known.asked = Some(Instant::now());
         if let Some(caller) = same {
             return Ok(caller);
         }
-        let caller = Arc::new(Caller { key: id.to_owned(), revision: key.revision, user, peer });
-        // Whatever was opened for somebody else ends.
-        let clients = std::mem::take(&mut known.clients);
-        known.home = None;
-        known.caller = Some(Arc::clone(&caller));
         drop(known);
-        drop(clients);
-        self.shared.broker.logins().count(
-            PROTOCOL,
-            self.peer.address.ip(),
-            caller.user.name(),
-            true,
-        );
-        Ok(caller)
+        self.shared.broker.logins().count(PROTOCOL, self.peer.address.ip(), &signer, true);
+        let (session, role, revision) = (session.clone(), role.clone(), key.revision);
+        Ok(self.serve(Caller { key: id.to_owned(), revision, signer, user, peer, session, role }))
+    }
+
+    /// The caller of a request without a signature; `None` if such requests are not served.
+    pub(crate) fn anonymous(&self, head: &Head<'_>) -> Option<Arc<Caller>> {
+        // Only a signature shows whether a request has passed the proxy.
+        let is_by_proxy = self.shared.options.host().is_some_and(|host| !is_loopback(host));
+        let peer = self.believed_peer(head, is_by_proxy);
+        let user = self.shared.keys.anonymous(&peer)?;
+        let known = self.known.lock().caller.clone();
+        let same = known.filter(|known| known.is_anonymous() && known.peer.address == peer.address);
+        Some(same.unwrap_or_else(|| {
+            let (key, signer) = (String::new(), Arc::clone(user.name()));
+            self.serve(Caller { key, revision: 0, signer, user, peer, session: None, role: None })
+        }))
+    }
+
+    /// Goes on with another caller. Whatever was opened for the one before ends.
+    fn serve(&self, caller: Caller) -> Arc<Caller> {
+        self.forget();
+        let mut known = self.known.lock();
+        known.home = None;
+        Arc::clone(known.caller.insert(Arc::new(caller)))
     }
 
     /// Where the client is. A browser on this machine may act for a page of anybody, who knows the
@@ -264,34 +323,21 @@ impl Connection {
         Ok(client)
     }
 
-    /// The virtual host of requests that name no account: the default one, or the first that the
-    /// user may enter.
+    /// The virtual host of the caller's own account, where requests act that name no other.
     ///
     /// # Errors
     /// If there is none.
     pub(crate) async fn home(&self, caller: &Caller) -> Result<Arc<str>, Error> {
-        if let Some(home) = self.known.lock().home.clone() {
+        let chosen = match caller.assumed() {
+            Some(assumed) => Some(assumed.vhost.as_str().into()),
+            None => self.shared.keys.identity(&caller.signer).and_then(|own| own.home.clone()),
+        };
+        if let Some(home) = chosen.or_else(|| self.known.lock().home.clone()) {
             return Ok(home);
         }
-        let default = Arc::clone(self.shared.accounts.default_vhost());
-        let mut why = match caller.user.enter(&default).await {
-            Ok(_) => return Ok(self.settle(default)),
-            Err(error) => error,
-        };
-        let others = crate::address::vhosts(&self.shared.broker).await;
-        for vhost in others.ok_or(CommandError::NotLeader)? {
-            match caller.user.enter(&vhost).await {
-                Ok(_) => return Ok(self.settle(vhost)),
-                Err(error @ CommandError::NotLeader) => why = error,
-                Err(_) => {}
-            }
-        }
-        Err(why.into())
-    }
-
-    fn settle(&self, home: Arc<str>) -> Arc<str> {
+        let home = first_vhost(&self.shared, &*caller.user).await?;
         self.known.lock().home = Some(Arc::clone(&home));
-        home
+        Ok(home)
     }
 
     /// Whether the broker has ended a session that was opened for this connection.

@@ -1,5 +1,6 @@
 //! The endpoint: what all of its connections share.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -99,18 +100,22 @@ impl Endpoint {
     }
 
     /// Serves a connection until it ends, or the server closes and the request is answered.
+    ///
+    /// The future is boxed so that it is compiled here, and not in the crate that polls it.
+    #[inline(never)]
     pub fn serve(
         &self,
         stream: Stream,
         peer: Peer,
         closing: Closing,
-    ) -> impl Future<Output = ()> + Send + use<> {
-        http::serve(Arc::clone(&self.0), stream, peer, closing)
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(http::serve(Arc::clone(&self.0), stream, peer, closing))
     }
 
     /// Does what goes on without a request, for as long as the broker runs.
-    pub async fn run(self) {
-        moves::run(&self.0).await;
+    #[inline(never)]
+    pub fn run(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(async move { moves::run(&self.0).await })
     }
 
     /// What was counted.

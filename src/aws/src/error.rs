@@ -14,6 +14,7 @@ pub(crate) enum Code {
     BatchEntryIdsNotDistinct,
     BatchRequestTooLong,
     EmptyBatchRequest,
+    ExpiredToken,
     IncompleteSignature,
     InternalFailure,
     InvalidAction,
@@ -23,6 +24,7 @@ pub(crate) enum Code {
     InvalidClientTokenId,
     InvalidMessageContents,
     InvalidParameterValue,
+    MalformedPolicyDocument,
     MalformedRequest,
     MissingAuthenticationToken,
     MissingParameter,
@@ -39,6 +41,7 @@ pub(crate) enum Code {
     TooManyEntriesInBatchRequest,
     UnknownOperation,
     UnsupportedOperation,
+    ValidationError,
 }
 
 /// What a [`Code`] is called.
@@ -79,6 +82,7 @@ impl Code {
             Code::EmptyBatchRequest => {
                 sqs!("EmptyBatchRequest", "AWS.SimpleQueueService.EmptyBatchRequest", 400)
             }
+            Code::ExpiredToken => common!("ExpiredTokenException", "ExpiredToken", 403),
             Code::IncompleteSignature => {
                 common!("IncompleteSignatureException", "IncompleteSignature", 400)
             }
@@ -101,6 +105,9 @@ impl Code {
             }
             Code::InvalidParameterValue => {
                 common!("InvalidParameterValueException", "InvalidParameterValue", 400)
+            }
+            Code::MalformedPolicyDocument => {
+                common!("MalformedPolicyDocumentException", "MalformedPolicyDocument", 400)
             }
             Code::MalformedRequest => common!("SerializationException", "MalformedInput", 400),
             Code::MissingAuthenticationToken => {
@@ -142,6 +149,7 @@ impl Code {
             Code::UnsupportedOperation => {
                 sqs!("UnsupportedOperation", "AWS.SimpleQueueService.UnsupportedOperation", 400)
             }
+            Code::ValidationError => common!("ValidationException", "ValidationError", 400),
         }
     }
 }

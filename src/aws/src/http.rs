@@ -20,6 +20,7 @@ use isthmus_broker::{Closing, Peer, Stream};
 use tokio::sync::SemaphorePermit;
 
 use self::patient::{Pace, Patient};
+use crate::access::{can_be_public, not_public, unsigned};
 use crate::address::Address;
 use crate::answer::{refusal, refusal_to_form};
 use crate::call::Call;
@@ -158,15 +159,17 @@ async fn carry_out(
     };
     let claim = match claim_of(&head) {
         Ok(claim) => claim,
+        Err(error) if error.code == Code::MissingAuthenticationToken => {
+            return Box::pin(carry_out_unsigned(connection, &head, body, protocol)).await;
+        }
         Err(error) => {
             discard(body).await;
             return Err(error);
         }
     };
-    let key = connection.shared.keys.find(claim.key_id());
-    let is_large = body.size_hint().upper().is_none_or(|max| max > UNKNOWN_BODY_BYTES_MAX as u64);
+    let key = connection.credentials(claim.key_id(), &head);
     let place = match key {
-        Some(_) if is_large && !connection.has_caller() => place(&connection.shared).await?,
+        Some(_) if is_large(&body) && !connection.has_caller() => place(&connection.shared).await?,
         _ => None,
     };
     let body = match key {
@@ -202,6 +205,46 @@ async fn carry_out(
         operation: request.operation,
     };
     service::carry_out(&call, Fields::of(&request.fields, protocol)).await
+}
+
+/// Serves a request without a signature, if the policy of its queue or topic allows it.
+async fn carry_out_unsigned(
+    connection: &Connection,
+    head: &Head<'_>,
+    body: Incoming,
+    protocol: Protocol,
+) -> Result<crate::answer::Answer, Error> {
+    let Some(caller) = connection.anonymous(head) else {
+        discard(body).await;
+        return Err(unsigned());
+    };
+    // Kept until the answer, as the body is.
+    let _place = if is_large(&body) { place(&connection.shared).await? } else { None };
+    let body = read_body(body, BODY_BYTES_MAX).await?;
+    let request = service::read(protocol, head.headers, head.query, &body).ok();
+    let request =
+        request.filter(|request| can_be_public(request.operation)).ok_or_else(unsigned)?;
+    let call = Call {
+        connection,
+        caller: &caller,
+        region: "us-east-1",
+        path: head.path,
+        headers: head.headers,
+        protocol,
+        operation: request.operation,
+    };
+    match service::carry_out(&call, Fields::of(&request.fields, protocol)).await {
+        Err(Error { code: Code::AccessDenied | Code::QueueDoesNotExist, .. }) => {
+            // A stranger must not hold one of the user's connections.
+            connection.forget();
+            Err(not_public())
+        }
+        result => result,
+    }
+}
+
+fn is_large(body: &Incoming) -> bool {
+    body.size_hint().upper().is_none_or(|max| max > UNKNOWN_BODY_BYTES_MAX as u64)
 }
 
 /// What a request says of its signature.

@@ -5,12 +5,13 @@
 //! 1. `http` reads it, `signature` verifies it, and `connection` knows whose it is.
 //! 2. `service` reads its parameters, from JSON or from a form (`value`), and picks the operation.
 //! 3. `send`, `receive`, `settle`, `manage`, `tags`, `moves` and `sts` carry it out by a client
-//!    within the process, which has the user's permissions.
+//!    within the process, which has the user's permissions. `access` applies IAM policies before.
 //! 4. `answer` writes JSON or XML.
 //!
 //! A queue is the same for all protocols. What SQS knows of it beside that are its attributes
 //! (`settings`), and what it knows of a message is the message's head (`head`, `convert`).
 
+mod access;
 mod address;
 mod answer;
 mod attributes;
@@ -22,6 +23,8 @@ mod endpoint;
 mod error;
 mod figures;
 mod form;
+#[doc(hidden)]
+pub mod fuzzing;
 mod handle;
 mod head;
 mod http;
@@ -30,10 +33,13 @@ mod manage;
 mod moves;
 mod policy;
 mod protocol;
+mod queue;
 mod queues;
 mod receive;
+mod redrive;
 mod send;
 mod service;
+mod session;
 mod settings;
 mod settle;
 mod signature;

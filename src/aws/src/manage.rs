@@ -18,8 +18,9 @@ use crate::call::{Account, Call, Named, sees};
 use crate::error::{Code, Error};
 use crate::policy;
 use crate::protocol::Names;
+use crate::queue::Queue;
 use crate::queues::{all, all_with_attributes};
-use crate::settings::{Given, POLICY, Queue, is_fifo, is_name};
+use crate::settings::{Given, POLICY, is_fifo, is_name};
 use crate::value::Fields;
 
 /// Queues in a list at the most.
@@ -48,9 +49,6 @@ async fn given(
     fields: Fields<'_, '_>,
 ) -> Result<Given, Error> {
     let given = Given::read(is_fifo, fields.text_map(ATTRIBUTES, ("Name", "Value"))?)?;
-    if let Some(text) = given.get(POLICY).filter(|text| !text.is_empty()) {
-        policy::check(text)?;
-    }
     if let Some(Some(redrive)) = given.redrive()? {
         let text = given.get("RedrivePolicy").unwrap_or_default();
         let refuse = |reason: &str| Err(Error::value(text, "RedrivePolicy", reason));
@@ -102,8 +100,12 @@ pub(crate) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
     let says_fifo = said.iter().any(|(name, value)| name == "FifoQueue" && is_true(value));
     check_name(&name, says_fifo)?;
     let account = call.account(None).await?;
+    call.authorize_queue(call.operation, &account, &name, None).await?;
     let given = given(call, &account, &name, is_fifo(&name), fields).await?;
     let tags = crate::tags::read(fields, Names("tags", "Tag"))?;
+    if !tags.is_empty() {
+        call.authorize_queue("TagQueue", &account, &name, None).await?;
+    }
     let queues = &call.connection.shared.queues;
     let exists = match queues.look(&account.client, &account.vhost, &name).await {
         Ok(queue) => Some(queue),
@@ -112,6 +114,7 @@ pub(crate) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
     };
     if let Some(queue) = exists {
         call.check_sees(&account, &name).await.map_err(|_| denied(&name))?;
+        call.authorize_queue(call.operation, &account, &name, queue.policy.as_deref()).await?;
         check_same(call, &account, &queue, &given)?;
     } else {
         let now_s = crate::now_s().unsigned_abs();
@@ -161,9 +164,13 @@ pub(crate) async fn set_attributes(
     call: &Call<'_>,
     fields: Fields<'_, '_>,
 ) -> Result<Answer, Error> {
-    let Named { account, queue } = call.queue(fields).await?;
+    let Named { account, queue } = match &fields.text_map(ATTRIBUTES, ("Name", "Value"))?[..] {
+        [(name, _)] if name == POLICY => call.queue_for_policy(fields).await?,
+        _ => call.queue(fields).await?,
+    };
     let given = given(call, &account, &queue.name, queue.is_fifo, fields).await?;
     let attributes = given.changes(crate::now_s().unsigned_abs())?;
+    let _editing = call.connection.shared.queues.edit(&queue).await;
     set(call, &account, &queue.name, attributes).await?;
     Ok(call.answer(0))
 }
@@ -203,7 +210,8 @@ pub(crate) async fn get_attributes(
 pub(crate) async fn get_url(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let name = fields.required("QueueName")?;
     let owner = fields.text("QueueOwnerAWSAccountId")?.filter(|owner| !owner.is_empty());
-    let Named { account, queue } = call.queue_at(&Address { account: owner, name }).await?;
+    let Named { account, queue } =
+        call.queue_at(&Address { account: owner, name }, call.operation).await?;
     call.check_sees(&account, &queue.name).await?;
     let mut answer = call.answer(128);
     answer.text("QueueUrl", &call.url(&account.id, &queue.name));
@@ -234,6 +242,7 @@ pub(crate) async fn purge(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
 pub(crate) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let prefix = fields.text("QueueNamePrefix")?.unwrap_or_default();
     let account = call.account(None).await?;
+    call.authorize_queue(call.operation, &account, "*", None).await?;
     let queues = all(&call.connection.shared.broker, &account.vhost).await;
     let queues = queues.ok_or(CommandError::NotLeader)?;
     let names = queues.iter().map(|entry| &*entry.def.name);
@@ -351,6 +360,9 @@ async fn change_policy(
     fields: Fields<'_, '_>,
     changed: impl FnOnce(Option<&str>, &str) -> Result<String, Error>,
 ) -> Result<Answer, Error> {
+    let Named { account, queue } = call.queue(fields).await?;
+    call.check_sees(&account, &queue.name).await?;
+    let _editing = call.connection.shared.queues.edit(&queue).await;
     let Named { account, queue } = call.queue_now(fields).await?;
     let policy = queue.attributes().get(POLICY).and_then(Value::as_str);
     let text = changed(policy, &call.naming(&account).arn(&queue.name))?;

@@ -28,8 +28,8 @@ use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::manage::sources;
 use crate::protocol::Names;
+use crate::queue::Queue;
 use crate::queues::all_with_attributes;
-use crate::settings::Queue;
 use crate::value::Fields;
 
 /// The attribute of a queue that has its tasks, the latest first.
@@ -324,8 +324,9 @@ fn no_resource(parameter: &str) -> Error {
 async fn queue_of(call: &Call<'_>, arn: &str, parameter: &str) -> Result<Named, Error> {
     let address = Address::of_arn(arn)
         .ok_or_else(|| Error::value(arn, parameter, "It must be the ARN of a queue."))?;
+    let action = if parameter == "SourceArn" { call.operation } else { "SendMessage" };
     let look = async {
-        let Named { account, queue } = call.queue_at(&address).await?;
+        let Named { account, queue } = call.queue_at(&address, action).await?;
         call.check_sees(&account, &queue.name).await?;
         // What is remembered may be a second old.
         let queues = &call.connection.shared.queues;
@@ -369,7 +370,7 @@ pub(crate) async fn start(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         Some(name) => vec![name.as_str()],
         None => sources.iter().map(|name| &**name).collect(),
     };
-    for name in written {
+    for name in &written {
         is_allowed = is_allowed && may(&mut *access, Action::Write, name).await;
     }
     drop(access);
@@ -377,6 +378,13 @@ pub(crate) async fn start(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         let text =
             "Moving messages needs permission to read the source and to write the destination.";
         return Err(Error::new(Code::AccessDenied, text));
+    }
+    let on_source = ["ReceiveMessage", "DeleteMessage"].map(|action| (&*queue.name, action));
+    let mut needed = on_source.to_vec();
+    needed.extend(written.into_iter().map(|name| (name, "SendMessage")));
+    for (name, action) in needed {
+        let address = Address { account: Some(account.id.as_str().into()), name: name.into() };
+        call.queue_at(&address, action).await?;
     }
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(|error| {

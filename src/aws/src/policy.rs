@@ -1,17 +1,15 @@
-//! Policies of queues.
-//!
-//! What a user may do is said by the broker's permissions, and no policy gives him more. So a
-//! policy that only allows is kept as it is. One that denies, or allows under a condition, is
-//! refused: whoever sets it relies on it.
+//! Editing the policies of queues and topics: AddPermission and RemovePermission.
 
 use std::borrow::Cow;
 
+use isthmus_iam::{Kind, Policy};
 use serde_json::{Map, Value, json};
 
 use crate::error::{Code, Error};
+use crate::settings::{POLICY, wrong};
 
 /// Operations that a permission may name.
-const ACTIONS: [&str; 9] = [
+pub(crate) const ACTIONS: [&str; 9] = [
     "*",
     "SendMessage",
     "ReceiveMessage",
@@ -23,44 +21,13 @@ const ACTIONS: [&str; 9] = [
     "PurgeQueue",
 ];
 
-/// What a statement may have.
-const MEMBERS: [&str; 5] = ["Sid", "Effect", "Principal", "Action", "Resource"];
-
-fn refused(reason: &str) -> Error {
-    let text = format!("Invalid value for the parameter Policy. Reason: {reason}");
-    Error::new(Code::InvalidAttributeValue, text)
-}
-
 /// Checks a policy that is to be set.
 ///
 /// # Errors
 /// If it is none, or says what is not enforced.
 pub(crate) fn check(text: &str) -> Result<(), Error> {
-    let policy: Map<String, Value> = serde_json::from_str(text)
-        .map_err(|error| refused(&format!("not a JSON object: {error}.")))?;
-    let statements = match policy.get("Statement") {
-        Some(Value::Array(statements)) => statements.iter().collect(),
-        Some(single @ Value::Object(_)) => vec![single],
-        _ => return Err(refused("it has no Statement.")),
-    };
-    for statement in statements {
-        let Value::Object(members) = statement else {
-            return Err(refused("each Statement must be an object."));
-        };
-        if members.get("Effect").and_then(Value::as_str) != Some("Allow") {
-            return Err(refused(
-                "this broker does not enforce the Effect Deny. Take permissions from the user \
-                 instead.",
-            ));
-        }
-        if let Some(other) = members.keys().find(|name| !MEMBERS.contains(&name.as_str())) {
-            return Err(refused(&format!(
-                "this broker does not enforce {other}. Remove it; the user's permissions say what \
-                 is allowed."
-            )));
-        }
-    }
-    Ok(())
+    let read = Policy::parse(text, Kind::Resource);
+    read.map(drop).map_err(|error| wrong(POLICY, &format!(" Reason: {error}.")))
 }
 
 /// Adds a permission to the policy of the queue `arn`, which may have none yet.
@@ -74,11 +41,6 @@ pub(crate) fn add(
     accounts: &[Cow<'_, str>],
     actions: &[Cow<'_, str>],
 ) -> Result<String, Error> {
-    let mut policy = read(policy, arn);
-    let statements = statements_of(&mut policy);
-    if statements.iter().any(|statement| statement["Sid"] == label) {
-        return Err(Error::value(label, "Label", "Already exists."));
-    }
     if accounts.is_empty() {
         return Err(Error::missing("AWSAccountIds"));
     }
@@ -100,14 +62,16 @@ pub(crate) fn add(
     }
     let principals = accounts.iter().map(|id| format!("arn:aws:iam::{id}:root"));
     let actions = actions.iter().map(|action| format!("SQS:{action}"));
-    statements.push(json!({
+    let statement = json!({
         "Sid": label,
         "Effect": "Allow",
         "Principal": { "AWS": one_or_all(principals) },
         "Action": one_or_all(actions),
         "Resource": arn,
-    }));
-    Ok(Value::Object(policy).to_string())
+    });
+    let empty = json!({ "Version": "2008-10-17", "Id": format!("{arn}/SQSDefaultPolicy") });
+    add_statement(policy.unwrap_or(&empty.to_string()), statement)
+        .ok_or_else(|| Error::value(label, "Label", "Already exists."))
 }
 
 /// Removes a permission; what is left is empty if it was the last.
@@ -115,23 +79,33 @@ pub(crate) fn add(
 /// # Errors
 /// If there is none with this label.
 pub(crate) fn remove(policy: Option<&str>, label: &str) -> Result<String, Error> {
-    let mut policy = read(policy, "");
-    let statements = statements_of(&mut policy);
-    let before = statements.len();
-    statements.retain(|statement| statement["Sid"] != label);
-    if statements.len() == before {
-        return Err(Error::value(label, "Label", "can't find label."));
-    }
-    if statements.is_empty() { Ok(String::new()) } else { Ok(Value::Object(policy).to_string()) }
+    let left = policy.and_then(|policy| remove_statement(policy, label));
+    left.ok_or_else(|| Error::value(label, "Label", "can't find label."))
 }
 
-fn read(policy: Option<&str>, arn: &str) -> Map<String, Value> {
-    let read = policy.and_then(|text| serde_json::from_str(text).ok());
-    read.unwrap_or_else(|| {
-        let members =
-            [("Version", "2008-10-17".to_owned()), ("Id", format!("{arn}/SQSDefaultPolicy"))];
-        members.into_iter().map(|(name, value)| (name.to_owned(), Value::String(value))).collect()
-    })
+/// `policy` with one more statement; `None` if it has one with the same `Sid`.
+pub(crate) fn add_statement(policy: &str, statement: Value) -> Option<String> {
+    let mut policy = serde_json::from_str(policy).unwrap_or_default();
+    let statements = statements_of(&mut policy);
+    if statements.iter().any(|other| other["Sid"] == statement["Sid"]) {
+        return None;
+    }
+    statements.push(statement);
+    Some(Value::Object(policy).to_string())
+}
+
+/// `policy` without the statement `sid`, or an empty text if that was the last; `None` if it has no
+/// such statement.
+pub(crate) fn remove_statement(policy: &str, sid: &str) -> Option<String> {
+    let mut policy = serde_json::from_str(policy).ok()?;
+    let statements = statements_of(&mut policy);
+    let before = statements.len();
+    statements.retain(|statement| statement["Sid"] != sid);
+    match statements.len() {
+        left if left == before => None,
+        0 => Some(String::new()),
+        _ => Some(Value::Object(policy).to_string()),
+    }
 }
 
 fn statements_of(policy: &mut Map<String, Value>) -> &mut Vec<Value> {
@@ -147,7 +121,7 @@ fn statements_of(policy: &mut Map<String, Value>) -> &mut Vec<Value> {
 }
 
 /// A single text, or a list.
-fn one_or_all(texts: impl Iterator<Item = String>) -> Value {
+pub(crate) fn one_or_all(texts: impl Iterator<Item = String>) -> Value {
     let mut texts: Vec<Value> = texts.map(Value::String).collect();
     if texts.len() == 1 { texts.remove(0) } else { Value::Array(texts) }
 }
@@ -157,28 +131,6 @@ mod tests {
     use super::*;
 
     const ARN: &str = "arn:aws:sqs:eu-west-1:000000000000:a";
-
-    #[test]
-    fn what_is_not_enforced_is_refused() {
-        let policy = |more: &str| {
-            format!(
-                r#"{{"Statement":[{{"Effect":"Allow","Principal":"*","Action":"sqs:*"{more}}}]}}"#
-            )
-        };
-        assert_eq!(check(&policy("")), Ok(()));
-        assert_eq!(check(r#"{"Statement":{"Effect":"Allow"}}"#), Ok(()));
-        for (text, reason) in [
-            ("x".to_owned(), "not a JSON object"),
-            ("{}".to_owned(), "no Statement"),
-            (r#"{"Statement":[1]}"#.to_owned(), "must be an object"),
-            (policy("").replace("Allow", "Deny"), "Effect Deny"),
-            (policy(r#","Condition":{"ArnLike":{"aws:SourceArn":"x"}}"#), "enforce Condition"),
-            (policy(r#","NotPrincipal":"x""#), "enforce NotPrincipal"),
-        ] {
-            let error = check(&text).expect_err(reason);
-            assert!(error.message.contains(reason), "{error:?}");
-        }
-    }
 
     #[test]
     fn permissions_come_and_go() {

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use isthmus_broker::{Broker, Client, QueueEntry};
 use isthmus_model::{Lifetime, Table};
 use parking_lot::Mutex;
+use tokio::sync::{MutexGuard, watch};
 
 use crate::error::Error;
-use crate::settings::Queue;
+use crate::queue::Queue;
 
 /// How long it is believed. Changes by SQS count at once; those that others make, after this time.
 const BELIEVED_FOR: Duration = Duration::from_secs(1);
@@ -22,7 +23,12 @@ const SLICE: usize = 1_000;
 
 /// Queues that were asked for lately, by virtual host and name.
 #[derive(Debug, Default)]
-pub(crate) struct Queues(Mutex<Known>);
+pub(crate) struct Queues {
+    known: Mutex<Known>,
+    /// See [`Queues::edit`]. Queues share these locks by their ids.
+    editing: [tokio::sync::Mutex<()>; 32],
+    changes: watch::Sender<()>,
+}
 
 /// Queues by name, and when each was asked for.
 type ByName = HashMap<String, (Instant, Arc<Queue>)>;
@@ -47,7 +53,7 @@ impl Queues {
         name: &str,
     ) -> Result<Arc<Queue>, Error> {
         {
-            let known = self.0.lock();
+            let known = self.known.lock();
             let found = known.by_vhost.get(vhost).and_then(|queues| queues.get(name));
             if let Some((since, queue)) = found
                 && since.elapsed() < BELIEVED_FOR
@@ -68,23 +74,35 @@ impl Queues {
         vhost: &Arc<str>,
         name: &str,
     ) -> Result<Arc<Queue>, Error> {
-        let (since, changes) = (Instant::now(), self.0.lock().changes);
+        let (since, changes) = (Instant::now(), self.known.lock().changes);
         let queue = Arc::new(Queue::new(name, client.describe_queue(name).await?));
-        let mut known = self.0.lock();
+        let mut known = self.known.lock();
         if known.changes == changes {
             known.remember(vhost, name, (since, Arc::clone(&queue)));
         }
         Ok(queue)
     }
 
+    /// Held while attributes are read, changed and written back, so that no other request's change
+    /// is overwritten. Only the leader serves requests, so a lock in this process is enough.
+    pub(crate) async fn edit(&self, queue: &Queue) -> MutexGuard<'_, ()> {
+        self.editing[queue.id.0 as usize % self.editing.len()].lock().await
+    }
+
+    /// Tells whenever SQS creates, changes or deletes a queue.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
     /// A queue was changed, or is about to be.
     pub(crate) fn forget(&self, vhost: &Arc<str>, name: &str) {
-        let mut known = self.0.lock();
+        let mut known = self.known.lock();
         known.changes += 1;
         let removed = known.by_vhost.get_mut(vhost).and_then(|queues| queues.remove(name));
         if removed.is_some() {
             known.len -= 1;
         }
+        self.changes.send_replace(());
     }
 }
 

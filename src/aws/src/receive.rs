@@ -21,8 +21,8 @@ use crate::figures::{FirstReceives, add};
 use crate::handle::{Handle, Sealer};
 use crate::head::{Field, Head, uuid};
 use crate::protocol::{Names, Protocol};
+use crate::queue::{Naming, Queue};
 use crate::send::{JMS_BYTES, JMS_TYPE, sequence_number};
-use crate::settings::{Naming, Queue};
 use crate::value::Fields;
 
 /// The header by which clients of AMQP name a message's group.

@@ -21,7 +21,7 @@ use crate::convert::{BASE64, ENCODING};
 use crate::error::{Code, Error};
 use crate::figures::add;
 use crate::head::{Field, Fixed, uuid, write_attribute, write_field};
-use crate::settings::Queue;
+use crate::queue::Queue;
 use crate::value::Fields;
 
 /// How long equal messages are noticed, in milliseconds.

@@ -37,9 +37,6 @@ const OPERATIONS: [&str; 23] = [
     "UntagQueue",
 ];
 
-/// The only operation of STS.
-const IDENTITY: &str = "GetCallerIdentity";
-
 /// The beginning of targets that are SQS'.
 const SQS_TARGET: &str = "AmazonSQS.";
 
@@ -93,9 +90,11 @@ pub(crate) fn read<'r>(
                         "The request has no parameter Action.",
                     ));
                 }
-                (Some(IDENTITY), _) => IDENTITY,
                 (Some(action), Some("2010-03-31")) => return Err(not_served("SNS", action)),
-                (Some(action), _) => known(action)?,
+                (Some(action), _) => match sts::OPERATIONS.into_iter().find(|of| *of == action) {
+                    Some(operation) => operation,
+                    None => known(action)?,
+                },
             };
             Ok(Request { operation, fields })
         }
@@ -165,7 +164,7 @@ async fn manage(call: &Call<'_>, operation: &str, fields: Fields<'_, '_>) -> Res
         "StartMessageMoveTask" => moves::start(call, fields).await,
         "CancelMessageMoveTask" => moves::cancel(call, fields).await,
         "ListMessageMoveTasks" => moves::list(call, fields).await,
-        IDENTITY => sts::identity(call).await,
+        _ if sts::OPERATIONS.contains(&operation) => sts::carry_out(call, fields).await,
         other => Err(not_served("this", other)),
     }
 }
@@ -196,7 +195,10 @@ mod tests {
         assert_eq!(json("AmazonSQS.ListQueues", "{"), Err(Code::MalformedRequest));
         assert_eq!(form("", "Action=ListQueues&Version=2012-11-05"), Ok("ListQueues"));
         assert_eq!(form("Action=SendMessage", ""), Ok("SendMessage"));
-        assert_eq!(form("", "Action=GetCallerIdentity&Version=2011-06-15"), Ok(IDENTITY));
+        assert_eq!(
+            form("", "Action=GetCallerIdentity&Version=2011-06-15"),
+            Ok("GetCallerIdentity")
+        );
         assert_eq!(form("", "Action=ListTopics&Version=2010-03-31"), Err(Code::InvalidAction));
         assert_eq!(form("", ""), Err(Code::UnknownOperation));
     }

@@ -10,7 +10,7 @@ use crate::call::{Call, Named};
 use crate::error::{Code, Error};
 use crate::figures::add;
 use crate::handle::{Handle, Opener};
-use crate::settings::Queue;
+use crate::queue::Queue;
 use crate::value::Fields;
 
 /// The longest time from the receipt of a message until it is visible again, in seconds.

@@ -36,6 +36,21 @@ pub(crate) struct Head<'r> {
     pub(crate) headers: &'r HeaderMap,
 }
 
+impl<'r> Head<'r> {
+    /// A parameter of the URL, as it came.
+    fn parameter(&self, name: &str) -> Option<&'r str> {
+        let mut pairs =
+            self.query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
+    }
+
+    /// The token of temporary credentials. Ours have no character that a URL must escape.
+    pub(crate) fn session_token(&self) -> Option<&'r str> {
+        let in_header = single(self.headers, "x-amz-security-token").ok()?;
+        in_header.or_else(|| self.parameter("X-Amz-Security-Token"))
+    }
+}
+
 /// What a request says of its signature.
 #[derive(Debug)]
 pub(crate) struct Claim<'r> {
@@ -72,11 +87,7 @@ impl<'r> Claim<'r> {
     /// # Errors
     /// If there is none, or it is not complete.
     pub(crate) fn read(head: &Head<'r>) -> Result<Claim<'r>, Error> {
-        let in_url = |name: &str| {
-            let mut pairs =
-                head.query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-            pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
-        };
+        let in_url = |name: &str| head.parameter(name);
         match (single(head.headers, AUTHORIZATION.as_str())?, in_url("X-Amz-Signature")) {
             (Some(_), Some(_)) => {
                 Err(incomplete("The request is signed twice: in its URL and in its header."))
@@ -102,10 +113,7 @@ impl<'r> Claim<'r> {
                 let timestamp = parameter("X-Amz-Date")?;
                 Claim::new(credential, signed, signature, timestamp, Some(expires_s))
             }
-            (None, None) => Err(Error::new(
-                Code::MissingAuthenticationToken,
-                "Request is missing Authentication Token",
-            )),
+            (None, None) => Err(crate::access::unsigned()),
         }
     }
 
@@ -426,7 +434,7 @@ fn unix_time(text: &str) -> Option<i64> {
 }
 
 /// The time as clients write it.
-fn iso(unix_s: i64) -> String {
+pub(crate) fn iso(unix_s: i64) -> String {
     let (days, second) = (unix_s.div_euclid(86_400) + 719_468, unix_s.rem_euclid(86_400));
     let (era, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;

@@ -1,17 +1,173 @@
-//! What Terraform and the CLI ask first: who they are.
+//! STS: who the caller is, and temporary credentials.
 
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
+
+use isthmus_iam::{Key, Kind, Policy, Principal, Role, is_account, is_name};
+
+use crate::access::{Target, unsigned};
 use crate::answer::{Answer, Service};
 use crate::call::Call;
-use crate::error::Error;
+use crate::error::{Code, Error};
+use crate::session::{Assumed, Grant, Session};
+use crate::signature::iso;
+use crate::value::Fields;
 
-/// GetCallerIdentity
-pub(crate) async fn identity(call: &Call<'_>) -> Result<Answer, Error> {
-    let home = call.connection.home(call.caller).await?;
-    let account = call.connection.shared.accounts.of(&home);
-    let user = call.caller.user.name();
+/// The operations of STS that are served.
+pub(crate) const OPERATIONS: [&str; 3] = ["AssumeRole", "GetCallerIdentity", "GetSessionToken"];
+
+const HOUR_S: i64 = 3_600;
+
+/// The largest session policy, as at AWS. It travels in the token, with each request.
+const POLICY_BYTES_MAX: usize = 2_048;
+
+/// Parameters that a caller may rely on to restrict a session, and that would not.
+const NOT_SUPPORTED: [&str; 6] =
+    ["PolicyArns", "ProvidedContexts", "SerialNumber", "SourceIdentity", "Tags", "TokenCode"];
+
+/// Carries out one of [`OPERATIONS`].
+pub(crate) async fn carry_out(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    if call.caller.is_anonymous() {
+        return Err(unsigned());
+    }
+    // SDKs send an empty list as an empty text.
+    let is_absent = |name| fields.text(name).is_ok_and(|text| text.is_none_or(|t| t.is_empty()));
+    if let Some(name) = NOT_SUPPORTED.into_iter().find(|name| !is_absent(*name)) {
+        return Err(invalid(format!("This broker does not support {name}; leave it out.")));
+    }
+    match call.operation {
+        "AssumeRole" => assume_role(call, fields).await,
+        "GetSessionToken" if call.caller.session.is_some() => {
+            let text = "Cannot call GetSessionToken with session credentials";
+            Err(Error::new(Code::AccessDenied, text))
+        }
+        "GetSessionToken" => issue(call, duration_s(fields, 12 * HOUR_S, 36 * HOUR_S)?, None),
+        _ => identity(call).await,
+    }
+}
+
+fn invalid(text: impl Into<Cow<'static, str>>) -> Error {
+    Error::new(Code::ValidationError, text)
+}
+
+async fn identity(call: &Call<'_>) -> Result<Answer, Error> {
+    let actor = call.actor().await?;
+    let id = call.caller.assumed().map(Assumed::id);
     let mut answer = Answer::new(call.protocol, Service::STS, call.operation, 256);
-    answer.text("Arn", &format!("arn:aws:iam::{account}:user/{user}"));
-    answer.text("UserId", user);
-    answer.text("Account", &account);
+    answer.text("Arn", &actor.principal().to_string());
+    answer.text("UserId", id.as_deref().unwrap_or(call.caller.user.name()));
+    answer.text("Account", &actor.account);
+    Ok(answer)
+}
+
+/// AWS's least duration is 900 seconds. Shorter ones harm nobody, and let tests see an expiry.
+fn duration_s(fields: Fields<'_, '_>, default: i64, max: i64) -> Result<i64, Error> {
+    let seconds = fields.number("DurationSeconds")?.unwrap_or(default.min(max));
+    if (1..=max).contains(&seconds) {
+        return Ok(seconds);
+    }
+    Err(invalid(format!("DurationSeconds must be from 1 to {max} for this session.")))
+}
+
+/// Begins an answer with new credentials.
+fn issue(call: &Call<'_>, duration_s: i64, assumed: Option<Assumed>) -> Result<Answer, Error> {
+    let ((key, revision), issued_s) = (call.caller.permanent_key(), crate::now_s());
+    let expires_s = issued_s + duration_s;
+    let grant = Grant { key: key.to_owned(), revision, issued_s, expires_s, assumed };
+    let session = Session::issue(&*call.connection.shared.keys, grant)
+        .ok_or_else(|| Error::new(Code::InternalFailure, "The system gives no random numbers."))?;
+    let mut expiration = iso(expires_s);
+    for (at, separator) in [(13, ':'), (11, ':'), (6, '-'), (4, '-')] {
+        expiration.insert(at, separator);
+    }
+    let mut answer = Answer::new(call.protocol, Service::STS, call.operation, 1_024);
+    answer.object("Credentials", |answer| {
+        answer.text("AccessKeyId", &session.id);
+        answer.text("SecretAccessKey", &session.secret.0);
+        answer.text("SessionToken", &session.token);
+        answer.text("Expiration", &expiration);
+    });
+    Ok(answer)
+}
+
+/// The account and the name in `arn:aws:iam::ACCOUNT:role/PATH/NAME`.
+fn role_of(arn: &str) -> Option<(&str, &str)> {
+    let (account, path) = arn.strip_prefix("arn:aws:iam::")?.split_once(":role/")?;
+    let name = path.rsplit('/').next()?;
+    (is_account(account) && is_name(name)).then_some((account, name))
+}
+
+fn session_policy(fields: Fields<'_, '_>) -> Result<Option<String>, Error> {
+    let Some(text) = fields.text("Policy")? else { return Ok(None) };
+    if text.len() > POLICY_BYTES_MAX {
+        return Err(invalid(format!("Policy must not be longer than {POLICY_BYTES_MAX} bytes.")));
+    }
+    match Policy::parse(&text, Kind::Identity) {
+        Ok(_) => Ok(Some(text.into_owned())),
+        Err(error) => Err(Error::new(Code::MalformedPolicyDocument, error.to_string())),
+    }
+}
+
+/// The role with its virtual host, if the caller may assume it. The refusal is the same whether the
+/// role exists or not.
+async fn trusting_role(
+    call: &Call<'_>,
+    (account, name): (&str, &str),
+    keys: &[(Key, &str)],
+) -> Result<(Arc<str>, Arc<Role>), Error> {
+    let shared = &call.connection.shared;
+    let found = match shared.accounts.vhost(&shared.broker, account).await {
+        Ok(vhost) => shared.keys.role(&vhost, name).map(|role| (vhost, role)),
+        Err(error) if error.code == Code::QueueDoesNotExist => None,
+        Err(error) => return Err(error),
+    };
+    let (actor, resource) = (call.actor().await?, format!("role/{name}"));
+    let trusted = found.filter(|(_, role)| {
+        let target = Target { account, name: &resource, policy: Some(&role.trust), keys };
+        actor.check("sts", "AssumeRole", "", &target).is_ok()
+    });
+    trusted.ok_or_else(|| {
+        let text = format!(
+            "User: {} is not authorized to perform: sts:AssumeRole on resource: \
+             arn:aws:iam::{account}:{resource}",
+            actor.principal()
+        );
+        Error::new(Code::AccessDenied, text)
+    })
+}
+
+async fn assume_role(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    let (arn, session) = (fields.required("RoleArn")?, fields.required("RoleSessionName")?);
+    let (account, name) = role_of(&arn)
+        .ok_or_else(|| invalid("RoleArn must be like arn:aws:iam::123456789012:role/NAME."))?;
+    if !is_name(&session) {
+        return Err(invalid("RoleSessionName must be 1 to 64 letters, digits and _+=,.@-"));
+    }
+    let external_id = fields.text("ExternalId")?;
+    if external_id.as_ref().is_some_and(|id| id.len() > 1_224) {
+        return Err(invalid("ExternalId must not be longer than 1224 bytes."));
+    }
+    let policy = session_policy(fields)?;
+    let mut keys = vec![(Key::RoleSessionName, &*session)];
+    keys.extend(external_id.as_deref().map(|id| (Key::ExternalId, id)));
+    let (vhost, role) = trusting_role(call, (account, name), &keys).await?;
+    // As at AWS, a role that assumes another one gets an hour at most.
+    let chained_s = if call.caller.role.is_some() { HOUR_S } else { i64::MAX };
+    let duration_s = duration_s(fields, HOUR_S, role.session_s_max.min(chained_s))?;
+    let assumed = Assumed {
+        vhost: vhost.to_string(),
+        role: name.to_owned(),
+        created_ms: role.created_ms,
+        session: session.to_string(),
+        policy,
+        parsed: OnceLock::new(),
+    };
+    let (id, arn) = (assumed.id(), Principal::Role { account, name, session: &session });
+    let mut answer = issue(call, duration_s, Some(assumed))?;
+    tracing::info!(user = &*call.caller.signer, session = %arn, duration_s, "role assumed");
+    answer.object("AssumedRoleUser", |answer| {
+        answer.text("AssumedRoleId", &id);
+        answer.text("Arn", &arn.to_string());
+    });
     Ok(answer)
 }

@@ -7,7 +7,7 @@ use crate::call::{Call, Named};
 use crate::error::{Code, Error};
 use crate::manage::set;
 use crate::protocol::Names;
-use crate::settings::Queue;
+use crate::queue::Queue;
 use crate::value::Fields;
 
 /// What the name of a tag's attribute begins with.
@@ -64,6 +64,7 @@ pub(crate) async fn tag(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
     if new.is_empty() {
         return Err(Error::missing("Tags"));
     }
+    let _editing = call.connection.shared.queues.edit(&call.queue(fields).await?.queue).await;
     let Named { account, queue } = call.queue_now(fields).await?;
     let stays = |key: &str| new.iter().all(|(name, _)| name.strip_prefix(PREFIX) != Some(key));
     check_count(new.len() + tags_of(&queue).filter(|(key, _)| stays(key)).count())?;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_admin::Count;
-use isthmus_auth::KeyRing;
+use isthmus_auth::iam::{Identity, Role};
+use isthmus_auth::{AuthError, KeyRing};
 use isthmus_aws::{AccessKey, AccessKeys, Endpoint, Figures, HandleKeys, Options};
 use isthmus_broker::{Broker, Peer, User};
 use isthmus_contract::Secret;
@@ -26,17 +27,52 @@ pub(crate) fn is_by_default(listener: &Listener, addrs: &ListenAddrs) -> bool {
 }
 
 /// The access keys of the broker's users.
-struct Keys(isthmus_auth::AccessKeys);
+struct Keys {
+    keys: isthmus_auth::AccessKeys,
+    /// `aws.anonymous_user`
+    anonymous_user: String,
+}
 
 impl AccessKeys for Keys {
     fn find(&self, id: &str) -> Option<AccessKey> {
-        let key = self.0.find(id)?;
+        let key = self.keys.find(id)?;
         Some(AccessKey { secret: Secret(key.secret().to_owned()), revision: key.revision() })
     }
 
     fn user(&self, id: &str, peer: &Peer) -> Result<Arc<dyn User>, String> {
-        let key = self.0.find(id).ok_or("the access key was revoked")?;
-        self.0.user(&key, peer).map_err(|error| error.to_string())
+        let key = self.keys.find(id).ok_or("the access key was revoked")?;
+        self.keys.user(&key, peer).map_err(|error| error.to_string())
+    }
+
+    fn user_named(&self, name: &str, peer: &Peer) -> Result<Arc<dyn User>, String> {
+        self.keys.user_named(name, peer).map_err(|error| match error {
+            AuthError::Refused => format!("there is no user '{name}'"),
+            error => format!("user '{name}': {error}"),
+        })
+    }
+
+    fn anonymous(&self, peer: &Peer) -> Option<Arc<dyn User>> {
+        match &*self.anonymous_user {
+            // Whoever can sign with the key that everybody knows gains nothing by not signing.
+            "" => self.keys.default_user(peer),
+            name => self.keys.user_named(name, peer).ok(),
+        }
+    }
+
+    fn identity(&self, user: &str) -> Option<Arc<Identity>> {
+        self.keys.directory().load().identity(user).cloned()
+    }
+
+    fn role(&self, vhost: &str, name: &str) -> Option<Arc<Role>> {
+        self.keys.directory().load().role(vhost, name).cloned()
+    }
+
+    fn seal(&self, purpose: &str, context: &str, plain: &[u8]) -> Option<Vec<u8>> {
+        self.keys.ring().seal(purpose, context, plain).ok()
+    }
+
+    fn open(&self, purpose: &str, context: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+        self.keys.ring().open(purpose, context, sealed)
     }
 }
 
@@ -72,7 +108,8 @@ pub(crate) fn endpoint(
         url: Some(config.aws.url.0.clone()).filter(|url| !url.is_empty()),
         accounts: accounts.map(|(id, vhost)| (id.clone(), vhost.as_str().into())).collect(),
     };
-    let keys = Arc::new(Keys(users.access_keys.clone()));
+    let anonymous_user = config.aws.anonymous_user.clone();
+    let keys = Arc::new(Keys { keys: users.access_keys.clone(), anonymous_user });
     Endpoint::new(
         broker.clone(),
         keys,

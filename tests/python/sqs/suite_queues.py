@@ -95,16 +95,16 @@ def test_one_encryption_ends_the_other(sqs, queue):
         "InvalidAttributeName")
 
 
-def test_policies_that_only_allow_are_kept_and_others_are_refused(sqs, queue):
+def test_policies_are_kept_unless_they_cannot_be_enforced(sqs, queue):
     statement = {"Sid": "a", "Effect": "Allow", "Principal": "*", "Action": "sqs:SendMessage"}
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     sqs.set_queue_attributes(QueueUrl=queue, Attributes={"Policy": policy})
     assert attributes(sqs, queue, "Policy") == {"Policy": policy}
-    for change in ({"Effect": "Deny"}, {"Condition": {"Bool": {"aws:SecureTransport": "true"}}}):
+    for change in ({"Conditions": {}}, {"Condition": {"StringEquals": {"aws:SourceVpce": "a"}}}):
         other = json.dumps({"Statement": [statement | change]})
         told = refused(sqs.set_queue_attributes, QueueUrl=queue, Attributes={"Policy": other})
         assert told[0] == "InvalidAttributeValue"
-        assert "does not enforce" in told[1]
+        assert "is not supported" in told[1]
     assert attributes(sqs, queue, "Policy") == {"Policy": policy}
     sqs.set_queue_attributes(QueueUrl=queue, Attributes={"Policy": ""})
     assert attributes(sqs, queue, "Policy") == {}

@@ -67,11 +67,12 @@ def _note(params, context, **_):
     context["asked"] = params
 
 
-def connect(url, key="test", secret="test", service="sqs", **config):
+def connect(url, key="test", secret="test", service="sqs", token=None, **config):
     """A client that checks every answer, and repeats no request."""
     config = {"retries": {"total_max_attempts": 1}, "read_timeout": 40} | config
     client = boto3.client(service, endpoint_url=url, region_name=REGION, aws_access_key_id=key,
-                          aws_secret_access_key=secret, config=Config(**config))
+                          aws_secret_access_key=secret, aws_session_token=token,
+                          config=Config(**config))
     client.meta.events.register(f"provide-client-params.{service}", _note)
     client.meta.events.register(f"after-call.{service}", _check)
     return client

@@ -11,6 +11,8 @@ pub(crate) struct Aws {
     pub(crate) url: Url,
     /// Virtual hosts by the numbers of their accounts.
     pub(crate) accounts: Accounts,
+    /// The user whose permissions bound unsigned requests; empty for that of the key `test`.
+    pub(crate) anonymous_user: String,
 }
 
 /// The beginning of queue URLs, like `https://queues.example`; empty for none.

@@ -285,6 +285,7 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         ranged("stomp.subscriptions_max", |c| &mut c.stomp.subscriptions_max, 1..=1_000_000),
         plain("aws.url", |c| &mut c.aws.url),
         plain("aws.accounts", |c| &mut c.aws.accounts),
+        plain("aws.anonymous_user", |c| &mut c.aws.anonymous_user),
     ]
 }
 

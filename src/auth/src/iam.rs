@@ -1,0 +1,155 @@
+//! IAM policies of users, and roles: as settings, and as the JSON of the management API.
+//!
+//! Settings hold each policy as compact text.
+
+use std::sync::Arc;
+
+pub use isthmus_iam::{Identity, Role};
+use isthmus_iam::{Kind, Policy, check_unique_names, is_name};
+use isthmus_model::{SettingKey, SettingKind, Table, Value};
+use serde_json::{Value as Json, json};
+
+use crate::key_ring::now_ms;
+use crate::user::{entry, text};
+use crate::{Directory, FormError};
+
+const POLICIES: &str = "policies";
+const TRUST: &str = "trust_policy";
+const DURATION: &str = "max_session_duration";
+const CREATED: &str = "created_at";
+
+/// Policies of one user or role. All of them are evaluated for each request.
+const POLICIES_MAX: usize = 20;
+
+/// The longest session of a role that sets no other limit, in seconds.
+const DURATION_DEFAULT_S: i64 = 3_600;
+
+/// The names and texts of the policies in a setting.
+fn texts(table: &Table) -> impl Iterator<Item = (&str, &str)> {
+    let policies = match table.get(POLICIES) {
+        Some(Value::Map(policies)) => &policies.0[..],
+        _ => &[],
+    };
+    policies.iter().map(|(name, text)| (name.as_str(), text.as_str().unwrap_or_default()))
+}
+
+fn policies(table: &Table) -> Vec<Policy> {
+    texts(table).map(|(_, text)| Policy::stored(text, Kind::Identity)).collect()
+}
+
+/// Reads a user's setting. It never fails, because without the setting the user could do more.
+pub(crate) fn identity(table: &Table) -> Identity {
+    Identity { home: text(table, "vhost").ok().map(Arc::from), policies: policies(table) }
+}
+
+pub(crate) fn role(table: &Table) -> Result<Role, FormError> {
+    let number = |name| table.get(name).and_then(Value::as_i64);
+    Ok(Role {
+        created_ms: number(CREATED).unwrap_or_default(),
+        trust: Policy::stored(text(table, TRUST)?, Kind::Trust),
+        policies: policies(table),
+        user: text(table, "user").ok().map(Arc::from),
+        session_s_max: number(DURATION).unwrap_or(DURATION_DEFAULT_S),
+    })
+}
+
+/// Reads the body of a request, which must not have a name twice in one object.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn read_body(body: &[u8]) -> Result<Json, FormError> {
+    let read = check_unique_names(body).and_then(|()| serde_json::from_slice(body));
+    read.map_err(|error| FormError::new("body", format!("is not valid JSON: {error}")))
+}
+
+/// Checks a policy that is given as an object or as its text.
+fn document(field: &str, given: &Json, kind: Kind) -> Result<(String, Value), FormError> {
+    let text = match given {
+        Json::Null => return Err(FormError::new(field, "is missing")),
+        Json::String(text) => text.clone(),
+        object => object.to_string(),
+    };
+    match Policy::parse(&text, kind) {
+        Ok(_) => Ok(entry(field, parsed(&text).to_string())),
+        Err(error) => Err(FormError::new(field, format!("is not a valid policy: {error}"))),
+    }
+}
+
+fn parsed(text: &str) -> Json {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+fn check_name(name: &str) -> Result<(), FormError> {
+    const RULE: &str = "is not a valid name: use 1 to 64 letters, digits and _+=,.@-";
+    if is_name(name) { Ok(()) } else { Err(FormError::new(name, RULE)) }
+}
+
+fn documents(given: &Json) -> Result<Table, FormError> {
+    match given {
+        Json::Null => Ok(Table::default()),
+        Json::Object(all) if all.len() <= POLICIES_MAX => {
+            let all = all.iter().map(|(name, policy)| {
+                check_name(name)?;
+                document(name, policy, Kind::Identity)
+            });
+            all.collect::<Result<_, _>>().map(Table)
+        }
+        _ => {
+            let rule = format!("must be an object with at most {POLICIES_MAX} policies by name");
+            Err(FormError::new(POLICIES, rule))
+        }
+    }
+}
+
+/// The setting `key`, of a user's policies or of a role, as `given` describes it. A role that is in
+/// `directory` keeps its sessions.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn table(key: &SettingKey, given: &Json, directory: &Directory) -> Result<Table, FormError> {
+    let is_role = key.kind == SettingKind::Role;
+    let known: &[&str] = match is_role {
+        true => &["name", "vhost", POLICIES, TRUST, "user", DURATION],
+        false => &["name", "vhost", POLICIES],
+    };
+    let fields = given.as_object().ok_or_else(|| FormError::new("body", "must be an object"))?;
+    if let Some(other) = fields.keys().find(|name| !known.contains(&name.as_str())) {
+        return Err(FormError::new(other, format!("is unknown; use {}", known.join(", "))));
+    }
+    let mut table = vec![(POLICIES.to_owned(), Value::Map(documents(&given[POLICIES])?))];
+    let optional = if is_role { "user" } else { "vhost" };
+    match &given[optional] {
+        Json::Null => {}
+        Json::String(name) => table.push(entry(optional, name)),
+        _ => return Err(FormError::new(optional, "must be text")),
+    }
+    if is_role {
+        check_name(&key.name)?;
+        let seconds = match &given[DURATION] {
+            Json::Null => Some(DURATION_DEFAULT_S),
+            seconds => seconds.as_i64().filter(|seconds| (900..=43_200).contains(seconds)),
+        };
+        let seconds =
+            seconds.ok_or_else(|| FormError::new(DURATION, "must be 900 to 43200 seconds"))?;
+        let before = directory.role(&key.vhost, &key.name);
+        table.extend([
+            document(TRUST, &given[TRUST], Kind::Trust)?,
+            (DURATION.to_owned(), Value::Int(seconds)),
+            (CREATED.to_owned(), Value::Int(before.map_or_else(now_ms, |role| role.created_ms))),
+        ]);
+    }
+    Ok(Table(table))
+}
+
+/// A setting as JSON that [`table`] reads again.
+pub fn shown(key: &SettingKey, table: &Table) -> Json {
+    let policies: Json = texts(table).map(|(name, text)| (name, parsed(text))).collect();
+    let (name, field) = (&*key.name, |name| text(table, name).ok());
+    match key.kind {
+        SettingKind::Role => json!({
+            "name": name, "vhost": &*key.vhost, POLICIES: policies, "user": field("user"),
+            TRUST: field(TRUST).map(parsed), DURATION: table.get(DURATION).and_then(Value::as_i64),
+        }),
+        _ => json!({ "name": name, "vhost": field("vhost"), POLICIES: policies }),
+    }
+}

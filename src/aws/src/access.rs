@@ -1,0 +1,222 @@
+//! Applies IAM policies to requests. The broker checks its own permissions afterwards, so a policy
+//! never gives more than those.
+
+mod subscriber;
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use isthmus_broker::User;
+use isthmus_iam::{Decision, Identity, Key, Policies, Policy, Principal, Request, Role};
+use isthmus_model::CommandError;
+
+pub(crate) use self::subscriber::{Route, Subscriber};
+use crate::call::{Account, Call};
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+use crate::session::Assumed;
+
+/// The longest name or value that is compared with patterns. It bounds the work for a request.
+const VALUE_BYTES_MAX: usize = 2_048;
+
+/// The resource of a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Target<'t> {
+    pub(crate) account: &'t str,
+    /// `*` for operations that list.
+    pub(crate) name: &'t str,
+    pub(crate) policy: Option<&'t Policy>,
+    /// Condition keys that only this operation has.
+    pub(crate) keys: &'t [(Key, &'t str)],
+}
+
+enum Who<'a> {
+    Anonymous,
+    User(&'a str, Option<Arc<Identity>>),
+    Role(&'a Assumed, Arc<Role>),
+}
+
+/// A caller as policies see them.
+pub(crate) struct Actor<'a> {
+    who: Who<'a>,
+    pub(crate) account: Cow<'a, str>,
+    issued_s: Option<i64>,
+    address: IpAddr,
+    is_secure: bool,
+}
+
+impl Actor<'_> {
+    pub(crate) fn principal(&self) -> Principal<'_> {
+        let account = &*self.account;
+        match &self.who {
+            Who::Anonymous => Principal::Anonymous,
+            Who::User(name, _) => Principal::User { account, name },
+            Who::Role(Assumed { role, session, .. }, _) => {
+                Principal::Role { account, name: role, session }
+            }
+        }
+    }
+
+    fn policies<'p>(&'p self, resource: Option<&'p Policy>) -> Policies<'p> {
+        let (identity, session) = match &self.who {
+            Who::Anonymous => (None, None),
+            Who::User(_, identity) => (identity.as_ref().map(|own| &*own.policies), None),
+            Who::Role(assumed, role) => (Some(&*role.policies), assumed.policy()),
+        };
+        Policies { identity, resource, session }
+    }
+
+    fn request<'r>(&'r self, service: &'r str, action: &'r str, to: &Target<'r>) -> Request<'r> {
+        Request {
+            principal: self.principal(),
+            service,
+            action,
+            account: to.account,
+            resource: to.name,
+            now_s: crate::now_s(),
+            issued_s: self.issued_s,
+            address: Some(self.address),
+            is_secure: self.is_secure,
+            keys: to.keys,
+        }
+    }
+
+    /// # Errors
+    /// If policies refuse the action. `region` is for the error's text only.
+    pub(crate) fn check(
+        &self,
+        service: &str,
+        action: &str,
+        region: &str,
+        target: &Target<'_>,
+    ) -> Result<(), Error> {
+        let mut values = target.keys.iter().map(|(_, value)| *value).chain([target.name]);
+        if values.any(|value| value.len() > VALUE_BYTES_MAX) {
+            let text = format!("Names and endpoints must not exceed {VALUE_BYTES_MAX} bytes.");
+            return Err(Error::new(Code::InvalidParameterValue, text));
+        }
+        let request = self.request(service, action, target);
+        enforce(self.policies(target.policy).decide(&request), &request, region)
+    }
+}
+
+/// Turns a refusal into an error, in AWS's words.
+fn enforce(decision: Decision, request: &Request<'_>, region: &str) -> Result<(), Error> {
+    let Request { principal, service, action, account, resource, .. } = request;
+    let action = action.strip_suffix("Batch").unwrap_or(action);
+    let reason = match decision {
+        Decision::Allowed => return Ok(()),
+        _ if *principal == Principal::Anonymous => return Err(not_public()),
+        Decision::Denied(kind) => {
+            let article = if kind.starts_with('i') { "an" } else { "a" };
+            format!("with an explicit deny in {article} {kind} policy")
+        }
+        Decision::NotAllowed(kind) => {
+            format!("because no {kind} policy allows the {service}:{action} action")
+        }
+    };
+    let text = format!(
+        "User: {principal} is not authorized to perform: {service}:{action} on resource: \
+         arn:aws:{}:{region}:{account}:{resource} {reason}",
+        request.resource_service()
+    );
+    Err(Error::new(Code::AccessDenied, text))
+}
+
+/// The refusal of an unsigned request that no policy could allow.
+pub(crate) fn unsigned() -> Error {
+    Error::new(Code::MissingAuthenticationToken, "Request is missing Authentication Token")
+}
+
+/// The refusal of any other unsigned request. It does not tell what exists.
+pub(crate) fn not_public() -> Error {
+    let text = "Access to the resource is denied: it is not open to requests without a signature.";
+    Error::new(Code::AccessDenied, text)
+}
+
+/// Whether a policy can open `operation` to unsigned requests. Nobody manages anything that way.
+pub(crate) fn can_be_public(operation: &str) -> bool {
+    let action = operation.strip_suffix("Batch").unwrap_or(operation);
+    action == "Publish" || crate::policy::ACTIONS.contains(&action)
+}
+
+/// The default virtual host if `user` may enter it, or else the first that the user may enter.
+///
+/// # Errors
+/// If there is none.
+pub(crate) async fn first_vhost(shared: &Shared, user: &dyn User) -> Result<Arc<str>, Error> {
+    let default = Arc::clone(shared.accounts.default_vhost());
+    let Err(mut why) = user.enter(&default).await.map(drop) else { return Ok(default) };
+    let others = crate::address::vhosts(&shared.broker).await;
+    for vhost in others.ok_or(CommandError::NotLeader)? {
+        match user.enter(&vhost).await {
+            Ok(_) => return Ok(vhost),
+            Err(error @ CommandError::NotLeader) => why = error,
+            Err(_) => {}
+        }
+    }
+    Err(why.into())
+}
+
+impl Call<'_> {
+    /// # Errors
+    /// If the caller may enter no virtual host.
+    pub(crate) async fn actor(&self) -> Result<Actor<'_>, Error> {
+        let (caller, shared) = (self.caller, &self.connection.shared);
+        let who = match (caller.assumed(), &caller.role) {
+            _ if caller.is_anonymous() => Who::Anonymous,
+            (Some(assumed), Some(role)) => Who::Role(assumed, Arc::clone(role)),
+            _ => Who::User(&caller.signer, shared.keys.identity(&caller.signer)),
+        };
+        Ok(Actor {
+            who,
+            account: shared.accounts.of(&self.connection.home(caller).await?),
+            issued_s: caller.session.as_ref().map(|session| session.grant.issued_s),
+            address: caller.peer.address.ip(),
+            is_secure: self.connection.is_tls(),
+        })
+    }
+
+    /// Whether the broker's permissions alone decide, on resources without a policy.
+    pub(crate) fn has_no_policies(&self) -> bool {
+        !self.caller.is_anonymous()
+            && self.caller.role.is_none()
+            && self.connection.shared.keys.identity(&self.caller.signer).is_none()
+    }
+
+    /// # Errors
+    /// If policies do not let the caller do `action` to `target`.
+    pub(crate) async fn authorize(
+        &self,
+        service: &str,
+        action: &str,
+        target: &Target<'_>,
+    ) -> Result<(), Error> {
+        if target.policy.is_none() && self.has_no_policies() {
+            return Ok(());
+        }
+        // Boxed, so that requests without policies stay small.
+        Box::pin(self.actor()).await?.check(service, action, self.region, target)
+    }
+
+    /// [`Call::authorize`] for an action of SQS.
+    pub(crate) async fn authorize_queue(
+        &self,
+        action: &str,
+        account: &Account,
+        name: &str,
+        policy: Option<&Policy>,
+    ) -> Result<(), Error> {
+        let target = Target { account: &account.id, name, policy, keys: &[] };
+        self.authorize("sqs", action, &target).await
+    }
+
+    /// Whether the caller may replace a resource policy whatever that policy says, as the root user
+    /// may at AWS. Otherwise one mistake would lock everybody out for good.
+    pub(crate) fn may_replace_policy(&self) -> bool {
+        !self.caller.is_anonymous()
+            && self.caller.role.is_none()
+            && self.caller.user.tags().iter().any(|tag| tag == "administrator")
+    }
+}

@@ -1,0 +1,208 @@
+//! Who made a subscription, and whether its messages may still go to its queue.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use isthmus_broker::{Access, Peer, Unrestricted, User};
+use isthmus_iam::{Decision, Key, Policies, Policy, Principal, Request};
+use isthmus_model::Action;
+use serde::{Deserialize, Serialize};
+
+use super::{Actor, Target, Who, enforce, first_vhost, unsigned};
+use crate::call::{Call, may};
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+use crate::session::Assumed;
+
+/// The way from a topic to a queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Route<'r> {
+    pub(crate) topic_account: &'r str,
+    pub(crate) topic: &'r str,
+    pub(crate) queue_account: &'r str,
+    pub(crate) queue: &'r str,
+}
+
+/// Who made a subscription, and from where. It holds no rights: those are looked up at each check.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Subscriber {
+    user: String,
+    assumed: Option<Assumed>,
+    issued_s: Option<i64>,
+    address: IpAddr,
+    is_secure: bool,
+}
+
+fn denied(text: String) -> Error {
+    Error::new(Code::AccessDenied, text)
+}
+
+impl Call<'_> {
+    /// The caller, to be stored with a subscription.
+    ///
+    /// # Errors
+    /// If the request is not signed.
+    pub(crate) async fn subscriber(&self) -> Result<Subscriber, Error> {
+        if self.caller.is_anonymous() {
+            return Err(unsigned());
+        }
+        let Actor { issued_s, address, is_secure, .. } = self.actor().await?;
+        let (user, assumed) = (self.caller.signer.to_string(), self.caller.assumed().cloned());
+        Ok(Subscriber { user, assumed, issued_s, address, is_secure })
+    }
+}
+
+impl Subscriber {
+    /// A user of the management API.
+    ///
+    /// # Errors
+    /// If the user is from LDAP or OAuth 2, whose rights cannot be looked up without a login.
+    pub(crate) fn of_user(user: &dyn User) -> Result<Subscriber, Error> {
+        if !user.is_internal() {
+            return Err(denied("Only the broker's own users can make subscriptions.".to_owned()));
+        }
+        let (user, address) = (user.name().to_string(), Ipv4Addr::UNSPECIFIED.into());
+        Ok(Subscriber { user, assumed: None, issued_s: None, address, is_secure: false })
+    }
+
+    /// The stored form.
+    pub(crate) fn text(&self) -> String {
+        serde_json::json!(self).to_string()
+    }
+
+    pub(crate) fn read(text: &str) -> Option<Subscriber> {
+        serde_json::from_str(text).ok()
+    }
+
+    pub(crate) fn user(&self) -> &str {
+        &self.user
+    }
+
+    /// The subscriber as policies see them now, and the user whose permissions count.
+    fn current(&self, shared: &Shared) -> Result<(Who<'_>, Arc<dyn User>), Error> {
+        // The broker itself delivers, so it does not matter from where the user may log in.
+        let here = Peer::plain((Ipv4Addr::LOCALHOST, 0).into());
+        let named = |name: &str| shared.keys.user_named(name, &here).map_err(denied);
+        let user = named(&self.user)?;
+        let Some(assumed) = &self.assumed else {
+            return Ok((Who::User(&self.user, shared.keys.identity(&self.user)), user));
+        };
+        let role = assumed.current(&*shared.keys);
+        let role = role.ok_or_else(|| denied(format!("The role {} was deleted.", assumed.role)))?;
+        let user = role.user.as_deref().map_or(Ok(user), named)?;
+        Ok((Who::Role(assumed, role), user))
+    }
+
+    async fn actor<'a>(&'a self, shared: &'a Shared) -> Result<Actor<'a>, Error> {
+        let (who, user) = self.current(shared)?;
+        let home = match &who {
+            Who::Role(assumed, _) => Some(assumed.vhost.as_str().into()),
+            Who::User(_, Some(identity)) => identity.home.clone(),
+            _ => None,
+        };
+        let home = match home {
+            Some(home) => home,
+            None => first_vhost(shared, &*user).await?,
+        };
+        let Subscriber { issued_s, address, is_secure, .. } = *self;
+        Ok(Actor { who, account: shared.accounts.of(&home), issued_s, address, is_secure })
+    }
+
+    /// The subscriber's permissions in a virtual host.
+    ///
+    /// # Errors
+    /// If there are none, or the user or the role was deleted.
+    pub(crate) async fn access(
+        &self,
+        shared: &Shared,
+        vhost: &Arc<str>,
+    ) -> Result<Box<dyn Access>, Error> {
+        let (_, user) = self.current(shared)?;
+        Ok(user.enter(vhost).await?)
+    }
+
+    /// Whether the subscriber's own policies can change their answer as time passes.
+    pub(crate) async fn depends_on_time(&self, shared: &Shared) -> bool {
+        self.actor(shared).await.is_ok_and(|actor| actor.policies(None).depend_on_time())
+    }
+
+    /// Checks a new subscription. Programs often set the queue's policy only afterwards, so it is
+    /// enough that the subscriber could send to the queue.
+    ///
+    /// # Errors
+    /// As [`Subscriber::may_deliver`].
+    pub(crate) async fn may_subscribe(
+        &self,
+        shared: &Shared,
+        route: &Route<'_>,
+    ) -> Result<(), Error> {
+        let policy = self.writable_queue(shared, route).await?;
+        let (actor, queue) = (self.actor(shared).await?, route.target(policy.as_deref()));
+        route.check(&actor, &queue).or_else(|_| actor.check("sqs", "SendMessage", "*", &queue))
+    }
+
+    /// Checks that messages may take `route` now.
+    ///
+    /// # Errors
+    /// [`Code::AccessDenied`] if they may not; another code if that is not known.
+    pub(crate) async fn may_deliver(
+        &self,
+        shared: &Shared,
+        route: &Route<'_>,
+    ) -> Result<(), Error> {
+        let policy = self.writable_queue(shared, route).await?;
+        route.check(&self.actor(shared).await?, &route.target(policy.as_deref()))
+    }
+
+    /// Checks the broker's write permission, and returns the queue's policy.
+    async fn writable_queue(
+        &self,
+        shared: &Shared,
+        route: &Route<'_>,
+    ) -> Result<Option<Arc<Policy>>, Error> {
+        let refused =
+            || denied(format!("User {} may not write to the queue {}.", self.user, route.queue));
+        let vhost = match shared.accounts.vhost(&shared.broker, route.queue_account).await {
+            Err(error) if error.code == Code::QueueDoesNotExist => return Err(refused()),
+            vhost => vhost?,
+        };
+        let mut access = self.access(shared, &vhost).await?;
+        if !may(&mut *access, Action::Write, route.queue).await {
+            return Err(refused());
+        }
+        let client = shared.broker.client(Arc::clone(&vhost), Box::new(Unrestricted)).await?;
+        match shared.queues.look(&client, &vhost, route.queue).await {
+            Ok(queue) => Ok(queue.policy.clone()),
+            Err(error) if error.code == Code::QueueDoesNotExist => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl<'r> Route<'r> {
+    fn target(&self, policy: Option<&'r Policy>) -> Target<'r> {
+        Target { account: self.queue_account, name: self.queue, policy, keys: &[] }
+    }
+
+    /// The queue's policy must let SNS send. Where it has none and is in the topic's account, AWS
+    /// drops the messages; here it is enough that the subscriber could send them.
+    fn check(&self, subscriber: &Actor<'_>, queue: &Target<'_>) -> Result<(), Error> {
+        let own = subscriber.request("sqs", "SendMessage", queue);
+        let decision = subscriber.policies(None).decide(&own);
+        let is_implied = queue.policy.is_none() && self.topic_account == self.queue_account;
+        if is_implied || matches!(decision, Decision::Denied(_)) {
+            return enforce(decision, &own, "*");
+        }
+        let source = format!("arn:aws:sns::{}:{}", self.topic_account, self.topic);
+        let request = Request {
+            principal: Principal::Service("sns.amazonaws.com"),
+            keys: &[(Key::SourceArn, &source), (Key::SourceAccount, self.topic_account)],
+            issued_s: None,
+            address: None,
+            is_secure: true,
+            ..own
+        };
+        let policies = Policies { resource: queue.policy, ..Policies::default() };
+        enforce(policies.decide(&request), &request, "*")
+    }
+}
