@@ -170,6 +170,10 @@ fn named(definition: &Definition) -> (&'static str, Value) {
                 SettingKind::OperatorPolicy | SettingKind::VhostLimit => {
                     ("parameters", object(&key.vhost, &key.name))
                 }
+                SettingKind::Topic => ("topics", object(&key.vhost, &key.name)),
+                SettingKind::Subscription => ("subscriptions", object(&key.vhost, &key.name)),
+                SettingKind::IdentityPolicy => ("iam_users", json!({ "name": &*key.name })),
+                SettingKind::Role => ("iam_roles", object(&key.vhost, &key.name)),
                 SettingKind::KeyRing => ("key_ring", json!({})),
                 SettingKind::AccessKey => ("access_keys", json!({ "id": &*key.name })),
                 SettingKind::VhostProperties => ("vhosts", json!({ "name": &*key.vhost })),
