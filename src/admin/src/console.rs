@@ -71,6 +71,7 @@ const FILES: &[(&str, &[u8])] = embedded![
     "pages/queues.js",
     "pages/routing.js",
     "pages/start.js",
+    "pages/transactions.js",
     "poll.js",
     "preview.js",
     "publish.js",

@@ -50,6 +50,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod transactions;
 mod users;
 mod vhost_properties;
 mod vhosts;

@@ -101,7 +101,7 @@ pub(super) fn refused(refusal: PublishRefusal, vhost: &str, exchange: &str) -> A
 }
 
 /// The properties by the names that AMQP 0-9-1 gives them.
-fn properties(given: &Map<String, Value>) -> Result<Properties, ApiError> {
+pub(super) fn properties(given: &Map<String, Value>) -> Result<Properties, ApiError> {
     let mut properties = Properties::default();
     for (name, value) in given {
         let invalid =

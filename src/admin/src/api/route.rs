@@ -2,7 +2,8 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
-use isthmus_broker::topology::{self, Step};
+use isthmus_broker::filtering::Routed;
+use isthmus_broker::topology::{self, Rule, Step};
 use isthmus_model::{CommandError, Destination, Table};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -11,7 +12,7 @@ use super::bindings::show;
 use super::body::{Body, object};
 use super::caller::Caller;
 use super::view::{View, apart};
-use super::{ApiError, ApiState, exchanges, json as convert};
+use super::{ApiError, ApiState, exchanges, json as convert, publish};
 
 /// The message, in the fields of a request that publishes.
 #[derive(Debug, Deserialize)]
@@ -20,6 +21,9 @@ pub(super) struct Asked {
     routing_key: String,
     #[serde(default)]
     properties: AskedProperties,
+    /// As text, for filters on the body.
+    #[serde(default)]
+    payload: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -31,12 +35,18 @@ struct AskedProperties {
 }
 
 /// What routing reads of the message.
-struct Properties {
+struct Properties<'m> {
+    /// The message as filters see it, if it could be published.
+    message: Option<Routed<'m>>,
     headers: Table,
     others: Map<String, Value>,
 }
 
-impl topology::Properties for Properties {
+impl topology::Properties for Properties<'_> {
+    fn follows(&mut self, rule: &Rule) -> bool {
+        self.message.as_mut().is_some_and(|message| topology::Properties::follows(message, rule))
+    }
+
     fn headers(&mut self) -> Table {
         self.headers.clone()
     }
@@ -55,13 +65,18 @@ pub(super) async fn route(
     Path((vhost, exchange)): Path<(String, String)>,
     body: Body<Asked>,
 ) -> Result<Json<Value>, ApiError> {
-    let Asked { routing_key: key, properties } = body.0?;
+    let Asked { routing_key: key, properties, payload } = body.0?;
     caller.must_see(&api, &vhost).await?;
     let View { topology, .. } = api.view().await?;
+    let readers = api.broker()?.readers();
     let explained = apart(move || {
         let headers = convert::table(properties.headers);
-        let mut properties = Properties { headers, others: properties.others };
         let exchange = exchanges::name_in_path(&exchange);
+        let mut neutral = publish::properties(&properties.others).unwrap_or_default();
+        neutral.headers = headers.clone();
+        let batch = publish::batch(readers.encodings, exchange, &key, &neutral, payload.as_bytes());
+        let message = batch.as_ref().ok().map(|batch| readers.message(batch, 0));
+        let mut properties = Properties { message, headers, others: properties.others };
         let steps = topology.explain(&vhost, exchange, &key, &mut properties)?;
         Ok::<_, CommandError>(answer(&vhost, &key, &steps))
     });

@@ -18,7 +18,7 @@ use super::{
     Api, ApiError, access_keys, act, activity, backup, bindings, checks, columns, connections,
     consumers, definitions, exchanges, fetch, findings, fixed, jobs, keys, limits, login, matches,
     may, messages, nodes, openapi, overview, parameters, permissions, policies, publish, queues,
-    retained, route, sessions, trace, users, vhosts,
+    retained, route, sessions, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -128,6 +128,12 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/channels/{channel}" management connections::get_channel "A channel";
     get    "/api/consumers" management consumers::list "All consumers";
     get    "/api/consumers/{vhost}" management consumers::list_of_vhost "The consumers in a virtual host";
+
+    // Two-phase transactions.
+    get    "/api/transactions" management transactions::list "Prepared XA transactions";
+    post   "/api/transactions/{vhost}/{user}/{xid}/commit" administrator transactions::commit "Commit a prepared transaction";
+    post   "/api/transactions/{vhost}/{user}/{xid}/rollback" administrator transactions::rollback "Roll back a prepared transaction";
+    delete "/api/transactions/{vhost}/{user}/{xid}" administrator transactions::forget "Forget a transaction that an operator has completed";
 
     // Sessions of MQTT.
     get    "/api/sessions" management sessions::list "All sessions that outlive their connections";

@@ -1,0 +1,114 @@
+//! Prepared two-phase (XA) transactions. RabbitMQ's API has no counterpart.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use isthmus_broker::Topology;
+use isthmus_broker::branches::{Branch, Branches};
+use isthmus_model::{BranchKey, BranchState, Command, IdMap, ManageOp, QueueId, Resolution};
+use serde_json::{Value, json};
+
+use super::caller::{Caller, Tag};
+use super::view::apart;
+use super::{Api, ApiError, ApiState};
+
+/// Virtual host, user and xid.
+type Named = Path<(String, String, String)>;
+
+/// The transactions that `caller` may see: with the tag `monitoring` all, otherwise the caller's own.
+pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+    let (branches, topology) = api
+        .inspect(|leader| (leader.ledger().branches().clone(), leader.ledger().topology().clone()))
+        .await?;
+    let only = (!caller.is(Tag::Monitoring)).then(|| caller.user.name().clone());
+    apart(move || {
+        let names = queue_names(&branches, &topology);
+        let seen = branches.iter().filter(|(key, _)| only.as_ref().is_none_or(|u| *u == key.user));
+        Json(seen.map(|(key, branch)| show(key, branch, &names)).collect())
+    })
+    .await
+}
+
+/// The names of the queues in virtual hosts that have transactions.
+fn queue_names<'t>(branches: &Branches, topology: &'t Topology) -> IdMap<QueueId, &'t str> {
+    let vhosts: BTreeSet<&str> = branches.keys().map(|key| &*key.vhost).collect();
+    let queues = vhosts.into_iter().flat_map(|vhost| topology.unsorted_queues(vhost)).flatten();
+    queues.map(|queue| (queue.id, &*queue.def.name)).collect()
+}
+
+fn show(key: &BranchKey, branch: &Branch, names: &IdMap<QueueId, &str>) -> Value {
+    let mut published = BTreeMap::<(&str, &str), u64>::new();
+    for batch in &branch.batches {
+        for record in &batch.records {
+            *published.entry((batch.exchange(record), batch.routing_key(record))).or_default() += 1;
+        }
+    }
+    let mut consumed = BTreeMap::<&str, u64>::new();
+    for run in &branch.consumed {
+        if let Some(name) = names.get(&run.queue) {
+            *consumed.entry(name).or_default() += run.len;
+        }
+    }
+    let to = published.iter().map(|((exchange, key), count)| {
+        json!({ "exchange": exchange, "routing_key": key, "messages": count })
+    });
+    let from = consumed.iter().map(|(queue, count)| json!({ "queue": queue, "messages": count }));
+    let state = match branch.state {
+        BranchState::CommittedByOperator => "committed",
+        BranchState::RolledBackByOperator => "rolled back",
+        _ => "prepared",
+    };
+    json!({
+        "vhost": &*key.vhost,
+        "user": &*key.user,
+        "xid": key.xid.to_string(),
+        "state": state,
+        "prepared_at": branch.prepared_at.as_millis(),
+        "messages_published": published.values().sum::<u64>(),
+        "messages_consumed": consumed.values().sum::<u64>(),
+        "published": to.collect::<Value>(),
+        "consumed": from.collect::<Value>(),
+    })
+}
+
+pub(super) async fn commit(
+    State(api): ApiState,
+    caller: Caller,
+    named: Named,
+) -> Result<StatusCode, ApiError> {
+    resolve(&api, &caller, named, Resolution::Commit).await
+}
+
+pub(super) async fn rollback(
+    State(api): ApiState,
+    caller: Caller,
+    named: Named,
+) -> Result<StatusCode, ApiError> {
+    resolve(&api, &caller, named, Resolution::Rollback).await
+}
+
+pub(super) async fn forget(
+    State(api): ApiState,
+    caller: Caller,
+    named: Named,
+) -> Result<StatusCode, ApiError> {
+    resolve(&api, &caller, named, Resolution::Forget).await
+}
+
+async fn resolve(
+    api: &Api,
+    caller: &Caller,
+    Path((vhost, user, xid)): Named,
+    resolution: Resolution,
+) -> Result<StatusCode, ApiError> {
+    let parsed = xid.parse().map_err(|why: &str| ApiError::Invalid(why.to_owned()))?;
+    let branch =
+        BranchKey { vhost: vhost.as_str().into(), user: user.as_str().into(), xid: parsed };
+    let op = ManageOp::Resolve { branch, resolution };
+    api.operator().await?.ask(|token| Command::Manage { token, op }).await?;
+    let by = caller.user.name();
+    tracing::warn!(?by, ?vhost, ?user, xid, ?resolution, "an operator resolved a transaction");
+    Ok(StatusCode::NO_CONTENT)
+}
