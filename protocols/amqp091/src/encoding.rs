@@ -20,6 +20,11 @@ impl Encoding for Amqp091Encoding {
             .unwrap_or_default()
     }
 
+    fn may_have_group(&self, head: &[u8]) -> bool {
+        // What the names `isthmus-group-id` and `JMSXGroupID` have in common.
+        head.windows(4).any(|part| part == b"roup")
+    }
+
     fn more_routing_keys(&self, head: &[u8]) -> Vec<String> {
         let headers = self.headers(head);
         let lists = ["CC", "BCC"].into_iter().filter_map(|name| headers.get(name));

@@ -1,5 +1,5 @@
 //! Headers that the broker adds on delivery: `x-death` and its companions
-//! (<https://www.rabbitmq.com/docs/dlx#effects>), `x-delivery-count`.
+//! (<https://www.rabbitmq.com/docs/dlx#effects>), `x-delivery-count`, and those of earlier consumers.
 
 use isthmus_model::{Annotations, Death, Table, Value};
 
@@ -33,7 +33,8 @@ pub fn annotated(
 ) -> Option<Vec<u8>> {
     let deaths = annotations.map_or(&[][..], |a| &a.deaths);
     let delay_spent = annotations.is_some_and(|a| a.delay_spent);
-    if deaths.is_empty() && delivery_count == 0 && !delay_spent {
+    let added = annotations.map_or(&[][..], |a| &a.headers.0);
+    if deaths.is_empty() && added.is_empty() && delivery_count == 0 && !delay_spent {
         return None;
     }
     // A head that cannot be read is delivered as it is: it was checked when it was published.
@@ -49,8 +50,13 @@ pub fn annotated(
             if delay_spent && entry.name == DELAY.as_bytes() { delay(entry.raw) } else { None };
         if let Some(ms) = delay {
             table::write_entry(&mut headers, DELAY, &Value::Int(-ms));
-        } else if !replaced(entry.name) {
+        } else if !replaced(entry.name) && !added.iter().any(|(n, _)| n.as_bytes() == entry.name) {
             headers.extend_from_slice(entry.raw);
+        }
+    }
+    for (name, value) in added {
+        if name.len() <= usize::from(u8::MAX) && !replaced(name.as_bytes()) {
+            table::write_entry(&mut headers, name, value);
         }
     }
     if let Some(annotations) = annotations {

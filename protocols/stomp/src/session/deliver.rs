@@ -180,8 +180,9 @@ impl<'a> Shared<'a> {
         if let Some(moved) = moved {
             write_deaths(out, rules, moved);
         }
-        let is_stomp = batch.encoding == EncodingId::STOMP;
-        let content_length = match is_stomp.then(|| read_head(batch.head(record))).flatten() {
+        let is_as_sent =
+            batch.encoding == EncodingId::STOMP && moved.is_none_or(|m| m.headers.is_empty());
+        let content_length = match is_as_sent.then(|| read_head(batch.head(record))).flatten() {
             Some(headers) => write_stored(out, rules, headers, moved),
             None => {
                 let mut properties = self.properties(record);
