@@ -51,6 +51,8 @@ class Broker:
         self.settings["listeners.amqp"] = amqp
         self.settings |= {f"listeners.{name}": "off" for name in ("mqtts", "stomps", "anys", "awss")}
         self.settings |= QUICK_PASSWORDS | (settings or {})
+        # Another binary than the one under test.
+        self.program = None
         self.process = None
         self.ports = {}
         self.output = []
@@ -58,7 +60,7 @@ class Broker:
 
     def command(self):
         """The command line that starts this broker."""
-        command = [str(binary()), "serve", "--data-dir", str(self.data_dir)]
+        command = [str(self.program or binary()), "serve", "--data-dir", str(self.data_dir)]
         for key, value in self.settings.items():
             if value is not None:
                 command += ["--set", f"{key}={value}"]
