@@ -10,6 +10,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-model", &[]),
     ("isthmus-contract", &["isthmus-model"]),
     ("isthmus-selector", &["isthmus-model"]),
+    ("isthmus-filter-policy", &[]),
+    ("isthmus-notify", &["isthmus-outbound"]),
     ("isthmus-front", &[]),
     ("isthmus-outbound", &[]),
     ("isthmus-pattern", &[]),
@@ -55,6 +57,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "isthmus-aws",
         &[
+            "isthmus-filter-policy",
+            "isthmus-notify",
             "isthmus-iam",
             "isthmus-model",
             "isthmus-contract",

@@ -1,0 +1,175 @@
+//! Filter policies of Amazon SNS.
+//!
+//! A [`FilterPolicy`] is parsed once, when it is set. A message becomes a [`Document`] once, however
+//! many policies look at it.
+//!
+//! ```text
+//! policy  = { key: [rule, …] | policy, "$or": [policy, policy, …] }
+//! rule    = value | pattern | {"anything-but": value | [value, …] | pattern}
+//!         | {"numeric": [op, n] | [op, n, op, m]} | {"cidr": "a/b"} | {"exists": true | false}
+//! pattern = {"prefix" | "suffix" | "equals-ignore-case" | "wildcard": string}
+//! value   = string | number | true | false | null
+//! ```
+//!
+//! Every key of a policy must match, and one rule of each key.
+
+mod parse;
+mod rule;
+#[cfg(test)]
+mod tests;
+
+use serde_json::{Map, Value};
+
+use crate::rule::Rule;
+
+/// The largest body that is parsed, in bytes: the largest message of SNS. Other protocols allow
+/// more, and parsed JSON takes many times the memory of its text.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// The part of a message that a policy looks at.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Scope {
+    /// Its attributes.
+    #[default]
+    Attributes,
+    /// Its body, which must be a JSON object.
+    Body,
+}
+
+impl Scope {
+    /// The name in `FilterPolicyScope`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Scope::Attributes => "MessageAttributes",
+            Scope::Body => "MessageBody",
+        }
+    }
+
+    /// The scope with this name.
+    pub fn from_name(name: &str) -> Option<Scope> {
+        [Scope::Attributes, Scope::Body].into_iter().find(|scope| scope.name() == name)
+    }
+}
+
+/// Why a text is not a filter policy, in the words that SNS uses.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseError {
+    /// The policy is nested, and its scope is not the body.
+    #[error("Filter policy scope MessageAttributes does not support nested filter policy")]
+    Nested,
+    /// Anything else.
+    #[error("FilterPolicy: {0}")]
+    Invalid(String),
+}
+
+/// The attributes or the body of a message, ready to be matched.
+#[derive(Debug)]
+pub struct Document {
+    /// An object; null for a body that is not one.
+    root: Value,
+    is_untyped: bool,
+}
+
+impl Document {
+    /// Parses a body. One that is not a JSON object of up to 1 MiB matches no policy.
+    pub fn of_body(body: &[u8]) -> Document {
+        let root = (body.len() <= BODY_BYTES_MAX).then(|| serde_json::from_slice(body).ok());
+        Document { root: root.flatten().map_or(Value::Null, Value::Object), is_untyped: false }
+    }
+
+    /// Attributes by name. With `is_untyped`, a string also counts as the number or boolean that it
+    /// spells: the headers of some protocols are always strings.
+    pub fn of_attributes(attributes: Map<String, Value>, is_untyped: bool) -> Document {
+        Document { root: Value::Object(attributes), is_untyped }
+    }
+}
+
+/// A parsed filter policy.
+#[derive(Debug)]
+pub struct FilterPolicy {
+    scope: Scope,
+    conditions: Vec<Condition>,
+}
+
+#[derive(Debug)]
+enum Condition {
+    /// A value at `path` matches one of the rules. Nested keys are joined by dots.
+    Key { path: String, rules: Vec<Rule> },
+    /// All conditions of one branch hold.
+    Or(Vec<Vec<Condition>>),
+}
+
+impl FilterPolicy {
+    /// Parses a policy.
+    ///
+    /// # Errors
+    /// If it is malformed, or exceeds a limit of SNS.
+    pub fn parse(text: &str, scope: Scope) -> Result<FilterPolicy, ParseError> {
+        Ok(FilterPolicy { scope, conditions: parse::policy(text, scope)? })
+    }
+
+    /// The part of a message that it looks at.
+    pub fn scope(&self) -> Scope {
+        self.scope
+    }
+
+    /// Whether it is `{}`, which matches everything.
+    pub fn is_empty(&self) -> bool {
+        self.conditions.is_empty()
+    }
+
+    /// Whether a message matches.
+    pub fn matches(&self, document: &Document) -> bool {
+        self.conditions.iter().all(|condition| condition.holds(document))
+    }
+
+    /// Why a message does not match, for people; `None` if it matches.
+    pub fn mismatch(&self, document: &Document) -> Option<String> {
+        Some(match self.conditions.iter().find(|condition| !condition.holds(document))? {
+            _ if document.root.is_null() => "the body is not a JSON object of up to 1 MiB".into(),
+            Condition::Or(_) => "no branch of \"$or\" matches".into(),
+            Condition::Key { path, .. } if any_at(&document.root, Some(path), &mut |_| true) => {
+                format!("no rule for \"{path}\" matches its value")
+            }
+            Condition::Key { path, .. } => format!("the message has no \"{path}\""),
+        })
+    }
+}
+
+impl Condition {
+    fn holds(&self, document: &Document) -> bool {
+        match self {
+            _ if document.root.is_null() => false,
+            Condition::Or(branches) => {
+                branches.iter().any(|all| all.iter().all(|condition| condition.holds(document)))
+            }
+            Condition::Key { path, rules } => {
+                let mut exists = false;
+                let matches = any_at(&document.root, Some(path), &mut |value| {
+                    exists = true;
+                    rules.iter().any(|rule| rule.matches(value, document.is_untyped))
+                });
+                matches || (!exists && rules.iter().any(|rule| matches!(rule, Rule::Exists(false))))
+            }
+        }
+    }
+}
+
+/// Whether a scalar at `path` below `value` passes `test`. Arrays are entered at any depth. A dot
+/// in the path may separate two keys or be part of one.
+///
+/// Each part of the document is visited once at the most; serde_json limits its depth to 128.
+fn any_at(value: &Value, path: Option<&str>, test: &mut dyn FnMut(&Value) -> bool) -> bool {
+    match (value, path) {
+        (Value::Array(items), _) => items.iter().any(|item| any_at(item, path, test)),
+        (Value::Object(members), Some(path)) => {
+            members.iter().any(|(key, member)| match path.strip_prefix(key.as_str()) {
+                Some("") => any_at(member, None, test),
+                Some(rest) => rest.strip_prefix('.').is_some_and(|r| any_at(member, Some(r), test)),
+                None => false,
+            })
+        }
+        (Value::Object(_), None) | (_, Some(_)) => false,
+        (scalar, None) => test(scalar),
+    }
+}

@@ -1,0 +1,71 @@
+//! What SNS sends out. Nothing here knows the broker.
+//!
+//! An [`Envelope`] is a message in SNS's JSON form, and a [`Signer`] signs it. [`WebHooks`],
+//! [`Mailer`] and [`Lambda`] make one attempt to deliver it; a [`DeliveryPolicy`] says when the next
+//! is due. The [`Guard`] keeps web hooks out of internal networks.
+
+mod delivery_policy;
+mod envelope;
+mod guard;
+mod lambda;
+mod mail;
+mod signer;
+mod web_hook;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::{Response, StatusCode};
+
+pub use delivery_policy::{DeliveryPolicy, RetryPolicy};
+pub use envelope::{Confirmation, Envelope, EnvelopeAttribute};
+pub use guard::{Guard, parse_network};
+pub use isthmus_outbound as outbound;
+pub use lambda::{Lambda, function_name};
+pub use mail::{Mailer, Relay, is_mail_address};
+pub use signer::{SignatureVersion, Signer, SigningKey};
+pub use web_hook::{Post, WebHooks};
+
+/// How long an endpoint has to answer.
+pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How much of an answer is read. Nobody gets to see it.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// Why an attempt failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// A later attempt may succeed.
+    #[error("{0}")]
+    Temporary(String),
+    /// Trying again is of no use.
+    #[error("{0}")]
+    Permanent(String),
+}
+
+impl From<isthmus_outbound::Error> for Failure {
+    fn from(error: isthmus_outbound::Error) -> Failure {
+        match error {
+            isthmus_outbound::Error::Forbidden(why) => Failure::Permanent(why),
+            other => Failure::Temporary(other.to_string()),
+        }
+    }
+}
+
+impl From<hyper::http::Error> for Failure {
+    fn from(error: hyper::http::Error) -> Failure {
+        Failure::Permanent(format!("the request is not valid HTTP: {error}"))
+    }
+}
+
+/// Like SNS, this retries server errors and 429 only.
+fn outcome(response: &Response<Bytes>) -> Result<(), Failure> {
+    let status = response.status();
+    if status.is_success() {
+        return Ok(());
+    }
+    let note = if status.is_redirection() { "; redirects are not followed" } else { "" };
+    let why = format!("the endpoint answered {status}{note}");
+    let is_temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+    Err(if is_temporary { Failure::Temporary(why) } else { Failure::Permanent(why) })
+}
