@@ -321,7 +321,7 @@ impl Dispatcher {
         if before + branch.bytes() > STORED_BYTES_MAX {
             return Err(CommandError::Limit(format!(
                 "the prepared transactions of user '{}' would exceed {} MiB; use smaller \
-                 transactions, or complete those that `isthmus transactions list` shows",
+                 transactions, or complete those that `isthmus transactions` shows",
                 key.user,
                 STORED_BYTES_MAX >> 20
             )));

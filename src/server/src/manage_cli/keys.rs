@@ -69,7 +69,7 @@ enum KeysCommand {
 }
 
 /// How long ago a time in milliseconds since 1970 was.
-fn ago(at: &Value) -> Value {
+pub(super) fn ago(at: &Value) -> Value {
     let Some(at) = at.as_u64() else { return Value::Null };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     format!("{} ago", uptime(now.saturating_sub(at / 1000))).into()

@@ -7,6 +7,7 @@ mod messages;
 mod objects;
 mod table;
 mod trace;
+mod transactions;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -60,6 +61,8 @@ pub(crate) enum ManageCommand {
     Connections(objects::ConnectionsArgs),
     /// List consumers
     Consumers(objects::ConsumersArgs),
+    /// List prepared XA transactions, and commit or roll back abandoned ones
+    Transactions(transactions::TransactionsArgs),
     /// List, add and delete users
     Users(access::UsersArgs),
     /// List, make and revoke access keys, with which programs sign their requests as AWS' SDKs do
@@ -124,6 +127,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Queues(args) => objects::queues(&to(&args.target)?, args),
         ManageCommand::Connections(args) => objects::connections(&to(&args.target)?, args),
         ManageCommand::Consumers(args) => objects::consumers(&to(&args.target)?, args),
+        ManageCommand::Transactions(args) => transactions::run(&to(&args.target)?, args),
         ManageCommand::Users(args) => access::users(&to(&args.target)?, args),
         ManageCommand::AccessKeys(args) => keys::access_keys(&to(&args.target)?, args),
         ManageCommand::Keys(args) => keys::keys(&to(&args.target)?, args),
