@@ -259,6 +259,17 @@ pub enum Fact {
         /// How many.
         len: u64,
     },
+    /// Messages were taken for the first time. That is remembered until they leave the queue.
+    FirstTaken {
+        /// The queue.
+        queue: QueueId,
+        /// The first sequence.
+        first: Sequence,
+        /// How many.
+        len: u64,
+        /// When, in log time.
+        at: Time,
+    },
     /// As [`Fact::Move`], for a message that goes on with its time and its failed deliveries.
     MoveOn {
         /// The queue that it was in.

@@ -5,9 +5,9 @@
 //! connection of whoever took it, and every node knows it. It ends when the log says so, or with the
 //! message; the ledger compares no clocks.
 
-use std::collections::BTreeMap;
-
 use isthmus_model::{LeaseEpoch, Sequence, Time};
+
+use crate::by_sequence::BySequence;
 
 /// Why messages are not visible, and until when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,103 +53,24 @@ impl LeasedRun {
 }
 
 /// The leases of a queue.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leases {
-    /// By their first sequence; none reaches into another.
-    runs: BTreeMap<Sequence, (u64, Lease)>,
-    /// How many messages have one.
-    len: u64,
-}
+pub type Leases = BySequence<Lease>;
 
 impl Leases {
-    /// How many messages have a lease.
-    pub fn len(&self) -> u64 {
-        self.len
-    }
-
-    /// Whether none has one.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// Every lease, in the order of sequences.
     pub fn iter(&self) -> impl Iterator<Item = LeasedRun> + '_ {
-        self.runs.iter().map(|(first, (len, lease))| LeasedRun {
-            first: *first,
-            len: *len,
-            lease: *lease,
-        })
-    }
-
-    /// The lease of a message, if it has one.
-    pub fn get(&self, sequence: Sequence) -> Option<&Lease> {
-        let (first, (len, lease)) = self.runs.range(..=sequence).next_back()?;
-        (sequence - first < *len).then_some(lease)
+        self.runs_from(0).map(|(first, len, lease)| LeasedRun { first, len, lease })
     }
 
     /// The first messages from `at` on that have a lease, as far as they have the same.
     pub(crate) fn next_from(&self, at: Sequence) -> Option<LeasedRun> {
-        let before =
-            self.runs.range(..=at).next_back().filter(|(first, (len, _))| *first + *len > at);
-        let (start, (len, lease)) = before.or_else(|| self.runs.range(at..).next())?;
-        let first = (*start).max(at);
-        Some(LeasedRun { first, len: start + len - first, lease: *lease })
-    }
-
-    /// Gives the messages in `first..first + len` this lease, in place of those that they had.
-    pub(crate) fn set(&mut self, first: Sequence, len: u64, lease: Lease) {
-        let len = len.min(Sequence::MAX - first);
-        if len == 0 {
-            return;
-        }
-        self.end(first, len);
-        self.len += len;
-        let (mut first, mut len) = (first, len);
-        // Neighbours with the same lease are one run.
-        let before =
-            self.runs.range(..first).next_back().map(|(at, (len, lease))| (*at, *len, *lease));
-        if let Some((at, before, same)) = before
-            && at + before == first
-            && same == lease
-        {
-            (first, len) = (at, before + len);
-        }
-        if let Some((behind, same)) = self.runs.get(&(first + len)).copied()
-            && same == lease
-        {
-            self.runs.remove(&(first + len));
-            len += behind;
-        }
-        self.runs.insert(first, (len, lease));
-    }
-
-    /// Ends the leases of the messages in `first..first + len`, as far as they have any.
-    pub(crate) fn end(&mut self, first: Sequence, len: u64) {
-        if self.is_empty() || len == 0 {
-            return;
-        }
-        let end = first.saturating_add(len);
-        self.split_at(first);
-        self.split_at(end);
-        while let Some((&at, &(len, _))) = self.runs.range(first..end).next() {
-            self.runs.remove(&at);
-            self.len -= len;
-        }
-    }
-
-    /// Splits the run that reaches over `at`, if any does.
-    fn split_at(&mut self, at: Sequence) {
-        let before = self.runs.range(..at).next_back();
-        let Some((first, (len, lease))) = before.map(|(first, run)| (*first, *run)) else { return };
-        if first + len > at {
-            self.runs.insert(first, (at - first, lease));
-            self.runs.insert(at, (first + len - at, lease));
-        }
+        self.runs_from(at).next().map(|(first, len, lease)| LeasedRun { first, len, lease })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;

@@ -21,6 +21,7 @@ use rpds::{ListSync, RedBlackTreeMapSync};
 
 use crate::answers::Answers;
 use crate::branches::Branches;
+use crate::by_sequence::BySequence;
 use crate::clients::Clients;
 use crate::dedup::{DedupScope, DedupWindow};
 use crate::leases::Leases;
@@ -168,6 +169,8 @@ pub struct QueueLedger {
     pub redelivered_below: Sequence,
     /// Those of its messages that are not visible.
     pub leases: Leases,
+    /// When its messages were first taken ([`Fact::FirstTaken`]).
+    pub first_taken: BySequence<Time>,
     /// What may change about it ([`Fact::QueueAttributes`]).
     pub attributes: Arc<Table>,
 }
@@ -334,6 +337,7 @@ impl Ledger {
                 self.change(*queue, |queue| {
                     queue.runs.remove(*first, *len, drop);
                     queue.leases.end(*first, *len);
+                    queue.first_taken.end(*first, *len);
                 });
             }
             Fact::Count { queue, first, len } => {
@@ -387,6 +391,7 @@ impl Ledger {
             Fact::Reads { .. } | Fact::Format { .. } => self.apply_format(fact),
             Fact::Lease { .. }
             | Fact::EndLease { .. }
+            | Fact::FirstTaken { .. }
             | Fact::MoveOn { .. }
             | Fact::QueueAttributes { .. }
             | Fact::RememberAnswers { .. }
@@ -503,6 +508,7 @@ impl Ledger {
                     next: 1,
                     redelivered_below: 0,
                     leases: Leases::default(),
+                    first_taken: BySequence::default(),
                     attributes: Arc::clone(&self.no_attributes),
                 };
                 let before = self.queues.insert(*id, queue);
@@ -564,6 +570,7 @@ impl Ledger {
         self.change(from, |queue| {
             queue.runs.remove(sequence, 1, |part| moved = Some(part));
             queue.leases.end(sequence, 1);
+            queue.first_taken.end(sequence, 1);
         });
         let Some(part) = moved else { return };
         for (queue, sequence) in to {

@@ -16,6 +16,7 @@
 
 pub mod answers;
 pub mod branches;
+pub mod by_sequence;
 pub mod clients;
 pub mod codec;
 pub mod dedup;

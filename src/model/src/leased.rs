@@ -2,9 +2,10 @@
 //! somebody has taken and will delete. Such a lease belongs to the queue: it outlives the
 //! connection of whoever took it, and a change of leader.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use crate::{Batch, Delivery, LeaseEpoch, QueueId, Sequence, Table, Token};
+use crate::{Batch, Delivery, LeaseEpoch, QueueId, Sequence, Table, Time, Token};
 
 /// Puts messages into one queue. Answer, once all are stored:
 /// [`Reply::Enqueued`](crate::Reply::Enqueued), with one result for each.
@@ -76,6 +77,8 @@ pub struct Take {
 pub struct Taken {
     /// The messages, by runs. What a delivery says of a consumer means nothing.
     pub deliveries: Vec<Delivery>,
+    /// When the durable ones were first taken, in log time.
+    pub first_taken: Vec<(Range<Sequence>, Time)>,
 }
 
 /// Changes leases. Answer, once it is stored: [`Reply::Leases`](crate::Reply::Leases), with one

@@ -29,6 +29,9 @@ pub(super) const FORGET_ANSWERS: u8 = 55;
 /// The tag of [`Fact::MoveOn`].
 pub(super) const MOVE_ON: u8 = 56;
 
+/// The tag of [`Fact::FirstTaken`].
+const FIRST_TAKEN: u8 = 57;
+
 pub(super) fn put(out: &mut Vec<u8>, fact: &Fact) {
     match fact {
         Fact::Lease { queue, first, len, lease } => {
@@ -38,6 +41,10 @@ pub(super) fn put(out: &mut Vec<u8>, fact: &Fact) {
             }
         }
         Fact::EndLease { queue, first, len } => put_range(out, END_LEASE, *queue, *first, *len),
+        Fact::FirstTaken { queue, first, len, at } => {
+            put_range(out, FIRST_TAKEN, *queue, *first, *len);
+            put_uint(out, at.0);
+        }
         Fact::MoveOn { queue, sequence, to, annotations, enqueued_at, delivery_count } => {
             out.push(MOVE_ON);
             put_move(out, *queue, *sequence, to, annotations);
@@ -83,6 +90,12 @@ pub(super) fn read(tag: u8, r: &mut Reader<'_>) -> Result<Fact, DecodeError> {
             },
         },
         END_LEASE => Fact::EndLease { queue: QueueId(r.uint()?), first: r.uint()?, len: r.uint()? },
+        FIRST_TAKEN => Fact::FirstTaken {
+            queue: QueueId(r.uint()?),
+            first: r.uint()?,
+            len: r.uint()?,
+            at: Time(r.uint()?),
+        },
         MOVE_ON => Fact::MoveOn {
             queue: QueueId(r.uint()?),
             sequence: r.uint()?,

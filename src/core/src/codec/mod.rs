@@ -258,6 +258,7 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
         }
         Fact::Lease { .. }
         | Fact::EndLease { .. }
+        | Fact::FirstTaken { .. }
         | Fact::MoveOn { .. }
         | Fact::QueueAttributes { .. }
         | Fact::RememberAnswers { .. }

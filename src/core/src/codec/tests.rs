@@ -308,6 +308,8 @@ fn invisible() -> impl Strategy<Value = Fact> {
         ),
         branch().boxed(),
         range().prop_map(|(queue, first, len)| Fact::EndLease { queue, first, len }),
+        (range(), any::<u64>().prop_map(Time))
+            .prop_map(|((queue, first, len), at)| Fact::FirstTaken { queue, first, len, at }),
         (range(), vec((number().prop_map(QueueId), number()), 0..4), annotations(), any::<u32>())
             .prop_map(|((queue, sequence, at), to, annotations, delivery_count)| Fact::MoveOn {
                 queue,

@@ -116,6 +116,9 @@ impl Dispatcher {
         let until = (options.delay_ms > 0).then(|| end_of_delay(now, options.delay_ms.into()));
         let lease = until.map(|until| Lease::of_nobody(until, false));
         let sequence = self.place(id, batch, record, is_durable, lease, draft);
+        if is_durable && lease.is_none() {
+            self.note_group(id, batch, message, sequence);
+        }
         if let (Some((key, until)), Some(options)) = (by_header, dedup) {
             self.remember(&window, options.size, (key, until), message, is_durable);
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use isthmus_model::{LeaseEpoch, Sequence, Time};
 
+use super::fair::Fair;
 use super::hidden::Hidden;
 use super::ranges::Ranges;
 use crate::answers::Answers;
@@ -15,6 +16,7 @@ pub(super) struct Leased {
     /// Messages that are not visible.
     pub(super) hidden: Hidden,
     pub(super) attempts: Attempts,
+    pub(super) fair: Option<Box<Fair>>,
     /// Numbers of the requests that wait for messages; the smallest came first.
     pub(super) takers: BTreeSet<u64>,
     /// Those up to this number wait since nothing was there for them.

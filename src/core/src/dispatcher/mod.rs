@@ -47,6 +47,7 @@ mod deliver;
 mod departures;
 mod enqueue;
 mod exchange_figures;
+mod fair;
 mod figures;
 mod find;
 mod formats;

@@ -9,6 +9,9 @@ use super::group_line::GroupLine;
 use super::passed::Passed;
 use super::ranges::Ranges;
 
+/// Bounds the time that it takes to split a range of fresh messages: at most 1 MB is moved.
+const FRESH_RANGES_MAX: usize = 120_000;
+
 /// Consecutive sequences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Range {
@@ -236,9 +239,22 @@ impl Ready {
         self.lowest.returned().next_from(at)
     }
 
-    /// Takes messages of a queue with strict groups.
+    /// Messages from `at` on that have never left their place, as far as they are consecutive. It may
+    /// miss some that became ready out of order. It finds none while a higher priority waits, or once
+    /// taking from the middle has left [`FRESH_RANGES_MAX`] pieces.
+    pub(super) fn fresh_from(&self, at: Sequence) -> Option<(Sequence, u64)> {
+        if self.lowest.fresh.len() >= FRESH_RANGES_MAX || self.peek()?.priority > 0 {
+            return None;
+        }
+        let (start, len) = *self.lowest.fresh.get(self.lowest.fresh_near(at))?;
+        let (first, end) = (at.max(start), start + len);
+        (first < end).then(|| (first, end - first))
+    }
+
+    /// Takes messages that [`Ready::next_from`] or [`Ready::fresh_from`] has found.
     pub(super) fn take_at(&mut self, first: Sequence, len: u64) {
-        self.remove(Range { first, len, priority: 0, lies: Lies::Returned });
+        let lies = if self.groups().is_some() { Lies::Returned } else { Lies::Fresh };
+        self.remove(Range { first, len, priority: 0, lies });
     }
 
     // Consumers that choose.
@@ -395,7 +411,15 @@ impl Level {
 
     /// Which of the fresh ranges holds a message.
     fn fresh_with(&self, sequence: Sequence) -> Option<usize> {
-        self.fresh.iter().position(|(first, len)| (*first..*first + *len).contains(&sequence))
+        let holds = |(first, len): &(Sequence, u64)| (*first..*first + *len).contains(&sequence);
+        let near =
+            Some(self.fresh_near(sequence)).filter(|at| self.fresh.get(*at).is_some_and(holds));
+        near.or_else(|| self.fresh.iter().position(holds))
+    }
+
+    /// The first fresh range that ends past `sequence`, if they are in order, as they mostly are.
+    fn fresh_near(&self, sequence: Sequence) -> usize {
+        self.fresh.partition_point(|(first, len)| first + len <= sequence)
     }
 
     /// Takes fresh messages wherever they are.

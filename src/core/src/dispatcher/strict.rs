@@ -167,7 +167,7 @@ impl Dispatcher {
 
     /// Takes the first of some neighbours of one group, as far as they lie in one run, fit into `room`
     /// bytes, live and are wanted.
-    fn take_of_group(
+    pub(super) fn take_of_group(
         &mut self,
         ledger: &Ledger,
         id: QueueId,
@@ -238,7 +238,7 @@ impl Dispatcher {
 }
 
 /// What came of taking messages of a group.
-enum Taking {
+pub(super) enum Taking {
     /// These, and what they count in an outbox.
     Taken(MessageRun, u64),
     /// The first is not wanted.

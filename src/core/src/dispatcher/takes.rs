@@ -6,11 +6,12 @@
 //! consumers, to whoever came first.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use isthmus_model::{
-    CommandError, ConsumerId, Delivery, Event, IdMap, LeaseEpoch, QueueId, Reply, SessionId, Take,
-    Taken, Time, Token,
+    CommandError, ConsumerId, Delivery, Event, IdMap, LeaseEpoch, QueueId, Reply, Sequence,
+    SessionId, Take, Taken, Time, Token,
 };
 
 use super::Dispatcher;
@@ -18,7 +19,7 @@ use super::formats::check_leases;
 use super::leased::Attempt;
 use super::proposals::Effect;
 use crate::leases::{Lease, LeasedRun};
-use crate::{Ledger, MessageRun};
+use crate::{Fact, Ledger, MessageRun};
 
 /// Messages of a queue that may be taken at a time, as in Amazon SQS.
 const TAKEN_MAX: u64 = 120_000;
@@ -330,7 +331,8 @@ impl Dispatcher {
             return Err(CommandError::Limit(text));
         }
         let mut left = u64::from(waiting.max).min(TAKEN_MAX - taken);
-        let (mut found, mut room) = (Vec::new(), BYTES_MAX);
+        let mut room = BYTES_MAX;
+        let mut found = self.search_fairly(ledger, id, &mut left, &mut room);
         let is_later = loop {
             if left == 0 || room == 0 {
                 break false;
@@ -358,10 +360,43 @@ impl Dispatcher {
         })
     }
 
+    /// When the durable ones among `found` were first taken. Logs it for those that never were.
+    fn first_taken(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        found: &[Found],
+    ) -> Vec<(Range<Sequence>, Time)> {
+        let (mut times, at) = (Vec::new(), self.clock.log);
+        let (Some(queue), Some(stored)) = (self.queues.get(&id), ledger.queue(id)) else {
+            return times;
+        };
+        let parts =
+            found.iter().flat_map(|one| queue.by_durability(one.run.first, one.run.len.into()));
+        for (first, len, _) in parts.filter(|(.., is_durable)| *is_durable) {
+            for (part, known) in stored.first_taken.parts(first, len) {
+                match times.last_mut() {
+                    Some((last, time))
+                        if last.end == part.start && *time == known.unwrap_or(at) =>
+                    {
+                        last.end = part.end
+                    }
+                    _ => times.push((part, known.unwrap_or(at))),
+                }
+            }
+        }
+        for (part, _) in times.iter().filter(|(_, time)| *time == at) {
+            let (first, len) = (part.start, part.end - part.start);
+            self.proposals.add(Fact::FirstTaken { queue: id, first, len, at }, 32);
+        }
+        times
+    }
+
     /// Answers a request with messages, which are hidden for as long as it asked.
     fn hand_out(&mut self, ledger: &Ledger, to: &Waiting, found: Vec<Found>, epoch: LeaseEpoch) {
         let (id, mark, now) = (to.queue, self.proposals.mark(), self.clock.log);
         let length = Duration::from_millis(to.lease_ms);
+        let first_taken = self.first_taken(ledger, id, &found);
         let (mut deliveries, mut runs) = (Vec::with_capacity(found.len()), Vec::new());
         for Found { run, redelivered } in found {
             let (first, len) = (run.first, u64::from(run.len));
@@ -402,7 +437,7 @@ impl Dispatcher {
             let attempt = Attempt { until: now + REPEATABLE, epoch, runs };
             queue.leased_mut().attempts.remember(to.attempt, attempt, now);
         }
-        let result = Ok(Reply::Taken(Taken { deliveries }));
+        let result = Ok(Reply::Taken(Taken { deliveries, first_taken }));
         let event = Event::Done { token: to.token, result };
         // A group must not be open twice, whoever leads next. In other queues a message may be taken
         // twice then, as if its lease had ended.

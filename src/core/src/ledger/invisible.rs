@@ -43,6 +43,9 @@ impl Ledger {
             Fact::EndLease { queue, first, len } => {
                 self.change(*queue, |queue| queue.leases.end(*first, *len));
             }
+            Fact::FirstTaken { queue, first, len, at } => {
+                self.change(*queue, |queue| queue.first_taken.set(*first, *len, *at));
+            }
             Fact::MoveOn { queue, sequence, to, annotations, enqueued_at, delivery_count } => {
                 let how = (annotations, *enqueued_at, *delivery_count);
                 self.apply_move(*queue, *sequence, to, how);
@@ -77,7 +80,9 @@ impl Ledger {
             (!attributes.0.is_empty()).then_some(Fact::QueueAttributes { id, attributes });
         let lease =
             move |LeasedRun { first, len, lease }| Fact::Lease { queue: id, first, len, lease };
-        attributes.into_iter().chain(queue.leases.iter().map(lease))
+        let taken = move |(first, len, at)| Fact::FirstTaken { queue: id, first, len, at };
+        let taken = queue.first_taken.runs_from(0).map(taken);
+        attributes.into_iter().chain(queue.leases.iter().map(lease)).chain(taken)
     }
 
     pub(super) fn answer_facts(&self) -> impl Iterator<Item = Fact> + '_ {
@@ -176,6 +181,21 @@ mod tests {
         apply(&mut ledger, vec![moved, Fact::DeleteQueue { id: QueueId(9) }]);
         let queue = ledger.queue(QUEUE).expect("the queue");
         assert_eq!((queue.leases.get(4), queue.leases.get(20)), (None, None));
+    }
+
+    #[test]
+    fn times_of_first_takes_outlive_leases_and_go_with_their_messages() {
+        let mut ledger = queue();
+        let facts = vec![
+            Fact::FirstTaken { queue: QUEUE, first: 2, len: 3, at: Time(7) },
+            Fact::EndLease { queue: QUEUE, first: 2, len: 3 },
+            Fact::Settle { queue: QUEUE, first: 2, len: 1 },
+        ];
+        apply(&mut ledger, facts);
+        for ledger in [&ledger, &restored(&ledger)] {
+            let parts = ledger.queue(QUEUE).expect("the queue").first_taken.parts(1, 6);
+            assert!(parts.eq([(1..3, None), (3..5, Some(Time(7))), (5..7, None)]));
+        }
     }
 
     #[test]

@@ -68,7 +68,53 @@ fn neighbours_are_leased_by_one_fact() {
     let mut rig = with_messages(5);
     let before = rig.facts().len();
     rig.taken_now("anna", ten("q"));
-    assert!(matches!(rig.facts()[before..], [Fact::Lease { first: 1, len: 5, .. }]));
+    assert!(matches!(
+        rig.facts()[before..],
+        [Fact::FirstTaken { len: 5, .. }, Fact::Lease { first: 1, len: 5, .. }]
+    ));
+}
+
+/// Sends messages of a group. Their bodies are its name and their numbers.
+fn send_group(rig: &mut Rig, group: u8, numbers: std::ops::Range<usize>, delay_ms: u32) {
+    let message = |n| durable("", format!("{group}-{n}")).head(format!(".group_id={group}"));
+    rig.enqueue("ben", "q", &EnqueueOptions { delay_ms, identity: None }, numbers.map(message));
+}
+
+#[test]
+fn a_group_with_a_backlog_does_not_keep_others_waiting() {
+    let mut rig = with_messages(0);
+    for (group, numbers) in [(1, 0..100), (1, 100..200), (2, 0..2), (1, 200..300), (3, 0..1)] {
+        send_group(&mut rig, group, numbers, 0);
+        rig.run();
+    }
+    let mut three = || bodies(&rig.taken_now("anna", Take { max: 3, ..ten("q") }));
+    assert_eq!(three(), ["1-100", "2-0", "3-0"]);
+    assert_eq!(three(), ["1-0", "1-1", "1-2"], "the oldest do not starve");
+    assert_eq!(three(), ["1-101", "2-1", "1-102"]);
+}
+
+proptest::proptest! {
+    #[test]
+    fn fair_queues_give_each_message_once(
+        steps in proptest::collection::vec((0..4_u8, 1..30_usize, 0..20_u32), 1..16),
+    ) {
+        let mut rig = with_messages(0);
+        let (mut sent, mut taken) = (Vec::new(), Vec::new());
+        for (group, count, max) in steps {
+            let numbers = sent.len()..sent.len() + count;
+            sent.extend(numbers.clone().map(|n| format!("{group}-{n}")));
+            // Delayed messages become ready out of order. The take comes before the commit.
+            send_group(&mut rig, group, numbers, if count % 5 == 0 { 15 } else { 0 });
+            taken.extend(bodies(&rig.taken_now("anna", Take { max, ..ten("q") })));
+            rig.advance_ms(10);
+        }
+        rig.advance_ms(100);
+        rig.run();
+        taken.extend(bodies(&rig.taken_now("anna", Take { max: 1000, ..ten("q") })));
+        sent.sort();
+        taken.sort();
+        proptest::prop_assert_eq!(sent, taken);
+    }
 }
 
 #[test]
