@@ -47,6 +47,7 @@ const FILES: &[(&str, &[u8])] = embedded![
     "flow.js",
     "format.js",
     "history.js",
+    "iam.js",
     "icon.svg",
     "jobs.js",
     "keyring.js",

@@ -5,6 +5,7 @@ import { get, path } from '../api.js'
 import { ask } from '../dialog.js'
 import { el, field, fill, select } from '../dom.js'
 import { count, counted } from '../format.js'
+import { iam } from '../iam.js'
 import { keyRing } from '../keyring.js'
 import { table } from '../list.js'
 import { mayTest } from '../maytest.js'
@@ -43,6 +44,7 @@ export function access() {
   }
   const users = userTable()
   const permissions = permissionTable()
+  const policies = iam()
   const ring = keyRing()
   const test = el('div')
   let tested = ''
@@ -53,6 +55,7 @@ export function access() {
     users.update(all)
     permissions.update(await get('permissions'))
     await keys.refresh()
+    await policies.refresh()
     await ring.refresh()
     /** @type {Vhost[]} */
     const hosts = await get('vhosts')
@@ -64,7 +67,8 @@ export function access() {
   }
   return { title: 'Access', refresh, content: [
     el('div', { class: 'actions' }, button('New user', newUser, { kind: 'primary' }),
-      button('Set permissions', () => setPermission())), users.node, permissions.node, keys.node, ring.node, test, below] }
+      button('Set permissions', () => setPermission())), users.node, permissions.node, keys.node,
+    policies.node, ring.node, test, below] }
 }
 
 function userTable() {
@@ -171,8 +175,8 @@ function newPassword({ name, tags }) {
 function removeUser({ name }) {
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name,
-    content: [el('p', {}, 'The user’s permissions, limits and access keys go as well, and all ',
-      'connections of this user are closed. Queues stay.')],
+    content: [el('p', {}, 'The user’s permissions, limits, access keys, IAM policies and the roles that ',
+      'act as this user go as well, and all connections of this user are closed. Queues stay.')],
     requests: () => [{ method: 'DELETE', path: path`users/${name}` }], done: 'User deleted.',
   })
 }

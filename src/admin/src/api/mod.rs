@@ -22,6 +22,7 @@ mod fetch;
 mod findings;
 mod fixed;
 mod having;
+mod iam;
 mod jobs;
 mod json;
 mod keys;

@@ -48,7 +48,7 @@ const fn count(name: &'static str, help: &'static str, value: fn(&QueueFigures) 
     Metric { group: "queue_delivery_metrics", name, kind: Type::Counter, help, value }
 }
 
-static METRICS: [Metric; 15] = [
+static METRICS: [Metric; 16] = [
     gauge("queue_coarse_metrics", "queue_messages_ready", "Messages waiting for a consumer", |q| {
         q.ready
     }),
@@ -70,6 +70,9 @@ static METRICS: [Metric; 15] = [
         "Size of the messages that wait for a consumer",
         |q| q.ready_bytes,
     ),
+    gauge("queue_metrics", "queue_messages_delayed", "Messages whose delay has not ended", |q| {
+        q.delayed
+    }),
     count("queue_messages_published_total", "Messages that came into the queue", |q| {
         q.counters.published
     }),

@@ -16,9 +16,9 @@ use axum::routing::MethodRouter;
 use super::caller::{Caller, Tag};
 use super::{
     Api, ApiError, access_keys, act, activity, backup, bindings, checks, columns, connections,
-    consumers, definitions, exchanges, fetch, findings, fixed, jobs, keys, limits, login, matches,
-    may, messages, nodes, openapi, overview, parameters, permissions, policies, publish, queues,
-    retained, route, sessions, trace, transactions, users, vhosts,
+    consumers, definitions, exchanges, fetch, findings, fixed, iam, jobs, keys, limits, login,
+    matches, may, messages, nodes, openapi, overview, parameters, permissions, policies, publish,
+    queues, retained, route, sessions, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -237,6 +237,20 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/access-keys/{id}" management access_keys::get "An access key, without its secret";
     put    "/api/access-keys/{id}" management access_keys::put "Let an access key work, or not";
     delete "/api/access-keys/{id}" management access_keys::delete "Revoke an access key";
+
+    // IAM policies and roles, for the same programs.
+    get    "/api/iam/users" administrator iam::users "The users that IAM policies apply to";
+    get    "/api/iam/users/{name}" administrator iam::get "The IAM policies of a user";
+    put    "/api/iam/users/{name}" administrator iam::put "Replace all IAM policies of a user";
+    delete "/api/iam/users/{name}" administrator iam::delete "Remove all IAM policies of a user, so that only permissions apply";
+    put    "/api/iam/users/{name}/policies/{policy}" administrator iam::put "Add or replace an IAM policy of a user";
+    delete "/api/iam/users/{name}/policies/{policy}" administrator iam::delete "Remove an IAM policy of a user";
+    get    "/api/iam/roles" administrator iam::roles "All IAM roles";
+    get    "/api/iam/roles/{vhost}/{name}" administrator iam::get "An IAM role";
+    put    "/api/iam/roles/{vhost}/{name}" administrator iam::put "Create or replace an IAM role";
+    delete "/api/iam/roles/{vhost}/{name}" administrator iam::delete "Delete an IAM role, and end its sessions";
+    put    "/api/iam/roles/{vhost}/{name}/policies/{policy}" administrator iam::put "Add or replace a policy of an IAM role";
+    delete "/api/iam/roles/{vhost}/{name}/policies/{policy}" administrator iam::delete "Remove a policy of an IAM role";
 
     // Permissions.
     get    "/api/permissions" administrator permissions::list "All permissions";

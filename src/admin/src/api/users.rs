@@ -224,7 +224,8 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Removes a user with permissions, limits and access keys, and closes the user's connections.
+/// Removes a user with permissions, limits, access keys, IAM policies and the roles that act as the
+/// user, and closes the user's connections.
 async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
     let _guard = api.changing.lock().await;
     if api.directory.load().user(name).is_none() {
@@ -241,6 +242,14 @@ async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
     }
     for key in access_keys::of_user(&settings, name) {
         set_with(&mut operator, key.clone(), None).await?;
+    }
+    // After the keys, which would be allowed more without the policies.
+    for kind in [SettingKind::Role, SettingKind::IdentityPolicy] {
+        for (key, table) in settings.of_kind(kind) {
+            if super::definitions::owner(key, table) == Some(name) {
+                set_with(&mut operator, key.clone(), None).await?;
+            }
+        }
     }
     set_with(&mut operator, SettingKey::global(SettingKind::User, name), None).await?;
     connections::close_all_of(api.broker()?, name);

@@ -59,6 +59,8 @@ pub struct QueueFigures {
     pub ready_bytes: u64,
     /// Messages that are delivered and not settled.
     pub unacked: u64,
+    /// Messages that are not visible yet, and that nobody has taken.
+    pub delayed: u64,
     /// Its consumers.
     pub consumers: u32,
     /// What happened to its messages.
@@ -93,6 +95,7 @@ struct Amounts {
     ready: u64,
     ready_bytes: u64,
     unacked: u64,
+    delayed: u64,
     consumers: u32,
 }
 
@@ -157,6 +160,7 @@ impl Queue {
             ready: self.ready.len(),
             ready_bytes: self.ready_bytes,
             unacked: self.unacked(),
+            delayed: self.leased().map_or(0, |leased| leased.hidden.delayed()),
             consumers: self.consumers.len() as u32,
         }
     }
@@ -168,12 +172,13 @@ impl Queue {
 
     /// How much is in it now.
     pub(super) fn figures(&self) -> QueueFigures {
-        let Amounts { ready, ready_bytes, unacked, consumers } = self.amounts();
+        let Amounts { ready, ready_bytes, unacked, delayed, consumers } = self.amounts();
         let tally = self.tally.as_deref();
         QueueFigures {
             ready,
             ready_bytes,
             unacked,
+            delayed,
             consumers,
             counters: tally.map(|tally| tally.counters).unwrap_or_default(),
             changed_at: tally.map_or(Time(0), |tally| tally.changed_at),

@@ -10,10 +10,13 @@ use serde_json::{Value, json};
 use super::super::caller::{Caller, Tag};
 use super::super::view::{View, apart};
 use super::super::{
-    Api, ApiError, ApiState, bindings, exchanges, json as convert, parameters, permissions,
+    Api, ApiError, ApiState, bindings, exchanges, iam, json as convert, parameters, permissions,
     policies, users, vhost_properties, vhosts,
 };
 use super::RESERVED_PREFIX;
+
+/// Queues whose attributes are looked up in one turn of the broker.
+const SLICE: usize = 1_000;
 
 pub(in crate::api) async fn export(
     State(api): ApiState,
@@ -30,6 +33,14 @@ pub(in crate::api) async fn export(
         names.iter().map(|name| Value::Object(vhost_properties::shown(name, properties(name))));
     document["vhosts"] = shown.collect();
     document["users"] = users::all(&api).await?.into();
+    for (section, kind) in
+        [("iam_users", SettingKind::IdentityPolicy), ("iam_roles", SettingKind::Role)]
+    {
+        // Without these the document is what tools for RabbitMQ expect.
+        if let all @ [_, ..] = &iam::all(&settings, kind)[..] {
+            document[section] = all.into();
+        }
+    }
     document["permissions"] = permissions::all(&api, |_| true).await?.into();
     document["topic_permissions"] = permissions::all_topics(&api, |_| true).await?.into();
     document["parameters"] = parameters::all(&api).await?.into();
@@ -62,7 +73,7 @@ async fn objects(api: &Api, vhost: Option<&str>) -> Result<Value, ApiError> {
         None => vhosts::names(api).await?,
     };
     let view = api.view().await?;
-    let [exchanges, queues, bindings] = apart(move || {
+    let [exchanges, mut queues, bindings] = apart(move || {
         let mut all = [Vec::new(), Vec::new(), Vec::new()];
         for name in names {
             for (all, found) in all.iter_mut().zip(objects_of(&view, &name)) {
@@ -72,7 +83,34 @@ async fn objects(api: &Api, vhost: Option<&str>) -> Result<Value, ApiError> {
         all
     })
     .await?;
+    for slice in queues.chunks_mut(SLICE) {
+        add_attributes(api, slice).await?;
+    }
     Ok(json!({ "exchanges": exchanges, "queues": queues, "bindings": bindings }))
+}
+
+/// Adds what was set on queues beside their arguments. Without it a FIFO queue of SQS would be
+/// imported as a standard one, and without its policy.
+async fn add_attributes(api: &Api, queues: &mut [Value]) -> Result<(), ApiError> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let names: Vec<_> =
+        queues.iter().map(|queue| (text(&queue["vhost"]), text(&queue["name"]))).collect();
+    let found = api.inspect(move |shard| {
+        let attributes = |(vhost, name): &(String, String)| {
+            let id = shard.dispatcher().topology().queue(vhost, name).ok()?.id;
+            Some(Arc::clone(&shard.ledger().queue(id)?.attributes))
+        };
+        names.iter().map(attributes).collect::<Vec<_>>()
+    });
+    for (queue, found) in queues.iter_mut().zip(found.await?) {
+        let mut attributes = found.map(Arc::unwrap_or_clone).unwrap_or_default();
+        // These are state, and an import must not start them.
+        attributes.0.retain(|(name, _)| name != "MoveTasks");
+        if !attributes.is_empty() {
+            queue["attributes"] = convert::object(&attributes);
+        }
+    }
+    Ok(())
 }
 
 /// Whether a queue can be imported again. Queues of a connection end with it, and only the broker gives

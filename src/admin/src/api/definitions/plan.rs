@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::mem;
 use std::sync::Arc;
 
-use isthmus_auth::{Directory, Hashing, Limits, Permission, TopicPermission};
+use isthmus_auth::{Directory, Hashing, Limits, Permission, TopicPermission, iam};
 use isthmus_contract::ManageOp;
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, TopologyChange};
 use serde::Deserialize;
@@ -20,8 +20,15 @@ use super::left_out::{CORRECT, LeftOut, LeftOutCode};
 use super::{RESERVED_PREFIX, unsupported};
 
 /// Sections that do not belong to a virtual host.
-const OF_BROKER: [&str; 5] =
-    ["vhosts", "users", "permissions", "topic_permissions", "global_parameters"];
+const OF_BROKER: [&str; 7] = [
+    "vhosts",
+    "users",
+    "permissions",
+    "topic_permissions",
+    "global_parameters",
+    "iam_users",
+    "iam_roles",
+];
 
 /// What a document is checked against.
 pub(super) struct Known {
@@ -167,6 +174,8 @@ impl Checker {
                 vhosts,
                 mem::take(&mut self.properties),
                 self.section(&mut document, "users", Checker::user),
+                self.section(&mut document, "iam_users", Checker::iam_user),
+                self.section(&mut document, "iam_roles", Checker::iam_role),
                 self.section(&mut document, "permissions", Checker::permission),
                 self.topic_permissions(&mut document),
                 self.section(&mut document, "global_parameters", Checker::global_parameter),
@@ -222,7 +231,7 @@ impl Checker {
 
     /// Sees to it that an object names a virtual host that exists, if it belongs to one.
     fn settle_vhost(&self, section: &str, entry: &mut Value) -> Result<(), LeftOut> {
-        if ["vhosts", "users", "global_parameters"].contains(&section) {
+        if ["vhosts", "users", "global_parameters", "iam_users"].contains(&section) {
             return Ok(());
         }
         if let Value::Object(fields) = &mut *entry
@@ -354,6 +363,41 @@ impl Checker {
         Ok(Change::Manage(ManageOp::Set { key, value: Some(table) }))
     }
 
+    fn iam_setting(
+        &self,
+        section: &str,
+        entry: &Value,
+        key: SettingKey,
+    ) -> Result<Change, LeftOut> {
+        let table = iam::table(&key, entry, &self.known.directory).map_err(|error| {
+            LeftOut::new(section, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
+        })?;
+        if let Some(user) = super::owner(&key, &table) {
+            self.must_exist(section, entry, user)?;
+        }
+        Checker::setting(section, entry, key, table)
+    }
+
+    fn iam_user(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
+        const SECTION: &str = "iam_users";
+        let key = SettingKey::global(SettingKind::IdentityPolicy, name(SECTION, entry)?);
+        self.must_exist(SECTION, entry, &key.name)?;
+        match self.iam_setting(SECTION, entry, key.clone()) {
+            // A mistake in a policy must not leave its user unrestricted.
+            Err(left_out) if self.known.directory.identity(&key.name).is_none() => {
+                self.left_out.push(left_out.field("policies"));
+                Checker::setting(SECTION, entry, key, Table::default()).map(Some)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    fn iam_role(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
+        let vhost = entry["vhost"].as_str().unwrap_or_default();
+        let key = SettingKey::of_vhost(SettingKind::Role, vhost, name("iam_roles", entry)?);
+        self.iam_setting("iam_roles", entry, key).map(Some)
+    }
+
     fn permission(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         let PermissionEntry { user, vhost, configure, write, read } = fields("permissions", entry)?;
         self.must_exist("permissions", entry, user)?;
@@ -465,7 +509,11 @@ impl Checker {
         let vhost = entry.get("vhost").and_then(Value::as_str).unwrap_or_default();
         let def = queues::definition(name.into(), vhost, body)
             .map_err(|error| LeftOut::refused("queues", entry, &error))?;
-        Ok(Some(topology(entry, TopologyChange::DeclareQueue(def))))
+        let change = match entry["attributes"].as_object().cloned().map(convert::table) {
+            Some(attributes) => TopologyChange::DeclareQueueWith { def, attributes },
+            None => TopologyChange::DeclareQueue(def),
+        };
+        Ok(Some(topology(entry, change)))
     }
 
     fn binding(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {

@@ -92,10 +92,11 @@ fn user(definition: &Definition) -> Option<(SettingKey, Arc<Table>)> {
 /// The user to whom a setting belongs, and with whom it goes.
 pub(in crate::api) fn owner<'s>(key: &'s SettingKey, value: &'s Table) -> Option<&'s str> {
     match key.kind {
-        SettingKind::Permission | SettingKind::TopicPermission | SettingKind::UserLimit => {
-            Some(&key.name)
-        }
-        SettingKind::AccessKey => value.get("user")?.as_str(),
+        SettingKind::Permission
+        | SettingKind::TopicPermission
+        | SettingKind::UserLimit
+        | SettingKind::IdentityPolicy => Some(&key.name),
+        SettingKind::AccessKey | SettingKind::Role => value.get("user")?.as_str(),
         _ => None,
     }
 }

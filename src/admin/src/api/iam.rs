@@ -1,0 +1,118 @@
+//! IAM policies of users, and roles. The same handlers serve both: a path with a virtual host names
+//! a role.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use isthmus_auth::{FormError, iam};
+use isthmus_broker::Settings;
+use isthmus_model::{SettingKey, SettingKind, Table};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::caller::{Caller, Tag};
+use super::{Api, ApiError, ApiState, vhosts};
+
+/// What a path names: a user or a role, or one of their policies.
+#[derive(Deserialize)]
+pub(super) struct Named {
+    vhost: Option<String>,
+    name: String,
+    policy: Option<String>,
+}
+
+impl Named {
+    fn key(&self) -> SettingKey {
+        match &self.vhost {
+            Some(vhost) => SettingKey::of_vhost(SettingKind::Role, vhost, &self.name),
+            None => SettingKey::global(SettingKind::IdentityPolicy, &self.name),
+        }
+    }
+}
+
+fn valid<T>(result: Result<T, FormError>) -> Result<T, ApiError> {
+    result.map_err(|error| ApiError::Invalid(error.to_string()))
+}
+
+/// All users with policies, or all roles.
+pub(super) fn all(settings: &Settings, kind: SettingKind) -> Vec<Value> {
+    settings.of_kind(kind).map(|(key, table)| iam::shown(key, table)).collect()
+}
+
+async fn settings(api: &Api, caller: &Caller) -> Result<Settings, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    api.inspect(|shard| shard.ledger().settings().clone()).await
+}
+
+pub(super) async fn users(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+    Ok(Json(all(&settings(&api, &caller).await?, SettingKind::IdentityPolicy).into()))
+}
+
+pub(super) async fn roles(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+    Ok(Json(all(&settings(&api, &caller).await?, SettingKind::Role).into()))
+}
+
+pub(super) async fn get(
+    State(api): ApiState,
+    caller: Caller,
+    Path(named): Path<Named>,
+) -> Result<Json<Value>, ApiError> {
+    let (settings, key) = (settings(&api, &caller).await?, named.key());
+    Ok(Json(iam::shown(&key, settings.get(&key).ok_or(ApiError::NotFound)?)))
+}
+
+fn checked(api: &Api, key: &SettingKey, given: &Value) -> Result<Table, ApiError> {
+    let directory = api.directory.load();
+    let table = valid(iam::table(key, given, &directory))?;
+    match super::definitions::owner(key, &table).filter(|user| directory.user(user).is_none()) {
+        Some(user) => Err(ApiError::Invalid(format!("there is no user '{user}'"))),
+        None => Ok(table),
+    }
+}
+
+pub(super) async fn put(
+    State(api): ApiState,
+    caller: Caller,
+    Path(named): Path<Named>,
+    body: Bytes,
+) -> Result<StatusCode, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    let (key, given) = (named.key(), valid(iam::read_body(&body))?);
+    if let Some(vhost) = named.vhost.as_deref().or(given["vhost"].as_str())
+        && !vhosts::names(&api).await?.iter().any(|known| **known == *vhost)
+    {
+        return Err(ApiError::Invalid(format!("there is no virtual host '{vhost}'")));
+    }
+    let change = |stored: Option<&Table>| {
+        let Some(policy) = &named.policy else { return checked(&api, &key, &given).map(Some) };
+        let mut whole = match stored {
+            Some(table) => iam::shown(&key, table),
+            None if key.kind == SettingKind::Role => return Err(ApiError::NotFound),
+            None => json!({}),
+        };
+        whole["policies"][policy] = given;
+        checked(&api, &key, &whole).map(Some)
+    };
+    let was_set = api.change(named.key(), change).await?;
+    Ok(if was_set { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
+}
+
+pub(super) async fn delete(
+    State(api): ApiState,
+    caller: Caller,
+    Path(named): Path<Named>,
+) -> Result<StatusCode, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    let key = named.key();
+    let change = |stored: Option<&Table>| {
+        let mut whole = iam::shown(&key, stored.ok_or(ApiError::NotFound)?);
+        let Some(policy) = &named.policy else { return Ok(None) };
+        // The setting stays when its last policy goes: removing an Allow must not widen anything.
+        let removed = whole["policies"].as_object_mut().and_then(|all| all.remove(policy));
+        removed.ok_or(ApiError::NotFound)?;
+        checked(&api, &key, &whole).map(Some)
+    };
+    api.change(named.key(), change).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
