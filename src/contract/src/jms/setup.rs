@@ -9,7 +9,9 @@ use isthmus_model::{
 };
 
 use super::subscription::{OWNER, QUEUE_PREFIX};
-use super::{Destination, Kind, Subscription, SubscriptionName, virtual_topic};
+use super::{
+    Destination, Kind, Subscription, SubscriptionName, TOPIC_EXCHANGE, binding_key, virtual_topic,
+};
 
 /// How long the queue of a subscription that is not durable waits for its first consumer, in
 /// milliseconds. It never gets one if a binding is refused.
@@ -72,6 +74,17 @@ fn auto_delete_def(name: &Arc<str>, lifetime: Lifetime) -> QueueDef {
     def
 }
 
+/// The permission to publish to a destination, or to consume from it.
+fn use_of(Destination { exchange, key }: &Destination, action: Action) -> Use {
+    match (action, &**exchange) {
+        (Action::Read, "") => Use::Queue(action, Arc::clone(key)),
+        (Action::Read, TOPIC_EXCHANGE) => {
+            Use::Topic(action, Arc::clone(exchange), binding_key(key).into())
+        }
+        _ => Use::Topic(action, Arc::clone(exchange), Arc::clone(key)),
+    }
+}
+
 fn delete_unused(name: &Arc<str>) -> Task {
     let name = Arc::clone(name);
     Task::Change(TopologyChange::DeleteQueue { name, if_unused: true, if_empty: false })
@@ -83,23 +96,24 @@ impl Setup {
         Setup { queue, tasks, declaration: None, owner: None, found: None }
     }
 
-    fn by_use(destination: &Destination, purpose: Use) -> Setup {
+    fn by_use(destination: &Destination, action: Action) -> Setup {
         let def = queue_def(&destination.key, Lifetime::Durable);
-        let declaration = (destination.kind() == Kind::Queue)
-            .then(|| TopologyChange::DeclareQueueFor { def, uses: vec![purpose] });
+        let declaration = (destination.kind() == Kind::Queue).then(|| {
+            TopologyChange::DeclareQueueFor { def, uses: vec![use_of(destination, action)] }
+        });
         let tasks = destination.is_queue().then_some(Task::LookUp);
         Setup { declaration, ..Setup::new(&destination.key, tasks) }
     }
 
     /// For publishing: creates a missing queue, unless it is a temporary one.
     pub fn producer(to: &Destination) -> Setup {
-        Setup::by_use(to, Use::Topic(Action::Write, Arc::clone(&to.exchange), Arc::clone(&to.key)))
+        Setup::by_use(to, Action::Write)
     }
 
     /// For consuming from a queue: creates it likewise, and binds that of a virtual topic.
     pub fn queue_consumer(name: &str) -> Setup {
         let queue = Destination::queue(name);
-        let mut setup = Setup::by_use(&queue, Use::Queue(Action::Read, Arc::clone(&queue.key)));
+        let mut setup = Setup::by_use(&queue, Action::Read);
         let topics = virtual_topic(name).map(Destination::topic).into_iter().collect();
         let bindings = Subscription { topics, ..Subscription::default() }.bindings(&queue.key);
         setup.tasks.extend(bindings.into_iter().map(TopologyChange::Bind).map(Task::BindIfAllowed));
@@ -135,9 +149,7 @@ impl Setup {
         def.arguments = wanted.to_arguments(name.owner());
         let bindings = wanted.bindings(&queue);
         let of_queue = [Action::Read, Action::Write].map(|a| Use::Queue(a, Arc::clone(&queue)));
-        let of_topics = bindings
-            .iter()
-            .map(|b| Use::Topic(Action::Read, Arc::clone(&b.source), Arc::clone(&b.routing_key)));
+        let of_topics = wanted.topics.iter().map(|topic| use_of(topic, Action::Read));
         let uses = of_topics.chain(of_queue).collect();
         // The declaration comes first: it checks all permissions before anything is deleted.
         let tasks = [Task::Declare, Task::Compare { wanted, may_replace: true }];
@@ -181,6 +193,17 @@ impl Setup {
             &destination.key,
             destination.is_queue().then(|| delete_unused(&destination.key)),
         )
+    }
+
+    /// Creates its queue only if the user may use all parts of a composite destination, so that a
+    /// refusal leaves no queue behind.
+    #[must_use]
+    pub fn among(mut self, parts: &[Destination], action: Action) -> Setup {
+        if let Some(TopologyChange::DeclareQueueFor { uses, .. }) = &mut self.declaration {
+            let others = parts.iter().filter(|part| !part.is_queue_pattern());
+            uses.extend(others.map(|part| use_of(part, action)));
+        }
+        self
     }
 
     /// Lets a queue that it creates deliver by JMS priority. No argument says so, which lets AMQP

@@ -18,7 +18,7 @@ use crate::aws;
 use crate::broker::Broker;
 use crate::config::{ANY, Config};
 use crate::connections::Next;
-use crate::protocols::{NOT_IMPLEMENTED, Served};
+use crate::protocols::Served;
 
 pub(crate) use route::{Gate, router};
 
@@ -215,16 +215,13 @@ pub(crate) fn recognise<'p>(
     let is_any = is_any(name);
     let candidates = protocols.iter().filter(|protocol| is_any || protocol.row.is_named(name));
     let served = candidates.clone().flat_map(|protocol| {
-        protocol.row.first_bytes.iter().map(move |first_bytes| (*first_bytes, Ok(protocol)))
+        protocol.row.first_bytes.iter().map(move |first_bytes| (*first_bytes, protocol))
     });
-    let known = NOT_IMPLEMENTED.into_iter().map(|(first_bytes, why)| (first_bytes, Err(why)));
-    let told = tell(first, served.chain(known));
-    match (told, candidates.clone().next()) {
+    match (tell(first, served), candidates.clone().next()) {
         (Ok(None), _) => Ok(None),
-        (Ok(Some(First::Protocol(Ok(protocol)))), _) => Ok(Some(First::Protocol(protocol))),
+        (Ok(Some(First::Protocol(protocol))), _) => Ok(Some(First::Protocol(protocol))),
         (_, Some(default)) if !is_any => Ok(Some(First::Protocol(default))),
         (Ok(Some(First::Http)), _) => Ok(Some(First::Http)),
-        (Ok(Some(First::Protocol(Err(why)))), _) => Err(refused(why)),
         (Err(why), _) => Err(refused(&why.to_string())),
     }
 }

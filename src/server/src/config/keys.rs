@@ -38,6 +38,7 @@ impl Keys {
         keys.extend(listener_keys(protocols));
         keys.extend(mqtt_keys());
         keys.extend(stomp_and_aws_keys());
+        keys.extend(openwire_keys());
         keys.extend(traces_keys());
         keys.extend(cluster_keys());
         keys.extend(oauth2_keys());
@@ -286,6 +287,15 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         plain("aws.url", |c| &mut c.aws.url),
         plain("aws.accounts", |c| &mut c.aws.accounts),
         plain("aws.anonymous_user", |c| &mut c.aws.anonymous_user),
+    ]
+}
+
+fn openwire_keys() -> Vec<Key> {
+    vec![
+        checked("openwire.vhost", |c| &mut c.openwire.vhost, |name| empty_or(name, vhost_name)),
+        ranged("openwire.consumers_max", |c| &mut c.openwire.consumers_max, 2..=1_000_000),
+        plain("openwire.prioritized_messages", |c| &mut c.openwire.prioritized_messages),
+        plain("openwire.populate_user_id", |c| &mut c.openwire.populate_user_id),
     ]
 }
 

@@ -14,6 +14,7 @@ mod elsewhere;
 mod keys;
 mod listen;
 mod mqtt;
+mod openwire;
 mod sources;
 mod structured;
 mod tls;
@@ -73,6 +74,8 @@ pub(crate) struct Config {
     pub(crate) mqtt: Mqtt,
     /// `[stomp]`
     pub(crate) stomp: Stomp,
+    /// `[openwire]`
+    pub(crate) openwire: openwire::OpenWire,
     /// `[aws]`
     pub(crate) aws: Aws,
     /// `[websocket]`

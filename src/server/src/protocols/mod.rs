@@ -6,13 +6,14 @@
 
 mod amqp091;
 mod mqtt;
+mod openwire;
 mod stomp;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use isthmus_aws::AwsEncoding;
 use isthmus_contract::Session;
@@ -24,16 +25,7 @@ use crate::config::Config;
 pub(crate) use mqtt::SYSTEM_EXCHANGE;
 
 /// The protocols of this version, in the order of the `ready` line.
-static ROWS: [Protocol; 3] = [amqp091::ROW, mqtt::ROW, stomp::ROW];
-
-/// What the log says of clients whose protocol is not implemented yet, by their first bytes.
-pub(crate) const NOT_IMPLEMENTED: [(FirstBytes, &str); 1] = [
-    // A length in four bytes, the first of which is always 0, a type and a magic word.
-    (
-        FirstBytes::words(b"\0", 3, b"\x01ActiveMQ"),
-        "OpenWire is not supported yet: use AMQP 0-9-1, MQTT or STOMP",
-    ),
-];
+static ROWS: [Protocol; 4] = [amqp091::ROW, mqtt::ROW, stomp::ROW, openwire::ROW];
 
 /// A protocol: its row of the table.
 pub(crate) struct Protocol {
@@ -106,6 +98,12 @@ pub(crate) struct NewClient {
     /// This node refuses clients: the session tells its client to connect to the node with this
     /// number in `cluster.nodes`, and closes.
     pub(crate) refer_to: Option<u16>,
+}
+
+/// Milliseconds from 1970 to the zero of a session's time, which is `now` at the moment.
+fn unix_ms_at_zero(now: Time) -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(0) - i64::try_from(now.as_millis()).unwrap_or(0)
 }
 
 /// A table of protocols.

@@ -1,7 +1,6 @@
 //! STOMP 1.0, 1.1 and 1.2.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use isthmus_contract::model::{EncodingId, Encodings, SessionId};
 use isthmus_front::first::FirstBytes;
@@ -10,7 +9,7 @@ use isthmus_front::upgrade::Subprotocol;
 use isthmus_stomp::codec::{Limits, Version};
 use isthmus_stomp::{SessionConfig, StompEncoding, StompSession};
 
-use super::{ListenerPair, Protocol};
+use super::{ListenerPair, Protocol, unix_ms_at_zero};
 use crate::config::Config;
 
 pub(super) const ROW: Protocol = Protocol {
@@ -33,7 +32,7 @@ pub(super) const ROW: Protocol = Protocol {
                 name_secret: client.name_secret,
                 has_certificate: client.has_certificate,
                 connect_timeout: client.handshake_timeout,
-                unix_ms_at_zero: unix_ms() - i64::try_from(now.as_millis()).unwrap_or(0),
+                unix_ms_at_zero: unix_ms_at_zero(now),
                 versions: versions(client.subprotocol),
                 ..shared.clone()
             };
@@ -68,10 +67,4 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
         encodings,
         ..defaults
     }
-}
-
-/// Milliseconds since 1970; 0 for a clock that stands before that.
-fn unix_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.ok().and_then(|since| i64::try_from(since.as_millis()).ok()).unwrap_or(0)
 }

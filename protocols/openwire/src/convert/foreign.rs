@@ -1,0 +1,183 @@
+//! Heads that are made for one delivery: of messages from other protocols, and of messages that the
+//! broker has delayed or dead-lettered.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+
+use isthmus_contract::jms::{Destination, SCHEDULED_PREFIX};
+use isthmus_contract::typed::as_text;
+use isthmus_model::{Annotations, Delivery, Encodings, Properties, Record, Sequence, Typed, Value};
+
+use super::stored::{Content, Head};
+use super::{
+    APP_ID, CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, DELAY, GROUP_SEQUENCE, JAVA_OBJECT,
+    MESSAGE_ID, SHAPE, USER_ID, shape,
+};
+use crate::codec::values::{self, from_value};
+use crate::codec::{EndpointId, Fields, MessageId, Text, WireDestination, types};
+
+/// ActiveMQ's property for why a message was dead-lettered.
+pub(crate) const FAILURE_CAUSE: &str = "dlqDeliveryFailureCause";
+
+const DEFAULT_PRIORITY: u8 = 4;
+const PRIORITY_MAX: u8 = 9;
+
+/// The head of an OpenWire message with what the broker has written beside it.
+pub(crate) fn annotated(mut head: Head<'_>, annotations: &Annotations) -> Vec<u8> {
+    let mut entries = values::read_map(head.properties.unwrap_or_default()).unwrap_or_default();
+    annotate(&mut entries, annotations);
+    if annotations.expiry_spent() {
+        head.fields.expiration = 0;
+    }
+    with_properties(head, &entries)
+}
+
+fn annotate(entries: &mut Vec<(String, Typed)>, annotations: &Annotations) {
+    let mut added = annotations.headers.clone();
+    if let (None, Some(death)) = (added.get(FAILURE_CAUSE), annotations.deaths.first()) {
+        let cause = format!("dead-lettered from queue '{}': {}", death.queue, death.reason.name());
+        added.0.push((FAILURE_CAUSE.to_owned(), Value::String(cause)));
+    }
+    // A message that is sent on must not be delayed again.
+    let is_spent = |name: &str| {
+        annotations.delay_spent && (name == DELAY || name.starts_with(SCHEDULED_PREFIX))
+    };
+    entries.retain(|(name, _)| !is_spent(name) && added.get(name).is_none());
+    entries.extend(added.0.into_iter().map(|(name, value)| (name, from_value(value))));
+}
+
+fn with_properties(head: Head<'_>, entries: &[(String, Typed)]) -> Vec<u8> {
+    let (mut properties, mut out) = (Vec::new(), Vec::with_capacity(256));
+    if !entries.is_empty() {
+        values::write_map(&mut properties, entries);
+    }
+    Head { properties: (!entries.is_empty()).then_some(&properties), ..head }.write(&mut out);
+    out
+}
+
+/// The OpenWire head of a message that came by another protocol.
+pub(crate) fn converted(
+    encodings: Encodings,
+    delivery: &Delivery,
+    record: &Record,
+    sequence: Sequence,
+    unix_ms: i64,
+) -> Vec<u8> {
+    let (batch, annotations) = (&delivery.batch, delivery.annotations.as_deref());
+    let (encoding, stored, body) =
+        (encodings.get(batch.encoding), batch.head(record), batch.body(record));
+    let mut neutral = encoding.map(|e| e.properties(stored)).unwrap_or_default();
+    let (kind, original) =
+        body_of(&mut neutral, body, encoding.and_then(|e| e.typed_body(stored, body)));
+    let number = |value: &Value| value.as_i64().or_else(|| value.as_str()?.parse().ok());
+    let group_sequence = neutral.headers.get(GROUP_SEQUENCE).and_then(number).unwrap_or(0);
+    let mut entries = properties_of(&mut neutral, encoding.and_then(|e| e.typed_headers(stored)));
+    if let Some(annotations) = annotations {
+        annotate(&mut entries, annotations);
+    }
+    let ttl_ms =
+        record.ttl_ms.get().filter(|_| !annotations.is_some_and(Annotations::expiry_spent));
+    let reply_to = neutral.reply_to.as_deref().filter(|to| !to.is_empty());
+    let reply_to = reply_to.map(Destination::from_reply_to);
+    let id_text = |id: Value| id.as_str().map(str::to_owned).or_else(|| Some(as_text(&id)?.0));
+    let texts = [
+        neutral.message_id.and_then(id_text),
+        neutral.correlation_id.and_then(id_text),
+        neutral.group_id,
+        neutral.subject,
+        reply_to.as_ref().map(Destination::name),
+    ];
+    let encoded: [Option<Cow<'_, [u8]>>; 5] =
+        texts.each_ref().map(|t| t.as_deref().map(Text::encode));
+    let [text, correlation_id, group, subject, reply_name] =
+        encoded.each_ref().map(|bytes| bytes.as_deref().map(Text));
+    let fields = Fields {
+        group,
+        group_sequence: group_sequence as i32,
+        correlation_id,
+        persistent: neutral.durable,
+        expiration: ttl_ms
+            .map_or(0, |ms| unix_ms.saturating_add_unsigned(ms.saturating_sub(delivery.waited_ms))),
+        priority: neutral.priority.map_or(DEFAULT_PRIORITY, |priority| priority.min(PRIORITY_MAX)),
+        reply_to: reply_to
+            .zip(reply_name)
+            .map(|(to, name)| WireDestination { kind: to.kind(), name }),
+        timestamp: neutral.timestamp_ms.unwrap_or(0),
+        subject,
+    };
+    // Clients drop a message whose id they have seen. So the id must be unique, and the same in
+    // every delivery.
+    let session = delivery.queue.0.cast_signed();
+    let producer = EndpointId { connection: Text(b"ID:isthmus"), session, value: 1 };
+    let id = MessageId { text, producer, sequence: sequence.cast_signed(), tag: 0 };
+    let content = match &original {
+        Some(bytes) => Content::Original(bytes, Text::default()),
+        None if body.is_empty() && kind != types::TEXT_MESSAGE => Content::Null,
+        None => Content::Body,
+    };
+    with_properties(Head { kind, fields, id, user: None, properties: None, content }, &entries)
+}
+
+/// The type of JMS message for a body, and its content if that is a map or a stream. A content type
+/// that only says what the type says is removed.
+fn body_of(neutral: &mut Properties, body: &[u8], typed: Option<Typed>) -> (u8, Option<Vec<u8>>) {
+    let shape = neutral.headers.get(SHAPE).and_then(Value::as_str);
+    let media = neutral.content_type.as_deref().unwrap_or_default();
+    let media = media.split(';').next().unwrap_or_default().trim();
+    let looks_textual =
+        media.starts_with("text/") || media.ends_with("json") || media.ends_with("xml");
+    let mut content = Vec::new();
+    let found = match typed.or_else(|| shape::restore(body, shape?)) {
+        Some(Typed::Map(entries)) => {
+            values::write_map(&mut content, &entries);
+            (types::MAP_MESSAGE, Some(content))
+        }
+        Some(Typed::List(items)) => {
+            items.iter().for_each(|item| values::write(&mut content, item));
+            (types::STREAM_MESSAGE, Some(content))
+        }
+        _ if media == JAVA_OBJECT => (types::OBJECT_MESSAGE, None),
+        _ if body.is_empty() && shape == Some(shape::NO_BODY) => return (types::MESSAGE, None),
+        _ if neutral.body_is_text.unwrap_or(looks_textual) && str::from_utf8(body).is_ok() => {
+            return (types::TEXT_MESSAGE, None);
+        }
+        _ => return (types::BYTES_MESSAGE, None),
+    };
+    neutral.content_type = None;
+    found
+}
+
+/// Takes what becomes JMS properties out of `neutral`. `typed` has headers with their exact types.
+fn properties_of(
+    neutral: &mut Properties,
+    typed: Option<Vec<(String, Typed)>>,
+) -> Vec<(String, Typed)> {
+    let mut typed: HashMap<String, Typed> = typed.into_iter().flatten().collect();
+    let mut entries = Vec::new();
+    // Of several with one name the first counts elsewhere, and the last in a JMS client.
+    for (name, value) in neutral.headers.0.drain(..).rev() {
+        match (name.as_str(), value) {
+            ("" | SHAPE | GROUP_SEQUENCE, _) => {}
+            ("JMSXGroupID", Value::String(group)) if neutral.group_id.is_none() => {
+                neutral.group_id = Some(group);
+            }
+            (_, value) => {
+                let value = typed.remove(&name).unwrap_or_else(|| from_value(value));
+                entries.push((name, value));
+            }
+        }
+    }
+    let fields = [
+        (CONTENT_TYPE, neutral.content_type.take().map(Value::String)),
+        (CONTENT_ENCODING, neutral.content_encoding.take().map(Value::String)),
+        (USER_ID, neutral.user_id.take().map(Value::String)),
+        (APP_ID, neutral.app_id.take().map(Value::String)),
+        // A JMS client replaces the id of a message that it sends on.
+        (MESSAGE_ID, neutral.message_id.clone()),
+        (CORRELATION_ID, neutral.correlation_id.clone().filter(|id| id.as_str().is_none())),
+    ];
+    let property =
+        |(name, value): (&str, Option<Value>)| value.map(|v| (name.to_owned(), from_value(v)));
+    entries.extend(fields.into_iter().filter_map(property));
+    entries
+}

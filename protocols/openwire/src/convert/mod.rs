@@ -1,0 +1,28 @@
+//! OpenWire messages as the broker and other protocols see them.
+//!
+//! [`stored`] is how a message lies in a batch. [`neutral`] reads its properties for other protocols,
+//! and [`foreign`] turns their messages into JMS messages. [`shape`] lets maps and streams come back
+//! from JSON.
+
+pub(crate) mod foreign;
+mod neutral;
+mod shape;
+pub(crate) mod stored;
+
+pub use neutral::OpenWireEncoding;
+
+// JMS properties for what JMS has no header field for. The first two have ActiveMQ's names.
+const CONTENT_TYPE: &str = "JMS_AMQP_ContentType";
+const CONTENT_ENCODING: &str = "JMS_AMQP_ContentEncoding";
+const MESSAGE_ID: &str = "isthmus-message-id";
+const CORRELATION_ID: &str = "isthmus-correlation-id";
+const USER_ID: &str = "isthmus-user-id";
+const APP_ID: &str = "isthmus-app-id";
+
+// Headers for what other protocols have no field for.
+const GROUP_SEQUENCE: &str = "JMSXGroupSeq";
+const DELAY: &str = "x-delay";
+const SHAPE: &str = "isthmus-jms-body";
+
+const JSON: &str = "application/json";
+const JAVA_OBJECT: &str = "application/x-java-serialized-object";

@@ -1,0 +1,131 @@
+//! The properties of stored OpenWire messages, for the broker and for other protocols.
+
+use isthmus_contract::jms::{Destination, SCHEDULED_DELAY, delay_ms};
+use isthmus_model::{Encoding, Properties, Table, Typed, Value};
+
+use super::stored::{Content, Head, structured};
+use super::{
+    APP_ID, CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, DELAY, GROUP_SEQUENCE, JAVA_OBJECT,
+    JSON, MESSAGE_ID, SHAPE, USER_ID, shape,
+};
+use crate::codec::values::{self, to_value};
+use crate::codec::{Text, types};
+
+/// Reads the heads of stored OpenWire messages
+/// ([`EncodingId::OPENWIRE`](isthmus_model::EncodingId::OPENWIRE)).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OpenWireEncoding;
+
+impl Encoding for OpenWireEncoding {
+    fn headers(&self, head: &[u8]) -> Table {
+        self.properties(head).headers
+    }
+
+    fn more_routing_keys(&self, _head: &[u8]) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn property(&self, head: &[u8], name: &str) -> Option<String> {
+        if name == "group_id" {
+            return owned(Head::group(head));
+        }
+        let all = self.properties(head);
+        match name {
+            "message_id" => all.message_id?.as_str().map(str::to_owned),
+            "correlation_id" => all.correlation_id?.as_str().map(str::to_owned),
+            "delivery_mode" => Some((1 + u8::from(all.durable)).to_string()),
+            "timestamp" => Some(all.timestamp_ms?.div_euclid(1000).to_string()),
+            "expiration" => Some(all.expiry_ms?.to_string()),
+            "priority" => Some(all.priority?.to_string()),
+            "reply_to" => all.reply_to,
+            "type" => all.subject,
+            "content_type" => all.content_type,
+            "content_encoding" => all.content_encoding,
+            "user_id" => all.user_id,
+            "app_id" => all.app_id,
+            _ => None,
+        }
+    }
+
+    fn properties(&self, head: &[u8]) -> Properties {
+        let Ok(head) = Head::read(head) else { return Properties::default() };
+        let (mut neutral, headers) = split(&head);
+        neutral.headers.0.extend(headers.into_iter().map(|(name, value)| (name, to_value(value))));
+        let shape = match head.content {
+            Content::Null if head.kind == types::MESSAGE => shape::NO_BODY.into(),
+            Content::Original(_, shape) if !shape.0.is_empty() => shape.decode().into(),
+            _ => return neutral,
+        };
+        neutral.headers.0.push((SHAPE.to_owned(), Value::String(shape)));
+        neutral
+    }
+
+    fn typed_body(&self, head: &[u8], _body: &[u8]) -> Option<Typed> {
+        let head = Head::read(head).ok()?;
+        let Content::Original(content, _) = head.content else { return None };
+        structured(head.kind, content).ok()?
+    }
+
+    fn typed_headers(&self, head: &[u8]) -> Option<Vec<(String, Typed)>> {
+        Some(split(&Head::read(head).ok()?).1)
+    }
+
+    fn may_have_group(&self, head: &[u8]) -> bool {
+        Head::group(head).is_some()
+    }
+}
+
+fn owned(text: Option<Text<'_>>) -> Option<String> {
+    text.map(|text| text.decode().into_owned())
+}
+
+/// The neutral fields of a message, and its headers.
+fn split(head: &Head<'_>) -> (Properties, Vec<(String, Typed)>) {
+    let fields = &head.fields;
+    let (content_type, body_is_text) = match head.kind {
+        types::TEXT_MESSAGE => (None, Some(true)),
+        types::MAP_MESSAGE | types::STREAM_MESSAGE => (Some(JSON), Some(true)),
+        types::OBJECT_MESSAGE => (Some(JAVA_OBJECT), Some(false)),
+        _ => (None, Some(false)),
+    };
+    let reply_to =
+        fields.reply_to.and_then(|to| Destination::parse(&to.name.decode(), to.kind).ok());
+    let timestamp_ms = Some(fields.timestamp).filter(|ms| *ms > 0);
+    let lifetime = |sent: i64| u64::try_from(fields.expiration.saturating_sub(sent)).ok();
+    let mut neutral = Properties {
+        message_id: Some(Value::String(head.id.to_text())),
+        correlation_id: owned(fields.correlation_id).map(Value::String),
+        reply_to: reply_to.map(|to| to.reply_to()),
+        expiry_ms: timestamp_ms.and_then(lifetime),
+        durable: fields.persistent,
+        priority: Some(fields.priority),
+        subject: owned(fields.subject),
+        content_type: content_type.map(str::to_owned),
+        group_id: owned(fields.group),
+        user_id: owned(head.user),
+        timestamp_ms,
+        body_is_text,
+        ..Properties::default()
+    };
+    let (mut headers, mut delay) = (Vec::new(), None);
+    if fields.group_sequence != 0 {
+        headers.push((GROUP_SEQUENCE.to_owned(), Typed::Int(fields.group_sequence)));
+    }
+    for (name, value) in values::read_map(head.properties.unwrap_or_default()).unwrap_or_default() {
+        match (name.as_str(), value) {
+            (CONTENT_TYPE, Typed::String(text)) => neutral.content_type = Some(text),
+            (CONTENT_ENCODING, Typed::String(text)) => neutral.content_encoding = Some(text),
+            (APP_ID, Typed::String(text)) => neutral.app_id = Some(text),
+            (USER_ID, Typed::String(text)) if head.user.is_none() => neutral.user_id = Some(text),
+            (MESSAGE_ID, id) => neutral.message_id = Some(to_value(id)),
+            (CORRELATION_ID, id) => neutral.correlation_id = Some(to_value(id)),
+            (SCHEDULED_DELAY, ms) => delay = delay_ms(&name, &to_value(ms)).ok().flatten(),
+            (_, value) => headers.push((name, value)),
+        }
+    }
+    if let Some(ms) = delay {
+        headers.retain(|(name, _)| name != DELAY);
+        headers.push((DELAY.to_owned(), Typed::Long(ms.into())));
+    }
+    (neutral, headers)
+}

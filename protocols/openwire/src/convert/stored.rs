@@ -1,0 +1,151 @@
+//! How an OpenWire message lies in a batch.
+//!
+//! The body is what every protocol can use: text in UTF-8, bytes, or JSON for a map or stream, and
+//! never compressed. The head has these fields, in the loose encoding of version 12: the message's
+//! type, its [`Fields`], id, user and properties, and a byte that tells its [`Content`].
+
+use std::borrow::Cow;
+
+use isthmus_model::{Span, Typed};
+use miniz_oxide::inflate::{TINFLStatus, decompress_to_vec_zlib_with_limit};
+
+use super::shape;
+use crate::codec::{Fields, Malformed, Message, MessageId, Put, Reader, Text, types, values};
+use crate::fault::{Exception, Fault};
+
+/// The version of stored ids. It must not change.
+const VERSION: u8 = 12;
+
+/// What an OpenWire consumer gets as a message's content.
+#[derive(Clone, Copy)]
+pub(crate) enum Content<'a> {
+    Null,
+    /// The body; for a text message, in modified UTF-8 and behind its length.
+    Body,
+    /// These bytes, which the body does not restore, and their [`shape`].
+    Original(&'a [u8], Text<'a>),
+}
+
+/// A stored message without its body.
+#[derive(Clone, Copy)]
+pub(crate) struct Head<'a> {
+    pub(crate) kind: u8,
+    /// A temporary `reply_to` has the broker's name for it.
+    pub(crate) fields: Fields<'a>,
+    pub(crate) id: MessageId<'a>,
+    pub(crate) user: Option<Text<'a>>,
+    pub(crate) properties: Option<&'a [u8]>,
+    pub(crate) content: Content<'a>,
+}
+
+impl<'a> Head<'a> {
+    #[inline]
+    pub(crate) fn read(head: &'a [u8]) -> Result<Head<'a>, Malformed> {
+        let r = &mut Reader(head);
+        Ok(Head {
+            kind: r.u8()?,
+            fields: Fields::read(r)?,
+            id: MessageId::read(r, VERSION)?.ok_or(Malformed::Null)?,
+            user: r.text()?,
+            properties: r.bytes()?,
+            content: match r.u8()? {
+                0 => Content::Null,
+                1 => Content::Body,
+                _ => Content::Original(r.sized()?, r.utf()?),
+            },
+        })
+    }
+
+    /// The group in a head, without reading the rest.
+    #[inline]
+    pub(super) fn group(head: &[u8]) -> Option<Text<'_>> {
+        Reader(head.get(1..)?).text().ok()?
+    }
+
+    #[inline]
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        out.push(self.kind);
+        self.fields.write(out);
+        self.id.write(out, VERSION);
+        out.put_text(self.user);
+        out.put_bytes(self.properties);
+        match self.content {
+            Content::Null => out.push(0),
+            Content::Body => out.push(1),
+            Content::Original(bytes, shape) => {
+                out.push(2);
+                out.put_sized(bytes);
+                out.put_utf(shape);
+            }
+        }
+    }
+}
+
+/// The content of a map or stream message as a value; `None` for other types.
+pub(super) fn structured(kind: u8, content: &[u8]) -> Result<Option<Typed>, Malformed> {
+    Ok(match kind {
+        types::MAP_MESSAGE => Some(Typed::Map(values::read_map(content)?)),
+        types::STREAM_MESSAGE => Some(Typed::List(values::read_stream(content)?)),
+        _ => None,
+    })
+}
+
+pub(crate) fn too_large(bytes_max: usize) -> Fault {
+    let text = format!("the message is larger than {bytes_max} bytes (limits.message_bytes_max)");
+    Exception::ResourceAllocation.with(text)
+}
+
+fn inflate(kind: u8, content: &[u8], bytes_max: usize) -> Result<Vec<u8>, Fault> {
+    let mut r = Reader(content);
+    if kind == types::BYTES_MESSAGE {
+        r.i32()?; // its inflated length, which is not trusted
+    }
+    decompress_to_vec_zlib_with_limit(r.0, bytes_max).map_err(|error| match error.status {
+        TINFLStatus::HasMoreOutput => too_large(bytes_max),
+        _ => Exception::MessageFormat.with("the compressed body is not valid zlib data"),
+    })
+}
+
+/// Appends the head and the body of a message to `chunk`, and returns where they are. Nothing is
+/// appended if the message is refused.
+#[inline]
+pub(crate) fn store(
+    chunk: &mut Vec<u8>,
+    kind: u8,
+    message: &Message<'_>,
+    bytes_max: usize,
+) -> Result<(Span, Span), Fault> {
+    let (inflated, text, json, shape);
+    let mut sent = message.content.unwrap_or_default();
+    if message.compressed && !sent.is_empty() {
+        inflated = inflate(kind, sent, bytes_max)?;
+        sent = &inflated;
+    }
+    let (mut body, mut content) = (sent, Content::Body);
+    if let Some(value) = structured(kind, sent)? {
+        (json, shape) = (value.to_json(), shape::of(&value));
+        (body, content) = (&json, Content::Original(sent, Text(shape.as_bytes())));
+    } else if message.content.is_none() {
+        content = Content::Null;
+    } else if kind == types::TEXT_MESSAGE {
+        // Clients write a null text as no bytes, or as a negative length.
+        let is_null = sent.is_empty() || Reader(sent).i32()? < 0;
+        text = Text(if is_null { &[] } else { Reader(sent).sized()? }).decode();
+        body = text.as_bytes();
+        if is_null {
+            content = Content::Null;
+        } else if matches!(&text, Cow::Owned(text) if text.contains(char::REPLACEMENT_CHARACTER)) {
+            content = Content::Original(sent, Text::default());
+        }
+    }
+    let kept = if let Content::Original(bytes, _) = content { bytes.len() } else { 0 };
+    if kept + body.len() > bytes_max {
+        return Err(too_large(bytes_max));
+    }
+    let Message { fields, id, user, properties, .. } = *message;
+    let start = chunk.len();
+    Head { kind, fields, id, user, properties, content }.write(chunk);
+    let spans = (Span::new(start, chunk.len() - start), Span::new(chunk.len(), body.len()));
+    chunk.extend_from_slice(body);
+    Ok(spans)
+}

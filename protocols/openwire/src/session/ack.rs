@@ -1,0 +1,96 @@
+//! Acknowledgements.
+
+use std::collections::VecDeque;
+
+use isthmus_contract::{Command as Ask, push_merged};
+use isthmus_model::{Outcome, Settlement, Token};
+
+use super::OpenWireSession;
+use super::answers::Wait;
+use super::consumer::in_runs;
+use crate::codec::{Ack, AckKind, Request};
+use crate::fault::Exception;
+
+/// Adds a settlement to the last command if that settles too, and to a new command otherwise.
+#[inline]
+fn settle_quietly(commands: &mut VecDeque<Ask>, settlement: Settlement) {
+    match commands.back_mut() {
+        Some(Ask::Settle { token: Token::SILENT, settlements, transaction: None }) => {
+            push_merged(settlements, settlement);
+        }
+        _ => {
+            let settlements = vec![settlement];
+            commands.push_back(Ask::Settle {
+                token: Token::SILENT,
+                settlements,
+                transaction: None,
+            });
+        }
+    }
+}
+
+impl OpenWireSession {
+    pub(super) fn acknowledge(&mut self, request: Request, ack: &Ack<'_>) {
+        let accepts = matches!(ack.kind, AckKind::Standard | AckKind::Individual);
+        let transaction = ack.transaction.as_ref().filter(|_| accepts);
+        let key = self.consumers.key_of(ack.consumer.key());
+        let covered =
+            key.and_then(|key| self.consumers.all[key].covered(ack, self.failover.reconnects));
+        let (Some(key), Some(covered)) = (key, covered) else {
+            // This is normal after a reconnect: the messages come again, perhaps to another consumer.
+            if key.is_none_or(|key| !self.consumers.all[key].browses()) {
+                let text = "it acknowledges messages that are no longer with their consumer";
+                self.transactions.fail(transaction, &Exception::RolledBack.with(text));
+            }
+            return self.respond(request);
+        };
+        let consumer = &mut self.consumers.all[key];
+        let outcome = if ack.kind == AckKind::Expired { Outcome::Reject } else { Outcome::Accept };
+        match (ack.kind, transaction) {
+            _ if consumer.browses() => drop(consumer.unacked.drain(covered)),
+            (AckKind::Redelivered, _) => {}
+            (AckKind::Delivered, _) => {
+                consumer.seen_up_to = consumer.seen_up_to.max(consumer.unacked[covered.start].tag);
+            }
+            (AckKind::Poison, _) => {
+                let entries = consumer.unacked.drain(covered).collect();
+                self.update_credit(key);
+                return self.poison(request, entries, ack.cause);
+            }
+            // If the transaction is not open, its commit fails and the messages stay unacknowledged.
+            (_, Some(transaction)) => {
+                if let Some(open) = self.transactions.open.get_mut(transaction) {
+                    consumer.in_transactions += covered.len();
+                    open.held.extend(consumer.unacked.drain(covered));
+                }
+            }
+            _ if !request.waits && consumer.seen_up_to == 0 => {
+                for entry in consumer.unacked.drain(covered) {
+                    settle_quietly(&mut self.commands, entry.settle(outcome));
+                }
+            }
+            _ => {
+                let settlements = in_runs(consumer.unacked.range(covered.clone()), outcome);
+                consumer.unacked.drain(covered);
+                // The window shrinks first, or the broker would fill what the settlement frees.
+                self.update_credit(key);
+                return self.settle(request, settlements);
+            }
+        }
+        self.update_credit(key);
+        self.respond(request);
+    }
+
+    /// Settles deliveries, and responds once that is stored.
+    pub(super) fn settle(&mut self, request: Request, settlements: Vec<Settlement>) {
+        if request.waits {
+            self.ask(Wait::Respond(request), |token| Ask::Settle {
+                token,
+                settlements,
+                transaction: None,
+            });
+        } else {
+            settlements.into_iter().for_each(|next| settle_quietly(&mut self.commands, next));
+        }
+    }
+}

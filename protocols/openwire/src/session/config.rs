@@ -1,0 +1,58 @@
+//! What a session is told about its node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_model::{Encodings, SessionId};
+
+use super::ReplyBoards;
+
+/// Settings of one session.
+#[derive(Clone)]
+pub struct SessionConfig {
+    /// The session's id, the owner of its temporary queues.
+    pub id: SessionId,
+    /// The virtual host. OpenWire has no field to name one.
+    pub vhost: Arc<str>,
+    /// The largest body, after inflating it.
+    pub message_bytes_max: usize,
+    /// How long a client may take to log in.
+    pub connect_timeout: Duration,
+    /// The most consumers of a connection; each queue of a consumer counts. The same limit holds for
+    /// its sessions, temporary destinations and producers with a window.
+    pub consumers_max: usize,
+    /// Whether queues that are created by use deliver by priority.
+    pub prioritized_messages: bool,
+    /// Whether messages get their sender's login as `JMSXUserID`.
+    pub populate_user_id: bool,
+    /// Whether the client has shown a certificate that was verified.
+    pub has_certificate: bool,
+    /// Unpredictable and unique to this session, for the names of its subscriptions' queues.
+    pub name_secret: u128,
+    /// Milliseconds from 1970 to the zero of the session's time.
+    pub unix_ms_at_zero: i64,
+    /// Reads the messages of other protocols.
+    pub encodings: Encodings,
+    /// Shared by all sessions of a node.
+    pub reply_boards: Arc<ReplyBoards>,
+}
+
+impl SessionConfig {
+    /// The default settings for the session called `id`.
+    pub fn new(id: SessionId) -> SessionConfig {
+        SessionConfig {
+            id,
+            vhost: "/".into(),
+            message_bytes_max: 128 << 20,
+            connect_timeout: Duration::from_secs(10),
+            consumers_max: 10_000,
+            prioritized_messages: false,
+            populate_user_id: false,
+            has_certificate: false,
+            name_secret: 0,
+            unix_ms_at_zero: 0,
+            encodings: Encodings(&[]),
+            reply_boards: Arc::default(),
+        }
+    }
+}

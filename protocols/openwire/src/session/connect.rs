@@ -1,0 +1,332 @@
+//! How a connection begins, is kept alive, and ends.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_contract::jms::{self, NAME_BYTES_MAX, TOPIC_EXCHANGE};
+use isthmus_contract::{Command as Ask, Description, HeartbeatTimer, IdleTimer};
+use isthmus_model::{
+    CloseReason, CommandError, Credentials, IfOpen, OpenSession, Reply, Secret, Time,
+    TopologyChange, Typed, Value,
+};
+
+use super::OpenWireSession;
+use super::answers::{Answer, Wait};
+use crate::codec::{
+    ConnectionInfo, MAGIC, Malformed, Put, Reader, Request, Text, VERSION_MAX, types, values,
+};
+use crate::fault::{Exception, Fault};
+
+/// The shortest time between two keep-alives.
+const KEEP_ALIVE_MIN: Duration = Duration::from_millis(50);
+
+/// How far the conversation is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The client's `WireFormatInfo` is to come.
+    Negotiating,
+    /// Its `ConnectionInfo` is to come, or is being checked.
+    Connecting,
+    Running,
+    Closed,
+}
+
+/// The steps of a login.
+#[derive(Clone, Copy)]
+pub(super) enum Login {
+    Authenticate,
+    Enter,
+    ClaimClientId,
+}
+
+/// What is known of the client.
+pub(super) struct Peer {
+    /// The agreed version; 0 before that.
+    pub(super) version: u8,
+    pub(super) user: Arc<str>,
+    pub(super) client_id: String,
+    connection_id: Arc<str>,
+    has_entered: bool,
+    pub(super) description: Description,
+    pub(super) idle: IdleTimer,
+    keep_alive: HeartbeatTimer,
+    /// When the login must be done.
+    deadline: Time,
+}
+
+impl Peer {
+    pub(super) fn new(now: Time, connect_timeout: Duration) -> Peer {
+        Peer {
+            version: 0,
+            user: Arc::default(),
+            client_id: String::new(),
+            connection_id: Arc::default(),
+            has_entered: false,
+            description: Description::default(),
+            idle: IdleTimer::new(now),
+            keep_alive: HeartbeatTimer::new(),
+            deadline: now + connect_timeout,
+        }
+    }
+
+    pub(super) fn next_timeout(&self) -> Time {
+        self.deadline.min(self.idle.deadline()).min(self.keep_alive.deadline())
+    }
+
+    /// Reads the client's version and options; returns its `MaxInactivityDuration`.
+    fn read_options(&mut self, r: &mut Reader<'_>) -> Result<u32, Malformed> {
+        let version = r.i32()?.clamp(1, VERSION_MAX.into());
+        let (shown, mut idle_ms) = (&mut self.description.client_properties, 0);
+        values::visit_map::<Malformed>(r.bytes()?.unwrap_or_default(), |name, value| {
+            let name = match (name.0, value.long()) {
+                (b"MaxInactivityDuration", Some(ms)) => {
+                    idle_ms = ms.clamp(0, i32::MAX.into()) as u32;
+                    return Ok(());
+                }
+                (b"ProviderName", _) => "product",
+                (b"ProviderVersion", _) => "version",
+                (b"PlatformDetails", _) => "platform",
+                _ => return Ok(()),
+            };
+            if let (None, Some(text)) = (shown.get(name), value.text()) {
+                let text = text.decode().chars().take(NAME_BYTES_MAX).collect();
+                shown.0.push((name.to_owned(), Value::String(text)));
+            }
+            Ok(())
+        })?;
+        shown.0.push(("openwire_version".to_owned(), Value::Int(version.into())));
+        self.version = version as u8;
+        Ok(idle_ms)
+    }
+}
+
+impl OpenWireSession {
+    /// Answers the client's `WireFormatInfo`.
+    pub(super) fn negotiate(&mut self, kind: u8, r: &mut Reader<'_>) -> Result<(), Fault> {
+        if kind != types::WIRE_FORMAT_INFO || r.array().as_ref() != Ok(MAGIC) {
+            return Err(Exception::Jms.with("the first frame is not OpenWire's WireFormatInfo"));
+        }
+        let malformed = |error| Exception::Jms.with(format!("malformed WireFormatInfo: {error}"));
+        let idle_ms = self.peer.read_options(r).map_err(malformed)?;
+        if idle_ms > 0 {
+            let interval = (Duration::from_millis(idle_ms.into()) / 3).max(KEEP_ALIVE_MIN);
+            self.peer.keep_alive.start(self.now, interval);
+            self.peer.idle.set_timeout(interval * 4);
+            self.peer.description.heartbeat_s = idle_ms.div_ceil(1000);
+        }
+        let mut options = Vec::new();
+        let entries = [
+            ("TightEncodingEnabled", Typed::Bool(false)),
+            ("CacheEnabled", Typed::Bool(false)),
+            ("CacheSize", Typed::Int(0)),
+            ("StackTraceEnabled", Typed::Bool(false)),
+            ("SizePrefixDisabled", Typed::Bool(false)),
+            ("TcpNoDelayEnabled", Typed::Bool(true)),
+            ("MaxInactivityDuration", Typed::Long(idle_ms.into())),
+            // Spelled as in ActiveMQ. The client sends its first keep-alive after this.
+            ("MaxInactivityDurationInitalDelay", Typed::Long((idle_ms / 3).into())),
+            // Clients apply it to what they receive too, so it must not be the limit for sends.
+            ("MaxFrameSize", Typed::Long(i64::MAX)),
+            ("ProviderName", Typed::String("Isthmus".into())),
+            ("ProviderVersion", Typed::String(env!("CARGO_PKG_VERSION").into())),
+        ];
+        values::write_map(&mut options, &entries);
+        self.outbox.buf().put_frame(types::WIRE_FORMAT_INFO, |out| {
+            out.extend_from_slice(MAGIC);
+            out.put_i32(self.peer.version.into());
+            out.put_bytes(Some(&options));
+        });
+        self.write_broker_info();
+        self.phase = Phase::Connecting;
+        Ok(())
+    }
+
+    fn write_broker_info(&mut self) {
+        // XA coordinators join the branches of connections that report the same id. Those may belong
+        // to different users, so each connection gets its own.
+        let id = format!("ID:isthmus-{}-{}", self.config.unix_ms_at_zero, self.config.id);
+        self.outbox.buf().put_command(types::BROKER_INFO, |out| {
+            out.put_object(types::BROKER_ID);
+            out.put_str(&id);
+            out.put_unset(2); // brokerURL, peerBrokerInfos
+            out.put_str("isthmus");
+            match self.peer.version {
+                1 => out.put_unset(3), // slaveBroker, masterBroker, faultTolerantConfiguration
+                2 => out.put_unset(13), // and duplexConnection, networkConnection, connectionId
+                _ => out.put_unset(15), // and brokerUploadUrl, networkProperties
+            }
+        });
+    }
+
+    /// Takes a `ConnectionInfo`.
+    pub(super) fn connect(&mut self, request: Request, info: &ConnectionInfo<'_>) {
+        if self.phase == Phase::Running && *info.id.decode() == *self.peer.connection_id {
+            // A failover client may send it twice.
+            return self.respond(request);
+        }
+        let credentials = match self.credentials(info) {
+            Ok(credentials) => credentials,
+            Err(fault) => return self.fail(request, &fault),
+        };
+        self.peer.connection_id = info.id.decode().into();
+        self.peer.client_id =
+            info.client_id.filter(|id| !id.0.is_empty()).unwrap_or(info.id).decode().into();
+        let mechanism = if credentials == Credentials::Certificate { "EXTERNAL" } else { "PLAIN" };
+        self.peer.description.auth_mechanism = Some(mechanism.to_owned());
+        self.peer.description.client_name = Some(self.peer.client_id.clone());
+        self.failover.connect(info);
+        let wait = Wait::Login(request, Login::Authenticate);
+        self.ask_first(wait, |token| Ask::Authenticate { token, credentials });
+    }
+
+    fn credentials(&self, info: &ConnectionInfo<'_>) -> Result<Credentials, Fault> {
+        if self.phase == Phase::Running {
+            return Err(Exception::IllegalState.with("a socket carries one connection at a time"));
+        }
+        if info.id.0.len().max(info.client_id.unwrap_or_default().0.len()) > NAME_BYTES_MAX {
+            let text =
+                format!("the client id or connection id is longer than {NAME_BYTES_MAX} bytes");
+            return Err(Exception::InvalidClientId.with(text));
+        }
+        let text = |text: Option<Text<'_>>| text.unwrap_or_default().decode().into_owned();
+        match (text(info.user), text(info.password)) {
+            (user, password) if !password.is_empty() => {
+                Ok(Credentials::Password { user, password: Secret(password) })
+            }
+            (user, _) if user.is_empty() && self.config.has_certificate => {
+                Ok(Credentials::Certificate)
+            }
+            _ => Err(Exception::Security.with(
+                "a user name and a password are required: set them on the connection factory, or \
+                 add jms.userName and jms.password to the URL",
+            )),
+        }
+    }
+
+    pub(super) fn go_on_with_login(&mut self, request: Request, step: Login, answer: Answer) {
+        match (step, answer) {
+            (Login::Authenticate, Ok(Reply::Authenticated { user, .. }))
+                if !self.peer.has_entered =>
+            {
+                self.destinations.set_user(&user);
+                self.peer.user = user;
+                let vhost = Arc::clone(&self.config.vhost);
+                self.ask_first(Wait::Login(request, Login::Enter), |token| Ask::Enter {
+                    token,
+                    vhost,
+                });
+            }
+            (Login::Authenticate | Login::Enter, Ok(_)) => {
+                self.peer.has_entered = true;
+                let client = jms::session_name(&self.peer.client_id);
+                let if_open = IfOpen::TakeOverSame(Arc::clone(&self.peer.connection_id));
+                let (clean, expiry_ms) = (!self.failover.reconnects, self.failover.expiry_ms());
+                self.ask_first(Wait::Login(request, Login::ClaimClientId), |token| {
+                    Ask::OpenSession(OpenSession {
+                        token,
+                        client,
+                        clean,
+                        expiry_ms,
+                        will: None,
+                        if_open,
+                    })
+                });
+            }
+            (Login::ClaimClientId, Ok(reply)) => {
+                if let Reply::Session { notes, .. } = reply {
+                    self.restore_notes(&notes);
+                }
+                self.phase = Phase::Running;
+                self.peer.deadline = Time::NEVER;
+                self.respond(request);
+            }
+            (Login::ClaimClientId, Err(CommandError::Locked(_) | CommandError::Refused(_))) => {
+                let text =
+                    format!("client id '{}' is in use by another connection", self.peer.client_id);
+                self.fail(request, &Exception::InvalidClientId.with(text));
+            }
+            (_, Err(error @ CommandError::Limit(_))) => self.fail(request, &error.into()),
+            (_, Err(error)) => {
+                self.fail(request, &Exception::Security.with(format!("login failed: {error}")));
+            }
+        }
+    }
+
+    pub(super) fn open_session(&mut self, request: Request, number: i64) {
+        // Clients do not wait for a response, so only closing the connection enforces a limit.
+        if !self.sessions.contains_key(&number) {
+            if self.sessions.len() >= self.config.consumers_max {
+                return self.fail(request, &Fault::limit(self.config.consumers_max, "sessions"));
+            }
+            match self.quota.acquire() {
+                Ok(permit) => self.sessions.insert(number, permit),
+                Err(max) => {
+                    let text = format!("the user may have at most {max} sessions (max-channels)");
+                    return self.fail(request, &Exception::ResourceAllocation.with(text));
+                }
+            };
+        }
+        self.respond(request);
+    }
+
+    /// Ends the JMS connection. Application servers keep the socket, and log in on it again.
+    pub(super) fn disconnect(&mut self, request: Request) {
+        self.roll_back_local();
+        self.delete_temporaries();
+        self.sessions.clear();
+        self.sending.windowed.clear();
+        self.phase = Phase::Connecting;
+        self.ask(Wait::Nothing, |token| Ask::CloseSession {
+            token,
+            expiry_ms: Some(0),
+            publish_will: false,
+        });
+        // A look-up is answered once all before it is stored, acknowledgements included.
+        let change = TopologyChange::LookUpExchange { name: TOPIC_EXCHANGE.into() };
+        self.ask_first(Wait::Respond(request), |token| Ask::Topology { token, change });
+    }
+
+    /// The broker ends the connection.
+    pub(super) fn closed(&mut self, reason: CloseReason) {
+        let text = match reason {
+            // An error would reach the application, from which the failover transport hides these.
+            CloseReason::Shutdown | CloseReason::NotLeader | CloseReason::TakenOver => None,
+            CloseReason::Forced => Some("an operator has closed the connection"),
+            CloseReason::Expired => Some("the credentials have expired: log in again"),
+            CloseReason::Revoked => Some("the certificate has been revoked"),
+            CloseReason::VhostDeleted => Some("the virtual host was deleted"),
+        };
+        if let Some(text) = text.filter(|_| self.phase != Phase::Negotiating) {
+            self.refuse(Request::default(), &Exception::Jms.with(text));
+        }
+        self.phase = Phase::Closed;
+    }
+
+    /// Sends a keep-alive if one is due, and closes a connection that is silent or has not logged in.
+    pub(super) fn keep_alive(&mut self) {
+        let peer = &mut self.peer;
+        if self.now >= peer.keep_alive.deadline() {
+            peer.keep_alive.restart(self.now);
+            if self.outbox.is_empty() {
+                self.outbox.buf().put_command(types::KEEP_ALIVE_INFO, |_| {});
+            }
+        }
+        if self.gate.is_holding() {
+            // Its keep-alives are not read.
+            peer.idle.reset(self.now);
+        }
+        let reason = if self.now >= peer.deadline {
+            format!(
+                "handshake not completed within {} s",
+                self.config.connect_timeout.as_secs_f64()
+            )
+        } else if self.now >= peer.idle.deadline() {
+            let ms = peer.idle.timeout().as_millis();
+            format!("nothing was received for {ms} ms (wireFormat.maxInactivityDuration)")
+        } else {
+            return;
+        };
+        self.close_reason = Some(reason.into());
+        self.phase = Phase::Closed;
+    }
+}

@@ -1,0 +1,110 @@
+//! Messages that a client gives up on, because its redelivery policy is exhausted.
+//!
+//! They go to their queue's dead-letter exchange, or to `ActiveMQ.DLQ` if it has none. If they cannot be
+//! moved there, they stay in their queue for other consumers. Those of temporary queues, and of
+//! subscriptions that are not durable, are dropped as in ActiveMQ.
+
+use std::sync::Arc;
+
+use isthmus_contract::Command as Ask;
+use isthmus_contract::jms::{DEAD_LETTER_QUEUE, Destination, Setup};
+use isthmus_model::{
+    CommandError, ManageOp, Outcome, Reply, Table, TopologyChange, Transfer, Value,
+};
+
+use super::OpenWireSession;
+use super::answers::{AfterSetup, Answer, Wait};
+use super::consumer::{Entry, Origin, in_runs};
+use crate::codec::{Request, Text};
+use crate::convert::foreign::FAILURE_CAUSE;
+use crate::fault::Fault;
+
+/// The longest cause that is kept, in characters.
+const CAUSE_CHARS_MAX: usize = 1000;
+
+/// The messages of one poison acknowledgement, which are moved queue by queue.
+#[derive(Default)]
+pub(super) struct Poisoned {
+    request: Request,
+    /// The queue whose turn it is, and its messages.
+    queue: Arc<str>,
+    current: Vec<Entry>,
+    rest: Vec<Entry>,
+    failure: Option<Fault>,
+}
+
+impl OpenWireSession {
+    pub(super) fn poison(&mut self, request: Request, rest: Vec<Entry>, cause: Option<Text<'_>>) {
+        if let Some(cause) = cause {
+            let cause = Value::String(cause.decode().chars().take(CAUSE_CHARS_MAX).collect());
+            let headers = Table(vec![(FAILURE_CAUSE.to_owned(), cause)]);
+            self.commands
+                .push_back(Ask::Annotate { deliveries: in_runs(&rest, Outcome::Reject), headers });
+        }
+        self.next_poison(Box::new(Poisoned { request, rest, ..Poisoned::default() }));
+    }
+
+    fn next_poison(&mut self, mut poisoned: Box<Poisoned>) {
+        while let Some(id) = poisoned.rest.first().map(|entry| entry.source) {
+            poisoned.current = poisoned.rest.extract_if(.., |entry| entry.source == id).collect();
+            match self.consumers.sources.get(&id).map(|source| (source.origin, &source.queue)) {
+                Some((Origin::TemporaryQueue | Origin::Subscription, _)) => {
+                    self.settle(Request::default(), in_runs(&poisoned.current, Outcome::Reject));
+                }
+                Some((_, queue)) => {
+                    poisoned.queue = Arc::clone(queue);
+                    let change = TopologyChange::DescribeQueue { name: Arc::clone(queue) };
+                    return self.ask_first(Wait::Poisoned(poisoned), |token| Ask::Topology {
+                        token,
+                        change,
+                    });
+                }
+                None => {
+                    self.settle(Request::default(), in_runs(&poisoned.current, Outcome::Requeue))
+                }
+            }
+        }
+        match &poisoned.failure {
+            Some(fault) => self.refuse(poisoned.request, fault),
+            None => self.settle(poisoned.request, Vec::new()),
+        }
+    }
+
+    pub(super) fn go_on_with_poison(&mut self, mut poisoned: Box<Poisoned>, answer: Answer) {
+        match answer {
+            Ok(Reply::QueueDescription(queue)) if queue.options.dead_letter_exchange.is_none() => {
+                let setup = Setup::producer(&Destination::queue(DEAD_LETTER_QUEUE));
+                return self.set_up(setup, AfterSetup::Poisoned(poisoned));
+            }
+            Ok(Reply::QueueDescription(_)) => {
+                self.settle(Request::default(), in_runs(&poisoned.current, Outcome::Reject));
+            }
+            Ok(_) => {}
+            Err(error) => {
+                let outcome = Outcome::Modify { delivery_failed: true, undeliverable_here: true };
+                self.settle(Request::default(), in_runs(&poisoned.current, outcome));
+                let text = format!(
+                    "a message stays in queue '{}', since it cannot be moved to {DEAD_LETTER_QUEUE}: {error}",
+                    poisoned.queue
+                );
+                poisoned.failure = Some(Fault { text, ..error.into() });
+            }
+        }
+        self.next_poison(poisoned);
+    }
+
+    pub(super) fn move_poison(
+        &mut self,
+        poisoned: Box<Poisoned>,
+        to: Result<Arc<str>, CommandError>,
+    ) {
+        let to = match to {
+            Ok(to) => to,
+            Err(error) => return self.go_on_with_poison(poisoned, Err(error)),
+        };
+        let (from, messages) =
+            (Arc::clone(&poisoned.queue), in_runs(&poisoned.current, Outcome::Accept));
+        let op = ManageOp::Transfer(Transfer { from, to, messages, copies: false });
+        self.ask_first(Wait::Poisoned(poisoned), |token| Ask::Manage { token, op });
+    }
+}

@@ -1,0 +1,392 @@
+//! What producers send.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use isthmus_contract::Command as Ask;
+use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Setup};
+use isthmus_model::{
+    Action, Batch, EncodingId, NO_TTL, NotesOf, Publish, PublishException, PublishRefusal, Record,
+    RecordFlags, Reply, Span, TransactOp, TransactionId, TtlMs,
+};
+
+use super::OpenWireSession;
+use super::answers::{AfterSetup, Answer, Wait};
+use super::destinations::Named;
+use super::failover::NOTED;
+use crate::codec::{Message, Put, Request, Text, WireDestination, types, values};
+use crate::convert::stored::store;
+use crate::fault::{Exception, Fault};
+
+/// The largest properties of a message, in bytes.
+const PROPERTIES_BYTES_MAX: usize = 256 << 10;
+
+/// A batch ends once it has so many bytes.
+const BATCH_BYTES: usize = 272 << 10;
+
+/// The most bytes of all copies of a message to a composite destination. The log has each copy.
+const COPIES_BYTES_MAX: usize = 64 << 20;
+
+/// After so many bytes that were inflated or copied, the session waits for the broker. The driver
+/// limits only what it reads, and a read can inflate to a thousand times its size.
+const EXPANDED_BYTES_MAX: usize = 4 << 20;
+
+/// What a client counts for each message in its window, beside content and properties.
+const WINDOW_OVERHEAD_BYTES: usize = 1024;
+
+/// The most queues that are remembered to exist. Others are looked up again.
+const KNOWN_MAX: usize = 10_000;
+
+/// What a session remembers for its producers.
+#[derive(Default)]
+pub(super) struct Sending {
+    /// Queues that are known to exist.
+    known: HashSet<Arc<str>>,
+    /// The destination of the last message, and its parts.
+    last: Option<Named>,
+    parts: Vec<Destination>,
+    /// Why the queue for the message at the front of the input could not be created.
+    pub(super) refusal: Option<Fault>,
+    /// Producers that wait for a `ProducerAck`.
+    pub(super) windowed: HashSet<(i64, i64)>,
+    expanded_bytes: usize,
+}
+
+impl Sending {
+    pub(super) fn remember(&mut self, queue: Arc<str>) {
+        if self.known.len() >= KNOWN_MAX {
+            self.known.clear();
+        }
+        self.known.insert(queue);
+    }
+
+    pub(super) fn forget_queues(&mut self) {
+        self.known.clear();
+        self.last = None;
+    }
+
+    /// The first of `parts` that may have to be created.
+    pub(super) fn missing_queue<'a>(
+        &self,
+        parts: &'a [Destination],
+    ) -> Result<Option<&'a Destination>, Fault> {
+        if let Some(pattern) = parts.iter().find(|part| part.is_queue_pattern()) {
+            let text = format!("{pattern} has a wildcard: only consumers may use wildcards");
+            return Err(Exception::InvalidDestination.with(text));
+        }
+        Ok(parts.iter().find(|part| part.kind() == Kind::Queue && !self.known.contains(&part.key)))
+    }
+}
+
+/// What a producer gets when the broker has answered its message.
+pub(super) enum Sent {
+    /// A response, for the message whose records begin and end here.
+    Response { id: i32, first: u32, end: u32 },
+    /// This `ProducerAck`.
+    Window(Box<[u8]>),
+}
+
+/// A batch in the making.
+#[derive(Default)]
+pub(super) struct Run {
+    /// About how many bytes it will have.
+    expected_bytes: usize,
+    chunk: Vec<u8>,
+    records: Vec<Record>,
+    /// Where the exchange and key of each of [`Sending::parts`] are in `chunk`; empty if nowhere.
+    addresses: Vec<(Span, Span, Kind)>,
+    sent: Vec<Sent>,
+    transaction: Option<TransactionId>,
+    /// For a failover client, the fingerprint and record of each JMS session's last message.
+    last_of: BTreeMap<i64, (u64, u32)>,
+}
+
+impl Run {
+    pub(super) fn new(input_bytes: usize) -> Run {
+        Run { expected_bytes: input_bytes.min(BATCH_BYTES), ..Run::default() }
+    }
+
+    fn append(&mut self, text: &str) -> Span {
+        self.chunk.extend_from_slice(text.as_bytes());
+        Span::new(self.chunk.len() - text.len(), text.len())
+    }
+
+    fn seal(&mut self) -> Arc<Batch> {
+        // A batch may stay in memory for long, so it does not keep much spare room.
+        let chunk = match self.chunk.len() < self.chunk.capacity() / 4 * 3 {
+            true => self.chunk.clone(),
+            false => std::mem::take(&mut self.chunk),
+        };
+        self.chunk.clear();
+        self.addresses.clear();
+        Arc::new(Batch::new(EncodingId::OPENWIRE, chunk.into(), std::mem::take(&mut self.records)))
+    }
+}
+
+/// Checks a message's properties, and returns the delay that they ask for, in milliseconds.
+fn check_properties(properties: &[u8]) -> Result<u32, Fault> {
+    if properties.len() > PROPERTIES_BYTES_MAX {
+        let text = format!("the message's properties have more than {PROPERTIES_BYTES_MAX} bytes");
+        return Err(Exception::MessageFormat.with(text));
+    }
+    let mut delay_ms = None;
+    values::visit_map::<Fault>(properties, |name, value| {
+        if name.0.starts_with(SCHEDULED_PREFIX.as_bytes()) {
+            delay_ms =
+                jms::delay_ms(&name.decode(), &values::to_value(value.decode()))?.or(delay_ms);
+        }
+        Ok(())
+    })?;
+    Ok(delay_ms.unwrap_or(0))
+}
+
+impl OpenWireSession {
+    /// Adds a message to `run`, or refuses it. Returns false if its queue must be created first.
+    #[inline]
+    pub(super) fn send(
+        &mut self,
+        request: Request,
+        kind: u8,
+        message: &Message<'_>,
+        run: &mut Run,
+    ) -> bool {
+        let added = match self.find_route(message.destination, run) {
+            Ok(false) => return false,
+            Ok(true) => self.add(request, kind, message, run),
+            Err(fault) => Err(fault),
+        };
+        self.gate.count();
+        if let Err(fault) = &added {
+            self.transactions.fail(message.transaction.as_ref(), fault);
+            self.refuse(request, fault);
+        }
+        if !request.waits && self.sending.windowed.contains(&message.id.producer.key()) {
+            let bytes: usize =
+                [message.content, message.properties].iter().flatten().map(|b| b.len()).sum();
+            let mut ack = Vec::new();
+            ack.put_command(types::PRODUCER_ACK, |out| {
+                message.id.producer.write(out, types::PRODUCER_ID);
+                out.put_i32((WINDOW_OVERHEAD_BYTES + bytes) as i32);
+            });
+            match run.records.is_empty() {
+                true => self.outbox.buf().extend_from_slice(&ack),
+                false => run.sent.push(Sent::Window(ack.into())),
+            }
+        }
+        if run.addresses.len() > 1 || run.chunk.len() >= BATCH_BYTES {
+            self.publish(run);
+        }
+        true
+    }
+
+    /// Sets [`Sending::parts`]. Returns false if one of them must be created first.
+    #[inline]
+    fn find_route(
+        &mut self,
+        wire: Option<WireDestination<'_>>,
+        run: &mut Run,
+    ) -> Result<bool, Fault> {
+        if let Some(refusal) = self.sending.refusal.take() {
+            return Err(refusal);
+        }
+        let wire = wire
+            .ok_or_else(|| Exception::InvalidDestination.with("the message has no destination"))?;
+        if self.sending.last.as_ref().is_some_and(|last| last.wire() == wire) {
+            return Ok(true);
+        }
+        let parts = self.destinations.resolve(wire)?;
+        if let Some(queue) = self.sending.missing_queue(&parts)? {
+            self.publish(run);
+            self.set_up(Setup::producer(queue).among(&parts, Action::Write), AfterSetup::Send);
+            return Ok(false);
+        }
+        // A message to a composite destination is a batch of its own.
+        if parts.len() > 1 {
+            self.publish(run);
+        }
+        run.addresses.clear();
+        (self.sending.last, self.sending.parts) = (Some(wire.into()), parts);
+        Ok(true)
+    }
+
+    #[inline]
+    fn add(
+        &mut self,
+        request: Request,
+        kind: u8,
+        message: &Message<'_>,
+        run: &mut Run,
+    ) -> Result<(), Fault> {
+        let transaction =
+            message.transaction.as_ref().map(|id| self.transactions.id_of(id)).transpose()?;
+        if transaction != run.transaction {
+            self.publish(run);
+            run.transaction = transaction;
+        }
+        let is_confirmed = request.waits && transaction.is_none();
+        let (fields, session) = (&message.fields, message.id.producer.session);
+        let is_noted = self.failover.is_used && is_confirmed && fields.persistent;
+        if is_noted && self.failover.is_stored(&message.id) {
+            self.respond(request);
+            return Ok(());
+        }
+        let delay_ms = message.properties.map_or(Ok(0), check_properties)?;
+        let (head, body) = self.store(kind, message, run)?;
+        let ttl_ms = match fields.expiration {
+            ..=0 => NO_TTL,
+            at => TtlMs::new(at.saturating_sub(self.unix_ms() + i64::from(delay_ms)).max(0) as u64),
+        };
+        let flag = |is_set: bool, flag| if is_set { flag } else { RecordFlags::default() };
+        let flags = flag(fields.persistent, RecordFlags::DURABLE)
+            .with(flag(delay_ms > 0, RecordFlags::DELAYED));
+        if run.addresses.is_empty() {
+            for part in &self.sending.parts {
+                let address = (run.append(&part.exchange), run.append(&part.key), part.kind());
+                run.addresses.push(address);
+            }
+        }
+        let (first, priority) = (run.records.len() as u32, fields.priority);
+        for &(exchange, routing_key, to) in &run.addresses {
+            // A late reply must not fail the transaction or the connection of whoever sends it.
+            let must_arrive = to == Kind::Queue || (to == Kind::TemporaryQueue && is_confirmed);
+            let flags = flags.with(flag(must_arrive, RecordFlags::MANDATORY));
+            run.records.push(Record { exchange, routing_key, head, body, ttl_ms, priority, flags });
+        }
+        if request.waits {
+            run.sent.push(Sent::Response { id: request.id, first, end: run.records.len() as u32 });
+        }
+        if is_noted && self.sessions.contains_key(&session) {
+            run.last_of.insert(session, (message.id.fingerprint(), first));
+        }
+        Ok(())
+    }
+
+    /// Appends the head and the body of a message to the run's chunk.
+    #[inline]
+    fn store(
+        &mut self,
+        kind: u8,
+        message: &Message<'_>,
+        run: &mut Run,
+    ) -> Result<(Span, Span), Fault> {
+        if kind == types::BLOB_MESSAGE {
+            let text = "blob messages are not supported: send the URL in a text message";
+            return Err(Exception::MessageFormat.with(text));
+        }
+        if run.chunk.is_empty() {
+            run.chunk.reserve(run.expected_bytes);
+        }
+        let bytes_max = self.config.message_bytes_max;
+        let temporary = message.fields.reply_to.filter(|to| to.kind.is_temporary());
+        let stored = if temporary.is_some() || self.config.populate_user_id {
+            let reply_to = temporary.map(|to| self.destinations.resolve_one(to)).transpose()?;
+            let reply_to = reply_to.map(|to| Named::new(to.kind(), &to.key));
+            let user = self.config.populate_user_id.then(|| Text::encode(&self.peer.user));
+            let mut changed = Message { user: user.as_deref().map(Text), ..message.clone() };
+            changed.fields.reply_to =
+                reply_to.as_ref().map(Named::wire).or(message.fields.reply_to);
+            store(&mut run.chunk, kind, &changed, bytes_max)
+        } else {
+            store(&mut run.chunk, kind, message, bytes_max)
+        };
+        let (head, body) = stored?;
+        let copies = self.sending.parts.len();
+        if copies > 1 || message.compressed {
+            let bytes = copies * (head.len + body.len) as usize;
+            if copies > 1 && bytes > COPIES_BYTES_MAX {
+                run.chunk.truncate(head.start as usize);
+                return Err(Exception::ResourceAllocation.with(format!(
+                    "{copies} copies of the message have more than {COPIES_BYTES_MAX} bytes: send \
+                     it to fewer destinations at a time"
+                )));
+            }
+            self.sending.expanded_bytes += bytes;
+        }
+        Ok((head, body))
+    }
+
+    /// Publishes the messages of `run`, if it has any.
+    #[inline]
+    pub(super) fn publish(&mut self, run: &mut Run) {
+        if !run.records.is_empty() {
+            self.publish_batch(run);
+        }
+    }
+
+    fn publish_batch(&mut self, run: &mut Run) {
+        // The user must be allowed all parts of a composite destination, and all of a transaction.
+        let (transaction, apart) =
+            (run.transaction, run.transaction.is_none() && run.addresses.len() <= 1);
+        let (batch, last) = (run.seal(), self.tokens.make());
+        self.waits.insert(last, Wait::Published(std::mem::take(&mut run.sent)));
+        if run.last_of.is_empty() {
+            self.commands.push_back(Ask::Publish(Publish {
+                token: last,
+                batch,
+                transaction,
+                apart,
+            }));
+        } else {
+            let transaction = Some(NOTED);
+            let publish = self.ask(Wait::PartOf(last), |token| {
+                Ask::Publish(Publish { token, batch, transaction, apart })
+            });
+            let note = |(session, (id, record))| (self.failover.note_of(session, id), record);
+            let (notes, records) = std::mem::take(&mut run.last_of).into_iter().map(note).unzip();
+            let of = Some(NotesOf { publish, records });
+            self.ask(Wait::Nothing, |token| Ask::Note { token, notes, of, transaction });
+            self.commands.push_back(Ask::Transact {
+                token: last,
+                transaction: NOTED,
+                op: TransactOp::Commit,
+            });
+        }
+        if self.sending.expanded_bytes > EXPANDED_BYTES_MAX {
+            self.sending.expanded_bytes = 0;
+            self.blocked_by.get_or_insert(last);
+        }
+    }
+
+    /// The fault for a message that no queue took. A queue that was deleted is created again by the
+    /// next message.
+    pub(super) fn not_taken(&mut self, exception: &PublishException) -> Fault {
+        if exception.refusal == PublishRefusal::Unroutable {
+            self.sending.forget_queues();
+        }
+        exception.into()
+    }
+
+    pub(super) fn published(&mut self, sent: Vec<Sent>, answer: Answer) {
+        let (exceptions, failure) = match answer {
+            Ok(Reply::Published { exceptions }) => (exceptions, None),
+            other => (Vec::new(), other.err().map(Fault::from)),
+        };
+        let mut refused: BTreeMap<u32, &PublishException> =
+            exceptions.iter().map(|e| (e.record, e)).collect();
+        let mut untold = failure.as_ref();
+        for sent in sent {
+            match sent {
+                Sent::Window(ack) => self.outbox.buf().extend_from_slice(&ack),
+                Sent::Response { id, first, end } => {
+                    let request = Request { id, waits: true };
+                    let own =
+                        (first..end).fold(None, |own, record| own.or(refused.remove(&record)));
+                    match own
+                        .map(|exception| self.not_taken(exception))
+                        .as_ref()
+                        .or(failure.as_ref())
+                    {
+                        Some(fault) => self.refuse(request, fault),
+                        None => self.respond(request),
+                    }
+                    untold = None;
+                }
+            }
+        }
+        // One error stands for all messages of the batch that were sent without waiting.
+        let other = refused.values().next().map(|exception| self.not_taken(exception));
+        if let Some(fault) = other.as_ref().or(untold) {
+            self.refuse(Request::default(), fault);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! OpenWire. It has no listeners of its own: `any` and `anys` are on ActiveMQ's ports.
+
+use std::sync::Arc;
+
+use isthmus_contract::model::{EncodingId, SessionId};
+use isthmus_front::first::FirstBytes;
+use isthmus_openwire::{OpenWireEncoding, OpenWireSession, SessionConfig};
+
+use super::{Protocol, unix_ms_at_zero};
+
+pub(super) const ROW: Protocol = Protocol {
+    name: "openwire",
+    listeners: None,
+    // A length in four bytes, the first of which is always 0, a type and a magic word.
+    first_bytes: &[FirstBytes::words(b"\0", 3, b"\x01ActiveMQ")],
+    alpn: &[],
+    subprotocols: &[],
+    encoding: (EncodingId::OPENWIRE, &OpenWireEncoding),
+    can_refer: false,
+    sessions: |config, encodings| {
+        let settings = &config.openwire;
+        let shared = SessionConfig {
+            vhost: config.vhost_or_default(&settings.vhost).into(),
+            message_bytes_max: config.limits.message_bytes_max.0 as usize,
+            consumers_max: settings.consumers_max as usize,
+            prioritized_messages: settings.prioritized_messages,
+            populate_user_id: settings.populate_user_id,
+            encodings,
+            ..SessionConfig::new(SessionId(0))
+        };
+        Arc::new(move |client, now| {
+            let config = SessionConfig {
+                id: client.id,
+                name_secret: client.name_secret,
+                has_certificate: client.has_certificate,
+                connect_timeout: client.handshake_timeout,
+                unix_ms_at_zero: unix_ms_at_zero(now),
+                ..shared.clone()
+            };
+            Box::new(OpenWireSession::new(config, now))
+        })
+    },
+};
