@@ -246,7 +246,8 @@ pub(crate) fn window(limit: u32) -> Credit {
     Credit::Window { limit: Some(limit), shared: None }
 }
 
-fn batch(queue: &str, ids: &[u64]) -> Arc<Batch> {
+/// Durable messages with these numbers, for a queue.
+pub(crate) fn batch(queue: &str, ids: &[u64]) -> Arc<Batch> {
     let mut chunk = queue.as_bytes().to_vec();
     let mut records = Vec::new();
     for id in ids {

@@ -18,6 +18,8 @@
 //! - Settled messages do not return.
 //! - A message that was taken by a lease is with nobody else. In a queue with strict groups, nobody gets a
 //!   message before an earlier one of its group is deleted. Counts of deliveries do not go back.
+//! - A prepared transaction is never lost, hides what it has consumed and published, and takes effect
+//!   once or not at all.
 //! - A term has at most one leader, and two nodes never act as the leader at the same time.
 //! - In the end all nodes have the same ledger.
 
@@ -32,6 +34,7 @@ mod oracle;
 mod protocols;
 mod run;
 mod runtime;
+mod two_phase;
 mod workload;
 
 pub use oracle::{Tally, Violation};

@@ -54,6 +54,7 @@ struct State {
     confirmed_by_protocol: u64,
     /// How many messages were taken by leases.
     taken: u64,
+    prepared: u64,
 }
 
 /// Records the events of clients. Clones share it.
@@ -77,6 +78,8 @@ pub struct Tally {
     pub confirmed_by_protocol: u64,
     /// Messages that were taken by leases.
     pub taken: u64,
+    /// Two-phase transactions that were prepared.
+    pub prepared: u64,
     /// Messages of QoS 2 that were delivered.
     pub exactly_once: u64,
     /// Nodes that joined without data.
@@ -131,6 +134,7 @@ impl Oracle {
             redeliveries: state.redeliveries,
             confirmed_by_protocol: state.confirmed_by_protocol,
             taken: state.taken,
+            prepared: state.prepared,
             exactly_once: count(|message| message.exactly_once && message.deliveries > 0),
             terms: state.leaders.len() as u64,
             ..Tally::default()
@@ -193,6 +197,14 @@ impl Oracle {
     pub(crate) fn taken(&self, messages: usize) {
         self.with(("taken", messages), |state| {
             state.taken += messages as u64;
+            None
+        });
+    }
+
+    /// Records that a two-phase transaction was prepared.
+    pub(crate) fn prepared(&self) {
+        self.with("prepared", |state| {
+            state.prepared += 1;
             None
         });
     }
@@ -339,6 +351,7 @@ impl Tally {
             redeliveries: self.redeliveries + other.redeliveries,
             confirmed_by_protocol: self.confirmed_by_protocol + other.confirmed_by_protocol,
             taken: self.taken + other.taken,
+            prepared: self.prepared + other.prepared,
             exactly_once: self.exactly_once + other.exactly_once,
             joined: self.joined + other.joined,
             terms: self.terms + other.terms,

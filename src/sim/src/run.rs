@@ -16,6 +16,7 @@ use crate::node::{Held, Node, Setup};
 use crate::oracle::{Oracle, Tally, Violation};
 use crate::protocols::mqtt;
 use crate::runtime::simulated;
+use crate::two_phase::Coordinator;
 use crate::workload::{ClientContext, consumer, publisher, queue_contents};
 
 /// How long a healed cluster may take until it is usable.
@@ -120,6 +121,9 @@ async fn in_simulation(
             clients.push(tokio::spawn(groups::receiver(groups.clone(), context.clone(), own)));
         }
     }
+    let coordinator = rng
+        .chance(40)
+        .then(|| tokio::spawn(Coordinator::run(context.clone(), Rng::new(rng.next_u64()))));
     let watching = tokio::spawn(watch_leaders(running.clone(), oracle.clone()));
     let taking_in = tokio::spawn(add_members(running, cluster.members.clone()));
     let result = inject_faults(&mut cluster, &mut rng, plan, &oracle).await;
@@ -128,7 +132,7 @@ async fn in_simulation(
         // A cluster that has broken a promise may not even be usable, and is not waited for.
         Ok(()) if oracle.broken().is_none() => {
             let clients = Clients { clients, publishers_ended, subscribers, groups };
-            check(&mut cluster, &mut rng, &oracle, clients).await
+            check(&mut cluster, &mut rng, &oracle, clients, coordinator).await
         }
         broken => broken,
     };
@@ -175,6 +179,7 @@ async fn check(
     rng: &mut Rng,
     oracle: &Oracle,
     clients: Clients,
+    coordinator: Option<JoinHandle<Coordinator>>,
 ) -> Result<(), Violation> {
     tracing::info!("healing everything and checking the result");
     cluster.heal().await?;
@@ -199,6 +204,9 @@ async fn check(
     oracle.finish(&held);
     if let Some(groups) = groups {
         groups::check(&groups, &context, rng).await?;
+    }
+    if let Some(coordinator) = coordinator {
+        coordinator.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
     }
     oracle.broken().map_or(Ok(()), Err)?;
     compare(cluster).await
