@@ -1,0 +1,44 @@
+//! How a message is stored, and what it means to other protocols.
+//!
+//! A record's head is the message as it was sent, up to the content of its body; the record's body
+//! is that content. Both stay where they were read. If the body is more than one run of bytes or
+//! text (a map, several sections, a footer), the head has the whole message, and the record's body
+//! is a copy for other protocols: the joined bytes, or JSON.
+
+mod foreign;
+mod neutral;
+mod outgoing;
+mod stored;
+pub(crate) mod value;
+
+pub use foreign::Foreign;
+pub use neutral::Amqp10Encoding;
+pub use outgoing::{Audience, write_head};
+pub use stored::batch_of;
+pub(crate) use stored::{Draft, Drafts};
+
+// Headers of other protocols for what only AMQP 1.0 has.
+pub(crate) const TO: &str = "isthmus-to";
+pub(crate) const ABSOLUTE_EXPIRY: &str = "isthmus-absolute-expiry-time";
+pub(crate) const GROUP_SEQUENCE: &str = "JMSXGroupSeq";
+pub(crate) const REPLY_TO_GROUP: &str = "isthmus-reply-to-group-id";
+/// Precedes the name of an annotation that does not begin with `x-`.
+const ANNOTATION: &str = "isthmus-annotation-";
+/// Precedes the name of a header that begins with `x-` and yet was an application property.
+const IS_PROPERTY: &str = "isthmus-is-property-";
+
+// Application properties for what AMQP 1.0 has no field for, or a field that is too narrow.
+const APP_ID: &str = "isthmus-app-id";
+const USER_ID: &str = "isthmus-user-id";
+const EXPIRY: &str = "isthmus-expiry";
+const CONTENT_TYPE: &str = "isthmus-content-type";
+const CONTENT_ENCODING: &str = "isthmus-content-encoding";
+/// An annotation with the headers that cannot be application properties, because they are lists or
+/// maps or repeat a name: a list of names and values in turn.
+const MORE_HEADERS: &str = "x-isthmus-headers";
+
+/// The header that tells the broker how long to hold a message.
+const DELAY: &str = "x-delay";
+const EXCHANGE: &str = "x-exchange";
+const ROUTING_KEY: &str = "x-routing-key";
+const JSON: &str = "application/json";

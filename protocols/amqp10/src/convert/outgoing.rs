@@ -1,0 +1,136 @@
+//! A stored message as a receiver gets it. The broker writes the header and adds annotations; it
+//! does not change properties or body (3.2).
+
+use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Record, Span};
+
+use super::value::to_value;
+use super::{DELAY, EXCHANGE, ROUTING_KEY, foreign};
+use crate::codec::{
+    Compound, Described, Encode, Encoded, Item, Sections, Strings, Symbol, Timestamp, code,
+    descriptor,
+};
+
+const DEATHS: &str = "x-opt-deaths";
+
+/// Who receives messages.
+#[derive(Clone, Copy, Debug)]
+pub struct Audience {
+    /// Reads the messages of other protocols.
+    pub encodings: Encodings,
+    /// Whether it is a JMS client, which needs bare names and their kinds as addresses.
+    pub is_jms: bool,
+    /// Whether it expects `x-exchange` and `x-routing-key` even from the default exchange.
+    pub is_rabbitmq: bool,
+}
+
+/// Appends the start of a message of `delivery`. Returns the span of the batch's chunk that
+/// completes the message.
+#[inline]
+pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, record: &Record) -> Span {
+    let (batch, added) = (&*delivery.batch, delivery.annotations.as_deref());
+    let converted;
+    let head = if batch.encoding == EncodingId::AMQP_1_0 {
+        batch.head(record)
+    } else {
+        converted = foreign::head(to, batch, record, added);
+        &converted
+    };
+    // It was checked when it was published.
+    let sections = Sections::read(head).unwrap_or_default();
+
+    Described(descriptor::HEADER, ()).encode(out);
+    let mut header = Compound::list(out);
+    header.push(&sections.header.durable);
+    header.push(&sections.header.priority);
+    header.push(&sections.header.ttl.filter(|_| !added.is_some_and(Annotations::expiry_spent)));
+    header.push(&!delivery.redelivered);
+    // JMS derives JMSRedelivered from the count, which a restart or failover does not raise.
+    header.push(&delivery.delivery_count.max(u32::from(to.is_jms && delivery.redelivered)));
+    header.end();
+
+    if to.is_rabbitmq || record.exchange.len > 0 || added.is_some() {
+        let exchange = added.and_then(|added| added.exchange.as_deref());
+        let key = added.and_then(|added| added.routing_key.as_deref());
+        Described(descriptor::MESSAGE_ANNOTATIONS, ()).encode(out);
+        let mut map = Compound::map(out);
+        map.insert(&Symbol(EXCHANGE), exchange.unwrap_or_else(|| batch.exchange(record)));
+        map.insert(&Symbol(ROUTING_KEY), key.unwrap_or_else(|| batch.routing_key(record)));
+        annotate(&mut map, sections.annotations, added);
+        map.end();
+    } else {
+        write_section(out, descriptor::MESSAGE_ANNOTATIONS, sections.annotations);
+    }
+    write_section(out, descriptor::PROPERTIES, sections.properties);
+    write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
+    out.extend_from_slice(sections.body.0);
+    write_section(out, descriptor::FOOTER, sections.early_footer);
+    let has_whole_body = { sections.body }.take().is_ok();
+    if has_whole_body { Span::default() } else { record.body }
+}
+
+/// Writes a section unless it is null.
+#[inline]
+pub(super) fn write_section(out: &mut Vec<u8>, descriptor: u64, section: Item<'_>) {
+    if !section.is_null() {
+        Described(descriptor, section).encode(out);
+    }
+}
+
+/// Adds the publisher's annotations, and those of the broker and of consumers, which replace them.
+fn annotate(map: &mut Compound<'_>, own: Item<'_>, added: Option<&Annotations>) {
+    let is_dead = added.is_some_and(|added| !added.deaths.is_empty());
+    let is_brokers = |name: &str| {
+        let of_death = name.starts_with("x-first-death-") || name.starts_with("x-last-death-");
+        matches!(name, EXCHANGE | ROUTING_KEY) || is_dead && (of_death || name == DEATHS)
+    };
+    let was_delayed = added.is_some_and(|added| added.delay_spent);
+    for (key, value) in own.entries() {
+        match key.as_str().unwrap_or_default() {
+            name if is_brokers(name) => {}
+            name if added.is_some_and(|added| added.headers.get(name).is_some()) => {}
+            // Whoever sends the message on must not have it delayed again.
+            "x-opt-delivery-delay" if was_delayed => {}
+            DELAY if was_delayed => match to_value(value).held_for_ms() {
+                Some(ms) => map.insert(&key, &-i64::from(ms)),
+                None => map.insert(&key, &value),
+            },
+            _ => map.insert(&key, &value),
+        }
+    }
+    let Some(added) = added else { return };
+    for (name, value) in added.headers.0.iter().filter(|(name, _)| !is_brokers(name)) {
+        map.insert(&Symbol(name), value);
+    }
+    let (Some(first), Some(last)) = (added.first_death(), added.deaths.first()) else { return };
+    for (which, death) in [("first", first), ("last", last)] {
+        let mut insert = |what, text: &str| {
+            map.insert(&Symbol(&format!("x-{which}-death-{what}")), text);
+        };
+        insert("queue", &death.queue);
+        insert("reason", death.reason.name());
+        insert("exchange", &death.exchange);
+    }
+    let deaths: Vec<Vec<u8>> = added.deaths.iter().map(death_entries).collect();
+    let mut array = Encoded::default();
+    Compound::array(&mut array.0, code::MAP32, deaths.iter().map(Vec::as_slice));
+    map.insert(&Symbol(DEATHS), &array);
+}
+
+/// The count and the entries of the map that RabbitMQ has for a death.
+fn death_entries(death: &Death) -> Vec<u8> {
+    let keys: Vec<&str> = death.routing_keys.iter().map(|key| &**key).collect();
+    let entries: [(&str, &dyn Encode); 6] = [
+        ("queue", &&*death.queue),
+        ("reason", &Symbol(death.reason.name())),
+        ("count", &death.count),
+        ("first-time", &Timestamp(death.first_at.as_millis().cast_signed())),
+        ("exchange", &&*death.exchange),
+        ("routing-keys", &Strings(&keys)),
+    ];
+    let mut out = (2 * entries.len() as u32).to_be_bytes().to_vec();
+    for (name, value) in entries {
+        Symbol(name).encode(&mut out);
+        value.encode(&mut out);
+    }
+    out
+}

@@ -1,0 +1,227 @@
+//! Attaching links (2.6.3), and what their targets mean. Sources are in [`super::source`].
+
+use std::sync::Arc;
+
+use isthmus_contract::jms::{Destination, Kind, Setup, Subscription};
+use isthmus_contract::{CommandError, TopologyChange};
+use isthmus_model::{Action, ConsumerId, Use};
+
+use super::deliver::Consumer;
+use super::operation::{Goal, Task};
+use super::publish::{Node, Publisher};
+use super::routes::Router;
+use super::source::stored_source;
+use super::{Amqp10Session, LinkId, Place};
+use crate::address::{Address, MANAGEMENT, Rules, kind_of_terminus};
+use crate::codec::{
+    Attach, Coordinator, Decode, Described, Encoded, Item, MODE_MIXED, Map, RECEIVER, SENDER,
+    Source, Symbol, Symbols, Target, descriptor,
+};
+use crate::fault::{Fault, HANDLE_IN_USE, INVALID_FIELD, LIMIT_EXCEEDED};
+
+/// The most links of one connection.
+const LINKS_MAX: usize = 10_000;
+
+/// The longest name of a link, which is kept for as long as the link.
+const NAME_BYTES_MAX: usize = 2048;
+
+const TRANSACTION_CAPABILITIES: [&str; 3] =
+    ["amqp:local-transactions", "amqp:multi-txns-per-ssn", "amqp:multi-ssns-per-txn"];
+
+pub(super) enum Link {
+    Publisher(Publisher),
+    Consumer(Consumer),
+}
+
+/// A link that waits for the broker.
+pub(super) struct Attaching {
+    place: Place,
+    /// The fields of the client's `attach`.
+    request: Encoded,
+    link: Link,
+    /// The broker's end of the link as it will be in force.
+    terminus: Encoded,
+}
+
+/// The `dynamic-node-properties` of every dynamic node: it is deleted with its link.
+pub(super) fn dynamic_node_properties() -> Encoded {
+    let policy = Described(descriptor::DELETE_ON_CLOSE, Item::EMPTY_LIST);
+    Encoded::of(&Map(&[(Symbol("lifetime-policy"), &policy)]))
+}
+
+/// Checks that the user may publish to `address`, and that it exists or is created.
+pub(super) fn prepare_target(address: &Address, tasks: &mut Vec<Task>) {
+    if address.rules != Rules::BySubject {
+        let write = |to: &Destination| {
+            Use::Topic(Action::Write, Arc::clone(&to.exchange), Arc::clone(&to.key))
+        };
+        tasks.push(TopologyChange::Check(address.nodes.iter().map(write).collect()).into());
+    }
+    tasks.extend(address.nodes.iter().filter_map(|to| match (address.rules, to.is_queue()) {
+        (Rules::Jms, true) => Some(Setup::producer(to).into()),
+        (Rules::RabbitMq, true) => Some(Task::QueueExists(Arc::clone(&to.key))),
+        (Rules::BySubject, true) => None,
+        (_, false) => {
+            Some(TopologyChange::LookUpExchange { name: Arc::clone(&to.exchange) }.into())
+        }
+    }));
+}
+
+impl Amqp10Session {
+    pub(super) fn attach(&mut self, channel: u16, fields: Item<'_>) -> Result<(), Fault> {
+        let request = Attach::from_list(fields)?;
+        if self.channel(channel)?.handles.contains_key(&request.handle) {
+            let text = format!("handle {} belongs to another link", request.handle);
+            self.fail_channel(channel, &Fault::new(HANDLE_IN_USE, text));
+            return Ok(());
+        }
+        // A refused link keeps its handle until the client detaches, so refusing it would not help.
+        if self.handles == LINKS_MAX {
+            let text = format!("a connection may have at most {LINKS_MAX} links");
+            return Err(Fault::new(LIMIT_EXCEEDED, text));
+        }
+        self.handles += 1;
+        self.links_made += 1;
+        let place = Place { id: ConsumerId(self.links_made), channel, handle: request.handle };
+        self.channel(channel)?.handles.insert(place.handle, Some(place.id));
+
+        let mut tasks = Vec::new();
+        let planned = if request.name.len() > NAME_BYTES_MAX {
+            Err(Fault::new(INVALID_FIELD, format!("a link name exceeds {NAME_BYTES_MAX} bytes")))
+        } else if request.role == RECEIVER {
+            self.plan_consumer(place, &request, &mut tasks)
+        } else {
+            self.plan_publisher(place, &request, &mut tasks)
+        };
+        match planned {
+            Ok((link, terminus)) => {
+                let attaching = Attaching { place, request: Encoded::of(&fields), link, terminus };
+                self.start(tasks, Goal::Attach(Box::new(attaching)));
+            }
+            Err(fault) => self.refuse(place, &request, &fault),
+        }
+        Ok(())
+    }
+
+    /// What the names begin with that only this connection makes.
+    pub(super) fn name_prefix(&self) -> String {
+        format!("{:032x}.", self.config.name_secret)
+    }
+
+    /// Plans a temporary queue or topic for a dynamic terminus with these capabilities.
+    pub(super) fn plan_temporary(
+        &self,
+        link: LinkId,
+        capabilities: Item<'_>,
+        tasks: &mut Vec<Task>,
+    ) -> Destination {
+        let unique = format!("{}{link}", self.name_prefix());
+        let node = match kind_of_terminus(capabilities) {
+            Kind::Topic | Kind::TemporaryTopic => Destination::temporary_topic(&unique),
+            Kind::Queue | Kind::TemporaryQueue => Destination::temporary_queue(&unique),
+        };
+        tasks.push(Setup::create_temporary(self.config.id, &node).into());
+        node
+    }
+
+    fn plan_publisher(
+        &self,
+        place: Place,
+        request: &Attach<'_>,
+        tasks: &mut Vec<Task>,
+    ) -> Result<(Link, Encoded), Fault> {
+        let publisher = |node| Publisher::new(place, node, request.initial_delivery_count);
+        if let Some((descriptor::COORDINATOR, _)) = request.target.described() {
+            let outcomes =
+                Option::<Source<'_>>::decode(request.source)?.unwrap_or_default().outcomes;
+            let takes_rejected = outcomes.is_null() || outcomes.contains("amqp:rejected:list");
+            let capabilities = Encoded::of(&Symbols(&TRANSACTION_CAPABILITIES));
+            let terminus = Encoded::of(&Coordinator { capabilities: capabilities.item() });
+            return Ok((
+                Link::Publisher(publisher(Node::Coordinator { takes_rejected })),
+                terminus,
+            ));
+        }
+        let target = Option::<Target<'_>>::decode(request.target)?.unwrap_or_default();
+        if target.dynamic {
+            let node = self.plan_temporary(place.id, target.capabilities, tasks);
+            let properties = dynamic_node_properties();
+            let (address, dynamic_node_properties) = (Some(&*node.key), properties.item());
+            let terminus = Encoded::of(&Target { address, dynamic_node_properties, ..target });
+            let router = Router::fixed(Address::single(node.clone(), Rules::Jms)?);
+            let mut publisher = publisher(Node::Messages(router));
+            publisher.temporary = Some(node);
+            return Ok((Link::Publisher(publisher), terminus));
+        }
+        let node = match target.address {
+            None | Some("") => Node::Messages(Router::anonymous()),
+            Some(MANAGEMENT) => Node::Management(request.name.into()),
+            Some(text) => {
+                let address = Address::parse(text, kind_of_terminus(target.capabilities))?;
+                prepare_target(&address, tasks);
+                Node::Messages(Router::fixed(address))
+            }
+        };
+        Ok((Link::Publisher(publisher(node)), Encoded::of(&target)))
+    }
+
+    /// Answers an `attach`. The result has the subscription, if one was looked up by its name.
+    pub(super) fn attached(
+        &mut self,
+        attaching: Attaching,
+        result: Result<Option<&Subscription>, CommandError>,
+    ) {
+        let Attaching { place, request, link, terminus } = attaching;
+        let request = Attach::from_list(request.item()).unwrap_or_default();
+        let terminus = match result {
+            Ok(found) => found.map_or(terminus, stored_source),
+            Err(error) => return self.refuse(place, &request, &error.into()),
+        };
+        self.send_attach(place, &request, terminus.item());
+        match link {
+            Link::Consumer(consumer) => drop(self.consumers.insert(place.id, consumer)),
+            Link::Publisher(publisher) => {
+                self.publishers.insert(place.id, publisher);
+                self.grant_credit(place.id);
+            }
+        }
+    }
+
+    /// A null terminus tells the client that a `detach` with the reason follows.
+    fn refuse(&mut self, place: Place, request: &Attach<'_>, fault: &Fault) {
+        self.send_attach(place, request, Item::NULL);
+        self.fail_link(place, fault);
+    }
+
+    fn send_attach(&mut self, place: Place, request: &Attach<'_>, terminus: Item<'_>) {
+        let paired = Encoded::of(&Map(&[(Symbol("paired"), &true)]));
+        let is_paired = request.properties.get("paired").as_bool() == Some(true);
+        let common = Attach {
+            name: request.name,
+            handle: place.handle,
+            snd_settle_mode: request.snd_settle_mode.or(Some(MODE_MIXED)),
+            properties: if is_paired { paired.item() } else { Item::NULL },
+            ..Attach::default()
+        };
+        let answer = match request.role {
+            RECEIVER => Attach {
+                role: SENDER,
+                rcv_settle_mode: request.rcv_settle_mode.or(Some(0)),
+                source: terminus,
+                target: request.target,
+                initial_delivery_count: Some(0),
+                ..common
+            },
+            // As a receiver the broker always settles first.
+            SENDER => Attach {
+                role: RECEIVER,
+                rcv_settle_mode: Some(0),
+                source: request.source,
+                target: terminus,
+                max_message_size: Some(self.config.message_bytes_max as u64),
+                ..common
+            },
+        };
+        self.send(place.channel, &answer);
+    }
+}

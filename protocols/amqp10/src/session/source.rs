@@ -1,0 +1,281 @@
+//! What the source of a link means (3.5.3): a queue, a browser, or a subscription to topics.
+
+use std::sync::Arc;
+
+use isthmus_contract::jms::{
+    Destination, Kind, Setup, Subscription, SubscriptionName, binding_key,
+};
+use isthmus_contract::{Attach as Consume, AttachMode, Credit, Token, TopologyChange};
+use isthmus_model::{Action, BindingDef, Destination as BoundTo, Table, Use, Value};
+
+use super::attach::{Link, dynamic_node_properties};
+use super::deliver::Consumer;
+use super::filters::Filters;
+use super::operation::Task;
+use super::settle::outcome_of;
+use super::{Amqp10Session, Place};
+use crate::address::{Address, MANAGEMENT, Rules, kind_of_terminus, split_options, v2_address};
+use crate::codec::{
+    Attach, Compound, Decode, Described, Encoded, Item, MODE_SETTLED, Source, Symbol, Symbols,
+    descriptor,
+};
+use crate::convert::Audience;
+use crate::fault::{Fault, INVALID_FIELD, NOT_IMPLEMENTED, UNAUTHORIZED};
+
+/// The highest `durable` of a terminus, which JMS clients give durable subscriptions.
+const UNSETTLED_STATE: u32 = 2;
+
+/// How a durable subscription ends when its link is closed.
+pub(super) struct Unsubscribe {
+    pub(super) setup: Setup,
+    /// Other consumers may share it, and then it stays without an error.
+    pub(super) may_fail: bool,
+}
+
+/// A consumer while it is planned.
+struct Plan<'t> {
+    consumer: Consumer,
+    consume: Consume,
+    tasks: &'t mut Vec<Task>,
+}
+
+impl Plan<'_> {
+    fn finish(mut self, terminus: Encoded) -> (Link, Encoded) {
+        self.consumer.checks_out = self.consume.mode == AttachMode::Consume;
+        self.tasks.push(Task::Consume(Box::new(self.consume)));
+        (Link::Consumer(self.consumer), terminus)
+    }
+
+    fn argument(&mut self, name: &str, value: Value) {
+        self.consume.arguments.0.push((name.to_owned(), value));
+    }
+
+    /// Applies ActiveMQ's destination options.
+    fn options(&mut self, options: &str) -> Result<(), Fault> {
+        for option in options.split_terminator('&') {
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            match (name.strip_prefix("consumer."), value.parse()) {
+                (Some("priority"), Ok(priority)) => {
+                    self.argument("x-priority", Value::Int(priority))
+                }
+                (Some("exclusive"), _) => {
+                    self.argument(Consume::SOLE, Value::Bool(value == "true"))
+                }
+                // The link's credit is its prefetch, and the others have no equivalent.
+                (Some("prefetchSize" | "dispatchAsync" | "retroactive"), _) => {}
+                _ => {
+                    let text = format!(
+                        "unknown destination option '{option}': use consumer.priority=NUMBER or \
+                         consumer.exclusive=true"
+                    );
+                    return Err(Fault::new(INVALID_FIELD, text));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails early if `topic` cannot be bound to, so that no new queue is left behind.
+    fn check_topic(&mut self, topic: &Destination) {
+        let name = Arc::clone(&topic.exchange);
+        let read = Use::Topic(Action::Read, Arc::clone(&name), binding_key(&topic.key).into());
+        self.tasks.push(TopologyChange::Check(vec![read]).into());
+        self.tasks.push(TopologyChange::LookUpExchange { name }.into());
+    }
+
+    fn queue(&mut self, queue: &Destination, address: &Address, source: &Source<'_>) {
+        self.consume.queue = Arc::clone(&queue.key);
+        if let Some(topic) = &address.bound_to {
+            self.check_topic(topic);
+            let write = Use::Queue(Action::Write, Arc::clone(&queue.key));
+            self.tasks.push(TopologyChange::Check(vec![write]).into());
+        }
+        if address.rules == Rules::Jms {
+            self.tasks.push(Setup::queue_consumer(&queue.key).into());
+        }
+        if let Some(topic) = &address.bound_to {
+            let binding = BindingDef {
+                source: Arc::clone(&topic.exchange),
+                destination: BoundTo::Queue(Arc::clone(&queue.key)),
+                routing_key: binding_key(&topic.key).into(),
+                arguments: Table::default(),
+            };
+            self.tasks.push(TopologyChange::Bind(binding).into());
+        } else if source.distribution_mode == Some(Symbol("copy")) {
+            (self.consume.mode, self.consume.look) = (AttachMode::Browse, true);
+            self.argument(Consume::KEEPS_BROWSING, Value::Bool(true));
+        }
+    }
+}
+
+/// The source of a subscription that a client has asked for by its name alone.
+pub(super) fn stored_source(found: &Subscription) -> Encoded {
+    let topics: Vec<String> = found.topics.iter().map(Destination::name).collect();
+    let mut filter = Encoded::default();
+    let mut map = Compound::map(&mut filter.0);
+    if let Some(selector) = &found.selector {
+        map.insert(&Symbol("jms-selector"), &Described(descriptor::SELECTOR_FILTER, &**selector));
+    }
+    if found.no_local {
+        map.insert(&Symbol("no-local"), &Described(descriptor::NO_LOCAL_FILTER, Item::EMPTY_LIST));
+    }
+    map.end();
+    let capabilities = Encoded::of(&Symbols(&["topic", "shared"][..=usize::from(found.shared)]));
+    Encoded::of(&Source {
+        address: Some(&topics.join(",")),
+        durable: Some(UNSETTLED_STATE),
+        expiry_policy: Some(Symbol("never")),
+        distribution_mode: Some(Symbol("copy")),
+        filter: filter.item(),
+        capabilities: capabilities.item(),
+        ..Source::default()
+    })
+}
+
+impl Amqp10Session {
+    fn new_plan<'t>(
+        &self,
+        place: Place,
+        request: &Attach<'_>,
+        tasks: &'t mut Vec<Task>,
+    ) -> Plan<'t> {
+        let is_settled = request.snd_settle_mode == Some(MODE_SETTLED);
+        let (encodings, is_jms) = (self.config.encodings, self.peer.is_jms);
+        let audience = Audience { encodings, is_jms, is_rabbitmq: false };
+        let consume = Consume {
+            token: Token::SILENT,
+            consumer: place.id,
+            queue: Arc::default(),
+            mode: if is_settled { AttachMode::ConsumeSettled } else { AttachMode::Consume },
+            credit: Credit::UpTo { total: 0, drain: false },
+            lease_ms: None,
+            exclusive: false,
+            look: false,
+            no_local: false,
+            filter: None,
+            arguments: Table::default(),
+            tag: request.name.into(),
+        };
+        let consumer = Consumer::new(place, audience, is_settled, request.max_message_size);
+        let mut plan = Plan { consumer, consume, tasks };
+        if is_jms {
+            plan.argument(Consume::FLAGS_FAILED_ONLY, Value::Bool(true));
+        }
+        let priority = |name| request.properties.get(name).as_i64();
+        if let Some(priority) = priority("rabbitmq:priority").or_else(|| priority("priority")) {
+            plan.argument("x-priority", Value::Int(priority));
+        }
+        plan
+    }
+
+    pub(super) fn plan_consumer(
+        &self,
+        place: Place,
+        request: &Attach<'_>,
+        tasks: &mut Vec<Task>,
+    ) -> Result<(Link, Encoded), Fault> {
+        let mut plan = self.new_plan(place, request, tasks);
+        let Some(source) = Option::<Source<'_>>::decode(request.source)? else {
+            // JMS unsubscribes by attaching without a source, and then closing the link.
+            let name = self.subscription_name(request.name, request.desired_capabilities, true);
+            plan.tasks.push(Setup::find_subscription(name)?.into());
+            let setup = Setup::unsubscribe(name)?;
+            plan.consumer.unsubscribe = Some(Box::new(Unsubscribe { setup, may_fail: false }));
+            return Ok(plan.finish(Encoded::default()));
+        };
+        let (mut text, mut node_properties) = (String::new(), Encoded::default());
+        match source.address {
+            _ if source.dynamic => {
+                let node = self.plan_temporary(place.id, source.capabilities, plan.tasks);
+                let is_rabbitmq = source.capabilities.contains("rabbitmq:volatile-queue");
+                text = if is_rabbitmq { v2_address(&node) } else { node.name() };
+                node_properties = dynamic_node_properties();
+                plan.consumer.temporary = Some(node);
+            }
+            Some(MANAGEMENT) => {
+                plan.consumer.responds_to = Some(request.name.into());
+                return Ok((Link::Consumer(plan.consumer), Encoded::of(&source)));
+            }
+            Some(address) => text.push_str(address),
+            None => return Err(Fault::new(INVALID_FIELD, "a source needs an address, or dynamic")),
+        }
+        let address = Address::parse(&text, kind_of_terminus(source.capabilities))?;
+        plan.options(split_options(&text).1)?;
+        plan.consumer.audience.is_rabbitmq = address.rules != Rules::Jms;
+        if let Some(outcome) = outcome_of(source.default_outcome)? {
+            plan.consumer.default_outcome = outcome;
+        }
+        let is_queue = address.nodes.iter().any(Destination::is_queue);
+        let filters = Filters::read(source.filter, is_queue, self.config.encodings)?;
+        plan.consume.filter = filters.of_queue.clone();
+        match &address.nodes[..] {
+            [queue] if is_queue && !(address.rules == Rules::Jms && queue.is_queue_pattern()) => {
+                plan.queue(queue, &address, &source);
+            }
+            _ if is_queue => {
+                let text =
+                    format!("a link receives from one queue: attach one for each of '{text}'");
+                return Err(Fault::new(NOT_IMPLEMENTED, text));
+            }
+            _ => self.plan_subscriber(&mut plan, request.name, &source, address.nodes, &filters)?,
+        }
+        let (filter, dynamic_node_properties) = (filters.in_force.item(), node_properties.item());
+        let source = Source { address: Some(&text), filter, dynamic_node_properties, ..source };
+        Ok(plan.finish(Encoded::of(&source)))
+    }
+
+    /// Qpid JMS tells the links of a shared subscription apart by a suffix: `NAME|2`, `NAME|global`.
+    fn subscription_name<'a>(
+        &'a self,
+        link: &'a str,
+        capabilities: Item<'_>,
+        durable: bool,
+    ) -> SubscriptionName<'a> {
+        let is_shared = capabilities.contains("shared");
+        let is_global = is_shared && capabilities.contains("global");
+        SubscriptionName {
+            client_id: (!is_global).then_some(&self.peer.container_id),
+            name: link.split_once('|').filter(|_| is_shared).map_or(link, |(name, _)| name),
+            user: &self.peer.user,
+            durable,
+        }
+    }
+
+    fn plan_subscriber(
+        &self,
+        plan: &mut Plan<'_>,
+        link: &str,
+        source: &Source<'_>,
+        topics: Vec<Destination>,
+        filters: &Filters<'_>,
+    ) -> Result<(), Fault> {
+        let prefix = self.name_prefix();
+        let is_foreign = |topic: &Destination| {
+            topic.kind() == Kind::TemporaryTopic
+                && !topic.unique().is_some_and(|unique| unique.starts_with(&prefix))
+        };
+        if topics.iter().any(is_foreign) {
+            let text = "only the connection that created a temporary topic may subscribe to it";
+            return Err(Fault::new(UNAUTHORIZED, text));
+        }
+        topics.iter().for_each(|topic| plan.check_topic(topic));
+        let shared = source.capabilities.contains("shared");
+        let durable = source.durable.is_some_and(|durability| durability > 0);
+        let (selector, no_local) = (filters.selector.map(str::to_owned), filters.no_local);
+        let subscription = Subscription { topics, selector, no_local, shared };
+        (plan.consume.exclusive, plan.consume.no_local) = (!shared, no_local);
+        let name = self.subscription_name(link, source.capabilities, durable);
+        if durable {
+            let setup = Setup::unsubscribe(name)?;
+            plan.consumer.unsubscribe = Some(Box::new(Unsubscribe { setup, may_fail: shared }));
+        }
+        let setup = if durable || shared {
+            Setup::named_subscriber(name, subscription)?
+        } else {
+            let unique = format!("{prefix}{}", plan.consume.consumer);
+            Setup::subscriber(self.config.id, &unique, &subscription)
+        };
+        plan.tasks.push(setup.into());
+        Ok(())
+    }
+}
