@@ -5,7 +5,7 @@
 # make test-peers   what needs Debian's packages: those AMQP tests that have changed against
 #                   rabbitmq-server, as reference; LDAP against slapd; pages in chromium; MQTT with
 #                   mosquitto_pub, mosquitto_sub and bridges of mosquitto; rabbitmqadmin and the
-#                   checks for Nagios; ActiveMQ's Java client and Spring JMS
+#                   checks for Nagios; ActiveMQ's Java client and Spring JMS; Qpid Proton and uamqp
 # make peers-rabbitmq-all
 #                   all AMQP tests against rabbitmq-server, and a note that these have passed
 # make tools        the client libraries that the tests need, which are also fetched when they are missing
@@ -52,14 +52,14 @@ test-doc: | $(RESULTS)
 # run clusters take a core each. What measures time, or memory under load, runs alone.
 test-clients: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
-	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not jms and not mosquitto' \
+	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not jms and not mosquitto and not qpid' \
 	  --junitxml $(RESULTS)/clients.xml ) || status=$$?; \
 	( $(PYTEST) -n 2 -m 'heavy and not serial' --junitxml $(RESULTS)/heavy.xml ) || status=$$?; \
 	( $(PYTEST) -m serial --junitxml $(RESULTS)/serial.xml ) || status=$$?; \
 	exit $$status
 
-.PHONY: peers-rabbitmq peers-rabbitmq-all peers-ldap peers-browser peers-jms peers-mosquitto peers-tools
-test-peers: peers-rabbitmq peers-ldap peers-browser peers-jms peers-mosquitto peers-tools
+.PHONY: peers-rabbitmq peers-rabbitmq-all peers-ldap peers-browser peers-jms peers-mosquitto peers-qpid peers-tools
+test-peers: peers-rabbitmq peers-ldap peers-browser peers-jms peers-mosquitto peers-qpid peers-tools
 
 # The AMQP tests against Debian's rabbitmq-server: those of the files that have changed, and all.
 peers-rabbitmq: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
@@ -82,6 +82,11 @@ peers-ldap: | $(RESULTS)
 peers-browser: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	tests/apt-install chromium
 	$(PYTEST) -m browser --junitxml $(RESULTS)/browser.xml
+
+# AMQP 1.0 with Debian's Qpid Proton, for Python and C++, and Azure's uamqp.
+peers-qpid: build $(VENV)/requirements.txt | $(RESULTS)
+	tests/apt-install g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp
+	$(PYTEST) -m qpid --junitxml $(RESULTS)/qpid.xml
 
 # OpenWire with ActiveMQ's Java client and Spring JMS.
 peers-jms: build $(VENV)/requirements.txt | $(RESULTS)

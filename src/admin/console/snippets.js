@@ -49,6 +49,31 @@ await channel.consume('hello', (message) => {
 })
 `,
   },
+  'python-amqp10': {
+    label: 'Python, AMQP 1.0 (Qpid Proton)', listener: 'amqp', port: 5672,
+    install: 'pip install python-qpid-proton', run: 'python hello.py',
+    text: (host, port, user) => `import getpass, proton.utils
+
+connection = proton.utils.BlockingConnection(${quoted(`amqp://${host.replace(/^[^[].*:.*/, '[$&]')}:${port}`)},
+    user=${quoted(user)}, password=getpass.getpass(), allow_insecure_mechs=True)
+connection.create_sender("hello").send(proton.Message("Hello, Isthmus", durable=True))
+receiver = connection.create_receiver("hello")
+while True:
+    print(receiver.receive(timeout=None).body)
+    receiver.accept()
+`,
+  },
+  'node-amqp10': {
+    label: 'Node.js, AMQP 1.0 (rhea)', listener: 'amqp', port: 5672, install: 'npm install rhea',
+    run: 'read -rs PASSWORD; export PASSWORD; node hello.mjs',
+    text: (host, port, user) => `import rhea from 'rhea'
+
+const connection = rhea.connect({ host: ${quoted(host)}, port: ${port},
+  username: ${quoted(user)}, password: process.env.PASSWORD })
+connection.open_sender('hello').send({ body: 'Hello, Isthmus', durable: true })
+connection.open_receiver('hello').on('message', ({ message }) => console.log(message.body))
+`,
+  },
   'python-mqtt': {
     label: 'Python, MQTT 5 (paho-mqtt)', listener: 'mqtt', port: 1883, install: 'pip install paho-mqtt',
     run: 'python hello.py',

@@ -110,6 +110,8 @@ fn protocol(encoding: EncodingId) -> &'static str {
         EncodingId::AMQP_0_9_1 => "AMQP 0-9-1",
         EncodingId::MQTT => "MQTT",
         EncodingId::STOMP => "STOMP",
+        EncodingId::AMQP_1_0 => "AMQP 1.0",
+        EncodingId::OPENWIRE => "OpenWire",
         _ => "unknown",
     }
 }

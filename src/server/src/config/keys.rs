@@ -194,6 +194,8 @@ fn server_keys() -> Vec<Key> {
             |c| &mut c.amqp.initial_frame_bytes_max,
             ByteSize::kib(4)..=ByteSize::kib(128),
         ),
+        plain("amqp.anonymous_user", |c| &mut c.amqp.anonymous_user),
+        plain("amqp.anonymous_password", |c| &mut c.amqp.anonymous_password),
         checked("amqp.default_vhost", |c| &mut c.amqp.default_vhost, |name| vhost_name(name)),
         ranged(
             "storage.segment_bytes",

@@ -303,6 +303,10 @@ pub(crate) struct Amqp {
     pub(crate) default_vhost: String,
     /// The largest frame of a client that logs in.
     pub(crate) initial_frame_bytes_max: ByteSize,
+    /// The user of AMQP 1.0 clients that do not log in; empty to refuse them.
+    pub(crate) anonymous_user: String,
+    /// That user's password.
+    pub(crate) anonymous_password: backends::Password,
 }
 
 impl Default for Amqp {
@@ -311,6 +315,8 @@ impl Default for Amqp {
             heartbeat: TimeSpan::secs(60),
             default_vhost: "/".to_owned(),
             initial_frame_bytes_max: ByteSize::kib(8),
+            anonymous_user: String::new(),
+            anonymous_password: backends::Password(isthmus_ldap::Secret::new("")),
         }
     }
 }

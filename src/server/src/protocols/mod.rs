@@ -5,6 +5,7 @@
 //! standby refuses clients. `docs/adding-a-protocol.md` shows how to add a protocol.
 
 mod amqp091;
+mod amqp10;
 mod mqtt;
 mod openwire;
 mod stomp;
@@ -25,7 +26,7 @@ use crate::config::Config;
 pub(crate) use mqtt::SYSTEM_EXCHANGE;
 
 /// The protocols of this version, in the order of the `ready` line.
-static ROWS: [Protocol; 4] = [amqp091::ROW, mqtt::ROW, stomp::ROW, openwire::ROW];
+static ROWS: [Protocol; 5] = [amqp091::ROW, amqp10::ROW, mqtt::ROW, stomp::ROW, openwire::ROW];
 
 /// A protocol: its row of the table.
 pub(crate) struct Protocol {
@@ -153,7 +154,10 @@ impl Protocols {
 
     /// The WebSocket subprotocols of all protocols.
     pub(crate) fn subprotocols(self) -> Vec<Subprotocol> {
-        self.iter().flat_map(|row| row.subprotocols).copied().collect()
+        let mut all: Vec<_> = self.iter().flat_map(|row| row.subprotocols).copied().collect();
+        // The rows of protocols that share one are neighbours.
+        all.dedup();
+        all
     }
 
     /// The encodings of all protocols. What is returned lives as long as the process: call it once

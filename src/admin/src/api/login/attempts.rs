@@ -12,8 +12,13 @@ use super::super::caller::{Caller, Tag};
 use super::super::{ApiError, ApiState};
 
 /// The names of protocols in RabbitMQ's API.
-const PROTOCOLS: [(&str, &str); 4] =
-    [("AMQP 0-9-1", "amqp091"), ("MQTT", "mqtt"), ("STOMP", "stomp"), ("HTTP", "http")];
+const PROTOCOLS: [(&str, &str); 5] = [
+    ("AMQP 0-9-1", "amqp091"),
+    ("AMQP 1.0", "amqp10"),
+    ("MQTT", "mqtt"),
+    ("STOMP", "stomp"),
+    ("HTTP", "http"),
+];
 
 fn show(protocol: &str, count: &LoginCount) -> Value {
     let known = PROTOCOLS.iter().find(|(start, _)| protocol.starts_with(start));
