@@ -50,6 +50,7 @@ mod consumer;
 mod inbox;
 mod leased;
 mod message;
+mod notes;
 mod session;
 
 use std::sync::Arc;
@@ -58,7 +59,7 @@ use std::time::Duration;
 use isthmus_contract::{Command, ManageOp, Publish};
 use isthmus_model::{
     Attach, AttachMode, Batch, CommandError, Credit, PublishException, Reply, SessionId,
-    Settlement, SharedFilter, Table, Time, Token, Transfer,
+    Settlement, SharedFilter, Shortage, Table, Time, Token, Transfer,
 };
 
 pub use self::consumer::{Consumer, ConsumerEnd};
@@ -92,6 +93,8 @@ pub struct Consume {
     pub filter: Option<SharedFilter>,
     /// The name under which operators see it.
     pub tag: Arc<str>,
+    /// Options such as `x-priority`.
+    pub arguments: Table,
 }
 
 impl Default for Consume {
@@ -103,6 +106,7 @@ impl Default for Consume {
             exclusive: false,
             filter: None,
             tag: Arc::from(""),
+            arguments: Table::default(),
         }
     }
 }
@@ -138,6 +142,11 @@ impl Client {
     /// closed it, its virtual host was deleted, or this node does not lead any more.
     pub fn is_closed(&self) -> bool {
         self.0.is_closed()
+    }
+
+    /// What the node is short of. While that is anything, [`Client::publish`] waits.
+    pub fn shortage(&self) -> Shortage {
+        self.0.common.pressure.shortage()
     }
 
     /// Asks, and waits for the answer.
@@ -305,7 +314,7 @@ impl Client {
                 look,
                 no_local: false,
                 filter: how.filter,
-                arguments: Table::default(),
+                arguments: how.arguments,
                 tag: how.tag,
             })
         };

@@ -116,7 +116,7 @@ impl Client {
 }
 
 /// The broker answers each request with a reply of its own kind.
-fn unexpected(reply: &Reply) -> CommandError {
+pub(super) fn unexpected(reply: &Reply) -> CommandError {
     CommandError::Invalid(format!("the broker answered with something else: {reply:?}"))
 }
 
