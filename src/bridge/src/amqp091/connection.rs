@@ -1,0 +1,182 @@
+//! A client connection with one channel.
+
+use std::time::Duration;
+
+use isthmus_amqp091::ReplyCode;
+use isthmus_amqp091::codec::frame;
+use isthmus_model::{Table, Value};
+
+use super::decode::{Decoder, Event};
+use super::method::Argument::{self, Bits, Fields, Long, Name, Short, Text};
+use super::method::{self, MethodId, TICKET, reply_to};
+use crate::context::Context;
+use crate::definition::{Queue, Uri};
+use crate::end::Failure;
+use crate::wire::Wire;
+
+const FRAME_BYTES_MAX: u32 = 128 << 10;
+const HEARTBEAT: [u8; 8] = [frame::HEARTBEAT, 0, 0, 0, 0, 0, 0, frame::END];
+
+/// Bits of `queue.declare`.
+const PASSIVE: u8 = 1;
+const DURABLE: u8 = 2;
+
+const CAPABILITIES: [&str; 5] = [
+    "publisher_confirms",
+    "basic.nack",
+    "consumer_cancel_notify",
+    "connection.blocked",
+    "authentication_failure_close",
+];
+
+pub(super) struct Connection {
+    pub(super) wire: Wire,
+    decoder: Decoder,
+    /// The largest payload of a frame that may be sent.
+    pub(super) payload_max: usize,
+    /// Why the server blocks publishers.
+    pub(super) blocked: Option<String>,
+    /// The code with which the server has closed the channel.
+    closed_with: Option<u16>,
+}
+
+impl Connection {
+    pub(super) async fn open(cx: &Context, uris: &[Uri]) -> Result<Connection, Failure> {
+        cx.connect(uris, |wire, uri| Box::pin(Connection::log_in(cx, wire, uri))).await
+    }
+
+    async fn log_in(cx: &Context, wire: Wire, uri: &Uri) -> Result<Connection, Failure> {
+        let decoder = Decoder::new(cx.shared.message_bytes_max);
+        let mut this =
+            Connection { wire, decoder, payload_max: 0, blocked: None, closed_with: None };
+        this.wire.output.extend_from_slice(&frame::PROTOCOL_HEADER);
+        this.expect(method::START).await?;
+        let password = cx.reveal(uri.password.as_ref(), uri)?;
+        let [user, password] =
+            [&uri.user, &password].map(|given| given.as_deref().unwrap_or("guest"));
+        let (mechanism, response) = match uri.option("auth_mechanism") {
+            Some("external" | "EXTERNAL") => ("EXTERNAL", String::new()),
+            _ => ("PLAIN", format!("\0{user}\0{password}")),
+        };
+        let capabilities = CAPABILITIES.map(|name| (name.to_owned(), Value::Bool(true)));
+        let about = Table(vec![
+            ("product".to_owned(), Value::String("Isthmus".to_owned())),
+            ("connection_name".to_owned(), Value::String(format!("Bridge {}", cx.name))),
+            ("capabilities".to_owned(), Value::Map(Table(capabilities.into()))),
+        ]);
+        this.send(
+            method::START_OK,
+            &[Fields(&about), Name(mechanism), Text(&response), Name("en_US")],
+        );
+        let frame_max = match this.expect(method::TUNE).await? {
+            0 => FRAME_BYTES_MAX,
+            offered => offered.clamp(frame::MIN_MAX_BYTES, FRAME_BYTES_MAX),
+        };
+        this.payload_max = frame_max as usize - frame::OVERHEAD_BYTES;
+        this.send(
+            method::TUNE_OK,
+            &[Short(method::CHANNEL), Long(frame_max), Short(uri.heartbeat_s())],
+        );
+        this.wire.keep_alive(&HEARTBEAT, Duration::from_secs(uri.heartbeat_s().into()));
+        this.call(method::OPEN, &[Name(uri.vhost()), Name(""), Bits(0)]).await?;
+        this.open_channel().await?;
+        Ok(this)
+    }
+
+    pub(super) async fn open_channel(&mut self) -> Result<(), Failure> {
+        self.closed_with = None;
+        self.call(method::CHANNEL_OPEN, &[Name("")]).await.map(drop)
+    }
+
+    /// Whether the server has closed the channel, and not the connection, with `code`.
+    pub(super) fn is_closed_with(&self, code: ReplyCode) -> bool {
+        self.closed_with == Some(code.number())
+    }
+
+    pub(super) fn send(&mut self, method: MethodId, arguments: &[Argument<'_>]) {
+        method::write(&mut self.wire.output, method, arguments);
+    }
+
+    /// Sends a method and waits for its reply.
+    pub(super) async fn call(
+        &mut self,
+        method: MethodId,
+        arguments: &[Argument<'_>],
+    ) -> Result<u32, Failure> {
+        self.send(method, arguments);
+        self.expect(reply_to(method)).await
+    }
+
+    /// Waits for `wanted`, and discards what comes before it.
+    async fn expect(&mut self, wanted: MethodId) -> Result<u32, Failure> {
+        self.wire.note_progress();
+        loop {
+            match self.poll()? {
+                Some(Event::Method(method, number)) if method == wanted => return Ok(number),
+                Some(_) => {}
+                None => self.wire.exchange(true).await?,
+            }
+            self.wire.check_progress()?;
+        }
+    }
+
+    /// The next event that has arrived. A closed channel or connection is a failure.
+    pub(super) fn poll(&mut self) -> Result<Option<Event>, Failure> {
+        let event = self.decoder.next(&mut self.wire.input)?;
+        match &event {
+            Some(Event::Closed { method, code, text }) => {
+                self.send(reply_to(*method), &[]);
+                self.closed_with = (*method == method::CHANNEL_CLOSE).then_some(*code);
+                let text = format!("{code} {text}");
+                let is_refusal = matches!(code, 402..=406 | 530);
+                return Err(if is_refusal {
+                    Failure::refused(text)
+                } else {
+                    Failure::passing(text)
+                });
+            }
+            Some(Event::Blocked(reason)) => self.blocked.clone_from(reason),
+            _ => {}
+        }
+        Ok(event)
+    }
+
+    /// Asks how many messages `queue` has.
+    pub(super) fn look_up(&mut self, queue: &str) {
+        self.send(
+            method::DECLARE,
+            &[TICKET, Name(queue), Bits(PASSIVE), Fields(&Table::default())],
+        );
+    }
+
+    /// Declares `queue` if it is missing, and returns how many messages it has.
+    pub(super) async fn ensure_queue(
+        &mut self,
+        queue: &Queue,
+        is_test: bool,
+    ) -> Result<u32, Failure> {
+        self.look_up(&queue.name);
+        let found = self.expect(method::DECLARE_OK).await;
+        if queue.is_predeclared || !self.is_closed_with(ReplyCode::NotFound) {
+            return found;
+        }
+        self.open_channel().await?;
+        if is_test {
+            return Ok(0);
+        }
+        self.call(
+            method::DECLARE,
+            &[TICKET, Name(&queue.name), Bits(DURABLE), Fields(&queue.arguments)],
+        )
+        .await
+    }
+
+    /// Closes the channel first: its reply says that the server has processed all acknowledgements.
+    pub(super) async fn close(mut self) -> Result<(), Failure> {
+        let goodbye = [Short(200), Name("bridge stopped"), Short(0), Short(0)];
+        if self.closed_with.is_none() {
+            self.call(method::CHANNEL_CLOSE, &goodbye).await?;
+        }
+        self.call(method::CLOSE, &goodbye).await.map(drop)
+    }
+}

@@ -1,0 +1,206 @@
+//! Publishes to another broker, with confirms and as mandatory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_amqp091::ReplyCode;
+use isthmus_amqp091::codec::frame;
+
+use super::connection::Connection;
+use super::decode::{Content, Event};
+use super::head;
+use super::method::Argument::{Bits, Name};
+use super::method::{self, CHANNEL, TICKET};
+use crate::context::Context;
+use crate::definition::{Queue, Uri};
+use crate::end::{Destination, Failure, Verdict, Work};
+use crate::message::Message;
+use crate::meter::{Part, State};
+
+const MANDATORY: u8 = 1;
+
+/// A content header begins with the class, a weight of 0, and 8 bytes for the body's size.
+const HEADER_START: [u8; 4] = [0, 60, 0, 0];
+const HEADER_BYTES: usize = HEADER_START.len() + 8;
+
+struct AmqpDestination {
+    cx: Arc<Context>,
+    connection: Connection,
+    /// Whether the bridge declares its destination queue.
+    has_queue: bool,
+    /// The number of the last publish on this channel.
+    last_tag: u64,
+}
+
+/// By their tags: each message's place in its batch, and the head that it was sent with.
+type Unconfirmed = BTreeMap<u64, (usize, Vec<u8>)>;
+
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    uris: &[Uri],
+    queue: Option<&Queue>,
+) -> Result<Box<dyn Destination>, Failure> {
+    let mut connection = Connection::open(cx, uris).await?;
+    if let Some(queue) = queue {
+        match connection.ensure_queue(queue, cx.is_test).await {
+            // A user may be allowed to publish and nothing else. Returns show if the queue is missing.
+            Err(_) if connection.is_closed_with(ReplyCode::AccessRefused) => {
+                connection.open_channel().await?
+            }
+            ensured => ensured.map(drop)?,
+        }
+    }
+    connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await?;
+    Ok(Box::new(AmqpDestination {
+        cx: Arc::clone(cx),
+        connection,
+        has_queue: queue.is_some(),
+        last_tag: 0,
+    }))
+}
+
+impl AmqpDestination {
+    /// Appends the frames of `message`. Returns its head, or why it cannot be sent.
+    fn write(&mut self, message: &Message) -> Result<Vec<u8>, &'static str> {
+        let Message { exchange, routing_key, body, .. } = message;
+        let head = head::encode(message, self.cx.definition.trusts_user_id);
+        if exchange.len().max(routing_key.len()) > 255 {
+            return Err("its exchange or routing key is longer than 255 bytes");
+        }
+        if HEADER_BYTES + head.len() > self.connection.payload_max {
+            return Err("its headers do not fit into one frame");
+        }
+        self.connection
+            .send(method::PUBLISH, &[TICKET, Name(exchange), Name(routing_key), Bits(MANDATORY)]);
+        let out = &mut self.connection.wire.output;
+        frame::write(out, frame::HEADER, CHANNEL, |out| {
+            out.extend_from_slice(&HEADER_START);
+            out.extend_from_slice(&(body.len() as u64).to_be_bytes());
+            out.extend_from_slice(&head);
+        });
+        for piece in body.chunks(self.connection.payload_max) {
+            frame::write(out, frame::BODY, CHANNEL, |out| out.extend_from_slice(piece));
+        }
+        self.last_tag += 1;
+        Ok(head)
+    }
+
+    async fn publish(
+        &mut self,
+        batch: &[Message],
+        verdicts: &mut [Verdict],
+    ) -> Result<(), Failure> {
+        let mut unconfirmed = Unconfirmed::new();
+        for (at, message) in batch.iter().enumerate() {
+            verdicts[at] = match self.write(message) {
+                Ok(head) => {
+                    unconfirmed.insert(self.last_tag, (at, head));
+                    Verdict::InDoubt
+                }
+                Err(reason) => Verdict::Rejected(reason.to_owned()),
+            };
+        }
+        self.connection.wire.note_progress();
+        let nacked = Verdict::Retry(Failure::new(
+            State::Full,
+            "the server refused a message (basic.nack); a queue there is full or unavailable",
+        ));
+        while !unconfirmed.is_empty() {
+            match self.connection.poll()? {
+                Some(Event::Confirm { tag, multiple, is_ack }) => {
+                    for (_, (at, _)) in
+                        unconfirmed.extract_if(if multiple { 0 } else { tag }..=tag, |_, _| true)
+                    {
+                        if verdicts[at] == Verdict::InDoubt {
+                            verdicts[at] = if is_ack { Verdict::Accepted } else { nacked.clone() };
+                        }
+                    }
+                    self.connection.wire.note_progress();
+                }
+                // Opening the destination again declares the queue.
+                Some(Event::Content(_)) if self.has_queue => {
+                    return Err(Failure::unroutable(&batch[0]));
+                }
+                Some(Event::Content(returned)) => {
+                    mark_returned(&returned, &unconfirmed, batch, verdicts)?
+                }
+                Some(_) => {}
+                None => self.wait().await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A server that blocks publishers is waited for without a limit: a new connection would be
+    /// blocked too, and would repeat the batch.
+    async fn wait(&mut self) -> Result<(), Failure> {
+        if let Some(reason) = &self.connection.blocked {
+            let failure =
+                Failure::new(State::Blocked, format!("the server blocks publishers: {reason}"));
+            self.cx.meter.fail(Part::Destination, &failure, Duration::ZERO);
+            self.connection.wire.note_progress();
+        }
+        self.connection.wire.check_progress()?;
+        self.connection.wire.exchange(true).await
+    }
+}
+
+/// A return has no tag, so its message is found by its content. If the server has changed the head,
+/// all with the same address and body count as returned: a duplicate is better than a loss.
+fn mark_returned(
+    returned: &Content,
+    unconfirmed: &Unconfirmed,
+    batch: &[Message],
+    verdicts: &mut [Verdict],
+) -> Result<(), Failure> {
+    let alike = unconfirmed.values().filter(|(at, _)| {
+        let Message { exchange, routing_key, body, .. } = &batch[*at];
+        *routing_key == returned.routing_key
+            && *exchange == returned.exchange
+            && *body == returned.body
+    });
+    let exact = alike
+        .clone()
+        .find(|(at, head)| verdicts[*at] == Verdict::InDoubt && *head == returned.head);
+    let marked: Vec<_> = exact.map_or_else(|| alike.collect(), |exact| vec![exact]);
+    for (at, _) in &marked {
+        verdicts[*at] = Verdict::Retry(Failure::unroutable(&batch[*at]));
+    }
+    if marked.is_empty() {
+        Err(Failure::passing("the server returned an unknown message"))
+    } else {
+        Ok(())
+    }
+}
+
+impl Destination for AmqpDestination {
+    fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
+        Box::pin(async move {
+            let failure = match self.publish(batch, verdicts).await {
+                Err(failure) if self.connection.is_closed_with(ReplyCode::PreconditionFailed) => {
+                    failure
+                }
+                other => return other,
+            };
+            // One message is too large or has an invalid property, and the server does not say which.
+            Verdict::blame(verdicts, &failure);
+            self.connection.open_channel().await?;
+            self.last_tag = 0;
+            self.connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await.map(drop)
+        })
+    }
+
+    fn idle(&mut self) -> Work<'_> {
+        Box::pin(async {
+            loop {
+                while self.connection.poll()?.is_some() {}
+                self.connection.wire.exchange(true).await?;
+            }
+        })
+    }
+
+    fn close(self: Box<Self>) -> Work<'static> {
+        Box::pin(self.connection.close())
+    }
+}

@@ -1,0 +1,8 @@
+//! Ends at other brokers that speak AMQP 0-9-1. Frames, tables and properties use the server's codec.
+
+mod connection;
+pub(crate) mod decode;
+pub(crate) mod destination;
+pub(crate) mod head;
+mod method;
+pub(crate) mod source;

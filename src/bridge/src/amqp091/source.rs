@@ -1,0 +1,205 @@
+//! Consumes a queue of another broker.
+//!
+//! AMQP does not confirm acknowledgements. But a channel works in order, so the reply to a later
+//! look-up of the queue says that the server has processed them. It also tells the backlog.
+
+use isthmus_amqp091::codec::deliver;
+use isthmus_amqp091::codec::head::Head;
+use isthmus_amqp091::convert::to_neutral;
+use isthmus_model::{EncodingId, Table};
+
+use super::connection::Connection;
+use super::decode::{Content, Event};
+use super::method::Argument::{Bits, Fields, Long, Name, Short};
+use super::method::{self, CHANNEL, TICKET};
+use crate::context::Context;
+use crate::definition::{Consuming, Uri};
+use crate::end::{Failure, Received, Source, Work};
+use crate::message::{Id, Message, Receipt, Unread};
+
+/// The bridge's own binding is made again after this many seconds, in case somebody removed it.
+const REBIND_TICKS: u64 = 60;
+
+/// So many acknowledgements are confirmed at once, without waiting for the next second.
+const UNCONFIRMED_MAX: usize = 2_000;
+
+/// Bits of `queue.bind` and of `queue.delete`.
+const NO_WAIT: u8 = 1;
+const IF_UNUSED: u8 = 1;
+
+struct AmqpSource {
+    connection: Connection,
+    from: Consuming,
+    prefetch: u16,
+    unread: Unread,
+    last_tag: u64,
+    backlog: u32,
+    /// Acknowledged since the last look-up.
+    acknowledged: Vec<Id>,
+    /// Acknowledged before the look-up that is under way.
+    confirming: Option<Vec<Id>>,
+    ticks: u64,
+}
+
+/// Bridges of several clusters may have one name, so their own queues get the cluster's mark.
+fn marked(cx: &Context, from: &Consuming) -> Consuming {
+    let mut from = from.clone();
+    if from.binding.is_some() {
+        from.queue.name = format!("{}.{}", from.queue.name, cx.vhost_mark);
+    }
+    from
+}
+
+pub(crate) async fn open(
+    cx: &Context,
+    uris: &[Uri],
+    from: &Consuming,
+) -> Result<Box<dyn Source>, Failure> {
+    let (mut connection, from) = (Connection::open(cx, uris).await?, marked(cx, from));
+    let backlog = connection.ensure_queue(&from.queue, cx.is_test).await?;
+    if let Some((exchange, key)) = from.binding.as_ref().filter(|_| !cx.is_test) {
+        let none = Table::default();
+        connection
+            .call(
+                method::BIND,
+                &[
+                    TICKET,
+                    Name(&from.queue.name),
+                    Name(exchange),
+                    Name(key),
+                    Bits(0),
+                    Fields(&none),
+                ],
+            )
+            .await?;
+    }
+    Ok(Box::new(AmqpSource {
+        connection,
+        from,
+        prefetch: cx.definition.prefetch,
+        unread: Unread::default(),
+        last_tag: 0,
+        backlog,
+        acknowledged: Vec::new(),
+        confirming: None,
+        ticks: 0,
+    }))
+}
+
+/// Deletes or unbinds the bridge's own queue, if it has one.
+pub(crate) async fn retire(
+    cx: &Context,
+    uris: &[Uri],
+    from: &Consuming,
+    deletes: bool,
+) -> Result<(), Failure> {
+    let Consuming { queue, binding: Some((exchange, key)), .. } = marked(cx, from) else {
+        return Ok(());
+    };
+    let (mut connection, none) = (Connection::open(cx, uris).await?, Table::default());
+    if deletes {
+        connection.call(method::DELETE, &[TICKET, Name(&queue.name), Bits(IF_UNUSED)]).await?;
+    } else {
+        connection
+            .call(
+                method::UNBIND,
+                &[TICKET, Name(&queue.name), Name(&exchange), Name(&key), Fields(&none)],
+            )
+            .await?;
+    }
+    connection.close().await
+}
+
+impl AmqpSource {
+    fn deliver(&mut self, content: Content) -> Result<(), Failure> {
+        let Content { tag, redelivered, exchange, routing_key, head, body } = content;
+        let tag = tag.filter(|tag| *tag > self.last_tag);
+        self.last_tag = tag.ok_or_else(|| Failure::passing("the server reused a delivery tag"))?;
+        let mut message = Message {
+            exchange,
+            routing_key,
+            properties: to_neutral(&head),
+            rejection: Head::read(&head).err().map(|error| format!("it has a {error}")),
+            head: Some((EncodingId::AMQP_0_9_1, head.into())),
+            body: body.into(),
+            redelivered,
+            ..Message::default()
+        };
+        message.receipt = Receipt { tag: self.last_tag, id: message.publishers_id() };
+        self.unread.push(message);
+        Ok(())
+    }
+
+    fn ask_for_confirmation(&mut self) {
+        if self.confirming.is_none() {
+            self.confirming = Some(std::mem::take(&mut self.acknowledged));
+            self.connection.look_up(&self.from.queue.name);
+        }
+    }
+}
+
+impl Source for AmqpSource {
+    fn start(&mut self) -> Work<'_> {
+        Box::pin(async {
+            let Consuming { queue, tag, arguments, .. } = &self.from;
+            self.connection.call(method::QOS, &[Long(0), Short(self.prefetch), Bits(0)]).await?;
+            // That call has discarded the reply to any look-up.
+            self.confirming = None;
+            let consume = [TICKET, Name(&queue.name), Name(tag), Bits(0), Fields(arguments)];
+            self.connection.call(method::CONSUME, &consume).await.map(drop)
+        })
+    }
+
+    fn next(&mut self, room: usize) -> Work<'_, Received> {
+        Box::pin(async move {
+            loop {
+                match self.connection.poll()? {
+                    Some(Event::Content(content)) => self.deliver(content)?,
+                    Some(Event::Method(method::DECLARE_OK, backlog)) => {
+                        self.backlog = backlog;
+                        return Ok(Received::Confirmed(self.confirming.take().unwrap_or_default()));
+                    }
+                    Some(Event::Method(method::CANCEL, _)) => {
+                        return Err(Failure::passing(
+                            "the server cancelled the consumer; its queue was deleted or has moved",
+                        ));
+                    }
+                    Some(_) => {}
+                    None => match self.unread.take(room) {
+                        Some(messages) => return Ok(Received::Messages(messages)),
+                        None => self.connection.wire.exchange(self.unread.has_room()).await?,
+                    },
+                }
+            }
+        })
+    }
+
+    fn accept(&mut self, receipts: &[Receipt]) {
+        for receipt in receipts {
+            deliver::ack(&mut self.connection.wire.output, CHANNEL, receipt.tag, false);
+            self.acknowledged.extend(receipt.id);
+        }
+        if self.acknowledged.len() >= UNCONFIRMED_MAX {
+            self.ask_for_confirmation();
+        }
+    }
+
+    fn tick(&mut self) -> Work<'_, Option<u64>> {
+        self.ticks += 1;
+        if let Some((exchange, key)) =
+            self.from.binding.as_ref().filter(|_| self.ticks.is_multiple_of(REBIND_TICKS))
+        {
+            let (queue, none) = (&self.from.queue.name, Table::default());
+            self.connection.send(
+                method::BIND,
+                &[TICKET, Name(queue), Name(exchange), Name(key), Bits(NO_WAIT), Fields(&none)],
+            );
+        }
+        self.ask_for_confirmation();
+        Box::pin(std::future::ready(Ok(Some(u64::from(self.backlog) + self.unread.len() as u64))))
+    }
+
+    fn close(self: Box<Self>) -> Work<'static> {
+        Box::pin(self.connection.close())
+    }
+}

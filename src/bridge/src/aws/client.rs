@@ -1,0 +1,164 @@
+//! Signed requests to SQS, SNS and S3. Retries are left to the callers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::CONTENT_TYPE;
+use hyper::http::request::Builder;
+use hyper::{Method, Request};
+use isthmus_outbound::HttpClient;
+use isthmus_outbound::aws::{CredentialSource, Signer};
+use percent_encoding::utf8_percent_encode;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::errors::Error;
+use super::shapes::{BatchRequest, BatchResult, ESCAPED, Form, QueueResponse, topic_attributes};
+use crate::context::Context;
+use crate::definition::{Bucket, Credentials, Service};
+use crate::end::Failure;
+use crate::meter::State;
+
+/// Ten messages of 1 MiB, of which JSON may write each byte as six.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// The time that an object of S3 may take, beside the usual timeout.
+const OBJECT_TIME: Duration = Duration::from_secs(120);
+
+pub(super) struct Client {
+    pub(super) cx: Arc<Context>,
+    pub(super) service: Service,
+    url: String,
+    http: HttpClient,
+    signer: Signer,
+}
+
+impl Client {
+    pub(super) fn new(cx: &Arc<Context>, service: &Service) -> Result<Arc<Client>, Failure> {
+        let source = match &service.credentials {
+            Credentials::Machine(source) => source.clone(),
+            Credentials::Key { id, secret, token } => CredentialSource::Static {
+                key_id: id.clone(),
+                secret: cx.reveal(Some(secret), &service.endpoint)?.unwrap_or_default(),
+                token: cx.reveal(token.as_ref(), &service.endpoint)?,
+            },
+        };
+        // One byte more than a message may have shows that an object is too large.
+        let bytes_max = RESPONSE_BYTES_MAX.max(cx.shared.message_bytes_max as usize + 1);
+        Ok(Arc::new(Client {
+            cx: Arc::clone(cx),
+            url: format!("{}/", service.endpoint.origin()),
+            http: HttpClient::new(cx.connector(service.ca_file.as_deref(), None)?, bytes_max),
+            signer: Signer::new(source, &service.region),
+            service: service.clone(),
+        }))
+    }
+
+    /// Calls SQS, which may `wait` before it answers.
+    pub(super) async fn sqs<T: DeserializeOwned>(
+        &self,
+        action: &str,
+        request: &(impl Serialize + Sync),
+        wait: Duration,
+    ) -> Result<T, Error> {
+        let head = Request::post(&self.url)
+            .header(CONTENT_TYPE, "application/x-amz-json-1.0")
+            .header("x-amz-target", format!("AmazonSQS.{action}"));
+        let body = serde_json::to_vec(request).expect("requests have only strings as keys");
+        serde_json::from_slice(&self.call("sqs", head, body.into(), wait).await?)
+            .map_err(|_| Error::unreadable())
+    }
+
+    pub(super) async fn sqs_batch(
+        &self,
+        action: &str,
+        entries: &[impl Serialize + Sync],
+    ) -> Result<BatchResult, Error> {
+        self.sqs(
+            action,
+            &BatchRequest { queue_url: &self.service.resource, entries },
+            Duration::ZERO,
+        )
+        .await
+    }
+
+    pub(super) async fn sns(&self, form: Form) -> Result<Bytes, Error> {
+        let head = Request::post(&self.url)
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded; charset=utf-8");
+        self.call("sns", head, form.0.into(), Duration::ZERO).await
+    }
+
+    pub(super) async fn s3(
+        &self,
+        method: Method,
+        bucket: &Bucket,
+        key: &str,
+        body: Bytes,
+    ) -> Result<Bytes, Error> {
+        const IN_PATH: &percent_encoding::AsciiSet = &ESCAPED.remove(b'/');
+        let url = format!("{}/{}", bucket.url, utf8_percent_encode(key, IN_PATH));
+        let head = Request::builder()
+            .method(method)
+            .uri(url)
+            .header(CONTENT_TYPE, "application/octet-stream");
+        self.call("s3", head, body, OBJECT_TIME).await
+    }
+
+    /// A numeric attribute of the queue or topic. Many policies allow only to send or to receive, so
+    /// a denial is no error.
+    pub(super) async fn attribute(&self, name: &str) -> Result<Option<u64>, Failure> {
+        let resource = &self.service.resource;
+        let all = if self.service.is_sns {
+            self.sns(Form::new("GetTopicAttributes", resource))
+                .await
+                .and_then(|xml| topic_attributes(&xml))
+        } else {
+            let request = json!({ "QueueUrl": resource, "AttributeNames": [name] });
+            self.sqs("GetQueueAttributes", &request, Duration::ZERO)
+                .await
+                .map(|all: QueueResponse| all.attributes)
+        };
+        match all {
+            Ok(all) => Ok(all.get(name).and_then(|value| value.parse().ok())),
+            Err(error) if error.is_denial() && !self.cx.is_test => Ok(None),
+            Err(error) => Err(error.failure),
+        }
+    }
+
+    async fn call(
+        &self,
+        service: &str,
+        head: Builder,
+        body: Bytes,
+        wait: Duration,
+    ) -> Result<Bytes, Error> {
+        let request = head
+            .body(body)
+            .map_err(|error| Error::new("invalid request", &error.to_string(), true))?;
+        let mut is_first = true;
+        loop {
+            let (signed, began) =
+                (self.signer.sign(service, request.clone()).await?, Instant::now());
+            let response = self.http.send(signed, self.service.timeout + wait).await;
+            self.cx.meter.count_request(
+                began,
+                response.as_ref().is_ok_and(|each| each.status().is_success()),
+            );
+            let response = response?;
+            if response.status().is_success() {
+                return Ok(response.into_body());
+            }
+            let error = Error::of_response(response.status(), response.body());
+            // If our clock is off, the request is signed again with the service's time.
+            if !(std::mem::take(&mut is_first)
+                && error.failure.state == State::Refused
+                && self.signer.correct_clock(&response))
+            {
+                return Err(error);
+            }
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Sends batches to an SQS queue or an SNS topic.
+
+use std::sync::Arc;
+
+use hyper::Method;
+use serde_json::json;
+
+use super::client::Client;
+use super::errors::Error;
+use super::outbound;
+use super::shapes::{BatchResult, Entry, Form};
+use crate::context::Context;
+use crate::definition::{Sending, Service};
+use crate::end::{Destination, Failure, Verdict, Work};
+use crate::message::Message;
+
+/// The limits of a message and of a batch, where the queue or topic does not tell its own.
+const SQS_BYTES_MAX: u64 = 1 << 20;
+const SNS_BYTES_MAX: u64 = 256 << 10;
+
+/// The least limit of a batch, however small its messages must be.
+const BATCH_BYTES_MIN: usize = 256 << 10;
+
+/// The class name in the pointers of AWS's extended clients.
+const POINTER_CLASS: &str = "software.amazon.payloadoffloading.PayloadS3Pointer";
+
+#[derive(Clone)]
+struct AwsDestination {
+    client: Arc<Client>,
+    how: Arc<Sending>,
+    message_bytes_max: usize,
+}
+
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    service: &Service,
+    how: &Sending,
+) -> Result<Box<dyn Destination>, Failure> {
+    let client = Client::new(cx, service)?;
+    let told = client.attribute("MaximumMessageSize").await?;
+    let usual = if service.is_sns { SNS_BYTES_MAX } else { SQS_BYTES_MAX };
+    let message_bytes_max = how.message_bytes_max.or(told).unwrap_or(usual) as usize;
+    Ok(Box::new(AwsDestination { client, how: Arc::new(how.clone()), message_bytes_max }))
+}
+
+impl AwsDestination {
+    /// The entry for `message`, or why it can never be sent. A body that is too large is stored in S3
+    /// first, under a key that is the same for every try.
+    async fn entry<'m>(&self, message: &'m Message) -> Result<Result<Entry<'m>, String>, Error> {
+        let (service, max) = (&self.client.service, self.message_bytes_max);
+        let mut entry = outbound::entry(message, service, &self.how, None);
+        if let Some(bucket) =
+            service.bucket.as_ref().filter(|_| entry.as_ref().is_ok_and(|entry| entry.bytes > max))
+        {
+            let key = format!("{:032x}", message.retry_id);
+            let pointer = json!([POINTER_CLASS, { "s3BucketName": bucket.name, "s3Key": key }]);
+            entry = outbound::entry(message, service, &self.how, Some(pointer.to_string()));
+            let text = outbound::text_of(&message.body).0.into_owned();
+            self.client.s3(Method::PUT, bucket, &key, text.into()).await?;
+        }
+        Ok(entry.and_then(|entry| match entry.bytes {
+            bytes if bytes <= max => Ok(entry),
+            bytes => Err(format!("it has {bytes} bytes with its attributes, and the limit is {max}; larger bodies need a bucket")),
+        }))
+    }
+
+    async fn request(&self, entries: &[Entry<'_>]) -> Result<BatchResult, Error> {
+        let Service { is_sns, resource, .. } = &self.client.service;
+        if *is_sns {
+            BatchResult::of_sns(&self.client.sns(Form::publish_batch(resource, entries)).await?)
+        } else {
+            self.client.sqs_batch("SendMessageBatch", entries).await
+        }
+    }
+
+    async fn send_batch(&self, batch: &[Message], verdicts: &mut [Verdict]) -> Result<(), Failure> {
+        let (mut entries, mut places) = (Vec::new(), Vec::new());
+        let mut room = self.message_bytes_max.max(BATCH_BYTES_MIN);
+        for (at, message) in batch.iter().enumerate() {
+            match self.entry(message).await.map_err(|error| error.failure.at("S3"))? {
+                Ok(entry) if entry.bytes > room => break,
+                Ok(entry) => {
+                    room -= entry.bytes;
+                    entries.push(entry);
+                    places.push(at);
+                }
+                Err(reason) => verdicts[at] = Verdict::Rejected(reason),
+            }
+        }
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let results = match self.request(&entries).await {
+            Ok(results) => results,
+            Err(error) => {
+                if error.is_in_doubt || error.blames_message() {
+                    places.iter().for_each(|at| verdicts[*at] = Verdict::InDoubt);
+                }
+                if !error.blames_message() {
+                    return Err(error.failure);
+                }
+                Verdict::blame(verdicts, &error.failure);
+                return Ok(());
+            }
+        };
+        let (mut result, mut figures) = (Ok(()), self.client.cx.meter.lock());
+        for (entry, at) in entries.iter().zip(places) {
+            verdicts[at] = match results.of(&entry.id) {
+                Ok(()) => {
+                    figures.counts.trimmed += u64::from(entry.is_trimmed);
+                    Verdict::Accepted
+                }
+                Err(error) if error.is_in_doubt => {
+                    result = Err(error.failure);
+                    Verdict::InDoubt
+                }
+                Err(error) if error.is_final() => Verdict::Rejected(error.failure.text.to_string()),
+                Err(error) => Verdict::Retry(error.failure),
+            };
+        }
+        result
+    }
+}
+
+impl Destination for AwsDestination {
+    fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
+        Box::pin(self.send_batch(batch, verdicts))
+    }
+
+    fn share(&self) -> Option<Box<dyn Destination>> {
+        Some(Box::new(self.clone()))
+    }
+}

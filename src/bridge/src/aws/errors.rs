@@ -1,0 +1,160 @@
+//! AWS's errors, in the classes that decide what a bridge does next.
+
+use hyper::StatusCode;
+use serde::Deserialize;
+
+use crate::end::Failure;
+use crate::meter::State;
+
+/// Codes that ask for fewer requests, beside all with `Throttl` in them.
+const SLOW_DOWN: [&str; 4] =
+    ["OverLimit", "SlowDown", "RequestLimitExceeded", "TooManyRequestsException"];
+
+/// Codes that pass by themselves, although they blame the sender.
+const PASSING: [&str; 3] = ["RequestTimeout", "RequestTimeoutException", "PriorRequestNotComplete"];
+
+/// Codes that blame a message.
+const BAD_MESSAGE: [&str; 7] = [
+    "BatchRequestTooLong",
+    "InvalidMessageContents",
+    "InvalidParameter",
+    "InvalidParameterValue",
+    "InvalidParameterValueException",
+    "ParameterValueInvalid",
+    "EntityTooLarge",
+];
+
+/// Why a request, or an entry of a batch, has failed.
+#[derive(Debug)]
+pub(crate) struct Error {
+    /// AWS's code without its namespace; empty if there was no answer.
+    pub(super) code: String,
+    pub(super) failure: Failure,
+    /// Whether the request may have been carried out.
+    pub(super) is_in_doubt: bool,
+}
+
+/// An error's body: JSON from SQS, XML from S3, and from SNS the same within `<Error>`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Details {
+    #[serde(alias = "__type")]
+    code: String,
+    #[serde(alias = "message")]
+    message: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Wrapped {
+    error: Details,
+}
+
+impl Error {
+    pub(super) fn new(code: &str, message: &str, is_senders_fault: bool) -> Error {
+        let code =
+            code.rsplit('#').next().unwrap_or(code).trim_start_matches("AWS.SimpleQueueService.");
+        let state = if code.contains("Throttl") || SLOW_DOWN.contains(&code) {
+            State::Throttled
+        } else if is_senders_fault && !PASSING.contains(&code) {
+            State::Refused
+        } else {
+            State::Retrying
+        };
+        let failure = Failure::new(
+            state,
+            if message.is_empty() { code.to_owned() } else { format!("{code}: {message}") },
+        );
+        Error { code: code.to_owned(), failure, is_in_doubt: false }
+    }
+
+    /// The error in a response. A body that is not one of AWS's is not shown.
+    pub(crate) fn of_response(status: StatusCode, body: &[u8]) -> Error {
+        let details: Details = (serde_json::from_slice(body).ok())
+            .or_else(|| quick_xml::de::from_reader(body).ok().map(|all: Wrapped| all.error))
+            .or_else(|| quick_xml::de::from_reader(body).ok())
+            .unwrap_or_default();
+        let code = if details.code.is_empty() { format!("HTTP {status}") } else { details.code };
+        let mut error = Error::new(
+            &code,
+            &details.message,
+            !status.is_server_error() && status != StatusCode::REQUEST_TIMEOUT,
+        );
+        match status {
+            StatusCode::TOO_MANY_REQUESTS => error.failure.state = State::Throttled,
+            StatusCode::PAYLOAD_TOO_LARGE => error.code = "EntityTooLarge".to_owned(),
+            _ => {}
+        }
+        Error { is_in_doubt: error.failure.state == State::Retrying, ..error }
+    }
+
+    /// A successful response that cannot be read.
+    pub(super) fn unreadable() -> Error {
+        Error {
+            is_in_doubt: true,
+            ..Error::new("the response is not one of SQS or SNS", "", false)
+        }
+    }
+
+    /// Whether a request was refused because of one of its messages.
+    pub(super) fn blames_message(&self) -> bool {
+        BAD_MESSAGE.contains(&self.code.as_str())
+    }
+
+    /// Whether the credentials are valid and lack a permission.
+    pub(super) fn is_denial(&self) -> bool {
+        self.code.starts_with("AccessDenied") || self.code == "AuthorizationError"
+    }
+
+    /// Whether an entry that failed with this will never succeed. Permissions and keys can be mended.
+    pub(super) fn is_final(&self) -> bool {
+        self.failure.state == State::Refused
+            && !self.is_denial()
+            && !self.code.to_ascii_lowercase().starts_with("kms")
+    }
+}
+
+impl From<isthmus_outbound::Error> for Error {
+    fn from(error: isthmus_outbound::Error) -> Error {
+        use isthmus_outbound::Error::{Broken, TimedOut};
+        Error {
+            code: String::new(),
+            is_in_doubt: matches!(error, Broken(_) | TimedOut(_)),
+            failure: error.into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn responses_fall_into_their_classes() {
+        let json = |code| format!(r#"{{"__type":"com.amazonaws.sqs#{code}","message":"m"}}"#);
+        let xml =
+            |code| format!("<ErrorResponse><Error><Code>{code}</Code></Error></ErrorResponse>");
+        for (status, body, state, blames_message) in [
+            (400, json("ThrottlingException"), State::Throttled, false),
+            (403, json("OverLimit"), State::Throttled, false),
+            (400, xml("KMSThrottling"), State::Throttled, false),
+            (429, String::new(), State::Throttled, false),
+            (503, "<Error><Code>SlowDown</Code></Error>".to_owned(), State::Throttled, false),
+            (502, "<html>".to_owned(), State::Retrying, false),
+            (400, json("QueueDoesNotExist"), State::Refused, false),
+            (400, json("KmsDisabled"), State::Refused, false),
+            (400, json("BatchRequestTooLong"), State::Refused, true),
+            (400, xml("ParameterValueInvalid"), State::Refused, true),
+        ] {
+            let error = Error::of_response(status.try_into().expect("a status"), body.as_bytes());
+            assert_eq!(
+                (error.failure.state, error.blames_message()),
+                (state, blames_message),
+                "{body}"
+            );
+            assert_eq!(error.is_in_doubt, status == 502u16, "{body}");
+        }
+        assert!(Error::new("InvalidMessageContents", "", true).is_final());
+        assert!(!Error::new("KMS.DisabledException", "", true).is_final());
+    }
+}

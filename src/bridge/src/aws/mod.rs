@@ -1,0 +1,19 @@
+//! Ends at SQS and SNS. Bodies that are too large for them go through S3.
+
+mod client;
+pub(crate) mod destination;
+pub(crate) mod errors;
+pub(crate) mod inbound;
+pub(crate) mod outbound;
+pub(crate) mod shapes;
+pub(crate) mod source;
+
+/// The attribute with which AWS's extended clients mark a body that points to S3. Its value is the
+/// size of the real body.
+const PAYLOAD_SIZE: &str = "ExtendedPayloadSize";
+
+/// The attribute that says that the real body is empty, which SQS and SNS do not allow.
+const EMPTY_BODY: &str = "Isthmus.EmptyBody";
+
+/// The attribute in which the SQS JMS library has the type of the body: `text`, or `byte` for base64.
+const JMS_TYPE: &str = "JMS_SQSMessageType";

@@ -1,0 +1,387 @@
+//! Receives from an SQS queue by long polls, keeps its messages invisible, and deletes them in
+//! batches. An idle bridge has one poll under way; full responses add more.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use hyper::Method;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until};
+
+use super::client::Client;
+use super::errors::Error;
+use super::inbound::Inbound;
+use super::shapes::{BatchResult, QueueResponse};
+use crate::backoff::Backoff;
+use crate::context::Context;
+use crate::definition::{Receiving, Service};
+use crate::end::{Failure, Received, Source, Work};
+use crate::message::{Id, Receipt, Unread};
+use crate::meter::{Part, State};
+
+const BATCH_MAX: usize = 10;
+
+/// Polls under way. Each may bring ten messages of 1 MiB, or ten objects from S3.
+const POLLS_MAX: usize = 16;
+const POLLS_WITH_BUCKET_MAX: usize = 2;
+
+/// Other requests under way.
+const CALLS_MAX: usize = 32;
+
+/// The backlog is asked for this often, unless the queue is known to be empty. Each look is billed.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(15);
+const BACKLOG: &str = "ApproximateNumberOfMessages";
+
+/// Messages that are remembered because their deletion was refused.
+const UNDELETED_MAX: usize = 10_000;
+
+/// A message that is received and not yet deleted.
+struct Lease {
+    handle: String,
+    /// When to extend its visibility timeout; `None` while that is under way, or was refused.
+    extend_at: Option<Instant>,
+}
+
+enum Done {
+    /// With the number of messages that were asked for.
+    Polled(usize, Result<Vec<Inbound>, Error>),
+    Deleted(Vec<Id>, Result<BatchResult, Error>),
+    Extended(Vec<Id>, Result<BatchResult, Error>),
+    Counted(Option<u64>),
+}
+
+struct SqsSource {
+    client: Arc<Client>,
+    how: Receiving,
+    polls: FuturesUnordered<BoxFuture<'static, Done>>,
+    calls: FuturesUnordered<BoxFuture<'static, Done>>,
+    polls_wanted: usize,
+    /// Messages that the polls under way may bring.
+    asked: usize,
+    unread: Unread,
+    last_tag: u64,
+    leases: HashMap<Id, Lease>,
+    deletions: VecDeque<Id>,
+    /// Forwarded messages whose receipt handles had expired. They are deleted when they come again.
+    undeleted: VecDeque<Id>,
+    confirmed: Vec<Id>,
+    backlog: Option<u64>,
+    counted_at: Instant,
+    is_empty: bool,
+    backoff: Backoff,
+    resume_at: Instant,
+}
+
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    service: &Service,
+    how: &Receiving,
+) -> Result<Box<dyn Source>, Failure> {
+    let client = Client::new(cx, service)?;
+    let backlog = client.attribute(BACKLOG).await?;
+    Ok(Box::new(SqsSource {
+        client,
+        how: *how,
+        polls: FuturesUnordered::new(),
+        calls: FuturesUnordered::new(),
+        polls_wanted: 1,
+        asked: 0,
+        unread: Unread::default(),
+        last_tag: 0,
+        leases: HashMap::new(),
+        deletions: VecDeque::new(),
+        undeleted: VecDeque::new(),
+        confirmed: Vec::new(),
+        backlog,
+        counted_at: Instant::now(),
+        is_empty: false,
+        backoff: Backoff::default(),
+        resume_at: Instant::now(),
+    }))
+}
+
+async fn poll(client: &Client, how: Receiving, max: usize) -> Result<Vec<Inbound>, Error> {
+    let url = &client.service.resource;
+    let request = json!({
+        "QueueUrl": url,
+        "MaxNumberOfMessages": max,
+        "WaitTimeSeconds": how.wait_s,
+        "VisibilityTimeout": how.visibility_s,
+        "AttributeNames": ["All"],
+        "MessageAttributeNames": ["All"],
+    });
+    let response: QueueResponse =
+        client.sqs("ReceiveMessage", &request, Duration::from_secs(how.wait_s)).await?;
+    let (queue, mut all) = (url.rsplit('/').next().unwrap_or_default(), Vec::new());
+    for received in response.messages.unwrap_or_default().into_iter().take(max) {
+        let mut inbound = Inbound::new(received, queue, how.unwraps_sns);
+        fetch_payload(client, &mut inbound).await?;
+        inbound.decode();
+        all.push(inbound);
+    }
+    Ok(all)
+}
+
+/// Follows a pointer into the bridge's own bucket. Other pointers stay as they are: a sender must not
+/// be able to read whatever the bridge's credentials can.
+async fn fetch_payload(client: &Client, inbound: &mut Inbound) -> Result<(), Error> {
+    let (Some(bucket), Some(pointer)) = (&client.service.bucket, inbound.pointer()) else {
+        return Ok(());
+    };
+    let key = pointer.s3_key;
+    if pointer.s3_bucket_name != bucket.name
+        || key.len() > 1024
+        || key.split('/').any(|part| matches!(part, "" | "." | ".."))
+    {
+        return Ok(());
+    }
+    let problem = match client.s3(Method::GET, bucket, &key, Bytes::new()).await {
+        Ok(payload) if payload.len() as u64 <= client.cx.shared.message_bytes_max => {
+            inbound.set_payload(payload);
+            return Ok(());
+        }
+        Ok(_) => "is larger than limits.message_bytes_max",
+        Err(error) if error.code == "NoSuchKey" => "does not exist",
+        Err(error) => return Err(error),
+    };
+    inbound.message.rejection = Some(format!("its body in S3 {problem}"));
+    Ok(())
+}
+
+impl SqsSource {
+    fn half_time(&self) -> Instant {
+        Instant::now() + Duration::from_secs(self.how.visibility_s) / 2
+    }
+
+    /// A request that deletes messages, or sets their visibility timeout.
+    fn change(&self, ids: Vec<Id>, visibility_s: Option<u64>) -> BoxFuture<'static, Done> {
+        let entry = |(at, id): (usize, &Id)| {
+            let handle = self.leases.get(id).map(|lease| &lease.handle);
+            match visibility_s {
+                Some(s) => {
+                    json!({ "Id": at.to_string(), "ReceiptHandle": handle, "VisibilityTimeout": s })
+                }
+                None => json!({ "Id": at.to_string(), "ReceiptHandle": handle }),
+            }
+        };
+        let entries: Vec<Value> = ids.iter().enumerate().map(entry).collect();
+        let client = Arc::clone(&self.client);
+        Box::pin(async move {
+            match visibility_s {
+                Some(_) => Done::Extended(
+                    ids,
+                    client.sqs_batch("ChangeMessageVisibilityBatch", &entries).await,
+                ),
+                None => Done::Deleted(ids, client.sqs_batch("DeleteMessageBatch", &entries).await),
+            }
+        })
+    }
+
+    fn start_deletions(&mut self) {
+        while !self.deletions.is_empty() && self.calls.len() < CALLS_MAX {
+            let ids = self.deletions.drain(..self.deletions.len().min(BATCH_MAX)).collect();
+            self.calls.push(self.change(ids, None));
+        }
+    }
+
+    fn start_polls(&mut self, room: usize) {
+        // Nothing more is received while deletions lag behind.
+        while self.polls.len() < self.polls_wanted && self.deletions.is_empty() {
+            let max = room.saturating_sub(self.asked).min(BATCH_MAX);
+            if max == 0 || max < BATCH_MAX && !self.polls.is_empty() {
+                return;
+            }
+            let (client, how) = (Arc::clone(&self.client), self.how);
+            self.polls
+                .push(Box::pin(async move { Done::Polled(max, poll(&client, how, max).await) }));
+            self.asked += max;
+        }
+    }
+
+    fn finish(&mut self, done: Done) -> Result<(), Failure> {
+        match done {
+            Done::Counted(backlog) => self.backlog = backlog.or(self.backlog),
+            Done::Polled(asked, result) => {
+                self.asked -= asked;
+                self.take(result.map_err(|error| error.failure)?);
+            }
+            Done::Deleted(ids, Ok(results)) => self.finish_deletions(ids, &results)?,
+            Done::Deleted(ids, Err(error)) => {
+                self.deletions.extend(ids);
+                return Err(error.failure);
+            }
+            Done::Extended(ids, results) => {
+                for (at, id) in ids.iter().enumerate() {
+                    let extend_at = match results.as_ref().map(|all| all.of(&at.to_string())) {
+                        Ok(Ok(())) => Some(self.half_time()),
+                        Ok(Err(error)) if error.is_final() => None,
+                        _ => Some(Instant::now()),
+                    };
+                    self.leases.entry(*id).and_modify(|lease| lease.extend_at = extend_at);
+                }
+                results.map_err(|error| error.failure)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, received: Vec<Inbound>) {
+        let max =
+            if self.client.service.bucket.is_some() { POLLS_WITH_BUCKET_MAX } else { POLLS_MAX };
+        let wanted =
+            if received.len() == BATCH_MAX { self.polls_wanted + 1 } else { self.polls_wanted - 1 };
+        (self.polls_wanted, self.is_empty) =
+            (wanted.clamp(1, max), received.is_empty() && self.leases.is_empty());
+        self.backlog = self.backlog.map(|count| {
+            if self.is_empty { 0 } else { count.saturating_sub(received.len() as u64) }
+        });
+        for Inbound { mut message, handle, .. } in received {
+            let id = message.receipt.id.unwrap_or_default();
+            // If its visibility has run out meanwhile, only the handle is new.
+            if self.leases.insert(id, Lease { handle, extend_at: Some(self.half_time()) }).is_some()
+            {
+                continue;
+            }
+            if message.redelivered
+                && let Some(at) = self.undeleted.iter().position(|known| *known == id)
+            {
+                self.deletions.extend(self.undeleted.remove(at));
+                continue;
+            }
+            self.last_tag += 1;
+            message.receipt.tag = self.last_tag;
+            self.unread.push(message);
+        }
+    }
+
+    fn finish_deletions(&mut self, ids: Vec<Id>, results: &BatchResult) -> Result<(), Failure> {
+        let mut result = Ok(());
+        for (at, id) in ids.into_iter().enumerate() {
+            match results.of(&at.to_string()) {
+                Ok(()) => self.confirmed.push(id),
+                Err(error) if error.is_final() => self.undeleted.push_back(id),
+                Err(error) => {
+                    self.deletions.push_back(id);
+                    result = Err(error.failure);
+                    continue;
+                }
+            }
+            self.leases.remove(&id);
+        }
+        self.confirmed
+            .extend(self.undeleted.drain(..self.undeleted.len().saturating_sub(UNDELETED_MAX)));
+        result
+    }
+
+    /// Failed requests are tried again here, because the leases would not survive a new source.
+    fn pace(&mut self, result: Result<(), Failure>) -> Result<(), Failure> {
+        let (meter, now) = (&self.client.cx.meter, Instant::now());
+        match result {
+            // A new source reads its secrets again.
+            Err(failure)
+                if failure.state == State::Refused
+                    && (self.leases.is_empty() || self.backoff.failures > 5) =>
+            {
+                return Err(failure);
+            }
+            _ if now < self.resume_at => {}
+            Err(failure) => {
+                let pause = self.backoff.pause(&failure, None);
+                (self.resume_at, self.polls_wanted) = (now + pause, self.polls_wanted.div_ceil(2));
+                meter.fail(Part::Source, &failure, pause);
+            }
+            Ok(()) => {
+                self.backoff.failures = 0;
+                meter.recover(Part::Source);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Source for SqsSource {
+    /// Polls begin when there is room.
+    fn start(&mut self) -> Work<'_> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn next(&mut self, room: usize) -> Work<'_, Received> {
+        Box::pin(async move {
+            loop {
+                if !self.confirmed.is_empty() {
+                    return Ok(Received::Confirmed(std::mem::take(&mut self.confirmed)));
+                }
+                if let Some(messages) = self.unread.take(room) {
+                    return Ok(Received::Messages(messages));
+                }
+                let is_paused = Instant::now() < self.resume_at;
+                if !is_paused {
+                    self.start_deletions();
+                    // Messages whose deletion keeps failing count against the window.
+                    let window = 2 * usize::from(self.client.cx.definition.prefetch);
+                    self.start_polls(room.min(window.saturating_sub(self.leases.len())));
+                }
+                let done = tokio::select! {
+                    Some(done) = self.polls.next() => done,
+                    Some(done) = self.calls.next() => done,
+                    () = sleep_until(self.resume_at), if is_paused => continue,
+                    else => std::future::pending().await,
+                };
+                let is_upkeep = matches!(done, Done::Counted(_) | Done::Extended(_, Ok(_)));
+                let result = self.finish(done);
+                if !is_upkeep {
+                    self.pace(result)?;
+                }
+            }
+        })
+    }
+
+    fn accept(&mut self, receipts: &[Receipt]) {
+        self.deletions.extend(receipts.iter().filter_map(|receipt| receipt.id));
+    }
+
+    fn tick(&mut self) -> Work<'_, Option<u64>> {
+        let now = Instant::now();
+        // What is due before the next tick goes now.
+        let soon = now + Duration::from_secs(1);
+        let due = self
+            .leases
+            .iter_mut()
+            .filter_map(|(id, lease)| lease.extend_at.take_if(|at| *at <= soon).map(|_| *id));
+        let calls = (4 * CALLS_MAX).saturating_sub(self.calls.len());
+        for ids in due.take(calls * BATCH_MAX).collect::<Vec<_>>().chunks(BATCH_MAX) {
+            self.calls.push(self.change(ids.to_vec(), Some(self.how.visibility_s)));
+        }
+        let is_known = self.is_empty && !self.polls.is_empty();
+        if self.backlog.is_some() && !is_known && now >= self.counted_at + BACKLOG_INTERVAL {
+            let client = Arc::clone(&self.client);
+            self.calls.push(Box::pin(async move {
+                Done::Counted(client.attribute(BACKLOG).await.ok().flatten())
+            }));
+            self.counted_at = now;
+        }
+        Box::pin(std::future::ready(Ok(self.backlog)))
+    }
+
+    fn close(mut self: Box<Self>) -> Work<'static> {
+        Box::pin(async move {
+            self.polls.clear();
+            self.start_deletions();
+            while let Some(done) = self.calls.next().await {
+                self.finish(done)?;
+                self.start_deletions();
+            }
+            let held: Vec<Id> = self.leases.keys().copied().collect();
+            for some in held.chunks(CALLS_MAX * BATCH_MAX) {
+                let releases: Vec<_> =
+                    some.chunks(BATCH_MAX).map(|ids| self.change(ids.to_vec(), Some(0))).collect();
+                join_all(releases).await;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,45 @@
+//! Pauses between tries.
+
+use std::time::Duration;
+
+use crate::end::Failure;
+use crate::meter::State;
+
+const FIRST: Duration = Duration::from_millis(50);
+
+/// Refusals last until somebody acts, and repeated failed logins may lock an account.
+const FIRST_AFTER_REFUSAL: Duration = Duration::from_secs(1);
+
+const LONGEST: Duration = Duration::from_secs(30);
+
+/// Exponential back-off with jitter.
+#[derive(Debug, Default)]
+pub(crate) struct Backoff {
+    /// Failures since the last success.
+    pub(crate) failures: u32,
+}
+
+impl Backoff {
+    /// The pause after `failure`: between half and all of a span that doubles from `first` on.
+    pub(crate) fn pause(&mut self, failure: &Failure, first: Option<Duration>) -> Duration {
+        let usual = if failure.state == State::Refused { FIRST_AFTER_REFUSAL } else { FIRST };
+        let first = first.unwrap_or(usual);
+        let span = first.saturating_mul(1 << self.failures.min(16)).min(LONGEST.max(first));
+        self.failures = self.failures.saturating_add(1);
+        span.mul_f64(rand::random_range(0.5..=1.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_the_longest_and_differ() {
+        let mut backoff = Backoff::default();
+        let pauses: Vec<_> = (0..100).map(|_| backoff.pause(&Failure::passing(""), None)).collect();
+        assert!(pauses[0] <= FIRST && pauses[4] >= FIRST * 8);
+        assert!(pauses[10..].iter().all(|pause| (LONGEST / 2..=LONGEST).contains(pause)));
+        assert!(pauses[11..].iter().any(|pause| *pause != pauses[10]));
+    }
+}

@@ -1,0 +1,273 @@
+//! What the configuration says about bridges.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use isthmus_model::{Table, Value};
+use isthmus_outbound::aws::CredentialSource;
+use serde::Deserialize;
+
+use crate::context::Trust;
+use crate::definition::{Credentials, Definition, Input, Output, Password, Service, Spelling, Uri};
+use crate::message::matches_any;
+
+/// See the module's documentation.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Config {
+    /// `[[bridges]]`
+    pub bridges: Vec<Configured>,
+    /// `[secrets.NAME]`
+    pub secrets: BTreeMap<String, Secret>,
+    /// `[[bridge_grants]]`
+    pub grants: Vec<AwsGrant>,
+}
+
+/// A password that definitions name as `${secret.NAME}`. It has one of `value`, `file` and `env`.
+#[derive(Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Secret {
+    value: Option<String>,
+    file: Option<PathBuf>,
+    env: Option<String>,
+    /// The servers that it may be used with.
+    hosts: Vec<String>,
+    /// The virtual hosts whose bridges may use it.
+    vhosts: Vec<String>,
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secret").field("hosts", &self.hosts).finish_non_exhaustive()
+    }
+}
+
+impl Secret {
+    /// Read at each connection, so that a file can be replaced while the broker runs.
+    fn read(&self) -> Result<String, String> {
+        match (&self.value, &self.file, &self.env) {
+            (Some(value), None, None) => Ok(value.clone()),
+            (None, Some(path), None) => std::fs::read_to_string(path)
+                .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
+                .map_err(|error| format!("cannot read {}: {error}", path.display())),
+            (None, None, Some(name)) => {
+                std::env::var(name).map_err(|_| format!("{name} is not set in the environment"))
+            }
+            _ => Err("set exactly one of value, file and env".to_owned()),
+        }
+    }
+}
+
+/// Lets bridges that are defined through the API use the machine's AWS credentials.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AwsGrant {
+    vhosts: Vec<String>,
+    /// Which credentials; `default` if not set.
+    credentials: Option<String>,
+    /// Queue URLs, topic ARNs and `s3://BUCKET`. Each may end in `*`.
+    resources: Vec<String>,
+    /// Endpoints that such a bridge may set.
+    #[serde(default)]
+    endpoints: Vec<String>,
+}
+
+impl AwsGrant {
+    fn source(&self) -> Result<CredentialSource, String> {
+        self.credentials.as_deref().unwrap_or("default").parse()
+    }
+
+    fn allows(&self, vhost: &str, source: &CredentialSource, service: &Service) -> bool {
+        let bucket = service.bucket.as_ref().map(|bucket| format!("s3://{}", bucket.name));
+        matches_any(&self.vhosts, vhost)
+            && self.source().as_ref() == Ok(source)
+            && bucket
+                .iter()
+                .chain([&service.resource])
+                .all(|name| matches_any(&self.resources, name))
+            && service.set_endpoints.iter().all(|uri| self.endpoints.iter().any(|at| uri.is_at(at)))
+    }
+}
+
+/// A bridge of the configuration file.
+#[derive(Clone, PartialEq)]
+pub struct Configured {
+    pub(crate) vhost: String,
+    pub(crate) name: String,
+    /// As a `shovel` parameter has it.
+    pub(crate) value: Value,
+}
+
+impl fmt::Debug for Configured {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Configured").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl Configured {
+    /// Takes a table of `[[bridges]]`. [`Config::check`] checks its keys.
+    ///
+    /// # Errors
+    /// If it has no name.
+    pub fn new(table: &Table) -> Result<Configured, String> {
+        let name = table.get("name").and_then(Value::as_str).ok_or("each bridge needs a name")?;
+        let vhost =
+            table.get("vhost").map_or(Some("/"), Value::as_str).ok_or("vhost must be a string")?;
+        let mut keys = Table::default();
+        flatten(table, "", &mut keys);
+        Ok(Configured { vhost: vhost.to_owned(), name: name.to_owned(), value: Value::Map(keys) })
+    }
+}
+
+/// Spells the keys of the file as those of the parameter. It goes two tables deep at most.
+fn flatten(table: &Table, prefix: &str, out: &mut Table) {
+    for (key, value) in &table.0 {
+        let mut add = |key: &str, value: Value| out.0.push((format!("{prefix}{key}"), value));
+        match (prefix, key.as_str(), value) {
+            ("", "name" | "vhost", _) => {}
+            ("", "from", Value::Map(end)) => flatten(end, "src-", out),
+            ("", "to", Value::Map(end)) => flatten(end, "dest-", out),
+            ("" | "src-" | "dest-", "aws", Value::Map(aws)) => {
+                flatten(aws, &format!("{prefix}aws-"), out)
+            }
+            ("src-" | "dest-", "amqp" | "amqp10" | "mqtt" | "sqs" | "sns", _) => {
+                add(
+                    "protocol",
+                    Value::String(if key == "amqp" { "amqp091" } else { key }.to_owned()),
+                );
+                add("uri", value.clone());
+            }
+            ("src-" | "dest-", "key", _) => add("exchange-key", value.clone()),
+            _ => add(&key.replace('_', "-"), value.clone()),
+        }
+    }
+}
+
+impl Config {
+    /// Every problem, with the key of the configuration that has it.
+    pub fn check(&self) -> Vec<(&'static str, String)> {
+        let mut problems = Vec::new();
+        for (name, Secret { value, file, env, .. }) in &self.secrets {
+            if [value.is_some(), file.is_some(), env.is_some()].iter().filter(|set| **set).count()
+                != 1
+            {
+                problems
+                    .push(("secrets", format!("{name}: set exactly one of value, file and env")));
+            }
+        }
+        for problem in self.grants.iter().filter_map(|grant| grant.source().err()) {
+            problems.push(("bridge_grants", format!("credentials: {problem}")));
+        }
+        let mut earlier = Vec::new();
+        for (at, Configured { vhost, name, value }) in self.bridges.iter().enumerate() {
+            let checked =
+                Definition::read(vhost, name, value, Spelling::File).and_then(|definition| {
+                    if self.bridges[..at]
+                        .iter()
+                        .any(|other| other.name == *name && other.vhost == *vhost)
+                    {
+                        return Err("is defined twice".to_owned());
+                    }
+                    self.allow(vhost, Trust::File, &definition)?;
+                    definition.check_loop(&earlier)?;
+                    earlier.push(definition);
+                    Ok(())
+                });
+            problems.extend(checked.err().map(|problem| ("bridges", format!("{name}: {problem}"))));
+        }
+        problems
+    }
+
+    /// Checks that a bridge of `vhost` may use the secrets, credentials and files that it names.
+    pub(crate) fn allow(
+        &self,
+        vhost: &str,
+        trust: Trust,
+        definition: &Definition,
+    ) -> Result<(), String> {
+        let mut names_files = false;
+        for uri in definition.uris() {
+            self.allow_password(vhost, uri.password.as_ref(), uri)?;
+            names_files |=
+                ["cacertfile", "certfile", "keyfile"].iter().any(|name| uri.option(name).is_some());
+        }
+        if let Input::Sqs(service, _) = &definition.input {
+            self.allow_service(vhost, trust, service)?;
+            names_files |= service.ca_file.is_some();
+        }
+        if let Output::Aws(service, _) = &definition.output {
+            self.allow_service(vhost, trust, service)?;
+            names_files |= service.ca_file.is_some();
+        }
+        if names_files && trust == Trust::Policymaker {
+            return Err(
+                "only administrators may name certificate files of the broker's machine".to_owned()
+            );
+        }
+        Ok(())
+    }
+
+    fn allow_service(&self, vhost: &str, trust: Trust, service: &Service) -> Result<(), String> {
+        match &service.credentials {
+            Credentials::Key { secret, token, .. } => service.servers().try_for_each(|server| {
+                self.allow_password(vhost, Some(secret), server)?;
+                self.allow_password(vhost, token.as_ref(), server)
+            }),
+            Credentials::Machine(source) => {
+                if trust == Trust::File
+                    || self.grants.iter().any(|grant| grant.allows(vhost, source, service))
+                {
+                    return Ok(());
+                }
+                Err(format!(
+                    "bridges of vhost '{vhost}' may not use the machine's AWS credentials \
+                     '{source:?}' for {}; give the bridge an access key, or allow its resources \
+                     and endpoints in [[bridge_grants]]",
+                    service.resource
+                ))
+            }
+        }
+    }
+
+    fn allow_password(
+        &self,
+        vhost: &str,
+        password: Option<&Password>,
+        server: &Uri,
+    ) -> Result<(), String> {
+        match password {
+            Some(Password::Secret(name)) => self.secret(vhost, name, server).map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// The error is the same whether the secret is missing or bound elsewhere.
+    fn secret(&self, vhost: &str, name: &str, server: &Uri) -> Result<&Secret, String> {
+        let is_bound = |secret: &&Secret| {
+            matches_any(&secret.vhosts, vhost) && secret.hosts.iter().any(|host| server.is_at(host))
+        };
+        self.secrets.get(name).filter(is_bound).ok_or_else(|| {
+            format!(
+                "there is no secret '{name}' for vhost '{vhost}' and {}; see hosts and vhosts of \
+                 [secrets.{name}] in the configuration",
+                server.origin()
+            )
+        })
+    }
+
+    /// The text of a password that a bridge of `vhost` uses with `server`.
+    pub(crate) fn reveal(
+        &self,
+        vhost: &str,
+        password: &Password,
+        server: &Uri,
+    ) -> Result<String, String> {
+        match password {
+            Password::Written(text) => Ok(text.clone()),
+            Password::Secret(name) => self
+                .secret(vhost, name, server)?
+                .read()
+                .map_err(|problem| format!("secret '{name}': {problem}")),
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The keys of ends at SQS and SNS.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use isthmus_outbound::aws::CredentialSource;
+
+use super::keys::Keys;
+use super::uri::{HTTP, is_plain};
+use super::{Password, Template, Uri};
+
+/// A queue or a topic, and how it is reached.
+#[derive(Clone)]
+pub(crate) struct Service {
+    pub(crate) is_sns: bool,
+    /// The queue's URL, or the topic's ARN.
+    pub(crate) resource: String,
+    pub(crate) region: String,
+    pub(crate) endpoint: Uri,
+    /// The endpoints that the definition sets, instead of those that follow from the resource.
+    pub(crate) set_endpoints: Vec<Uri>,
+    pub(crate) credentials: Credentials,
+    pub(crate) bucket: Option<Bucket>,
+    pub(crate) ca_file: Option<String>,
+    /// The time allowed for a request, beside its long poll.
+    pub(crate) timeout: Duration,
+}
+
+/// What requests are signed with.
+#[derive(Clone)]
+pub(crate) enum Credentials {
+    /// A key that the definition brings.
+    Key { id: String, secret: Password, token: Option<Password> },
+    /// The machine's own.
+    Machine(CredentialSource),
+}
+
+/// The S3 bucket for bodies that are too large.
+#[derive(Clone)]
+pub(crate) struct Bucket {
+    pub(crate) name: String,
+    /// What the URLs of its objects begin with.
+    pub(crate) url: Uri,
+}
+
+/// How messages are received from SQS.
+#[derive(Clone, Copy)]
+pub(crate) struct Receiving {
+    pub(crate) visibility_s: u64,
+    pub(crate) wait_s: u64,
+    pub(crate) unwraps_sns: bool,
+}
+
+/// What happens to headers and properties that get no attribute of their own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overflow {
+    Pack,
+    Drop,
+    Refuse,
+}
+
+/// How messages are sent to SQS or SNS.
+#[derive(Clone)]
+pub(crate) struct Sending {
+    /// The headers that get attributes first; with [`Overflow::Drop`], the only ones.
+    pub(crate) attributes: Option<Vec<String>>,
+    pub(crate) overflow: Overflow,
+    /// Whether receivers use the SQS JMS library.
+    pub(crate) is_jms: bool,
+    pub(crate) deduplication_id: Option<Template>,
+    pub(crate) delay_s: Option<u64>,
+    pub(crate) message_bytes_max: Option<u64>,
+}
+
+impl Service {
+    pub(crate) fn is_fifo(&self) -> bool {
+        self.resource.ends_with(".fifo")
+    }
+
+    pub(super) fn read(keys: &Keys<'_>, end: &str, is_sns: bool) -> Result<Service, String> {
+        // `dest-aws-region` is for one end, `aws-region` for both.
+        let key = |name: &str| {
+            let (own, shared) = (format!("{end}-aws-{name}"), format!("aws-{name}"));
+            keys.get(&shared);
+            if keys.get(&own).is_some() { own } else { shared }
+        };
+        let uri_key = format!("{end}-uri");
+        let given = keys.texts(&uri_key)?.pop().unwrap_or_default();
+        let parsed = if is_sns { topic(&given) } else { queue(&given) };
+        let (url, own_region) = parsed.map_err(|problem| keys.error(&uri_key, problem))?;
+        let region = keys.text(&key("region"))?.map(str::to_owned).or(own_region);
+        let region = region.filter(|region| is_region(region));
+        let region = region
+            .ok_or_else(|| keys.error(&key("region"), "needs a region, such as eu-central-1"))?;
+        let http = |text: &str| Uri::parse_remote(text, HTTP);
+        let (endpoint, s3) =
+            (keys.parsed(&key("endpoint"), http)?, keys.parsed(&key("s3-endpoint"), http)?);
+        let store = s3.as_ref().or(endpoint.as_ref());
+        let service = Service {
+            is_sns,
+            resource: if is_sns { given } else { url.to_string() },
+            bucket: keys.parsed(&key("bucket"), |name| Bucket::new(name, &region, store))?,
+            set_endpoints: endpoint.iter().chain(&s3).cloned().collect(),
+            endpoint: endpoint.unwrap_or(url),
+            region,
+            credentials: Credentials::read(keys, &key)?,
+            ca_file: keys.text(&key("ca-file"))?.map(str::to_owned),
+            timeout: Duration::from_secs(keys.number(&key("timeout"), 1..=600)?.unwrap_or(10)),
+        };
+        if !keys.flag(&key("allow-http"))?
+            && let Some(plain) = service.servers().find(|uri| !uri.tls && !is_loopback(&uri.host))
+        {
+            let (origin, allow) = (plain.origin(), keys.spelt(&key("allow-http")));
+            return Err(format!("{origin} is not encrypted; use https, or set {allow} to true"));
+        }
+        Ok(service)
+    }
+
+    /// The servers that get signed requests.
+    pub(crate) fn servers(&self) -> impl Iterator<Item = &Uri> {
+        std::iter::once(&self.endpoint).chain(self.bucket.as_ref().map(|bucket| &bucket.url))
+    }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost"
+        || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// A region becomes part of host names, so it must be one label.
+fn is_region(text: &str) -> bool {
+    !text.is_empty() && is_plain(text) && !text.contains('.')
+}
+
+fn domain(region: &str) -> &'static str {
+    if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" }
+}
+
+/// A queue's URL, and the region in it.
+fn queue(url: &str) -> Result<(Uri, Option<String>), String> {
+    let is_name = |part: &str| is_plain(part) && !part.trim_matches('.').is_empty();
+    let uri = Uri::parse_remote(url, HTTP)
+        .ok()
+        .filter(|uri| uri.user.is_none() && uri.path.split('/').all(is_name));
+    let uri =
+        uri.ok_or("must be a queue URL, such as https://sqs.REGION.amazonaws.com/ACCOUNT/NAME")?;
+    let mut labels = uri.host.split('.').skip_while(|label| !matches!(*label, "sqs" | "sqs-fips"));
+    let region = labels.nth(1).filter(|label| label.contains('-')).map(str::to_owned);
+    Ok((uri, region))
+}
+
+/// The endpoint and the region of a topic's ARN.
+fn topic(arn: &str) -> Result<(Uri, Option<String>), String> {
+    match arn.split(':').collect::<Vec<_>>()[..] {
+        ["arn", _, "sns", region, _, name] if is_region(region) && is_plain(name) => {
+            let url = format!("https://sns.{region}.{}", domain(region));
+            Ok((Uri::parse(&url, HTTP)?, Some(region.to_owned())))
+        }
+        _ => Err("must be a topic ARN, such as arn:aws:sns:REGION:ACCOUNT:NAME".to_owned()),
+    }
+}
+
+impl Bucket {
+    fn new(name: &str, region: &str, endpoint: Option<&Uri>) -> Result<Bucket, String> {
+        if !is_plain(name) || name.starts_with('.') {
+            return Err("must be the name of an S3 bucket".to_owned());
+        }
+        let url = match endpoint {
+            Some(endpoint) => format!("{}/{name}", endpoint.origin()),
+            // S3's certificates do not cover names with dots.
+            None if name.contains('.') => format!("https://s3.{region}.{}/{name}", domain(region)),
+            None => format!("https://{name}.s3.{region}.{}", domain(region)),
+        };
+        Ok(Bucket { name: name.to_owned(), url: Uri::parse(&url, HTTP)? })
+    }
+}
+
+impl Credentials {
+    fn read(keys: &Keys<'_>, key: &dyn Fn(&str) -> String) -> Result<Credentials, String> {
+        let [source, id, secret] = ["credentials", "access-key-id", "secret-access-key"].map(key);
+        match (keys.text(&source)?, keys.text(&id)?, keys.parsed(&secret, Password::parse)?) {
+            (None | Some("static"), Some(id), Some(secret)) => {
+                let token = keys.parsed(&key("session-token"), Password::parse)?;
+                Ok(Credentials::Key { id: id.to_owned(), secret, token })
+            }
+            (name, None, None) if name != Some("static") => {
+                let source = keys.parsed(&source, str::parse)?;
+                Ok(Credentials::Machine(source.unwrap_or(CredentialSource::Default)))
+            }
+            _ => {
+                let [source, id, secret] = [source, id, secret].map(|key| keys.spelt(&key));
+                Err(format!(
+                    "set both {id} and {secret}, or name the machine's credentials in {source}"
+                ))
+            }
+        }
+    }
+}
+
+impl Receiving {
+    pub(super) fn read(keys: &Keys<'_>) -> Result<Receiving, String> {
+        Ok(Receiving {
+            visibility_s: keys.number("src-visibility-timeout", 2..=3_600)?.unwrap_or(30),
+            wait_s: keys.number("src-wait-time", 1..=20)?.unwrap_or(20),
+            unwraps_sns: keys.flag("src-unwrap-sns")?,
+        })
+    }
+}
+
+impl Sending {
+    pub(super) fn read(keys: &Keys<'_>, service: &Service) -> Result<Sending, String> {
+        let policies =
+            [("pack", Overflow::Pack), ("drop", Overflow::Drop), ("refuse", Overflow::Refuse)];
+        let sending = Sending {
+            attributes: keys
+                .get("dest-attributes")
+                .map(|_| keys.texts("dest-attributes"))
+                .transpose()?,
+            overflow: keys.word("dest-overflow", &policies)?.unwrap_or(Overflow::Pack),
+            is_jms: keys.flag("dest-jms")?,
+            deduplication_id: keys.parsed("dest-deduplication-id", Template::parse)?,
+            delay_s: keys.number("dest-delay", 0..=900)?,
+            message_bytes_max: keys.number("dest-message-bytes-max", 1024..=1 << 20)?,
+        };
+        if sending.delay_s.is_some() && (service.is_sns || service.is_fifo()) {
+            return Err(keys.error("dest-delay", "only standard queues can delay single messages"));
+        }
+        if sending.deduplication_id.is_some() && !service.is_fifo() {
+            return Err(
+                keys.error("dest-deduplication-id", "only FIFO queues and topics deduplicate")
+            );
+        }
+        Ok(sending)
+    }
+}

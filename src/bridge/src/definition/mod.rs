@@ -1,0 +1,196 @@
+//! What a bridge is to do: RabbitMQ's `shovel` parameter, with further protocols and keys.
+
+mod aws;
+mod keys;
+mod read;
+mod template;
+#[cfg(test)]
+mod tests;
+mod uri;
+
+use std::time::Duration;
+
+use isthmus_model::Table;
+use isthmus_mqtt::codec::Version;
+use isthmus_selector::Selector;
+
+pub(crate) use self::aws::{Bucket, Credentials, Overflow, Receiving, Sending, Service};
+pub(crate) use self::keys::Spelling;
+pub(crate) use self::template::Template;
+pub(crate) use self::uri::{Password, Uri};
+use crate::pump::Goal;
+
+/// A checked definition.
+pub(crate) struct Definition {
+    pub(crate) input: Input,
+    pub(crate) output: Output,
+    /// Unsettled messages at most.
+    pub(crate) prefetch: u16,
+    pub(crate) order: Order,
+    /// How long a batch that is not full waits for more messages.
+    pub(crate) linger: Duration,
+    pub(crate) selector: Option<Selector>,
+    /// Whether the source queue applies the selector and keeps the other messages.
+    pub(crate) leaves_unselected: bool,
+    pub(crate) changes: Changes,
+    /// The limit of loop detection; 0 switches it off.
+    pub(crate) hops: usize,
+    pub(crate) unroutable: Unroutable,
+    pub(crate) trusts_user_id: bool,
+    pub(crate) dead_letter_queue: Option<String>,
+    pub(crate) reconnect_delay: Option<Duration>,
+    pub(crate) delete_after: Goal,
+    pub(crate) lifetime: Option<Duration>,
+    /// The keys that say where it leads, without passwords.
+    pub(crate) shown: Vec<(String, String)>,
+}
+
+/// The source.
+pub(crate) enum Input {
+    Local(Place, Consuming),
+    Amqp091(Vec<Uri>, Consuming),
+    /// With topic filters.
+    Mqtt(MqttServer, Vec<String>),
+    Sqs(Box<Service>, Receiving),
+}
+
+/// The destination. [`Changes`] gives each message its address there.
+pub(crate) enum Output {
+    Local(Place, Option<Queue>),
+    Amqp091(Vec<Uri>, Option<Queue>),
+    Mqtt(MqttServer),
+    Aws(Box<Service>, Sending),
+}
+
+/// A virtual host of this broker.
+pub(crate) struct Place {
+    pub(crate) vhost: String,
+    /// Who acts there, if not the bridge's owner.
+    pub(crate) user: Option<String>,
+}
+
+/// A queue, which is declared if it is missing.
+#[derive(Clone)]
+pub(crate) struct Queue {
+    pub(crate) name: String,
+    pub(crate) arguments: Table,
+    /// Whether to wait for it instead.
+    pub(crate) is_predeclared: bool,
+}
+
+/// How a queue is consumed.
+#[derive(Clone)]
+pub(crate) struct Consuming {
+    pub(crate) queue: Queue,
+    /// Exchange and key, if the queue is the bridge's own.
+    pub(crate) binding: Option<(String, String)>,
+    pub(crate) tag: String,
+    pub(crate) arguments: Table,
+}
+
+/// An MQTT broker.
+pub(crate) struct MqttServer {
+    pub(crate) uris: Vec<Uri>,
+    pub(crate) version: Version,
+    pub(crate) client_id: Option<String>,
+}
+
+/// Which messages may be under way together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Any. Brokers get one batch at a time, so they still get all messages in order.
+    None,
+    /// One batch for each group.
+    Batch,
+    /// One message for each group, so that a batch which fails in part reorders nothing.
+    Strict,
+}
+
+/// What happens to a message that the destination routes to no queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unroutable {
+    Hold,
+    DeadLetter,
+    Drop,
+}
+
+/// What is changed in each message.
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub(crate) strip_prefix: String,
+    pub(crate) exchange: Option<Template>,
+    pub(crate) routing_key: Option<Template>,
+    pub(crate) group: Option<Template>,
+    pub(crate) removed_headers: Vec<String>,
+    pub(crate) text_headers: Vec<(String, Template)>,
+    pub(crate) other_headers: Table,
+    pub(crate) properties: Table,
+    pub(crate) adds_forward_headers: bool,
+    pub(crate) adds_timestamp: bool,
+}
+
+impl Input {
+    /// Whether the bridge gets copies of messages, instead of emptying somebody's queue.
+    pub(crate) fn subscribes(&self) -> bool {
+        matches!(self, Input::Mqtt(..)) || self.binding().is_some()
+    }
+
+    /// The exchange and the key that the bridge's own queue is bound with.
+    pub(crate) fn binding(&self) -> Option<&(String, String)> {
+        match self {
+            Input::Local(_, from) | Input::Amqp091(_, from) => from.binding.as_ref(),
+            _ => None,
+        }
+    }
+}
+
+impl Definition {
+    /// The queues between which it moves messages, each as its place and its name.
+    pub(crate) fn queues(&self) -> Option<[(String, String); 2]> {
+        let remote = |uris: &[Uri]| Some(format!("{}/{}", uris.first()?.origin(), uris[0].vhost()));
+        let from = match &self.input {
+            Input::Local(place, from) => (place.vhost.clone(), from.queue.name.clone()),
+            Input::Amqp091(uris, from) => (remote(uris)?, from.queue.name.clone()),
+            Input::Sqs(service, _) => (service.endpoint.origin(), service.resource.clone()),
+            _ => return None,
+        };
+        let to = match &self.output {
+            Output::Local(place, Some(queue)) => (place.vhost.clone(), queue.name.clone()),
+            Output::Amqp091(uris, Some(queue)) => (remote(uris)?, queue.name.clone()),
+            Output::Aws(service, _) => (service.endpoint.origin(), service.resource.clone()),
+            _ => return None,
+        };
+        Some([from, to])
+    }
+
+    /// Refuses a bridge that, together with `others`, would move all messages of a queue in a circle.
+    pub(crate) fn check_loop(&self, others: &[Definition]) -> Result<(), String> {
+        let edge = |each: &Definition| each.queues().filter(|_| each.selector.is_none());
+        let Some([start, next]) = edge(self) else { return Ok(()) };
+        let mut edges: Vec<_> = others.iter().filter_map(edge).collect();
+        let mut reached = vec![next];
+        while let Some(queue) = reached.pop() {
+            if queue == start {
+                return Err(format!(
+                    "other bridges would move its messages back to '{}'; pause or delete one of them first",
+                    start.1
+                ));
+            }
+            reached.extend(edges.extract_if(.., |[from, _]| *from == queue).map(|[_, to]| to));
+        }
+        Ok(())
+    }
+
+    /// The URIs of the other brokers that it connects to.
+    pub(crate) fn uris(&self) -> impl Iterator<Item = &Uri> {
+        let from = match &self.input {
+            Input::Amqp091(uris, _) | Input::Mqtt(MqttServer { uris, .. }, _) => uris.as_slice(),
+            Input::Local(..) | Input::Sqs(..) => &[],
+        };
+        let to = match &self.output {
+            Output::Amqp091(uris, _) | Output::Mqtt(MqttServer { uris, .. }) => uris.as_slice(),
+            Output::Local(..) | Output::Aws(..) => &[],
+        };
+        from.iter().chain(to)
+    }
+}

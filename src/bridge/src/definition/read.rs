@@ -1,0 +1,412 @@
+//! Reads and checks a definition.
+
+use std::time::Duration;
+
+use isthmus_contract::declare;
+use isthmus_model::{Lifetime, Properties, Table, Value};
+use isthmus_mqtt::codec::Version;
+use isthmus_mqtt::codec::topic::Filter;
+use isthmus_mqtt::convert::topic::swapped_text;
+use isthmus_selector::Selector;
+
+use super::keys::{Keys, Spelling};
+use super::uri::{AMQP, MQTT, Scheme};
+use super::{
+    Changes, Consuming, Definition, Input, MqttServer, Order, Output, Place, Queue, Receiving,
+    Sending, Service, Template, Unroutable, Uri,
+};
+use crate::pump::Goal;
+use crate::transform::set_property;
+
+/// Leaves room for the names of the bridge's own queues, which have 255 bytes at most.
+const NAME_BYTES_MAX: usize = 200;
+
+/// Headers that a bridge may set.
+const SET_HEADERS_MAX: usize = 64;
+
+/// The default limit of the queue that a bridge binds to its source exchange.
+const OWN_QUEUE_BYTES_MAX: i64 = 1 << 30;
+
+/// Keys of RabbitMQ that have no effect here.
+const IGNORED: [&str; 5] = [
+    "internal",
+    "internal_owner",
+    "dest-properties",
+    "dest-application-properties",
+    "dest-message-annotations",
+];
+
+/// Keys that the status shows, for each end.
+const SHOWN: [&str; 6] = ["queue", "exchange", "exchange-key", "address", "topic", "topics"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Amqp091,
+    Local,
+    Mqtt,
+    Sqs,
+    Sns,
+}
+
+const PROTOCOLS: &[(&str, Protocol)] = &[
+    ("amqp091", Protocol::Amqp091),
+    ("local", Protocol::Local),
+    ("mqtt", Protocol::Mqtt),
+    ("sqs", Protocol::Sqs),
+    ("sns", Protocol::Sns),
+];
+
+/// Where an end of AMQP 0-9-1 is.
+enum Broker {
+    This(Place),
+    Other(Vec<Uri>),
+}
+
+struct Reader<'t> {
+    keys: Keys<'t>,
+    vhost: &'t str,
+    name: &'t str,
+    shown: Vec<(String, String)>,
+}
+
+impl Definition {
+    /// Reads the definition of the bridge `name` in `vhost`. An error names the key and the problem.
+    pub(crate) fn read(
+        vhost: &str,
+        name: &str,
+        value: &Value,
+        spelling: Spelling,
+    ) -> Result<Definition, String> {
+        let Value::Map(table) = value else { return Err("a bridge must be an object".to_owned()) };
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+            return Err(format!(
+                "a bridge's name must have 1 to {NAME_BYTES_MAX} bytes and no control characters"
+            ));
+        }
+        let mut reader =
+            Reader { keys: Keys::new(table, spelling), vhost, name, shown: Vec::new() };
+        let mut definition = reader.definition()?;
+        reader.keys.finish()?;
+        if definition.queues().is_some_and(|[from, to]| from == to) {
+            return Err("source and destination are the same queue".to_owned());
+        }
+        for key in ["src", "dest"].iter().flat_map(|end| SHOWN.map(|key| format!("{end}-{key}"))) {
+            let texts = reader.keys.texts(&key).unwrap_or_default();
+            definition.shown.extend((!texts.is_empty()).then(|| (key, texts.join(", "))));
+        }
+        Ok(definition)
+    }
+}
+
+impl Reader<'_> {
+    fn definition(&mut self) -> Result<Definition, String> {
+        let input = self.input()?;
+        let mut changes = self.changes(&input)?;
+        let output = self.output(&input, &mut changes)?;
+        let keys = &self.keys;
+        for key in IGNORED {
+            keys.get(key);
+        }
+        let selector =
+            keys.parsed("filter", |text| Selector::parse(text).map_err(|e| e.to_string()))?;
+        let (order, linger) = self.batching(&output)?;
+        let usual_hops = match (&input, &output) {
+            _ if input.subscribes() => 1,
+            // Loops among these are refused when they are defined, so messages stay untouched.
+            (Input::Local(..), Output::Local(_, Some(_))) if selector.is_none() => 0,
+            _ => 16,
+        };
+        let policies = [
+            ("hold", Unroutable::Hold),
+            ("dead-letter", Unroutable::DeadLetter),
+            ("drop", Unroutable::Drop),
+        ];
+        // In MQTT, a message without subscribers is no error.
+        let usual_policy = match input {
+            Input::Mqtt(..) if keys.text("dest-queue")?.is_none() => Unroutable::Drop,
+            _ => Unroutable::Hold,
+        };
+        let seconds = |key, max| {
+            Ok::<_, String>(keys.number(key, 0..=max)?.filter(|s| *s > 0).map(Duration::from_secs))
+        };
+        Ok(Definition {
+            prefetch: match keys.number("src-prefetch-count", 0..=65_535)? {
+                None | Some(0) => 1000,
+                Some(count) => count as u16,
+            },
+            order,
+            linger,
+            leaves_unselected: selector.is_some() && self.leaves_unselected(&input)?,
+            selector,
+            changes,
+            hops: keys.number("hops", 0..=255)?.unwrap_or(usual_hops) as usize,
+            unroutable: keys.word("unroutable", &policies)?.unwrap_or(usual_policy),
+            trusts_user_id: matches!(output, Output::Amqp091(..)) && keys.flag("trust-user-id")?,
+            dead_letter_queue: keys.name("dead-letter-queue")?.map(str::to_owned),
+            reconnect_delay: seconds("reconnect-delay", 86_400)?,
+            delete_after: self.delete_after()?,
+            lifetime: seconds("src-delete-after-duration", u32::MAX.into())?,
+            shown: std::mem::take(&mut self.shown),
+            input,
+            output,
+        })
+    }
+
+    fn batching(&self, output: &Output) -> Result<(Order, Duration), String> {
+        let orders = [("none", Order::None), ("batch", Order::Batch), ("strict", Order::Strict)];
+        let order = self.keys.word("order", &orders)?;
+        let Output::Aws(service, _) = output else {
+            let strict = order.filter(|order| *order == Order::Strict);
+            return Ok((strict.unwrap_or(Order::None), Duration::ZERO));
+        };
+        let usual = if service.is_fifo() { Order::Strict } else { Order::None };
+        let linger_ms = self.keys.number("dest-linger-ms", 0..=10_000)?.unwrap_or(5);
+        Ok((order.unwrap_or(usual), Duration::from_millis(linger_ms)))
+    }
+
+    fn leaves_unselected(&self, input: &Input) -> Result<bool, String> {
+        const KEY: &str = "unselected";
+        let can_keep = matches!(input, Input::Local(..)) && !input.subscribes();
+        match self.keys.word(KEY, &[("keep", true), ("drop", false)])? {
+            Some(false) => Ok(false),
+            _ if can_keep => Ok(true),
+            None if input.subscribes() => Ok(false),
+            _ => Err(self.keys.error(KEY, "only a queue of this broker can keep what the filter does not select; set it to \"drop\" to discard those messages")),
+        }
+    }
+
+    fn delete_after(&self) -> Result<Goal, String> {
+        const KEY: &str = "src-delete-after";
+        let keys = &self.keys;
+        let goal = match keys.get(KEY).and_then(Value::as_str) {
+            Some("never") => Goal::Never,
+            Some("queue-length") => Goal::Backlog(None),
+            _ => (keys.number(KEY, 0..=u64::MAX))
+                .map_err(|_| keys.error(KEY, "must be never, queue-length or a number"))?
+                .map_or(Goal::Never, Goal::Count),
+        };
+        let modes = [("on-confirm", true), ("on-publish", true), ("no-ack", false)];
+        if keys.word("ack-mode", &modes)? == Some(false) && matches!(goal, Goal::Count(_)) {
+            return Err(keys.error(KEY, "cannot be a number with the ack mode no-ack"));
+        }
+        Ok(goal)
+    }
+
+    fn protocol(&mut self, end: &str) -> Result<Protocol, String> {
+        let key = format!("{end}-protocol");
+        let protocol = self.keys.word(&key, PROTOCOLS)?.unwrap_or(Protocol::Amqp091);
+        let name = self.keys.text(&key)?.unwrap_or("amqp091").to_owned();
+        self.shown.push((key, name));
+        Ok(protocol)
+    }
+
+    fn input(&mut self) -> Result<Input, String> {
+        Ok(match self.protocol("src")? {
+            protocol @ (Protocol::Amqp091 | Protocol::Local) => {
+                match self.broker("src", protocol)? {
+                    Broker::This(place) => Input::Local(place, self.consuming(true)?),
+                    Broker::Other(uris) => Input::Amqp091(uris, self.consuming(false)?),
+                }
+            }
+            Protocol::Mqtt => Input::Mqtt(self.mqtt_server("src")?, self.topics()?),
+            Protocol::Sqs => Input::Sqs(self.service("src", false)?, Receiving::read(&self.keys)?),
+            Protocol::Sns => {
+                let problem =
+                    "SNS cannot be a source; subscribe an SQS queue to the topic and read that";
+                return Err(self.keys.error("src-protocol", problem));
+            }
+        })
+    }
+
+    fn output(&mut self, input: &Input, changes: &mut Changes) -> Result<Output, String> {
+        Ok(match self.protocol("dest")? {
+            protocol @ (Protocol::Amqp091 | Protocol::Local) => match self
+                .broker("dest", protocol)?
+            {
+                Broker::This(place) => Output::Local(place, self.address(input, changes, true)?),
+                Broker::Other(uris) => Output::Amqp091(uris, self.address(input, changes, false)?),
+            },
+            Protocol::Mqtt => {
+                changes.routing_key = self.keys.parsed("dest-topic", Template::parse_topic)?;
+                Output::Mqtt(self.mqtt_server("dest")?)
+            }
+            protocol @ (Protocol::Sqs | Protocol::Sns) => {
+                let service = self.service("dest", protocol == Protocol::Sns)?;
+                let sending = Sending::read(&self.keys, &service)?;
+                Output::Aws(service, sending)
+            }
+        })
+    }
+
+    fn uris(&mut self, end: &str, scheme: Scheme) -> Result<Vec<Uri>, String> {
+        let key = format!("{end}-uri");
+        let uris: Result<Vec<Uri>, _> =
+            self.keys.texts(&key)?.iter().map(|text| Uri::parse(text, scheme)).collect();
+        let uris = uris.map_err(|problem| self.keys.error(&key, problem))?;
+        self.shown.push((key, uris.first().map_or_else(|| "amqp://".to_owned(), Uri::to_string)));
+        Ok(uris)
+    }
+
+    /// Checks that there are URIs, and that each names a host.
+    fn remote(&self, end: &str, uris: Vec<Uri>) -> Result<Vec<Uri>, String> {
+        if uris.is_empty() || uris.iter().any(|uri| uri.host.is_empty()) {
+            return Err(self.keys.error(&format!("{end}-uri"), "needs a URI with a host"));
+        }
+        Ok(uris)
+    }
+
+    fn broker(&mut self, end: &str, protocol: Protocol) -> Result<Broker, String> {
+        let uris = self.uris(end, AMQP)?;
+        if protocol != Protocol::Local && uris.iter().any(|uri| !uri.host.is_empty()) {
+            return self.remote(end, uris).map(Broker::Other);
+        }
+        let vhost = uris.first().map_or(self.vhost, Uri::vhost).to_owned();
+        Ok(Broker::This(Place { vhost, user: uris.first().and_then(|uri| uri.user.clone()) }))
+    }
+
+    fn queue(&self, end: &str, name: &str, is_local: bool) -> Result<Queue, String> {
+        let key = format!("{end}-queue-args");
+        let arguments = self.keys.table(&key)?;
+        // Another broker may know arguments that this one does not.
+        if is_local {
+            let checked = declare::queue(
+                name.into(),
+                Lifetime::Durable,
+                false,
+                arguments.clone(),
+                self.vhost,
+            );
+            checked.map_err(|error| self.keys.error(&key, error))?;
+        }
+        let is_predeclared = self.keys.flag(&format!("{end}-predeclared"))?;
+        Ok(Queue { name: name.to_owned(), arguments, is_predeclared })
+    }
+
+    fn consuming(&self, is_local: bool) -> Result<Consuming, String> {
+        let (keys, own_name) = (&self.keys, format!("bridge.{}", self.name));
+        let key = keys.name("src-exchange-key")?.unwrap_or_default();
+        let (queue, binding) = match (keys.name("src-queue")?, keys.name("src-exchange")?) {
+            (Some(queue), None) => (self.queue("src", queue, is_local)?, None),
+            (None, Some(exchange)) => {
+                let mut queue =
+                    Queue { is_predeclared: false, ..self.queue("src", &own_name, is_local)? };
+                let mut arguments = Table(vec![
+                    ("x-max-length-bytes".to_owned(), Value::Int(OWN_QUEUE_BYTES_MAX)),
+                    ("x-overflow".to_owned(), Value::String("reject-publish".to_owned())),
+                ]);
+                arguments.merge(&queue.arguments);
+                queue.arguments = arguments;
+                (queue, Some((exchange.to_owned(), key.to_owned())))
+            }
+            _ => {
+                return Err(format!(
+                    "set either {} or {}",
+                    keys.spelt("src-queue"),
+                    keys.spelt("src-exchange")
+                ));
+            }
+        };
+        let tag = keys.name("src-consumer-name")?.map_or(own_name, str::to_owned);
+        Ok(Consuming { queue, binding, tag, arguments: keys.table("src-consumer-args")? })
+    }
+
+    /// Reads where messages are published. Returns the queue, if they go to one.
+    fn address(
+        &self,
+        input: &Input,
+        changes: &mut Changes,
+        is_local: bool,
+    ) -> Result<Option<Queue>, String> {
+        let keys = &self.keys;
+        // Here an empty text counts: it is the default exchange, or the empty key.
+        let template = |key| {
+            let empty = keys.raw(key).map(|_| Template::literal(""));
+            Ok::<_, String>(keys.parsed(key, Template::parse)?.or(empty))
+        };
+        (changes.exchange, changes.routing_key) =
+            (template("dest-exchange")?, template("dest-exchange-key")?);
+        let name = keys.name("dest-queue")?;
+        let queue = self.queue("dest", name.unwrap_or_default(), is_local)?;
+        let needs_one = matches!(input, Input::Sqs(..));
+        match (name, keys.name("dest-exchange")?) {
+            (Some(name), None) => {
+                (changes.exchange, changes.routing_key) =
+                    (Some(Template::literal("")), Some(Template::literal(name)));
+                Ok(Some(queue))
+            }
+            (None, exchange) if exchange.is_some() || !needs_one => Ok(None),
+            _ => Err(format!(
+                "set either {} or {}",
+                keys.spelt("dest-queue"),
+                keys.spelt("dest-exchange")
+            )),
+        }
+    }
+
+    fn mqtt_server(&mut self, end: &str) -> Result<MqttServer, String> {
+        let uris = self.uris(end, MQTT)?;
+        let versions = [("5.0", Version::V5), ("3.1.1", Version::V3_1_1)];
+        Ok(MqttServer {
+            uris: self.remote(end, uris)?,
+            version: self.keys.word(&format!("{end}-version"), &versions)?.unwrap_or(Version::V5),
+            client_id: self.keys.name(&format!("{end}-client-id"))?.map(str::to_owned),
+        })
+    }
+
+    fn topics(&self) -> Result<Vec<String>, String> {
+        const KEY: &str = "src-topics";
+        let topics = self.keys.texts(KEY)?;
+        if topics.is_empty() {
+            return Err(self
+                .keys
+                .error(KEY, "needs at least one topic filter, such as \"plant/#\""));
+        }
+        for topic in &topics {
+            Filter::parse(topic)
+                .map_err(|problem| self.keys.error(KEY, format!("'{topic}': {problem}")))?;
+        }
+        Ok(topics)
+    }
+
+    fn service(&mut self, end: &str, is_sns: bool) -> Result<Box<Service>, String> {
+        let service = Service::read(&self.keys, end, is_sns)?;
+        self.shown.push((format!("{end}-uri"), service.resource.clone()));
+        Ok(Box::new(service))
+    }
+
+    fn changes(&self, input: &Input) -> Result<Changes, String> {
+        let keys = &self.keys;
+        let prefix = keys.text("src-strip-prefix")?.unwrap_or_default();
+        let mut changes = Changes {
+            strip_prefix: if matches!(input, Input::Mqtt(..)) {
+                swapped_text(prefix)
+            } else {
+                prefix.to_owned()
+            },
+            group: keys.parsed("dest-group", Template::parse)?,
+            removed_headers: keys.texts("remove-headers")?,
+            properties: keys.table("dest-publish-properties")?,
+            adds_forward_headers: keys.flag("dest-add-forward-headers")?,
+            adds_timestamp: keys.flag("dest-add-timestamp-header")?,
+            ..Changes::default()
+        };
+        for (name, value) in &changes.properties.0 {
+            let tried = set_property(&mut Properties::default(), name, value);
+            tried.map_err(|problem| keys.error("dest-publish-properties", problem))?;
+        }
+        let headers = keys.table("set-headers")?;
+        if headers.0.len() > SET_HEADERS_MAX {
+            return Err(
+                keys.error("set-headers", format!("has more than {SET_HEADERS_MAX} headers"))
+            );
+        }
+        for (name, value) in headers.0 {
+            match value.as_str().map(Template::parse) {
+                Some(Ok(template)) => changes.text_headers.push((name, template)),
+                Some(Err(problem)) => return Err(keys.error("set-headers", problem)),
+                None => changes.other_headers.0.push((name, value)),
+            }
+        }
+        Ok(changes)
+    }
+}

@@ -1,0 +1,90 @@
+//! Texts with parts of a message in them, such as `eu.${routing_key}`.
+
+use isthmus_mqtt::convert::topic::swapped_text;
+
+use crate::message::{Message, text_of};
+
+/// Variables in one template. Each may copy a long header.
+const VARIABLES_MAX: usize = 16;
+
+#[derive(Clone, Debug)]
+enum Piece {
+    Text(String),
+    Exchange,
+    RoutingKey,
+    Topic,
+    MessageId,
+    Group,
+    Header(String),
+}
+
+/// See the module's documentation.
+#[derive(Clone, Debug)]
+pub(crate) struct Template {
+    pieces: Vec<Piece>,
+    /// Whether the text is an MQTT topic, and the result its routing key.
+    is_topic: bool,
+}
+
+impl Template {
+    /// A text without variables.
+    pub(crate) fn literal(text: &str) -> Template {
+        Template { pieces: vec![Piece::Text(text.to_owned())], is_topic: false }
+    }
+
+    pub(crate) fn parse(mut text: &str) -> Result<Template, String> {
+        if text.matches("${").count() > VARIABLES_MAX {
+            return Err(format!("has more than {VARIABLES_MAX} variables"));
+        }
+        let mut pieces = Vec::new();
+        while let Some((before, rest)) = text.split_once("${") {
+            let (name, rest) = rest.split_once('}').ok_or("has '${' without '}'")?;
+            pieces.push(Piece::Text(before.to_owned()));
+            pieces.push(match (name, name.strip_prefix("header.")) {
+                (_, Some(header)) => Piece::Header(header.to_owned()),
+                ("exchange", _) => Piece::Exchange,
+                ("routing_key", _) => Piece::RoutingKey,
+                ("topic", _) => Piece::Topic,
+                ("message_id", _) => Piece::MessageId,
+                ("group", _) => Piece::Group,
+                _ => {
+                    let all = "exchange, routing_key, topic, message_id, group and header.NAME";
+                    return Err(format!("unknown variable '{name}'; there are {all}"));
+                }
+            });
+            text = rest;
+        }
+        pieces.push(Piece::Text(text.to_owned()));
+        Ok(Template { pieces, is_topic: false })
+    }
+
+    /// A template for an MQTT topic, which renders the topic's routing key.
+    pub(crate) fn parse_topic(text: &str) -> Result<Template, String> {
+        Ok(Template { is_topic: true, ..Template::parse(text)? })
+    }
+
+    /// The text, if it has no variables.
+    pub(crate) fn constant(&self) -> Option<&str> {
+        match &self.pieces[..] {
+            [Piece::Text(text)] => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The text for `message`. What the message lacks is empty.
+    pub(crate) fn render(&self, message: &Message) -> String {
+        let (mut out, properties) = (String::new(), &message.properties);
+        for piece in &self.pieces {
+            match piece {
+                Piece::Text(text) => out.push_str(text),
+                Piece::Exchange => out.push_str(&message.exchange),
+                Piece::RoutingKey => out.push_str(&message.routing_key),
+                Piece::Topic => out.push_str(&swapped_text(&message.routing_key)),
+                Piece::MessageId => out.extend(properties.message_id.as_ref().map(text_of)),
+                Piece::Group => out.extend(properties.group_id.as_deref()),
+                Piece::Header(name) => out.extend(properties.headers.get(name).map(text_of)),
+            }
+        }
+        if self.is_topic { swapped_text(&out) } else { out }
+    }
+}

@@ -1,0 +1,90 @@
+//! Definitions, and what the configuration allows them. Nothing here connects anywhere.
+
+use serde_json::json;
+
+use super::*;
+use crate::Config;
+use crate::context::Trust;
+
+const SQS: &str = "src-queue=q dest-protocol=sqs dest-uri=https://sqs.eu-west-1.amazonaws.com/1/";
+
+/// Reads `key=value` pairs that are separated by spaces.
+fn read(pairs: &str) -> Result<Definition, String> {
+    crate::fuzzing::definition(&pairs.replace(' ', "\n"))
+}
+
+fn valid(pairs: &str) -> Definition {
+    read(pairs).unwrap_or_else(|error| panic!("{pairs}: {error}"))
+}
+
+#[test]
+fn errors_name_the_key_and_never_the_password() {
+    for (pairs, expected) in [
+        ("dest-queue=b", "set either src-queue or src-exchange"),
+        ("src-queue=a dest-qeue=b", "dest-qeue: unknown key; did you mean dest-queue?"),
+        ("src-queue=a dest-queue=a", "the same queue"),
+        ("src-queue=a dest-uri=amqp://u:hush/hush@h", "dest-uri: has no valid host"),
+        ("src-queue=a dest-uri=amqp://u:1/hush@h", "dest-uri: has no valid host"),
+        ("src-queue=a dest-uri=amqp://${secret.a}@h", "whole password"),
+        ("src-queue=a dest-exchange-key=${secret.a}", "unknown variable"),
+        ("src-queue=a ack-mode=no-ack delete-after=5", "src-delete-after: cannot be a number"),
+        ("src-queue=a src-uri=amqp://h filter=a=1", "unselected: only a queue of this broker"),
+        (&format!("{SQS}q.fifo dest-delay=5"), "dest-delay"),
+        (&format!("{SQS}q/../../2/other"), "must be a queue URL"),
+        (&format!("{SQS}q aws-region=a.example/"), "aws-region"),
+        (&format!("{SQS}q aws-bucket=a.example/"), "aws-bucket"),
+        (&format!("{SQS}q aws-endpoint=http://a.example"), "not encrypted"),
+    ] {
+        let error = read(pairs).err().unwrap_or_default();
+        assert!(error.contains(expected) && !error.contains("hush"), "{pairs}: {error}");
+    }
+}
+
+#[test]
+fn circles_of_queues_are_refused() {
+    let bridge = |from, to| valid(&format!("src-queue={from} dest-queue={to}"));
+    let others = [bridge("b", "c"), bridge("c", "b"), bridge("c", "d")];
+    assert!(bridge("a", "b").check_loop(&others).is_ok());
+    assert!(bridge("d", "b").check_loop(&others).is_err());
+}
+
+#[test]
+fn secrets_are_bound_to_servers_and_virtual_hosts() {
+    let secrets = json!({ "s": { "value": "x", "hosts": ["amqps://a.example"], "vhosts": ["/"] } });
+    let config =
+        Config { secrets: serde_json::from_value(secrets).expect("valid"), ..Config::default() };
+    let allows = |vhost, scheme, host| {
+        let definition = valid(&format!("src-queue=q dest-uri={scheme}://u:${{secret.s}}@{host}"));
+        config.allow(vhost, Trust::Administrator, &definition).is_ok()
+    };
+    assert!(allows("/", "amqps", "A.example:5671"));
+    assert!(!allows("other", "amqps", "a.example"));
+    assert!(!allows("/", "amqp", "a.example:5671"));
+    assert!(!allows("/", "amqps", "a.example:1"));
+    assert!(!allows("/", "amqps", "a.example.b.example"));
+}
+
+#[test]
+fn the_machines_credentials_need_a_grant() {
+    let grants =
+        json!([{ "vhosts": ["/"], "resources": ["https://sqs.eu-west-1.amazonaws.com/1/shop-*"] }]);
+    let config =
+        Config { grants: serde_json::from_value(grants).expect("valid"), ..Config::default() };
+    let allows = |vhost, trust, rest: &str| {
+        config.allow(vhost, trust, &valid(&format!("{SQS}{rest}"))).is_ok()
+    };
+    assert!(allows("/", Trust::Policymaker, "shop-1"));
+    assert!(!allows("other", Trust::Administrator, "shop-1"));
+    assert!(!allows("/", Trust::Policymaker, "shop-1 aws-ca-file=ca.pem"));
+    for rest in [
+        "payroll",
+        "shop-1 aws-credentials=profile:root",
+        "shop-1 aws-endpoint=https://a.example",
+        "shop-1 dest-aws-bucket=backups",
+    ] {
+        assert!(
+            !allows("/", Trust::Administrator, rest) && allows("/", Trust::File, rest),
+            "{rest}"
+        );
+    }
+}

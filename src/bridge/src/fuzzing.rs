@@ -1,0 +1,95 @@
+//! The entry point of the fuzz target.
+
+use bytes::BytesMut;
+use hyper::StatusCode;
+use isthmus_model::{Table, Value};
+
+use crate::amqp091::decode::{Decoder, Event};
+use crate::aws::errors::Error;
+use crate::aws::inbound::Inbound;
+use crate::aws::shapes::{BatchResult, QueueResponse};
+use crate::definition::{Definition, Spelling};
+
+/// Feeds `bytes` to every parser of this crate: as frames, as responses of AWS, and as a definition
+/// with one `key=value` in each line.
+///
+/// # Panics
+/// If a parser does, or if frames decode differently when they arrive in pieces.
+pub fn parse(bytes: &[u8]) {
+    assert_eq!(events(bytes, usize::MAX), events(bytes, 3));
+    Error::of_response(StatusCode::BAD_REQUEST, bytes);
+    BatchResult::of_sns(bytes).ok();
+    let response: QueueResponse = serde_json::from_slice(bytes).unwrap_or_default();
+    for received in response.messages.unwrap_or_default() {
+        let mut inbound = Inbound::new(received, "queue", true);
+        inbound.pointer();
+        inbound.decode();
+    }
+    definition(&String::from_utf8_lossy(bytes)).ok();
+}
+
+pub(crate) fn definition(lines: &str) -> Result<Definition, String> {
+    let pairs = lines.lines().filter_map(|line| line.split_once('='));
+    let table = Table(
+        pairs.map(|(key, value)| (key.to_owned(), Value::String(value.to_owned()))).collect(),
+    );
+    Definition::read("/", "name", &Value::Map(table), Spelling::Parameter)
+}
+
+fn events(bytes: &[u8], piece_bytes: usize) -> Vec<Event> {
+    let (mut decoder, mut input, mut events) = (Decoder::new(1 << 20), BytesMut::new(), Vec::new());
+    for piece in bytes.chunks(piece_bytes) {
+        input.extend_from_slice(piece);
+        while let Some(event) = decoder.next(&mut input).transpose() {
+            let Ok(event) = event else { return events };
+            events.push(event);
+        }
+    }
+    events
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::{Index, select};
+
+    use super::*;
+
+    const DELIVERY: &[u8] = b"\x01\0\x01\0\0\0\x11\0\x3c\0\x3c\0\0\0\0\0\0\0\0\x01\0\0\x01k\xce\
+        \x02\0\x01\0\0\0\x0e\0\x3c\0\0\0\0\0\0\0\0\0\x02\0\0\xce\x03\0\x01\0\0\0\x02hi\xce";
+
+    const VALID: &[&[u8]] = &[
+        DELIVERY,
+        b"src-uri=amqps://u:${secret.a}@[::1]:1/%2f?heartbeat=1\nsrc-queue=q\ndest-exchange-key=${header.a}.b",
+        b"src-queue=q\ndest-protocol=sns\ndest-uri=arn:aws:sns:eu-west-1:1:t\naws-bucket=b",
+        br#"{"Messages":[{"MessageId":"1","ReceiptHandle":"h","Body":"aGk=","MessageAttributes":{"a":{"DataType":"Binary","BinaryValue":"aGk="}}}]}"#,
+        b"<R><PublishBatchResult><Failed><member><Id>1</Id></member></Failed></PublishBatchResult></R>",
+    ];
+
+    #[test]
+    fn a_delivery_is_one_event() {
+        assert!(matches!(events(DELIVERY, 1)[..], [Event::Content(_)]));
+    }
+
+    #[test]
+    fn deep_nesting_does_not_overflow_the_stack() {
+        for open in ["<a>", "<Error>", "[", r#"{"a":"#] {
+            assert!(BatchResult::of_sns(open.repeat(50_000).as_bytes()).is_err());
+            parse(open.repeat(50_000).as_bytes());
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn damaged_input_does_not_panic(
+            valid in select(VALID),
+            changes in prop::collection::vec(any::<(Index, u8)>(), 0..4),
+        ) {
+            let mut bytes = valid.to_vec();
+            for (at, byte) in changes {
+                *at.get_mut(&mut bytes) = byte;
+            }
+            parse(&bytes);
+        }
+    }
+}

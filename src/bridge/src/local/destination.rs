@@ -1,0 +1,237 @@
+//! Publishes to this broker.
+//!
+//! Each durable message with an id is stored in one log entry with a note of that id. The note goes
+//! when the source confirms the settlement. So the notes that a new session finds name exactly the
+//! messages that are stored here and may be delivered again.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use isthmus_broker::Client;
+use isthmus_contract::{Command, ManageOp};
+use isthmus_model::{
+    BRIDGE_CLIENT_PREFIX, Batch, CommandError, EncodingId, NO_TTL, Note, PublishRefusal, Record,
+    RecordFlags, Span, TTL_MS_MAX, TtlMs,
+};
+use tokio::time::Instant;
+
+use super::ensure_queue;
+use crate::amqp091::head;
+use crate::context::Context;
+use crate::definition::{Place, Queue};
+use crate::end::{Destination, Failure, Verdict, Work};
+use crate::message::{Id, Message};
+use crate::meter::State;
+use crate::transform::unix_ms;
+
+/// If a source got a settlement and its confirmation was lost, the message never comes again. Notes of
+/// earlier sessions therefore go after this long, which is above the longest visibility timeout.
+const INHERITED_FOR: Duration = Duration::from_secs(2 * 3600);
+
+/// Of those notes only the newest are kept, so that a flapping link cannot fill the session.
+const INHERITED_MAX: usize = 70_000;
+
+struct LocalDestination {
+    client: Client,
+    vhost: String,
+    user: Arc<str>,
+    /// Whether the bridge declares its destination queue.
+    has_queue: bool,
+    /// All ids that have a note.
+    noted: HashSet<Id>,
+    /// Those of earlier sessions that have not come again.
+    inherited: HashSet<Id>,
+    opened_at: Instant,
+}
+
+fn session_name(cx: &Context) -> String {
+    format!("{}@{}", cx.name, cx.vhost_mark)
+}
+
+pub(crate) async fn open(
+    cx: &Context,
+    place: &Place,
+    queue: Option<&Queue>,
+) -> Result<Box<dyn Destination>, Failure> {
+    let client = cx.client(place).await?;
+    if let Some(queue) = queue {
+        ensure_queue(&client, &place.vhost, queue, cx.is_test).await?;
+    }
+    let mut notes = Vec::new();
+    if !cx.is_test {
+        notes = match client.open_bridge_session(&session_name(cx)).await {
+            // The bridge has a new owner.
+            Err(CommandError::Refused(_)) => {
+                end_session(cx, place).await?;
+                client.open_bridge_session(&session_name(cx)).await?
+            }
+            opened => opened?,
+        };
+    }
+    // A note's value is its time.
+    notes.sort_unstable_by(|one, other| other.value.cmp(&one.value));
+    let ids: Vec<Id> =
+        notes.iter().filter_map(|note| Some(Id::from_be_bytes(*note.key.first_chunk()?))).collect();
+    let (newest, oldest) = ids.split_at(ids.len().min(INHERITED_MAX));
+    let mut destination = LocalDestination {
+        client,
+        vhost: place.vhost.clone(),
+        user: Arc::clone(cx.user(place)?.name()),
+        has_queue: queue.is_some(),
+        noted: ids.iter().copied().collect(),
+        inherited: newest.iter().copied().collect(),
+        opened_at: Instant::now(),
+    };
+    destination.forget(oldest);
+    Ok(Box::new(destination))
+}
+
+/// Ends the bridge's lasting session at `place`, with its notes.
+pub(crate) async fn end_session(cx: &Context, place: &Place) -> Result<(), CommandError> {
+    let client = format!("{BRIDGE_CLIENT_PREFIX}{}", session_name(cx)).into();
+    let op = ManageOp::EndSession { vhost: place.vhost.as_str().into(), client };
+    match cx.shared.broker.operator().await?.ask(|token| Command::Manage { token, op }).await {
+        Ok(_) | Err(CommandError::NotFound(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// The encoding in which `message` is stored.
+fn encoding(message: &Message) -> EncodingId {
+    message
+        .head
+        .as_ref()
+        .filter(|_| message.keeps_head)
+        .map_or(EncodingId::AMQP_0_9_1, |head| head.0)
+}
+
+/// A batch of `messages`, which have one encoding.
+pub(super) fn batch_of(messages: &[&Message]) -> Arc<Batch> {
+    let mut chunk = Vec::with_capacity(messages.iter().map(|each| each.bytes() + 96).sum());
+    let mut add = |bytes: &[u8]| {
+        chunk.extend_from_slice(bytes);
+        Span::new(chunk.len() - bytes.len(), bytes.len())
+    };
+    let record = |message: &&Message| {
+        let properties = &message.properties;
+        // A retained message has arrived even if no queue takes it.
+        let flags = if message.retain && !message.exchange.is_empty() {
+            RecordFlags::RETAIN
+        } else {
+            RecordFlags::MANDATORY
+        };
+        Record {
+            exchange: add(message.exchange.as_bytes()),
+            routing_key: add(message.routing_key.as_bytes()),
+            head: match &message.head {
+                Some((_, head)) if message.keeps_head => add(head),
+                _ => add(&head::encode(message, false)),
+            },
+            body: add(&message.body),
+            ttl_ms: properties.expiry_ms.map_or(NO_TTL, |ms| TtlMs::new(ms.min(TTL_MS_MAX))),
+            priority: properties.priority.unwrap_or(0),
+            flags: if properties.durable { flags.with(RecordFlags::DURABLE) } else { flags },
+        }
+    };
+    let records = messages.iter().map(record).collect();
+    let encoding = messages.first().map_or(EncodingId::AMQP_0_9_1, |first| encoding(first));
+    Arc::new(Batch::new(encoding, chunk.into(), records))
+}
+
+/// Why this broker has not taken `message` from `user`.
+pub(super) fn explain(
+    refusal: PublishRefusal,
+    message: &Message,
+    user: &str,
+    vhost: &str,
+) -> Failure {
+    let exchange = if message.exchange.is_empty() { "amq.default" } else { &message.exchange };
+    let (exchange, key) =
+        (format!("exchange '{exchange}' in vhost '{vhost}'"), &message.routing_key);
+    match refusal {
+        PublishRefusal::Unroutable => Failure::unroutable(message),
+        PublishRefusal::Full => {
+            Failure::new(State::Full, format!("a queue for key '{key}' is full"))
+        }
+        PublishRefusal::NoExchange => Failure::refused(format!("there is no {exchange}")),
+        PublishRefusal::InternalExchange => Failure::refused(format!("{exchange} is internal")),
+        PublishRefusal::Forbidden => {
+            Failure::refused(format!("user '{user}' may not write to {exchange} with key '{key}'"))
+        }
+    }
+}
+
+fn note(id: Id, value: Option<Arc<[u8]>>) -> Note {
+    Note { key: id.to_be_bytes().into(), value }
+}
+
+impl LocalDestination {
+    async fn publish(
+        &mut self,
+        batch: &[Message],
+        verdicts: &mut [Verdict],
+    ) -> Result<(), Failure> {
+        let shortage = self.client.shortage();
+        if shortage.is_lasting() {
+            let text = format!("this broker is {}", shortage.reason());
+            verdicts.fill(Verdict::Retry(Failure::new(State::Blocked, text)));
+            return Ok(());
+        }
+        let now: Arc<[u8]> = unix_ms(SystemTime::now()).to_be_bytes().into();
+        let (mut messages, mut awaited, mut notes) = (Vec::new(), Vec::new(), Vec::new());
+        let alike = batch.iter().take_while(|each| encoding(each) == encoding(&batch[0]));
+        for (message, verdict) in alike.zip(verdicts) {
+            // The note of a transient message would outlive it, and its redelivery would be dropped.
+            let id = message.receipt.id.filter(|_| message.properties.durable);
+            if message.redelivered && id.is_some_and(|id| self.inherited.remove(&id)) {
+                *verdict = Verdict::Known;
+            } else if message.exchange.len() > 255
+                || message.routing_key.len() > usize::from(u16::MAX)
+            {
+                *verdict = Verdict::Rejected("its exchange or routing key is too long".to_owned());
+            } else {
+                notes
+                    .extend(id.map(|id| (messages.len() as u32, note(id, Some(Arc::clone(&now))))));
+                self.noted.extend(id);
+                *verdict = Verdict::InDoubt;
+                messages.push(message);
+                awaited.push(verdict);
+            }
+        }
+        if messages.is_empty() {
+            return Ok(());
+        }
+        let exceptions = self.client.publish_noted(batch_of(&messages), notes).await?;
+        awaited.iter_mut().for_each(|verdict| **verdict = Verdict::Accepted);
+        let mut result = Ok(());
+        for exception in exceptions {
+            let at = exception.record as usize;
+            let failure = explain(exception.refusal, messages[at], &self.user, &self.vhost);
+            if self.has_queue && failure.state == State::Unroutable {
+                // Opening the destination again declares the queue.
+                (*awaited[at], result) = (Verdict::Unsent, Err(failure));
+            } else {
+                *awaited[at] = Verdict::Retry(failure);
+            }
+        }
+        result
+    }
+}
+
+impl Destination for LocalDestination {
+    fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
+        Box::pin(self.publish(batch, verdicts))
+    }
+
+    fn forget(&mut self, ids: &[Id]) {
+        let is_due = self.opened_at.elapsed() > INHERITED_FOR;
+        let stale = if is_due { std::mem::take(&mut self.inherited) } else { HashSet::new() };
+        let noted = ids.iter().chain(&stale).filter(|id| self.noted.remove(id));
+        let removals: Vec<Note> = noted.map(|id| note(*id, None)).collect();
+        if !removals.is_empty() {
+            // If this fails, the next session inherits the notes.
+            drop(self.client.note(removals));
+        }
+    }
+}

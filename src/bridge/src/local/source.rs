@@ -1,0 +1,226 @@
+//! Consumes a queue of this broker.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_amqp091::codec::deaths;
+use isthmus_broker::{Answer, Client, Consume, Consumer, Message as Delivered, Receive, User};
+use isthmus_model::{
+    Action, AttachMode, BindingDef, CommandError, Destination, EncodingId, Encodings, Outcome,
+    RecordFlags, Resource, Settlement, SharedFilter, Span, Table, TopologyChange,
+};
+use isthmus_selector::Selected;
+
+use super::{change, ensure_queue};
+use crate::context::{Context, check_access};
+use crate::definition::{Consuming, Place};
+use crate::end::{Failure, Received, Source, Work};
+use crate::message::{Id, Message, Receipt, hash};
+
+/// Gives a message back without counting a failed delivery.
+const GIVE_BACK: Outcome = Outcome::Modify { delivery_failed: false, undeliverable_here: false };
+
+/// The bridge's own binding is made again after this many seconds, in case somebody removed it.
+const REBIND_TICKS: u64 = 5;
+
+struct LocalSource {
+    cx: Arc<Context>,
+    user: Arc<dyn User>,
+    vhost: String,
+    from: Consuming,
+    client: Client,
+    consumer: Option<Consumer>,
+    is_durable: bool,
+    /// Goes into the ids of transient messages: the log does not keep their sequences unique.
+    salt: [u8; 8],
+    last_tag: u64,
+    unsettled: BTreeMap<u64, Settlement>,
+    settling: VecDeque<(Answer, Vec<Id>)>,
+    ticks: u64,
+}
+
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    place: &Place,
+    from: &Consuming,
+) -> Result<Box<dyn Source>, Failure> {
+    let client = cx.client(place).await?;
+    if let Some((exchange, _)) = &from.binding {
+        change(&client, TopologyChange::LookUpExchange { name: exchange.as_str().into() }).await?;
+    }
+    ensure_queue(&client, &place.vhost, &from.queue, cx.is_test).await?;
+    Ok(Box::new(LocalSource {
+        cx: Arc::clone(cx),
+        user: cx.user(place)?,
+        vhost: place.vhost.clone(),
+        from: from.clone(),
+        client,
+        consumer: None,
+        is_durable: false,
+        salt: rand::random(),
+        last_tag: 0,
+        unsettled: BTreeMap::new(),
+        settling: VecDeque::new(),
+        ticks: 0,
+    }))
+}
+
+/// Deletes or unbinds the bridge's own queue, if it has one.
+pub(crate) async fn retire(
+    cx: &Context,
+    place: &Place,
+    from: &Consuming,
+    deletes: bool,
+) -> Result<(), Failure> {
+    let Some(binding) = binding(from) else { return Ok(()) };
+    let name = from.queue.name.as_str().into();
+    let delete = TopologyChange::DeleteQueue { name, if_unused: true, if_empty: false };
+    let client = cx.client(place).await?;
+    Ok(change(&client, if deletes { delete } else { TopologyChange::Unbind(binding) }).await?)
+}
+
+/// The first message of `queue`, which stays there.
+pub(crate) async fn peek(client: &Client, queue: &str, encodings: Encodings) -> Option<Message> {
+    let look = Receive { max: 1, wait: Duration::ZERO, mode: AttachMode::Browse, lease: None };
+    Some(convert(client.receive(queue, look).await.ok()?.first()?, encodings))
+}
+
+fn binding(from: &Consuming) -> Option<BindingDef> {
+    from.binding.as_ref().map(|(exchange, key)| BindingDef {
+        source: exchange.as_str().into(),
+        destination: Destination::Queue(from.queue.name.as_str().into()),
+        routing_key: key.as_str().into(),
+        arguments: Table::default(),
+    })
+}
+
+/// The message as a consumer would see it.
+fn convert(delivered: &Delivered, encodings: Encodings) -> Message {
+    let ((batch, record), delivery) = (delivered.record(), delivered.delivery());
+    let slice = |span: Span| batch.chunk.slice(span.start as usize..span.end() as usize);
+    let annotations = delivery.annotations.as_deref();
+    let mut head = slice(record.head);
+    if batch.encoding == EncodingId::AMQP_0_9_1
+        && let Some(with_deaths) = deaths::annotated(&head, annotations, 0)
+    {
+        head = with_deaths.into();
+    }
+    let mut properties =
+        encodings.get(batch.encoding).map(|each| each.properties(&head)).unwrap_or_default();
+    properties.durable = record.flags.has(RecordFlags::DURABLE);
+    if let Some(annotations) = annotations {
+        properties.spend(annotations);
+    }
+    let exchange = annotations.and_then(|moved| moved.exchange.as_deref());
+    let routing_key = annotations.and_then(|moved| moved.routing_key.as_deref());
+    Message {
+        exchange: exchange.unwrap_or(delivered.exchange()).to_owned(),
+        routing_key: routing_key.unwrap_or(delivered.routing_key()).to_owned(),
+        properties,
+        head: Some((batch.encoding, head)),
+        keeps_head: annotations.is_none() && !record.flags.has(RecordFlags::MORE_KEYS),
+        body: slice(record.body),
+        retain: record.flags.has(RecordFlags::RETAIN),
+        redelivered: delivery.redelivered,
+        waited_ms: delivery.waited_ms,
+        ..Message::default()
+    }
+}
+
+impl LocalSource {
+    fn take(&mut self, delivered: &Delivered) -> Message {
+        let mut message = convert(delivered, self.cx.shared.broker.encodings());
+        let settlement = delivered.settled(Outcome::Accept);
+        let id = hash(&[
+            self.cx.vhost_mark.as_bytes(),
+            &settlement.queue.0.to_be_bytes(),
+            &settlement.first.to_be_bytes(),
+            // A broker that was restored from a backup gives sequences out again.
+            &crc32c::crc32c(&message.body).to_be_bytes(),
+            if self.is_durable && message.properties.durable { &[] } else { &self.salt },
+        ]);
+        self.last_tag += 1;
+        self.unsettled.insert(self.last_tag, settlement);
+        message.receipt = Receipt { tag: self.last_tag, id: Some(id) };
+        message
+    }
+}
+
+impl Source for LocalSource {
+    fn start(&mut self) -> Work<'_> {
+        Box::pin(async {
+            let (definition, encodings) = (&self.cx.definition, self.cx.shared.broker.encodings());
+            let selector = definition.selector.clone().filter(|_| definition.leaves_unselected);
+            let how = Consume {
+                credit: definition.prefetch.into(),
+                filter: selector
+                    .map(|selector| SharedFilter(Arc::new(Selected { selector, encodings }))),
+                tag: self.from.tag.as_str().into(),
+                arguments: self.from.arguments.clone(),
+                ..Consume::default()
+            };
+            self.consumer = Some(self.client.consume(&self.from.queue.name, how).await?);
+            Ok(())
+        })
+    }
+
+    fn next(&mut self, room: usize) -> Work<'_, Received> {
+        Box::pin(async move {
+            let (settling, consumer) =
+                (self.settling.front_mut(), self.consumer.as_mut().filter(|_| room > 0));
+            tokio::select! {
+                biased;
+                Some(answer) = async { Some((&mut settling?.0).await) } => {
+                    let ids = self.settling.pop_front().map(|(_, ids)| ids);
+                    answer?;
+                    Ok(Received::Confirmed(ids.unwrap_or_default()))
+                }
+                Some(delivered) = async { Some(consumer?.next_up_to(room).await) } => {
+                    let delivered = delivered.map_err(|end| Failure::passing(end.to_string()))?;
+                    Ok(Received::Messages(delivered.iter().map(|each| self.take(each)).collect()))
+                }
+                else => pending().await,
+            }
+        })
+    }
+
+    fn accept(&mut self, receipts: &[Receipt]) {
+        let answer =
+            self.client.settle(receipts.iter().filter_map(|each| self.unsettled.remove(&each.tag)));
+        self.settling.push_back((answer, receipts.iter().filter_map(|each| each.id).collect()));
+    }
+
+    fn tick(&mut self) -> Work<'_, Option<u64>> {
+        Box::pin(async {
+            // The broker checks a consumer only when it attaches, and a bridge stays for ever.
+            let name = &self.from.queue.name;
+            check_access(&*self.user, &self.vhost, &[(Action::Read, Resource::Queue(name))])
+                .await?;
+            if let Some(binding) =
+                binding(&self.from).filter(|_| self.ticks.is_multiple_of(REBIND_TICKS))
+            {
+                change(&self.client, TopologyChange::Bind(binding)).await?;
+            }
+            self.ticks += 1;
+            let queue = self.client.describe_queue(name).await?;
+            self.is_durable = queue.is_durable;
+            Ok(Some(queue.ready))
+        })
+    }
+
+    fn close(mut self: Box<Self>) -> Work<'static> {
+        Box::pin(async move {
+            let unread = match self.consumer.take() {
+                Some(consumer) => consumer.cancel().await.unwrap_or_default(),
+                None => Vec::new(),
+            };
+            let held =
+                self.unsettled.values().map(|held| Settlement { outcome: GIVE_BACK, ..*held });
+            let answer =
+                self.client.settle(held.chain(unread.iter().map(|each| each.settled(GIVE_BACK))));
+            answer.await.map(drop).map_err(CommandError::into)
+        })
+    }
+}

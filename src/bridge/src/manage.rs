@@ -1,0 +1,266 @@
+//! What operators do to bridges. Callers have checked that the user may manage the virtual host.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures_util::future::BoxFuture;
+use isthmus_broker::{Client, User};
+use isthmus_model::Action::{Read, Write};
+use isthmus_model::{CommandError, Resource, Value};
+use serde_json::{Map, Value as Json, json};
+
+use crate::context::{Context, Trust, check_access};
+use crate::definition::{Definition, Input, Output, Spelling};
+use crate::end::{Failure, open_destination, open_source};
+use crate::message::text_of;
+use crate::meter::Meter;
+use crate::stored::{Key, Mode, Owner, Plan, store};
+use crate::supervisor::Bridges;
+use crate::transform::{self, Fate, unix_ms};
+use crate::{aws, local};
+
+/// Bridges that a broker may have.
+const BRIDGES_MAX: usize = 1_000;
+
+/// The time that a test allows each end.
+const TEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Bytes of a body that a test shows.
+const SAMPLE_BYTES_MAX: usize = 2_048;
+
+/// Something to do to a bridge.
+#[derive(Debug)]
+pub enum Action {
+    /// Create or replace it, with the value of a `shovel` parameter. The user becomes its owner.
+    Define(Value),
+    /// Delete it.
+    Delete,
+    /// Stop it until it is resumed.
+    Pause,
+    /// Let it run. If it has no owner, the user becomes its owner.
+    Resume,
+    /// Move what waits now, and then pause.
+    Drain,
+    /// Connect both ends again.
+    Restart,
+}
+
+impl FromStr for Action {
+    type Err = CommandError;
+
+    fn from_str(word: &str) -> Result<Action, CommandError> {
+        Ok(match word {
+            "delete" => Action::Delete,
+            "pause" => Action::Pause,
+            "resume" => Action::Resume,
+            "drain" => Action::Drain,
+            "restart" => Action::Restart,
+            _ => return Err(CommandError::NotFound(format!("there is no action '{word}'"))),
+        })
+    }
+}
+
+fn not_found(Key { vhost, name }: &Key) -> CommandError {
+    CommandError::NotFound(format!("no bridge '{name}' in vhost '{vhost}'"))
+}
+
+/// A new running bridge of `user`.
+fn plan_of(user: &dyn User, value: Value) -> Result<Plan, CommandError> {
+    let name = user.name().to_string();
+    let owner = match Trust::of(user) {
+        _ if user.is_internal() => Owner::User(name),
+        Some(Trust::Administrator) => Owner::ExternalAdministrator(name),
+        _ => {
+            let text = "a bridge needs its owner's permissions after the login has ended; \
+                        log in as one of the broker's own users, or as an administrator";
+            return Err(CommandError::Refused(text.to_owned()));
+        }
+    };
+    Ok(Plan {
+        value,
+        owner,
+        mode: Mode::Running,
+        since_ms: Some(unix_ms(SystemTime::now())),
+        remaining: None,
+    })
+}
+
+impl Bridges {
+    /// Does `action` for `user` to the bridge with this virtual host and name, and stores the change
+    /// through `operator`. Returns whether the bridge existed before.
+    ///
+    /// # Errors
+    /// If there is no such bridge, its definition is invalid, or its owner lacks a permission.
+    #[inline(never)]
+    pub fn act<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        (vhost, name): (&str, &str),
+        action: Action,
+    ) -> BoxFuture<'a, Result<bool, CommandError>> {
+        let key = Key::new(vhost, name);
+        Box::pin(async move {
+            let _changing = self.shared.changing.lock().await;
+            let (old, restarts) = (self.shared.plan(&key), matches!(action, Action::Restart));
+            let new = self.decide(user, &key, old.clone(), action).await?;
+            if new != old {
+                store(operator, &key, new.as_ref()).await?;
+            }
+            self.reconcile(restarts.then_some(&key));
+            Ok(old.is_some())
+        })
+    }
+
+    /// What is to be stored after `action`.
+    async fn decide(
+        &self,
+        user: &dyn User,
+        key: &Key,
+        old: Option<Plan>,
+        action: Action,
+    ) -> Result<Option<Plan>, CommandError> {
+        let plan = match (action, old) {
+            (Action::Delete, _) if self.shared.has_parameter(key) => return Ok(None),
+            (Action::Define(_) | Action::Delete, Some(Plan { owner: Owner::File, .. })) => {
+                let text = format!(
+                    "bridge '{}' is defined in the configuration file; change it there",
+                    key.name
+                );
+                return Err(CommandError::Precondition(text));
+            }
+            (Action::Define(value), old) => {
+                let new = plan_of(user, value)?;
+                match old.filter(|old| old.owner != Owner::Nobody) {
+                    Some(old) if old.value == new.value && old.owner == new.owner => old,
+                    Some(old) => Plan { mode: old.mode, ..new },
+                    None => new,
+                }
+            }
+            (_, None) | (Action::Delete, _) => return Err(not_found(key)),
+            (Action::Restart, old) => return Ok(old),
+            (Action::Pause, Some(old)) => return Ok(Some(Plan { mode: Mode::Paused, ..old })),
+            (action @ (Action::Resume | Action::Drain), Some(old)) => Plan {
+                mode: if matches!(action, Action::Drain) { Mode::Draining } else { Mode::Running },
+                ..if old.owner == Owner::Nobody { plan_of(user, old.value)? } else { old }
+            },
+        };
+        let cx = self.checked(key, &plan, "").await?;
+        let mut others = self.shared.plans();
+        if others.remove(key).is_none() && others.len() >= BRIDGES_MAX {
+            return Err(CommandError::Limit(format!("a broker has at most {BRIDGES_MAX} bridges")));
+        }
+        let moving = others
+            .iter()
+            .filter(|(_, other)| plan.mode.moves_messages() && other.mode.moves_messages());
+        let read = |(key, other): (&Key, &Plan)| {
+            Definition::read(&key.vhost, &key.name, &other.value, Spelling::Parameter).ok()
+        };
+        cx.definition
+            .check_loop(&moving.filter_map(read).collect::<Vec<_>>())
+            .map_err(CommandError::Invalid)?;
+        Ok(Some(plan))
+    }
+
+    /// Checks `plan`, and the permissions of those who will act at its local ends.
+    async fn checked(&self, key: &Key, plan: &Plan, origin: &str) -> Result<Context, CommandError> {
+        let cx = Context::new(&self.shared, key, plan, origin, Arc::new(Meter::new()))?;
+        let mut ends = Vec::new();
+        if let Input::Local(place, from) = &cx.definition.input {
+            let mut needed = vec![(Read, Resource::Queue(&from.queue.name))];
+            needed.extend(
+                from.binding.as_ref().map(|(exchange, _)| (Read, Resource::Exchange(exchange))),
+            );
+            ends.push(("source", place, needed));
+        }
+        if let Output::Local(place, _) = &cx.definition.output {
+            let exchange = cx.definition.changes.exchange.as_ref().and_then(|name| name.constant());
+            ends.push((
+                "destination",
+                place,
+                Vec::from_iter(exchange.map(|name| (Write, Resource::Exchange(name)))),
+            ));
+        }
+        for (end, place, needed) in ends {
+            let checked = check_access(&*cx.user(place)?, &place.vhost, &needed).await;
+            checked.map_err(|error| CommandError::Refused(format!("{end}: {error}")))?;
+        }
+        Ok(cx)
+    }
+
+    /// Connects to both ends of a bridge, or of the definition `value`, and moves nothing. If `user`
+    /// may read a local source, the result shows its first message as it would be sent.
+    ///
+    /// # Errors
+    /// As [`Bridges::act`]. What fails at an end is part of the result.
+    #[inline(never)]
+    pub fn test<'a>(
+        &'a self,
+        user: &'a dyn User,
+        (vhost, name): (&str, &str),
+        value: Option<Value>,
+    ) -> BoxFuture<'a, Result<Json, CommandError>> {
+        let key = Key::new(vhost, name);
+        Box::pin(async move {
+            let plan = match (value, self.shared.plan(&key)) {
+                (Some(value), _) | (None, Some(Plan { owner: Owner::Nobody, value, .. })) => {
+                    plan_of(user, value)?
+                }
+                (None, plan) => plan.ok_or_else(|| not_found(&key))?,
+            };
+            let mut cx = self.checked(&key, &plan, &self.shared.origin().await?).await?;
+            cx.is_test = true;
+            let cx = Arc::new(cx);
+            let (source, destination) = tokio::join!(
+                outcome(async { open_source(&cx).await?.close().await }),
+                outcome(async { open_destination(&cx).await?.close().await }),
+            );
+            let ok = source["ok"] == true && destination["ok"] == true;
+            let message = sample(&cx, user).await;
+            Ok(
+                json!({ "ok": ok, "source": source, "destination": destination, "message": message }),
+            )
+        })
+    }
+}
+
+async fn outcome(test: impl Future<Output = Result<(), Failure>>) -> Json {
+    match tokio::time::timeout(TEST_TIMEOUT, test).await {
+        Ok(Ok(())) => json!({ "ok": true }),
+        Ok(Err(failure)) => json!({ "ok": false, "error": &*failure.text }),
+        Err(_) => json!({ "ok": false, "error": "timed out" }),
+    }
+}
+
+async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {
+    let Input::Local(place, from) = &cx.definition.input else { return None };
+    let (broker, vhost) = (&cx.shared.broker, Arc::from(place.vhost.as_str()));
+    let access = user.enter(&vhost).await.ok()?;
+    let client = broker.client(vhost, access).await.ok()?;
+    let mut message = local::source::peek(&client, &from.queue.name, broker.encodings()).await?;
+    let is_selected = cx.definition.selector.as_ref().is_none_or(|selector| {
+        isthmus_selector::matches(selector, &message.properties, message.redelivered)
+    });
+    if !is_selected || transform::apply(cx, &mut message) != Fate::Forward {
+        return Some(
+            json!({ "not_sent": "the filter or loop detection holds the first message back" }),
+        );
+    }
+    let end = std::str::from_utf8(&message.body)
+        .map_or(SAMPLE_BYTES_MAX, |text| text.floor_char_boundary(SAMPLE_BYTES_MAX));
+    message.body.truncate(end);
+    if let Output::Aws(service, how) = &cx.definition.output {
+        let entry = aws::outbound::entry(&message, service, how, None);
+        return Some(
+            entry.map_or_else(|reason| json!({ "not_sent": reason }), |entry| json!(entry)),
+        );
+    }
+    let headers = message.properties.headers.0.iter();
+    Some(json!({
+        "exchange": message.exchange,
+        "routing_key": message.routing_key,
+        "headers": headers.map(|(name, value)| (name.clone(), text_of(value).into())).collect::<Map<_, _>>(),
+        "body": String::from_utf8_lossy(&message.body),
+    }))
+}

@@ -1,0 +1,148 @@
+//! A message on its way over a bridge.
+
+use std::collections::VecDeque;
+
+use aws_lc_rs::digest::{Context, SHA256};
+use bytes::Bytes;
+use isthmus_contract::typed;
+use isthmus_model::{EncodingId, Properties, Value};
+
+/// The header by which queues and exchanges deduplicate.
+pub(crate) const DEDUPLICATION: &str = "x-deduplication-header";
+
+/// The header that says that the destination may have got the message before.
+const POSSIBLE_DUPLICATE: &str = "x-isthmus-possible-duplicate";
+
+/// A source stops reading while it holds this many bytes for which the bridge has no room.
+const UNREAD_BYTES_MAX: usize = 16 << 20;
+
+/// Identifies a message at its source: a redelivery has the same id.
+pub(crate) type Id = u128;
+
+/// What a source needs to settle a message.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Receipt {
+    /// The source's number for the delivery. Later deliveries have higher numbers.
+    pub(crate) tag: u64,
+    /// `None` if the source cannot recognise the message again.
+    pub(crate) id: Option<Id>,
+}
+
+/// A message. Sources fill in what they know and leave the rest at its default.
+#[derive(Debug, Default)]
+pub(crate) struct Message {
+    pub(crate) receipt: Receipt,
+    /// The address that it was published to; after the transform, the address that it goes to.
+    pub(crate) exchange: String,
+    pub(crate) routing_key: String,
+    pub(crate) properties: Properties,
+    /// The properties as the publisher encoded them, which may be more exact.
+    pub(crate) head: Option<(EncodingId, Bytes)>,
+    /// Whether `head` can be stored in place of `properties`: it comes from this broker, and nothing
+    /// has changed.
+    pub(crate) keeps_head: bool,
+    pub(crate) body: Bytes,
+    pub(crate) retain: bool,
+    pub(crate) redelivered: bool,
+    /// How long it has waited at the source.
+    pub(crate) waited_ms: u64,
+    /// Why it goes to the dead-letter queue.
+    pub(crate) rejection: Option<String>,
+    /// The id by which destinations recognise a retry: that of the receipt, or a random one.
+    pub(crate) retry_id: Id,
+    /// Whether it is sent in a batch of its own, to find out if the destination refuses it.
+    pub(crate) is_suspect: bool,
+}
+
+impl Message {
+    /// Adds a header, or replaces it.
+    pub(crate) fn set_header(&mut self, name: &str, value: Value) {
+        self.remove_headers(|other| other == name);
+        self.properties.headers.0.push((name.to_owned(), value));
+        self.keeps_head = false;
+    }
+
+    /// Removes the headers whose names `is_removed` accepts.
+    pub(crate) fn remove_headers(&mut self, is_removed: impl Fn(&str) -> bool) {
+        let headers = &mut self.properties.headers.0;
+        let before = headers.len();
+        headers.retain(|(name, _)| !is_removed(name));
+        self.keeps_head &= headers.len() == before;
+    }
+
+    /// Tells receivers that they may have got it before.
+    pub(crate) fn mark_possible_duplicate(&mut self) {
+        self.set_header(POSSIBLE_DUPLICATE, Value::Bool(true));
+    }
+
+    /// An id for sources that assign none, if the publisher gave the message one. Publishers reuse
+    /// ids, so the address and the body count too.
+    pub(crate) fn publishers_id(&self) -> Option<Id> {
+        let Properties { headers, message_id, .. } = &self.properties;
+        let given = text_of(headers.get(DEDUPLICATION).or(message_id.as_ref())?);
+        Some(hash(&[given.as_bytes(), self.routing_key.as_bytes(), &self.body]))
+    }
+
+    /// Roughly the bytes that it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        self.body.len()
+            + self.routing_key.len()
+            + self.head.as_ref().map_or(0, |(_, head)| head.len())
+    }
+}
+
+/// A value as text.
+pub(crate) fn text_of(value: &Value) -> String {
+    match value.as_str() {
+        Some(text) => text.to_owned(),
+        None => typed::as_text(value).unwrap_or_default().0,
+    }
+}
+
+/// The first half of a SHA-256 over `parts` and their lengths.
+pub(crate) fn hash(parts: &[&[u8]]) -> Id {
+    let mut context = Context::new(&SHA256);
+    for part in parts {
+        context.update(&(part.len() as u32).to_be_bytes());
+        context.update(part);
+    }
+    context.finish().as_ref().first_chunk().map_or(0, |half| Id::from_be_bytes(*half))
+}
+
+/// Whether `name` is one of `patterns`, which may end in `*`.
+pub(crate) fn matches_any(patterns: &[String], name: &str) -> bool {
+    patterns.iter().any(|pattern| match pattern.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => pattern == name,
+    })
+}
+
+/// Messages that a source has read and not yet handed to the bridge.
+#[derive(Default)]
+pub(crate) struct Unread {
+    messages: VecDeque<Message>,
+    bytes: usize,
+}
+
+impl Unread {
+    pub(crate) fn push(&mut self, message: Message) {
+        self.bytes += size_of::<Message>() + message.bytes();
+        self.messages.push_back(message);
+    }
+
+    /// The first `room` messages, if that is any.
+    pub(crate) fn take(&mut self, room: usize) -> Option<Vec<Message>> {
+        let taken: Vec<Message> = self.messages.drain(..room.min(self.messages.len())).collect();
+        self.bytes -= taken.iter().map(|each| size_of::<Message>() + each.bytes()).sum::<usize>();
+        (!taken.is_empty()).then_some(taken)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// Whether the source may read more.
+    pub(crate) fn has_room(&self) -> bool {
+        self.bytes < UNREAD_BYTES_MAX
+    }
+}

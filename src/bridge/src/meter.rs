@@ -1,0 +1,167 @@
+//! The state and the figures of a bridge.
+
+use std::time::{Duration, SystemTime};
+
+use parking_lot::{Mutex, MutexGuard};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::end::Failure;
+
+/// Upper bounds of the histogram of request durations, in seconds.
+pub(crate) const REQUEST_BUCKETS_S: [f64; 8] = [0.002, 0.01, 0.025, 0.1, 0.25, 1.0, 5.0, 30.0];
+
+/// A lasting failure is logged again after this long.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What a bridge is doing; `docs/bridges.md` explains each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum State {
+    #[default]
+    Starting,
+    Running,
+    Idle,
+    Throttled,
+    Stalled,
+    Blocked,
+    Retrying,
+    Refused,
+    Unroutable,
+    Full,
+    Paused,
+    Draining,
+    Drained,
+}
+
+/// The parts of a bridge that fail and recover independently.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Part {
+    Source,
+    Destination,
+    DeadLetters,
+}
+
+/// Totals since this node began to run the bridge.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Counts {
+    pub(crate) forwarded: u64,
+    pub(crate) bytes: u64,
+    /// Sent again, although the destination may have had them.
+    pub(crate) repeated: u64,
+    /// Recognised by their notes, and not stored again.
+    pub(crate) deduplicated: u64,
+    pub(crate) rejected: u64,
+    pub(crate) filtered: u64,
+    pub(crate) looped: u64,
+    pub(crate) unroutable: u64,
+    /// Messages that lost headers on their way to AWS.
+    pub(crate) trimmed: u64,
+    pub(crate) requests: u64,
+    pub(crate) requests_failed: u64,
+}
+
+/// The latest failure.
+#[derive(Clone, Debug)]
+pub(crate) struct LastError {
+    pub(crate) failure: Failure,
+    /// The first of the failures in a row, the latest, and their number.
+    pub(crate) since: SystemTime,
+    pub(crate) at: SystemTime,
+    pub(crate) count: u64,
+    pub(crate) retry_at: Instant,
+}
+
+/// See the module's documentation.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Figures {
+    /// The state, unless a part has failed.
+    pub(crate) state: State,
+    /// By [`Part`].
+    pub(crate) failures: [Option<Failure>; 3],
+    pub(crate) last_error: Option<LastError>,
+    pub(crate) counts: Counts,
+    pub(crate) request_buckets: [u64; REQUEST_BUCKETS_S.len()],
+    pub(crate) request_time: Duration,
+    /// Messages that wait at the source.
+    pub(crate) backlog: Option<u64>,
+    pub(crate) in_flight: u64,
+    /// The age of the oldest message in flight.
+    pub(crate) oldest: Option<Duration>,
+    /// Messages a second.
+    pub(crate) rate: f64,
+    /// When a message was last settled.
+    pub(crate) progress_at: Option<Instant>,
+    /// Messages to go until the bridge deletes itself.
+    pub(crate) remaining: Option<u64>,
+    logged_at: Option<Instant>,
+}
+
+/// The figures of a bridge, shared between its worker and those who list it.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    pub(crate) since: SystemTime,
+    figures: Mutex<Figures>,
+}
+
+impl Meter {
+    pub(crate) fn new() -> Meter {
+        Meter { since: SystemTime::now(), figures: Mutex::default() }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Figures> {
+        self.figures.lock()
+    }
+
+    /// `part` has failed, and is tried again after `pause`.
+    pub(crate) fn fail(&self, part: Part, failure: &Failure, pause: Duration) {
+        let failure = failure.at(["source", "destination", "dead-letter queue"][part as usize]);
+        let was_failing = self.lock().failures[part as usize].replace(failure.clone()).is_some();
+        self.note_error(failure, was_failing, pause);
+    }
+
+    /// Shows and logs an error. It `continues` a row of failures, or begins one.
+    pub(crate) fn note_error(&self, failure: Failure, continues: bool, pause: Duration) {
+        let (mut figures, now, at) = (self.lock(), Instant::now(), SystemTime::now());
+        let before = figures.last_error.take();
+        let is_new = before.as_ref().is_none_or(|before| before.failure != failure);
+        let quiet = if is_new { Duration::from_secs(1) } else { LOG_INTERVAL };
+        if figures.logged_at.is_none_or(|logged| now - logged >= quiet) {
+            figures.logged_at = Some(now);
+            tracing::warn!(error = %failure.text, "bridge error");
+        }
+        let row = before.filter(|_| continues);
+        let (since, count) = row.map_or((at, 1), |row| (row.since, row.count + 1));
+        figures.last_error = Some(LastError { failure, since, at, count, retry_at: now + pause });
+    }
+
+    /// `part` works again.
+    pub(crate) fn recover(&self, part: Part) {
+        self.lock().failures[part as usize] = None;
+    }
+
+    /// Counts a request to AWS, or a batch to a broker.
+    pub(crate) fn count_request(&self, began: Instant, succeeded: bool) {
+        let (mut figures, took) = (self.lock(), began.elapsed());
+        figures.counts.requests += 1;
+        figures.counts.requests_failed += u64::from(!succeeded);
+        figures.request_time += took;
+        for (count, bound) in figures.request_buckets.iter_mut().zip(REQUEST_BUCKETS_S) {
+            *count += u64::from(took.as_secs_f64() <= bound);
+        }
+    }
+
+    /// The bridge holds no messages and no connections, and is in `state`.
+    pub(crate) fn rest(&self, state: State) {
+        self.let_go();
+        let mut figures = self.lock();
+        (figures.state, figures.failures) = (state, Default::default());
+    }
+
+    /// The bridge has given its messages back.
+    pub(crate) fn let_go(&self) {
+        let mut figures = self.lock();
+        figures.failures[Part::DeadLetters as usize] = None;
+        (figures.in_flight, figures.oldest, figures.backlog, figures.rate) = (0, None, None, 0.0);
+    }
+}

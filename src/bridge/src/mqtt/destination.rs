@@ -1,0 +1,142 @@
+//! Publishes to an MQTT broker.
+
+use isthmus_mqtt::ReasonCode;
+use isthmus_mqtt::codec::{AckKind, Packet, Properties, PropertiesBuf, Publish, Qos};
+use isthmus_mqtt::convert::properties::from_neutral;
+use isthmus_mqtt::convert::topic::{is_topic_name, swapped_text};
+
+use super::{Connection, Role, Terms};
+use crate::context::Context;
+use crate::definition::MqttServer;
+use crate::end::{Destination, Failure, Verdict, Work};
+use crate::message::Message;
+use crate::meter::State;
+
+struct MqttDestination {
+    connection: Connection,
+    terms: Terms,
+}
+
+pub(crate) async fn open(
+    cx: &Context,
+    server: &MqttServer,
+) -> Result<Box<dyn Destination>, Failure> {
+    let (connection, terms) = Connection::open(cx, server, Role::Publisher).await?;
+    if !terms.has_qos_1 {
+        return Err(Failure::refused("the server has only QoS 0, so it cannot confirm messages"));
+    }
+    Ok(Box::new(MqttDestination { connection, terms }))
+}
+
+fn verdict(reason: ReasonCode, message: &Message) -> Verdict {
+    if !reason.is_error() {
+        return Verdict::Accepted;
+    }
+    let text = format!("cannot publish to '{}': {reason}", swapped_text(&message.routing_key));
+    match reason {
+        ReasonCode::TOPIC_NAME_INVALID | ReasonCode::PAYLOAD_FORMAT_INVALID => {
+            Verdict::Rejected(text)
+        }
+        ReasonCode::QUOTA_EXCEEDED => Verdict::Retry(Failure::new(State::Full, text)),
+        ReasonCode::NOT_AUTHORIZED => Verdict::Retry(Failure::refused(text)),
+        _ => Verdict::Retry(Failure::passing(text)),
+    }
+}
+
+impl MqttDestination {
+    /// Appends a PUBLISH, or says why the server would never take it.
+    fn write(&mut self, message: &Message, packet_id: u16) -> Result<(), String> {
+        let topic = swapped_text(&message.routing_key);
+        // Servers may disconnect for control characters (section 1.5.4), and Mosquitto does.
+        if !is_topic_name(&message.routing_key) || topic.contains(char::is_control) {
+            return Err(format!("'{}' is not an MQTT topic name", topic.escape_debug()));
+        }
+        let properties =
+            self.connection.version.has_properties().then(|| from_neutral(&message.properties));
+        let properties = properties.as_ref().map_or(Properties::NONE, PropertiesBuf::as_properties);
+        let publish = Packet::Publish(Publish {
+            dup: false,
+            qos: Qos::AtLeastOnce,
+            retain: message.retain && self.terms.retains,
+            topic: &topic,
+            packet_id,
+            properties,
+            payload: &message.body,
+        });
+        let start = self.connection.wire.output.len();
+        self.connection.send(&publish).map_err(|error| error.to_string())?;
+        let (bytes, max) = (self.connection.wire.output.len() - start, self.terms.packet_bytes_max);
+        if bytes > max as usize {
+            self.connection.wire.output.truncate(start);
+            return Err(format!("its packet has {bytes} bytes, and the server takes {max}"));
+        }
+        Ok(())
+    }
+
+    /// A message's packet id is its place in the batch, counted from 1.
+    async fn publish(
+        &mut self,
+        batch: &[Message],
+        verdicts: &mut [Verdict],
+    ) -> Result<(), Failure> {
+        let (mut next, mut end, mut in_flight) = (0, batch.len().min(u16::MAX.into()), 0);
+        self.connection.wire.note_progress();
+        while next < end || in_flight > 0 {
+            if next < end && in_flight < self.terms.receive_max {
+                let written = self.write(&batch[next], next as u16 + 1);
+                in_flight += u16::from(written.is_ok());
+                verdicts[next] = written.map_or_else(Verdict::Rejected, |()| Verdict::InDoubt);
+                next += 1;
+                continue;
+            }
+            let answer = self.connection.poll(|packet| match packet {
+                Packet::Ack(AckKind::PubAck, ack) => {
+                    Ok(Some((usize::from(ack.packet_id).wrapping_sub(1), ack.reason)))
+                }
+                _ => Ok(None),
+            });
+            match answer? {
+                Some(Some((at, reason))) if verdicts.get(at) == Some(&Verdict::InDoubt) => {
+                    verdicts[at] = verdict(reason, &batch[at]);
+                    if matches!(verdicts[at], Verdict::Retry(_)) {
+                        end = next;
+                    }
+                    in_flight -= 1;
+                    self.connection.wire.note_progress();
+                }
+                Some(_) => {}
+                None => {
+                    self.connection.wire.check_progress()?;
+                    self.connection.wire.exchange(true).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Destination for MqttDestination {
+    fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
+        Box::pin(async move {
+            let result = self.publish(batch, verdicts).await;
+            // Without this, a message for which the server disconnects would be sent for ever.
+            if let (Err(failure), true) = (&result, self.connection.was_packet_refused) {
+                Verdict::blame(verdicts, failure);
+            }
+            result
+        })
+    }
+
+    fn idle(&mut self) -> Work<'_> {
+        Box::pin(async {
+            loop {
+                while self.connection.poll(|_| Ok(()))?.is_some() {}
+                self.connection.wire.exchange(true).await?;
+            }
+        })
+    }
+
+    fn close(self: Box<Self>) -> Work<'static> {
+        Box::pin(self.connection.close())
+    }
+}

@@ -1,0 +1,244 @@
+//! Subscribes to topics of an MQTT broker.
+//!
+//! A server answers in order, so a PINGRESP confirms the acknowledgements before its PINGREQ.
+
+use std::collections::BTreeMap;
+
+use isthmus_model::EncodingId;
+use isthmus_mqtt::ReasonCode;
+use isthmus_mqtt::codec::{
+    Ack, AckKind, FiltersBuf, Packet, Properties, Publish, Qos, RetainHandling, Subscribe,
+    Subscription, SubscriptionsBuf, Unsubscribe, Version,
+};
+use isthmus_mqtt::convert::{properties, stored};
+
+use super::{Connection, Role};
+use crate::context::Context;
+use crate::definition::{Input, MqttServer};
+use crate::end::{Failure, Received, Source, Work};
+use crate::message::{Id, Message, Receipt, Unread};
+
+/// The exchange at which topics of all protocols meet.
+const TOPIC_EXCHANGE: &str = "amq.topic";
+
+/// So many acknowledgements are confirmed at once, without waiting for the next second.
+const UNCONFIRMED_MAX: usize = 2_000;
+
+struct MqttSource {
+    connection: Connection,
+    inbox: Inbox,
+    /// Acknowledged since the last PINGREQ that asks for confirmation.
+    acknowledged: Vec<Id>,
+    /// That PINGREQ's number, and what was acknowledged before it.
+    confirming: Option<(u64, Vec<Id>)>,
+}
+
+/// What the server has sent.
+#[derive(Default)]
+struct Inbox {
+    topics: Vec<String>,
+    is_subscribed: bool,
+    /// Whether retained messages are old news. MQTT 3.1.1 sends them at every SUBSCRIBE.
+    skips_retained: bool,
+    unread: Unread,
+    last_tag: u64,
+    /// By their tags: packet id, and the receipt once the bridge has accepted the message.
+    unacknowledged: BTreeMap<u64, (u16, Option<Receipt>)>,
+    pongs: u64,
+}
+
+pub(crate) async fn open(
+    cx: &Context,
+    server: &MqttServer,
+    topics: &[String],
+) -> Result<Box<dyn Source>, Failure> {
+    let (mut connection, terms) = Connection::open(cx, server, Role::Subscriber).await?;
+    let (mut subscriptions, is_5) = (SubscriptionsBuf::default(), server.version == Version::V5);
+    for filter in topics {
+        subscriptions.push(&Subscription {
+            filter,
+            qos: Qos::AtLeastOnce,
+            no_local: false,
+            retain_as_published: is_5,
+            retain_handling: if is_5 { RetainHandling::SendIfNew } else { RetainHandling::Send },
+        })?;
+    }
+    let mut inbox = Inbox {
+        topics: topics.to_vec(),
+        skips_retained: terms.has_session && !is_5,
+        ..Inbox::default()
+    };
+    if !cx.is_test {
+        let subscriptions = subscriptions.as_subscriptions();
+        connection.send(&Packet::Subscribe(Subscribe {
+            packet_id: 1,
+            properties: Properties::NONE,
+            subscriptions,
+        }))?;
+        while !inbox.is_subscribed && inbox.unread.has_room() {
+            if connection.poll(|packet| inbox.read(&packet))?.is_none() {
+                connection.wire.exchange(true).await?;
+            }
+        }
+    }
+    Ok(Box::new(MqttSource { connection, inbox, acknowledged: Vec::new(), confirming: None }))
+}
+
+/// Unsubscribes from what the source `next` no longer wants, or ends the session.
+pub(crate) async fn retire(
+    cx: &Context,
+    server: &MqttServer,
+    topics: &[String],
+    next: Option<&Input>,
+) -> Result<(), Failure> {
+    let Some(Input::Mqtt(_, wanted)) = next else {
+        return Connection::open(cx, server, Role::Leaver).await?.0.close().await;
+    };
+    if topics.iter().all(|topic| wanted.contains(topic)) {
+        return Ok(());
+    }
+    let mut filters = FiltersBuf::default();
+    topics
+        .iter()
+        .filter(|topic| !wanted.contains(topic))
+        .try_for_each(|topic| filters.push(topic))?;
+    let (mut connection, _) = Connection::open(cx, server, Role::Subscriber).await?;
+    let filters = filters.as_filters();
+    connection.send(&Packet::Unsubscribe(Unsubscribe {
+        packet_id: 1,
+        properties: Properties::NONE,
+        filters,
+    }))?;
+    loop {
+        match connection.poll(|packet| Ok(matches!(packet, Packet::UnsubAck(_))))? {
+            Some(true) => return connection.close().await,
+            Some(false) => {}
+            None => connection.wire.exchange(true).await?,
+        }
+    }
+}
+
+impl Inbox {
+    fn read(&mut self, packet: &Packet<'_>) -> Result<(), Failure> {
+        match packet {
+            Packet::Publish(publish)
+                if publish.qos == Qos::ExactlyOnce || publish.topic.is_empty() =>
+            {
+                return Err(Failure::refused(
+                    "the server uses QoS 2 or topic aliases unasked; use another client id",
+                ));
+            }
+            Packet::Publish(publish) => self.deliver(publish),
+            Packet::PingResp => self.pongs += 1,
+            Packet::SubAck(answer) => {
+                let mut answers =
+                    self.topics.iter().zip(answer.reasons.iter().copied().map(ReasonCode));
+                if let Some((topic, reason)) = answers.find(|(_, reason)| reason.is_error()) {
+                    return Err(Failure::refused(format!(
+                        "cannot subscribe to '{topic}': {reason}"
+                    )));
+                }
+                self.is_subscribed = true;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, publish: &Publish<'_>) {
+        self.last_tag += 1;
+        let is_skipped = self.skips_retained && publish.retain && !publish.dup;
+        if publish.qos == Qos::AtLeastOnce {
+            self.unacknowledged
+                .insert(self.last_tag, (publish.packet_id, is_skipped.then(Receipt::default)));
+        }
+        if is_skipped {
+            return;
+        }
+        let batch = stored::store(&stored::Message::published(publish, publish.topic), "");
+        let record = &batch.records[0];
+        let mut message = Message {
+            exchange: TOPIC_EXCHANGE.to_owned(),
+            routing_key: batch.routing_key(record).to_owned(),
+            properties: properties::to_neutral(batch.head(record)).unwrap_or_default(),
+            head: Some((EncodingId::MQTT, batch.chunk.slice_ref(batch.head(record)))),
+            body: batch.chunk.slice_ref(batch.body(record)),
+            retain: publish.retain,
+            redelivered: publish.dup,
+            ..Message::default()
+        };
+        let id = message.publishers_id().filter(|_| publish.qos == Qos::AtLeastOnce);
+        message.receipt = Receipt { tag: self.last_tag, id };
+        self.unread.push(message);
+    }
+}
+
+impl MqttSource {
+    /// Acknowledges in the order of delivery [MQTT-4.6.0-2].
+    fn acknowledge(&mut self) -> Result<(), Failure> {
+        while let Some((_, &(packet_id, Some(receipt)))) =
+            self.inbox.unacknowledged.first_key_value()
+        {
+            self.inbox.unacknowledged.pop_first();
+            self.connection.send(&Packet::Ack(AckKind::PubAck, Ack::success(packet_id)))?;
+            self.acknowledged.extend(receipt.id);
+        }
+        self.ask_for_confirmation(UNCONFIRMED_MAX);
+        Ok(())
+    }
+
+    fn ask_for_confirmation(&mut self, at_least: usize) {
+        if self.confirming.is_none() && self.acknowledged.len() >= at_least {
+            self.confirming = Some((
+                self.connection.wire.send_heartbeat(),
+                std::mem::take(&mut self.acknowledged),
+            ));
+        }
+    }
+}
+
+impl Source for MqttSource {
+    /// MQTT cannot subscribe without receiving. Messages wait here unacknowledged.
+    fn start(&mut self) -> Work<'_> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn next(&mut self, room: usize) -> Work<'_, Received> {
+        Box::pin(async move {
+            loop {
+                while self.connection.poll(|packet| self.inbox.read(&packet))?.is_some() {}
+                self.acknowledge()?;
+                if let Some((_, ids)) =
+                    self.confirming.take_if(|(ping, _)| *ping <= self.inbox.pongs)
+                {
+                    return Ok(Received::Confirmed(ids));
+                }
+                if let Some(messages) = self.inbox.unread.take(room) {
+                    return Ok(Received::Messages(messages));
+                }
+                self.connection.wire.exchange(self.inbox.unread.has_room()).await?;
+            }
+        })
+    }
+
+    fn accept(&mut self, receipts: &[Receipt]) {
+        for receipt in receipts {
+            self.inbox
+                .unacknowledged
+                .entry(receipt.tag)
+                .and_modify(|(_, accepted)| *accepted = Some(*receipt));
+        }
+    }
+
+    fn tick(&mut self) -> Work<'_, Option<u64>> {
+        self.ask_for_confirmation(1);
+        Box::pin(async { Ok(None) })
+    }
+
+    fn close(mut self: Box<Self>) -> Work<'static> {
+        Box::pin(async move {
+            self.acknowledge()?;
+            self.connection.close().await
+        })
+    }
+}

@@ -1,0 +1,427 @@
+//! Moves messages from an open source to the destination.
+//!
+//! When the destination fails, the pump keeps its messages and opens the destination again. Giving
+//! them back would count as failed deliveries, and queues drop messages after too many of those.
+
+mod pace;
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
+
+use self::pace::Pace;
+use crate::context::Context;
+use crate::definition::{Output, Unroutable};
+use crate::end::{Destination, Failure, Received, Source, Verdict, open_destination};
+use crate::lanes::{Closed, Lanes};
+use crate::local::dead_letters;
+use crate::message::{Id, Message, Receipt};
+use crate::meter::{Part, State};
+use crate::transform::{self, Fate};
+
+/// The pump takes no more messages while it holds this many bytes.
+const HELD_BYTES_MAX: usize = 64 << 20;
+
+/// How long a stopping pump waits for answers, and then for each goodbye.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Without messages for this long, a bridge is idle.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
+
+/// With messages in flight and no progress for this long, a bridge is stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+
+/// When a pump is done. It outlives the pump's source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    Never,
+    /// After this many more messages.
+    Count(u64),
+    /// After the messages that waited at the beginning (`None` until counted), or when the source is
+    /// empty.
+    Backlog(Option<u64>),
+}
+
+impl Goal {
+    pub(crate) fn remaining(self) -> Option<u64> {
+        match self {
+            Goal::Count(count) | Goal::Backlog(Some(count)) => Some(count),
+            Goal::Never | Goal::Backlog(None) => None,
+        }
+    }
+}
+
+/// The result of something that ran beside the pump.
+enum Done {
+    Opened(Result<Box<dyn Destination>, Failure>),
+    Sent(Sent),
+    DeadLettered(Vec<Receipt>),
+}
+
+struct Sent {
+    destination: Box<dyn Destination>,
+    batch: Vec<Message>,
+    closed: Closed,
+    verdicts: Vec<Verdict>,
+    result: Result<(), Failure>,
+}
+
+/// What the pump remembers of an unsettled message.
+struct Held {
+    bytes: usize,
+    received_at: Instant,
+    waited_ms: u64,
+}
+
+/// See the module's documentation.
+pub(crate) struct Pump<'g> {
+    cx: Arc<Context>,
+    /// The pump ends when it reaches the first of these: that of the definition, and that of a drain.
+    goals: &'g mut [Goal; 2],
+    source: Box<dyn Source>,
+    is_started: bool,
+    /// `None` while it is closed, or busy and cannot be shared.
+    destination: Option<Box<dyn Destination>>,
+    jobs: FuturesUnordered<BoxFuture<'static, Done>>,
+    is_opening: bool,
+    batches: usize,
+    is_dead_lettering: bool,
+    lanes: Lanes,
+    rejected: Vec<Message>,
+    /// By their tags.
+    held: BTreeMap<u64, Held>,
+    held_bytes: usize,
+    /// Ids that the destination may forget.
+    confirmed: Vec<Id>,
+    pace: Pace,
+    /// Until when a batch that is not full waits for more messages.
+    linger_until: Option<Instant>,
+    /// When a message was last settled, or came to an empty pump.
+    active_at: Instant,
+    /// The time and the count of the last tick.
+    last_tick: (Instant, u64),
+}
+
+impl<'g> Pump<'g> {
+    pub(crate) fn new(
+        cx: &Arc<Context>,
+        source: Box<dyn Source>,
+        goals: &'g mut [Goal; 2],
+    ) -> Self {
+        Pump {
+            cx: Arc::clone(cx),
+            goals,
+            source,
+            is_started: false,
+            destination: None,
+            jobs: FuturesUnordered::new(),
+            is_opening: false,
+            batches: 0,
+            is_dead_lettering: false,
+            lanes: Lanes::new(cx.definition.order),
+            rejected: Vec::new(),
+            held: BTreeMap::new(),
+            held_bytes: 0,
+            confirmed: Vec::new(),
+            pace: Pace::new(&cx.definition),
+            linger_until: None,
+            active_at: Instant::now(),
+            last_tick: (Instant::now(), cx.meter.lock().counts.forwarded),
+        }
+    }
+
+    /// Runs until a goal is reached or `stop` is true.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub(crate) async fn run(mut self, stop: &mut watch::Receiver<bool>) -> Result<(), Failure> {
+        let result = self.pump(stop).await;
+        // What the destination has accepted is settled, so that a planned stop repeats nothing.
+        timeout(STOP_TIMEOUT, self.finish_batches()).await.ok();
+        timeout(STOP_TIMEOUT, self.source.close()).await.ok();
+        if let Some(destination) = self.destination {
+            timeout(STOP_TIMEOUT, destination.close()).await.ok();
+        }
+        result
+    }
+
+    async fn pump(&mut self, stop: &mut watch::Receiver<bool>) -> Result<(), Failure> {
+        let mut ticks = interval(Duration::from_secs(1));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.tick().await?;
+        while !*stop.borrow() && self.remaining() != Some(0) {
+            if !self.is_started && self.destination.is_some() {
+                self.source.start().await?;
+                (self.is_started, self.active_at) = (true, Instant::now());
+                self.tick().await?;
+            }
+            let (wake_at, room) = (self.dispatch(), self.room());
+            tokio::select! {
+                _ = stop.changed() => break,
+                _ = ticks.tick() => self.tick().await?,
+                Some(done) = self.jobs.next() => self.finish(done),
+                received = self.source.next(room) => match received? {
+                    Received::Messages(messages) => self.take(messages),
+                    Received::Confirmed(ids) => self.confirmed.extend(ids),
+                },
+                Err(failure) = idle(&mut self.destination) => {
+                    self.destination = None;
+                    self.fail(&failure, true);
+                }
+                () = sleep_until(wake_at.unwrap_or(self.active_at)), if wake_at.is_some() => {}
+            }
+            // Local ends may always be ready.
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    async fn finish_batches(&mut self) {
+        while (self.batches > 0 || self.is_dead_lettering)
+            && let Some(done) = self.jobs.next().await
+        {
+            self.finish(done);
+        }
+    }
+
+    fn remaining(&self) -> Option<u64> {
+        self.goals.iter().filter_map(|goal| goal.remaining()).min()
+    }
+
+    /// How many messages the source may hand over.
+    fn room(&self) -> usize {
+        let is_open = self.destination.is_some() || self.batches > 0;
+        if !is_open || self.held_bytes >= HELD_BYTES_MAX {
+            return 0;
+        }
+        let window = u64::from(self.cx.definition.prefetch);
+        (self.remaining().map_or(window, |left| left.min(window)) as usize)
+            .saturating_sub(self.held.len())
+    }
+
+    fn take(&mut self, messages: Vec<Message>) {
+        let (received_at, mut dropped) = (Instant::now(), Vec::new());
+        if self.held.is_empty() {
+            self.active_at = received_at;
+        }
+        for mut message in messages {
+            let (bytes, waited_ms) = (message.bytes(), message.waited_ms);
+            self.held.insert(message.receipt.tag, Held { bytes, received_at, waited_ms });
+            self.held_bytes += bytes;
+            match transform::apply(&self.cx, &mut message) {
+                Fate::Forward => self.lanes.push(message),
+                Fate::DeadLetter => self.rejected.push(message),
+                Fate::Drop => dropped.push(message.receipt),
+            }
+        }
+        self.settle(&dropped);
+    }
+
+    fn settle(&mut self, receipts: &[Receipt]) {
+        for held in receipts.iter().filter_map(|receipt| self.held.remove(&receipt.tag)) {
+            self.held_bytes -= held.bytes;
+        }
+        for goal in self.goals.iter_mut() {
+            if let Goal::Count(left) | Goal::Backlog(Some(left)) = goal {
+                *left = left.saturating_sub(receipts.len() as u64);
+            }
+        }
+        if !receipts.is_empty() {
+            self.source.accept(receipts);
+            self.active_at = Instant::now();
+            self.cx.meter.lock().progress_at = Some(self.active_at);
+        }
+        let mut figures = self.cx.meter.lock();
+        (figures.in_flight, figures.remaining) =
+            (self.held.len() as u64, self.goals[0].remaining());
+    }
+
+    /// Starts whatever can start. Returns when to look again, if something waits for a time.
+    fn dispatch(&mut self) -> Option<Instant> {
+        if !self.rejected.is_empty() && !std::mem::replace(&mut self.is_dead_lettering, true) {
+            let storing =
+                dead_letters::store(Arc::clone(&self.cx), std::mem::take(&mut self.rejected));
+            self.jobs.push(Box::pin(async { Done::DeadLettered(storing.await) }));
+        }
+        if let Some(destination) = &mut self.destination {
+            destination.forget(&std::mem::take(&mut self.confirmed));
+        }
+        let now = Instant::now();
+        if now < self.pace.resume_at {
+            return Some(self.pace.resume_at);
+        }
+        if self.destination.is_none() && self.batches == 0 && !self.is_opening {
+            let cx = Arc::clone(&self.cx);
+            self.jobs.push(Box::pin(async move { Done::Opened(open_destination(&cx).await) }));
+            self.is_opening = true;
+        }
+        while self.batches < self.pace.requests() && self.lanes.is_ready() {
+            let linger_until = *self.linger_until.get_or_insert(now + self.cx.definition.linger);
+            if now < linger_until && !self.lanes.has_waiting(self.pace.batch) {
+                return Some(linger_until);
+            }
+            let shared = self.destination.as_ref()?.share();
+            let destination = shared.or_else(|| self.destination.take())?;
+            let (batch, closed) = self.lanes.take(self.pace.batch);
+            self.jobs.push(Box::pin(send(Arc::clone(&self.cx), destination, batch, closed)));
+            (self.batches, self.linger_until) = (self.batches + 1, None);
+        }
+        None
+    }
+
+    fn finish(&mut self, done: Done) {
+        match done {
+            Done::Opened(Ok(destination)) => {
+                (self.destination, self.is_opening) = (Some(destination), false);
+                // Otherwise the next batch shows whether it works.
+                if !self.lanes.is_ready() {
+                    self.cx.meter.recover(Part::Destination);
+                }
+            }
+            Done::Opened(Err(failure)) => {
+                self.is_opening = false;
+                self.fail(&failure, true);
+            }
+            Done::Sent(sent) => self.finish_batch(sent),
+            Done::DeadLettered(receipts) => {
+                self.is_dead_lettering = false;
+                self.cx.meter.lock().counts.rejected += receipts.len() as u64;
+                self.settle(&receipts);
+            }
+        }
+    }
+
+    fn finish_batch(&mut self, sent: Sent) {
+        let Sent { destination, batch, closed, verdicts, result } = sent;
+        let count = batch.len();
+        let (again, refusal) = self.follow_verdicts(batch, verdicts);
+        if again.len() < count {
+            self.pace.succeed();
+        }
+        self.lanes.finish(closed, again);
+        self.batches -= 1;
+        // A shared destination has no connection to lose. After a refusal it reads its secrets again.
+        let is_lost = result
+            .as_ref()
+            .is_err_and(|failure| failure.state == State::Refused || destination.share().is_none());
+        self.destination = (!is_lost).then_some(destination);
+        match result.err().or(refusal) {
+            Some(failure) => self.fail(&failure, is_lost),
+            None => self.cx.meter.recover(Part::Destination),
+        }
+    }
+
+    /// Settles or dead-letters what is decided. Returns the rest, and why the first of it was refused.
+    fn follow_verdicts(
+        &mut self,
+        batch: Vec<Message>,
+        verdicts: Vec<Verdict>,
+    ) -> (Vec<Message>, Option<Failure>) {
+        let (mut settled, mut again, mut refusal) = (Vec::new(), Vec::new(), None);
+        let policy = self.cx.definition.unroutable;
+        let mut figures = self.cx.meter.lock();
+        let counts = &mut figures.counts;
+        for (mut message, verdict) in batch.into_iter().zip(verdicts) {
+            let mut is_done = matches!(verdict, Verdict::Accepted | Verdict::Known);
+            match verdict {
+                Verdict::Accepted => {
+                    counts.forwarded += 1;
+                    counts.bytes += message.body.len() as u64;
+                }
+                Verdict::Known => counts.deduplicated += 1,
+                Verdict::Unsent => {}
+                Verdict::InDoubt | Verdict::Suspect => {
+                    message.is_suspect |= verdict == Verdict::Suspect;
+                    message.redelivered = true;
+                    message.mark_possible_duplicate();
+                    counts.repeated += 1;
+                }
+                Verdict::Rejected(reason) => message.rejection = Some(reason),
+                Verdict::Retry(failure) => match (failure.state, policy) {
+                    (State::Unroutable, Unroutable::Drop) => {
+                        counts.unroutable += 1;
+                        is_done = true;
+                    }
+                    (State::Unroutable, Unroutable::DeadLetter) => {
+                        message.rejection = Some(failure.text.to_string());
+                    }
+                    _ => refusal = refusal.or(Some(failure)),
+                },
+            }
+            match message.rejection {
+                Some(_) => self.rejected.push(message),
+                None if is_done => settled.push(message.receipt),
+                None => again.push(message),
+            }
+        }
+        drop(figures);
+        self.settle(&settled);
+        (again, refusal)
+    }
+
+    fn fail(&mut self, failure: &Failure, reconnects: bool) {
+        let pause =
+            self.pace.fail(failure, self.cx.definition.reconnect_delay.filter(|_| reconnects));
+        self.cx.meter.fail(Part::Destination, failure, pause);
+    }
+
+    async fn tick(&mut self) -> Result<(), Failure> {
+        let backlog = self.source.tick().await?;
+        let (now, quiet) = (Instant::now(), self.active_at.elapsed());
+        let is_idle = self.held.is_empty() && self.destination.is_some() && quiet >= IDLE_AFTER;
+        // What a selector leaves in the queue is never moved.
+        let is_empty = backlog.unwrap_or(0) == 0 || self.cx.definition.leaves_unselected;
+        for goal in self.goals.iter_mut() {
+            if let Goal::Backlog(left) = goal {
+                *left = if is_idle && is_empty { Some(0) } else { left.or(backlog) };
+            }
+        }
+        self.pace.tick();
+        if is_idle && now >= self.pace.resume_at + STALLED_AFTER {
+            self.pace.succeed();
+        }
+        let mut figures = self.cx.meter.lock();
+        figures.state = match () {
+            () if !self.is_started => State::Starting,
+            () if !self.held.is_empty() && quiet >= STALLED_AFTER => State::Stalled,
+            () if self.goals[1] != Goal::Never => State::Draining,
+            () if is_idle => State::Idle,
+            () => State::Running,
+        };
+        (figures.backlog, figures.remaining) = (backlog, self.goals[0].remaining());
+        figures.oldest = (self.held.values().next())
+            .map(|held| now - held.received_at + Duration::from_millis(held.waited_ms));
+        let forwarded = figures.counts.forwarded;
+        let (then, before) = std::mem::replace(&mut self.last_tick, (now, forwarded));
+        figures.rate = (forwarded - before) as f64 / (now - then).as_secs_f64().max(1.0);
+        Ok(())
+    }
+}
+
+async fn idle(destination: &mut Option<Box<dyn Destination>>) -> Result<(), Failure> {
+    match destination {
+        Some(destination) => destination.idle().await,
+        None => pending().await,
+    }
+}
+
+async fn send(
+    cx: Arc<Context>,
+    mut destination: Box<dyn Destination>,
+    batch: Vec<Message>,
+    closed: Closed,
+) -> Done {
+    let (began, mut verdicts) = (Instant::now(), vec![Verdict::Unsent; batch.len()]);
+    let result = destination.send(&batch, &mut verdicts).await;
+    // Requests to AWS are counted one by one, because they are billed. Local batches are no requests.
+    if !matches!(cx.definition.output, Output::Aws(..) | Output::Local(..)) {
+        cx.meter.count_request(began, result.is_ok());
+    }
+    Done::Sent(Sent { destination, batch, closed, verdicts, result })
+}

@@ -1,0 +1,138 @@
+//! Bridges as the management API shows them. No password is in it.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use isthmus_broker::Unrestricted;
+use serde_json::{Value as Json, json};
+use tokio::time::Instant;
+
+use crate::definition::{Definition, Input, Spelling};
+use crate::local;
+use crate::meter::{Figures, Meter, REQUEST_BUCKETS_S};
+use crate::stored::{Key, Owner, Plan};
+use crate::supervisor::Bridges;
+use crate::transform::unix_ms;
+
+const NO_OWNER: &str =
+    "imported, or stored by an earlier release; resume it to run it with your permissions";
+
+fn seconds(duration: Duration) -> f64 {
+    duration.as_millis() as f64 / 1000.0
+}
+
+/// An end in a few words, such as `queue orders at billing.example`.
+fn in_words(status: &Json, end: &str) -> String {
+    let field = |name: &str| status[format!("{end}_{name}")].as_str();
+    let uri = field("uri").unwrap_or_default();
+    if let Some(service @ ("sqs" | "sns")) = field("protocol") {
+        return format!(
+            "{} {}",
+            service.to_uppercase(),
+            uri.rsplit(['/', ':']).next().unwrap_or(uri)
+        );
+    }
+    let kinds = ["queue", "exchange", "address", "topic", "topics"];
+    let mut words = kinds
+        .iter()
+        .find_map(|kind| Some(format!("{kind} {}", field(kind)?)))
+        .unwrap_or_else(|| "same address".to_owned());
+    words.extend(field("exchange_key").map(|key| format!(" ({key})")));
+    match uri.split_once("://").map_or("", |(_, place)| place) {
+        "" => words,
+        vhost if vhost.starts_with('/') => {
+            format!("{words} in vhost {}", vhost[1..].replace("%2F", "/"))
+        }
+        server => format!("{words} at {server}"),
+    }
+}
+
+impl Bridges {
+    /// The status of all bridges, or of those with this virtual host and name. It never waits for a
+    /// worker or for another broker.
+    #[inline(never)]
+    pub fn list<'a>(
+        &'a self,
+        vhost: Option<&'a str>,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Vec<Json>> {
+        Box::pin(async move {
+            let mut all = Vec::new();
+            for (key, plan, meter) in self.running() {
+                if vhost.is_none_or(|vhost| *vhost == *key.vhost)
+                    && name.is_none_or(|name| *name == *key.name)
+                {
+                    all.push(self.status(&key, &plan, &meter).await);
+                }
+            }
+            all
+        })
+    }
+
+    async fn status(&self, key: &Key, plan: &Plan, meter: &Meter) -> Json {
+        let definition = Definition::read(&key.vhost, &key.name, &plan.value, Spelling::Parameter);
+        let mut figures = meter.lock().clone();
+        // Nobody has checked what a bridge without an owner may read.
+        if let Some(definition) = definition.as_ref().ok().filter(|_| plan.owner != Owner::Nobody) {
+            self.measure_lag(definition, &mut figures).await;
+        }
+        let failure = figures.failures.iter().flatten().next();
+        let reason = (definition.as_ref().err().map(String::as_str))
+            .or(failure.map(|failure| &*failure.text))
+            .or((plan.owner == Owner::Nobody).then_some(NO_OWNER));
+        let last_error = figures.last_error.as_ref().map(|last| {
+            json!({
+                "text": &*last.failure.text,
+                "since": unix_ms(last.since),
+                "at": unix_ms(last.at),
+                "count": last.count,
+                "retry_in_seconds": failure.map(|_| seconds(last.retry_at - Instant::now())),
+            })
+        });
+        let without_progress = figures
+            .progress_at
+            .map_or(meter.since.elapsed().unwrap_or_default(), |at| at.elapsed());
+        let buckets: Vec<_> = REQUEST_BUCKETS_S.iter().zip(figures.request_buckets).collect();
+        let mut status = json!({
+            "name": &*key.name,
+            "vhost": &*key.vhost,
+            "type": if plan.owner == Owner::File { "static" } else { "dynamic" },
+            "owner": plan.owner.name(),
+            "state": failure.map_or(figures.state, |failure| failure.state),
+            "reason": reason,
+            "last_error": last_error,
+            "since": unix_ms(meter.since),
+            "backlog": figures.backlog,
+            "in_flight": figures.in_flight,
+            "oldest_seconds": figures.oldest.map(seconds),
+            "rate": figures.rate.round() as u64,
+            "last_progress_seconds": seconds(without_progress),
+            "remaining": figures.remaining,
+            "counts": figures.counts,
+            "request_seconds": { "sum": seconds(figures.request_time), "buckets": buckets },
+        });
+        for (field, text) in definition.iter().flat_map(|definition| &definition.shown) {
+            status[field.replace('-', "_")] = text.as_str().into();
+        }
+        if definition.is_ok() {
+            (status["from"], status["to"]) =
+                (in_words(&status, "src").into(), in_words(&status, "dest").into());
+        }
+        status
+    }
+
+    /// Asks a local source queue itself, so that a paused or failing bridge shows its lag too.
+    async fn measure_lag(&self, definition: &Definition, figures: &mut Figures) -> Option<()> {
+        let Input::Local(place, from) = &definition.input else { return None };
+        let (broker, queue) = (&self.shared.broker, &from.queue.name);
+        let client =
+            broker.client(place.vhost.as_str().into(), Box::new(Unrestricted)).await.ok()?;
+        let ready = client.describe_queue(queue).await.ok()?.ready;
+        figures.backlog = Some(ready);
+        if ready > 0 && figures.in_flight == 0 {
+            let first = local::source::peek(&client, queue, broker.encodings()).await?;
+            figures.oldest = Some(Duration::from_millis(first.waited_ms));
+        }
+        Some(())
+    }
+}

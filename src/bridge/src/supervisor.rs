@@ -1,0 +1,198 @@
+//! Keeps one worker for each bridge while this node leads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use isthmus_broker::{Broker, User};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::Instrument;
+
+use crate::config::Config;
+use crate::context::Trust;
+use crate::meter::{Meter, State};
+use crate::stored::{Key, Mode, Owner, Plan};
+use crate::worker::Worker;
+
+/// How long a broker that stops waits for its bridges.
+const STOP_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Gives the broker's own user of a name. One that does not exist has no tags and no permissions.
+pub type Users = Box<dyn Fn(&str) -> Arc<dyn User> + Send + Sync>;
+
+/// What all bridges share.
+pub(crate) struct Shared {
+    pub(crate) broker: Broker,
+    pub(crate) config: Config,
+    pub(crate) users: Users,
+    pub(crate) message_bytes_max: u64,
+    /// Held while a bridge's setting is read, changed and written back.
+    pub(crate) changing: tokio::sync::Mutex<()>,
+}
+
+impl Shared {
+    /// `None` if the owner may not have bridges.
+    pub(crate) fn trust(&self, owner: &Owner) -> Option<Trust> {
+        match owner {
+            Owner::Nobody => None,
+            Owner::File => Some(Trust::File),
+            Owner::User(name) => Trust::of(&*(self.users)(name)),
+            Owner::ExternalAdministrator(_) => Some(Trust::Administrator),
+        }
+    }
+}
+
+/// A bridge and its worker. Dropping it ends the worker at once.
+struct Slot {
+    /// `None` while a deleted bridge is cleaned up.
+    plan: Option<Plan>,
+    trust: Option<Trust>,
+    meter: Arc<Meter>,
+    stop: watch::Sender<bool>,
+    task: JoinSet<()>,
+}
+
+impl Slot {
+    /// Lets the worker settle what is under way, and waits for it.
+    async fn stop(&mut self) {
+        self.stop.send_replace(true);
+        self.task.join_next().await;
+    }
+}
+
+/// The bridges of a broker.
+pub struct Bridges {
+    pub(crate) shared: Arc<Shared>,
+    /// `None` once the broker stops.
+    slots: Mutex<Option<BTreeMap<Key, Slot>>>,
+}
+
+impl Bridges {
+    /// Nothing runs before [`Bridges::run`]. No message may be larger than `message_bytes_max`.
+    pub fn new(broker: Broker, config: Config, users: Users, message_bytes_max: u64) -> Bridges {
+        let shared = Shared {
+            broker,
+            config,
+            users,
+            message_bytes_max,
+            changing: tokio::sync::Mutex::default(),
+        };
+        Bridges { shared: Arc::new(shared), slots: Mutex::new(Some(BTreeMap::new())) }
+    }
+
+    /// Runs the bridges whenever this node leads.
+    #[inline(never)]
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut leads, mut settings) =
+                (self.shared.broker.leads(), self.shared.broker.settings());
+            loop {
+                self.reconcile(None);
+                let changed = tokio::select! {
+                    changed = leads.changed() => changed,
+                    changed = settings.changed() => changed,
+                    // The directory of users may follow the settings a moment later.
+                    () = tokio::time::sleep(Duration::from_secs(5)) => Ok(()),
+                };
+                if changed.is_err() {
+                    return;
+                }
+                // An import changes thousands of settings in a row.
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        })
+    }
+
+    /// Stops all bridges for good, after they have settled what is under way.
+    #[inline(never)]
+    pub fn stop(&self) -> BoxFuture<'static, ()> {
+        let mut slots = self.slots.lock().take().unwrap_or_default();
+        Box::pin(async move {
+            tokio::time::timeout(STOP_TIMEOUT, join_all(slots.values_mut().map(Slot::stop)))
+                .await
+                .ok();
+        })
+    }
+
+    /// Starts and stops workers until they match the definitions. `restarted` gets a new one anyway.
+    pub(crate) fn reconcile(&self, restarted: Option<&Key>) {
+        let mut slots = self.slots.lock();
+        let Some(slots) = slots.as_mut() else { return };
+        let mut before = std::mem::take(slots);
+        if !*self.shared.broker.leads().borrow() {
+            return;
+        }
+        for (key, plan) in self.shared.plans() {
+            let is_current = |slot: &Slot| {
+                slot.plan.as_ref().is_some_and(|old| old.is_same(&plan) && old.mode == plan.mode)
+                    && slot.trust == self.shared.trust(&plan.owner)
+            };
+            let slot = match before.remove(&key) {
+                Some(slot) if is_current(&slot) && restarted != Some(&key) => slot,
+                old => self.replace(&key, old, Some(plan)),
+            };
+            slots.insert(key, slot);
+        }
+        for (key, mut slot) in before {
+            if slot.plan.is_some() {
+                slot = self.replace(&key, Some(slot), None);
+            }
+            if slot.task.try_join_next().is_none() {
+                slots.insert(key, slot);
+            }
+        }
+    }
+
+    /// The new worker waits for the old one, so that a bridge never runs twice.
+    fn replace(&self, key: &Key, old: Option<Slot>, plan: Option<Plan>) -> Slot {
+        let kept = old.as_ref().filter(|old| old.plan.is_some());
+        let meter = kept.map_or_else(|| Arc::new(Meter::new()), |old| Arc::clone(&old.meter));
+        let state = match plan.as_ref().map(|plan| plan.mode) {
+            Some(Mode::Paused) => State::Paused,
+            Some(Mode::Drained) => State::Drained,
+            _ => State::Starting,
+        };
+        // A bridge shows as paused only once it has stopped.
+        if kept.is_none() || state == State::Starting {
+            meter.rest(state);
+        }
+        let (stop, stopped) = watch::channel(false);
+        let worker = Worker {
+            shared: Arc::clone(&self.shared),
+            key: key.clone(),
+            meter: Arc::clone(&meter),
+        };
+        let next = plan.clone();
+        let work = async move {
+            if let Some(mut old) = old {
+                old.stop().await;
+                worker.meter.rest(state);
+                if let Some(old) = &old.plan {
+                    worker.retire(old, next.as_ref()).await;
+                }
+            }
+            if let Some(plan) = next.filter(|plan| plan.mode.moves_messages()) {
+                worker.run(&plan, stopped).await;
+            }
+        };
+        let mut task = JoinSet::new();
+        task.spawn(work.instrument(
+            tracing::warn_span!(parent: None, "bridge", vhost = &*key.vhost, name = &*key.name),
+        ));
+        let trust = plan.as_ref().and_then(|plan| self.shared.trust(&plan.owner));
+        Slot { plan, trust, meter, stop, task }
+    }
+
+    /// Every bridge with its figures. None where this node does not lead.
+    pub(crate) fn running(&self) -> Vec<(Key, Plan, Arc<Meter>)> {
+        self.reconcile(None);
+        let slots = self.slots.lock();
+        let each = |(key, slot): (&Key, &Slot)| {
+            Some((key.clone(), slot.plan.clone()?, Arc::clone(&slot.meter)))
+        };
+        slots.iter().flatten().filter_map(each).collect()
+    }
+}

@@ -1,0 +1,195 @@
+//! What happens to a message between source and destination: selection, loop detection, its new
+//! address, and changes to headers and properties.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use isthmus_model::{Properties, Table, Value};
+
+use crate::context::Context;
+use crate::definition::{Changes, Definition, Input, Output, Template};
+use crate::message::{DEDUPLICATION, Message, matches_any};
+
+/// The header that lists the bridges that a message has crossed, separated by commas.
+pub(crate) const PATH: &str = "x-isthmus-path";
+
+/// What deduplication ids begin with that a bridge has made.
+const OWN_ID: &str = "isthmus:";
+
+/// What becomes of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Forward,
+    DeadLetter,
+    Drop,
+}
+
+/// Prepares `message` for the destination.
+pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
+    let Definition { input, output, changes, selector, leaves_unselected, .. } = &cx.definition;
+    if message.rejection.is_some() {
+        return Fate::DeadLetter;
+    }
+    if let Some(selector) = selector.as_ref().filter(|_| !leaves_unselected)
+        && !isthmus_selector::matches(selector, &message.properties, message.redelivered)
+    {
+        cx.meter.lock().counts.filtered += 1;
+        return Fate::Drop;
+    }
+    let fate = extend_path(cx, message);
+    if fate != Fate::Forward {
+        cx.meter.lock().counts.looped += 1;
+        return fate;
+    }
+    message.retry_id = message.receipt.id.unwrap_or_else(rand::random);
+    let is_local = matches!((input, output), (Input::Local(..), Output::Local(..)));
+    // Within this broker, the notes tell for sure whether a durable message was stored.
+    if message.redelivered && !(is_local && message.properties.durable) {
+        message.mark_possible_duplicate();
+    }
+    if !matches!(output, Output::Local(..) | Output::Aws(..)) {
+        // An earlier bridge's id is replaced: an application may have copied it to a new message.
+        let given = message.properties.headers.get(DEDUPLICATION);
+        if given.is_none_or(|id| id.as_str().is_some_and(|id| id.starts_with(OWN_ID))) {
+            let id = format!("{OWN_ID}{:032x}", message.retry_id);
+            message.set_header(DEDUPLICATION, Value::String(id));
+        }
+    }
+    change(changes, message);
+    add_shovel_headers(cx, message);
+    Fate::Forward
+}
+
+/// Adds this bridge to the message's path, unless the message goes round in a loop.
+///
+/// A bridge that subscribes gets copies. It adds its virtual host's mark, and drops copies that have
+/// that mark or too many others. A bridge that empties a queue has the only copy. It adds a mark of
+/// its own, with a dot, and dead-letters what has crossed it too often.
+fn extend_path(cx: &Context, message: &mut Message) -> Fate {
+    let hops = cx.definition.hops;
+    if hops == 0 {
+        return Fate::Forward;
+    }
+    let path = message.properties.headers.get(PATH).and_then(Value::as_str).unwrap_or_default();
+    let subscribes = cx.definition.input.subscribes();
+    let mark = if subscribes { &cx.vhost_mark } else { &cx.mark };
+    let crossed = path.split(',').filter(|other| other == mark).count();
+    if subscribes {
+        let copies = path.split(',').filter(|mark| !mark.is_empty() && !mark.contains('.')).count();
+        if crossed > 0 || copies >= hops {
+            return Fate::Drop;
+        }
+    } else if crossed >= hops {
+        message.rejection =
+            Some(format!("it is in a loop: it has crossed this bridge {crossed} times"));
+        // Whoever mends the loop can send it again.
+        message.remove_headers(|name| name == PATH);
+        return Fate::DeadLetter;
+    }
+    let path = if path.is_empty() { mark.clone() } else { format!("{path},{mark}") };
+    message.set_header(PATH, Value::String(path));
+    Fate::Forward
+}
+
+fn change(changes: &Changes, message: &mut Message) {
+    if message.routing_key.starts_with(&changes.strip_prefix) {
+        message.routing_key.drain(..changes.strip_prefix.len());
+    }
+    // All templates see the message as it came.
+    let render = |template: &Option<Template>| template.as_ref().map(|each| each.render(message));
+    let [exchange, key, group] =
+        [&changes.exchange, &changes.routing_key, &changes.group].map(render);
+    let texts = changes.text_headers.iter().map(|(name, text)| (name, text.render(message)));
+    let texts: Vec<_> = texts.collect();
+    message.remove_headers(|name| {
+        matches_any(&changes.removed_headers, name) || name == "CC" && key.is_some()
+    });
+    for (name, text) in texts {
+        message.set_header(name, Value::String(text));
+    }
+    for (name, value) in &changes.other_headers.0 {
+        message.set_header(name, value.clone());
+    }
+    for (name, value) in &changes.properties.0 {
+        // The definition was checked with the same function.
+        set_property(&mut message.properties, name, value).ok();
+        message.keeps_head = false;
+    }
+    if let Some(group) = group.filter(|group| !group.is_empty()) {
+        (message.properties.group_id, message.keeps_head) = (Some(group), false);
+    }
+    if let Some(exchange) = exchange {
+        message.exchange = exchange;
+    }
+    if let Some(key) = key {
+        message.routing_key = key;
+    }
+}
+
+/// Adds the headers that RabbitMQ's shovels add on request.
+fn add_shovel_headers(cx: &Context, message: &mut Message) {
+    let Definition { changes, shown, .. } = &cx.definition;
+    if changes.adds_forward_headers {
+        let own = [
+            ("shovelled-by", &*cx.vhost_mark),
+            ("shovel-type", "dynamic"),
+            ("shovel-name", &*cx.name),
+            ("shovel-vhost", &*cx.vhost),
+        ];
+        let fields = own.into_iter().chain(shown.iter().map(|(key, text)| (&**key, &**text)));
+        let fields = fields.map(|(key, text)| (key.to_owned(), Value::String(text.to_owned())));
+        let mut all = vec![Value::Map(Table(fields.collect()))];
+        if let Some(Value::List(earlier)) = message.properties.headers.get("x-shovelled") {
+            all.extend_from_slice(earlier);
+        }
+        message.set_header("x-shovelled", Value::List(all));
+    }
+    if changes.adds_timestamp {
+        message.set_header(
+            "x-shovelled-timestamp",
+            Value::Int((unix_ms(SystemTime::now()) / 1000) as i64),
+        );
+    }
+}
+
+/// Milliseconds since 1970.
+pub(crate) fn unix_ms(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+/// Sets the property that AMQP 0-9-1 calls `name`. An empty text removes it.
+pub(crate) fn set_property(
+    properties: &mut Properties,
+    name: &str,
+    value: &Value,
+) -> Result<(), String> {
+    let is_removed = value.as_str() == Some("");
+    let text = || match value.as_str() {
+        Some(text) => Ok((!is_removed).then(|| text.to_owned())),
+        None => Err(format!("'{name}' must be a string")),
+    };
+    let number = |max: i64| match value.as_i64().or_else(|| value.as_str()?.parse().ok()) {
+        Some(number) if (0..=max).contains(&number) => Ok(Some(number)),
+        None if is_removed => Ok(None),
+        _ => Err(format!("'{name}' must be a number from 0 to {max}")),
+    };
+    match name {
+        "content_type" => properties.content_type = text()?,
+        "content_encoding" => properties.content_encoding = text()?,
+        "correlation_id" => properties.correlation_id = text()?.map(Value::String),
+        "message_id" => properties.message_id = text()?.map(Value::String),
+        "reply_to" => properties.reply_to = text()?,
+        "type" => properties.subject = text()?,
+        "user_id" => properties.user_id = text()?,
+        "app_id" => properties.app_id = text()?,
+        "cluster_id" => {
+            let header = text()?.map(|id| ("isthmus-cluster-id".to_owned(), Value::String(id)));
+            properties.headers.0.extend(header);
+        }
+        "delivery_mode" => properties.durable = number(2)? == Some(2),
+        "priority" => properties.priority = number(255)?.map(|priority| priority as u8),
+        "expiration" => properties.expiry_ms = number(u32::MAX.into())?.map(i64::unsigned_abs),
+        "timestamp" => properties.timestamp_ms = number(i64::MAX / 1000)?.map(|s| s * 1000),
+        _ => return Err(format!("there is no property '{name}'")),
+    }
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! The life of one bridge: it opens the source, runs the pump, and starts again after failures.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use isthmus_model::CommandError;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::backoff::Backoff;
+use crate::context::Context;
+use crate::definition::{Definition, Output, Spelling};
+use crate::end::{Failure, open_source, retire_source};
+use crate::local::destination::end_session;
+use crate::meter::{Meter, Part};
+use crate::pump::{Goal, Pump};
+use crate::stored::{Key, Mode, Owner, Plan, store};
+use crate::supervisor::Shared;
+use crate::transform::unix_ms;
+
+/// A source that has lasted this long starts its back-off anew.
+const STABLE_AFTER: Duration = Duration::from_secs(30);
+
+/// The time allowed for cleaning up at a source.
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// See the module's documentation.
+pub(crate) struct Worker {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) key: Key,
+    pub(crate) meter: Arc<Meter>,
+}
+
+impl Worker {
+    async fn context(&self, plan: &Plan) -> Result<Arc<Context>, CommandError> {
+        let origin = self.shared.origin().await?;
+        Context::new(&self.shared, &self.key, plan, &origin, Arc::clone(&self.meter)).map(Arc::new)
+    }
+
+    /// Moves messages until the bridge is done or `stop` is true.
+    pub(crate) async fn run(&self, plan: &Plan, mut stop: watch::Receiver<bool>) {
+        let (mut backoff, mut drain) = (Backoff::default(), Goal::Never);
+        if plan.mode == Mode::Draining {
+            drain = Goal::Backlog(None);
+        }
+        while !*stop.borrow() {
+            let (began, mut first_pause) = (Instant::now(), None);
+            let result = match self.context(plan).await {
+                Ok(cx) => {
+                    first_pause = cx.definition.reconnect_delay;
+                    self.attempt(&cx, plan, &mut drain, &mut stop).await
+                }
+                Err(error) => Err(error.into()),
+            };
+            let Err(failure) = result else { return };
+            let progressed = self.meter.lock().progress_at.is_some_and(|at| at > began);
+            if progressed || began.elapsed() > STABLE_AFTER {
+                backoff.failures = 0;
+            }
+            let pause = backoff.pause(&failure, first_pause);
+            self.meter.let_go();
+            self.meter.fail(Part::Source, &failure, pause);
+            timeout(pause, stop.changed()).await.ok();
+        }
+    }
+
+    async fn attempt(
+        &self,
+        cx: &Arc<Context>,
+        plan: &Plan,
+        drain: &mut Goal,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<(), Failure> {
+        let source = tokio::select! {
+            source = open_source(cx) => source?,
+            _ = stop.changed() => return Ok(()),
+        };
+        self.meter.recover(Part::Source);
+        let delete_after = match (
+            cx.definition.delete_after,
+            self.shared.plan(&self.key).and_then(|now| now.remaining),
+        ) {
+            (Goal::Count(_), Some(left)) => Goal::Count(left),
+            (Goal::Backlog(_), left) => Goal::Backlog(left),
+            (goal, _) => goal,
+        };
+        let mut goals = [delete_after, *drain];
+        let result = tokio::select! {
+            result = Pump::new(cx, source, &mut goals).run(stop) => result,
+            never = self.keep_record(cx, plan) => match never {},
+        };
+        *drain = goals[1];
+        self.record(plan, goals[0].remaining(), drain.remaining() == Some(0)).await?;
+        result
+    }
+
+    /// Stores the progress of a bridge that deletes itself every second, for the next leader.
+    async fn keep_record(&self, cx: &Context, plan: &Plan) -> Infallible {
+        let since_ms = plan.since_ms.unwrap_or(unix_ms(self.meter.since));
+        let end_ms = cx.definition.lifetime.map(|lifetime| since_ms + lifetime.as_millis() as u64);
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            let is_over = end_ms.is_some_and(|end_ms| unix_ms(SystemTime::now()) >= end_ms);
+            let remaining = if is_over { Some(0) } else { self.meter.lock().remaining };
+            // A failure is tried again in a second.
+            self.record(plan, remaining, false).await.ok();
+        }
+    }
+
+    /// Stores progress, unless the bridge has been defined anew. With nothing `remaining`, it deletes
+    /// the bridge, or pauses it if the file defines it.
+    async fn record(
+        &self,
+        plan: &Plan,
+        remaining: Option<u64>,
+        is_drained: bool,
+    ) -> Result<(), CommandError> {
+        if remaining.is_none() && !is_drained {
+            return Ok(());
+        }
+        let _changing = self.shared.changing.lock().await;
+        let Some(stored) = self.shared.plan(&self.key).filter(|stored| stored.is_same(plan)) else {
+            return Ok(());
+        };
+        let next = match remaining {
+            Some(0) if plan.owner != Owner::File => None,
+            Some(0) => Some(Plan { mode: Mode::Drained, remaining: None, ..stored.clone() }),
+            _ if is_drained && stored.mode == Mode::Draining => {
+                Some(Plan { mode: Mode::Drained, remaining, ..stored.clone() })
+            }
+            _ => Some(Plan { remaining, ..stored.clone() }),
+        };
+        if next.as_ref() == Some(&stored) {
+            return Ok(());
+        }
+        store(&self.shared.broker.operator().await?, &self.key, next.as_ref()).await
+    }
+
+    /// Removes what the definition `old` has made for itself and `next` does not need.
+    pub(crate) async fn retire(&self, old: &Plan, next: Option<&Plan>) {
+        if next.is_some_and(|next| next.value == old.value) || old.owner == Owner::Nobody {
+            return;
+        }
+        let Key { vhost, name } = &self.key;
+        let next = next.map(|next| Definition::read(vhost, name, &next.value, Spelling::Parameter));
+        // An invalid import must not cost the messages in the bridge's own queue.
+        let Ok(next) = next.transpose() else { return };
+        let cleaning = async {
+            let cx = self.context(old).await?;
+            if let Output::Local(place, _) = &cx.definition.output
+                && !matches!(&next, Some(Definition { output: Output::Local(same, _), .. }) if same.vhost == place.vhost)
+            {
+                end_session(&cx, place).await?;
+            }
+            retire_source(&cx, next.as_ref().map(|next| &next.input)).await
+        };
+        let cleaned = timeout(RETIRE_TIMEOUT, cleaning).await;
+        if let Err(failure) = cleaned.unwrap_or_else(|_| Err(Failure::passing("timed out"))) {
+            tracing::warn!(error = %failure.text, "cannot remove the bridge's own queue, binding or session; remove it by hand");
+        }
+    }
+}
