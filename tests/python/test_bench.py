@@ -47,6 +47,7 @@ def urls(isthmus):
 
 
 LOADS = [
+    *((name, ["--real", "--size", "16-200", "--messages", "5000"]) for name in PROTOCOLS),
     ("amqp", ["--size", "16", "--messages", "20000"]),
     ("amqp", ["--persistent", "--window", "500", "--ack-every", "50", "--messages", "5000",
               "--producers", "2", "--addresses", "4", "--consumers", "3"]),

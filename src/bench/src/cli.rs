@@ -128,6 +128,9 @@ struct RunArgs {
     /// 20000 (5000 with QoS 0) or 32 MiB, less with a fan-out]
     #[arg(long, value_name = "N")]
     ahead: Option<u64>,
+    /// Send a content type and seven headers, with ids that differ in each message
+    #[arg(long)]
+    real: bool,
     /// Send persistent messages, to durable queues (AMQP, STOMP)
     #[arg(long)]
     persistent: bool,
@@ -331,6 +334,7 @@ impl RunArgs {
             fan_out: self.fan_out,
             name: self.name.clone(),
             sizes: self.size.clone(),
+            real: self.real,
             persistent: self.persistent,
             durable: self.durable || self.persistent || !self.queue_arg.is_empty(),
             window,
@@ -373,6 +377,9 @@ impl RunArgs {
             ("--keep", self.keep, &[Amqp]),
             ("--mqtt 3.1.1", self.access.mqtt == MqttVersion::V311, &[Mqtt]),
         ];
+        if self.real && self.access.mqtt == MqttVersion::V311 {
+            return Err("--real needs --mqtt 5: messages of 3.1.1 have no properties".to_owned());
+        }
         for (flag, is_given, protocols) in flags {
             if is_given && !protocols.contains(&protocol) {
                 let names: Vec<&str> = protocols.iter().map(|each| each.as_str()).collect();

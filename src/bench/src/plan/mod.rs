@@ -73,6 +73,8 @@ pub(crate) struct Plan {
     /// The names of queues or topics, with `{n}` and `{run}`.
     pub(crate) name: String,
     pub(crate) sizes: Sizes,
+    /// Whether messages have headers that differ from one to the next.
+    pub(crate) real: bool,
     pub(crate) persistent: bool,
     pub(crate) durable: bool,
     /// Unconfirmed messages for each producer; 0 for no confirmations.

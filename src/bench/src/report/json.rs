@@ -81,6 +81,7 @@ fn plan(plan: &Plan) -> Value {
         "duration_seconds": duration,
         "messages": messages,
         "warm_up_seconds": plan.warm_up.as_secs_f64(),
+        "real": plan.real,
         "persistent": plan.persistent,
         "window": plan.window,
         "qos": (protocol == Protocol::Mqtt).then_some(plan.qos),

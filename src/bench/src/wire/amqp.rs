@@ -1,5 +1,6 @@
 //! AMQP 0-9-1, with RabbitMQ's publisher confirms.
 
+use super::headers::{CONTENT_TYPE, Encoded};
 use super::{Encoder, Fault, Inbound, Link, Outbound, Receiver, Settler, Sink};
 use crate::net::Dialer;
 use crate::payload::Body;
@@ -343,40 +344,51 @@ pub(super) async fn producer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<O
         let name = plan.name(address);
         let (exchange, key) =
             if plan.fan_out > 1 { (name.as_str(), "") } else { ("", name.as_str()) };
-        let mut start = method(1, PUBLISH, |out| {
+        let start = method(1, PUBLISH, |out| {
             out.extend_from_slice(&[0, 0]);
             put_short(out, exchange)?;
             put_short(out, key)?;
             out.push(0);
             Ok(())
         })?;
-        // The content header: class, weight, size (set for each message), delivery mode.
-        let mut header = vec![0, 60, 0, 0];
-        header.extend_from_slice(&[0; 8]);
-        header.extend_from_slice(&[0x10, 0, if plan.persistent { 2 } else { 1 }]);
-        put_frame(&mut start, HEADER, 1, &header);
         starts.push(start);
     }
-    let encoder = Box::new(Publisher { starts, piece: frame_max - AROUND });
+    let headers = Encoded::new(plan.real, |headers| {
+        // The content header: class, weight, size (set for each message), flags, properties.
+        let mut header = vec![0, 60, 0, 0];
+        header.extend_from_slice(&[0; 8]);
+        header.extend_from_slice(&[if plan.real { 0xB0 } else { 0x10 }, 0]);
+        if plan.real {
+            put_short(&mut header, CONTENT_TYPE)?;
+            put_table(&mut header, headers)?;
+        }
+        header.push(if plan.persistent { 2 } else { 1 });
+        let mut frame = Vec::new();
+        put_frame(&mut frame, HEADER, 1, &header);
+        Ok::<_, Fault>(frame)
+    })?;
+    let encoder = Box::new(Publisher { starts, headers, piece: frame_max - AROUND });
     Ok(Outbound { link, encoder, settler: Box::new(Confirms) })
 }
 
 struct Publisher {
-    /// For each address, everything before the body.
+    /// For each address, the method frame.
     starts: Vec<Vec<u8>>,
+    headers: Encoded,
     /// The most that a frame carries.
     piece: usize,
 }
 
-/// The offset of the size field from the end of the content header: size, flags, mode, frame end.
-const SIZE_FROM_END: usize = 8 + 2 + 1 + 1;
+/// The offset of the body's size in a header frame: behind kind, channel, length, class and weight.
+const SIZE_AT: usize = 7 + 4;
 
 impl Encoder for Publisher {
     #[inline]
-    fn encode(&mut self, _: u64, slot: usize, body: &Body<'_>, out: &mut Vec<u8>) {
+    fn encode(&mut self, n: u64, slot: usize, body: &Body<'_>, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.starts[slot]);
         let len = body.len();
-        let at = out.len() - SIZE_FROM_END;
+        let at = out.len() + SIZE_AT;
+        out.extend_from_slice(self.headers.of(n));
         out[at..at + 8].copy_from_slice(&(len as u64).to_be_bytes());
         let before = |out: &mut Vec<u8>, len: usize| {
             out.extend_from_slice(&[BODY, 0, 1]);

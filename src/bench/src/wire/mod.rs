@@ -5,6 +5,7 @@
 //! mistake made by both ends of a connection would not be noticed.
 
 mod amqp;
+mod headers;
 mod input;
 mod mqtt;
 mod stomp;

@@ -1,5 +1,6 @@
 //! MQTT 3.1.1 and 5.0.
 
+use super::headers::{CONTENT_TYPE, Encoded};
 use super::{Encoder, Fault, Inbound, Link, Outbound, Receiver, Settler, Sink};
 use crate::net::Dialer;
 use crate::payload::Body;
@@ -169,6 +170,9 @@ pub(super) async fn login(dialer: &Dialer, access: &Access, name: &str) -> Resul
     open(dialer, access, name, 0).await
 }
 
+const CONTENT_TYPE_PROPERTY: u8 = 0x03;
+const USER_PROPERTY: u8 = 0x26;
+
 /// A producer's connection.
 pub(super) async fn producer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<Outbound, Fault> {
     let client = format!("bench{:08x}p{n}", plan.run_id);
@@ -179,8 +183,25 @@ pub(super) async fn producer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<O
         put_text(&mut topic, &plan.name(address))?;
         topics.push(topic);
     }
-    let encoder =
-        Publisher { topics, qos: plan.qos, is_v5: plan.access.mqtt_version == MqttVersion::V5 };
+    let properties = Encoded::new(plan.real, |headers| {
+        let mut list = Vec::new();
+        if plan.real {
+            list.push(CONTENT_TYPE_PROPERTY);
+            put_text(&mut list, CONTENT_TYPE)?;
+        }
+        for (name, value) in headers {
+            list.push(USER_PROPERTY);
+            put_text(&mut list, name)?;
+            put_text(&mut list, value)?;
+        }
+        let mut out = Vec::new();
+        if plan.access.mqtt_version == MqttVersion::V5 {
+            put_varint(&mut out, list.len());
+            out.append(&mut list);
+        }
+        Ok::<_, Fault>(out)
+    })?;
+    let encoder = Publisher { topics, qos: plan.qos, properties };
     Ok(Outbound { link, encoder: Box::new(encoder), settler: Box::new(Acks { qos: plan.qos }) })
 }
 
@@ -188,24 +209,23 @@ struct Publisher {
     /// Each with its length before it.
     topics: Vec<Vec<u8>>,
     qos: u8,
-    is_v5: bool,
+    /// With their length before them; nothing in 3.1.1.
+    properties: Encoded,
 }
 
 impl Encoder for Publisher {
     #[inline]
     fn encode(&mut self, n: u64, slot: usize, body: &Body<'_>, out: &mut Vec<u8>) {
-        let topic = &self.topics[slot];
+        let (topic, properties) = (&self.topics[slot], self.properties.of(n));
         let id_len = if self.qos > 0 { 2 } else { 0 };
         out.push(PUBLISH << 4 | self.qos << 1);
-        put_varint(out, topic.len() + id_len + usize::from(self.is_v5) + body.len());
+        put_varint(out, topic.len() + id_len + properties.len() + body.len());
         out.extend_from_slice(topic);
         if self.qos > 0 {
             let id = (n % PACKET_IDS + 1) as u16;
             out.extend_from_slice(&id.to_be_bytes());
         }
-        if self.is_v5 {
-            out.push(0);
-        }
+        out.extend_from_slice(properties);
         body.write(out);
     }
 }

@@ -1,5 +1,6 @@
 //! STOMP 1.2.
 
+use super::headers::{CONTENT_TYPE, Encoded};
 use super::{Encoder, Fault, Inbound, Link, Outbound, Receiver, Settler, Sink};
 use crate::net::Dialer;
 use crate::payload::Body;
@@ -163,16 +164,26 @@ pub(super) async fn producer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<O
         for (name, value) in &plan.headers {
             put_header(&mut start, name, value);
         }
-        start.push_str("content-length:");
+        if plan.real {
+            put_header(&mut start, "content-type", CONTENT_TYPE);
+        }
         starts.push(start.into_bytes());
     }
-    let encoder = Box::new(Publisher { starts, receipts: plan.window > 0 });
+    let headers = Encoded::new(plan.real, |headers| {
+        let mut lines = String::new();
+        headers.iter().for_each(|(name, value)| put_header(&mut lines, name, value));
+        lines.push_str("content-length:");
+        Ok::<_, Fault>(lines.into_bytes())
+    })?;
+    let encoder = Box::new(Publisher { starts, headers, receipts: plan.window > 0 });
     Ok(Outbound { link, encoder, settler: Box::new(Receipts) })
 }
 
 struct Publisher {
-    /// For each address, everything before the length.
+    /// For each address, the command and the headers that never change.
     starts: Vec<Vec<u8>>,
+    /// The other headers, up to the value of the length.
+    headers: Encoded,
     receipts: bool,
 }
 
@@ -194,6 +205,7 @@ impl Encoder for Publisher {
     #[inline]
     fn encode(&mut self, n: u64, slot: usize, body: &Body<'_>, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.starts[slot]);
+        out.extend_from_slice(self.headers.of(n));
         put_number(out, body.len() as u64);
         if self.receipts {
             out.extend_from_slice(b"\nreceipt:");
