@@ -23,6 +23,25 @@ fn send() -> impl Strategy<Value = String> {
     )
 }
 
+/// SENDs with the same names of headers, and values that differ.
+fn similar_sends() -> impl Strategy<Value = Vec<String>> {
+    let names = select(vec!["id", "trace", "ack", "receipt", "content-length", "priority"]);
+    let value = prop_oneof![4 => "[a-b]{0,2}", 4 => "[a-z: ]{0,20}", 1 => "a{0,9}(é|\\\\c|\t)b?"];
+    let frames = vec((vec(value, 5), "[a-c]{0,12}"), 2..8);
+    (vec(names, 5), select(vec!["\n", "\r\n"]), frames).prop_map(|(names, end, frames)| {
+        let frame = |(values, body): (Vec<String>, String)| {
+            let line = |(name, value): (&&str, String)| match *name {
+                "content-length" => format!("{name}:{}{end}", body.len()),
+                "priority" => format!("{name}:{}{end}", value.len() / 8),
+                _ => format!("{name}:{value}{end}"),
+            };
+            let lines: String = names.iter().zip(values).map(line).collect();
+            format!("SEND{end}{lines}destination:/topic/a.b{end}{end}{body}\0")
+        };
+        frames.into_iter().map(frame).collect()
+    })
+}
+
 /// Each message that was published, the receipts, and how the messages are delivered: each batch at
 /// once, or one by one.
 fn outcome(frames: &[String], at_once: bool) -> (Vec<String>, String, String) {
@@ -70,7 +89,7 @@ fn outcome(frames: &[String], at_once: bool) -> (Vec<String>, String, String) {
 
 proptest! {
     #[test]
-    fn batch_decoding_matches_single_frames(frames in vec(send(), 1..12)) {
+    fn batch_decoding_matches_single_frames(frames in prop_oneof![vec(send(), 1..12), similar_sends()]) {
         let (messages, receipts, delivered) = outcome(&frames, true);
         prop_assert!(messages.len() >= frames.len() && delivered.contains("MESSAGE\n"));
         prop_assert_eq!((messages, receipts, delivered), outcome(&frames, false));
@@ -91,4 +110,16 @@ fn incomplete_frames_wait_and_malformed_ones_fail() {
     rig.confirm(&[]);
     let said = said + &rig.confirm(&[]);
     assert!(said.contains("stands the byte 0x21 and not NUL"), "{said}");
+}
+
+#[test]
+fn a_changed_value_is_checked() {
+    let frame = |id: &str| format!("SEND\ndestination:/topic/a\nid:{id}\n\nab\0");
+    for (id, problem) in [("\\x", "escape"), ("a\rb", "carriage"), (&"a".repeat(20_000), "longer")]
+    {
+        let mut rig = Rig::accepted("1.2");
+        let said = rig.send(&["1", "22", id].map(frame).concat()) + &rig.confirm(&[]);
+        assert_eq!(rig.asked.len(), 2);
+        assert!(said.contains(problem), "{said}");
+    }
 }

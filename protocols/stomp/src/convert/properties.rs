@@ -32,7 +32,7 @@ use crate::codec::{Headers, truth};
 use crate::destination::{address_of, reply_to_of};
 
 /// Headers that are about one frame or one delivery and not about the message.
-const OF_FRAME: [&str; 9] = [
+pub(crate) const OF_FRAME: [&str; 9] = [
     "destination",
     "receipt",
     "transaction",

@@ -128,17 +128,14 @@ impl Drafts {
     }
 
     /// Adds a message whose frame begins `further` bytes after that of the last one and has the same
-    /// layout, with a body of `body_len` bytes.
-    pub fn repeat(&mut self, further: usize, body_len: usize) {
+    /// destination. It shares the routing key of that one.
+    pub fn repeat(&mut self, further: usize, body: Span) {
         let number = self.records.len();
         let Some(last) = self.records.last() else { return };
-        let moved = |span: Span, len| Span::new(span.start as usize + further, len);
-        let record = Record {
-            routing_key: moved(last.routing_key, last.routing_key.len as usize),
-            head: moved(last.head, last.head.len as usize),
-            body: moved(last.body, body_len),
-            ..*last
-        };
+        let head_at = last.head.start as usize + further;
+        let empty_line = last.body.start - last.head.end();
+        let head = Span::new(head_at, (body.start - empty_line) as usize - head_at);
+        let record = Record { head, body, ..*last };
         let parts = self.later.iter().rev().take_while(|(of, ..)| of + 1 == number).count();
         for at in self.later.len() - parts..self.later.len() {
             let (_, part, span) = self.later[at];

@@ -7,12 +7,13 @@ use isthmus_model::{
     Annotations, Batch, ConsumerId, EncodingId, Encodings, Outcome, Properties, Record, SessionId,
     Settlement, Token, Value,
 };
+use memchr::{memchr, memchr_iter};
 
 use super::StompSession;
 use super::settle::{write_id_of, write_number};
 use super::subscribe::{AckMode, Subscription};
 use crate::codec::{Headers, Rules, Version, header};
-use crate::convert::properties::{DELAY, X_DELAY, from_neutral, is_of_frame};
+use crate::convert::properties::{DELAY, OF_FRAME, X_DELAY, from_neutral, is_of_frame};
 use crate::convert::stored::read_head;
 use crate::destination::written;
 
@@ -182,19 +183,23 @@ impl<'a> Shared<'a> {
         }
         let is_as_sent =
             batch.encoding == EncodingId::STOMP && moved.is_none_or(|m| m.headers.is_empty());
-        let content_length = match is_as_sent.then(|| read_head(batch.head(record))).flatten() {
-            Some(headers) => write_stored(out, rules, headers, moved),
-            None => {
-                let mut properties = self.properties(record);
-                if let Some(moved) = moved {
-                    properties.spend(moved);
-                }
-                let told = from_neutral(&properties, batch.body(record));
-                for (name, value) in &told.headers {
-                    header::write(out, rules, name, value);
-                }
-                told.content_length
+        let head = is_as_sent.then(|| batch.head(record));
+        let content_length = if let Some(head) = head.filter(|_| moved.is_none())
+            && let Some(content_length) = copy_stored(out, version, head)
+        {
+            content_length
+        } else if let Some(headers) = head.and_then(read_head) {
+            write_stored(out, rules, headers, moved)
+        } else {
+            let mut properties = self.properties(record);
+            if let Some(moved) = moved {
+                properties.spend(moved);
             }
+            let told = from_neutral(&properties, batch.body(record));
+            for (name, value) in &told.headers {
+                header::write(out, rules, name, value);
+            }
+            told.content_length
         };
         if content_length {
             out.extend_from_slice(b"content-length:");
@@ -231,6 +236,29 @@ fn write_deaths(out: &mut Vec<u8>, rules: Rules, moved: &Annotations) {
     header::write(out, rules, "x-first-death-queue", &death.queue);
     header::write(out, rules, "x-first-death-reason", death.reason.name());
     header::write(out, rules, "x-first-death-exchange", &death.exchange);
+}
+
+/// A shortcut for [`write_stored`] that copies whole runs of lines; `None` if lines have to be
+/// written anew: those of another version, with carriage returns, or with the blanks of 1.0.
+fn copy_stored(out: &mut Vec<u8>, version: Version, head: &[u8]) -> Option<bool> {
+    let lines = head.strip_prefix(&[version.bits()])?;
+    if version == Version::V1_0 || memchr(b'\r', lines).is_some() {
+        return None;
+    }
+    let (mut run_at, mut line_at, mut content_length) = (0, 0, false);
+    for end in memchr_iter(b'\n', lines) {
+        let line = &lines[line_at..end];
+        let is_named =
+            |name: &str| line.get(name.len()) == Some(&b':') && line.starts_with(name.as_bytes());
+        if OF_FRAME.iter().any(|name| is_named(name)) {
+            content_length |= is_named("content-length");
+            out.extend_from_slice(&lines[run_at..line_at]);
+            run_at = end + 1;
+        }
+        line_at = end + 1;
+    }
+    out.extend_from_slice(&lines[run_at..]);
+    Some(content_length)
 }
 
 /// Writes the headers of a message that was published with STOMP; returns whether it had a

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_contract::jms::{SCHEDULED_PREFIX, TOPIC_EXCHANGE};
 use isthmus_contract::{Command as Ask, Input, Publish};
-use isthmus_model::{Action, NO_TTL, RecordFlags, TopologyChange, TransactionId, TtlMs, Use};
+use isthmus_model::{Action, NO_TTL, RecordFlags, Span, TopologyChange, TransactionId, TtlMs, Use};
 
 use super::StompSession;
 use super::pending::{Purpose, Receipt};
@@ -43,9 +43,9 @@ struct Run {
 
 impl Run {
     /// Adds a message like the last one, whose frame begins `further` bytes behind that one's.
-    fn repeat(&mut self, further: usize, body_len: usize, receipt: Option<&str>) {
+    fn repeat(&mut self, further: usize, body: Span, receipt: Option<&str>) {
         let number = self.drafts.len() as u32;
-        self.drafts.repeat(further, body_len);
+        self.drafts.repeat(further, body);
         let receipt = receipt.map(|id| Receipt { first: number, last: number, id: id.to_owned() });
         self.receipts.extend(receipt);
     }
@@ -63,7 +63,7 @@ enum AddResult {
 }
 
 /// The headers of a SEND that the broker needs.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub(super) struct KnownHeaders<'a> {
     destination: Option<&'a str>,
     transaction: Option<&'a str>,
@@ -77,6 +77,13 @@ pub(super) struct KnownHeaders<'a> {
 }
 
 impl<'a> KnownHeaders<'a> {
+    /// Whether the header called `name` is one of them.
+    pub(super) fn has(name: &'a str) -> bool {
+        let mut known = KnownHeaders::default();
+        known.see(Raw { name, value: "" });
+        known != KnownHeaders::default()
+    }
+
     /// Keeps the value of a header. The first one of a name counts.
     fn see(&mut self, raw: Raw<'a>) {
         let field = match raw.name {
@@ -127,10 +134,11 @@ impl StompSession {
             if let Some(before) = &mut template
                 && let Some(same) = before.repeated(bytes, limits)
             {
-                run.repeat(at - before.at, same.body_len, same.receipt);
+                let body = Span::new(at + same.body.start, same.body.len());
+                run.repeat(at - before.at, body, same.receipt);
                 before.at = at;
                 self.gate.count();
-                end = at + same.wire_len;
+                end = at + same.body.end + 1;
                 continue;
             }
             let version = Some(self.peer.version);
