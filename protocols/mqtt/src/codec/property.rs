@@ -130,6 +130,13 @@ pub(crate) const MESSAGE_EXPIRY_INTERVAL: u8 = 0x02;
 pub(crate) const SUBSCRIPTION_IDENTIFIER: u8 = 0x0B;
 pub(crate) const WILL_DELAY_INTERVAL: u8 = 0x18;
 pub(crate) const TOPIC_ALIAS: u8 = 0x23;
+const USER_PROPERTY: u8 = 0x26;
+
+/// Whether the server removes or replaces this property when it passes a message on.
+#[inline]
+pub(super) fn is_hop_by_hop(id: u8) -> bool {
+    matches!(id, TOPIC_ALIAS | SUBSCRIPTION_IDENTIFIER | MESSAGE_EXPIRY_INTERVAL)
+}
 
 /// Identifiers lie below this.
 const IDS: usize = 0x2B;
@@ -329,11 +336,13 @@ impl<'a> Property<'a> {
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Properties<'a> {
     bytes: &'a [u8],
+    /// Whether any [`is_hop_by_hop`]. Most messages have none, and need no search for them.
+    has_hop_by_hop: bool,
 }
 
 impl<'a> Properties<'a> {
     /// No properties.
-    pub const NONE: Properties<'static> = Properties { bytes: &[] };
+    pub const NONE: Properties<'static> = Properties { bytes: &[], has_hop_by_hop: false };
 
     /// Reads the length of the properties and them, of a packet of `owner`.
     #[inline]
@@ -341,15 +350,29 @@ impl<'a> Properties<'a> {
         const FIELD: &str = "Property Length";
         let len = r.varint(FIELD)?;
         let bytes = r.take(len as usize, FIELD)?;
-        if !bytes.is_empty() {
-            validate(Reader::new(bytes, r.packet()), owner)?;
-        }
-        Ok(Properties { bytes })
+        let has_hop_by_hop = !bytes.is_empty() && validate(Reader::new(bytes, r.packet()), owner)?;
+        Ok(Properties { bytes, has_hop_by_hop })
     }
 
     /// Properties that were validated when they were stored.
+    #[inline]
     pub(crate) fn stored(bytes: &'a [u8]) -> Properties<'a> {
-        Properties { bytes }
+        Properties { bytes, has_hop_by_hop: Raw { rest: bytes }.any(|(id, _)| is_hop_by_hop(id)) }
+    }
+
+    /// Whether any of them [`is_hop_by_hop`].
+    #[inline]
+    pub(super) fn has_hop_by_hop(&self) -> bool {
+        self.has_hop_by_hop
+    }
+
+    /// The value of the property `id`, which [`is_hop_by_hop`].
+    #[inline]
+    fn hop_by_hop(&self, id: u8) -> Option<&'a [u8]> {
+        if !self.has_hop_by_hop {
+            return None;
+        }
+        self.raw().find(|(own, _)| *own == id).map(|(_, bytes)| &bytes[1..])
     }
 
     /// As they lie in a packet, without their length.
@@ -381,15 +404,13 @@ impl<'a> Properties<'a> {
     /// Seconds of the Message Expiry Interval.
     #[inline]
     pub fn message_expiry_s(&self) -> Option<u32> {
-        let (_, bytes) = self.raw().find(|(id, _)| *id == MESSAGE_EXPIRY_INTERVAL)?;
-        bytes[1..].try_into().ok().map(u32::from_be_bytes)
+        self.hop_by_hop(MESSAGE_EXPIRY_INTERVAL)?.try_into().ok().map(u32::from_be_bytes)
     }
 
     /// The Topic Alias.
     #[inline]
     pub fn topic_alias(&self) -> Option<u16> {
-        let (_, bytes) = self.raw().find(|(id, _)| *id == TOPIC_ALIAS)?;
-        bytes[1..].try_into().ok().map(u16::from_be_bytes)
+        self.hop_by_hop(TOPIC_ALIAS)?.try_into().ok().map(u16::from_be_bytes)
     }
 
     /// The first that `pick` picks.
@@ -446,39 +467,70 @@ pub(crate) struct Raw<'a> {
 impl<'a> Iterator for Raw<'a> {
     type Item = (u8, &'a [u8]);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<(u8, &'a [u8])> {
         let (&id, value) = self.rest.split_first()?;
-        let (property, rest) = self.rest.split_at_checked(1 + value_len(id, value)?)?;
+        let len = match skip_user_property(self.rest, |_| true) {
+            Some(rest) => self.rest.len() - rest.len(),
+            None => 1 + value_len(id, value)?,
+        };
+        let (property, rest) = self.rest.split_at_checked(len)?;
         self.rest = rest;
         Some((id, property))
     }
 }
 
-/// Bytes of the value that `bytes` begin with, of the property `id`.
+/// Bytes of the value that `bytes` begin with, of the property `id`, which is no user property.
 #[inline]
 fn value_len(id: u8, bytes: &[u8]) -> Option<usize> {
-    let text_len = |at: usize| {
-        let len = bytes.get(at..at + 2)?;
-        Some(at + 2 + usize::from(u16::from_be_bytes([len[0], len[1]])))
-    };
     match id {
         0x01 | 0x17 | 0x19 | 0x24 | 0x25 | 0x28..=0x2A => Some(1),
         0x13 | 0x21..=0x23 => Some(2),
         0x02 | 0x11 | 0x18 | 0x27 => Some(4),
         0x0B => bytes.iter().position(|byte| *byte < 0x80).map(|last| last + 1),
-        0x26 => text_len(0).and_then(text_len),
-        _ => text_len(0),
+        _ => bytes.first_chunk().map(|len| 2 + usize::from(u16::from_be_bytes(*len))),
     }
 }
 
+/// What follows the user property at the start of `bytes`; `None` if there is none, or if `is_fine`
+/// refuses its name or its value.
+#[inline(always)]
+fn skip_user_property(bytes: &[u8], is_fine: impl Fn(&[u8]) -> bool) -> Option<&[u8]> {
+    let mut rest = bytes.strip_prefix(&[USER_PROPERTY])?;
+    for _ in 0..2 {
+        let (len, behind) = rest.split_first_chunk()?;
+        let (text, behind) = behind.split_at_checked(usize::from(u16::from_be_bytes(*len)))?;
+        rest = is_fine(text).then_some(behind)?;
+    }
+    Some(rest)
+}
+
+/// Whether all bytes are ASCII and none is zero: only then a byte has its top bit clear both
+/// before and after 1 is subtracted.
+#[inline(always)]
+fn is_plain_ascii(text: &[u8]) -> bool {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let Some(last) = text.last_chunk() else { return text.iter().all(|b| (1..0x80).contains(b)) };
+    let is_plain = |word: &[u8; 8]| {
+        let word = u64::from_le_bytes(*word);
+        (word | word.wrapping_sub(ONES)) & (ONES << 7) == 0
+    };
+    is_plain(last) && text.as_chunks().0.iter().all(is_plain)
+}
+
 /// Reads every property and refuses what `owner` may not have, has twice or with a wrong value.
-fn validate(mut r: Reader<'_>, owner: Owner) -> Result<(), Fault> {
+/// Returns whether any [`is_hop_by_hop`].
+fn validate(mut r: Reader<'_>, owner: Owner) -> Result<bool, Fault> {
     /// Authentication Method and Data.
     const METHOD: u64 = 1 << 0x15;
     const DATA: u64 = 1 << 0x16;
-    let mut seen = 0u64;
+    let (mut seen, mut has_hop_by_hop) = (0u64, false);
     while !r.is_empty() {
+        // A shortcut for most properties. Every packet may have any number of these.
+        if let Some(rest) = skip_user_property(r.rest(), is_plain_ascii) {
+            r = Reader::new(rest, r.packet());
+            continue;
+        }
         let property = Property::read(&mut r)?;
         let id = property.id();
         let (name, owners) = TABLE[usize::from(id)];
@@ -499,6 +551,7 @@ fn validate(mut r: Reader<'_>, owner: Owner) -> Result<(), Fault> {
             return Err(r.protocol(name, Problem::Twice));
         }
         seen |= 1 << id;
+        has_hop_by_hop |= is_hop_by_hop(id);
         property.check().map_err(|problem| match property {
             Property::TopicAlias(_) => {
                 let reason = crate::ReasonCode::TOPIC_ALIAS_INVALID;
@@ -511,7 +564,7 @@ fn validate(mut r: Reader<'_>, owner: Owner) -> Result<(), Fault> {
         let without = Problem::Without("Authentication Method");
         return Err(r.protocol("Authentication Data", without));
     }
-    Ok(())
+    Ok(has_hop_by_hop)
 }
 
 /// Builds a list of properties.
@@ -541,7 +594,7 @@ impl PropertiesBuf {
 
     /// What was added.
     pub fn as_properties(&self) -> Properties<'_> {
-        Properties { bytes: &self.bytes }
+        Properties::stored(&self.bytes)
     }
 }
 
@@ -596,5 +649,17 @@ mod tests {
         let ids: std::collections::BTreeSet<u8> = all.iter().map(Property::id).collect();
         assert_eq!(TABLE.iter().filter(|(name, _)| !name.is_empty()).count(), ids.len());
         assert!(ids.iter().all(|id| !TABLE[usize::from(*id)].0.is_empty()));
+    }
+
+    #[test]
+    fn a_bad_byte_is_found_at_every_place_of_a_user_property() {
+        for (len, at) in (1..30).flat_map(|len| (0..len).map(move |at| (len, at))) {
+            for (byte, is_valid) in [(0, false), (1, true), (0x7F, true), (0x80, false)] {
+                let mut bytes = vec![USER_PROPERTY, 0, 1, b'n', 0, len];
+                bytes.extend((0..len).map(|place| if place == at { byte } else { b'v' }));
+                let result = validate(Reader::new(&bytes, Kind::Publish), Owner::PUBLISH_CLIENT);
+                assert_eq!(result.is_ok(), is_valid, "{bytes:?}");
+            }
+        }
     }
 }

@@ -7,7 +7,7 @@ use isthmus_model::Span;
 use super::connect::read_properties;
 use super::frame::{self, Frame, Kind, varint_len, write_varint};
 use super::property::{
-    MESSAGE_EXPIRY_INTERVAL, Owner, Properties, SUBSCRIPTION_IDENTIFIER, TOPIC_ALIAS,
+    MESSAGE_EXPIRY_INTERVAL, Owner, Properties, SUBSCRIPTION_IDENTIFIER, TOPIC_ALIAS, is_hop_by_hop,
 };
 use super::reader::{Reader, VARINT_MAX, write_binary};
 use super::{Qos, Sender, Version, topic};
@@ -345,13 +345,13 @@ impl Outgoing<'_> {
     #[inline]
     fn for_kept(&self, mut keep: impl FnMut(&[u8])) {
         let bytes = self.properties.as_bytes();
-        if bytes.is_empty() {
-            return;
+        if !self.properties.has_hop_by_hop() {
+            return keep(bytes);
         }
         let (mut run_at, mut at) = (0, 0);
         for (id, property) in self.properties.raw() {
             let end = at + property.len();
-            if matches!(id, TOPIC_ALIAS | SUBSCRIPTION_IDENTIFIER | MESSAGE_EXPIRY_INTERVAL) {
+            if is_hop_by_hop(id) {
                 keep(&bytes[run_at..at]);
                 run_at = end;
             }
