@@ -135,8 +135,9 @@ impl Head {
         let headers_start = at(&r);
         if has(flag::HEADERS) {
             let bytes = r.long_string()?;
-            table::validate(bytes)?;
-            known.more_keys = MORE_KEYS.iter().any(|name| table::find(bytes, name).is_some());
+            table::validate_seen(bytes, |name| {
+                known.more_keys |= MORE_KEYS.iter().any(|key| key.as_bytes() == name);
+            })?;
             known.headers = Some(at(&r) - bytes.len()..at(&r));
         }
         known.headers_at = headers_start..at(&r);

@@ -59,7 +59,7 @@ pub fn find<'a>(table: &'a [u8], name: &str) -> Option<Entry<'a>> {
 }
 
 /// Takes the bytes of a value of type `kind`, without its length where it has one.
-#[inline]
+#[inline(always)]
 fn value_bytes<'a>(reader: &mut Reader<'a>, kind: u8) -> Result<&'a [u8], Malformed> {
     match kind {
         b'S' | b'x' | b'A' | b'F' => reader.long_string(),
@@ -100,6 +100,20 @@ pub fn validate(table: &[u8]) -> Result<(), Malformed> {
             (at, in_table) = (Reader::new(value), kind == b'F');
         }
     }
+}
+
+/// As [`validate`], and gives `see` each name at the top of the table. The headers of every message
+/// pass here, once.
+#[inline]
+pub fn validate_seen(table: &[u8], mut see: impl FnMut(&[u8])) -> Result<(), Malformed> {
+    let (mut at, mut is_nested) = (Reader::new(table), false);
+    while !at.is_empty() {
+        see(at.short_string()?);
+        let kind = at.u8()?;
+        is_nested |= matches!(kind, b'A' | b'F');
+        value_bytes(&mut at, kind)?;
+    }
+    if is_nested { validate(table) } else { Ok(()) }
 }
 
 /// Reads a table (its bytes without their length).
