@@ -109,6 +109,7 @@ mod frame;
 pub mod fuzzing;
 mod handshake;
 mod identity;
+mod large_reads;
 mod last_contact;
 mod network;
 mod options;
@@ -131,6 +132,7 @@ pub use self::{
     dial::{BoxedStream, Dial, Dialer, Listen, PeerStream, TcpDial, TcpListen},
     handshake::{PeerError, Random},
     identity::{ClusterId, Directory, Identity, MemberId},
+    large_reads::LargeReads,
     network::{Link, Network},
     options::{Local, PeerOptions, Security, Token, Versions},
     preface::{Purpose, Refusal, RefusalCode},
