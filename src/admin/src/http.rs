@@ -187,8 +187,10 @@ pub async fn serve_connection(
             response
         }
     };
-    // Handlers authenticate clients by their peer, too.
-    let router = router
+    // Handlers authenticate clients by their peer, too. The layers go around the router as a whole:
+    // `Router::layer` copies and wraps every route, and this runs for each connection.
+    let router = Router::new()
+        .fallback_service(router)
         .layer(middleware::from_fn(origin::distrust_host_names))
         .layer(Extension(peer))
         .layer(middleware::from_fn(origin::refuse_cross_site))

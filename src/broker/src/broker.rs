@@ -356,7 +356,7 @@ impl Broker {
 
     /// What the sessions of these connections say of their clients. Connections that are gone or
     /// busy, and clients within the process, are left out.
-    pub async fn describe(&self, connections: &[SessionId]) -> Vec<(SessionId, Description)> {
+    pub async fn describe(&self, connections: &[SessionId]) -> Vec<(SessionId, Arc<Description>)> {
         self.0.connections.registry.describe(connections).await
     }
 

@@ -575,6 +575,33 @@ impl Connection {
         cx.waker().wake_by_ref();
         Ok(Poll::Pending)
     }
+
+    /// Does what there is to do; ready once the connection has ended.
+    fn work(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.is_broken() {
+            match self.go_round(cx) {
+                Ok(Poll::Pending) => return Poll::Pending,
+                Ok(Poll::Ready(())) => return Poll::Ready(Ok(())),
+                Err(error) => {
+                    let now = self.now();
+                    self.session.handle_eof(now);
+                    self.rare().broken = Some(error);
+                }
+            }
+        }
+        if self.has_last_words(cx) {
+            return Poll::Pending;
+        }
+        let is_logged = self.goodbye.has_begun() || self.log_end();
+        let broken = self.rare.as_mut().and_then(|rare| rare.broken.take());
+        Poll::Ready(broken.map_or(Ok(()), |error| {
+            if !is_logged {
+                let peer = self.registered.connection.peer.address;
+                tracing::debug!(%peer, %error, "connection lost");
+            }
+            Err(error)
+        }))
+    }
 }
 
 impl Future for Connection {
@@ -583,30 +610,10 @@ impl Future for Connection {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.registered.connection.mailbox.register(cx.waker());
+        this.registered.connection.forget_answer();
+        let polled = this.work(cx);
         this.registered.connection.answer(&*this.session);
-        if !this.is_broken() {
-            match this.go_round(cx) {
-                Ok(Poll::Pending) => return Poll::Pending,
-                Ok(Poll::Ready(())) => return Poll::Ready(Ok(())),
-                Err(error) => {
-                    let now = this.now();
-                    this.session.handle_eof(now);
-                    this.rare().broken = Some(error);
-                }
-            }
-        }
-        if this.has_last_words(cx) {
-            return Poll::Pending;
-        }
-        let is_logged = this.goodbye.has_begun() || this.log_end();
-        let broken = this.rare.as_mut().and_then(|rare| rare.broken.take());
-        Poll::Ready(broken.map_or(Ok(()), |error| {
-            if !is_logged {
-                let peer = this.registered.connection.peer.address;
-                tracing::debug!(%peer, %error, "connection lost");
-            }
-            Err(error)
-        }))
+        polled
     }
 }
 

@@ -176,7 +176,11 @@ struct Questions {
     /// Whether there are any: read whenever the task runs, so it must cost nothing.
     are_any: AtomicBool,
     /// `None` for clients within the process, which have no session to describe.
-    senders: Mutex<Option<Vec<oneshot::Sender<Description>>>>,
+    senders: Mutex<Option<Vec<oneshot::Sender<Arc<Description>>>>>,
+    /// The last answer, until the task runs again. So a list wakes no idle connection twice.
+    answer: Mutex<Option<Arc<Description>>>,
+    /// Whether there is one: read whenever the task runs.
+    has_answer: AtomicBool,
 }
 
 /// What a client has told of itself so far.
@@ -279,20 +283,14 @@ impl Registry {
 
     /// Has the connections with these ids describe themselves. Those that are gone, or do not answer
     /// in time, are left out.
-    pub(crate) async fn describe(&self, ids: &[SessionId]) -> Vec<(SessionId, Description)> {
-        let asked: Vec<Arc<OpenConnection>> = {
-            let open = self.open.lock();
-            ids.iter().filter_map(|id| open.connections.get(id).cloned()).collect()
-        };
-        let mut answers = Vec::with_capacity(asked.len());
-        for some in asked.chunks(ASKED_AT_ONCE) {
-            let asking =
-                some.iter().filter_map(|connection| Some((connection.id, connection.ask()?)));
-            answers.extend(asking);
+    pub(crate) async fn describe(&self, ids: &[SessionId]) -> Vec<(SessionId, Arc<Description>)> {
+        let mut answers = Vec::with_capacity(ids.len());
+        for some in ids.chunks(ASKED_AT_ONCE) {
+            // They are not held while they answer: the questions go with a connection that ends.
+            let find = |id| self.open.lock().connections.get(id).cloned();
+            answers.extend(some.iter().filter_map(|id| Some((*id, find(id)?.ask()?))));
             tokio::task::yield_now().await;
         }
-        // They are not held while they answer: the questions go with a connection that ends.
-        drop(asked);
         let deadline = Instant::now() + DESCRIPTION_TIMEOUT;
         let mut described = Vec::with_capacity(answers.len());
         for (id, answer) in answers {
@@ -335,23 +333,37 @@ impl OpenConnection {
     }
 
     /// Asks for a description; `None` if nobody would answer.
-    fn ask(&self) -> Option<oneshot::Receiver<Description>> {
+    fn ask(&self) -> Option<oneshot::Receiver<Arc<Description>>> {
         let (sender, answer) = oneshot::channel();
+        if let Some(known) = self.questions.answer.lock().clone() {
+            return sender.send(known).ok().map(|()| answer);
+        }
         self.questions.senders.lock().as_mut()?.push(sender);
         self.questions.are_any.store(true, Ordering::Release);
         self.mailbox.wake();
         Some(answer)
     }
 
-    /// Answers whoever has asked.
+    /// The task begins to run, and may change its session.
+    pub(crate) fn forget_answer(&self) {
+        if self.questions.has_answer.load(Ordering::Relaxed) {
+            self.questions.has_answer.store(false, Ordering::Relaxed);
+            *self.questions.answer.lock() = None;
+        }
+    }
+
+    /// Answers whoever has asked. The session must not change before [`Self::forget_answer`].
     pub(crate) fn answer(&self, session: &dyn Session) {
         if self.questions.are_any.load(Ordering::Relaxed)
             && self.questions.are_any.swap(false, Ordering::Acquire)
         {
+            let description = Arc::new(session.describe());
+            *self.questions.answer.lock() = Some(Arc::clone(&description));
+            self.questions.has_answer.store(true, Ordering::Relaxed);
             let senders = self.questions.senders.lock().as_mut().map(std::mem::take);
             for sender in senders.into_iter().flatten() {
                 // Whoever asked may have gone.
-                sender.send(session.describe()).ok();
+                sender.send(Arc::clone(&description)).ok();
             }
         }
     }

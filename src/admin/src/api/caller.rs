@@ -1,6 +1,7 @@
 //! The authenticated user of a request.
 
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -209,6 +210,14 @@ impl FromRequestParts<Arc<Api>> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Caller, ApiError> {
+        // Boxed, so that the login is not compiled into every handler.
+        let finding: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(Caller::of(parts, api));
+        finding.await
+    }
+}
+
+impl Caller {
+    async fn of(parts: &Parts, api: &Arc<Api>) -> Result<Caller, ApiError> {
         // The table of routes has checked the login already.
         if let Some(caller) = parts.extensions.get::<Caller>() {
             return Ok(caller.clone());

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::pages::{Completed, Key, Part, Row};
+use super::view::apart;
 use super::{Api, ApiError, ApiState, json as convert, stats};
 use crate::mirror::Counted;
 
@@ -25,7 +26,7 @@ pub(super) fn name(connection: &ConnectionStatus) -> String {
 }
 
 /// Rows that are completed before other tasks have their turn.
-const COMPLETED_AT_ONCE: usize = 500;
+const COMPLETED_AT_ONCE: usize = 64;
 
 /// A connection in a list.
 #[derive(Clone)]
@@ -40,7 +41,7 @@ struct Listed {
 #[derive(Clone)]
 struct More {
     /// What its session says, if it has answered.
-    description: Option<Description>,
+    description: Option<Arc<Description>>,
     /// The server's end: the listener of its protocol.
     server: Option<SocketAddr>,
     /// Bytes received and sent, a second.
@@ -194,14 +195,19 @@ pub(super) fn visible(api: &Api, caller: &Caller) -> Result<Vec<ConnectionStatus
     Ok(connections)
 }
 
+/// The requested part of the visible connections for which `is_wanted` is true.
 async fn listed(
     api: &Arc<Api>,
+    caller: Caller,
     part: Part,
-    connections: Vec<ConnectionStatus>,
+    is_wanted: impl Fn(&ConnectionStatus) -> bool + Send + 'static,
 ) -> Result<Response, ApiError> {
-    let node: Arc<str> = api.node_name().into();
-    let listed = |connection| Listed { connection, node: Arc::clone(&node), more: None };
-    part.of_completed(api, connections.into_iter().map(listed).collect()).await
+    let (node, shared): (Arc<str>, _) = (api.node_name().into(), Arc::clone(api));
+    let rows = apart(move || {
+        let listed = |connection| Listed { connection, node: Arc::clone(&node), more: None };
+        visible(&shared, &caller).map(|all| all.into_iter().filter(is_wanted).map(listed).collect())
+    });
+    part.of_completed(api, rows.await??).await
 }
 
 pub(super) async fn list(
@@ -209,8 +215,7 @@ pub(super) async fn list(
     caller: Caller,
     part: Part,
 ) -> Result<Response, ApiError> {
-    let connections = visible(&api, &caller)?;
-    listed(&api, part, connections).await
+    listed(&api, caller, part, |_| true).await
 }
 
 pub(super) async fn list_of_vhost(
@@ -220,9 +225,7 @@ pub(super) async fn list_of_vhost(
     part: Part,
 ) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let mut connections = visible(&api, &caller)?;
-    connections.retain(|connection| connection.vhost.as_deref() == Some(&*vhost));
-    listed(&api, part, connections).await
+    listed(&api, caller, part, move |connection| connection.vhost.as_deref() == Some(&*vhost)).await
 }
 
 pub(super) async fn list_of_user(
@@ -231,9 +234,7 @@ pub(super) async fn list_of_user(
     Path(user): Path<String>,
     part: Part,
 ) -> Result<Response, ApiError> {
-    let mut connections = visible(&api, &caller)?;
-    connections.retain(|connection| connection.user.as_deref() == Some(&*user));
-    listed(&api, part, connections).await
+    listed(&api, caller, part, move |connection| connection.user.as_deref() == Some(&*user)).await
 }
 
 /// The connection of this name, if `caller` may see it.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -52,7 +53,7 @@ impl Completed for Listed {
         if ids.is_empty() {
             return Ok(());
         }
-        let described: HashMap<SessionId, Description> =
+        let described: HashMap<SessionId, Arc<Description>> =
             broker.describe(&ids).await.into_iter().collect();
         let all = broker.connections().into_iter();
         let concerned = all.filter(|connection| ids.binary_search(&connection.id).is_ok());
