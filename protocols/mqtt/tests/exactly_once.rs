@@ -22,7 +22,7 @@ fn mqtt5_4_3_3_8_publish_and_identifier_are_stored_together() {
     let mut rig = Rig::lasting();
     rig.answers = false;
     let bytes = [publish(0x34, 1, "1"), publish(0x32, 2, "2"), publish(0x34, 3, "3")].concat();
-    assert_eq!(rig.send(&bytes), [], "nothing before it is safe");
+    assert_eq!(rig.send(&bytes), b"", "nothing before it is safe");
     let expected = [
         "begin",
         "tx publish amq.topic a 1 durable, amq.topic a 2 durable, amq.topic a 3 durable",
@@ -32,7 +32,7 @@ fn mqtt5_4_3_3_8_publish_and_identifier_are_stored_together() {
     assert_eq!(rig.asked(), expected);
     assert_eq!(rig.confirm_all(), [0x50, 2, 0, 1, 0x40, 2, 0, 2, 0x50, 2, 0, 3]);
     // Released in one note, and complete once that is safe [MQTT-4.3.3-11].
-    assert_eq!(rig.send(&[0x62, 2, 0, 1, 0x62, 2, 0, 3]), []);
+    assert_eq!(rig.send(&[0x62, 2, 0, 1, 0x62, 2, 0, 3]), b"");
     assert_eq!(rig.asked(), ["note -p1 -p3"]);
     assert_eq!(rig.confirm_all(), [0x70, 2, 0, 1, 0x70, 2, 0, 3]);
     assert!(rig.world.notes.is_empty());
@@ -46,13 +46,13 @@ fn mqtt5_4_3_3_8_publish_and_identifier_are_stored_together() {
 fn short_lived_sessions_store_no_notes() {
     let mut rig = subscribed(Rig::accepted());
     rig.answers = false;
-    assert_eq!(rig.send(&publish(0x34, 1, "1")), []);
+    assert_eq!(rig.send(&publish(0x34, 1, "1")), b"");
     assert_eq!(rig.asked(), ["publish amq.topic a 1 durable"]);
     assert_eq!(rig.confirm(&[]), [0x50, 2, 0, 1]);
     assert_eq!(rig.send(&publish(0x3C, 1, "1")), [0x50, 2, 0, 1], "not published again");
     assert_eq!(rig.send(&[0x62, 2, 0, 1]), [0x70, 2, 0, 1]);
     rig.event(delivery(1, Qos::ExactlyOnce, "a", 1));
-    assert_eq!(rig.send(&[0x50, 2, 0, 2]), []);
+    assert_eq!(rig.send(&[0x50, 2, 0, 2]), b"");
     assert_eq!(rig.asked(), ["settle 1+1 Accept"]);
     assert_eq!(rig.confirm(&[]), [0x62, 2, 0, 2]);
     rig.send(&[0x70, 2, 0, 2]);
@@ -65,7 +65,7 @@ fn mqtt5_4_3_3_10_repeated_publishes_are_stored_once() {
     rig.answers = false;
     // Before the first is answered, and after.
     rig.send(&publish(0x34, 1, "1"));
-    assert_eq!(rig.send(&publish(0x3C, 1, "1")), []);
+    assert_eq!(rig.send(&publish(0x3C, 1, "1")), b"");
     assert_eq!(rig.confirm_all(), [0x50, 2, 0, 1, 0x50, 2, 0, 1]);
     assert_eq!(rig.send(&publish(0x3C, 1, "1")), [0x50, 2, 0, 1]);
     assert_eq!(rig.world.published, ["amq.topic a 1 durable"]);
@@ -99,7 +99,7 @@ fn before_5_0_a_refused_qos_2_publish_ends_the_connection() {
     rig.send(&p(0x34, &[&s("a"), &[0, 1], b"m"]));
     rig.confirm(&[]);
     rig.confirm(&[]);
-    assert_eq!(rig.confirm(&[(0, PublishRefusal::Full)]), []);
+    assert_eq!(rig.confirm(&[(0, PublishRefusal::Full)]), b"");
     assert!(rig.session.is_closed());
     rig.pump();
     assert!(rig.world.notes.is_empty(), "it may come again");
@@ -114,7 +114,7 @@ fn repeated_publishes_are_refused_again() {
     rig.send(&[publish4(0x34), publish4(0x3C)].concat());
     rig.confirm(&[]);
     rig.confirm(&[]);
-    assert_eq!(rig.confirm(&[(0, PublishRefusal::Full)]), []);
+    assert_eq!(rig.confirm(&[(0, PublishRefusal::Full)]), b"");
     assert!(rig.session.is_closed());
     // 5.0 has a word for it. The third comes with another publish, which is taken.
     let mut rig = Rig::accepted();
@@ -163,8 +163,8 @@ fn mqtt5_2_2_1_5_releasing_an_unknown_identifier_is_reported() {
     let mut rig = Rig::accepted();
     assert_eq!(rig.send(&[0x62, 2, 0, 9]), [0x70, 3, 0, 9, 0x92]);
     assert_eq!(rig.send(&[0x50, 2, 0, 9]), [0x62, 3, 0, 9, 0x92]);
-    assert_eq!(rig.send(&[0x50, 3, 0, 9, 0x80]), [], "what was refused is not released");
-    assert_eq!(rig.send(&[0x40, 2, 0, 9, 0x70, 2, 0, 9]), []);
+    assert_eq!(rig.send(&[0x50, 3, 0, 9, 0x80]), b"", "what was refused is not released");
+    assert_eq!(rig.send(&[0x40, 2, 0, 9, 0x70, 2, 0, 9]), b"");
     let mut rig = Rig::accepted4();
     assert_eq!(rig.send(&[0x62, 2, 0, 9]), [0x70, 2, 0, 9]);
     assert_eq!(rig.send(&[0x50, 2, 0, 9]), [0x62, 2, 0, 9]);
@@ -178,13 +178,13 @@ fn mqtt5_4_3_3_4_pubrel_follows_once_the_pubrec_is_stored() {
     assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 2)), publish(0x34, 3, "m"));
     rig.asked();
     // What one read brings is one transaction.
-    assert_eq!(rig.send(&[0x50, 2, 0, 2, 0x50, 2, 0, 3]), []);
+    assert_eq!(rig.send(&[0x50, 2, 0, 2, 0x50, 2, 0, 3]), b"");
     let expected = ["begin", "tx settle 1+2 Accept", "tx note r2 r3", "commit"];
     assert_eq!(rig.asked(), expected);
-    assert_eq!(rig.send(&[0x50, 2, 0, 2]), [], "its release is on its way");
+    assert_eq!(rig.send(&[0x50, 2, 0, 2]), b"", "its release is on its way");
     assert_eq!(rig.confirm_all(), [0x62, 2, 0, 2, 0x62, 2, 0, 3]);
     assert_eq!(rig.send(&[0x50, 2, 0, 2]), [0x62, 2, 0, 2], "it was lost");
-    assert_eq!(rig.send(&[0x50, 3, 0, 3, 0x80]), [], "the client has given it up");
+    assert_eq!(rig.send(&[0x50, 3, 0, 3, 0x80]), b"", "the client has given it up");
     rig.send(&[0x70, 2, 0, 2]);
     assert_eq!(rig.asked(), ["note -r3", "note -r2"]);
     assert!(rig.world.notes.keys().all(|key| key[0] != b'r'));
@@ -195,8 +195,8 @@ fn refused_deliveries_are_settled() {
     let mut rig = subscribed(Rig::lasting());
     rig.event(delivery(1, Qos::ExactlyOnce, "a", 1));
     rig.event(delivery(1, Qos::AtLeastOnce, "a", 2));
-    assert_eq!(rig.send(&[0x50, 3, 0, 2, 0x80]), [], "nothing is to be released");
-    assert_eq!(rig.send(&[0x40, 3, 0, 3, 0x97]), []);
+    assert_eq!(rig.send(&[0x50, 3, 0, 2, 0x80]), b"", "nothing is to be released");
+    assert_eq!(rig.send(&[0x40, 3, 0, 3, 0x97]), b"");
     assert_eq!(rig.asked(), ["settle 1+1 Reject", "settle 2+1 Reject"]);
 }
 
@@ -288,7 +288,7 @@ fn mqtt5_4_4_0_1_deliveries_keep_their_identifier_whatever_is_lost() {
 fn clients_cannot_publish_to_system_topics() {
     let topic = |first: u8, id: &[u8]| p(first, &[&s("$SYS/a"), id, &[0], b"m"]);
     let mut rig = Rig::lasting();
-    assert_eq!(rig.send(&topic(0x30, &[])), []);
+    assert_eq!(rig.send(&topic(0x30, &[])), b"");
     assert_eq!(rig.send(&topic(0x32, &[0, 1])), [0x40, 3, 0, 1, 0x87]);
     assert_eq!(rig.send(&topic(0x34, &[0, 2])), [0x50, 3, 0, 2, 0x87]);
     assert_eq!(rig.send(&p(0x32, &[&s("$SYS"), &[0, 3, 0]])), [0x40, 3, 0, 3, 0x87]);
@@ -330,11 +330,11 @@ fn mqtt5_2_2_1_3_identifiers_in_use_are_refused() {
     rig.answers = false;
     rig.send(&publish(0x32, 1));
     rig.send(&publish(0x34, 2));
-    assert_eq!(rig.send(&publish(0x32, 1)), []);
-    assert_eq!(rig.send(&publish(0x34, 1)), []);
-    assert_eq!(rig.send(&publish(0x32, 2)), []);
+    assert_eq!(rig.send(&publish(0x32, 1)), b"");
+    assert_eq!(rig.send(&publish(0x34, 1)), b"");
+    assert_eq!(rig.send(&publish(0x32, 2)), b"");
     // The same message again.
-    assert_eq!(rig.send(&publish(0x3C, 2)), []);
+    assert_eq!(rig.send(&publish(0x3C, 2)), b"");
     assert_eq!(
         rig.confirm_all(),
         [
@@ -349,7 +349,7 @@ fn mqtt5_2_2_1_3_identifiers_in_use_are_refused() {
     let unsubscribe = p(0xA2, &[&[0, 2, 0], &s("a")]);
     assert_eq!(rig.send(&unsubscribe), [0xB0, 4, 0, 2, 0, 0x91]);
     // It is free once it is answered to the end.
-    assert_eq!(rig.send(&[0x62, 2, 0, 2]), []);
+    assert_eq!(rig.send(&[0x62, 2, 0, 2]), b"");
     assert_eq!(rig.confirm_all(), [0x70, 2, 0, 2]);
     rig.answers = true;
     assert_eq!(rig.send(&publish(0x32, 1)), [0x40, 2, 0, 1]);
@@ -377,7 +377,7 @@ fn mqtt5_4_8_2_4_group_messages_are_claimed_before_they_are_sent() {
     let mut rig = Rig::lasting();
     member(&mut rig);
     rig.answers = false;
-    assert_eq!(rig.event(delivery(4, Qos::ExactlyOnce, "a", 7)), []);
+    assert_eq!(rig.event(delivery(4, Qos::ExactlyOnce, "a", 7)), b"");
     assert_eq!(rig.asked(), ["begin", "tx settle 7+1 Accept", "tx note c49152", "commit"]);
     assert_eq!(rig.confirm_all(), shared(0x34, 49_152));
     // Wherever the connection is lost: it is completed to this client, and to nobody else.
@@ -428,7 +428,7 @@ fn earlier_claims_are_sent_first() {
     let written = rig.send(&narrow);
     let sent = [shared(0x3C, 49_152), shared(0x3C, 49_153)].concat();
     assert!(written.ends_with(&sent), "{written:02X?}");
-    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "a", 10)), []);
+    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "a", 10)), b"");
     assert_eq!(rig.send(&[0x50, 2, 0xC0, 0]), [0x62, 2, 0xC0, 0]);
     assert_eq!(rig.send(&[0x70, 2, 0xC0, 0]), shared(0x3C, 49_154));
     // A member that will have none of it.
@@ -446,7 +446,7 @@ fn mqtt5_4_8_2_5_short_lived_sessions_settle_group_messages_at_once() {
     assert_eq!(rig.event(delivery(4, Qos::ExactlyOnce, "a", 7)), shared(0x34, 49_152));
     assert_eq!(rig.asked(), ["settle 7+1 Accept"]);
     assert_eq!(rig.send(&[0x50, 2, 0xC0, 0]), [0x62, 2, 0xC0, 0]);
-    assert_eq!(rig.send(&[0x70, 2, 0xC0, 0]), []);
+    assert_eq!(rig.send(&[0x70, 2, 0xC0, 0]), b"");
     assert!(rig.asked().is_empty());
 }
 
@@ -483,8 +483,8 @@ fn oversized_claims_do_not_block_later_messages() {
     let mut rig = narrow_member();
     rig.answers = false;
     let topic = "a".repeat(200);
-    assert_eq!(rig.event(delivery(4, Qos::ExactlyOnce, &topic, 7)), []);
-    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "a", 8)), []);
+    assert_eq!(rig.event(delivery(4, Qos::ExactlyOnce, &topic, 7)), b"");
+    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "a", 8)), b"");
     assert_eq!(rig.confirm_all(), shared(0x32, 49_153));
     assert!(rig.world.notes.keys().all(|key| key[0] != b'c'), "{:?}", rig.world.notes);
 }
@@ -502,5 +502,5 @@ fn qos_0_does_not_wait_for_claims() {
     let most = p(0x30, &[&s("a"), &[0], b"m"]);
     assert_eq!(rig.event(delivery(0, Qos::AtLeastOnce, "a", 1)), most);
     // A claim that waits is still before what its group brings.
-    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "a", 9)), []);
+    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "a", 9)), b"");
 }

@@ -46,10 +46,10 @@ fn mqtt5_2_2_1_4_deliveries_wait_for_identifiers_in_use() {
     let mut rig = subscribed(&[]);
     let later = 1 + 32_767;
     assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", 1)), publish(0x32, 2));
-    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", later)), []);
+    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", later)), b"");
     // Nor does what comes behind it overtake it [MQTT-4.6.0-6], of whatever QoS.
-    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", later + 1)), []);
-    assert_eq!(rig.event(delivery(1, Qos::AtMostOnce, "a", later + 2)), []);
+    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", later + 1)), b"");
+    assert_eq!(rig.event(delivery(1, Qos::AtMostOnce, "a", later + 2)), b"");
     // Another lane has identifiers of its own.
     rig.send(&p(0x82, &[&[0, 2, 0], &s("a"), &[0x25]]));
     assert_eq!(rig.event(delivery(3, Qos::AtLeastOnce, "a", 1)), publish(0x32, 32_769));
@@ -67,7 +67,7 @@ fn mqtt5_2_2_1_4_identifiers_are_in_use_until_pubcomp() {
     let later = 1 + 32_767;
     rig.event(delivery(1, Qos::ExactlyOnce, "a", 1));
     assert_eq!(rig.send(&[0x50, 2, 0, 2]), [0x62, 2, 0, 2]);
-    assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", later)), []);
+    assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", later)), b"");
     assert_eq!(rig.send(&[0x70, 2, 0, 2]), publish(0x34, 2));
 }
 
@@ -79,12 +79,12 @@ fn mqtt5_3_3_4_9_deliveries_respect_the_receive_maximum() {
     // A PUBREC settles it, and so makes room in the broker's window, but not in the client's.
     rig.send(&[0x50, 2, 0, 2]);
     assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 2)), publish(0x34, 3));
-    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", 3)), []);
+    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", 3)), b"");
     assert_eq!(rig.send(&[0x70, 2, 0, 2]), publish(0x32, 4));
-    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", 4)), []);
+    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", 4)), b"");
     assert_eq!(rig.send(&[0x40, 2, 0, 4]), publish(0x32, 5));
     // A refusal makes room as well.
-    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", 5)), []);
+    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "a", 5)), b"");
     assert_eq!(rig.send(&[0x50, 3, 0, 3, 0x80]), publish(0x32, 6));
 }
 
@@ -97,8 +97,8 @@ fn earlier_deliveries_do_not_count_towards_the_receive_maximum() {
     rig.send(&[0x50, 2, 0, 2]);
     let mut rig = rig.again().connected(&connect);
     assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 2)), publish(0x34, 3));
-    assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 3)), []);
-    assert_eq!(rig.send(&[0x70, 2, 0, 2]), [], "it was none of those that count");
+    assert_eq!(rig.event(delivery(1, Qos::ExactlyOnce, "a", 3)), b"");
+    assert_eq!(rig.send(&[0x70, 2, 0, 2]), b"", "it was none of those that count");
     assert_eq!(rig.send(&[0x40, 2, 0, 9, 0x50, 3, 0, 3, 0x80]), publish(0x34, 4));
 }
 
@@ -120,7 +120,7 @@ fn mqtt5_3_3_4_7_clients_that_exceed_the_receive_maximum_are_disconnected() {
     // One that comes again is none more.
     assert_eq!(rig.send(&send(0x3C, 3)), [0x50, 2, 0, 3]);
     assert_eq!(rig.send(&[0x62, 2, 0, 2]), [0x70, 2, 0, 2]);
-    assert_eq!(rig.send(&send(0x32, 4)), []);
+    assert_eq!(rig.send(&send(0x32, 4)), b"");
     let written = rig.send(&send(0x32, 5));
     assert_eq!((written[0], written[2]), (0xE0, 0x93));
 }
@@ -141,7 +141,7 @@ fn mqtt5_3_1_2_25_oversized_messages_count_as_delivered() {
     let mut rig = subscribed(&[&[0x27, 0, 0, 0, 16]]);
     rig.asked.clear();
     assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "eight/ch", 1)).len(), 16);
-    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "nine/char", 2)), []);
+    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "nine/char", 2)), b"");
     assert_eq!(rig.asked(), ["settle 2+1 Accept"]);
 }
 
@@ -229,9 +229,9 @@ fn mqtt5_3_3_2_6_queued_messages_tell_their_remaining_lifetime() {
     assert_eq!(rig.event(expiring(2, 1_000)), told(3, 59));
     assert_eq!(rig.event(expiring(3, 59_001)), told(4, 1));
     // Here it waits on, for the client's acknowledgements.
-    assert_eq!(rig.event(expiring(4, 10_000)), []);
-    assert_eq!(rig.event(expiring(5, 31_000)), []);
-    assert_eq!(rig.event(expiring(6, 0)), []);
+    assert_eq!(rig.event(expiring(4, 10_000)), b"");
+    assert_eq!(rig.event(expiring(5, 31_000)), b"");
+    assert_eq!(rig.event(expiring(6, 0)), b"");
     let later = |rig: &mut Rig, bytes: &[u8]| {
         let mut input = Input::new();
         input.extend(bytes);
@@ -265,7 +265,7 @@ fn dead_letters_have_no_expiry_interval() {
     let mut rig = subscribed(&[&[0x21, 0, 1]]);
     assert_eq!(rig.event(dead(1)), publish(0x32, 2));
     // Nor does it while it waits for an acknowledgement.
-    assert_eq!(rig.event(dead(2)), []);
+    assert_eq!(rig.event(dead(2)), b"");
     let mut input = Input::new();
     input.extend(&[0x40, 2, 0, 2]);
     rig.session.handle_bytes(NOW + std::time::Duration::from_secs(1), &mut input);

@@ -101,7 +101,7 @@ fn mqtt5_3_14_4_3_disconnect_decides_on_session_and_will() {
         (p(0xE0, &[&[0], &props(&[&[0x11, 0, 0, 0, 9]])]), "close Some(9000) false".to_owned()),
     ] {
         let mut rig = Rig::lasting();
-        assert_eq!(rig.send(&bytes), []);
+        assert_eq!(rig.send(&bytes), b"");
         assert_eq!(rig.asked(), [close]);
         assert!(rig.session.is_closed());
     }

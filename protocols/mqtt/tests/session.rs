@@ -133,7 +133,7 @@ fn publishes_of_one_read_become_one_batch() {
     ]
     .concat();
     rig.answers = false;
-    assert_eq!(rig.send(&bytes), []);
+    assert_eq!(rig.send(&bytes), b"");
     let expected = ["publish amq.topic a.b 0, amq.topic a.b/c 1 durable, amq.topic d 2 durable, \
                      amq.topic e 3 durable"];
     assert_eq!(rig.asked, expected);
@@ -146,7 +146,7 @@ fn before_5_0_a_refused_publish_ends_the_connection() {
     let mut rig = Rig::accepted4();
     rig.answers = false;
     rig.send(&p(0x32, &[&s("a"), &[0, 1], b"m"]));
-    assert_eq!(rig.confirm(&[(0, PublishRefusal::Full)]), []);
+    assert_eq!(rig.confirm(&[(0, PublishRefusal::Full)]), b"");
     assert!(rig.session.is_closed());
 }
 
@@ -477,7 +477,7 @@ fn mqtt5_3_14_4_1_nothing_follows_a_disconnect() {
     rig.send(&publish5(0x32, "a", &[0, 1], ""));
     rig.session.handle_event(NOW, Event::Closed(CloseReason::Shutdown));
     rig.written();
-    assert_eq!(rig.confirm(&[]), []);
+    assert_eq!(rig.confirm(&[]), b"");
 }
 
 #[test]
@@ -522,7 +522,7 @@ fn mqtt5_3_1_4_3_disconnect_tells_why_the_broker_closes() {
         let mut rig = Rig::accepted();
         assert_eq!(rig.event(Event::Closed(reason)), [0xE0, 1, code]);
         let mut rig = Rig::accepted4();
-        assert_eq!(rig.event(Event::Closed(reason)), []);
+        assert_eq!(rig.event(Event::Closed(reason)), b"");
         assert!(rig.session.is_closed());
     }
 }
@@ -533,7 +533,7 @@ fn only_publishes_wait_during_a_shortage() {
     rig.event(Event::Pressure(Shortage { memory: true, ..Shortage::NONE }));
     assert_eq!(rig.send(&[0xC0, 0]), [0xD0, 0]);
     assert!(!rig.session.is_holding());
-    assert_eq!(rig.send(&publish5(0x30, "a", &[], "m")), []);
+    assert_eq!(rig.send(&publish5(0x30, "a", &[], "m")), b"");
     assert!(rig.session.is_holding() && rig.world.published.is_empty());
     // Nor does silence end it, which is the server's doing: its keep alive is 60 s.
     rig.session.handle_timeout(NOW + Duration::from_secs(90));
@@ -570,7 +570,7 @@ fn publishes_beyond_the_allowance_wait() {
     }
     rig.session.limit_publishes(1);
     assert!(!rig.session.is_holding());
-    assert_eq!(rig.pump(), []);
+    assert_eq!(rig.pump(), b"");
     assert!(rig.session.is_holding(), "one of two was taken");
     rig.session.limit_publishes(u64::MAX);
     assert_eq!(rig.pump(), [0xD0, 0]);

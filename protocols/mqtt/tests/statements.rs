@@ -73,7 +73,7 @@ fn mqtt5_3_1_4_6_packets_after_a_refused_connect_are_ignored() {
         let written = rig.send(&[&connect_as(version, "id")[..], &behind].concat());
         assert_eq!(written, answer);
         assert!(rig.session.is_closed() && rig.world.published.is_empty());
-        assert_eq!(rig.send(&behind), []);
+        assert_eq!(rig.send(&behind), b"");
         assert!(rig.world.published.is_empty());
     }
 }
@@ -162,7 +162,7 @@ fn mqtt5_3_14_4_2_disconnect_closes_the_connection() {
     assert!(rig.session.is_closed());
     // And so where the client says goodbye.
     let mut rig = Rig::accepted();
-    assert_eq!(rig.send(&[0xE0, 0, 0xC0, 0]), []);
+    assert_eq!(rig.send(&[0xE0, 0, 0xC0, 0]), b"");
     assert!(rig.session.is_closed());
 }
 
@@ -225,7 +225,7 @@ fn mqtt311_3_10_4_3_started_deliveries_are_completed_after_unsubscribe() {
     rig.send(&p(0xA2, &[&[0, 2], &s("#")]));
     assert_eq!(rig.send(&[0x50, 2, 0, 2]), [0x62, 2, 0, 2]);
     rig.asked();
-    assert_eq!(rig.send(&[0x70, 2, 0, 2]), []);
+    assert_eq!(rig.send(&[0x70, 2, 0, 2]), b"");
     // Its identifier is free again.
     rig.send(&p(0x82, &[&[0, 3], &s("#"), &[2]]));
     let again = rig.event(delivery(1, Qos::ExactlyOnce, "a", 1 + 32_767));
@@ -235,7 +235,7 @@ fn mqtt311_3_10_4_3_started_deliveries_are_completed_after_unsubscribe() {
 #[test]
 fn mqtt311_4_3_2_2_identifiers_are_free_again_after_their_puback() {
     let mut rig = Rig::accepted4();
-    assert_eq!(rig.send(&publish4(0x30, &[], "0")), []);
+    assert_eq!(rig.send(&publish4(0x30, &[], "0")), b"");
     // DUP or not: the identifier is free.
     assert_eq!(rig.send(&publish4(0x32, &[1, 2], "1")), [0x40, 2, 1, 2]);
     assert_eq!(rig.send(&publish4(0x3A, &[1, 2], "2")), [0x40, 2, 1, 2]);
@@ -265,7 +265,7 @@ fn mqtt311_4_3_3_1_deliveries_are_repeated_only_after_a_reconnect() {
     // [MQTT-2.3.1-6].
     assert_eq!(rig.send(&[0x50, 2, 0, 2]), [0x62, 2, 0, 2]);
     rig.session.handle_timeout(NOW);
-    assert_eq!(rig.written(), []);
+    assert_eq!(rig.written(), b"");
     rig.session.handle_eof(NOW);
     let mut rig = rig.again();
     let written = rig.send(&lasting4());
@@ -321,7 +321,7 @@ fn mqtt311_3_3_5_1_overlapping_subscriptions_use_the_highest_qos() {
     rig.send(&p(0x82, &[&[0, 1], &s("a/+"), &[1], &s("a/#"), &[2], &s("#"), &[0]]));
     let written = rig.event(delivery(1, Qos::ExactlyOnce, "a/b", 1));
     assert_eq!(written, p(0x34, &[&s("a/b"), &[0, 2], b"m"]));
-    assert_eq!(rig.event(delivery(0, Qos::ExactlyOnce, "a/b", 1)), []);
+    assert_eq!(rig.event(delivery(0, Qos::ExactlyOnce, "a/b", 1)), b"");
     // [MQTT-3.8.4-6]: not more than it was published with, nor than was granted.
     let written = rig.event(delivery(1, Qos::AtLeastOnce, "a/b", 2));
     assert_eq!(written, p(0x32, &[&s("a/b"), &[0, 3], b"m"]));
@@ -342,7 +342,7 @@ fn mqtt311_4_8_0_1_protocol_errors_just_close_the_connection() {
         let mut rig = Rig::accepted4();
         // What came before it counts.
         let written = rig.send(&[&publish4(0x30, &[], "m")[..], &bytes].concat());
-        assert_eq!(written, [], "{bytes:02X?}");
+        assert_eq!(written, b"", "{bytes:02X?}");
         assert!(rig.session.is_closed(), "{bytes:02X?}");
         assert_eq!(rig.world.published, ["amq.topic a m"]);
     }

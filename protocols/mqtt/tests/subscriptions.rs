@@ -191,7 +191,7 @@ fn mqtt5_3_3_4_2_overlapping_filters_get_one_copy_with_the_highest_qos() {
     let both = [publish(0x34, &[0, 2], &ids), publish(0x34, &[0, 2], &other)];
     assert!(both.contains(&written), "{written:02X?}");
     // The same message by the other lane.
-    assert_eq!(rig.event(delivery(0, Qos::ExactlyOnce, "a/b", 1)), []);
+    assert_eq!(rig.event(delivery(0, Qos::ExactlyOnce, "a/b", 1)), b"");
     // Not more than it was published with [MQTT-3.8.4-8].
     let written = rig.event(delivery(1, Qos::AtMostOnce, "a/b", 2));
     assert_eq!(written[0], 0x30);
@@ -208,8 +208,8 @@ fn mqtt5_4_7_2_1_leading_wildcards_do_not_match_dollar_topics() {
     rig.send(&subscribe(1, "#", 0x21));
     rig.send(&subscribe(2, "$share/g/#", 0x21));
     rig.asked();
-    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "$SYS/a", 1)), []);
-    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "$SYS/a", 1)), []);
+    assert_eq!(rig.event(delivery(1, Qos::AtLeastOnce, "$SYS/a", 1)), b"");
+    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "$SYS/a", 1)), b"");
     assert_eq!(rig.asked(), ["settle 1+1 Accept", "settle 1+1 Accept"]);
     rig.send(&subscribe(3, "$SYS/#", 0x01));
     let expected = [
@@ -217,7 +217,7 @@ fn mqtt5_4_7_2_1_leading_wildcards_do_not_match_dollar_topics() {
         "recall amq.mqtt.system $SYS.# to mqtt-subscription-idqos1",
     ];
     assert_eq!(rig.asked(), expected);
-    assert_ne!(rig.event(delivery(1, Qos::AtLeastOnce, "$SYS/a", 2)), []);
+    assert_ne!(rig.event(delivery(1, Qos::AtLeastOnce, "$SYS/a", 2)), b"");
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn mqtt5_4_8_2_3_group_members_share_a_queue() {
     assert_eq!(rig.send(&unsubscribe(4, "$share/g/a/+")), [0xB0, 4, 0, 4, 0, 0]);
     let expected = ["detach 4", "release mqtt-shared-g/a/+", "note -s:$share/g/a/+:"];
     assert_eq!(rig.asked(), expected);
-    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "a/b", 70_002)), []);
+    assert_eq!(rig.event(delivery(4, Qos::AtLeastOnce, "a/b", 70_002)), b"");
     assert_eq!(rig.asked(), ["settle 70002+1 Requeue"]);
 }
 
