@@ -176,6 +176,29 @@ test('an access key is made, disabled and revoked', async () => {
   await page.context().close()
 })
 
+test('IAM policies and roles are made and removed', async () => {
+  const page = await visit(browser, URL)
+  await logIn(page)
+  await page.locator('main h1').waitFor()
+  await open(page, 'users')
+  const dialog = page.locator('dialog')
+  const act = async (button, fields, action, said) => {
+    await page.getByRole('button', { name: button }).click()
+    for (const [name, text] of Object.entries(fields)) await dialog.getByRole('textbox', { name }).fill(text)
+    await dialog.getByRole('button', { name: action }).click()
+    await page.getByText(said).waitFor()
+  }
+  await act('New IAM policy', { Name: 'send' }, 'Save', 'Policy saved.')
+  await act('Edit policy send of', { Document: '{}' }, 'Save', 'Statement is missing')
+  await dialog.getByRole('button', { name: 'Cancel' }).click()
+  await act('New IAM role', { Name: 'sender' }, 'Save', 'Role saved.')
+  await act('Add policy to sender', { Name: 'own' }, 'Save', 'Policy saved.')
+  await act('Remove policy own of sender', {}, 'Remove', 'Policy removed.')
+  await act('Delete role sender', {}, 'Delete', 'No roles.')
+  await act('Clear the policies of', {}, 'Clear', 'No IAM policies.')
+  await page.context().close()
+})
+
 test('topics are tried from the browser', async () => {
   const page = await visit(browser, URL)
   await logIn(page)
