@@ -18,6 +18,7 @@ import { queue } from './pages/queue.js'
 import { queues } from './pages/queues.js'
 import { exchange, exchanges } from './pages/routing.js'
 import { start } from './pages/start.js'
+import { topic, topics } from './pages/topics.js'
 import { transactions } from './pages/transactions.js'
 import { refreshNow, show, whenAsked } from './poll.js'
 import { listenToKeys, searchBox, showKeys } from './search.js'
@@ -45,6 +46,7 @@ const PAGES = [
   { page: 'connections', label: 'Connections', isMain: true,
     open: (r) => r.names.length ? connection(r) : connections(r) },
   { page: 'mqtt', label: 'MQTT', open: mqtt },
+  { page: 'topics', label: 'SNS topics', open: (r) => r.names.length > 1 ? topic(r) : topics(r) },
   { page: 'transactions', label: 'Transactions', open: transactions },
   { page: 'policies', label: 'Policies', begins: true, open: policies },
   { page: 'users', label: 'Access', open: access },

@@ -72,6 +72,7 @@ const FILES: &[(&str, &[u8])] = embedded![
     "pages/queues.js",
     "pages/routing.js",
     "pages/start.js",
+    "pages/topics.js",
     "pages/transactions.js",
     "poll.js",
     "preview.js",
@@ -79,6 +80,7 @@ const FILES: &[(&str, &[u8])] = embedded![
     "routetest.js",
     "search.js",
     "snippets.js",
+    "subscription.js",
     "user.js",
 ];
 

@@ -10,13 +10,17 @@ use crate::protocol::{JSON_TO_FORM, Names, Protocol};
 pub(crate) struct Service {
     /// The namespace of its elements.
     pub(crate) namespace: &'static str,
+    /// Whether lists and maps have an element around their items, also when they are empty.
+    wraps_lists: bool,
 }
 
 impl Service {
     pub(crate) const SQS: Service =
-        Service { namespace: "http://queue.amazonaws.com/doc/2012-11-05/" };
+        Service { namespace: "http://queue.amazonaws.com/doc/2012-11-05/", wraps_lists: false };
+    pub(crate) const SNS: Service =
+        Service { namespace: "http://sns.amazonaws.com/doc/2010-03-31/", wraps_lists: true };
     pub(crate) const STS: Service =
-        Service { namespace: "https://sts.amazonaws.com/doc/2011-06-15/" };
+        Service { namespace: "https://sts.amazonaws.com/doc/2011-06-15/", wraps_lists: true };
 }
 
 /// An answer that is being written.
@@ -29,6 +33,7 @@ pub(crate) struct Answer {
     has_member: bool,
     /// Whether it is JSON with the structure that XML has: so forms are answered in JSON.
     is_to_form: bool,
+    wraps_lists: bool,
 }
 
 impl Answer {
@@ -55,7 +60,14 @@ impl Answer {
                 parts.iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
             }
         }
-        Answer { protocol, operation, out, has_member: false, is_to_form: false }
+        Answer {
+            protocol,
+            operation,
+            out,
+            has_member: false,
+            is_to_form: false,
+            wraps_lists: service.wraps_lists,
+        }
     }
 
     /// The answer to a form whose sender asks for JSON.
@@ -65,7 +77,7 @@ impl Answer {
             out.extend_from_slice(part.as_bytes());
         }
         let protocol = Protocol::Json;
-        Answer { protocol, operation, out, has_member: false, is_to_form: true }
+        Answer { protocol, operation, out, has_member: false, is_to_form: true, wraps_lists: false }
     }
 
     pub(crate) fn is_to_form(&self) -> bool {
@@ -173,112 +185,80 @@ impl Answer {
         self.text(name, hex(value, &mut digits));
     }
 
-    /// A list of objects, each written by `each`; nothing at all if it is empty.
-    pub(crate) fn objects<T>(
+    /// Writes a list or a map: in JSON between `brackets`, in XML as an element for each item. An
+    /// empty one is left out, unless the service wraps its lists.
+    fn collection<T>(
         &mut self,
-        Names(json, query): Names,
+        Names(name, element): Names,
+        brackets: [u8; 2],
         items: impl IntoIterator<Item = T>,
         mut each: impl FnMut(&mut Answer, T),
     ) {
-        let mut is_first = true;
-        for item in items {
-            match self.protocol {
-                Protocol::Json => {
-                    if is_first {
-                        self.member(json);
-                        self.out.push(b'[');
-                    } else {
-                        self.out.push(b',');
-                    }
-                    self.out.push(b'{');
+        let mut items = items.into_iter().peekable();
+        match self.protocol {
+            Protocol::Json if items.peek().is_none() => {}
+            Protocol::Json => {
+                self.member(name);
+                for (at, item) in items.enumerate() {
+                    self.out.push(if at == 0 { brackets[0] } else { b',' });
                     self.has_member = false;
                     each(self, item);
-                    self.out.push(b'}');
                 }
-                Protocol::Query => {
-                    self.open(query);
-                    each(self, item);
-                    self.close(query);
-                }
+                self.out.push(brackets[1]);
+                self.has_member = true;
             }
-            is_first = false;
-        }
-        if !is_first && self.protocol == Protocol::Json {
-            self.out.push(b']');
-            self.has_member = true;
+            Protocol::Query => {
+                let write = |answer: &mut Answer| {
+                    items.for_each(|item| answer.object(element, |answer| each(answer, item)));
+                };
+                if self.wraps_lists { self.object(name, write) } else { write(self) }
+            }
         }
     }
 
-    /// A list of texts; nothing at all if it is empty.
+    /// A list of objects, each written by `each`.
+    pub(crate) fn objects<T>(
+        &mut self,
+        names: Names,
+        items: impl IntoIterator<Item = T>,
+        mut each: impl FnMut(&mut Answer, T),
+    ) {
+        let (open, close) = if self.protocol == Protocol::Json { ("{", "}") } else { ("", "") };
+        self.collection(names, *b"[]", items, |answer, item| {
+            answer.raw(open);
+            each(answer, item);
+            answer.raw(close);
+        });
+    }
+
+    /// A list of texts.
     pub(crate) fn texts<T: AsRef<str>>(
         &mut self,
-        Names(json, query): Names,
+        names: Names,
         items: impl IntoIterator<Item = T>,
     ) {
-        let mut is_first = true;
-        for item in items {
-            match self.protocol {
-                Protocol::Json => {
-                    if is_first {
-                        self.member(json);
-                        self.out.push(b'[');
-                    } else {
-                        self.out.push(b',');
-                    }
-                    json_text(&mut self.out, item.as_ref());
-                }
-                Protocol::Query => {
-                    self.open(query);
-                    xml_text(&mut self.out, item.as_ref());
-                    self.close(query);
-                }
-            }
-            is_first = false;
-        }
-        if !is_first && self.protocol == Protocol::Json {
-            self.out.push(b']');
-        }
+        let write = if self.protocol == Protocol::Json { json_text } else { xml_text };
+        self.collection(names, *b"[]", items, |answer, item| write(&mut answer.out, item.as_ref()));
     }
 
-    /// A map, whose values are written by `each` under the name that it is given; nothing at all if
-    /// it is empty. In XML an entry is a pair with the names `key` and `value`.
+    /// A map, whose values are written by `each` under the name that it is given. In answers to
+    /// forms it is a list of pairs with the names `key` and `value`.
     pub(crate) fn map<K: AsRef<str>, V>(
         &mut self,
-        Names(json, query): Names,
+        names: Names,
         (key, value): (&str, &str),
         entries: impl IntoIterator<Item = (K, V)>,
         mut each: impl FnMut(&mut Answer, &str, V),
     ) {
-        if self.is_to_form {
-            return self.objects(Names(json, query), entries, |answer, (name, entry)| {
-                answer.text(key, name.as_ref());
-                each(answer, value, entry);
+        if self.protocol == Protocol::Json && !self.is_to_form {
+            return self.collection(names, *b"{}", entries, |answer, (name, entry)| {
+                each(answer, name.as_ref(), entry);
             });
         }
-        let mut is_first = true;
-        for (name, entry) in entries {
-            match self.protocol {
-                Protocol::Json => {
-                    if is_first {
-                        self.member(json);
-                        self.out.push(b'{');
-                        self.has_member = false;
-                    }
-                    each(self, name.as_ref(), entry);
-                }
-                Protocol::Query => {
-                    self.open(query);
-                    self.text(key, name.as_ref());
-                    each(self, value, entry);
-                    self.close(query);
-                }
-            }
-            is_first = false;
-        }
-        if !is_first && self.protocol == Protocol::Json {
-            self.out.push(b'}');
-            self.has_member = true;
-        }
+        self.objects(names, entries, |answer, (name, entry)| {
+            answer.text(key, name.as_ref());
+            each(answer, value, entry);
+        });
     }
 
     /// An object, whose members `write` writes.
@@ -381,7 +361,7 @@ fn json_text(out: &mut Vec<u8>, text: &str) {
     escaped(
         out,
         text,
-        |byte| byte < b' ' || byte == b'"' || byte == b'\\',
+        |byte| (byte < b' ') | (byte == b'"') | (byte == b'\\'),
         |out, byte| match byte {
             b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
             b'\n' => out.extend_from_slice(b"\\n"),
@@ -416,6 +396,15 @@ fn xml_text(out: &mut Vec<u8>, text: &str) {
     });
 }
 
+/// The position of the first special byte. Blocks are tested without a branch, which vectorises.
+#[inline]
+pub(crate) fn find_special(bytes: &[u8], is_special: impl Fn(u8) -> bool) -> Option<usize> {
+    let is_clean =
+        |block: &&[u8; 32]| !block.iter().fold(false, |any, byte| any | is_special(*byte));
+    let clean = 32 * bytes.as_chunks::<32>().0.iter().take_while(is_clean).count();
+    bytes[clean..].iter().position(|byte| is_special(*byte)).map(|at| clean + at)
+}
+
 /// Copies `text`, but for bytes that are special, which `escape` writes.
 fn escaped(
     out: &mut Vec<u8>,
@@ -424,7 +413,7 @@ fn escaped(
     escape: impl Fn(&mut Vec<u8>, u8),
 ) {
     let mut rest = text.as_bytes();
-    while let Some(at) = rest.iter().position(|byte| is_special(*byte)) {
+    while let Some(at) = find_special(rest, &is_special) {
         out.extend_from_slice(&rest[..at]);
         escape(out, rest[at]);
         rest = &rest[at + 1..];

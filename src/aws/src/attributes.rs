@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 
-use crate::answer::Answer;
+use crate::answer::{Answer, find_special};
 use crate::error::{Code, Error};
 use crate::protocol::Names;
 use crate::value::Fields;
@@ -25,7 +25,7 @@ const SYSTEM_ATTRIBUTES: Names = Names("MessageSystemAttributes", "MessageSystem
 pub(crate) const TRACE_HEADER: &str = "AWSTraceHeader";
 
 /// Bytes of it at the most: it does not count towards the size of its message.
-const TRACE_HEADER_BYTES_MAX: usize = 4_096;
+pub(crate) const TRACE_HEADER_BYTES_MAX: usize = 4_096;
 
 /// An attribute of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,6 +88,18 @@ pub(crate) fn read<'v>(fields: Fields<'v, '_>) -> Result<Vec<Attribute<'v>>, Err
     }
     for attribute in &attributes {
         check_name(&attribute.name)?;
+    }
+    Ok(attributes)
+}
+
+/// Reads the attributes of a message that is published to a topic. Only its size limits their number.
+pub(crate) fn read_of_notification<'v>(
+    fields: Fields<'v, '_>,
+) -> Result<Vec<Attribute<'v>>, Error> {
+    let attributes = read_map(fields.within("MessageAttributes"), Names::ENTRIES)?;
+    for Attribute { name, .. } in &attributes {
+        // Applications set these for subscribers by SMS and mobile push.
+        check_name(name.strip_prefix("AWS.SNS.").unwrap_or(name))?;
     }
     Ok(attributes)
 }
@@ -198,10 +210,11 @@ fn check_name(name: &str) -> Result<(), Error> {
 
 /// Whether a text has only characters that XML has, too: the others cannot be answered.
 pub fn is_legal(text: &str) -> bool {
-    let is_suspicious =
-        |byte: u8| (byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')) || byte == 0xef;
+    let is_suspicious = |byte: u8| {
+        ((byte < b' ') & (byte != b'\t') & (byte != b'\n') & (byte != b'\r')) | (byte == 0xef)
+    };
     // U+FFFE and U+FFFF begin with EF, as many others do.
-    !text.bytes().any(is_suspicious)
+    find_special(text.as_bytes(), is_suspicious).is_none()
         || text.chars().all(|c| match c {
             '\t' | '\n' | '\r' => true,
             c => c >= ' ' && !matches!(c, '\u{fffe}' | '\u{ffff}'),

@@ -24,7 +24,14 @@ pub(crate) fn entries<'v, 'a>(
     fields: Fields<'v, 'a>,
     name: &'static str,
 ) -> Result<Vec<Entry<'v, 'a>>, Error> {
-    let entries = fields.objects(Names("Entries", name))?;
+    identified(fields.objects(Names("Entries", name))?, name)
+}
+
+/// As [`entries`], for entries that were found already.
+pub(crate) fn identified<'v, 'a>(
+    entries: Vec<Fields<'v, 'a>>,
+    name: &str,
+) -> Result<Vec<Entry<'v, 'a>>, Error> {
     if entries.is_empty() {
         let text = format!("There should be at least one {name} in the request.");
         return Err(Error::new(Code::EmptyBatchRequest, text));
@@ -53,7 +60,7 @@ pub(crate) fn entries<'v, 'a>(
     Ok(read)
 }
 
-/// Writes what came of each entry. Both lists are left out where they are empty.
+/// Writes what came of each entry. `name` is the element of a successful one in XML.
 pub(crate) fn write<T>(
     answer: &mut Answer,
     name: &'static str,
@@ -66,7 +73,8 @@ pub(crate) fn write<T>(
         each(answer, result);
     });
     let failed = results.iter().filter_map(|(id, result)| Some((id, result.as_ref().err()?)));
-    answer.objects(Names("Failed", "BatchResultErrorEntry"), failed, |answer, (id, error)| {
+    let element = if name == Names::MEMBERS.1 { name } else { "BatchResultErrorEntry" };
+    answer.objects(Names("Failed", element), failed, |answer, (id, error)| {
         answer.text("Id", id);
         answer.flag("SenderFault", error.is_of_sender());
         answer.text("Code", error.code.row().query);

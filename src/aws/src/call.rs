@@ -46,10 +46,15 @@ pub(crate) struct Named {
 impl Call<'_> {
     /// Begins the answer, of about `bytes`.
     pub(crate) fn answer(&self, bytes: usize) -> Answer {
+        self.answer_of(Service::SQS, bytes)
+    }
+
+    /// As [`Call::answer`], for any service.
+    pub(crate) fn answer_of(&self, service: Service, bytes: usize) -> Answer {
         if self.protocol == Protocol::Query && wants_json(self.headers) {
             return Answer::for_form(self.operation, bytes);
         }
-        Answer::new(self.protocol, Service::SQS, self.operation, bytes)
+        Answer::new(self.protocol, service, self.operation, bytes)
     }
 
     /// The account with this number; without one, that of the endpoint's URL, or the user's.

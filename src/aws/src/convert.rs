@@ -91,6 +91,7 @@ fn properties_of(head: Head<'_>) -> Properties {
     let mut neutral = Properties {
         message_id: Some(Value::String(uuid(&head.fixed.message_id))),
         durable: true,
+        subject: head.text(Field::Subject).map(str::to_owned),
         group_id: head.text(Field::Group).map(str::to_owned),
         user_id: head.text(Field::Sender).map(str::to_owned),
         timestamp_ms: i64::try_from(head.fixed.sent_ms).ok(),
@@ -223,6 +224,16 @@ fn attribute_of<'p>(name: &'p str, value: &'p Value) -> Option<Attribute<'p>> {
 /// The attributes of a message of another protocol. `is_base64` says that SQS clients get its body
 /// so.
 pub fn attributes(neutral: &Properties, is_base64: bool) -> Vec<Attribute<'_>> {
+    within_limit(all_attributes(neutral, is_base64))
+}
+
+/// The group of a message of another protocol. Clients of AMQP name it by a header.
+pub(crate) fn group_of(neutral: &Properties) -> Option<&str> {
+    neutral.group_id.as_deref().or_else(|| neutral.headers.get("JMSXGroupID")?.as_str())
+}
+
+/// As [`attributes`], without the limits of SQS.
+pub(crate) fn all_attributes(neutral: &Properties, is_base64: bool) -> Vec<Attribute<'_>> {
     let text = |name: &'static str, value: &'_ Option<String>| -> Option<Attribute<'static>> {
         value.clone().map(|value| Attribute::of_text(name, "String", value))
     };
@@ -250,11 +261,11 @@ pub fn attributes(neutral: &Properties, is_base64: bool) -> Vec<Attribute<'_>> {
     all.extend(number(PRIORITY, neutral.priority.map(|priority| priority.to_string())));
     all.extend(number(EXPIRATION, neutral.expiry_ms.map(|ms| ms.to_string())));
     all.extend(number(TIMESTAMP, neutral.timestamp_ms.map(|ms| ms.to_string())));
-    within_limit(all)
+    all
 }
 
 /// Moves what is too much, or not allowed in SQS, into one attribute.
-fn within_limit(all: Vec<Attribute<'_>>) -> Vec<Attribute<'_>> {
+pub(crate) fn within_limit(all: Vec<Attribute<'_>>) -> Vec<Attribute<'_>> {
     let mut shown: Vec<Attribute<'_>> = Vec::new();
     let mut more: Vec<Attribute<'_>> = Vec::new();
     let is_allowed = |attribute: &Attribute<'_>| {

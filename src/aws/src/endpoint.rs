@@ -4,7 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use isthmus_broker::{Broker, Closing, Peer, Stream};
+use isthmus_broker::{Author, Broker, Closing, Peer, Stream, User};
+use isthmus_model::CommandError;
+use isthmus_notify::Guard;
+use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::address::Accounts;
@@ -13,6 +16,7 @@ use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
 use crate::moves::{self, Moves};
 use crate::queues::Queues;
+use crate::sns::{self, Changed, Sns, SnsOptions};
 
 /// Large requests that are read at a time on connections where nobody has signed anything yet. They
 /// take 200 MB at the most; without a limit anybody could use up the memory.
@@ -48,6 +52,7 @@ pub(crate) struct Shared {
     pub(crate) first_receives: FirstReceives,
     pub(crate) counts: Counts,
     pub(crate) moves: Moves,
+    pub(crate) sns: Sns,
     /// Places for large requests whose signature is not verified yet.
     pub(crate) unproven: Semaphore,
     /// The first half of the ids of requests, and how many there were.
@@ -66,7 +71,7 @@ impl Shared {
     }
 }
 
-/// Serves SQS. Clones share it.
+/// Serves SQS and SNS. Clones share it.
 #[derive(Clone)]
 pub struct Endpoint(Arc<Shared>);
 
@@ -80,11 +85,13 @@ impl Endpoint {
         keys: Arc<dyn AccessKeys>,
         handles: Arc<dyn HandleKeys>,
         options: Options,
+        sns: SnsOptions,
     ) -> Result<Endpoint, getrandom::Error> {
         let accounts = Accounts::new(Arc::clone(&options.default_vhost), options.accounts.clone());
         let mut first = [0; 8];
         getrandom::fill(&mut first)?;
         Ok(Endpoint(Arc::new(Shared {
+            sns: Sns::new(&broker, sns),
             broker,
             options,
             keys,
@@ -112,10 +119,36 @@ impl Endpoint {
         Box::pin(http::serve(Arc::clone(&self.0), stream, peer, closing))
     }
 
-    /// Does what goes on without a request, for as long as the broker runs.
+    /// Does what goes on without a request, for as long as the broker runs. Links in notifications
+    /// begin with [`Options::url`], or else with `listener_url`.
     #[inline(never)]
-    pub fn run(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(async move { moves::run(&self.0).await })
+    pub fn run(self, listener_url: String) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        self.0.sns.base_url.get_or_init(|| self.0.options.url.clone().unwrap_or(listener_url));
+        Box::pin(async move {
+            tokio::join!(moves::run(&self.0), sns::run(&self.0));
+        })
+    }
+
+    /// Carries out a request of the management API about topics.
+    #[inline(never)]
+    pub fn manage_topics(
+        &self,
+        user: Arc<dyn User>,
+        author: Option<Author>,
+        request: Value,
+    ) -> Pin<Box<dyn Future<Output = Result<Value, CommandError>> + Send>> {
+        Box::pin(sns::manage(Arc::clone(&self.0), user, author, request))
+    }
+
+    /// Waits until subscriptions follow the permissions as they are now.
+    #[inline(never)]
+    pub fn catch_up(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(self.0.sns.catch_up(Changed::Settings))
+    }
+
+    /// What decides on the addresses of web hooks.
+    pub fn guard(&self) -> &Guard {
+        self.0.sns.options.web_hooks.guard()
     }
 
     /// What was counted.

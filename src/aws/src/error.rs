@@ -42,6 +42,8 @@ pub(crate) enum Code {
     UnknownOperation,
     UnsupportedOperation,
     ValidationError,
+    /// One of SNS's, with its name and its HTTP status.
+    Sns(&'static str, u16),
 }
 
 /// What a [`Code`] is called.
@@ -67,9 +69,23 @@ macro_rules! common {
 }
 
 impl Code {
+    pub(crate) const AUTHORIZATION_ERROR: Code = Code::Sns("AuthorizationError", 403);
+    pub(crate) const FILTER_POLICY_LIMIT_EXCEEDED: Code =
+        Code::Sns("FilterPolicyLimitExceeded", 403);
+    pub(crate) const INVALID_PARAMETER: Code = Code::Sns("InvalidParameter", 400);
+    pub(crate) const NOT_FOUND: Code = Code::Sns("NotFound", 404);
+    pub(crate) const PARAMETER_VALUE_INVALID: Code = Code::Sns("ParameterValueInvalid", 400);
+    pub(crate) const RESOURCE_NOT_FOUND: Code = Code::Sns("ResourceNotFound", 404);
+    pub(crate) const SUBSCRIPTION_LIMIT_EXCEEDED: Code =
+        Code::Sns("SubscriptionLimitExceeded", 403);
+    pub(crate) const TAG_LIMIT_EXCEEDED: Code = Code::Sns("TagLimitExceeded", 400);
+    pub(crate) const THROTTLED: Code = Code::Sns("Throttled", 429);
+    pub(crate) const TOPIC_LIMIT_EXCEEDED: Code = Code::Sns("TopicLimitExceeded", 403);
+
     /// Its names.
     pub(crate) fn row(self) -> Row {
         match self {
+            Code::Sns(name, status) => Row { shape: name, query: name, status },
             Code::AccessDenied => common!("AccessDeniedException", "AccessDenied", 403),
             Code::BatchEntryIdsNotDistinct => sqs!(
                 "BatchEntryIdsNotDistinct",
@@ -182,15 +198,31 @@ impl Error {
         Error::new(Code::QueueDoesNotExist, "The specified queue does not exist.")
     }
 
+    /// The same refusal by the name that SNS has for it.
+    pub(crate) fn for_sns(self) -> Error {
+        let Row { query, status, .. } = self.code.row();
+        let code = match self.code {
+            // Here it is the account that does not exist.
+            Code::QueueDoesNotExist => return Error::new(Code::NOT_FOUND, "Topic does not exist"),
+            Code::AccessDenied => Code::AUTHORIZATION_ERROR,
+            Code::InvalidParameterValue | Code::MissingParameter => Code::INVALID_PARAMETER,
+            Code::RequestThrottled => Code::THROTTLED,
+            code => query
+                .strip_prefix("AWS.SimpleQueueService.")
+                .map_or(code, |name| Code::Sns(name, status)),
+        };
+        Error { code, ..self }
+    }
+
     /// After how many milliseconds the client is to try again, if that helps.
     pub(crate) fn retry_after_ms(&self) -> Option<u32> {
-        matches!(self.code, Code::ServiceUnavailable | Code::RequestThrottled)
+        matches!(self.code, Code::ServiceUnavailable | Code::RequestThrottled | Code::THROTTLED)
             .then_some(RETRY_AFTER_MS)
     }
 
     /// Whether the client is at fault.
     pub(crate) fn is_of_sender(&self) -> bool {
-        self.code.row().status < 500 && self.code != Code::RequestThrottled
+        self.code.row().status < 500 && self.retry_after_ms().is_none()
     }
 }
 

@@ -24,6 +24,18 @@ pub struct Figures {
     pub deleted: u64,
     /// Requests that received nothing.
     pub empty_receives: u64,
+    /// Messages published by SNS clients.
+    pub sns_published: u64,
+    /// The bytes of their bodies and attributes.
+    pub sns_published_bytes: u64,
+    /// Notifications delivered from outboxes.
+    pub sns_delivered: u64,
+    /// Attempts to deliver that failed.
+    pub sns_failed_attempts: u64,
+    /// Notifications moved to the dead-letter queue of their subscription.
+    pub sns_dead_lettered: u64,
+    /// Notifications that were given up.
+    pub sns_dropped: u64,
 }
 
 /// The same, while it is counted.
@@ -36,6 +48,12 @@ pub(crate) struct Counts {
     pub(crate) received: AtomicU64,
     pub(crate) deleted: AtomicU64,
     pub(crate) empty_receives: AtomicU64,
+    pub(crate) sns_published: AtomicU64,
+    pub(crate) sns_published_bytes: AtomicU64,
+    pub(crate) sns_delivered: AtomicU64,
+    pub(crate) sns_failed_attempts: AtomicU64,
+    pub(crate) sns_dead_lettered: AtomicU64,
+    pub(crate) sns_dropped: AtomicU64,
 }
 
 /// Adds to a count.
@@ -54,6 +72,12 @@ impl Counts {
             received: now(&self.received),
             deleted: now(&self.deleted),
             empty_receives: now(&self.empty_receives),
+            sns_published: now(&self.sns_published),
+            sns_published_bytes: now(&self.sns_published_bytes),
+            sns_delivered: now(&self.sns_delivered),
+            sns_failed_attempts: now(&self.sns_failed_attempts),
+            sns_dead_lettered: now(&self.sns_dead_lettered),
+            sns_dropped: now(&self.sns_dropped),
         }
     }
 }

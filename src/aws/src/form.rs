@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use crate::error::{Code, Error};
 use crate::value::{Member, Value};
 
-/// Names of a form have no more parts than this. Requests have four:
-/// `Entry.1.MessageAttribute.1.Name` has five, and its value six.
+/// Names of a form have no more parts than the longest, which is SNS's:
+/// `PublishBatchRequestEntries.member.1.MessageAttributes.entry.1.Value.DataType`.
 const PARTS_MAX: usize = 8;
 
 /// Parameters of a form at the most. A batch has some hundreds.

@@ -1,13 +1,13 @@
-//! The head of a stored message that came by SQS ([`EncodingId::AWS`]).
+//! The head of a stored message that came by SQS or SNS ([`EncodingId::AWS`]).
 //!
 //! It begins with what each message has, in 42 bytes: the version, flags, the message's id, the MD5
 //! of its body, and when it was sent, in milliseconds since 1970. Behind that are fields, each with
 //! its kind and its length. All of it is written once, when the message is sent, so that receiving
 //! it computes nothing.
-//!
-//! [`EncodingId::AWS`]: isthmus_model::EncodingId::AWS
 
 use std::borrow::Cow;
+
+use isthmus_model::{Batch, EncodingId, QueueId, Record, Sequence};
 
 use crate::attributes::Attribute;
 
@@ -36,6 +36,16 @@ pub(crate) enum Field {
     AttributesMd5 = 5,
     /// An attribute: name, type and value.
     Attribute = 6,
+    /// The subject of a notification.
+    Subject = 7,
+    /// A protocol of SNS, and the text that it gets in place of the body.
+    Variant = 8,
+    /// The id of the FIFO topic that it was published to.
+    Topic = 9,
+    /// Its number in that topic.
+    Sequence = 10,
+    /// It stands for the confirmation of a subscription in this state.
+    Confirmation = 11,
 }
 
 /// What each message has.
@@ -77,6 +87,11 @@ pub(crate) fn write_attribute(out: &mut Vec<u8>, attribute: &Attribute<'_>) {
     out.extend_from_slice(&attribute.value);
 }
 
+/// Writes the text that one protocol gets.
+pub(crate) fn write_variant(out: &mut Vec<u8>, protocol: &str, text: &str) {
+    write_field(out, Field::Variant, [protocol, " ", text].concat().as_bytes());
+}
+
 /// Writes bytes behind their length. A request is far smaller than 4 GiB.
 fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
@@ -99,6 +114,11 @@ pub(crate) struct Head<'h> {
 }
 
 impl<'h> Head<'h> {
+    /// The head of a message, unless it came by another protocol.
+    pub(crate) fn of(batch: &'h Batch, record: &Record) -> Option<Head<'h>> {
+        Head::read(batch.head(record)).filter(|_| batch.encoding == EncodingId::AWS)
+    }
+
     /// Reads it; `None` if it is none.
     pub(crate) fn read(head: &'h [u8]) -> Option<Head<'h>> {
         let (fixed, fields) = head.split_first_chunk::<FIXED>()?;
@@ -131,6 +151,14 @@ impl<'h> Head<'h> {
         std::str::from_utf8(self.field(field)?).ok()
     }
 
+    /// The text that `protocol` gets in place of the body.
+    pub(crate) fn variant(self, protocol: &str) -> Option<&'h str> {
+        let mut variants = self.fields().filter(|(kind, _)| *kind == Field::Variant as u8);
+        let text =
+            variants.find_map(|(_, v)| v.strip_prefix(protocol.as_bytes())?.strip_prefix(b" "));
+        std::str::from_utf8(text?).ok()
+    }
+
     /// Every attribute.
     pub(crate) fn attributes(self) -> impl Iterator<Item = Attribute<'h>> {
         let attributes = self.fields().filter(|(kind, _)| *kind == Field::Attribute as u8);
@@ -144,6 +172,11 @@ impl<'h> Head<'h> {
             })
         })
     }
+}
+
+/// The id of a message of another protocol: its place in the broker, which no other message has.
+pub(crate) fn id_of_place(queue: QueueId, sequence: Sequence) -> [u8; 16] {
+    (u128::from(queue.0) << 64 | u128::from(sequence)).to_be_bytes()
 }
 
 /// The id of a message as SQS shows it.

@@ -31,7 +31,7 @@ use crate::figures::add;
 use crate::protocol::{JSON_TO_FORM, Protocol, wants_json};
 use crate::service;
 use crate::signature::{Claim, Head};
-use crate::value::Fields;
+use crate::sns::links;
 
 /// How long a connection may be idle between requests. Clients keep theirs for the next one.
 const IDLE_MAX: Duration = Duration::from_secs(120);
@@ -95,6 +95,11 @@ async fn answer(connection: &Connection, request: Request<Incoming>) -> Response
     let (head, body) = request.into_parts();
     let protocol = Protocol::of(&head.headers);
     let shared = &connection.shared;
+    if let Some(pem) = links::certificate(shared, head.uri.path()) {
+        let mut response = Response::new(Full::from(pem));
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+        return response;
+    }
     let id = shared.request_id();
     add(&shared.counts.requests, 1);
     let result = carry_out(connection, &head, body, protocol).await;
@@ -157,6 +162,9 @@ async fn carry_out(
         query: parts.uri.query().unwrap_or_default(),
         headers,
     };
+    if head.method == "GET" && links::is_link(head.query) {
+        return Box::pin(links::follow(&connection.shared, head.query)).await;
+    }
     let claim = match claim_of(&head) {
         Ok(claim) => claim,
         Err(error) if error.code == Code::MissingAuthenticationToken => {
@@ -179,9 +187,9 @@ async fn carry_out(
     };
     let caller = connection.authenticate(&claim, key.as_ref(), &head, &body)?;
     drop(place);
-    if !matches!(claim.service(), "sqs" | "sts") {
+    if !matches!(claim.service(), "sqs" | "sns" | "sts") {
         let text = format!(
-            "Credential should be scoped to correct service: 'sqs', not '{}'.",
+            "Credential should be scoped to correct service: 'sqs' or 'sns', not '{}'.",
             claim.service()
         );
         return Err(Error::new(Code::SignatureDoesNotMatch, text));
@@ -204,7 +212,7 @@ async fn carry_out(
         protocol,
         operation: request.operation,
     };
-    service::carry_out(&call, Fields::of(&request.fields, protocol)).await
+    service::carry_out(&call, &request).await
 }
 
 /// Serves a request without a signature, if the policy of its queue or topic allows it.
@@ -233,8 +241,15 @@ async fn carry_out_unsigned(
         protocol,
         operation: request.operation,
     };
-    match service::carry_out(&call, Fields::of(&request.fields, protocol)).await {
-        Err(Error { code: Code::AccessDenied | Code::QueueDoesNotExist, .. }) => {
+    match service::carry_out(&call, &request).await {
+        Err(Error {
+            code:
+                Code::AccessDenied
+                | Code::QueueDoesNotExist
+                | Code::AUTHORIZATION_ERROR
+                | Code::NOT_FOUND,
+            ..
+        }) => {
             // A stranger must not hold one of the user's connections.
             connection.forget();
             Err(not_public())

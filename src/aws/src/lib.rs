@@ -1,4 +1,4 @@
-//! Amazon SQS in front of the broker's queues.
+//! Amazon SQS in front of the broker's queues, and SNS (`sns`) in front of its topics.
 //!
 //! An [`Endpoint`] speaks HTTP with AWS' SDKs. A request passes these steps:
 //!
@@ -43,6 +43,7 @@ mod session;
 mod settings;
 mod settle;
 mod signature;
+mod sns;
 mod sts;
 mod tags;
 mod value;
@@ -53,7 +54,9 @@ pub use address::is_account;
 pub use convert::AwsEncoding;
 pub use endpoint::{Endpoint, Options};
 pub use figures::Figures;
+pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
+pub use sns::{SnsOptions, compile_filter_policy};
 
 /// Converts between properties and message attributes, for clients of SQS and SNS.
 pub mod mapping {

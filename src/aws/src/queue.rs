@@ -174,7 +174,7 @@ impl Given {
     }
 }
 
-fn is_same_json(one: &str, other: &str) -> bool {
+pub(crate) fn is_same_json(one: &str, other: &str) -> bool {
     let read = |text| serde_json::from_str::<serde_json::Value>(text).ok();
     one.starts_with('{') && read(one).is_some_and(|value| Some(value) == read(other))
 }

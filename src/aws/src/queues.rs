@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use isthmus_broker::{Broker, Client, QueueEntry};
 use isthmus_model::{Lifetime, Table};
 use parking_lot::Mutex;
-use tokio::sync::{MutexGuard, watch};
+use tokio::sync::MutexGuard;
 
 use crate::error::Error;
 use crate::queue::Queue;
@@ -27,7 +27,6 @@ pub(crate) struct Queues {
     known: Mutex<Known>,
     /// See [`Queues::edit`]. Queues share these locks by their ids.
     editing: [tokio::sync::Mutex<()>; 32],
-    changes: watch::Sender<()>,
 }
 
 /// Queues by name, and when each was asked for.
@@ -89,11 +88,6 @@ impl Queues {
         self.editing[queue.id.0 as usize % self.editing.len()].lock().await
     }
 
-    /// Tells whenever SQS creates, changes or deletes a queue.
-    pub(crate) fn changes(&self) -> watch::Receiver<()> {
-        self.changes.subscribe()
-    }
-
     /// A queue was changed, or is about to be.
     pub(crate) fn forget(&self, vhost: &Arc<str>, name: &str) {
         let mut known = self.known.lock();
@@ -102,7 +96,6 @@ impl Queues {
         if removed.is_some() {
             known.len -= 1;
         }
-        self.changes.send_replace(());
     }
 }
 

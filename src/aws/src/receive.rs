@@ -19,14 +19,12 @@ use crate::convert;
 use crate::error::{Code, Error};
 use crate::figures::{FirstReceives, add};
 use crate::handle::{Handle, Sealer};
-use crate::head::{Field, Head, uuid};
+use crate::head::{Field, Head, id_of_place, uuid};
 use crate::protocol::{Names, Protocol};
 use crate::queue::{Naming, Queue};
-use crate::send::{JMS_BYTES, JMS_TYPE, sequence_number};
+use crate::send::{JMS_BYTES, JMS_TYPE, Message, sequence_number};
+use crate::sns::notification::{Notification, Reader};
 use crate::value::Fields;
-
-/// The header by which clients of AMQP name a message's group.
-const GROUP_HEADER: &str = "JMSXGroupID";
 
 /// The attribute that clients of the SQS JMS library want beside the name of a queue for answers.
 const REPLY_URL: &str = "JMS_SQSReplyToQueueURL";
@@ -136,9 +134,10 @@ impl Request {
 pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let Named { account, queue } = call.queue(fields).await?;
     let request = Request::read(fields, &queue)?;
+    let shared = &call.connection.shared;
+    let signer = shared.sns.signing.for_queues(shared).await?;
     let taken = take(call, &account, &queue, &request).await?;
     let count = taken.deliveries.iter().map(|run| u64::from(run.len)).sum();
-    let shared = &call.connection.shared;
     match count {
         0 => add(&shared.counts.empty_receives, 1),
         count => add(&shared.counts.received, count),
@@ -149,6 +148,7 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
     let url = |name: &str| call.url(&account.id, name);
     let writer = Writer {
         url: &url,
+        notifications: Reader::new(shared, &account.vhost, call.naming(&account), signer),
         queue: &queue,
         shown: &request.shown,
         naming: call.naming(&account),
@@ -160,10 +160,13 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
     let messages = taken.deliveries.iter().flat_map(|run| (0..run.len).map(move |at| (run, at)));
     // Amazon spells it so where it answers a form in JSON.
     let name = if answer.is_to_form() { "messages" } else { "Messages" };
+    let mut written = Ok(());
     answer.objects(Names(name, "Message"), messages, |answer, (run, at)| {
-        writer.write(answer, run, at);
+        if written.is_ok() {
+            written = writer.write(answer, run, at);
+        }
     });
-    Ok(answer)
+    written.map(|()| answer)
 }
 
 async fn take(
@@ -206,10 +209,37 @@ async fn take(
     Ok(taken)
 }
 
+/// The id of a notification's copy in `queue`. Copies can meet in a dead-letter queue, and clients
+/// tell them apart by their ids.
+fn id_of_copy(id: [u8; 16], queue: &str) -> [u8; 16] {
+    /// The bits of a UUID's version and variant.
+    const KEPT: u128 = 0xf000_c000 << 48;
+    let hash = u128::from_be_bytes(md5_of(queue.as_bytes()));
+    (u128::from_be_bytes(id) ^ (hash & !KEPT)).to_be_bytes()
+}
+
+/// A system attribute that the head of a message has.
+fn of_head<'h>(
+    name: &str,
+    sent_ms: u64,
+    text: impl Fn(Field) -> Option<&'h str>,
+) -> Option<Cow<'h, str>> {
+    let field = match name {
+        "SentTimestamp" => return Some(sent_ms.to_string().into()),
+        "SenderId" => Field::Sender,
+        "MessageGroupId" => Field::Group,
+        "MessageDeduplicationId" => Field::DeduplicationId,
+        TRACE_HEADER => Field::TraceHeader,
+        _ => return None,
+    };
+    text(field).map(Cow::Borrowed)
+}
+
 /// Writes messages that were received.
 struct Writer<'w> {
     /// Makes the URL of a queue.
     url: &'w dyn Fn(&str) -> String,
+    notifications: Reader<'w>,
     queue: &'w Queue,
     shown: &'w Shown,
     naming: Naming<'w>,
@@ -219,9 +249,9 @@ struct Writer<'w> {
     now_ms: u64,
 }
 
-impl Writer<'_> {
+impl<'w> Writer<'w> {
     /// Writes the `at`-th message of a run.
-    fn write(&self, answer: &mut Answer, run: &Delivery, at: u32) {
+    fn write(&self, answer: &mut Answer, run: &'w Delivery, at: u32) -> Result<(), Error> {
         let sequence = run.first + u64::from(at);
         let handle = Handle {
             queue: run.queue,
@@ -230,13 +260,45 @@ impl Writer<'_> {
             received_s: u32::try_from(self.now_ms / 1_000).unwrap_or(u32::MAX),
         };
         answer.text("ReceiptHandle", &self.sealer.seal(&handle));
+        if let Some(annotations) = &run.annotations
+            && let Some(mark) = &annotations.mark
+        {
+            let subscribed =
+                annotations.first_death().map_or(&*self.queue.name, |death| &death.queue);
+            let notification = Notification::of(run, at, self.encodings);
+            let message = self.notifications.read(&notification, mark, subscribed);
+            let message =
+                message.map_err(|why| Error::new(Code::InternalFailure, why.to_string()))?;
+            answer.text("MessageId", &uuid(&id_of_copy(notification.id, subscribed)));
+            self.write_notification(answer, run, sequence, &notification, &message);
+            return Ok(());
+        }
         let record = &run.batch.records[(run.record + at) as usize];
-        let head =
-            Head::read(run.batch.head(record)).filter(|_| run.batch.encoding == EncodingId::AWS);
-        match head {
+        match Head::of(&run.batch, record) {
             Some(head) => self.write_own(answer, run, sequence, head, run.batch.body(record)),
             None => self.write_foreign(answer, run, sequence, record),
         }
+        Ok(())
+    }
+
+    /// Writes what a subscription has made of a notification.
+    fn write_notification(
+        &self,
+        answer: &mut Answer,
+        run: &Delivery,
+        sequence: Sequence,
+        notification: &Notification<'_>,
+        message: &Message<'_>,
+    ) {
+        answer.hex("MD5OfBody", &md5_of(message.body.as_bytes()));
+        answer.text("Body", &message.body);
+        // In a FIFO queue a message without a group is a group of its own.
+        let own_group = || self.queue.is_fifo.then(|| uuid(&notification.id).into());
+        self.write_system(answer, run, sequence, |name| match name {
+            "MessageGroupId" => message.group.clone().or_else(own_group),
+            name => of_head(name, notification.sent_ms, |field| notification.text(field)),
+        });
+        self.write_attributes(answer, &message.attributes, None);
     }
 
     /// Writes a message that was sent by SQS: all that costs time was done then.
@@ -254,14 +316,8 @@ impl Writer<'_> {
             Ok(text) if !head.fixed.is_base64 => answer.text("Body", text),
             _ => answer.text("Body", &STANDARD.encode(body)),
         }
-        let text = |field| head.text(field).map(Cow::Borrowed);
-        self.write_system(answer, run, sequence, |name| match name {
-            "SenderId" => text(Field::Sender),
-            "SentTimestamp" => Some(head.fixed.sent_ms.to_string().into()),
-            "MessageGroupId" => text(Field::Group),
-            "MessageDeduplicationId" => text(Field::DeduplicationId),
-            TRACE_HEADER => text(Field::TraceHeader),
-            _ => None,
+        self.write_system(answer, run, sequence, |name| {
+            of_head(name, head.fixed.sent_ms, |field| head.text(field))
         });
         if !self.shown.attributes.is_empty() {
             let all: Vec<Attribute<'_>> = head.attributes().collect();
@@ -293,11 +349,7 @@ impl Writer<'_> {
         if let Some(url) = reply_to.filter(|_| properties.headers.get(REPLY_URL).is_none()) {
             properties.headers.0.insert(0, (REPLY_URL.to_owned(), Value::String(url)));
         }
-        // Its place in the broker is its id: no other message has it.
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&run.queue.0.to_be_bytes());
-        id[8..].copy_from_slice(&sequence.to_be_bytes());
-        let id = uuid(&id);
+        let id = uuid(&id_of_place(run.queue, sequence));
         answer.text("MessageId", &id);
         // The SQS JMS library decodes whatever has this header, also bytes that look like text.
         let jms_type = properties.headers.get(JMS_TYPE).and_then(Value::as_str);
@@ -308,7 +360,7 @@ impl Writer<'_> {
         answer.text("Body", &shown);
         let header = |name: &str| properties.headers.get(name).and_then(Value::as_str);
         // In a FIFO queue a message without a group waits for none: it is a group of its own.
-        let group = properties.group_id.as_deref().or_else(|| header(GROUP_HEADER));
+        let group = convert::group_of(&properties);
         let group = group.or_else(|| self.queue.is_fifo.then_some(&*id));
         let sent_ms = self.now_ms.saturating_sub(run.waited_ms);
         self.write_system(answer, run, sequence, |name| match name {

@@ -42,13 +42,14 @@ pub(crate) const JMS_TYPE: &str = "JMS_SQSMessageType";
 pub(crate) const JMS_BYTES: &str = "byte";
 
 /// A message that is sent.
-struct Message<'v> {
-    body: Cow<'v, str>,
-    attributes: Vec<Attribute<'v>>,
-    trace_header: Option<Attribute<'v>>,
-    delay_s: u32,
-    group: Option<Cow<'v, str>>,
-    deduplication_id: Option<Cow<'v, str>>,
+#[derive(Default)]
+pub(crate) struct Message<'v> {
+    pub(crate) body: Cow<'v, str>,
+    pub(crate) attributes: Vec<Attribute<'v>>,
+    pub(crate) trace_header: Option<Attribute<'v>>,
+    pub(crate) delay_s: u32,
+    pub(crate) group: Option<Cow<'v, str>>,
+    pub(crate) deduplication_id: Option<Cow<'v, str>>,
 }
 
 /// Why a message of a batch is refused.
@@ -70,7 +71,10 @@ fn invalid(text: impl Into<Cow<'static, str>>) -> Error {
 }
 
 /// Reads a name that may have whatever can be seen.
-fn visible<'v>(fields: Fields<'v, '_>, name: &str) -> Result<Option<Cow<'v, str>>, Error> {
+pub(crate) fn visible<'v>(
+    fields: Fields<'v, '_>,
+    name: &str,
+) -> Result<Option<Cow<'v, str>>, Error> {
     let Some(text) = fields.text(name)? else { return Ok(None) };
     if (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(Some(text));
@@ -117,18 +121,22 @@ impl<'v> Message<'v> {
         } else if let Some(id) = &deduplication_id {
             return Err(Error::value(id, "MessageDeduplicationId", NOT_FOR_TYPE).into());
         }
-        Ok(Message {
+        let mut message = Message {
             body,
             attributes: attributes::read(fields)?,
             trace_header: attributes::read_trace_header(fields)?,
             delay_s: if queue.is_fifo { queue.delay_s } else { delay.unwrap_or(queue.delay_s) },
             group,
             deduplication_id,
-        })
+        };
+        if queue.is_fifo && message.deduplication_id.is_none() {
+            message.identify_by_content();
+        }
+        Ok(message)
     }
 
     /// What counts towards its size.
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.body.len() + self.attributes.iter().map(Attribute::bytes).sum::<usize>()
     }
 
@@ -143,25 +151,24 @@ impl<'v> Message<'v> {
         is_coded.then(|| STANDARD.decode(self.body.as_bytes()).ok()).flatten()
     }
 
-    /// What tells it from others in a FIFO queue, and under which id SQS shows that.
-    fn identity(&self, queue: &Queue, message_id: [u8; 16]) -> (Identity, Cow<'_, str>) {
-        let id = match &self.deduplication_id {
-            Some(id) => Cow::Borrowed(&**id),
-            None => {
-                let hash =
-                    aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, self.body.as_bytes());
-                Cow::Owned(crate::answer::hex(hash.as_ref(), &mut [0; 64]).to_owned())
-            }
-        };
-        let group = self.group.as_deref().filter(|_| queue.by_group).unwrap_or_default();
+    /// Makes the hash of its body its deduplication id.
+    pub(crate) fn identify_by_content(&mut self) {
+        let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, self.body.as_bytes());
+        let id = crate::answer::hex(hash.as_ref(), &mut [0; 64]).to_owned();
+        self.deduplication_id = Some(id.into());
+    }
+
+    /// What tells it from others, if it has a deduplication id.
+    pub(crate) fn identity(&self, by_group: bool, message_id: [u8; 16]) -> Option<Identity> {
+        let group = self.group.as_deref().filter(|_| by_group).unwrap_or_default();
         // Neither has a byte 0.
-        let key = [group.as_bytes(), b"\0", id.as_bytes()].concat();
-        (Identity { key, remembered_ms: REMEMBERED_MS, message_id }, id)
+        let key = [group.as_bytes(), b"\0", self.deduplication_id.as_ref()?.as_bytes()].concat();
+        Some(Identity { key, remembered_ms: REMEMBERED_MS, message_id })
     }
 }
 
 /// What the sender is told of a message.
-struct Receipt {
+pub(crate) struct Receipt {
     message_id: [u8; 16],
     body_md5: [u8; 16],
     attributes_md5: Option<[u8; 16]>,
@@ -191,12 +198,87 @@ pub(crate) fn sequence_number(sequence: Sequence) -> String {
     (18_850_000_000_000_000_000_u128 + u128::from(sequence)).to_string()
 }
 
-/// Messages on their way into the broker.
+/// A batch that is being written. All its messages have the same address.
+pub(crate) struct Draft {
+    exchange: Span,
+    routing_key: Span,
+    sent_ms: u64,
+    chunk: Vec<u8>,
+    records: Vec<Record>,
+}
+
+impl Draft {
+    /// For messages of about `bytes` together.
+    pub(crate) fn new(exchange: &str, routing_key: &str, bytes: usize) -> Draft {
+        let mut chunk = Vec::with_capacity(bytes + routing_key.len() + 2_048);
+        chunk.extend_from_slice(exchange.as_bytes());
+        chunk.extend_from_slice(routing_key.as_bytes());
+        let routing_key = Span::new(exchange.len(), routing_key.len());
+        let exchange = Span::new(0, exchange.len());
+        Draft { exchange, routing_key, sent_ms: crate::now_ms(), chunk, records: Vec::new() }
+    }
+
+    /// Adds a message whose head `write_head` appends.
+    pub(crate) fn push(&mut self, body: &[u8], write_head: impl FnOnce(&mut Vec<u8>)) {
+        let head_at = self.chunk.len();
+        write_head(&mut self.chunk);
+        let body_at = self.chunk.len();
+        self.chunk.extend_from_slice(body);
+        self.records.push(Record {
+            exchange: self.exchange,
+            routing_key: self.routing_key,
+            head: Span::new(head_at, body_at - head_at),
+            body: Span::new(body_at, body.len()),
+            ttl_ms: NO_TTL,
+            priority: 0,
+            flags: RecordFlags::DURABLE,
+        });
+    }
+
+    /// Adds a message. `write_more` can append fields to its head.
+    pub(crate) fn add(
+        &mut self,
+        message: &Message<'_>,
+        message_id: [u8; 16],
+        sender: &str,
+        write_more: impl FnOnce(&mut Vec<u8>),
+    ) -> Receipt {
+        let (decoded, sent_ms) = (message.decoded(), self.sent_ms);
+        let body_md5 = md5_of(message.body.as_bytes());
+        let attributes_md5 = md5_of_all(&message.attributes);
+        self.push(decoded.as_deref().unwrap_or(message.body.as_bytes()), |out| {
+            Fixed { is_base64: decoded.is_some(), message_id, body_md5, sent_ms }.write(out);
+            // First, because queues with groups ask for it.
+            if let Some(group) = &message.group {
+                write_field(out, Field::Group, group.as_bytes());
+            }
+            if let Some(id) = &message.deduplication_id {
+                write_field(out, Field::DeduplicationId, id.as_bytes());
+            }
+            write_field(out, Field::Sender, sender.as_bytes());
+            if let Some(header) = &message.trace_header {
+                write_field(out, Field::TraceHeader, &header.value);
+            }
+            if let Some(md5) = &attributes_md5 {
+                write_field(out, Field::AttributesMd5, md5);
+            }
+            write_more(out);
+            message.attributes.iter().for_each(|attribute| write_attribute(out, attribute));
+        });
+        let trace_md5 = md5_of_all(&message.trace_header);
+        Receipt { message_id, body_md5, attributes_md5, trace_md5, sequence: None }
+    }
+
+    pub(crate) fn finish(self) -> Arc<Batch> {
+        Arc::new(Batch::new(EncodingId::AWS, self.chunk.into(), self.records))
+    }
+}
+
+/// Messages on their way into a queue.
 struct Outgoing<'q> {
     queue: &'q Queue,
     sender: &'q str,
-    chunk: Vec<u8>,
-    records: Vec<Record>,
+    draft: Draft,
     each: Vec<EnqueueOptions>,
     receipts: Vec<Receipt>,
 }
@@ -204,63 +286,25 @@ struct Outgoing<'q> {
 impl<'q> Outgoing<'q> {
     /// For messages of about `bytes` together.
     fn new(queue: &'q Queue, sender: &'q str, bytes: usize) -> Outgoing<'q> {
-        let mut chunk = Vec::with_capacity(bytes + queue.name.len() + 2_048);
-        chunk.extend_from_slice(queue.name.as_bytes());
-        let (records, each, receipts) = (Vec::new(), Vec::new(), Vec::new());
-        Outgoing { queue, sender, chunk, records, each, receipts }
+        let draft = Draft::new("", &queue.name, bytes);
+        Outgoing { queue, sender, draft, each: Vec::new(), receipts: Vec::new() }
     }
 
-    fn add(&mut self, message: &Message<'_>, message_id: [u8; 16], sent_ms: u64) {
-        let decoded = message.decoded();
-        let body_md5 = md5_of(message.body.as_bytes());
-        let attributes_md5 = md5_of_all(&message.attributes);
-        let head_at = self.chunk.len();
-        let out = &mut self.chunk;
-        Fixed { is_base64: decoded.is_some(), message_id, body_md5, sent_ms }.write(out);
-        // First, because queues with groups ask for it.
-        if let Some(group) = &message.group {
-            write_field(out, Field::Group, group.as_bytes());
-        }
-        let identity = self.queue.is_fifo.then(|| {
-            let (identity, id) = message.identity(self.queue, message_id);
-            write_field(out, Field::DeduplicationId, id.as_bytes());
-            identity
-        });
-        write_field(out, Field::Sender, self.sender.as_bytes());
-        if let Some(header) = &message.trace_header {
-            write_field(out, Field::TraceHeader, &header.value);
-        }
-        if let Some(md5) = &attributes_md5 {
-            write_field(out, Field::AttributesMd5, md5);
-        }
-        message.attributes.iter().for_each(|attribute| write_attribute(out, attribute));
-        let body_at = out.len();
-        out.extend_from_slice(decoded.as_deref().unwrap_or(message.body.as_bytes()));
-        self.records.push(Record {
-            exchange: Span::default(),
-            routing_key: Span::new(0, self.queue.name.len()),
-            head: Span::new(head_at, body_at - head_at),
-            body: Span::new(body_at, out.len() - body_at),
-            ttl_ms: NO_TTL,
-            priority: 0,
-            flags: RecordFlags::DURABLE,
-        });
+    fn add(&mut self, message: &Message<'_>, message_id: [u8; 16]) {
+        self.add_as(message, message_id, message.identity(self.queue.by_group, message_id));
+    }
+
+    fn add_as(&mut self, message: &Message<'_>, message_id: [u8; 16], identity: Option<Identity>) {
         self.each.push(EnqueueOptions { delay_ms: message.delay_s * 1_000, identity });
-        let trace_md5 = md5_of_all(&message.trace_header);
-        self.receipts.push(Receipt {
-            message_id,
-            body_md5,
-            attributes_md5,
-            trace_md5,
-            sequence: None,
-        });
+        self.receipts.push(self.draft.add(message, message_id, self.sender, |_| {}));
     }
 
     /// Stores them. Each has a receipt, or is refused.
     async fn send(self, client: &Client) -> Result<Vec<Result<Receipt, Error>>, Error> {
         let is_fifo = self.queue.is_fifo;
-        let batch = Arc::new(Batch::new(EncodingId::AWS, self.chunk.into(), self.records));
-        let results = enqueue(client, &self.queue.name, &batch, self.each).await?;
+        let (name, batch) = (&self.queue.name, self.draft.finish());
+        let results =
+            patiently(|| client.try_enqueue(name, Arc::clone(&batch), self.each.clone())).await?;
         let told = |(mut receipt, result): (Receipt, Result<Enqueued, PublishRefusal>)| {
             let Enqueued { sequence, duplicate_of } = result.map_err(refusal)?;
             receipt.sequence = is_fifo.then_some(sequence);
@@ -271,7 +315,7 @@ impl<'q> Outgoing<'q> {
     }
 }
 
-fn refusal(why: PublishRefusal) -> Error {
+pub(crate) fn refusal(why: PublishRefusal) -> Error {
     match why {
         PublishRefusal::Full => Error::new(
             Code::RequestThrottled,
@@ -286,16 +330,29 @@ fn refusal(why: PublishRefusal) -> Error {
     }
 }
 
-/// Enqueues, and holds the sender for a moment while the broker takes no messages.
-async fn enqueue(
+/// Stores a notification of SNS. A FIFO queue drops a repetition with the same `key`.
+pub(crate) async fn deliver(
     client: &Client,
-    queue: &str,
-    batch: &Arc<Batch>,
-    each: Vec<EnqueueOptions>,
-) -> Result<Vec<Result<Enqueued, PublishRefusal>>, CommandError> {
+    queue: &Queue,
+    message: &Message<'_>,
+    sender: &str,
+    key: &[u8],
+) -> Result<(), Error> {
+    let mut outgoing = Outgoing::new(queue, sender, message.bytes());
+    for message_id in message_ids(1)? {
+        let identity = || Identity { key: key.to_vec(), remembered_ms: REMEMBERED_MS, message_id };
+        outgoing.add_as(message, message_id, queue.is_fifo.then(identity));
+    }
+    outgoing.send(client).await?.into_iter().try_for_each(|receipt| receipt.map(drop))
+}
+
+/// Holds the sender for a moment while the broker takes no messages.
+pub(crate) async fn patiently<T, F: Future<Output = Result<T, CommandError>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T, CommandError> {
     let until = Instant::now() + PATIENCE;
     loop {
-        match client.try_enqueue(queue, Arc::clone(batch), each.clone()).await {
+        match attempt().await {
             Err(CommandError::Limit(_)) if Instant::now() < until => {
                 tokio::time::sleep(PAUSE).await
             }
@@ -305,7 +362,7 @@ async fn enqueue(
 }
 
 /// Ids of new messages, which are random.
-fn message_ids(count: usize) -> Result<Vec<[u8; 16]>, Error> {
+pub(crate) fn message_ids(count: usize) -> Result<Vec<[u8; 16]>, Error> {
     let mut ids = vec![[0; 16]; count];
     getrandom::fill(ids.as_flattened_mut()).map_err(|error| {
         let text = format!("the system gives no random numbers: {error}");
@@ -334,7 +391,7 @@ pub(crate) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
     }
     let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), bytes);
     for id in message_ids(1)? {
-        outgoing.add(&message, id, crate::now_ms());
+        outgoing.add(&message, id);
     }
     let mut answer = call.answer(256);
     for receipt in outgoing.send(&account.client).await? {
@@ -367,7 +424,7 @@ pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         return Err(Error::new(Code::BatchRequestTooLong, text));
     }
     let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), bytes);
-    let (ids, now_ms) = (message_ids(messages.len())?, crate::now_ms());
+    let ids = message_ids(messages.len())?;
     // Of those that are sent the receipt comes later.
     let mut results: batch::Results<'_, Option<Receipt>> = Vec::new();
     for ((id, message), message_id) in messages.into_iter().zip(ids) {
@@ -379,12 +436,12 @@ pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
                      than {max} bytes."
                 )));
             }
-            outgoing.add(&message, message_id, now_ms);
+            outgoing.add(&message, message_id);
             Ok(None)
         });
         results.push((id, result));
     }
-    if !outgoing.records.is_empty() {
+    if !outgoing.receipts.is_empty() {
         let mut receipts = outgoing.send(&account.client).await?.into_iter();
         for (_, result) in results.iter_mut().filter(|(_, result)| result.is_ok()) {
             *result = receipts.next().transpose();

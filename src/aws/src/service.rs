@@ -8,7 +8,7 @@ use crate::error::{Code, Error};
 use crate::form::{self, Plus};
 use crate::protocol::{Protocol, TARGET};
 use crate::value::{Fields, Value};
-use crate::{manage, moves, receive, send, settle, sts, tags};
+use crate::{manage, moves, receive, send, settle, sns, sts, tags};
 
 /// The operations of SQS.
 const OPERATIONS: [&str; 23] = [
@@ -44,6 +44,8 @@ const SQS_TARGET: &str = "AmazonSQS.";
 #[derive(Debug)]
 pub(crate) struct Request<'r> {
     pub(crate) operation: &'static str,
+    /// Some operations of SQS and SNS have the same name.
+    pub(crate) is_sns: bool,
     pub(crate) fields: Value<'r>,
 }
 
@@ -69,7 +71,7 @@ pub(crate) fn read<'r>(
                     Error::new(Code::MalformedRequest, text)
                 })?
             };
-            Ok(Request { operation, fields })
+            Ok(Request { operation, is_sns: false, fields })
         }
         Protocol::Query => {
             let body = std::str::from_utf8(body)
@@ -83,20 +85,29 @@ pub(crate) fn read<'r>(
             let fields = Value::Map(fields);
             let asked = Fields::of(&fields, protocol);
             let (action, version) = (asked.text("Action")?, asked.text("Version")?);
-            let operation = match (action.as_deref(), version.as_deref()) {
+            // Requests that are written by hand often have no version.
+            let is_sns = version.as_deref().map_or_else(
+                || {
+                    action.as_deref().is_some_and(|name| {
+                        !OPERATIONS.contains(&name) && sns::operation(name).is_ok()
+                    })
+                },
+                |version| version == sns::VERSION,
+            );
+            let operation = match (action.as_deref(), is_sns) {
                 (None, _) => {
                     return Err(Error::new(
                         Code::UnknownOperation,
                         "The request has no parameter Action.",
                     ));
                 }
-                (Some(action), Some("2010-03-31")) => return Err(not_served("SNS", action)),
+                (Some(action), true) => sns::operation(action)?,
                 (Some(action), _) => match sts::OPERATIONS.into_iter().find(|of| *of == action) {
                     Some(operation) => operation,
                     None => known(action)?,
                 },
             };
-            Ok(Request { operation, fields })
+            Ok(Request { operation, is_sns, fields })
         }
     }
 }
@@ -124,7 +135,7 @@ fn known(operation: &str) -> Result<&'static str, Error> {
 }
 
 fn not_served(service: &str, operation: &str) -> Error {
-    let text = format!("{operation}: this broker does not serve {service}; it serves SQS");
+    let text = format!("{operation}: this broker does not serve {service}; it serves SQS and SNS");
     Error::new(Code::InvalidAction, text)
 }
 
@@ -132,8 +143,10 @@ fn not_served(service: &str, operation: &str) -> Error {
 ///
 /// # Errors
 /// Why it is refused.
-pub(crate) async fn carry_out(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+pub(crate) async fn carry_out(call: &Call<'_>, request: &Request<'_>) -> Result<Answer, Error> {
+    let fields = Fields::of(&request.fields, call.protocol);
     match call.operation {
+        _ if request.is_sns => Box::pin(sns::carry_out(call, fields)).await,
         "SendMessage" => send::one(call, fields).await,
         "SendMessageBatch" => send::batch(call, fields).await,
         "ReceiveMessage" => receive::receive(call, fields).await,
@@ -147,7 +160,7 @@ pub(crate) async fn carry_out(call: &Call<'_>, fields: Fields<'_, '_>) -> Result
 }
 
 async fn manage(call: &Call<'_>, operation: &str, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    match operation {
+    let answer = match operation {
         "CreateQueue" => manage::create(call, fields).await,
         "DeleteQueue" => manage::delete(call, fields).await,
         "GetQueueAttributes" => manage::get_attributes(call, fields).await,
@@ -166,7 +179,14 @@ async fn manage(call: &Call<'_>, operation: &str, fields: Fields<'_, '_>) -> Res
         "ListMessageMoveTasks" => moves::list(call, fields).await,
         _ if sts::OPERATIONS.contains(&operation) => sts::carry_out(call, fields).await,
         other => Err(not_served("this", other)),
+    }?;
+    if matches!(
+        operation,
+        "SetQueueAttributes" | "AddPermission" | "RemovePermission" | "DeleteQueue"
+    ) {
+        call.connection.shared.sns.catch_up(sns::Changed::Queues).await;
     }
+    Ok(answer)
 }
 
 #[cfg(test)]
@@ -199,7 +219,7 @@ mod tests {
             form("", "Action=GetCallerIdentity&Version=2011-06-15"),
             Ok("GetCallerIdentity")
         );
-        assert_eq!(form("", "Action=ListTopics&Version=2010-03-31"), Err(Code::InvalidAction));
+        assert_eq!(form("", "Action=ListTopics&Version=2010-03-31"), Ok("ListTopics"));
         assert_eq!(form("", ""), Err(Code::UnknownOperation));
     }
 }

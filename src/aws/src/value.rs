@@ -35,6 +35,15 @@ pub(crate) type Texts<'v> = Vec<(Cow<'v, str>, Cow<'v, str>)>;
 pub(crate) type Member<'a> = (Cow<'a, str>, Value<'a>);
 
 impl<'a> Value<'a> {
+    /// The last member called `name`, if it is a string.
+    pub(crate) fn member(&self, name: &str) -> Option<&str> {
+        let Value::Map(members) = self else { return None };
+        match members.iter().rfind(|(known, _)| known == name)? {
+            (_, Value::Text(text)) => Some(text),
+            _ => None,
+        }
+    }
+
     /// It as a text, if it is no list or map. Old clients send numbers as texts, and shell scripts
     /// the other way round.
     fn text(&self) -> Option<Cow<'_, str>> {
@@ -138,6 +147,13 @@ impl<'de> Deserialize<'de> for Name<'de> {
     }
 }
 
+impl Names {
+    /// The items within a list of SNS.
+    pub(crate) const MEMBERS: Names = Names("member", "member");
+    /// The items within a map of SNS.
+    pub(crate) const ENTRIES: Names = Names("entry", "entry");
+}
+
 /// The members of a request, or of a part of it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fields<'v, 'a> {
@@ -160,6 +176,12 @@ impl<'v, 'a> Fields<'v, 'a> {
     fn get(self, name: &str) -> Option<&'v Value<'a>> {
         let found = self.members.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value).filter(|value| **value != Value::Null)
+    }
+
+    /// The members of the object called `name`; none if it is not given.
+    pub(crate) fn within(self, name: &str) -> Fields<'v, 'a> {
+        self.get(name)
+            .map_or(Fields { members: &[], ..self }, |value| Fields::of(value, self.protocol))
     }
 
     /// The text called `name`, if it is given.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isthmus_admin::Count;
 use isthmus_auth::iam::{Identity, Role};
 use isthmus_auth::{AuthError, KeyRing};
-use isthmus_aws::{AccessKey, AccessKeys, Endpoint, Figures, HandleKeys, Options};
+use isthmus_aws::{AccessKey, AccessKeys, Endpoint, Figures, HandleKeys, Options, SnsOptions};
 use isthmus_broker::{Broker, Peer, User};
 use isthmus_contract::Secret;
 
@@ -101,6 +101,7 @@ pub(crate) fn endpoint(
     config: &Config,
     broker: &Broker,
     users: &Users,
+    sns: SnsOptions,
 ) -> Result<Endpoint, getrandom::Error> {
     let accounts = config.aws.accounts.0.iter();
     let options = Options {
@@ -115,6 +116,7 @@ pub(crate) fn endpoint(
         keys,
         Arc::new(Handles(users.access_keys.ring().clone())),
         options,
+        sns,
     )
 }
 
@@ -139,6 +141,36 @@ pub(crate) fn counts(figures: &Figures) -> Vec<Count> {
             "isthmus_sqs_empty_receives_total",
             "Receives of SQS clients that got no message",
             figures.empty_receives,
+        ),
+        (
+            "isthmus_sns_messages_published_total",
+            "Messages published by SNS clients",
+            figures.sns_published,
+        ),
+        (
+            "isthmus_sns_messages_published_bytes_total",
+            "The bytes of their bodies and attributes",
+            figures.sns_published_bytes,
+        ),
+        (
+            "isthmus_sns_notifications_delivered_total",
+            "Notifications delivered from outboxes",
+            figures.sns_delivered,
+        ),
+        (
+            "isthmus_sns_delivery_failures_total",
+            "Failed attempts to deliver a notification",
+            figures.sns_failed_attempts,
+        ),
+        (
+            "isthmus_sns_notifications_dead_lettered_total",
+            "Notifications moved to a subscription's dead-letter queue",
+            figures.sns_dead_lettered,
+        ),
+        (
+            "isthmus_sns_notifications_dropped_total",
+            "Notifications that were given up",
+            figures.sns_dropped,
         ),
     ];
     counts.into_iter().map(|(name, help, total)| Count { name, help, total }).collect()

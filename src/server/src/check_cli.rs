@@ -72,6 +72,9 @@ fn examine(config: &Arc<Config>) {
     if let Err(error) = Collector::new(&config.traces) {
         tracing::warn!("{error}");
     }
+    if let Err(error) = crate::sns::options(config) {
+        tracing::warn!("{error}");
+    }
     let data_dir = config.data_dir();
     if data_dir.exists() && !data_dir.is_dir() {
         tracing::warn!("data_dir: {} is not a directory", data_dir.display());

@@ -27,6 +27,7 @@ mod protocols;
 mod ring_secret;
 mod run;
 mod signals;
+mod sns;
 mod storage_cli;
 mod sys_topics;
 mod systemd;

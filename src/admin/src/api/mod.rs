@@ -50,6 +50,7 @@ mod sessions;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod trace;
 mod transactions;
 mod users;
@@ -76,6 +77,7 @@ pub use self::definitions::{LeftOut, LeftOutCode};
 pub use self::error::ApiError;
 use self::login::{Cookies, Failures};
 pub use self::nodes::OtherNodes;
+pub use self::topics::Topics;
 use crate::mirror::Mirror;
 use crate::{Metrics, Status};
 
@@ -95,6 +97,7 @@ pub struct Api {
     metrics: OnceLock<Arc<dyn Metrics>>,
     /// `None` inside without a cluster.
     others: OnceLock<Arc<dyn OtherNodes>>,
+    topics: OnceLock<Box<dyn Topics>>,
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
     /// request changes one entry; concurrent requests would otherwise undo each other's changes.
     changing: Mutex<()>,
@@ -130,6 +133,7 @@ impl Api {
             mirror: Arc::default(),
             metrics: OnceLock::new(),
             others: OnceLock::new(),
+            topics: OnceLock::new(),
             changing: Mutex::default(),
             matching: Arc::default(),
             jobs: jobs::Jobs::default(),

@@ -61,10 +61,14 @@ pub(super) fn set_cookie(cookie: HeaderValue) {
     CURRENT.try_with(|current| current.cookies.lock().push(cookie)).ok();
 }
 
+/// The request's user, as the author of changes.
+pub(super) fn author() -> Option<Author> {
+    CURRENT.try_with(|current| current.author.get().cloned()).ok().flatten()
+}
+
 /// Whatever `client` changes from now on is the work of the request's user.
 pub(super) fn sign(client: Client) -> Client {
-    let author = CURRENT.try_with(|current| current.author.get().cloned()).ok().flatten();
-    if let Some(author) = author {
+    if let Some(author) = author() {
         client.act_for(author);
     }
     client

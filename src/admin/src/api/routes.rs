@@ -18,7 +18,7 @@ use super::{
     Api, ApiError, access_keys, act, activity, backup, bindings, checks, columns, connections,
     consumers, definitions, exchanges, fetch, findings, fixed, iam, jobs, keys, limits, login,
     matches, may, messages, nodes, openapi, overview, parameters, permissions, policies, publish,
-    queues, retained, route, sessions, trace, transactions, users, vhosts,
+    queues, retained, route, sessions, topics, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -179,6 +179,17 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{properties}" management bindings::get "A binding";
     delete "/api/bindings/{vhost}/e/{source}/{kind}/{destination}/{properties}" management bindings::delete "Remove a binding";
 
+    // Topics of SNS.
+    get    "/api/topics" management topics::list "All topics";
+    get    "/api/topics/{vhost}" management topics::list "The topics of a virtual host";
+    get    "/api/topics/{vhost}/{name}" management topics::get "A topic, with its subscriptions";
+    put    "/api/topics/{vhost}/{name}" management topics::put "Create a topic, or set its attributes";
+    delete "/api/topics/{vhost}/{name}" management topics::delete "Delete a topic, with its subscriptions";
+    post   "/api/topics/{vhost}/{name}/test" management topics::test "Whose filter policies a message would pass";
+    post   "/api/topics/{vhost}/{name}/subscriptions" management topics::subscribe "Subscribe an endpoint";
+    put    "/api/topics/{vhost}/{name}/subscriptions/{id}" management topics::change "Set attributes of a subscription";
+    delete "/api/topics/{vhost}/{name}/subscriptions/{id}" management topics::unsubscribe "End a subscription";
+
     // Virtual hosts.
     get    "/api/vhosts" management vhosts::list "All virtual hosts";
     get    "/api/vhosts/{vhost}" management vhosts::get "A virtual host";
@@ -310,6 +321,7 @@ pub(super) fn router(api: &Arc<Api>) -> Router<Arc<Api>> {
         }
         router.route(route.path, handler)
     });
+    let routes = routes.layer(middleware::from_fn_with_state(Arc::clone(api), topics::catch_up));
     routes.layer(middleware::from_fn(columns::filter))
 }
 

@@ -55,6 +55,7 @@ impl Broker {
         users: Users,
         peers: Option<Arc<Peers>>,
     ) -> Result<Self, BrokerError> {
+        let sns = crate::sns::options(&config)?;
         let encodings = config.protocols.encodings();
         let protocols = config.protocols.serve(&config, encodings);
         let detection = Arc::new(Detection::new(&config));
@@ -73,7 +74,7 @@ impl Broker {
         }
         let handshake_timeout = config.limits.handshake_timeout.0;
         let data_dir = config.data_dir().to_owned();
-        let aws = crate::aws::endpoint(&config, &broker, &users)?;
+        let aws = crate::aws::endpoint(&config, &broker, &users, sns)?;
         Ok(Self { broker, protocols, detection, handshake_timeout, data_dir, aws })
     }
 

@@ -25,8 +25,10 @@ const PAGE_FILE_BYTES: u64 = 32 << 20;
 const CACHE_OF_MEMORY: u64 = 4;
 
 /// The languages of filters on bindings.
-const FILTERS: BindingFilters =
-    BindingFilters(&[(binding::SELECTOR, isthmus_selector::binding_filter)]);
+const FILTERS: BindingFilters = BindingFilters(&[
+    (binding::SELECTOR, isthmus_selector::binding_filter),
+    (binding::FILTER_POLICY, isthmus_aws::compile_filter_policy),
+]);
 
 /// Why the broker cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +52,9 @@ pub(crate) enum BrokerError {
     /// The system gives no random numbers.
     #[error("the system gives no random numbers: {0}")]
     Random(#[from] getrandom::Error),
+    /// A setting of SNS cannot be used.
+    #[error(transparent)]
+    Sns(#[from] crate::sns::SnsError),
     /// Nobody could log in.
     #[error(transparent)]
     Users(#[from] UsersError),

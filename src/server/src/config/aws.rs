@@ -1,5 +1,7 @@
 //! `[aws]`
 
+pub(super) mod sns;
+
 use isthmus_aws::is_account;
 
 use super::value::{Setting, Value};
@@ -11,6 +13,8 @@ pub(crate) struct Aws {
     pub(crate) url: Url,
     /// Virtual hosts by the numbers of their accounts.
     pub(crate) accounts: Accounts,
+    /// `[aws.sns]`
+    pub(crate) sns: sns::Sns,
     /// The user whose permissions bound unsigned requests; empty for that of the key `test`.
     pub(crate) anonymous_user: String,
 }

@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
+use super::aws::sns;
 use super::elsewhere::instead_of;
 use super::listen::{ListenAddrs, Listeners, ServerNames};
 use super::mqtt::topic_prefix;
@@ -288,6 +289,17 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         ranged("stomp.subscriptions_max", |c| &mut c.stomp.subscriptions_max, 1..=1_000_000),
         plain("aws.url", |c| &mut c.aws.url),
         plain("aws.accounts", |c| &mut c.aws.accounts),
+        checked("aws.sns.targets", |c| &mut c.aws.sns.targets, |all| sns::networks(all)),
+        plain("aws.sns.ports", |c| &mut c.aws.sns.ports),
+        plain("aws.sns.ca_file", |c| &mut c.aws.sns.ca_file),
+        plain("aws.sns.sign_for_queues", |c| &mut c.aws.sns.sign_for_queues),
+        plain("aws.sns.mail.relay", |c| &mut c.aws.sns.mail_relay),
+        plain("aws.sns.mail.from", |c| &mut c.aws.sns.mail_from),
+        plain("aws.sns.mail.user", |c| &mut c.aws.sns.mail_user),
+        plain("aws.sns.mail.password", |c| &mut c.aws.sns.mail_password),
+        plain("aws.sns.lambda.endpoint", |c| &mut c.aws.sns.lambda_endpoint),
+        plain("aws.sns.lambda.region", |c| &mut c.aws.sns.lambda_region),
+        plain("aws.sns.lambda.credentials", |c| &mut c.aws.sns.lambda_credentials),
         plain("aws.anonymous_user", |c| &mut c.aws.anonymous_user),
     ]
 }

@@ -6,6 +6,7 @@ mod keys;
 mod messages;
 mod objects;
 mod table;
+mod topics;
 mod trace;
 mod transactions;
 
@@ -57,6 +58,8 @@ pub(crate) enum ManageCommand {
     Status(objects::StatusArgs),
     /// List, declare, purge and delete queues
     Queues(objects::QueuesArgs),
+    /// List and change the topics and subscriptions of SNS, and test their filters
+    Topics(topics::TopicsArgs),
     /// List and close connections
     Connections(objects::ConnectionsArgs),
     /// List consumers
@@ -125,6 +128,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
     match command {
         ManageCommand::Status(args) => objects::status(&to(&args.target)?),
         ManageCommand::Queues(args) => objects::queues(&to(&args.target)?, args),
+        ManageCommand::Topics(args) => topics::topics(&to(&args.target)?, args),
         ManageCommand::Connections(args) => objects::connections(&to(&args.target)?, args),
         ManageCommand::Consumers(args) => objects::consumers(&to(&args.target)?, args),
         ManageCommand::Transactions(args) => transactions::run(&to(&args.target)?, args),

@@ -202,7 +202,9 @@ impl Server {
     fn watch(&mut self, alarms: Alarms) {
         let (broker, status) = (self.broker.clone(), Arc::clone(&self.status));
         self.background.spawn(async move { match alarms.watch(broker, status).await {} });
-        self.background.spawn(self.broker.aws().clone().run());
+        let aws =
+            crate::sns::run(&self.config, &self.broker, &self.listening, &self.management.api);
+        self.background.spawn(aws);
         if let Some(interval) = self.config.mqtt.sys_interval.0 {
             let (broker, connections) = (self.broker.clone(), self.connections.clone());
             let exchange = self.config.mqtt.exchange.clone();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use isthmus_model::binding::MARK;
 use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKind};
 use serde_json::{Value, json};
 
@@ -144,6 +145,8 @@ fn objects_of(view: &View, vhost: &str) -> [Vec<Value>; 3] {
     });
     let bindings = bindings::of_vhost(topology, vhost, false);
     let has_exported_ends = |binding: &&BindingDef| match &binding.destination {
+        // It belongs to a subscription of SNS, and nobody else can make it.
+        _ if binding.arguments.get(MARK).is_some() => false,
         Destination::Queue(name) => {
             topology.queue(vhost, name).is_ok_and(|queue| is_exported(&queue.def))
         }

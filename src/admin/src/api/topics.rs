@@ -1,0 +1,117 @@
+//! The topics and subscriptions of SNS. This module checks who sees the virtual host; the rest is
+//! the work of whoever serves SNS.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, Request, State};
+use axum::http::StatusCode;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
+use isthmus_broker::{Author, User};
+use isthmus_model::CommandError;
+use serde_json::{Value, json};
+
+use super::body::Body;
+use super::caller::Caller;
+use super::pages::{Part, Row};
+use super::{Api, ApiError, ApiState, request, vhosts};
+
+/// Serves SNS.
+pub trait Topics: Send + Sync {
+    /// Carries out `{"vhost": …, "name": …, "id": …, "request": {OPERATION: BODY}}`. The answer is
+    /// null if there is nothing to tell.
+    fn manage(
+        &self,
+        user: Arc<dyn User>,
+        author: Option<Author>,
+        request: Value,
+    ) -> BoxFuture<'_, Result<Value, CommandError>>;
+
+    /// Waits until subscriptions follow the permissions as they are now.
+    fn catch_up(&self) -> BoxFuture<'_, ()>;
+}
+
+impl Api {
+    /// Says who serves SNS. Only the first call has an effect.
+    pub fn set_topics(&self, topics: Box<dyn Topics>) {
+        self.topics.set(topics).ok();
+    }
+}
+
+/// Answers a change only once subscriptions follow it: no message may reach a subscriber after the
+/// operator was told that the permission is gone.
+pub(super) async fn catch_up(State(api): ApiState, request: Request, next: Next) -> Response {
+    let may_change = !request.method().is_safe();
+    let response = next.run(request).await;
+    if let Some(topics) = api.topics.get().filter(|_| may_change && response.status().is_success())
+    {
+        topics.catch_up().await;
+    }
+    response
+}
+
+async fn ask(api: &Api, caller: &Caller, asked: Value) -> Result<Value, ApiError> {
+    caller.must_see(api, asked["vhost"].as_str().unwrap_or_default()).await?;
+    let topics = api.topics.get().ok_or(ApiError::Unavailable)?;
+    Ok(topics.manage(Arc::clone(&caller.user), request::author(), asked).await?)
+}
+
+/// Handlers that pass on the operation of their name, with the status of an answer that has a body.
+macro_rules! handlers {
+    ($($operation:ident: $status:ident),*) => {$(
+        pub(super) async fn $operation(
+            State(api): ApiState,
+            caller: Caller,
+            Path(names): Path<BTreeMap<String, String>>,
+            body: Body<Value>,
+        ) -> Result<Response, ApiError> {
+            let mut asked = json!(names);
+            asked["request"][stringify!($operation)] = body.0?;
+            Ok(match ask(&api, &caller, asked).await? {
+                Value::Null => StatusCode::NO_CONTENT.into_response(),
+                answer => (StatusCode::$status, Json(answer)).into_response(),
+            })
+        }
+    )*};
+}
+
+handlers!(get: OK, put: CREATED, delete: OK, test: OK);
+handlers!(subscribe: CREATED, change: OK, unsubscribe: OK);
+
+struct TopicRow(Value);
+
+impl Row for TopicRow {
+    fn name(&self) -> Cow<'_, str> {
+        self.0["name"].as_str().unwrap_or_default().into()
+    }
+
+    fn show(&self) -> Value {
+        self.0.clone()
+    }
+}
+
+/// The topics of one virtual host, or of all that the caller sees.
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    let vhosts = match vhost {
+        Some(Path(vhost)) => vec![vhost.into()],
+        None => vhosts::seen_by(&caller, &api).await?,
+    };
+    let mut rows = Vec::new();
+    for vhost in vhosts {
+        let asked = json!({ "vhost": &*vhost, "request": { "list": {} } });
+        if let Value::Array(topics) = ask(&api, &caller, asked).await? {
+            rows.extend(topics.into_iter().map(TopicRow));
+        }
+    }
+    let chosen = part.choose(&rows)?;
+    Ok(part.answer(&chosen, chosen.places.iter().map(|place| rows[*place].show())))
+}

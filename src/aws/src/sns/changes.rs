@@ -1,0 +1,349 @@
+//! Creating, changing and deleting topics and subscriptions.
+
+use std::sync::Arc;
+
+use isthmus_broker::Author;
+use isthmus_contract::{Command, ManageOp};
+use isthmus_iam::Key;
+use isthmus_model::{CommandError, SettingKey, Table};
+use isthmus_notify::{function_name, is_mail_address};
+use tokio::sync::OwnedMutexGuard;
+
+use super::actor::{Actor, Need, stored_subscriber};
+use super::attributes::{Attributes, among_attributes, are_same};
+use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
+use super::topic::{Topic, no_topic};
+use super::{Changed, delivery, invalid, routing};
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+use crate::settings::{POLICY, is_fifo};
+
+/// Topics of a broker, and as many subscriptions.
+const OBJECTS_MAX: usize = 100_000;
+
+/// Filter policies of one topic. Its publishers evaluate them all.
+const FILTERS_MAX: usize = 200;
+
+const TAGS_MAX: usize = 50;
+
+/// Settings that are written in one turn.
+const SLICE: usize = 256;
+
+/// The exclusive right to change topics and subscriptions.
+pub(super) struct Change<'c> {
+    shared: &'c Shared,
+    author: Option<Author>,
+    guard: OwnedMutexGuard<()>,
+}
+
+impl<'c> Change<'c> {
+    pub(super) async fn begin(shared: &'c Shared, author: Option<Author>) -> Change<'c> {
+        Change { shared, author, guard: Arc::clone(&shared.sns.changing).lock_owned().await }
+    }
+
+    /// Sets or removes settings, in order.
+    pub(super) async fn write(
+        self,
+        settings: Vec<(SettingKey, Option<Table>)>,
+    ) -> Result<(), Error> {
+        let operator = self.shared.broker.operator().await?;
+        if let Some(author) = self.author {
+            operator.act_for(author);
+        }
+        let commands = settings.into_iter().map(|(key, value)| {
+            |token| Command::Manage { token, op: ManageOp::Set { key, value: value.map(Arc::new) } }
+        });
+        let (mut commands, guard) = (commands.collect::<Vec<_>>().into_iter(), self.guard);
+        // In its own task: if the client disconnects, the lock must still be held until the commit.
+        let writing = tokio::spawn(async move {
+            let _guard = guard;
+            while commands.len() > 0 {
+                let slice: Vec<_> = commands.by_ref().take(SLICE).collect();
+                operator
+                    .ask_all(slice)
+                    .await?
+                    .into_iter()
+                    .try_for_each(|answer| answer.map(drop))?;
+            }
+            Ok(())
+        });
+        Ok(writing.await.unwrap_or(Err(CommandError::NotLeader))?)
+    }
+
+    /// Writes settings, and waits until the bindings follow them.
+    async fn commit(self, settings: Vec<(SettingKey, Option<Table>)>) -> Result<(), Error> {
+        let (shared, last) = (self.shared, settings.last().map(|(key, _)| key.clone()));
+        self.write(settings).await?;
+        shared.sns.reconciler.catch_up(last.map_or(Changed::Settings, Changed::Setting)).await
+    }
+
+    /// Stores a subscription. Unless it is active, its endpoint is sent a link that makes it so.
+    pub(super) async fn store_and_tell(self, subscription: &Subscription) -> Result<(), Error> {
+        let shared = self.shared;
+        self.commit(vec![(subscription.key.clone(), Some(subscription.table()))]).await?;
+        if subscription.state.is_active() {
+            return Ok(());
+        }
+        delivery::send_confirmation(shared, subscription).await
+    }
+}
+
+fn check_count(count: usize, max: usize, code: Code, what: &str) -> Result<(), Error> {
+    if count <= max {
+        return Ok(());
+    }
+    Err(Error::new(code, format!("Could not complete request: the limit is {max} {what}")))
+}
+
+/// The topic with more tags.
+pub(super) fn tagged(topic: &Topic, tags: Attributes) -> Result<Topic, Error> {
+    let is_valid = |(key, value): (&String, &String)| {
+        (1..=128).contains(&key.chars().count()) && value.chars().count() <= 256
+    };
+    if !tags.iter().all(is_valid) {
+        return Err(invalid("Tags Reason: a key has 1 to 128 characters, and a value up to 256"));
+    }
+    let mut topic = topic.clone();
+    topic.tags.extend(tags);
+    check_count(topic.tags.len(), TAGS_MAX, Code::TAG_LIMIT_EXCEEDED, "tags for a topic")?;
+    Ok(topic)
+}
+
+impl Actor<'_> {
+    async fn begin(&self) -> Change<'_> {
+        Change::begin(self.shared, self.author.clone()).await
+    }
+
+    /// Returns the topic's ARN. An equal topic may exist: applications ask so for the ARN of a
+    /// topic that they may only publish to.
+    pub(super) async fn create_topic(
+        &self,
+        name: &str,
+        region: &str,
+        attributes: &Attributes,
+        tags: Attributes,
+    ) -> Result<String, Error> {
+        let blank = Topic::new(Topic::key(&self.vhost, name), region, &self.account)?;
+        let change = self.begin().await;
+        let existing = self.look_up(Need::Any, name, &[]).await?;
+        let topic = existing.as_deref().unwrap_or(&blank).with(attributes);
+        let topic = tagged(&topic.map_err(among_attributes)?, tags)?;
+        if let Some(existing) = existing {
+            if !are_same(&existing.attributes, &topic.attributes) {
+                return Err(invalid(
+                    "Attributes Reason: Topic already exists with different attributes",
+                ));
+            }
+            if existing.tags != topic.tags {
+                return Err(invalid("Tags Reason: Topic already exists with different tags"));
+            }
+            return Ok(topic.arn);
+        }
+        self.may(Need::Configure, name).await?;
+        let count = self.shared.sns.catalog().topics.len() + 1;
+        check_count(count, OBJECTS_MAX, Code::TOPIC_LIMIT_EXCEEDED, "topics")?;
+        change.commit(vec![(topic.key.clone(), Some(topic.table()))]).await?;
+        Ok(topic.arn)
+    }
+
+    pub(super) async fn change_topic(
+        &self,
+        name: &str,
+        edit: impl FnOnce(&Topic) -> Result<Topic, Error>,
+    ) -> Result<(), Error> {
+        let change = self.begin().await;
+        let topic = edit(&*self.topic(Need::Configure, name).await?)?;
+        change.commit(vec![(topic.key.clone(), Some(topic.table()))]).await
+    }
+
+    pub(super) async fn set_topic_attributes(
+        mut self,
+        name: &str,
+        attributes: &Attributes,
+    ) -> Result<(), Error> {
+        // A policy must not lock administrators out for good.
+        if attributes.keys().eq([POLICY]) && self.call.is_some_and(|call| call.may_replace_policy())
+        {
+            self.check_policies(name, None, &[]).await?;
+            self.call = None;
+        }
+        self.change_topic(name, |topic| topic.with(attributes)).await
+    }
+
+    pub(super) async fn delete_topic(&self, name: &str) -> Result<(), Error> {
+        let change = self.begin().await;
+        let topic = self.topic(Need::Configure, name).await?;
+        let mut gone: Vec<_> =
+            self.shared.sns.catalog().of_topic(&topic.key).map(|s| (s.key.clone(), None)).collect();
+        // The topic goes last: after a crash, a namesake must not inherit subscriptions.
+        gone.push((topic.key.clone(), None));
+        change.commit(gone).await
+    }
+
+    /// Subscribes an endpoint, or returns the subscription that it has.
+    pub(super) async fn subscribe(
+        &self,
+        name: &str,
+        protocol: Protocol,
+        endpoint: &str,
+        attributes: &Attributes,
+    ) -> Result<Subscription, Error> {
+        let change = self.begin().await;
+        let keys = [(Key::SnsProtocol, protocol.name()), (Key::SnsEndpoint, endpoint)];
+        let topic = self.look_up(Need::Read, name, &keys).await?.ok_or_else(no_topic)?;
+        self.check_endpoint(&topic, protocol, endpoint).await?;
+        let new = Subscription::new(&topic, protocol, endpoint, self.subscriber().await?.text())?;
+        let existing = self.shared.sns.catalog().of_endpoint(&topic, protocol, endpoint);
+        let subscription = match existing {
+            Some(old) if old.state != State::Unsubscribed => {
+                let asked = old.with(attributes).map_err(among_attributes)?;
+                if !are_same(&old.attributes, &asked.attributes) {
+                    return Err(invalid(
+                        "Attributes Reason: Subscription already exists with different attributes",
+                    ));
+                }
+                let mut again = old.in_state(old.state);
+                // This is how a subscription is taken over from a user who has left.
+                if self.has_lapsed(&old).await {
+                    again.subscriber = new.subscriber;
+                }
+                again
+            }
+            Some(ended) => {
+                let new = Subscription { key: ended.key.clone(), arn: ended.arn.clone(), ..new };
+                new.with(attributes).map_err(among_attributes)?
+            }
+            None => {
+                let count = self.shared.sns.catalog().subscriptions.len() + 1;
+                check_count(
+                    count,
+                    OBJECTS_MAX,
+                    Code::SUBSCRIPTION_LIMIT_EXCEEDED,
+                    "subscriptions",
+                )?;
+                new.with(attributes).map_err(among_attributes)?
+            }
+        };
+        self.check_attributes(&topic, &subscription, attributes).await?;
+        change.store_and_tell(&subscription).await?;
+        Ok(subscription)
+    }
+
+    /// Whether the subscriber has lost a permission that the subscription needs.
+    async fn has_lapsed(&self, subscription: &Subscription) -> bool {
+        let checked = async {
+            routing::check_topic(self.shared, subscription).await?;
+            routing::check_endpoint(self.shared, subscription).await
+        };
+        checked.await.is_err_and(|error| error.code == Code::AccessDenied)
+    }
+
+    async fn check_endpoint(
+        &self,
+        topic: &Topic,
+        protocol: Protocol,
+        endpoint: &str,
+    ) -> Result<(), Error> {
+        let (options, name) = (&self.shared.sns.options, protocol.name());
+        let missing =
+            |key: &str| invalid(format!("Protocol Reason: {name} needs the setting {key}"));
+        match protocol {
+            Protocol::Sqs
+                if is_fifo(endpoint) && !topic.is_fifo() && queue_of(endpoint).is_some() =>
+            {
+                Err(invalid(
+                    "Endpoint Reason: FIFO SQS Queues can not be subscribed to standard SNS topics",
+                ))
+            }
+            Protocol::Sqs => self.check_queue(topic, endpoint).await,
+            _ if topic.is_fifo() => Err(invalid(format!("Invalid protocol type: {name}"))),
+            Protocol::Http | Protocol::Https if !endpoint.starts_with(&format!("{name}://")) => {
+                Err(invalid("Endpoint must match the specified protocol"))
+            }
+            Protocol::Http | Protocol::Https => {
+                let checked = options.web_hooks.check_url(endpoint);
+                checked.map_err(|why| invalid(format!("Endpoint Reason: {why}")))
+            }
+            Protocol::Email | Protocol::EmailJson => {
+                options.mailer.as_ref().ok_or_else(|| missing("aws.sns.mail.relay"))?;
+                if is_mail_address(endpoint) { Ok(()) } else { Err(invalid("Email address")) }
+            }
+            Protocol::Lambda => {
+                options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
+                function_name(endpoint).ok_or_else(|| invalid("Lambda endpoint ARN"))?;
+                routing::check_function(&mut *self.access().await?, endpoint).await
+            }
+        }
+    }
+
+    /// Whether the actor may have the topic's messages sent to a queue.
+    async fn check_queue(&self, topic: &Topic, arn: &str) -> Result<(), Error> {
+        let route = routing::route(&self.account, &topic.key.name, arn)?;
+        self.subscriber().await?.may_subscribe(self.shared, &route).await
+    }
+
+    /// Checks those of the `given` attributes that concern more than the subscription.
+    async fn check_attributes(
+        &self,
+        topic: &Topic,
+        subscription: &Subscription,
+        given: &Attributes,
+    ) -> Result<(), Error> {
+        if subscription.get(FILTER_POLICY).is_some() {
+            let catalog = self.shared.sns.catalog();
+            let others = catalog.of_topic(&topic.key).filter(|other| other.key != subscription.key);
+            let count = others.filter(|other| other.get(FILTER_POLICY).is_some()).count() + 1;
+            let code = Code::FILTER_POLICY_LIMIT_EXCEEDED;
+            check_count(count, FILTERS_MAX, code, "filter policies for a topic")?;
+        }
+        match subscription.dead_letter_queue().filter(|_| given.contains_key(REDRIVE)) {
+            Some(arn) if is_fifo(&arn) && !topic.is_fifo() => {
+                Err(invalid("RedrivePolicy: a standard topic needs a standard dead-letter queue"))
+            }
+            Some(arn) => {
+                // Dead letters are the topic's messages.
+                self.may(Need::Read, &topic.key.name).await?;
+                self.check_queue(topic, &arn).await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// A subscription that the actor may change: their own, or any of a topic that they configure.
+    async fn own_subscription(
+        &self,
+        name: &str,
+        id: &str,
+    ) -> Result<(Arc<Topic>, Arc<Subscription>), Error> {
+        self.look_up(Need::Any, name, &[]).await?;
+        let key = Subscription::key(&self.vhost, name, id);
+        let (topic, subscription) = self.shared.sns.catalog().subscription(&key)?;
+        let is_own = match (stored_subscriber(&subscription.subscriber), self.subscriber().await) {
+            (Ok(stored), Ok(actor)) => stored.user() == actor.user(),
+            _ => false,
+        };
+        if !is_own {
+            self.may(Need::Configure, name).await?;
+        }
+        Ok((topic, subscription))
+    }
+
+    pub(super) async fn set_subscription_attributes(
+        &self,
+        name: &str,
+        id: &str,
+        attributes: &Attributes,
+    ) -> Result<(), Error> {
+        let change = self.begin().await;
+        let (topic, subscription) = self.own_subscription(name, id).await?;
+        let subscription = subscription.with(attributes)?;
+        self.check_attributes(&topic, &subscription, attributes).await?;
+        change.commit(vec![(subscription.key.clone(), Some(subscription.table()))]).await
+    }
+
+    pub(super) async fn unsubscribe(&self, name: &str, id: &str) -> Result<(), Error> {
+        let change = self.begin().await;
+        let (_, subscription) = self.own_subscription(name, id).await?;
+        change.commit(vec![(subscription.key.clone(), None)]).await
+    }
+}

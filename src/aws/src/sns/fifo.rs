@@ -1,0 +1,141 @@
+//! FIFO topics.
+//!
+//! A publish enters the topic's intake, a queue that drops duplicates and numbers messages as a FIFO
+//! queue does. One task passes them on to the exchange. It publishes and settles in one transaction,
+//! so a change of leader neither repeats nor reorders them.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_broker::{Client, Consume, Consumer, Message};
+use isthmus_contract::{Command, Publish};
+use isthmus_model::{
+    Batch, CommandError, EnqueueOptions, Enqueued, Outcome, Reply, Sequence, Token, TransactOp,
+    TransactionId,
+};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::topic::Topic;
+use super::{Changed, EXCHANGE, QUEUE_PREFIX, service_client};
+use crate::endpoint::Shared;
+use crate::error::Error;
+use crate::figures::add;
+use crate::head::{Field, Head, write_field};
+use crate::send::{self, Draft};
+
+/// Messages that are passed on together.
+const BATCH_MAX: usize = 200;
+
+/// How long a publisher waits for its stored messages to be passed on.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+const TRANSACTION: TransactionId = TransactionId(1);
+
+/// The publishers' session, and the last sequence that was passed on.
+type Open = (Client, watch::Receiver<Sequence>);
+
+/// The way into a topic's intake.
+#[derive(Default)]
+pub(super) struct Intake(Mutex<Option<Open>>);
+
+impl Intake {
+    /// `None` unless its task runs.
+    fn open(&self) -> Option<Open> {
+        let open = self.0.lock().clone();
+        open.filter(|(_, passed)| passed.has_changed().is_ok())
+    }
+}
+
+pub(super) fn queue_name(topic: &Topic) -> String {
+    format!("{QUEUE_PREFIX}fifo.{}", topic.id)
+}
+
+/// Stores messages in the intake.
+pub(super) async fn publish(
+    shared: &Shared,
+    topic: &Topic,
+    batch: Arc<Batch>,
+    each: Vec<EnqueueOptions>,
+) -> Result<Vec<Result<Enqueued, Error>>, Error> {
+    if topic.intake.open().is_none() {
+        shared.sns.reconciler.catch_up(Changed::Setting(topic.key.clone())).await?;
+    }
+    let (client, mut passed) = topic.intake.open().ok_or(CommandError::NotLeader)?;
+    let results = client.enqueue(&queue_name(topic), batch, each).await?;
+    let new = results.iter().flatten().filter(|stored| stored.duplicate_of.is_none());
+    let last = new.map(|stored| stored.sequence).max().unwrap_or_default();
+    // They are safe already. The wait lets the publisher's next request find them in their queues.
+    drop(tokio::time::timeout(PATIENCE, passed.wait_for(|passed| *passed >= last)).await);
+    Ok(results.into_iter().map(|result| result.map_err(send::refusal)).collect())
+}
+
+/// Opens the intake, whose queue exists, and starts its task.
+pub(super) async fn start(
+    shared: &Arc<Shared>,
+    topic: Arc<Topic>,
+) -> Result<JoinHandle<()>, Error> {
+    let client = service_client(&shared.broker, &topic.key.vhost).await?;
+    let how = Consume { exclusive: true, tag: "sns".into(), ..Consume::default() };
+    let consumer = client.consume(&queue_name(&topic), how).await?;
+    let op = TransactOp::Begin;
+    client.ask(|token| Command::Transact { token, transaction: TRANSACTION, op }).await?;
+    let (passed, watched) = watch::channel(0);
+    let of_publishers = service_client(&shared.broker, &topic.key.vhost).await?;
+    *topic.intake.0.lock() = Some((of_publishers, watched));
+    let shared = Arc::clone(shared);
+    Ok(tokio::spawn(async move {
+        let Err(error) = pass_on(&shared, &topic, &client, consumer, &passed).await;
+        tracing::debug!(topic = topic.arn, %error, "SNS FIFO task ended");
+    }))
+}
+
+async fn pass_on(
+    shared: &Shared,
+    topic: &Topic,
+    client: &Client,
+    mut consumer: Consumer,
+    passed: &watch::Sender<Sequence>,
+) -> Result<Infallible, CommandError> {
+    loop {
+        let messages = consumer.next_up_to(BATCH_MAX).await?;
+        let batch = numbered(topic, &messages);
+        let settled: Vec<_> = messages.iter().map(|one| one.settled(Outcome::Accept)).collect();
+        let (transaction, settlements) = (Some(TRANSACTION), settled.clone());
+        let publish =
+            |token: Token| Publish { token, batch: Arc::clone(&batch), transaction, apart: true };
+        client.ask(|token| Command::Publish(publish(token))).await?;
+        client.ask(|token| Command::Settle { token, settlements, transaction }).await?;
+        let op = TransactOp::Commit;
+        let reply =
+            client.ask(|token| Command::Transact { token, transaction: TRANSACTION, op }).await?;
+        if matches!(reply, Reply::Published { exceptions } if !exceptions.is_empty()) {
+            // A full queue that another protocol has bound undoes the whole transaction. It must
+            // not stop the topic for everybody else.
+            add(&shared.counts.sns_dropped, client.publish(batch).await?.len() as u64);
+            client.settle(settled).await?;
+        }
+        if let Some(last) = messages.last() {
+            passed.send_replace(last.delivery().first);
+        }
+    }
+}
+
+/// The messages, addressed to the exchange and with their sequence numbers.
+fn numbered(topic: &Topic, messages: &[Message]) -> Arc<Batch> {
+    let bytes = messages.iter().map(|message| message.body().len() + 256).sum();
+    let mut draft = Draft::new(EXCHANGE, &topic.key.name, bytes);
+    for message in messages {
+        let (batch, record) = message.record();
+        // Only Publish writes this field. Anybody may have put other messages into the queue.
+        if Head::of(batch, record).and_then(|head| head.text(Field::Topic)) == Some(&topic.id) {
+            draft.push(message.body(), |head| {
+                head.extend_from_slice(batch.head(record));
+                write_field(head, Field::Sequence, &message.delivery().first.to_le_bytes());
+            });
+        }
+    }
+    draft.finish()
+}

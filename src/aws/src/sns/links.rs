@@ -1,0 +1,114 @@
+//! The URLs in envelopes, which work without a signature: confirm, unsubscribe, the certificate.
+//!
+//! A token names a subscription and has its secret. Only the endpoint is ever sent one.
+
+use std::sync::Arc;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use isthmus_model::{CommandError, SettingKey, SettingKind};
+use isthmus_notify::SigningKey;
+
+use super::changes::Change;
+use super::subscription::{State, Subscription};
+use super::topic::Arn;
+use super::{invalid, signing};
+use crate::answer::{Answer, Service};
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+use crate::form::{self, Plus};
+use crate::protocol::Protocol;
+use crate::value::Fields;
+
+pub(super) fn token(subscription: &Subscription) -> String {
+    let SettingKey { vhost, name, .. } = &subscription.key;
+    URL_SAFE_NO_PAD.encode(format!("{} {name} {vhost}", subscription.secret))
+}
+
+pub(super) fn unsubscribe_url(base: &str, topic_arn: &str, of: Option<&Subscription>) -> String {
+    // Consumers expect the field, also where the subscription is gone.
+    let id = of.map_or("00000000-0000-0000-0000-000000000000", Subscription::id);
+    let mut url = [base, "/?Action=Unsubscribe&SubscriptionArn=", topic_arn, ":", id].concat();
+    if let Some(subscription) = of.filter(|of| of.state == State::Confirmed) {
+        url.extend(["&Token=", &token(subscription)]);
+    }
+    url
+}
+
+/// The subscription of a request's token.
+fn holder(shared: &Shared, fields: Fields<'_, '_>) -> Result<Arc<Subscription>, Error> {
+    let find = || {
+        let token = URL_SAFE_NO_PAD.decode(&*fields.text("Token").ok()??).ok()?;
+        let (secret, rest) = std::str::from_utf8(&token).ok()?.split_once(' ')?;
+        let (name, vhost) = rest.split_once(' ')?;
+        let key = SettingKey::of_vhost(SettingKind::Subscription, vhost, name);
+        let (_, found) = shared.sns.catalog().any_subscription(&key)?;
+        verify_slices_are_equal(secret.as_bytes(), found.secret.as_bytes()).ok()?;
+        (!found.has_expired(crate::now_s())).then_some(found)
+    };
+    find().ok_or_else(|| match *shared.broker.leads().borrow() {
+        true => invalid("Token"),
+        false => CommandError::NotLeader.into(),
+    })
+}
+
+/// Confirms the subscription of a token, and returns its ARN. That can be repeated.
+pub(super) async fn confirm(
+    shared: &Shared,
+    fields: Fields<'_, '_>,
+    state: State,
+) -> Result<String, Error> {
+    let topic = fields.text("TopicArn")?.unwrap_or_default();
+    Arn::parse(&topic, "TopicArn").map_err(|_| invalid("Topic"))?;
+    // Strangers must not queue up for the lock.
+    holder(shared, fields)?;
+    let change = Change::begin(shared, None).await;
+    let subscription = holder(shared, fields)?;
+    if !subscription.state.is_active() {
+        change.store_and_tell(&subscription.in_state(state)).await?;
+    }
+    Ok(subscription.arn.clone())
+}
+
+async fn unsubscribe(shared: &Shared, fields: Fields<'_, '_>) -> Result<(), Error> {
+    holder(shared, fields)?;
+    let change = Change::begin(shared, None).await;
+    let subscription = holder(shared, fields)?;
+    match subscription.state {
+        State::Confirmed => {
+            change.store_and_tell(&subscription.in_state(State::Unsubscribed)).await
+        }
+        State::Pending | State::Unsubscribed => Ok(()),
+        State::Authenticated => Err(Error::new(
+            Code::AUTHORIZATION_ERROR,
+            "Only a signed request can end this subscription.",
+        )),
+    }
+}
+
+/// Whether a GET with this query follows a link. Pages of other sites, like web mail, may do that.
+pub(crate) fn is_link(query: &str) -> bool {
+    let has = |wanted: &str| query.split('&').any(|pair| pair.starts_with(wanted));
+    (has("Action=ConfirmSubscription") || has("Action=Unsubscribe"))
+        && has("Token=")
+        && !has("AuthenticateOnUnsubscribe=")
+}
+
+/// Carries out a link.
+pub(crate) async fn follow(shared: &Shared, query: &str) -> Result<Answer, Error> {
+    let form = form::read(query, Plus::Plus)?;
+    let fields = Fields::of(&form, Protocol::Query);
+    let answer = |operation| Answer::new(Protocol::Query, Service::SNS, operation, 256);
+    if fields.required("Action")? == "Unsubscribe" {
+        return unsubscribe(shared, fields).await.map(|()| answer("Unsubscribe"));
+    }
+    let mut answer = answer("ConfirmSubscription");
+    answer.text("SubscriptionArn", &confirm(shared, fields, State::Confirmed).await?);
+    Ok(answer)
+}
+
+/// The certificate at `path`, in PEM.
+pub(crate) fn certificate(shared: &Shared, path: &str) -> Option<String> {
+    path.starts_with(SigningKey::PATH_PREFIX).then(|| signing::certificate(shared, path))?
+}

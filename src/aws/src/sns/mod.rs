@@ -1,0 +1,151 @@
+//! Amazon SNS. Topic NAME is the routing key NAME at `amq.topic`.
+//!
+//! - **What is stored**: each `topic` and `subscription` is a setting, and the `catalog` has them
+//!   parsed.
+//! - **Requests** come from SDKs (`operations`, `publish`), from the management API (`management`)
+//!   and from `links`. They make their `changes` as an `actor`, whose permissions are checked.
+//! - **Routing**: on the leader, the `reconciler` gives each subscription one binding, with its
+//!   `filter`. The binding leads straight to the subscribed queue where that is possible, and
+//!   otherwise to an outbox that `delivery` empties. `fifo` topics have a queue before the exchange.
+//! - **Receiving**: the binding marks its copy, which then is read as a `notification`.
+
+mod actor;
+mod attributes;
+mod catalog;
+mod changes;
+mod delivery;
+mod fifo;
+mod filter;
+pub(crate) mod links;
+mod management;
+pub(crate) mod notification;
+mod operations;
+mod publish;
+mod reconciler;
+mod routing;
+mod signing;
+mod subscription;
+mod topic;
+
+use std::fmt::Display;
+use std::sync::{Arc, OnceLock};
+
+use isthmus_broker::{Broker, Client, Unrestricted};
+use isthmus_contract::Command;
+use isthmus_model::{CommandError, Lifetime, QueueDef, SharedOptions, Table, TopologyChange};
+use isthmus_notify::{Lambda, Mailer, WebHooks};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Semaphore;
+
+use self::catalog::Catalog;
+pub use self::filter::compile_filter_policy;
+pub(crate) use self::management::manage;
+pub(crate) use self::operations::{carry_out, operation};
+pub(crate) use self::reconciler::{Changed, run};
+use crate::error::{Code, Error};
+
+/// The `Version` of requests.
+pub(crate) const VERSION: &str = "2010-03-31";
+
+/// Where the topics of all protocols meet.
+const EXCHANGE: &str = "amq.topic";
+
+/// What the names of outboxes, and of the queues of FIFO topics, begin with.
+const QUEUE_PREFIX: &str = "amq.sns.";
+
+/// Requests to other servers that are under way at a time, over all subscriptions.
+const REQUESTS_MAX: usize = 512;
+
+/// How notifications leave the broker.
+pub struct SnsOptions {
+    /// Delivers to `http` and `https`.
+    pub web_hooks: WebHooks,
+    /// Delivers to `email` and `email-json`, if a relay is configured.
+    pub mailer: Option<Mailer>,
+    /// Delivers to `lambda`, if an endpoint is configured.
+    pub lambda: Option<Lambda>,
+    /// Whether the envelopes in queues are signed, too.
+    pub signs_for_queues: bool,
+}
+
+/// The state of SNS on this node.
+pub(crate) struct Sns {
+    pub(crate) options: SnsOptions,
+    /// What links begin with. It never comes from a request: a subscriber could have the broker
+    /// mail out links to any host.
+    pub(crate) base_url: OnceLock<String>,
+    catalog: Mutex<Catalog>,
+    /// Held from reading a setting until its new value is committed.
+    changing: Arc<tokio::sync::Mutex<()>>,
+    reconciler: reconciler::Handle,
+    pub(crate) signing: signing::Signing,
+    requests: Semaphore,
+}
+
+impl Sns {
+    pub(crate) fn new(broker: &Broker, options: SnsOptions) -> Sns {
+        Sns {
+            options,
+            base_url: OnceLock::new(),
+            catalog: Mutex::new(Catalog::new(broker.settings())),
+            changing: Arc::default(),
+            reconciler: reconciler::Handle::default(),
+            signing: signing::Signing::default(),
+            requests: Semaphore::new(REQUESTS_MAX),
+        }
+    }
+
+    /// Topics and subscriptions, with every change that was answered.
+    fn catalog(&self) -> MutexGuard<'_, Catalog> {
+        let mut catalog = self.catalog.lock();
+        catalog.refresh();
+        catalog
+    }
+
+    /// Waits until subscriptions follow a change of permissions or queues.
+    pub(crate) async fn catch_up(&self, changed: Changed) {
+        if !self.catalog().subscriptions.is_empty() {
+            // If this node leads no more, the next leader begins by checking every subscription.
+            self.reconciler.catch_up(changed).await.ok();
+        }
+    }
+
+    fn base_url(&self) -> &str {
+        self.base_url.get().map_or("", String::as_str)
+    }
+}
+
+/// What the message of most errors begins with.
+const INVALID: &str = "Invalid parameter: ";
+
+fn invalid(what: impl Display) -> Error {
+    Error::new(Code::INVALID_PARAMETER, format!("{INVALID}{what}"))
+}
+
+/// A random UUID.
+fn new_id() -> Result<String, Error> {
+    Ok(crate::send::message_ids(1)?.iter().map(crate::head::uuid).collect())
+}
+
+/// A session of SNS itself. Its users' permissions are checked before it acts for them.
+async fn service_client(broker: &Broker, vhost: &Arc<str>) -> Result<Client, CommandError> {
+    broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await
+}
+
+/// Makes changes in one turn, so that no message is routed between them.
+async fn apply(client: &Client, changes: Vec<TopologyChange>) -> Result<(), CommandError> {
+    let commands: Vec<_> =
+        changes.into_iter().map(|change| |token| Command::Topology { token, change }).collect();
+    client.ask_all(commands).await?.into_iter().try_for_each(|answer| answer.map(drop))
+}
+
+/// Declares a durable queue of SNS itself.
+fn own_queue(name: &str) -> TopologyChange {
+    TopologyChange::DeclareOwnQueue(QueueDef {
+        name: name.into(),
+        lifetime: Lifetime::Durable,
+        auto_delete: false,
+        options: SharedOptions::default(),
+        arguments: Table::default(),
+    })
+}

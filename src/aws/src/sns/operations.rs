@@ -1,0 +1,330 @@
+//! The operations of SNS on the wire: their parameters and their answers.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use isthmus_model::{SettingKey, SettingKind};
+use serde_json::json;
+
+use super::actor::{Actor, Need};
+use super::attributes::{Attributes, flag};
+use super::catalog::after;
+use super::changes::tagged;
+use super::subscription::{Protocol, State, Subscription};
+use super::topic::{ACTIONS, Arn, Topic};
+use super::{invalid, links, publish};
+use crate::address::is_account;
+use crate::answer::{Answer, Service};
+use crate::call::Call;
+use crate::error::{Code, Error};
+use crate::policy;
+use crate::protocol::Names;
+use crate::settings::{POLICY, is_fifo};
+use crate::value::Fields;
+
+/// Each operation, and the parameter that has the ARN of what it acts on.
+const OPERATIONS: [(&str, Option<&str>); 20] = [
+    ("Publish", None),
+    ("PublishBatch", None),
+    ("CreateTopic", None),
+    ("ListTopics", None),
+    ("ListSubscriptions", None),
+    ("ConfirmSubscription", None),
+    ("DeleteTopic", Some("TopicArn")),
+    ("GetTopicAttributes", Some("TopicArn")),
+    ("SetTopicAttributes", Some("TopicArn")),
+    ("AddPermission", Some("TopicArn")),
+    ("RemovePermission", Some("TopicArn")),
+    ("Subscribe", Some("TopicArn")),
+    ("ListSubscriptionsByTopic", Some("TopicArn")),
+    ("Unsubscribe", Some("SubscriptionArn")),
+    ("GetSubscriptionAttributes", Some("SubscriptionArn")),
+    ("SetSubscriptionAttributes", Some("SubscriptionArn")),
+    ("TagResource", Some("ResourceArn")),
+    ("UntagResource", Some("ResourceArn")),
+    ("ListTagsForResource", Some("ResourceArn")),
+    ("GetDataProtectionPolicy", Some("ResourceArn")),
+];
+
+/// Parts of the names of operations that are left out.
+const LEFT_OUT: [&str; 6] =
+    ["SMS", "Phone", "Origination", "Platform", "Endpoint", "DataProtection"];
+
+/// Items of a list in one answer.
+const PAGE: usize = 100;
+
+/// The operation called `action`.
+pub(crate) fn operation(action: &str) -> Result<&'static str, Error> {
+    let mut names = OPERATIONS.into_iter().map(|(name, _)| name);
+    names.find(|name| *name == action).ok_or_else(|| unsupported(action))
+}
+
+fn unsupported(action: &str) -> Error {
+    if LEFT_OUT.iter().any(|part| action.contains(part)) {
+        return invalid(format!(
+            "{action}: this broker has no SMS, mobile push or data protection"
+        ));
+    }
+    Error::new(Code::InvalidAction, format!("The action {action} is not valid for SNS."))
+}
+
+pub(super) fn answer(call: &Call<'_>) -> Answer {
+    call.answer_of(Service::SNS, 1_024)
+}
+
+/// Carries a request out.
+pub(crate) async fn carry_out(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    let result = match call.operation {
+        "Publish" => publish::one(call, fields).await,
+        "PublishBatch" => publish::batch(call, fields).await,
+        _ => Box::pin(manage(call, fields)).await,
+    };
+    match (result.map_err(Error::for_sns), call.operation) {
+        (Err(error), "DeleteTopic" | "Unsubscribe") if error.code == Code::NOT_FOUND => {
+            Ok(answer(call))
+        }
+        (Err(error), name) if error.code == Code::NOT_FOUND && name.ends_with("Resource") => {
+            Err(Error::new(Code::RESOURCE_NOT_FOUND, "Resource does not exist"))
+        }
+        (result, _) => result,
+    }
+}
+
+async fn manage(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    let mut answer = answer(call);
+    let out = &mut answer;
+    if call.operation == "ConfirmSubscription" {
+        out.text("SubscriptionArn", &confirm(call, fields).await?);
+        return Ok(answer);
+    }
+    let parameter =
+        OPERATIONS.iter().find(|(name, _)| *name == call.operation).and_then(|row| row.1);
+    let text = parameter.map(|name| fields.required(name)).transpose()?;
+    let arn =
+        text.as_deref().zip(parameter).map(|(text, name)| Arn::parse(text, name)).transpose()?;
+    let (actor, _) = Actor::of_call(call, arn.map(|arn| arn.account)).await?;
+    let (name, id) = arn.map_or(("", ""), |arn| (arn.topic, arn.subscription.unwrap_or_default()));
+    match call.operation {
+        "CreateTopic" => out.text("TopicArn", &create_topic(&actor, call.region, fields).await?),
+        "DeleteTopic" => actor.delete_topic(name).await?,
+        "ListTopics" => list_topics(&actor, fields, out).await?,
+        "GetTopicAttributes" => write_attributes(out, topic_attributes(&actor, name).await?),
+        "SetTopicAttributes" => actor.set_topic_attributes(name, &one_attribute(fields)?).await?,
+        "AddPermission" => actor.change_topic(name, |topic| add_permission(topic, fields)).await?,
+        "RemovePermission" => actor.change_topic(name, |t| remove_permission(t, fields)).await?,
+        "TagResource" => actor.change_topic(name, |topic| tagged(topic, tags(fields)?)).await?,
+        "UntagResource" => actor.change_topic(name, |topic| untagged(topic, fields)).await?,
+        "ListTagsForResource" => {
+            let topic = actor.topic(Need::Any, name).await?;
+            out.objects(Names("Tags", "member"), &topic.tags, |out, (key, value)| {
+                out.text("Key", key);
+                out.text("Value", value);
+            });
+        }
+        // No topic has one. Tools ask for it when they read a topic.
+        "GetDataProtectionPolicy" => drop(actor.topic(Need::Any, name).await?),
+        "Subscribe" => out.text("SubscriptionArn", &subscribe(&actor, name, fields).await?),
+        "Unsubscribe" => actor.unsubscribe(name, id).await?,
+        "ListSubscriptions" => list_subscriptions(&actor, None, fields, out).await?,
+        "ListSubscriptionsByTopic" => list_subscriptions(&actor, Some(name), fields, out).await?,
+        "GetSubscriptionAttributes" => {
+            actor.look_up(Need::Any, name, &[]).await?;
+            let key = Subscription::key(&actor.vhost, name, id);
+            let (topic, subscription) = actor.shared.sns.catalog().subscription(&key)?;
+            write_attributes(out, subscription.shown(&topic));
+        }
+        "SetSubscriptionAttributes" => {
+            actor.set_subscription_attributes(name, id, &one_attribute(fields)?).await?;
+        }
+        other => return Err(unsupported(other)),
+    }
+    Ok(answer)
+}
+
+fn attributes(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
+    let given = fields.within("Attributes").text_map(Names::ENTRIES, ("key", "value"))?;
+    Ok(given.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+}
+
+fn one_attribute(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
+    let value = fields.text("AttributeValue")?.unwrap_or_default();
+    Ok([(fields.required("AttributeName")?.into(), value.into())].into())
+}
+
+fn write_attributes(answer: &mut Answer, attributes: Attributes) {
+    answer.map(
+        Names("Attributes", "entry"),
+        ("key", "value"),
+        attributes,
+        |answer, name, value| {
+            answer.text(name, &value);
+        },
+    );
+}
+
+fn tags(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
+    let mut tags = Attributes::new();
+    for (key, value) in fields.within("Tags").text_map(Names::MEMBERS, ("Key", "Value"))? {
+        if tags.insert(key.into(), value.into()).is_some() {
+            return Err(invalid("Duplicated keys are not allowed."));
+        }
+    }
+    Ok(tags)
+}
+
+fn untagged(topic: &Topic, fields: Fields<'_, '_>) -> Result<Topic, Error> {
+    let mut topic = topic.clone();
+    for key in fields.within("TagKeys").texts(Names::MEMBERS)? {
+        topic.tags.remove(&*key);
+    }
+    Ok(topic)
+}
+
+fn is_set(fields: Fields<'_, '_>, name: &str) -> Result<bool, Error> {
+    Ok(!flag(name, &fields.text(name)?.unwrap_or_default())?.is_empty())
+}
+
+async fn create_topic(
+    actor: &Actor<'_>,
+    region: &str,
+    fields: Fields<'_, '_>,
+) -> Result<String, Error> {
+    if fields.text("DataProtectionPolicy")?.is_some_and(|policy| !policy.is_empty()) {
+        return Err(unsupported("DataProtectionPolicy"));
+    }
+    let (name, attributes) = (fields.required("Name")?, attributes(fields)?);
+    if is_fifo(&name) && !attributes.contains_key("FifoTopic") {
+        return Err(invalid("Topic Name Reason: a name with .fifo needs the attribute FifoTopic"));
+    }
+    actor.create_topic(&name, region, &attributes, tags(fields)?).await
+}
+
+async fn topic_attributes(actor: &Actor<'_>, name: &str) -> Result<Attributes, Error> {
+    let topic = actor.topic(Need::Any, name).await?;
+    let mut shown = topic.shown();
+    let counts = actor.shared.sns.catalog().counts(&topic.key);
+    for (kind, count) in ["Confirmed", "Pending", "Deleted"].into_iter().zip(counts) {
+        shown.insert(format!("Subscriptions{kind}"), count.to_string());
+    }
+    Ok(shown)
+}
+
+fn add_permission(topic: &Topic, fields: Fields<'_, '_>) -> Result<Topic, Error> {
+    let accounts = fields.within("AWSAccountId").texts(Names::MEMBERS)?;
+    let actions = fields.within("ActionName").texts(Names::MEMBERS)?;
+    if accounts.is_empty() || !accounts.iter().all(|account| is_account(account)) {
+        return Err(invalid("AWSAccountId Reason: an account has 12 digits"));
+    }
+    if actions.is_empty() || !actions.iter().all(|a| ACTIONS.contains(&&**a) || a == "Receive") {
+        return Err(invalid("Policy statement action out of service scope!"));
+    }
+    let principals = accounts.iter().map(|account| format!("arn:aws:iam::{account}:root"));
+    let statement = json!({
+        "Sid": fields.required("Label")?,
+        "Effect": "Allow",
+        "Principal": { "AWS": policy::one_or_all(principals) },
+        "Action": policy::one_or_all(actions.iter().map(|action| format!("SNS:{action}"))),
+        "Resource": topic.arn,
+    });
+    let text = policy::add_statement(&topic.policy_text(), statement);
+    topic.with(&[(POLICY.into(), text.ok_or_else(|| invalid("Statement already exists"))?)].into())
+}
+
+fn remove_permission(topic: &Topic, fields: Fields<'_, '_>) -> Result<Topic, Error> {
+    let text = policy::remove_statement(&topic.policy_text(), &fields.required("Label")?);
+    topic.with(&text.map(|text| (POLICY.to_owned(), text)).into_iter().collect())
+}
+
+async fn subscribe(actor: &Actor<'_>, name: &str, fields: Fields<'_, '_>) -> Result<String, Error> {
+    let protocol = Protocol::parse(&fields.required("Protocol")?)?;
+    let (endpoint, wants_arn) =
+        (fields.required("Endpoint")?, is_set(fields, "ReturnSubscriptionArn")?);
+    let made = actor.subscribe(name, protocol, &endpoint, &attributes(fields)?).await?;
+    Ok(if wants_arn || made.state.is_active() { made.arn } else { "pending confirmation".into() })
+}
+
+/// The token is the permission, as it is in a link. Only turning the link off needs more.
+async fn confirm(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<String, Error> {
+    let mut state = State::Confirmed;
+    if is_set(fields, "AuthenticateOnUnsubscribe")? {
+        let arn = fields.required("TopicArn")?;
+        let arn = Arn::parse(&arn, "TopicArn")?;
+        Actor::of_call(call, Some(arn.account)).await?.0.topic(Need::Read, arn.topic).await?;
+        state = State::Authenticated;
+    }
+    links::confirm(&call.connection.shared, fields, state).await
+}
+
+/// A page of what the actor may see. `next` gives the item that follows a key, with its own key.
+async fn page<T>(
+    actor: &Actor<'_>,
+    mut last: SettingKey,
+    fields: Fields<'_, '_>,
+    answer: &mut Answer,
+    next: impl Fn(SettingKey) -> Option<(SettingKey, T)>,
+) -> Result<Vec<T>, Error> {
+    if let Some(token) = fields.text("NextToken")?.filter(|token| !token.is_empty()) {
+        let name =
+            URL_SAFE_NO_PAD.decode(&*token).ok().and_then(|name| String::from_utf8(name).ok());
+        last.name = name.ok_or_else(|| invalid("NextToken"))?.into();
+    }
+    let (mut access, mut items, mut shown) = (actor.access().await?, Vec::new(), Arc::from(""));
+    while let Some((key, item)) = next(last) {
+        let topic = key.name.split(':').next().unwrap_or_default();
+        if Need::Any.check(&mut *access, topic).await.is_ok() {
+            if items.len() == PAGE {
+                answer.text("NextToken", &URL_SAFE_NO_PAD.encode(&*shown));
+                break;
+            }
+            items.push(item);
+            shown = Arc::clone(&key.name);
+        }
+        last = key;
+        tokio::task::consume_budget().await;
+    }
+    Ok(items)
+}
+
+async fn list_topics(
+    actor: &Actor<'_>,
+    fields: Fields<'_, '_>,
+    out: &mut Answer,
+) -> Result<(), Error> {
+    actor.check_policies("*", None, &[]).await?;
+    let next = |key| {
+        let catalog = actor.shared.sns.catalog();
+        after(&catalog.topics, key).next().map(|topic| (topic.key.clone(), Arc::clone(topic)))
+    };
+    let topics = page(actor, Topic::key(&actor.vhost, ""), fields, out, next).await?;
+    out.objects(Names("Topics", "member"), topics, |out, topic| out.text("TopicArn", &topic.arn));
+    Ok(())
+}
+
+async fn list_subscriptions(
+    actor: &Actor<'_>,
+    topic: Option<&str>,
+    fields: Fields<'_, '_>,
+    out: &mut Answer,
+) -> Result<(), Error> {
+    let prefix = match topic {
+        Some(name) => actor.topic(Need::Any, name).await.map(|_| format!("{name}:"))?,
+        None => actor.check_policies("*", None, &[]).await.map(|()| String::new())?,
+    };
+    let next = |key| {
+        let catalog = actor.shared.sns.catalog();
+        let found = after(&catalog.subscriptions, key).find(|s| s.state != State::Unsubscribed)?;
+        found.key.name.starts_with(&prefix).then(|| (found.key.clone(), Arc::clone(found)))
+    };
+    let first = SettingKey::of_vhost(SettingKind::Subscription, &actor.vhost, &prefix);
+    let subscriptions = page(actor, first, fields, out, next).await?;
+    out.objects(Names("Subscriptions", "member"), subscriptions, |out, one| {
+        let arn = if one.state.is_active() { &one.arn } else { "PendingConfirmation" };
+        out.text("SubscriptionArn", arn);
+        out.text("Owner", &actor.account);
+        out.text("Protocol", one.protocol.name());
+        out.text("Endpoint", &one.endpoint);
+        out.text("TopicArn", one.topic_arn());
+    });
+    Ok(())
+}

@@ -1,0 +1,208 @@
+//! Publish and PublishBatch.
+
+use std::borrow::Cow;
+
+use isthmus_broker::Client;
+use isthmus_model::{EnqueueOptions, PublishRefusal, Sequence};
+
+use super::actor::{Actor, Need};
+use super::subscription::Protocol;
+use super::topic::{Arn, Topic};
+use super::{EXCHANGE, fifo, invalid};
+use crate::answer::Answer;
+use crate::attributes::{self, Attribute, TRACE_HEADER, TRACE_HEADER_BYTES_MAX};
+use crate::batch;
+use crate::call::Call;
+use crate::error::{Code, Error};
+use crate::figures::add;
+use crate::head::{Field, uuid, write_field, write_variant};
+use crate::protocol::Names;
+use crate::send::{Draft, Message, message_ids, patiently, sequence_number, visible};
+use crate::value::Fields;
+
+/// A message that is published.
+struct Published<'v> {
+    message: Message<'v>,
+    subject: Option<Cow<'v, str>>,
+    /// What some protocols get in place of the body.
+    variants: Vec<(Protocol, String)>,
+    /// What counts towards the topic's limit.
+    bytes: usize,
+}
+
+impl<'v> Published<'v> {
+    fn read(fields: Fields<'v, '_>, topic: &Topic) -> Result<Published<'v>, Error> {
+        let body = fields.text("Message")?.filter(|text| !text.is_empty());
+        let subject = fields.text("Subject")?;
+        if subject.as_deref().is_some_and(|text| {
+            !(1..=100).contains(&text.chars().count()) || text.contains(char::is_control)
+        }) {
+            return Err(invalid("Subject"));
+        }
+        let attributes = attributes::read_of_notification(fields);
+        let mut message = Message {
+            body: body.ok_or_else(|| invalid("Empty message"))?,
+            attributes: attributes
+                .map_err(|e| Error::new(Code::PARAMETER_VALUE_INVALID, e.message))?,
+            group: visible(fields, "MessageGroupId")?,
+            deduplication_id: visible(fields, "MessageDeduplicationId")?,
+            ..Message::default()
+        };
+        check_ids(&mut message, topic)?;
+        let bytes = message.bytes();
+        let variants = match fields.text("MessageStructure")?.as_deref() {
+            Some("json") => split_structure(&mut message.body)?,
+            _ => Vec::new(),
+        };
+        Ok(Published { message, subject, variants, bytes })
+    }
+
+    fn write_fields(&self, topic: &Topic, head: &mut Vec<u8>) {
+        if let Some(subject) = &self.subject {
+            write_field(head, Field::Subject, subject.as_bytes());
+        }
+        if topic.is_fifo() {
+            write_field(head, Field::Topic, topic.id.as_bytes());
+        }
+        self.variants
+            .iter()
+            .for_each(|(protocol, text)| write_variant(head, protocol.name(), text));
+    }
+}
+
+/// Checks the group and the deduplication id, and fills in the latter where the content gives it.
+fn check_ids(message: &mut Message<'_>, topic: &Topic) -> Result<(), Error> {
+    let why = match (topic.is_fifo(), &message.group, &message.deduplication_id) {
+        (false, _, None) | (true, Some(_), Some(_)) => return Ok(()),
+        (true, Some(_), None) if topic.get("ContentBasedDeduplication").is_some() => {
+            message.identify_by_content();
+            return Ok(());
+        }
+        (true, None, _) => "The MessageGroupId parameter is required for FIFO topics",
+        (true, Some(_), None) => {
+            "The topic should either have ContentBasedDeduplication enabled or \
+             MessageDeduplicationId provided explicitly"
+        }
+        (false, _, Some(_)) => {
+            "MessageDeduplicationId Reason: The request includes MessageDeduplicationId parameter \
+             that is not valid for this topic type"
+        }
+    };
+    Err(invalid(why))
+}
+
+/// Leaves the `default` of a JSON structure in `body`, and returns the texts of protocols.
+fn split_structure(body: &mut Cow<'_, str>) -> Result<Vec<(Protocol, String)>, Error> {
+    let structure: crate::value::Value<'_> = serde_json::from_str(body)
+        .map_err(|_| invalid("Message Structure - JSON message body failed to parse"))?;
+    let text = |name: &str| structure.member(name).map(str::to_owned);
+    let variants = Protocol::ALL.into_iter().filter_map(|one| Some((one, text(one.name())?)));
+    let (variants, default) = (variants.collect(), text("default"));
+    let missing = || invalid("Message Structure - No default entry in JSON message body");
+    *body = default.ok_or_else(missing)?.into();
+    Ok(variants)
+}
+
+/// A message's id, and its number in a FIFO topic.
+type Receipt = ([u8; 16], Option<Sequence>);
+
+fn write_receipt(answer: &mut Answer, (id, sequence): &Receipt) {
+    answer.text("MessageId", &uuid(id));
+    if let Some(sequence) = sequence {
+        answer.text("SequenceNumber", &sequence_number(*sequence));
+    }
+}
+
+async fn store<'v>(
+    call: &Call<'v>,
+    client: &Client,
+    topic: &Topic,
+    mut messages: Vec<Published<'v>>,
+) -> Result<Vec<Result<Receipt, Error>>, Error> {
+    let trace = call.headers.get("x-amzn-trace-id").and_then(|header| header.to_str().ok());
+    let trace = trace.filter(|header| header.len() <= TRACE_HEADER_BYTES_MAX);
+    let mut draft = Draft::new(EXCHANGE, &topic.key.name, messages.iter().map(|m| m.bytes).sum());
+    let (ids, sender) = (message_ids(messages.len())?, call.caller.user.name());
+    for (one, id) in messages.iter_mut().zip(&ids) {
+        one.message.trace_header =
+            trace.map(|text| Attribute::of_text(TRACE_HEADER, "String", text));
+        draft.add(&one.message, *id, sender, |head| one.write_fields(topic, head));
+    }
+    let (shared, batch) = (&call.connection.shared, draft.finish());
+    let mut receipts: Vec<_> = ids.iter().map(|id| Ok((*id, None))).collect();
+    if topic.is_fifo() {
+        patiently(|| std::future::ready(client.admit(&batch))).await?;
+        let by_group = topic.get("FifoThroughputScope") == Some("MessageGroup");
+        let identities = messages.iter().zip(&ids).map(|(m, id)| m.message.identity(by_group, *id));
+        let each = identities.map(|identity| EnqueueOptions { delay_ms: 0, identity }).collect();
+        for (at, stored) in fifo::publish(shared, topic, batch, each).await?.into_iter().enumerate()
+        {
+            receipts[at] = stored.map(|s| (s.duplicate_of.unwrap_or(ids[at]), Some(s.sequence)));
+        }
+    } else {
+        for exception in patiently(|| client.try_publish(batch.clone())).await? {
+            receipts[exception.record as usize] = Err(refusal(exception.refusal));
+        }
+    }
+    for (message, _) in messages.iter().zip(&receipts).filter(|(_, receipt)| receipt.is_ok()) {
+        add(&shared.counts.sns_published, 1);
+        add(&shared.counts.sns_published_bytes, message.bytes as u64);
+    }
+    Ok(receipts)
+}
+
+fn refusal(why: PublishRefusal) -> Error {
+    match why {
+        PublishRefusal::Full => Error::new(
+            Code::THROTTLED,
+            "A queue that is bound to this topic is full; the other subscribers got the message.",
+        ),
+        _ => Error::new(Code::AUTHORIZATION_ERROR, "Publishing to the topic is not allowed."),
+    }
+}
+
+/// Publish
+pub(super) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    if fields.text("PhoneNumber")?.is_some() {
+        return Err(invalid("PhoneNumber Reason: this broker does not send SMS"));
+    }
+    let arn = fields.text("TopicArn")?.or(fields.text("TargetArn")?);
+    let arn = arn
+        .ok_or_else(|| invalid("TopicArn or TargetArn Reason: no value for required parameter"))?;
+    let arn = Arn::parse(&arn, "TopicArn")?;
+    let (actor, client) = Actor::of_call(call, Some(arn.account)).await?;
+    let topic = actor.topic(Need::Write, arn.topic).await?;
+    let message = Published::read(fields, &topic)?;
+    if message.bytes > topic.message_bytes_max() {
+        return Err(invalid("Message too long"));
+    }
+    let mut answer = super::operations::answer(call);
+    for receipt in store(call, &client, &topic, vec![message]).await? {
+        write_receipt(&mut answer, &receipt?);
+    }
+    Ok(answer)
+}
+
+/// PublishBatch. As at SNS, an invalid entry fails the whole request.
+pub(super) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    let arn = fields.required("TopicArn")?;
+    let arn = Arn::parse(&arn, "TopicArn")?;
+    let (actor, client) = Actor::of_call(call, Some(arn.account)).await?;
+    let topic = actor.topic(Need::Write, arn.topic).await?;
+    let entries = fields.within("PublishBatchRequestEntries").objects(Names::MEMBERS)?;
+    let (mut ids, mut messages) = (Vec::new(), Vec::new());
+    for (id, entry) in batch::identified(entries, "PublishBatchRequestEntry")? {
+        ids.push(id);
+        messages.push(Published::read(entry, &topic)?);
+    }
+    if messages.iter().map(|message| message.bytes).sum::<usize>() > topic.message_bytes_max() {
+        let text = "The length of all the messages put together is more than the limit.";
+        return Err(Error::new(Code::BatchRequestTooLong, text));
+    }
+    let receipts = store(call, &client, &topic, messages).await?.into_iter();
+    let results: Vec<_> =
+        ids.into_iter().zip(receipts.map(|r| r.map_err(Error::for_sns))).collect();
+    let mut answer = super::operations::answer(call);
+    batch::write(&mut answer, "member", &results, write_receipt);
+    Ok(answer)
+}

@@ -1,0 +1,437 @@
+//! Keeps bindings, outboxes and their tasks in line with the settings, on the leader.
+//!
+//! Settings are the only truth, so a new leader completes whatever the last one left half done.
+//! A direct binding exists only while its deliveries are allowed. Whoever changes a permission or a
+//! policy waits for [`Handle::catch_up`] before answering, so no later publish gets past the change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_broker::{Client, Leader, Settings, Topology};
+use isthmus_model::{
+    BindingDef, CommandError, QueueId, SettingKey, SettingKind, Table, TopologyChange, Value,
+    attributes, binding,
+};
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::MissedTickBehavior;
+
+use super::catalog::changed_keys;
+use super::changes::Change;
+use super::routing::{self, Plan, SUBSCRIPTION};
+use super::subscription::Subscription;
+use super::topic::Topic;
+use super::{EXCHANGE, QUEUE_PREFIX, apply, delivery, fifo, own_queue, service_client};
+use crate::endpoint::Shared;
+use crate::error::Error;
+
+/// How often subscribed queues are looked at, which other protocols may delete and declare.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Queues that are looked at in one turn.
+const SLICE: usize = 1_000;
+
+/// What somebody has changed.
+#[derive(Debug)]
+pub(crate) enum Changed {
+    /// Any settings.
+    Settings,
+    /// This topic or subscription. The answer says whether it works.
+    Setting(SettingKey),
+    /// Queues, or their attributes.
+    Queues,
+}
+
+type Request = (Changed, oneshot::Sender<Result<(), Error>>);
+
+/// The way to the reconciler.
+pub(crate) struct Handle {
+    requests: mpsc::Sender<Request>,
+    /// Locked by the reconciler for as long as it runs.
+    inbox: Mutex<mpsc::Receiver<Request>>,
+}
+
+impl Default for Handle {
+    fn default() -> Handle {
+        let (requests, inbox) = mpsc::channel(SLICE);
+        Handle { requests, inbox: Mutex::new(inbox) }
+    }
+}
+
+impl Handle {
+    /// Waits until the bindings follow everything that is committed.
+    pub(crate) async fn catch_up(&self, changed: Changed) -> Result<(), Error> {
+        let (answer, answered) = oneshot::channel();
+        self.requests.send((changed, answer)).await.map_err(|_| CommandError::NotLeader)?;
+        answered.await.map_err(|_| CommandError::NotLeader)?
+    }
+}
+
+/// Reconciles whenever this node leads, for as long as the broker runs.
+pub(crate) async fn run(shared: &Arc<Shared>) {
+    let mut inbox = shared.sns.reconciler.inbox.lock().await;
+    let mut leads = shared.broker.leads();
+    loop {
+        let is_leader = *leads.borrow_and_update();
+        let serve = async {
+            if is_leader {
+                let Err(error) = lead(shared, &mut inbox).await;
+                tracing::debug!(%error, "SNS deliveries stopped");
+                tokio::time::sleep(TICK / 10).await;
+            } else {
+                // A request that is dropped is answered with `NotLeader`.
+                while inbox.recv().await.is_some() {}
+            }
+        };
+        tokio::select! {
+            biased;
+            changed = leads.changed() => if changed.is_err() { return },
+            () = serve => {}
+        }
+    }
+}
+
+async fn lead(
+    shared: &Arc<Shared>,
+    inbox: &mut mpsc::Receiver<Request>,
+) -> Result<Infallible, CommandError> {
+    let mut settings = shared.broker.settings();
+    let mut term = Term::begin(shared).await?;
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let mut requests = Vec::new();
+        let is_tick = tokio::select! {
+            _ = ticks.tick() => true,
+            _ = inbox.recv_many(&mut requests, SLICE) => false,
+            Ok(()) = settings.changed() => false,
+        };
+        let now = settings.borrow_and_update().clone();
+        term.follow(now);
+        if is_tick || requests.iter().any(|(changed, _)| matches!(changed, Changed::Queues)) {
+            term.look_for_changes().await?;
+        }
+        if is_tick {
+            term.expire().await;
+        }
+        for (changed, _) in &requests {
+            if let Changed::Setting(key) = changed {
+                term.dirty.insert(key.clone());
+            }
+        }
+        term.reconcile().await?;
+        for (changed, answer) in requests {
+            let error = match changed {
+                Changed::Setting(key) => term.failed.get(&key).cloned(),
+                Changed::Settings | Changed::Queues => None,
+            };
+            // The client may have gone.
+            answer.send(error.map_or(Ok(()), Err)).ok();
+        }
+    }
+}
+
+/// A task that ends when this is dropped.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The id and the attributes of a durable queue; `None` if there is none.
+type Version = Option<(QueueId, Arc<Table>)>;
+
+fn version(leader: &Leader<'_>, vhost: &str, queue: &str) -> Version {
+    let id = leader.ledger().topology().queue(vhost, queue).ok()?.id;
+    Some((id, Arc::clone(&leader.ledger().queue(id)?.attributes)))
+}
+
+/// What exists for a subscription or a FIFO topic.
+#[derive(Default)]
+struct Wiring {
+    /// One, unless a change was interrupted.
+    bindings: Vec<BindingDef>,
+    /// Its outbox or intake. It stays once it was needed, because messages may be on their way there.
+    queue: Option<String>,
+    /// Empties that queue.
+    task: Option<Task>,
+    /// The subscribed queue, as it was when the binding was planned.
+    target: Option<(Arc<str>, Version)>,
+}
+
+impl Wiring {
+    fn is_running(&self) -> bool {
+        self.task.as_ref().is_some_and(|task| !task.0.is_finished())
+    }
+
+    /// Replaces its bindings by `wanted`.
+    async fn bind(&mut self, client: &Client, wanted: Option<BindingDef>) -> Result<(), Error> {
+        self.bindings.retain(|binding| Some(binding) != wanted.as_ref());
+        let unbind = self.bindings.iter().cloned().map(TopologyChange::Unbind);
+        let changes = wanted.clone().map(TopologyChange::Bind).into_iter().chain(unbind).collect();
+        self.bindings.extend(wanted.clone());
+        apply(client, changes).await?;
+        self.bindings = Vec::from_iter(wanted);
+        Ok(())
+    }
+
+    async fn remove(&mut self, client: &Client) -> Result<(), Error> {
+        (self.task, self.target) = (None, None);
+        self.bind(client, None).await?;
+        if let Some(name) = self.queue.as_deref().map(Arc::from) {
+            let delete = TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
+            apply(client, vec![delete]).await?;
+        }
+        self.queue = None;
+        Ok(())
+    }
+}
+
+/// The reconciler's state while this node leads.
+struct Term<'t> {
+    shared: &'t Arc<Shared>,
+    settings: Settings,
+    wirings: BTreeMap<SettingKey, Wiring>,
+    dirty: BTreeSet<SettingKey>,
+    /// What is tried again at the next tick.
+    failed: BTreeMap<SettingKey, Error>,
+}
+
+impl<'t> Term<'t> {
+    /// Finds what earlier leaders have made.
+    async fn begin(shared: &'t Arc<Shared>) -> Result<Term<'t>, CommandError> {
+        let topology = shared.broker.inspect(|leader| leader.dispatcher().topology().clone()).await;
+        let (topology, owned) = (topology.ok_or(CommandError::NotLeader)?, Arc::clone(shared));
+        // The exchange may have millions of bindings of other protocols.
+        let found = tokio::task::spawn_blocking(move || existing(&owned, &topology)).await;
+        let wirings = found.map_err(|_| CommandError::NotLeader)?;
+        let dirty = wirings.keys().cloned().collect();
+        Ok(Term { shared, settings: Settings::default(), wirings, dirty, failed: BTreeMap::new() })
+    }
+
+    /// Marks what the changes up to `now` concern.
+    fn follow(&mut self, now: Settings) {
+        let catalog = self.shared.sns.catalog();
+        let mut concerns_all = false;
+        for key in changed_keys(&self.settings, &now) {
+            match key.kind {
+                SettingKind::Subscription => drop(self.dirty.insert(key.clone())),
+                SettingKind::Topic => {
+                    self.dirty.insert(key.clone());
+                    self.dirty.extend(catalog.of_topic(key).map(|found| found.key.clone()));
+                }
+                SettingKind::User
+                | SettingKind::Permission
+                | SettingKind::TopicPermission
+                | SettingKind::IdentityPolicy
+                | SettingKind::Role
+                | SettingKind::Policy
+                | SettingKind::OperatorPolicy => concerns_all = true,
+                _ => {}
+            }
+        }
+        if concerns_all {
+            self.dirty.extend(catalog.subscriptions.keys().cloned());
+        }
+        self.settings = now;
+    }
+
+    /// Marks what has failed, whose task has ended, or whose queue is not as it was.
+    async fn look_for_changes(&mut self) -> Result<(), CommandError> {
+        self.dirty.extend(self.failed.keys().cloned());
+        let mut targets = Vec::new();
+        for (key, wiring) in &self.wirings {
+            if wiring.queue.is_some() && !wiring.is_running() {
+                self.dirty.insert(key.clone());
+            }
+            targets.extend(wiring.target.clone().map(|target| (key.clone(), target)));
+        }
+        while !targets.is_empty() {
+            let mut slice = targets.split_off(targets.len().saturating_sub(SLICE));
+            let changed = self.shared.broker.inspect(move |leader| {
+                let identity = |of: &Version| of.as_ref().map(|(id, set)| (*id, Arc::as_ptr(set)));
+                slice.retain(|(key, (queue, before))| {
+                    identity(&version(leader, &key.vhost, queue)) != identity(before)
+                });
+                slice
+            });
+            let changed = changed.await.ok_or(CommandError::NotLeader)?;
+            self.dirty.extend(changed.into_iter().map(|(key, _)| key));
+        }
+        Ok(())
+    }
+
+    /// Removes subscriptions that nobody has confirmed in time.
+    async fn expire(&self) {
+        let expired = || -> Vec<_> {
+            let (catalog, now_s) = (self.shared.sns.catalog(), crate::now_s());
+            let expired = catalog.subscriptions.values().filter(|found| found.has_expired(now_s));
+            expired.map(|found| (found.key.clone(), None)).collect()
+        };
+        if !expired().is_empty()
+            && let Err(error) = Change::begin(self.shared, None).await.write(expired()).await
+        {
+            tracing::debug!(reason = %error.message, "removing expired SNS subscriptions failed");
+        }
+    }
+
+    async fn reconcile(&mut self) -> Result<(), CommandError> {
+        // Removals come first: a successor may be about to bind the same queue.
+        let mut keys = Vec::from_iter(std::mem::take(&mut self.dirty));
+        keys.sort_by_cached_key(|key| (Arc::clone(&key.vhost), self.settings.get(key).is_some()));
+        let groups: Vec<_> = keys.chunk_by(|one, other| one.vhost == other.vhost).collect();
+        for keys in groups {
+            let client = match service_client(&self.shared.broker, &keys[0].vhost).await {
+                Err(CommandError::NotLeader) => return Err(CommandError::NotLeader),
+                // Otherwise the virtual host is gone, with everything in it.
+                opened => opened.ok(),
+            };
+            for key in keys {
+                let mut wiring = self.wirings.remove(key).unwrap_or_default();
+                let has_failed = self.failed.remove(key).is_some();
+                let Some(client) = &client else { continue };
+                if let Err(error) = self.wire(client, key, &mut wiring).await {
+                    if !has_failed && !client.is_closed() {
+                        tracing::warn!(%key, reason = ?error.message, "SNS routing failed; retrying");
+                    }
+                    self.failed.insert(key.clone(), error);
+                }
+                if wiring.queue.is_some() || !wiring.bindings.is_empty() {
+                    self.wirings.insert(key.clone(), wiring);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn wire(
+        &self,
+        client: &Client,
+        key: &SettingKey,
+        wiring: &mut Wiring,
+    ) -> Result<(), Error> {
+        let subscription = self.shared.sns.catalog().any_subscription(key);
+        if let Some((topic, subscription)) = subscription {
+            let wired = self.wire_subscription(client, &topic, &subscription, wiring).await;
+            return wired.inspect_err(|error| {
+                subscription.status.lock().blocked = Some(error.message.to_string());
+            });
+        }
+        let topic = self.shared.sns.catalog().topics.get(key).filter(|t| t.is_fifo()).cloned();
+        let Some(topic) = topic else { return wiring.remove(client).await };
+        let queue = fifo::queue_name(&topic);
+        if wiring.queue.as_ref() != Some(&queue) {
+            wiring.remove(client).await?;
+        }
+        if !wiring.is_running() {
+            apply(client, vec![own_queue(&queue)]).await?;
+            wiring.queue = Some(queue);
+            wiring.task = Some(Task(fifo::start(self.shared, topic).await?));
+        }
+        Ok(())
+    }
+
+    async fn wire_subscription(
+        &self,
+        client: &Client,
+        topic: &Topic,
+        subscription: &Subscription,
+        wiring: &mut Wiring,
+    ) -> Result<(), Error> {
+        if !subscription.state.is_active() {
+            wiring.bind(client, None).await?;
+            return self.open_outbox(client, topic, subscription, wiring).await;
+        }
+        let local = routing::local_queue(self.shared, subscription);
+        if let Some(name) = local.map(Arc::<str>::from) {
+            // Before the plan is made, so that a change in between is noticed.
+            let vhost = Arc::clone(&subscription.key.vhost);
+            let look =
+                move |leader: &Leader<'_>| (Arc::clone(&name), version(leader, &vhost, &name));
+            wiring.target = self.shared.broker.inspect(look).await;
+        }
+        let (outbox, has_outbox) = (subscription.outbox(), wiring.queue.is_some());
+        let (queue, blocked) = match routing::plan(self.shared, client, topic, subscription).await?
+        {
+            // New messages of a FIFO topic must not overtake those in the outbox.
+            Plan::Direct if topic.is_fifo() && has_outbox => (Some(&*outbox), None),
+            Plan::Direct => (local, None),
+            Plan::Outbox(why) => (Some(&*outbox), why),
+            Plan::Nowhere(why) => (None, Some(why)),
+        };
+        let mut opened = Ok(());
+        if has_outbox || queue == Some(&outbox) {
+            opened = self.open_outbox(client, topic, subscription, wiring).await;
+        }
+        // Also without an outbox: a binding that is not allowed any more must go.
+        let wanted = queue.map(|queue| routing::binding(subscription, queue));
+        opened.and(wiring.bind(client, wanted).await)?;
+        let mut status = subscription.status.lock();
+        let blocked = blocked.map(|error| error.message.into_owned());
+        if let Some(reason) = blocked.as_ref().filter(|_| blocked != status.blocked) {
+            tracing::warn!(subscription = subscription.arn, reason, "SNS subscription is blocked");
+        }
+        status.blocked = blocked;
+        status.direct = queue.is_some() && queue == local;
+        if status.direct {
+            status.last_error = None;
+        }
+        Ok(())
+    }
+
+    async fn open_outbox(
+        &self,
+        client: &Client,
+        topic: &Topic,
+        subscription: &Subscription,
+        wiring: &mut Wiring,
+    ) -> Result<(), Error> {
+        if wiring.is_running() {
+            return Ok(());
+        }
+        let name = subscription.outbox();
+        let mut changes = vec![own_queue(&name)];
+        if topic.is_fifo() {
+            let strict = (attributes::GROUPS.to_owned(), Value::String("strict".to_owned()));
+            let (name, attributes) = (name.as_str().into(), Table(vec![strict]));
+            changes.push(TopologyChange::SetQueueAttributes { name, attributes });
+        }
+        apply(client, changes).await?;
+        let task = tokio::spawn(delivery::run(Arc::clone(self.shared), subscription.key.clone()));
+        (wiring.queue, wiring.task) = (Some(name), Some(Task(task)));
+        Ok(())
+    }
+}
+
+/// The bindings and queues of SNS in `topology`, by their owners.
+fn existing(shared: &Shared, topology: &Topology) -> BTreeMap<SettingKey, Wiring> {
+    let owners: BTreeMap<String, SettingKey> = {
+        let catalog = shared.sns.catalog();
+        let outboxes = catalog.subscriptions.values().map(|s| (s.outbox(), s.key.clone()));
+        let intakes = catalog.topics.values().map(|t| (fifo::queue_name(t), t.key.clone()));
+        outboxes.chain(intakes).collect()
+    };
+    let mut wirings: BTreeMap<SettingKey, Wiring> = BTreeMap::new();
+    for vhost in topology.vhosts() {
+        for found in topology.bindings_from(vhost, EXCHANGE).into_iter().flatten() {
+            if let Some(id) = found.arguments.get(SUBSCRIPTION).and_then(Value::as_str)
+                && found.arguments.get(binding::MARK).is_some()
+            {
+                let key = Subscription::key(vhost, &found.routing_key, id);
+                wirings.entry(key).or_default().bindings.push(found.clone());
+            }
+        }
+        let names = topology.unsorted_queues(vhost).into_iter().flatten().map(|q| &*q.def.name);
+        for name in names.filter(|name| name.starts_with(QUEUE_PREFIX)) {
+            // A queue without an owner gets a key that no setting has, and so is deleted.
+            let key =
+                owners.get(name).cloned().unwrap_or_else(|| Subscription::key(vhost, "", name));
+            wirings.entry(key).or_default().queue = Some(name.to_owned());
+        }
+    }
+    wirings
+}

@@ -1,0 +1,143 @@
+//! Whether a subscription may get messages, and by which binding.
+
+use isthmus_broker::{Access, Client};
+use isthmus_model::{
+    Action, BindingDef, CommandError, Destination, Overflow, Table, Value, binding,
+};
+use isthmus_notify::function_name;
+
+use super::actor::{Need, stored_subscriber};
+use super::filter::SCOPE;
+use super::notification::RAW_MARK;
+use super::subscription::{FILTER_POLICY, Protocol, Subscription, queue_of};
+use super::topic::Topic;
+use super::{EXCHANGE, QUEUE_PREFIX, invalid};
+use crate::access::Route;
+use crate::call::may;
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+use crate::queue::Queue;
+
+/// The argument of a binding with the id of its subscription.
+pub(super) const SUBSCRIPTION: &str = "x-sns-subscription";
+
+/// The way from a topic to the queue `arn`, as policies see it.
+pub(super) fn route<'r>(
+    account: &'r str,
+    topic: &'r str,
+    arn: &'r str,
+) -> Result<Route<'r>, Error> {
+    let queue = queue_of(arn).filter(|(_, name)| !name.starts_with(QUEUE_PREFIX));
+    let (queue_account, queue) = queue.ok_or_else(|| invalid("SQS endpoint ARN"))?;
+    Ok(Route { topic_account: account, topic, queue_account, queue })
+}
+
+async fn access_of(shared: &Shared, subscription: &Subscription) -> Result<Box<dyn Access>, Error> {
+    stored_subscriber(&subscription.subscriber)?.access(shared, &subscription.key.vhost).await
+}
+
+/// Whether the subscriber may still read the topic.
+pub(super) async fn check_topic(shared: &Shared, subscription: &Subscription) -> Result<(), Error> {
+    Need::Read.check(&mut *access_of(shared, subscription).await?, subscription.topic()).await
+}
+
+/// Whether the subscriber may still write to the endpoint.
+pub(super) async fn check_endpoint(shared: &Shared, to: &Subscription) -> Result<(), Error> {
+    match to.protocol {
+        Protocol::Sqs => check_queue(shared, to, &to.endpoint).await,
+        Protocol::Lambda => check_function(&mut *access_of(shared, to).await?, &to.endpoint).await,
+        // These endpoints have agreed themselves.
+        Protocol::Http | Protocol::Https | Protocol::Email | Protocol::EmailJson => Ok(()),
+    }
+}
+
+/// Whether the subscriber's permissions and the queue's policy allow a delivery to the queue `arn`.
+pub(super) async fn check_queue(
+    shared: &Shared,
+    of: &Subscription,
+    arn: &str,
+) -> Result<(), Error> {
+    let account = shared.accounts.of(&of.key.vhost);
+    let route = route(&account, of.topic(), arn)?;
+    stored_subscriber(&of.subscriber)?.may_deliver(shared, &route).await
+}
+
+/// Functions are invoked with the operator's credentials, so each needs a permission of its own.
+pub(super) async fn check_function(access: &mut dyn Access, arn: &str) -> Result<(), Error> {
+    let name = format!("lambda.{}", function_name(arn).unwrap_or_default());
+    if may(access, Action::Write, &name).await {
+        return Ok(());
+    }
+    Err(Error::new(
+        Code::AccessDenied,
+        format!("the subscriber needs write permission on '{name}'"),
+    ))
+}
+
+/// The subscribed queue, if it is in the topic's virtual host.
+pub(super) fn local_queue<'s>(shared: &Shared, subscription: &'s Subscription) -> Option<&'s str> {
+    let (account, name) = queue_of(&subscription.endpoint)?;
+    (*account == *shared.accounts.of(&subscription.key.vhost)).then_some(name)
+}
+
+/// Where the binding of an active subscription leads.
+pub(super) enum Plan {
+    /// To the subscribed queue, which takes every message as it is.
+    Direct,
+    /// To the outbox, where each delivery is checked, tried again and dead-lettered by itself. If
+    /// deliveries will fail, this says why.
+    Outbox(Option<Error>),
+    /// Nowhere: the subscriber may not read the topic, and so gets no dead letters either.
+    Nowhere(Error),
+}
+
+pub(super) async fn plan(
+    shared: &Shared,
+    client: &Client,
+    topic: &Topic,
+    subscription: &Subscription,
+) -> Result<Plan, Error> {
+    match check_topic(shared, subscription).await {
+        Err(error) if error.is_of_sender() => return Ok(Plan::Nowhere(error)),
+        checked => checked?,
+    }
+    let mut is_plain = false;
+    if let Some(name) = local_queue(shared, subscription) {
+        let described = match client.describe_queue(name).await {
+            Err(CommandError::NotLeader) => return Err(CommandError::NotLeader.into()),
+            Err(error) => return Ok(Plan::Outbox(Some(error.into()))),
+            Ok(described) => described,
+        };
+        // A queue that refuses messages would fail the publish for all subscribers.
+        let takes_all = described.is_durable && described.options.overflow == Overflow::DropHead;
+        let queue = Queue::new(name, described);
+        is_plain = takes_all
+            && queue.delay_s == 0
+            && queue.message_bytes_max >= topic.message_bytes_max()
+            && !queue.policy.as_ref().is_some_and(|policy| policy.depends_on_time())
+            && !stored_subscriber(&subscription.subscriber)?.depends_on_time(shared).await;
+    }
+    match check_endpoint(shared, subscription).await {
+        Ok(()) if is_plain => Ok(Plan::Direct),
+        Err(error) if !error.is_of_sender() => Err(error),
+        checked => Ok(Plan::Outbox(checked.err())),
+    }
+}
+
+/// The binding of a subscription to `queue`.
+pub(super) fn binding(subscription: &Subscription, queue: &str) -> BindingDef {
+    // All bindings of a topic share two marks, so the log stores no mark for each queue.
+    let mark = if subscription.is_raw() { RAW_MARK } else { subscription.topic_arn() };
+    let mut arguments = vec![(binding::MARK, mark)];
+    if let Some(policy) = subscription.get(FILTER_POLICY) {
+        arguments.extend([(binding::FILTER_POLICY, policy), (SCOPE, subscription.scope().name())]);
+    }
+    arguments.push((SUBSCRIPTION, subscription.id()));
+    let entry = |(name, text): (&str, &str)| (name.to_owned(), Value::String(text.to_owned()));
+    BindingDef {
+        source: EXCHANGE.into(),
+        destination: Destination::Queue(queue.into()),
+        routing_key: subscription.topic().into(),
+        arguments: Table(arguments.into_iter().map(entry).collect()),
+    }
+}

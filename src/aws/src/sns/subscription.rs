@@ -1,0 +1,340 @@
+//! A subscription and its attributes.
+
+use std::sync::Arc;
+
+use isthmus_filter_policy::{FilterPolicy, Scope};
+use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_notify::DeliveryPolicy;
+use parking_lot::Mutex;
+
+use super::attributes::{self, Attributes, flag};
+use super::topic::Topic;
+use super::{QUEUE_PREFIX, invalid, new_id};
+use crate::address::Address;
+use crate::error::{Code, Error};
+
+pub(super) const FILTER_POLICY: &str = "FilterPolicy";
+pub(super) const FILTER_SCOPE: &str = "FilterPolicyScope";
+pub(super) const REDRIVE: &str = "RedrivePolicy";
+const RAW: &str = "RawMessageDelivery";
+
+/// How long a subscription waits for its confirmation: two days.
+const UNCONFIRMED_S: i64 = 2 * 86_400;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Protocol {
+    Sqs,
+    Http,
+    Https,
+    Email,
+    EmailJson,
+    Lambda,
+}
+
+impl Protocol {
+    pub(super) const ALL: [Protocol; 6] =
+        [Self::Sqs, Self::Http, Self::Https, Self::Email, Self::EmailJson, Self::Lambda];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Protocol::Sqs => "sqs",
+            Protocol::Http => "http",
+            Protocol::Https => "https",
+            Protocol::Email => "email",
+            Protocol::EmailJson => "email-json",
+            Protocol::Lambda => "lambda",
+        }
+    }
+
+    pub(super) fn parse(name: &str) -> Result<Protocol, Error> {
+        let found = Protocol::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(name));
+        found.ok_or_else(|| {
+            let all = Protocol::ALL.map(Protocol::name).join(", ");
+            invalid(format!(
+                "Protocol Reason: this broker does not support {name}; use one of {all}"
+            ))
+        })
+    }
+
+    pub(super) fn is_web_hook(self) -> bool {
+        matches!(self, Protocol::Http | Protocol::Https)
+    }
+
+    /// Whether the endpoint must agree. For the others, the subscriber's permissions decide.
+    pub(super) fn needs_confirmation(self) -> bool {
+        !matches!(self, Protocol::Sqs | Protocol::Lambda)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// The endpoint has not agreed yet.
+    Pending,
+    /// It gets messages, and its link can end it.
+    Confirmed,
+    /// It gets messages, and only a signed request can end it.
+    Authenticated,
+    /// Its link has ended it. It is kept for two days, in which the endpoint can restore it.
+    Unsubscribed,
+}
+
+impl State {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            State::Pending => "pending",
+            State::Confirmed => "confirmed",
+            State::Authenticated => "authenticated",
+            State::Unsubscribed => "unsubscribed",
+        }
+    }
+
+    fn from_name(name: &str) -> Option<State> {
+        let all = [State::Pending, State::Confirmed, State::Authenticated, State::Unsubscribed];
+        all.into_iter().find(|state| state.name() == name)
+    }
+
+    /// Whether the subscription gets messages.
+    pub(super) fn is_active(self) -> bool {
+        matches!(self, State::Confirmed | State::Authenticated)
+    }
+}
+
+/// How deliveries went on this node. The counts are those of the outbox.
+#[derive(Debug, Default)]
+pub(super) struct Status {
+    /// Whether the binding leads straight to the subscribed queue.
+    pub(super) direct: bool,
+    pub(super) delivered: u64,
+    pub(super) failed_attempts: u64,
+    pub(super) dead_lettered: u64,
+    pub(super) dropped: u64,
+    /// Why the last attempt failed, until one succeeds.
+    pub(super) last_error: Option<String>,
+    /// Why no attempt can succeed at present.
+    pub(super) blocked: Option<String>,
+    /// When a failure was last logged, in seconds since 1970.
+    pub(super) logged_s: i64,
+}
+
+impl Status {
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.blocked.as_deref().or(self.last_error.as_deref())
+    }
+}
+
+pub(super) fn no_subscription() -> Error {
+    Error::new(Code::NOT_FOUND, "Subscription does not exist")
+}
+
+#[derive(Clone)]
+pub(super) struct Subscription {
+    /// Its name is `TOPIC:ID`.
+    pub(super) key: SettingKey,
+    pub(super) arn: String,
+    pub(super) protocol: Protocol,
+    pub(super) endpoint: String,
+    /// Whose permissions its deliveries need: the text of a [`Subscriber`](crate::access::Subscriber).
+    pub(super) subscriber: String,
+    pub(super) state: State,
+    /// When it got that state, in seconds since 1970.
+    pub(super) since_s: i64,
+    /// What proves in links that somebody gets the endpoint's messages.
+    pub(super) secret: String,
+    pub(super) attributes: Attributes,
+    pub(super) status: Arc<Mutex<Status>>,
+}
+
+impl Subscription {
+    pub(super) fn key(vhost: &str, topic: &str, id: &str) -> SettingKey {
+        SettingKey::of_vhost(SettingKind::Subscription, vhost, &format!("{topic}:{id}"))
+    }
+
+    /// A subscription without attributes.
+    pub(super) fn new(
+        topic: &Topic,
+        protocol: Protocol,
+        endpoint: &str,
+        subscriber: String,
+    ) -> Result<Subscription, Error> {
+        let id = new_id()?;
+        Ok(Subscription {
+            key: Subscription::key(&topic.key.vhost, &topic.key.name, &id),
+            arn: format!("{}:{id}", topic.arn),
+            protocol,
+            endpoint: endpoint.to_owned(),
+            subscriber,
+            state: if protocol.needs_confirmation() {
+                State::Pending
+            } else {
+                State::Authenticated
+            },
+            since_s: crate::now_s(),
+            secret: new_id()?,
+            attributes: Attributes::new(),
+            status: Arc::default(),
+        })
+    }
+
+    pub(super) fn read(key: &SettingKey, table: &Table) -> Option<Subscription> {
+        let text = |name| table.get(name)?.as_str();
+        Some(Subscription {
+            key: key.clone(),
+            arn: text("arn")?.to_owned(),
+            protocol: Protocol::parse(text("protocol")?).ok()?,
+            endpoint: text("endpoint")?.to_owned(),
+            subscriber: text("subscriber")?.to_owned(),
+            state: State::from_name(text("state")?)?,
+            since_s: text("since_s")?.parse().ok()?,
+            secret: text("secret")?.to_owned(),
+            attributes: attributes::from_table(table, "attributes")?,
+            status: Arc::default(),
+        })
+    }
+
+    pub(super) fn table(&self) -> Table {
+        let texts = [
+            ("arn", &*self.arn),
+            ("protocol", self.protocol.name()),
+            ("endpoint", &self.endpoint),
+            ("subscriber", &self.subscriber),
+            ("state", self.state.name()),
+            ("since_s", &self.since_s.to_string()),
+            ("secret", &self.secret),
+        ];
+        attributes::to_table(&texts, &[("attributes", &self.attributes)])
+    }
+
+    pub(super) fn topic(&self) -> &str {
+        self.key.name.split(':').next().unwrap_or_default()
+    }
+
+    pub(super) fn id(&self) -> &str {
+        self.key.name.rsplit(':').next().unwrap_or_default()
+    }
+
+    pub(super) fn topic_arn(&self) -> &str {
+        self.arn.rsplit_once(':').unwrap_or_default().0
+    }
+
+    /// The queue in which its messages wait, unless they go straight to the subscribed queue.
+    pub(super) fn outbox(&self) -> String {
+        format!("{QUEUE_PREFIX}{}", self.id())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.attributes.get(name).map(String::as_str)
+    }
+
+    pub(super) fn is_raw(&self) -> bool {
+        self.get(RAW).is_some()
+    }
+
+    pub(super) fn scope(&self) -> Scope {
+        self.get(FILTER_SCOPE).and_then(Scope::from_name).unwrap_or_default()
+    }
+
+    pub(super) fn filter(&self) -> Result<Option<FilterPolicy>, Error> {
+        let policy = self.get(FILTER_POLICY).map(|text| FilterPolicy::parse(text, self.scope()));
+        policy.transpose().map_err(invalid)
+    }
+
+    /// The policy in effect, if it is a web hook.
+    pub(super) fn delivery(&self, topic: &Topic) -> Option<DeliveryPolicy> {
+        self.protocol.is_web_hook().then(|| {
+            let own = self.get("DeliveryPolicy").map(DeliveryPolicy::of_subscription);
+            own.and_then(Result::ok).unwrap_or_default().under(&topic.delivery)
+        })
+    }
+
+    /// The ARN of its dead-letter queue.
+    pub(super) fn dead_letter_queue(&self) -> Option<String> {
+        dead_letter_target(self.get(REDRIVE)?).ok()
+    }
+
+    /// Whether it has waited for a confirmation for too long.
+    pub(super) fn has_expired(&self, now_s: i64) -> bool {
+        !self.state.is_active() && now_s - self.since_s > UNCONFIRMED_S
+    }
+
+    /// The subscription in another state, from now on.
+    pub(super) fn in_state(&self, state: State) -> Subscription {
+        Subscription { state, since_s: crate::now_s(), ..self.clone() }
+    }
+
+    /// The subscription with other attributes.
+    pub(super) fn with(&self, changes: &Attributes) -> Result<Subscription, Error> {
+        let attributes = attributes::changed(&self.attributes, changes, &|n, v| self.check(n, v))?;
+        let mut changed = Subscription { attributes, ..self.clone() };
+        // Whether a policy is valid depends on the scope, and either may have changed.
+        if changed.filter()?.is_some_and(|policy| policy.is_empty()) {
+            changed.attributes.remove(FILTER_POLICY);
+        }
+        Ok(changed)
+    }
+
+    fn check(&self, name: &str, value: &str) -> Result<String, Error> {
+        let checked = match name {
+            RAW => {
+                let flag = flag(name, value)?;
+                if flag.is_empty() || self.protocol == Protocol::Sqs || self.protocol.is_web_hook()
+                {
+                    return Ok(flag);
+                }
+                let protocol = self.protocol.name();
+                Err(format!(
+                    "Delivery protocol [{protocol}] does not support raw message delivery."
+                ))
+            }
+            FILTER_SCOPE if value == Scope::default().name() => return Ok(String::new()),
+            FILTER_SCOPE | REDRIVE | "DeliveryPolicy" | "ReplayPolicy" | "SubscriptionRoleArn"
+                if matches!(value, "" | "{}") =>
+            {
+                return Ok(String::new());
+            }
+            FILTER_POLICY => Ok(()),
+            FILTER_SCOPE => Scope::from_name(value).map(drop).ok_or_else(|| {
+                format!(
+                    "Invalid value [{value}]. Please use either MessageBody or MessageAttributes"
+                )
+            }),
+            REDRIVE => dead_letter_target(value).map(drop),
+            "DeliveryPolicy" => DeliveryPolicy::of_subscription(value).map(drop),
+            "ReplayPolicy" | "SubscriptionRoleArn" => Err("this broker does not support it".into()),
+            _ => return Err(invalid(format!("AttributeName Reason: Unknown attribute {name}"))),
+        };
+        checked.map(|()| value.to_owned()).map_err(|why| invalid(format!("{name}: {why}")))
+    }
+
+    /// What GetSubscriptionAttributes answers.
+    pub(super) fn shown(&self, topic: &Topic) -> Attributes {
+        let mut shown = vec![
+            ("SubscriptionArn", self.arn.clone()),
+            ("TopicArn", topic.arn.clone()),
+            ("Owner", topic.account().to_owned()),
+            ("Protocol", self.protocol.name().to_owned()),
+            ("Endpoint", self.endpoint.clone()),
+            ("PendingConfirmation", (self.state == State::Pending).to_string()),
+            ("ConfirmationWasAuthenticated", (self.state == State::Authenticated).to_string()),
+            (RAW, self.is_raw().to_string()),
+        ];
+        let delivery = self.delivery(topic).map(|policy| policy.shown_for_subscription());
+        shown.extend(delivery.map(|text| ("EffectiveDeliveryPolicy", text)));
+        shown.extend(self.get(FILTER_POLICY).map(|_| (FILTER_SCOPE, self.scope().name().into())));
+        // The scope is shown only with a policy.
+        let set = self.attributes.clone().into_iter().filter(|(name, _)| name != FILTER_SCOPE);
+        shown.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(set).collect()
+    }
+}
+
+/// The account and the name in a queue's ARN.
+pub(super) fn queue_of(arn: &str) -> Option<(&str, &str)> {
+    Address::of_arn(arn).filter(|address| address.name.len() <= 255 && arn.len() <= 512)?;
+    arn.splitn(5, ':').last()?.split_once(':')
+}
+
+fn dead_letter_target(policy: &str) -> Result<String, String> {
+    let policy: serde_json::Value = serde_json::from_str(policy)
+        .map_err(|error| format!("Unable to parse RedrivePolicy as JSON. {error}"))?;
+    let arn = policy["deadLetterTargetArn"].as_str().filter(|arn| queue_of(arn).is_some());
+    Ok(arn.ok_or("deadLetterTargetArn is an invalid arn")?.to_owned())
+}

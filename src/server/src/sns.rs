@@ -1,0 +1,164 @@
+//! SNS's place in the server: its ways out, the addresses that it must not reach, and its part of the
+//! management API.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use isthmus_admin::{Api, Topics};
+use isthmus_aws::notify::outbound::aws::Signer;
+use isthmus_aws::notify::outbound::{Connector, Tls};
+use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
+use isthmus_aws::{Endpoint, SnsOptions};
+use isthmus_broker::{Author, User};
+use isthmus_model::CommandError;
+use serde_json::Value;
+
+use crate::aws::AWS;
+use crate::broker::Broker;
+use crate::config::Config;
+use crate::listeners::Listening;
+
+/// How often the names of the cluster's members are resolved, and how long that may take.
+const RESOLVE_EVERY: Duration = Duration::from_secs(5);
+
+/// A setting of SNS that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("aws.sns.{0}: {1}")]
+pub(crate) struct SnsError(&'static str, String);
+
+fn of_key<E: Display>(key: &'static str) -> impl Fn(E) -> SnsError {
+    move |error| SnsError(key, error.to_string())
+}
+
+/// The ways out, as configured. Nothing is connected yet.
+///
+/// # Errors
+/// [`SnsError`]
+pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
+    let sns = &config.aws.sns;
+    let ca_file = Some(&*sns.ca_file).filter(|path| !path.as_os_str().is_empty());
+    let tls = ca_file.map_or_else(|| Ok(Tls::system()), |file| Tls::new(Some(file), None));
+    let connector = Connector::new(tls.map_err(of_key("ca_file"))?);
+    let networks = sns.targets.iter().map(|text| parse_network(text)).collect::<Result<_, _>>();
+    let guard = Guard::new(networks.map_err(of_key("targets"))?, sns.ports.0.clone());
+
+    let authorities = ca_file.map(std::fs::read).transpose().map_err(of_key("ca_file"))?;
+    let relay = Relay {
+        url: &sns.mail_relay,
+        from: &sns.mail_from,
+        login: (!sns.mail_user.is_empty()).then(|| (&*sns.mail_user, sns.mail_password.0.reveal())),
+        authorities: authorities.as_deref(),
+    };
+    let mailer = (!relay.url.is_empty()).then(|| Mailer::new(&relay));
+
+    let source = (!sns.lambda_credentials.is_empty()).then(|| sns.lambda_credentials.parse());
+    let source = source.transpose().map_err(of_key("lambda.credentials"))?;
+    let signer = source.map(|source| Signer::new(source, &sns.lambda_region));
+    let endpoint = Some(sns.lambda_endpoint.0.clone()).filter(|url| !url.is_empty());
+    Ok(SnsOptions {
+        mailer: mailer.transpose().map_err(of_key("mail"))?,
+        lambda: endpoint.map(|url| Lambda::new(connector.clone(), url, signer)),
+        web_hooks: WebHooks::new(connector, Arc::new(guard)),
+        signs_for_queues: sns.sign_for_queues,
+    })
+}
+
+/// Runs what the endpoint does without a request. Deliveries begin once the guard knows the
+/// broker's own addresses.
+pub(crate) fn run(
+    config: &Config,
+    broker: &Broker,
+    listening: &Listening,
+    api: &Api,
+) -> impl Future<Output = ()> + use<> {
+    api.set_topics(Box::new(Managed(broker.aws().clone())));
+    let of_clients = addresses(listening).map(|(_, address)| address.port());
+    let ports = of_clients.chain(config.cluster.listened().0.into_iter().map(|addr| addr.port));
+    let listeners: Vec<_> = ports.map(|port| (Ipv4Addr::UNSPECIFIED, port).into()).collect();
+    broker.aws().guard().set_own(listeners.clone());
+    let mut own = OwnAddresses { broker: broker.clone(), listeners, peers: BTreeMap::new() };
+    let running = broker.aws().clone().run(listener_url(listening));
+    async move {
+        own.update().await;
+        tokio::select! {
+            () = running => {}
+            never = own.keep_updating() => match never {},
+        }
+    }
+}
+
+fn addresses(listening: &Listening) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    let all = listening.iter().flat_map(|(name, all)| all.split(',').map(move |one| (name, one)));
+    all.filter_map(|(name, address)| Some((name, address.parse().ok()?)))
+}
+
+/// Where this node serves AWS's SDKs, as far as it can know.
+fn listener_url(listening: &Listening) -> String {
+    let of =
+        |wanted, scheme| Some((scheme, addresses(listening).find(|(name, _)| *name == wanted)?.1));
+    let found = [of(AWS.plain.name, "http"), of(AWS.tls.name, "https")].into_iter().flatten();
+    match found.min_by_key(|(_, address)| address.ip().is_loopback()) {
+        Some((scheme, address)) if address.ip().is_unspecified() => {
+            let system = rustix::system::uname();
+            format!("{scheme}://{}:{}", system.nodename().to_string_lossy(), address.port())
+        }
+        Some((scheme, address)) => format!("{scheme}://{address}"),
+        None => format!("http://localhost:{}", AWS.plain.default_port),
+    }
+}
+
+/// What web hooks must never reach.
+struct OwnAddresses {
+    broker: Broker,
+    listeners: Vec<SocketAddr>,
+    /// By name. A member whose name does not resolve keeps the addresses that it had.
+    peers: BTreeMap<String, Vec<SocketAddr>>,
+}
+
+impl OwnAddresses {
+    async fn update(&mut self) {
+        let Some(membership) = self.broker.inner().membership() else { return };
+        let mut before = std::mem::take(&mut self.peers);
+        for name in membership.status().peers.into_iter().map(|status| status.peer.addr) {
+            let lookup = tokio::net::lookup_host(name.clone());
+            let found = tokio::time::timeout(RESOLVE_EVERY, lookup).await.ok().and_then(Result::ok);
+            let found = found.map(Vec::from_iter).or_else(|| before.remove(&name));
+            self.peers.insert(name, found.unwrap_or_default());
+        }
+        let all = self.peers.values().flatten().chain(&self.listeners);
+        self.broker.aws().guard().set_own(all.copied().collect());
+    }
+
+    async fn keep_updating(&mut self) -> Infallible {
+        let mut leads = self.broker.inner().leads();
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(RESOLVE_EVERY) => {}
+                Ok(()) = leads.changed() => {}
+            }
+            self.update().await;
+        }
+    }
+}
+
+struct Managed(Endpoint);
+
+impl Topics for Managed {
+    fn manage(
+        &self,
+        user: Arc<dyn User>,
+        author: Option<Author>,
+        request: Value,
+    ) -> BoxFuture<'_, Result<Value, CommandError>> {
+        self.0.manage_topics(user, author, request)
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, ()> {
+        self.0.catch_up()
+    }
+}
