@@ -1,0 +1,164 @@
+"""What subscribers may do, and what happens when they lose a right."""
+
+import json
+
+import pika
+from botocore.client import BaseClient
+
+from broker import Broker
+from helpers import eventually
+from test_mqtt import api, permit
+from wire import connect, refused
+
+from .objects import Queue, Topic
+from .servers import Hook
+
+
+def user(broker: Broker, name: str, **patterns: str) -> BaseClient:
+    permit(broker, name, **patterns)
+    _, key = api(broker, "POST", "access-keys", {"user": name})
+    return connect(f"http://127.0.0.1:{broker.ports['aws']}", key["id"], key["secret"], "sns")
+
+
+def policy(effect: str, topic: Topic) -> dict:
+    return {
+        "Statement": [
+            {
+                "Effect": effect,
+                "Principal": {"Service": "sns.amazonaws.com"},
+                "Action": "sqs:SendMessage",
+                "Resource": "*",
+                "Condition": {"ArnEquals": {"aws:SourceArn": topic.arn}},
+            }
+        ]
+    }
+
+
+def test_a_subscriber_reaches_only_what_is_allowed(
+    broker: Broker, sqs: BaseClient, topic: Topic, name: str
+) -> None:
+    own, other = Queue(sqs), Queue(sqs)
+    of_guest = topic.subscribe(Queue(sqs).arn)
+    limited = Topic(user(broker, name, configure="^$", write=own.name), topic.name)
+    for attempt in [
+        lambda: limited.subscribe(other.arn),
+        lambda: limited.subscribe(own.arn, RedrivePolicy=other.as_redrive),
+        lambda: limited.subscribe("arn:aws:lambda:eu-west-1:000000000000:function:f", "lambda"),
+        lambda: limited.publish("a"),
+        lambda: limited.set("DisplayName", "a"),
+        lambda: limited.sns.unsubscribe(SubscriptionArn=of_guest),
+        lambda: limited.sns.delete_topic(TopicArn=topic.arn),
+        lambda: Topic(limited.sns),
+    ]:
+        assert refused(attempt)[0] == "AuthorizationError"
+    limited.sns.unsubscribe(SubscriptionArn=limited.subscribe(own.arn))
+    permit(broker, name, configure="^$", write="^$", read="^$")
+    assert (
+        limited.sns.list_topics()["Topics"]
+        == limited.sns.list_subscriptions()["Subscriptions"]
+        == []
+    )
+
+
+def test_a_revocation_holds_for_the_next_publish_of_any_protocol(
+    broker: Broker, sqs: BaseClient, topic: Topic, name: str
+) -> None:
+    dead = Queue(sqs)
+    queue = Topic(user(broker, name), topic.name).queue(sqs, RedrivePolicy=dead.as_redrive)
+    with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for patterns, receiver in [
+            ({"write": dead.name}, dead),
+            ({}, queue),
+            ({"read": "^$"}, None),
+        ]:
+            permit(broker, name, **patterns)
+            channel.basic_publish("amq.topic", topic.name, "a")
+            assert receiver is None or receiver.messages(1) == ["a"]
+    api(broker, "DELETE", f"users/{name}")
+    topic.publish("nobody's")
+    assert topic.status(broker)["problem"]
+    topic.subscribe(queue.arn)
+    topic.publish("taken over")
+    assert (queue.messages(1), dead.messages()) == (["taken over"], [])
+
+
+def test_the_policy_of_a_queue_decides_each_delivery(
+    sns: BaseClient, sqs: BaseClient, topic: Topic
+) -> None:
+    dead = Queue(sqs)
+    queue = topic.queue(sqs, RedrivePolicy=dead.as_redrive)
+    for effect, source, receiver in [
+        ("Deny", topic, dead),
+        ("Allow", topic, queue),
+        ("Allow", Topic(sns), dead),
+    ]:
+        queue.set(Policy=policy(effect, source))
+        topic.publish(effect)
+        assert receiver.messages(1) == [effect]
+    assert queue.messages() == []
+
+
+def test_a_queue_of_another_account_needs_a_policy(
+    broker: Broker, url: str, sqs: BaseClient, topic: Topic, name: str
+) -> None:
+    api(broker, "PUT", f"vhosts/{name}")
+    permit(broker, name, name)
+    _, key = api(broker, "POST", "access-keys", {"user": name})
+    queue, dead = Queue(connect(url, key["id"], key["secret"])), Queue(sqs)
+    queue.set(Policy=policy("Allow", topic))
+    subscriber = Topic(user(broker, f"{name}-both"), topic.name)
+    assert refused(subscriber.subscribe, queue.arn)[0] == "AuthorizationError"
+    permit(broker, f"{name}-both", name)
+    subscriber.subscribe(queue.arn, RedrivePolicy=dead.as_redrive)
+    topic.publish("a")
+    assert queue.messages(1) == ["a"]
+    queue.set(Policy="")
+    topic.publish("b")
+    assert dead.messages(1) == ["b"]
+
+
+def test_the_policy_of_a_topic(topic: Topic) -> None:
+    topic.set(
+        "Policy",
+        {
+            "Statement": [
+                {"Effect": "Deny", "Principal": "*", "Action": "sns:*", "Resource": topic.arn}
+            ]
+        },
+    )
+    assert (
+        refused(topic.publish, "a")[0]
+        == refused(topic.set, "DisplayName", "a")[0]
+        == "AuthorizationError"
+    )
+    topic.set("Policy", "")
+    topic.publish("an administrator is not locked out")
+
+
+def test_the_queues_of_sns_take_nothing_from_others(
+    broker: Broker, sns: BaseClient, sqs: BaseClient, topic: Topic, hook: Hook
+) -> None:
+    topic.hook(hook)
+    fifo = Topic(sns, FifoTopic=True)
+    queue = fifo.queue(sqs)
+    outbox = f"amq.sns.{topic.status(broker)['id']}"
+    for own in api(broker, "GET", "queues/%2F")[1]:
+        if own["name"].startswith((outbox, "amq.sns.fifo.")):
+            sqs.send_message(QueueUrl=own["name"], MessageBody="forged")
+    eventually(lambda: topic.status(broker)["waiting"] == 0)
+    fifo.publish("real", MessageGroupId="g", MessageDeduplicationId="1")
+    assert queue.messages(1) == ["real"]
+    assert hook.received.empty()
+    sqs.delete_queue(QueueUrl=outbox)
+    eventually(
+        lambda: (
+            topic.status(broker)["waiting"] == 0
+            and api(broker, "GET", f"queues/%2F/{outbox}/bindings")[1][1:]
+        )
+    )
+    topic.publish("the outbox is back")
+    assert hook.next().json["Message"] == "the outbox is back"
+    sns.delete_topic(TopicArn=topic.arn)
+    assert outbox not in json.dumps(api(broker, "GET", "queues/%2F")[1])

@@ -1,0 +1,87 @@
+"""SNS in front of three nodes whose leader is killed."""
+
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from botocore.client import BaseClient
+
+from broker import Broker
+from cluster import Cluster
+from helpers import eventually
+from wire import connect, refused
+
+from .objects import Queue, Topic, retries
+from .servers import Hook, Request
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with Cluster(
+        tmp_path, {"cluster.token": "0123456789abcdef", "aws.sns.targets": "127.0.0.1"}
+    ) as formed:
+        yield formed
+
+
+def clients(node: Broker) -> list[BaseClient]:
+    """Those of SNS and SQS. They repeat requests while no node leads."""
+    again = {"total_max_attempts": 10, "mode": "standard"}
+    return [
+        connect(f"http://127.0.0.1:{node.ports['aws']}", service=service, retries=again)
+        for service in ("sns", "sqs")
+    ]
+
+
+def test_retries_go_on_under_the_next_leaders(cluster: Cluster, hook: Hook) -> None:
+    sns, sqs = clients(cluster.leader())
+    topic, dead = Topic(sns), Queue(sqs)
+    peer = cluster.peer_address(cluster.standby().number)
+    assert "broker itself" in refused(topic.subscribe, f"http://{peer}", "http")[1]
+    topic.hook(hook, DeliveryPolicy=retries(5, delay_s=2), RedrivePolicy=dead.as_redrive)
+    attempts: Counter[str] = Counter()
+
+    def answer(request: Request) -> int:
+        body = request.json["Message"]
+        attempts[body] += 1
+        return 200 if body.startswith("late") and attempts[body] > 3 else 503
+
+    hook.answer = answer
+    late, never = ({f"{kind} {n}" for n in range(5)} for kind in ("late", "never"))
+    for body in late | never:
+        topic.publish(body)
+    for tried in (2, 4):
+        eventually(lambda tried=tried: min(attempts[body] for body in never) >= tried, 40)
+        victim = cluster.leader().number
+        cluster.kill(victim)
+        cluster.leader()
+        cluster.start_nodes(victim)
+        cluster.wait_whole()
+    eventually(lambda: topic.status(cluster.leader())["waiting"] == 0, 60)
+    _, dead.sqs = clients(cluster.leader())
+    assert set(dead.messages(5)) == never
+    assert all(attempts[body] >= 4 for body in late)
+    # The count is in the log: a kill can repeat or cut off one attempt, and does not start it anew.
+    assert all(4 <= attempts[body] <= 8 for body in never), attempts
+    assert (
+        len({request.json["SigningCertURL"].split("/")[-1] for request in hook.received.queue}) == 1
+    )
+
+
+def test_a_fifo_topic_keeps_order_and_repeats_nothing(cluster: Cluster) -> None:
+    sns, sqs = clients(cluster.standby())
+    topic, queue = (
+        Topic(sns, FifoTopic=True, ContentBasedDeduplication=True),
+        Queue(sqs, FifoQueue=True),
+    )
+    topic.subscribe(queue.arn)
+    sent, victim = [str(n) for n in range(80)], cluster.leader().number
+    with ThreadPoolExecutor(1) as pool:
+        publishes = [
+            pool.submit(topic.publish, body, MessageGroupId="g") for body in sent + sent[:5]
+        ]
+        publishes[20].result()
+        cluster.kill(victim)
+    assert len({publish.result()["MessageId"] for publish in publishes}) == len(sent)
+    assert queue.messages(len(sent)) == sent
