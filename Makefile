@@ -5,7 +5,8 @@
 # make test-peers   what needs Debian's packages: those AMQP tests that have changed against
 #                   rabbitmq-server, as reference; LDAP against slapd; pages in chromium; MQTT with
 #                   mosquitto_pub, mosquitto_sub and bridges of mosquitto; rabbitmqadmin and the
-#                   checks for Nagios; ActiveMQ's Java client and Spring JMS; Qpid Proton and uamqp
+#                   checks for Nagios; ActiveMQ's Java client and Spring JMS; Qpid Proton and uamqp;
+#                   AWS's SDK for Go
 # make peers-rabbitmq-all
 #                   all AMQP tests against rabbitmq-server, and a note that these have passed
 # make tools        the client libraries that the tests need, which are also fetched when they are missing
@@ -52,14 +53,14 @@ test-doc: | $(RESULTS)
 # run clusters take a core each. What measures time, or memory under load, runs alone.
 test-clients: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
-	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not jms and not mosquitto and not qpid' \
+	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not golang and not jms and not mosquitto and not qpid' \
 	  --junitxml $(RESULTS)/clients.xml ) || status=$$?; \
 	( $(PYTEST) -n 2 -m 'heavy and not serial' --junitxml $(RESULTS)/heavy.xml ) || status=$$?; \
 	( $(PYTEST) -m serial --junitxml $(RESULTS)/serial.xml ) || status=$$?; \
 	exit $$status
 
-.PHONY: peers-rabbitmq peers-rabbitmq-all peers-ldap peers-browser peers-jms peers-mosquitto peers-qpid peers-tools
-test-peers: peers-rabbitmq peers-ldap peers-browser peers-jms peers-mosquitto peers-qpid peers-tools
+.PHONY: peers-rabbitmq peers-rabbitmq-all peers-ldap peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
+test-peers: peers-rabbitmq peers-ldap peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
 
 # The AMQP tests against Debian's rabbitmq-server: those of the files that have changed, and all.
 peers-rabbitmq: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
@@ -94,6 +95,11 @@ peers-jms: build $(VENV)/requirements.txt | $(RESULTS)
 	  libgeronimo-jms-1.1-spec-java libslf4j-java
 	$(PYTEST) -m jms --junitxml $(RESULTS)/jms.xml
 
+# SQS with AWS's SDK for Go.
+peers-go: build $(VENV)/requirements.txt | $(RESULTS)
+	tests/apt-install golang-go golang-github-aws-aws-sdk-go-v2-dev
+	$(PYTEST) -m golang --junitxml $(RESULTS)/go.xml
+
 # The tests that need Debian's mosquitto_pub and mosquitto_sub.
 peers-mosquitto: build $(VENV)/requirements.txt | $(RESULTS)
 	tests/apt-install mosquitto mosquitto-clients
@@ -127,6 +133,7 @@ bench: build $(VENV)/requirements.txt
 	$(VENV)/bin/python $(PYTHON_TESTS)/load_cluster.py
 	$(VENV)/bin/python $(PYTHON_TESTS)/load_import.py
 	$(VENV)/bin/python $(PYTHON_TESTS)/load_console.py
+	$(VENV)/bin/python $(PYTHON_TESTS)/load_sqs.py
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 soak: build $(VENV)/requirements.txt peers-rabbitmq-all

@@ -196,6 +196,7 @@ test('IAM policies and roles are made and removed', async () => {
   await act('Remove policy own of sender', {}, 'Remove', 'Policy removed.')
   await act('Delete role sender', {}, 'Delete', 'No roles.')
   await act('Clear the policies of', {}, 'Clear', 'No IAM policies.')
+  assert.match(messages.pop(), /status of 400/)
   await page.context().close()
 })
 

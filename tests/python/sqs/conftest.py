@@ -5,7 +5,9 @@ import uuid
 
 import pytest
 
+from anywhere import SHARED_SECRET
 from broker import Broker
+from cluster import Cluster
 from wire import connect
 
 # Nobody's configuration counts, and no metadata service is asked.
@@ -25,6 +27,18 @@ def broker(tmp_path_factory):
 @pytest.fixture(scope="session")
 def url(broker):
     return f"http://127.0.0.1:{broker.ports['aws']}"
+
+
+@pytest.fixture(scope="session", params=["one node", "three nodes"])
+def either_url(request, tmp_path_factory):
+    """The URL of a single broker, and then that of a standby, which passes clients to its leader."""
+    if request.param == "one node":
+        yield request.getfixturevalue("url")
+        return
+    # A busy machine must not cause an election.
+    settings = SHARED_SECRET | {"cluster.election_timeout": "2s"}
+    with Cluster(tmp_path_factory.mktemp("nodes"), settings) as cluster:
+        yield f"http://127.0.0.1:{cluster.standby().ports['aws']}"
 
 
 @pytest.fixture(scope="session")

@@ -7,8 +7,6 @@ import sys
 import time
 from pathlib import Path
 
-import pytest
-
 from wire import REGION
 
 HERE = Path(__file__).resolve().parent
@@ -26,17 +24,18 @@ def cli(url, *arguments):
     return json.loads(ran.stdout) if ran.stdout.strip() else {}
 
 
-def test_aws_cli(url, name):
-    queue = cli(url, "create-queue", "--queue-name", name)["QueueUrl"]
-    cli(url, "send-message", "--queue-url", queue, "--message-body", "hello")
-    [message] = cli(url, "receive-message", "--queue-url", queue)["Messages"]
+def test_aws_cli(either_url, name):
+    queue = cli(either_url, "create-queue", "--queue-name", name)["QueueUrl"]
+    cli(either_url, "send-message", "--queue-url", queue, "--message-body", "hello")
+    [message] = cli(either_url, "receive-message", "--queue-url", queue)["Messages"]
     assert message["Body"] == "hello"
-    cli(url, "delete-message", "--queue-url", queue, "--receipt-handle", message["ReceiptHandle"])
+    cli(either_url, "delete-message", "--queue-url", queue,
+        "--receipt-handle", message["ReceiptHandle"])
 
 
-def test_javascript_and_sqs_consumer(url):
+def test_javascript_and_sqs_consumer(either_url):
     ran = subprocess.run(["node", "--test", "--test-reporter=spec", "sqs.test.js"], cwd=NODE_TESTS,
-                         env=os.environ | KEYS | {"ISTHMUS_TEST_SQS": url}, capture_output=True,
+                         env=os.environ | KEYS | {"ISTHMUS_TEST_SQS": either_url}, capture_output=True,
                          text=True, timeout=90, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
@@ -58,14 +57,13 @@ def record(self, text, failures=0):
 """
 
 
-def test_celery(url, name, tmp_path):
-    pytest.importorskip("pycurl")
+def test_celery(either_url, name, tmp_path):
     journal = tmp_path / "journal"
     journal.touch()
     (tmp_path / "tasks.py").write_text(APPLICATION)
     environment = os.environ | KEYS | {
-        "BROKER": url.replace("http://", "sqs://test:test@"), "QUEUE": name, "JOURNAL": str(journal),
-        "PYTHONPATH": str(tmp_path)}
+        "BROKER": either_url.replace("http://", "sqs://test:test@"), "QUEUE": name,
+        "JOURNAL": str(journal), "PYTHONPATH": str(tmp_path)}
     log = tmp_path / "worker.log"
     with log.open("wb") as output:
         worker = subprocess.Popen(

@@ -3,6 +3,7 @@
 import http.client
 import json
 import re
+import re
 import socket
 
 import pytest
@@ -12,6 +13,7 @@ from botocore.credentials import Credentials
 
 from broker import Broker, DidNotStart
 from test_management import ask
+from helpers import eventually
 from wire import REGION, bodies, refused, send, signed
 from wire import connect as connect_client
 
@@ -198,3 +200,15 @@ def test_counts_are_metrics(broker, sqs, queue):
     status, text = broker.get("/metrics")
     assert status == 200
     assert re.search(r"^isthmus_sqs_messages_sent_total [1-9]", text, re.MULTILINE)
+
+
+def test_the_counts_for_autoscaling_are_metrics(broker, sqs, queue, name):
+    for delay in (0, 0, 0, 600, 600, 600):
+        sqs.send_message(QueueUrl=queue, MessageBody="a", DelaySeconds=delay)
+    sqs.receive_message(QueueUrl=queue, VisibilityTimeout=600)
+    guest = {"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q="}
+
+    def counts():
+        _, _, page = send(broker.ports["http"], "GET", "/metrics/per-object", headers=guest)
+        return dict(re.findall(rf'messages_(ready|unacked|delayed){{.*"{name}".*}} (\d+)', page))
+    eventually(lambda: counts() == {"ready": "2", "unacked": "1", "delayed": "3"})

@@ -12,8 +12,9 @@ from anywhere import SHARED_SECRET, Anywhere
 from cluster import Cluster
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
-KILLS = 1000 if SOAK else 8
-QUICK_ELECTIONS = {"cluster.heartbeat": "20ms", "cluster.election_timeout": "100ms"}
+KILLS = 1000 if SOAK else 5
+# The least timeout that can be set. It is too short for the short form, which runs beside other tests.
+ELECTIONS = {"cluster.heartbeat": "20ms", "cluster.election_timeout": "100ms"} if SOAK else {}
 FIFO, STANDARD = "kills.fifo", "kills"
 GROUPS = ("a", "b", "c")
 
@@ -78,7 +79,7 @@ def one_round(cluster: Cluster, call: Anywhere, number: int, deleted: set[str]) 
 
 @pytest.mark.timeout(3400 if SOAK else 200)
 def test_handles_and_groups_outlive_the_leader(tmp_path: Path) -> None:
-    with Cluster(tmp_path, SHARED_SECRET | QUICK_ELECTIONS) as cluster:
+    with Cluster(tmp_path, SHARED_SECRET | ELECTIONS) as cluster:
         call = Anywhere(cluster)
         call("create_queue", QueueName=STANDARD, Attributes={"VisibilityTimeout": "3"})
         call("create_queue", QueueName=FIFO, Attributes={

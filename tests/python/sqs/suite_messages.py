@@ -334,3 +334,13 @@ def test_a_client_that_goes_away_takes_nothing_with_it(sqs, url, queue):
     sqs.send_message(QueueUrl=queue, MessageBody="a")
     [message] = receive(sqs, queue, WaitTimeSeconds=5, AttributeNames=["All"])["Messages"]
     assert message["Attributes"]["ApproximateReceiveCount"] == "1"
+
+
+def test_a_quiet_group_passes_the_backlog_of_a_noisy_one(sqs, queue):
+    entries = [{"Id": str(at), "MessageBody": "noisy", "MessageGroupId": "a"} for at in range(10)]
+    for _ in range(10):
+        sqs.send_message_batch(QueueUrl=queue, Entries=entries)
+    sqs.send_message(QueueUrl=queue, MessageBody="quiet", MessageGroupId="b")
+    answers = [bodies(sqs.receive_message(QueueUrl=queue, MaxNumberOfMessages=10)) for _ in range(12)]
+    assert "quiet" in answers[0]
+    assert sum(map(len, answers)) == 101

@@ -1,0 +1,8 @@
+"""A compiled client, which test_sqs_sdks.py builds and names in the environment."""
+
+import os
+import subprocess
+
+
+def test_program(either_url: str, name: str) -> None:
+    subprocess.run([os.environ["ISTHMUS_TEST_PROGRAM"], either_url, name], check=True, timeout=60)
