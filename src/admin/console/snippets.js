@@ -10,8 +10,11 @@
  * @property {(host: string, port: number, user: string) => string} text
  */
 
-/** A string of Python and JavaScript. @param {string} text */
+/** A string of Python, JavaScript and Java. @param {string} text */
 const quoted = (text) => JSON.stringify(text)
+
+/** A host in a URL: an IPv6 address needs brackets. @param {string} host */
+const inUrl = (host) => host.replace(/^[^[].*:.*/, '[$&]')
 
 /** A word of a shell. @param {string} text */
 const word = (text) => `'${text.replaceAll("'", "'\\''")}'`
@@ -54,7 +57,7 @@ await channel.consume('hello', (message) => {
     install: 'pip install python-qpid-proton', run: 'python hello.py',
     text: (host, port, user) => `import getpass, proton.utils
 
-connection = proton.utils.BlockingConnection(${quoted(`amqp://${host.replace(/^[^[].*:.*/, '[$&]')}:${port}`)},
+connection = proton.utils.BlockingConnection(${quoted(`amqp://${inUrl(host)}:${port}`)},
     user=${quoted(user)}, password=getpass.getpass(), allow_insecure_mechs=True)
 connection.create_sender("hello").send(proton.Message("Hello, Isthmus", durable=True))
 receiver = connection.create_receiver("hello")
@@ -72,6 +75,31 @@ const connection = rhea.connect({ host: ${quoted(host)}, port: ${port},
   username: ${quoted(user)}, password: process.env.PASSWORD })
 connection.open_sender('hello').send({ body: 'Hello, Isthmus', durable: true })
 connection.open_receiver('hello').on('message', ({ message }) => console.log(message.body))
+`,
+  },
+  'java-jms': {
+    label: 'Java, JMS over OpenWire (activemq-client)', listener: 'any', port: 61616,
+    install: 'apt install default-jdk-headless libactivemq-java libgeronimo-jms-1.1-spec-java',
+    run: 'read -rs PASSWORD; export PASSWORD; java -cp "$(printf /usr/share/java/%s.jar: activemq-client ' +
+      'geronimo-jms_1.1_spec geronimo-j2ee-management-1.1-spec hawtbuf slf4j-api slf4j-nop)" Hello.java',
+    text: (host, port, user) => `import javax.jms.*;
+import org.apache.activemq.ActiveMQConnectionFactory;
+
+class Hello {
+    public static void main(String[] arguments) throws JMSException {
+        var factory = new ActiveMQConnectionFactory(${quoted(`tcp://${inUrl(host)}:${port}`)});
+        Connection connection = factory.createConnection(${quoted(user)}, System.getenv("PASSWORD"));
+        connection.start();
+        Session session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
+        Queue queue = session.createQueue("hello");
+        session.createProducer(queue).send(session.createTextMessage("Hello, Isthmus"));
+        MessageConsumer consumer = session.createConsumer(queue);
+        while (true) {
+            Message message = consumer.receive();
+            System.out.println(message instanceof TextMessage text ? text.getText() : message);
+        }
+    }
+}
 `,
   },
   'python-mqtt': {

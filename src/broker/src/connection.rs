@@ -270,6 +270,7 @@ impl Connection {
             self.leave_with_last_words(cx);
             moved = true;
         }
+        moved |= self.session.poll_shared(cx);
         // Last, so that earlier answers still reach the client.
         if Pin::new(&mut self.closing).poll(cx).is_ready() {
             self.session.handle_event(now, Event::Closed(CloseReason::Shutdown));

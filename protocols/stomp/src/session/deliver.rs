@@ -274,13 +274,6 @@ fn write_stored(
     let expiry_spent = moved.is_some_and(Annotations::expiry_spent);
     let mut content_length = false;
     let as_they_are = headers.rules() == rules;
-    // What a consumer has added comes first, since the first header of a name counts.
-    if let Some(added) = moved.map(|moved| &moved.headers).filter(|added| !added.is_empty()) {
-        let added = Properties { headers: added.clone(), ..Properties::default() };
-        for (name, value) in &from_neutral(&added, b"").headers {
-            header::write(out, rules, name, value);
-        }
-    }
     for raw in headers.raw() {
         if is_of_frame(raw.name) {
             content_length |= raw.name == "content-length";

@@ -309,9 +309,11 @@ impl Spans {
 }
 
 /// What names of queues begin with that clients do not choose.
-const MADE_UP: [&str; 5] = [
+const MADE_UP: [&str; 7] = [
     "amq.gen-",
     REPLY_QUEUE_PREFIX,
+    "jms-subscription-",
+    "jms-temp-topic.",
     "mqtt-subscription-",
     "stomp-subscription-",
     "stomp-temp-topic.",
