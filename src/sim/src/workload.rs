@@ -51,7 +51,8 @@ impl ClientContext {
 
     /// Connects to the leader over AMQP or STOMP; `None` when the run ends.
     async fn connect_protocol_client(&self, rng: &mut Rng) -> Option<ProtocolClient> {
-        let protocol = if rng.chance(50) { Protocol::Amqp } else { Protocol::Stomp };
+        let protocols = [Protocol::Amqp, Protocol::Amqp10, Protocol::Stomp];
+        let protocol = protocols[rng.below(protocols.len() as u64) as usize];
         while !self.stops() {
             if let Some(node) = self.some_node(rng) {
                 let serving = |task| node.serves(task);

@@ -14,6 +14,7 @@ const PRODUCTION: &[&str] = &[
     "isthmus-cluster",
     "isthmus-broker",
     "isthmus-amqp091",
+    "isthmus-amqp10",
     "isthmus-mqtt",
     "isthmus-stomp",
 ];

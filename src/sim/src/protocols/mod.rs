@@ -5,11 +5,13 @@
 //! logic.
 
 mod amqp;
+mod amqp10;
 pub(crate) mod mqtt;
 mod stomp;
 
 use std::time::Duration;
 
+use isthmus_amqp10::{Amqp10Encoding, Amqp10Session};
 use isthmus_amqp091::{Amqp091Encoding, Amqp091Session};
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_contract::Session;
@@ -26,6 +28,7 @@ use crate::client::{Disconnected, PATIENCE};
 /// The message encodings, as in the server.
 pub(crate) const ENCODINGS: Encodings = Encodings(&[
     (EncodingId::AMQP_0_9_1, &Amqp091Encoding),
+    (EncodingId::AMQP_1_0, &Amqp10Encoding),
     (EncodingId::MQTT, &MqttEncoding),
     (EncodingId::STOMP, &StompEncoding),
 ]);
@@ -38,6 +41,7 @@ const WIRE_BYTES: usize = 2 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Amqp,
+    Amqp10,
     Mqtt,
     Stomp,
 }
@@ -50,6 +54,11 @@ impl Protocol {
                 let config = isthmus_amqp091::SessionConfig::new(id);
                 let config = isthmus_amqp091::SessionConfig { name_secret, encodings, ..config };
                 Box::new(Amqp091Session::new(config, now))
+            }
+            Protocol::Amqp10 => {
+                let config = isthmus_amqp10::SessionConfig::new(id);
+                let config = isthmus_amqp10::SessionConfig { name_secret, encodings, ..config };
+                Box::new(Amqp10Session::new(config, now))
             }
             Protocol::Mqtt => {
                 let config = isthmus_mqtt::SessionConfig::new(id);
@@ -144,6 +153,7 @@ pub(crate) enum ClientEvent {
 /// A client that uses AMQP or STOMP.
 pub(crate) enum ProtocolClient {
     Amqp(amqp::Amqp),
+    Amqp10(amqp10::Amqp10),
     Stomp(stomp::Stomp),
 }
 
@@ -157,6 +167,7 @@ impl ProtocolClient {
     ) -> Result<ProtocolClient, Disconnected> {
         let line = Line::connect(broker, protocol, rng, serving);
         match protocol {
+            Protocol::Amqp10 => amqp10::Amqp10::connect(line).await.map(ProtocolClient::Amqp10),
             Protocol::Stomp => stomp::Stomp::connect(line).await.map(ProtocolClient::Stomp),
             _ => amqp::Amqp::connect(line).await.map(ProtocolClient::Amqp),
         }
@@ -166,6 +177,7 @@ impl ProtocolClient {
     pub(crate) async fn publishes(&mut self) -> Result<(), Disconnected> {
         match self {
             ProtocolClient::Amqp(amqp) => amqp.confirm().await,
+            ProtocolClient::Amqp10(amqp) => amqp.attach(isthmus_amqp10::codec::SENDER).await,
             ProtocolClient::Stomp(_) => Ok(()),
         }
     }
@@ -174,6 +186,7 @@ impl ProtocolClient {
     pub(crate) async fn publish(&mut self, queue: usize, id: u64) -> Result<(), Disconnected> {
         match self {
             ProtocolClient::Amqp(amqp) => amqp.publish(queue, id).await,
+            ProtocolClient::Amqp10(amqp) => amqp.publish(queue, id).await,
             ProtocolClient::Stomp(stomp) => stomp.publish(queue, id).await,
         }
     }
@@ -183,6 +196,7 @@ impl ProtocolClient {
         let limit = 1 + rng.below(8) as u16;
         match self {
             ProtocolClient::Amqp(amqp) => amqp.consume(limit, rng.chance(50)).await,
+            ProtocolClient::Amqp10(amqp) => amqp.consume(limit).await,
             ProtocolClient::Stomp(stomp) => stomp.consume(limit).await,
         }
     }
@@ -196,6 +210,7 @@ impl ProtocolClient {
     ) -> Result<(), Disconnected> {
         match self {
             ProtocolClient::Amqp(amqp) => amqp.settle(handle, id, gives_back).await,
+            ProtocolClient::Amqp10(amqp) => amqp.settle(handle, id, gives_back).await,
             ProtocolClient::Stomp(stomp) => stomp.settle(handle, id, gives_back).await,
         }
     }
@@ -207,6 +222,7 @@ impl ProtocolClient {
     ) -> Result<Option<ClientEvent>, Disconnected> {
         match self {
             ProtocolClient::Amqp(amqp) => amqp.hear(time).await,
+            ProtocolClient::Amqp10(amqp) => amqp.hear(time).await,
             ProtocolClient::Stomp(stomp) => stomp.hear(time).await,
         }
     }
