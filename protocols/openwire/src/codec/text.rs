@@ -10,14 +10,20 @@ pub struct Text<'a>(pub &'a [u8]);
 impl<'a> Text<'a> {
     /// The text in UTF-8. Lone surrogates, which Java allows, and invalid bytes become U+FFFD.
     pub fn decode(self) -> Cow<'a, str> {
-        if let Ok(text) = str::from_utf8(self.0) {
-            return text.into();
-        }
-        let (mut units, mut rest) = (Vec::new(), self.0);
+        str::from_utf8(self.0).map_or_else(|_| self.chars().collect(), Cow::Borrowed)
+    }
+
+    /// Whether it has more than `bytes_max` bytes in UTF-8, where an invalid byte takes three.
+    pub(crate) fn is_longer_than(self, bytes_max: usize) -> bool {
+        self.0.len() * 3 > bytes_max && self.chars().map(char::len_utf8).sum::<usize>() > bytes_max
+    }
+
+    fn chars(self) -> impl Iterator<Item = char> {
+        let mut rest = self.0;
         let low = |byte: u8| u16::from(byte & 0x3f);
-        loop {
+        let units = std::iter::from_fn(move || {
             let (unit, len) = match *rest {
-                [] => return String::from_utf16_lossy(&units).into(),
+                [] => return None,
                 [a @ 0..0x80, ..] => (a.into(), 1),
                 [a @ 0xc0..0xe0, b @ 0x80..0xc0, ..] => (low(a) << 6 | low(b), 2),
                 [a @ 0xe0..0xf0, b @ 0x80..0xc0, c @ 0x80..0xc0, ..] => {
@@ -25,9 +31,10 @@ impl<'a> Text<'a> {
                 }
                 _ => (0xfffd, 1),
             };
-            units.push(unit);
             rest = &rest[len..];
-        }
+            Some(unit)
+        });
+        char::decode_utf16(units).map(|found| found.unwrap_or(char::REPLACEMENT_CHARACTER))
     }
 
     /// Whether UTF-8 is the same in both encodings.

@@ -3,10 +3,14 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 
 use isthmus_contract::jms::{Destination, SCHEDULED_PREFIX};
 use isthmus_contract::typed::as_text;
-use isthmus_model::{Annotations, Delivery, Encodings, Properties, Record, Sequence, Typed, Value};
+use isthmus_model::{
+    Annotations, Delivery, Encodings, LeaseEpoch, Properties, Record, Sequence, Typed, Value,
+};
+use rustc_hash::FxBuildHasher;
 
 use super::stored::{Content, Head};
 use super::{
@@ -34,6 +38,7 @@ pub(crate) fn annotated(mut head: Head<'_>, annotations: &Annotations) -> Vec<u8
 
 fn annotate(entries: &mut Vec<(String, Typed)>, annotations: &Annotations) {
     let mut added = annotations.headers.clone();
+    added.0.retain(|(name, _)| name != "JMSXUserID");
     if let (None, Some(death)) = (added.get(FAILURE_CAUSE), annotations.deaths.first()) {
         let cause = format!("dead-lettered from queue '{}': {}", death.queue, death.reason.name());
         added.0.push((FAILURE_CAUSE.to_owned(), Value::String(cause)));
@@ -79,10 +84,13 @@ pub(crate) fn converted(
         record.ttl_ms.get().filter(|_| !annotations.is_some_and(Annotations::expiry_spent));
     let reply_to = neutral.reply_to.as_deref().filter(|to| !to.is_empty());
     let reply_to = reply_to.map(Destination::from_reply_to);
-    let id_text = |id: Value| id.as_str().map(str::to_owned).or_else(|| Some(as_text(&id)?.0));
     let texts = [
-        neutral.message_id.and_then(id_text),
-        neutral.correlation_id.and_then(id_text),
+        neutral
+            .message_id
+            .as_ref()
+            .and_then(id_text)
+            .or_else(|| neutral.durable.then(|| lasting_id(delivery, record, sequence))),
+        neutral.correlation_id.as_ref().and_then(id_text),
         neutral.group_id,
         neutral.subject,
         reply_to.as_ref().map(Destination::name),
@@ -105,10 +113,11 @@ pub(crate) fn converted(
         timestamp: neutral.timestamp_ms.unwrap_or(0),
         subject,
     };
-    // Clients drop a message whose id they have seen. So the id must be unique, and the same in
-    // every delivery.
+    // Clients treat a message as poison if they have seen its producer and sequence. A new leader
+    // gives out the sequences of transient messages again, so the producer has the leader's term.
+    let term = (delivery.epoch.0 / LeaseEpoch::new(1, 0).0).cast_signed();
     let session = delivery.queue.0.cast_signed();
-    let producer = EndpointId { connection: Text(b"ID:isthmus"), session, value: 1 };
+    let producer = EndpointId { connection: Text(b"ID:isthmus"), session, value: term };
     let id = MessageId { text, producer, sequence: sequence.cast_signed(), tag: 0 };
     let content = match &original {
         Some(bytes) => Content::Original(bytes, Text::default()),
@@ -116,6 +125,18 @@ pub(crate) fn converted(
         None => Content::Body,
     };
     with_properties(Head { kind, fields, id, user: None, properties: None, content }, &entries)
+}
+
+/// A message id or correlation id as text.
+pub(super) fn id_text(id: &Value) -> Option<String> {
+    id.as_str().map(str::to_owned).or_else(|| Some(as_text(id)?.0))
+}
+
+/// A `JMSMessageID` for a persistent message that has none, which is the same under every leader. The
+/// hash tells apart the messages of queues that are not durable, whose ids a new leader uses again.
+fn lasting_id(delivery: &Delivery, record: &Record, sequence: Sequence) -> String {
+    let hash = FxBuildHasher.hash_one((delivery.batch.head(record), delivery.batch.body(record)));
+    format!("ID:isthmus-{hash:x}:{}:1:{sequence}", delivery.queue)
 }
 
 /// The type of JMS message for a body, and its content if that is a map or a stream. A content type
@@ -157,7 +178,8 @@ fn properties_of(
     // Of several with one name the first counts elsewhere, and the last in a JMS client.
     for (name, value) in neutral.headers.0.drain(..).rev() {
         match (name.as_str(), value) {
-            ("" | SHAPE | GROUP_SEQUENCE, _) => {}
+            // Applications trust JMSXUserID, and clients read it from the properties too.
+            ("" | SHAPE | GROUP_SEQUENCE | "JMSXUserID", _) => {}
             ("JMSXGroupID", Value::String(group)) if neutral.group_id.is_none() => {
                 neutral.group_id = Some(group);
             }

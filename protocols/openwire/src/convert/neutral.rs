@@ -3,6 +3,7 @@
 use isthmus_contract::jms::{Destination, SCHEDULED_DELAY, delay_ms};
 use isthmus_model::{Encoding, Properties, Table, Typed, Value};
 
+use super::foreign::id_text;
 use super::stored::{Content, Head, structured};
 use super::{
     APP_ID, CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, DELAY, GROUP_SEQUENCE, JAVA_OBJECT,
@@ -118,7 +119,12 @@ fn split(head: &Head<'_>) -> (Properties, Vec<(String, Typed)>) {
             (APP_ID, Typed::String(text)) => neutral.app_id = Some(text),
             (USER_ID, Typed::String(text)) if head.user.is_none() => neutral.user_id = Some(text),
             (MESSAGE_ID, id) => neutral.message_id = Some(to_value(id)),
-            (CORRELATION_ID, id) => neutral.correlation_id = Some(to_value(id)),
+            (CORRELATION_ID, id) => {
+                // It counts unless the application has set another correlation id since.
+                let id =
+                    Some(to_value(id)).filter(|id| id_text(id) == owned(fields.correlation_id));
+                neutral.correlation_id = id.or(neutral.correlation_id.take());
+            }
             (SCHEDULED_DELAY, ms) => delay = delay_ms(&name, &to_value(ms)).ok().flatten(),
             (_, value) => headers.push((name, value)),
         }

@@ -5,6 +5,7 @@
 //! type, its [`Fields`], id, user and properties, and a byte that tells its [`Content`].
 
 use std::borrow::Cow;
+use std::io;
 
 use isthmus_model::{Span, Typed};
 use miniz_oxide::inflate::{TINFLStatus, decompress_to_vec_zlib_with_limit};
@@ -95,12 +96,28 @@ pub(crate) fn too_large(bytes_max: usize) -> Fault {
     Exception::ResourceAllocation.with(text)
 }
 
+/// A buffer that takes at most so many bytes. JSON can be six times as long as its value.
+struct Limited(Vec<u8>, usize);
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(&bytes[..bytes.len().min(self.1 - self.0.len())])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 fn inflate(kind: u8, content: &[u8], bytes_max: usize) -> Result<Vec<u8>, Fault> {
     let mut r = Reader(content);
     if kind == types::BYTES_MESSAGE {
         r.i32()?; // its inflated length, which is not trusted
     }
-    decompress_to_vec_zlib_with_limit(r.0, bytes_max).map_err(|error| match error.status {
+    // A map or stream is kept twice.
+    let is_structured = matches!(kind, types::MAP_MESSAGE | types::STREAM_MESSAGE);
+    let limit = if is_structured { bytes_max / 2 } else { bytes_max };
+    decompress_to_vec_zlib_with_limit(r.0, limit).map_err(|error| match error.status {
         TINFLStatus::HasMoreOutput => too_large(bytes_max),
         _ => Exception::MessageFormat.with("the compressed body is not valid zlib data"),
     })
@@ -123,14 +140,20 @@ pub(crate) fn store(
     }
     let (mut body, mut content) = (sent, Content::Body);
     if let Some(value) = structured(kind, sent)? {
-        (json, shape) = (value.to_json(), shape::of(&value));
+        let mut limited = Limited(Vec::new(), bytes_max.saturating_sub(sent.len()));
+        serde_json::to_writer(&mut limited, &value).map_err(|_| too_large(bytes_max))?;
+        (json, shape) = (limited.0, shape::of(&value));
         (body, content) = (&json, Content::Original(sent, Text(shape.as_bytes())));
     } else if message.content.is_none() {
         content = Content::Null;
     } else if kind == types::TEXT_MESSAGE {
         // Clients write a null text as no bytes, or as a negative length.
         let is_null = sent.is_empty() || Reader(sent).i32()? < 0;
-        text = Text(if is_null { &[] } else { Reader(sent).sized()? }).decode();
+        let encoded = Text(if is_null { &[] } else { Reader(sent).sized()? });
+        if encoded.is_longer_than(bytes_max) {
+            return Err(too_large(bytes_max));
+        }
+        text = encoded.decode();
         body = text.as_bytes();
         if is_null {
             content = Content::Null;

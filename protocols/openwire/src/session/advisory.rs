@@ -35,7 +35,9 @@ const REMEMBERED: usize = 8192;
 
 /// The temporary destinations that each user's connections have lately created or seen.
 #[derive(Default)]
-pub struct ReplyBoards(Mutex<HashMap<Arc<str>, Weak<Mutex<Board>>>>);
+pub struct ReplyBoards(Mutex<HashMap<UserInVhost, Weak<Mutex<Board>>>>);
+
+type UserInVhost = (Arc<str>, Arc<str>);
 
 #[derive(Default)]
 struct Board {
@@ -48,16 +50,16 @@ struct Board {
 }
 
 impl ReplyBoards {
-    fn of(&self, user: &Arc<str>) -> Arc<Mutex<Board>> {
+    fn of(&self, user: UserInVhost) -> Arc<Mutex<Board>> {
         let mut boards = self.0.lock();
-        if let Some(board) = boards.get(user).and_then(Weak::upgrade) {
+        if let Some(board) = boards.get(&user).and_then(Weak::upgrade) {
             return board;
         }
         if boards.len() == boards.capacity() {
             boards.retain(|_, board| board.strong_count() > 0);
         }
         let board = Arc::default();
-        boards.insert(Arc::clone(user), Arc::downgrade(&board));
+        boards.insert(user, Arc::downgrade(&board));
         board
     }
 }
@@ -104,14 +106,21 @@ pub(super) struct Advisories {
 
 impl Advisories {
     pub(super) fn set_consumer(&mut self, id: (i64, i64)) {
-        *self =
-            Advisories { consumer: Some(id), board: self.board.take(), ..Advisories::default() };
+        // After a failover, the client may restore its producers before this consumer.
+        let read = self.read.map(|_| 0);
+        *self = Advisories {
+            consumer: Some(id),
+            read,
+            board: self.board.take(),
+            ..Advisories::default()
+        };
     }
 }
 
 impl OpenWireSession {
     fn board(&mut self) -> &Mutex<Board> {
-        let join = || Membership(self.config.id, self.config.reply_boards.of(&self.peer.user));
+        let user = || (Arc::clone(&self.peer.user), Arc::clone(&self.config.vhost));
+        let join = || Membership(self.config.id, self.config.reply_boards.of(user()));
         &self.advisories.board.get_or_insert_with(join).1
     }
 

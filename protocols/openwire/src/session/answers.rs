@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_contract::Command as Ask;
-use isthmus_contract::jms::{Setup, Step};
-use isthmus_model::{CommandError, ConsumerId, Reply, Token, Xid};
+use isthmus_contract::jms::{Setup, Step, TOPIC_EXCHANGE};
+use isthmus_model::{CommandError, ConsumerId, Reply, Token, TopologyChange, Xid};
 
 use super::connect::Login;
 use super::consumer::Entry;
@@ -65,6 +65,12 @@ impl OpenWireSession {
     /// without waiting for responses.
     pub(super) fn ask_first(&mut self, wait: Wait, ask: impl FnOnce(Token) -> Ask) {
         self.blocked_by = Some(self.ask(wait, ask));
+    }
+
+    /// Takes no input until all earlier commands are stored, acknowledgements included.
+    pub(super) fn wait_for_broker(&mut self, wait: Wait) {
+        let change = TopologyChange::LookUpExchange { name: TOPIC_EXCHANGE.into() };
+        self.ask_first(wait, |token| Ask::Topology { token, change });
     }
 
     pub(super) fn done(&mut self, token: Token, answer: Answer) {

@@ -12,7 +12,7 @@ use super::ReplyBoards;
 pub struct SessionConfig {
     /// The session's id, the owner of its temporary queues.
     pub id: SessionId,
-    /// The virtual host. OpenWire has no field to name one.
+    /// The virtual host of clients that name none.
     pub vhost: Arc<str>,
     /// The largest body, after inflating it.
     pub message_bytes_max: usize,

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_contract::jms::{self, NAME_BYTES_MAX, TOPIC_EXCHANGE};
+use isthmus_contract::jms::{self, NAME_BYTES_MAX};
 use isthmus_contract::{Command as Ask, Description, HeartbeatTimer, IdleTimer};
 use isthmus_model::{
-    CloseReason, CommandError, Credentials, IfOpen, OpenSession, Reply, Secret, Time,
-    TopologyChange, Typed, Value,
+    CloseReason, CommandError, Credentials, IfOpen, OpenSession, Reply, Secret, Time, Typed, Value,
 };
 
 use super::OpenWireSession;
@@ -46,6 +45,8 @@ pub(super) struct Peer {
     pub(super) user: Arc<str>,
     pub(super) client_id: String,
     connection_id: Arc<str>,
+    /// The user name that the client gave. With a token or a certificate, `user` may differ.
+    login_name: String,
     has_entered: bool,
     pub(super) description: Description,
     pub(super) idle: IdleTimer,
@@ -61,6 +62,7 @@ impl Peer {
             user: Arc::default(),
             client_id: String::new(),
             connection_id: Arc::default(),
+            login_name: String::new(),
             has_entered: false,
             description: Description::default(),
             idle: IdleTimer::new(now),
@@ -98,6 +100,11 @@ impl Peer {
         self.version = version as u8;
         Ok(idle_ms)
     }
+}
+
+/// Splits `VHOST:USER`, as for MQTT: OpenWire has no field for a virtual host.
+fn vhost_and_user(name: &str) -> (&str, &str) {
+    name.rsplit_once(':').unwrap_or(("", name))
 }
 
 impl OpenWireSession {
@@ -168,6 +175,11 @@ impl OpenWireSession {
             Ok(credentials) => credentials,
             Err(fault) => return self.fail(request, &fault),
         };
+        self.peer.login_name = info.user.unwrap_or_default().decode().into();
+        let (vhost, _) = vhost_and_user(&self.peer.login_name);
+        if !vhost.is_empty() {
+            self.config.vhost = vhost.into();
+        }
         self.peer.connection_id = info.id.decode().into();
         self.peer.client_id =
             info.client_id.filter(|id| !id.0.is_empty()).unwrap_or(info.id).decode().into();
@@ -189,7 +201,11 @@ impl OpenWireSession {
             return Err(Exception::InvalidClientId.with(text));
         }
         let text = |text: Option<Text<'_>>| text.unwrap_or_default().decode().into_owned();
-        match (text(info.user), text(info.password)) {
+        let name = text(info.user);
+        match (vhost_and_user(&name).1.to_owned(), text(info.password)) {
+            _ if self.peer.has_entered && name != self.peer.login_name => {
+                Err(Exception::Security.with("another user must log in on a new socket"))
+            }
             (user, password) if !password.is_empty() => {
                 Ok(Credentials::Password { user, password: Secret(password) })
             }
@@ -281,9 +297,7 @@ impl OpenWireSession {
             expiry_ms: Some(0),
             publish_will: false,
         });
-        // A look-up is answered once all before it is stored, acknowledgements included.
-        let change = TopologyChange::LookUpExchange { name: TOPIC_EXCHANGE.into() };
-        self.ask_first(Wait::Respond(request), |token| Ask::Topology { token, change });
+        self.wait_for_broker(Wait::Respond(request));
     }
 
     /// The broker ends the connection.

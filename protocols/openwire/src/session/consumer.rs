@@ -16,6 +16,9 @@ use crate::codec::{Ack, AckKind, MessageId};
 /// How many deliveries are searched for an id from before a reconnect: the largest default prefetch.
 const SEARCHED_MAX: usize = 32_768;
 
+/// Set in the ids of browsers' sources, so that their deliveries are known after they are closed.
+pub(super) const BROWSER_BIT: u64 = 1 << 48;
+
 /// One delivered message.
 #[derive(Clone, Copy)]
 pub(super) struct Entry {
@@ -99,6 +102,8 @@ pub(super) struct Consumer {
     /// Set while the client waits to hear that there are no more messages: until when to wait for
     /// one.
     pub(super) waits_until: Option<Time>,
+    /// Lower tags are from before it was opened.
+    pub(super) first_tag: i64,
     /// In the order of their tags.
     pub(super) unacked: VecDeque<Entry>,
     /// The application has seen the deliveries up to this tag. They do not count against the prefetch.
@@ -140,7 +145,12 @@ impl Consumer {
         let (first, first_is_old) = match (ack.kind, &ack.first) {
             _ if self.browses() => return Some(0..last + 1),
             (AckKind::Delivered | AckKind::Individual, _) => return Some(last..last + 1),
-            (_, Some(first)) => self.position(first, reconnected)?,
+            (_, Some(first)) => self.position(first, reconnected).or_else(|| {
+                // A client acknowledges messages again until their XA transaction is completed.
+                let is_known = (self.first_tag..self.unacked[last].tag).contains(&first.tag);
+                is_known
+                    .then(|| (self.unacked.partition_point(|entry| entry.tag < first.tag), false))
+            })?,
             (_, None) if ack.count == 1 => (last, false),
             (_, None) => (0, false),
         };

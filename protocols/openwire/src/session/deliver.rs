@@ -8,7 +8,7 @@ use isthmus_model::{Batch, Delivery, EncodingId, Record, Settlement, Span};
 use rustc_hash::FxBuildHasher;
 
 use super::OpenWireSession;
-use super::consumer::{Consumer, Entry, returned};
+use super::consumer::{BROWSER_BIT, Consumer, Entry, returned};
 use super::destinations::Named;
 use crate::codec::{Fields, Message, MessageId, Put, Request, Text, WireDestination, types};
 use crate::convert::foreign::{annotated, converted};
@@ -93,7 +93,11 @@ struct Target<'a> {
 impl OpenWireSession {
     pub(super) fn deliver(&mut self, delivery: &Delivery) {
         let Some(source) = self.consumers.sources.get(&delivery.consumer) else {
-            // Its consumer was closed while they were on their way.
+            // Its consumer was closed while they were on their way. A browser has nothing to return,
+            // and another consumer may have the same messages under the same epoch.
+            if delivery.consumer.0 & BROWSER_BIT != 0 {
+                return;
+            }
             let Delivery { queue, first, len, epoch, .. } = *delivery;
             let settlement = Settlement { queue, first, len, epoch, outcome: returned(false) };
             return self.settle(Request::default(), vec![settlement]);

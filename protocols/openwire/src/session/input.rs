@@ -2,9 +2,9 @@
 
 use isthmus_contract::Input;
 
-use super::send::Run;
+use super::send::{Run, producer_ack};
 use super::{OpenWireSession, Phase};
-use crate::codec::{Command, Malformed, Message, Put, Reader, Removed, Request, types};
+use crate::codec::{Command, EndpointId, Malformed, Message, Put, Reader, Removed, Request, types};
 use crate::convert::stored::too_large;
 use crate::fault::{Exception, Fault};
 
@@ -69,6 +69,13 @@ impl OpenWireSession {
         }
         let is_refused = len - max > self.config.message_bytes_max;
         if is_refused {
+            match EndpointId::read(&mut r, types::PRODUCER_ID) {
+                Err(Malformed::Truncated) => return Ok(0),
+                Ok(Some(id)) if !request.waits && self.sending.windowed.contains(&id.key()) => {
+                    self.outbox.buf().extend(producer_ack(&id, len));
+                }
+                _ => {}
+            }
             // The connection stays: a failover client would send the message again for ever. Its
             // transaction is not known, so none of the open ones may commit.
             let fault = too_large(self.config.message_bytes_max);

@@ -64,7 +64,8 @@ impl OpenWireSession {
                 }
             }
         }
-        match &poisoned.failure {
+        // An error that nobody waits for makes frameworks reconnect, and get the message again.
+        match poisoned.failure.as_ref().filter(|_| poisoned.request.waits) {
             Some(fault) => self.refuse(poisoned.request, fault),
             None => self.settle(poisoned.request, Vec::new()),
         }

@@ -14,7 +14,7 @@ use super::OpenWireSession;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::destinations::Named;
 use super::failover::NOTED;
-use crate::codec::{Message, Put, Request, Text, WireDestination, types, values};
+use crate::codec::{EndpointId, Message, Put, Request, Text, WireDestination, types, values};
 use crate::convert::stored::store;
 use crate::fault::{Exception, Fault};
 
@@ -123,6 +123,16 @@ impl Run {
     }
 }
 
+/// The frame that makes room in a producer's window for a message of so many bytes.
+pub(super) fn producer_ack(producer: &EndpointId<'_>, bytes: usize) -> Vec<u8> {
+    let mut ack = Vec::new();
+    ack.put_command(types::PRODUCER_ACK, |out| {
+        producer.write(out, types::PRODUCER_ID);
+        out.put_i32(i32::try_from(WINDOW_OVERHEAD_BYTES + bytes).unwrap_or(i32::MAX));
+    });
+    ack
+}
+
 /// Checks a message's properties, and returns the delay that they ask for, in milliseconds.
 fn check_properties(properties: &[u8]) -> Result<u32, Fault> {
     if properties.len() > PROPERTIES_BYTES_MAX {
@@ -159,15 +169,15 @@ impl OpenWireSession {
         if let Err(fault) = &added {
             self.transactions.fail(message.transaction.as_ref(), fault);
             self.refuse(request, fault);
+            if message.compressed {
+                // Inflating it may have taken long: other connections get a turn before the next.
+                self.wait_for_broker(Wait::Nothing);
+            }
         }
         if !request.waits && self.sending.windowed.contains(&message.id.producer.key()) {
             let bytes: usize =
                 [message.content, message.properties].iter().flatten().map(|b| b.len()).sum();
-            let mut ack = Vec::new();
-            ack.put_command(types::PRODUCER_ACK, |out| {
-                message.id.producer.write(out, types::PRODUCER_ID);
-                out.put_i32((WINDOW_OVERHEAD_BYTES + bytes) as i32);
-            });
+            let ack = producer_ack(&message.id.producer, bytes);
             match run.records.is_empty() {
                 true => self.outbox.buf().extend_from_slice(&ack),
                 false => run.sent.push(Sent::Window(ack.into())),

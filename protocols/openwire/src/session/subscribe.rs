@@ -18,7 +18,7 @@ use isthmus_selector::{Selected, Selector};
 use super::OpenWireSession;
 use super::advisory::{ADVISORY_PREFIX, TEMPORARY_QUEUES};
 use super::answers::{AfterSetup, Answer, Wait};
-use super::consumer::{Consumer, Flow, Origin, Source, in_runs, returned};
+use super::consumer::{BROWSER_BIT, Consumer, Flow, Origin, Source, in_runs, returned};
 use crate::codec::{ConsumerInfo, Put, Request, types};
 use crate::fault::{Exception, Fault};
 
@@ -84,6 +84,7 @@ impl OpenWireSession {
         }
         let mut wire_id = Vec::new();
         info.id.write(&mut wire_id, types::CONSUMER_ID);
+        let first_tag = consumers.make_tag();
         let key = consumers.all.insert(Consumer {
             id,
             wire_id,
@@ -95,6 +96,7 @@ impl OpenWireSession {
             prefetch: info.prefetch.max(0).cast_unsigned(),
             window: 0,
             waits_until: None,
+            first_tag,
             unacked: VecDeque::new(),
             seen_up_to: 0,
             in_transactions: 0,
@@ -254,7 +256,8 @@ impl OpenWireSession {
     fn add_source(&mut self, key: usize, queue: &Arc<str>, origin: Origin) -> Attach {
         let is_topic = matches!(origin, Origin::Subscription | Origin::DurableSubscription);
         let name = (!is_topic).then(|| self.destinations.name(&Destination::queue(queue)).into());
-        let id = ConsumerId(self.consumers.make_number());
+        let mark = if self.consumers.all[key].browses() { BROWSER_BIT } else { 0 };
+        let id = ConsumerId(self.consumers.make_number() | mark);
         let source =
             Source { consumer: key, queue: Arc::clone(queue), origin, name, flow: Flow::Open };
         self.consumers.sources.insert(id, source);
@@ -281,10 +284,11 @@ impl OpenWireSession {
         }
         self.consumers.scan_at =
             if self.consumers.patterns > 0 { self.now + SCAN_INTERVAL } else { Time::NEVER };
+        let is_searching = self.waits.values().any(|wait| matches!(wait, Wait::Found(..)));
         for key in self.consumers.by_id.values().copied().collect::<Vec<_>>() {
             self.tell_if_drained(key);
             let consumer = &self.consumers.all[key];
-            if consumer.browses() || is_congested(&self.outbox, self.waits.len()) {
+            if is_searching || consumer.browses() || is_congested(&self.outbox, self.waits.len()) {
                 continue;
             }
             let id = consumer.id;
@@ -366,8 +370,13 @@ impl OpenWireSession {
             self.consumers.by_id.remove(&closed.id);
             self.consumers.patterns -= closed.patterns.len();
             for &consumer in &closed.sources {
-                self.consumers.sources.remove(&consumer);
                 self.commands.push_back(Ask::Detach { token: Token::SILENT, consumer });
+                let source = self.consumers.sources.remove(&consumer);
+                if let Some(Source { origin: Origin::Subscription, queue, .. }) = source {
+                    // The queue is gone, but the broker remembers it as this connection's own.
+                    let change = TopologyChange::ReleaseQueue { name: queue };
+                    self.commands.push_back(Ask::Topology { token: Token::SILENT, change });
+                }
             }
             if !closed.browses() {
                 let last_seen = last_seen.max(closed.seen_up_to);
