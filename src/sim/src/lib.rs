@@ -5,7 +5,7 @@
 //! Only their environment is simulated: disks ([`SimStorage`](isthmus_storage::SimStorage)),
 //! network connections, clocks, threads and random numbers.
 //!
-//! In [`run`], clients publish, consume and settle. They use AMQP 0-9-1, MQTT 5.0 and STOMP, or
+//! In [`run`], clients publish, consume and settle. They use AMQP, MQTT, STOMP and OpenWire, or
 //! commands of the broker. Meanwhile
 //! - nodes lose power, are killed and restarted, lose their data, or join,
 //! - the network is partitioned and connections break,

@@ -30,7 +30,7 @@ pub(crate) struct ClientContext {
     pub(crate) running: Running,
     pub(crate) oracle: Oracle,
     pub(crate) stop: watch::Receiver<bool>,
-    /// Whether clients use AMQP and STOMP; otherwise they send commands directly.
+    /// Whether clients use real protocols; otherwise they send commands directly.
     pub(crate) uses_protocols: bool,
 }
 
@@ -49,9 +49,9 @@ impl ClientContext {
         Some(running.swap_remove(chosen).1)
     }
 
-    /// Connects to the leader over AMQP or STOMP; `None` when the run ends.
+    /// Connects to the leader over AMQP, STOMP or OpenWire; `None` when the run ends.
     async fn connect_protocol_client(&self, rng: &mut Rng) -> Option<ProtocolClient> {
-        let protocols = [Protocol::Amqp, Protocol::Amqp10, Protocol::Stomp];
+        let protocols = [Protocol::Amqp, Protocol::Amqp10, Protocol::Stomp, Protocol::OpenWire];
         let protocol = protocols[rng.below(protocols.len() as u64) as usize];
         while !self.stops() {
             if let Some(node) = self.some_node(rng) {

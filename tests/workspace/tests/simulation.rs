@@ -16,6 +16,7 @@ const PRODUCTION: &[&str] = &[
     "isthmus-amqp091",
     "isthmus-amqp10",
     "isthmus-mqtt",
+    "isthmus-openwire",
     "isthmus-stomp",
 ];
 

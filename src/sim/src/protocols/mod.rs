@@ -7,6 +7,7 @@
 mod amqp;
 mod amqp10;
 pub(crate) mod mqtt;
+mod openwire;
 mod stomp;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_contract::Session;
 use isthmus_model::{EncodingId, Encodings, SessionId, Time};
 use isthmus_mqtt::{MqttEncoding, MqttSession};
+use isthmus_openwire::{OpenWireEncoding, OpenWireSession};
 use isthmus_stomp::{StompEncoding, StompSession};
 use isthmus_storage::fs::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -31,6 +33,7 @@ pub(crate) const ENCODINGS: Encodings = Encodings(&[
     (EncodingId::AMQP_1_0, &Amqp10Encoding),
     (EncodingId::MQTT, &MqttEncoding),
     (EncodingId::STOMP, &StompEncoding),
+    (EncodingId::OPENWIRE, &OpenWireEncoding),
 ]);
 
 /// Buffer size of a connection in each direction, in bytes. It is so small that frames are split
@@ -44,6 +47,7 @@ pub(crate) enum Protocol {
     Amqp10,
     Mqtt,
     Stomp,
+    OpenWire,
 }
 
 impl Protocol {
@@ -64,6 +68,11 @@ impl Protocol {
                 let config = isthmus_mqtt::SessionConfig::new(id);
                 let config = isthmus_mqtt::SessionConfig { name_secret, encodings, ..config };
                 Box::new(MqttSession::new(config, now))
+            }
+            Protocol::OpenWire => {
+                let config = isthmus_openwire::SessionConfig::new(id);
+                let config = isthmus_openwire::SessionConfig { name_secret, encodings, ..config };
+                Box::new(OpenWireSession::new(config, now))
             }
             Protocol::Stomp => {
                 let config = isthmus_stomp::SessionConfig::new(id);
@@ -150,11 +159,12 @@ pub(crate) enum ClientEvent {
     Settled(Vec<u64>),
 }
 
-/// A client that uses AMQP or STOMP.
+/// A client that uses AMQP, STOMP or OpenWire.
 pub(crate) enum ProtocolClient {
     Amqp(amqp::Amqp),
     Amqp10(amqp10::Amqp10),
     Stomp(stomp::Stomp),
+    OpenWire(openwire::OpenWire),
 }
 
 impl ProtocolClient {
@@ -169,6 +179,9 @@ impl ProtocolClient {
         match protocol {
             Protocol::Amqp10 => amqp10::Amqp10::connect(line).await.map(ProtocolClient::Amqp10),
             Protocol::Stomp => stomp::Stomp::connect(line).await.map(ProtocolClient::Stomp),
+            Protocol::OpenWire => {
+                openwire::OpenWire::connect(line, rng).await.map(ProtocolClient::OpenWire)
+            }
             _ => amqp::Amqp::connect(line).await.map(ProtocolClient::Amqp),
         }
     }
@@ -178,7 +191,7 @@ impl ProtocolClient {
         match self {
             ProtocolClient::Amqp(amqp) => amqp.confirm().await,
             ProtocolClient::Amqp10(amqp) => amqp.attach(isthmus_amqp10::codec::SENDER).await,
-            ProtocolClient::Stomp(_) => Ok(()),
+            ProtocolClient::Stomp(_) | ProtocolClient::OpenWire(_) => Ok(()),
         }
     }
 
@@ -188,6 +201,7 @@ impl ProtocolClient {
             ProtocolClient::Amqp(amqp) => amqp.publish(queue, id).await,
             ProtocolClient::Amqp10(amqp) => amqp.publish(queue, id).await,
             ProtocolClient::Stomp(stomp) => stomp.publish(queue, id).await,
+            ProtocolClient::OpenWire(jms) => jms.publish(queue, id).await,
         }
     }
 
@@ -198,6 +212,7 @@ impl ProtocolClient {
             ProtocolClient::Amqp(amqp) => amqp.consume(limit, rng.chance(50)).await,
             ProtocolClient::Amqp10(amqp) => amqp.consume(limit).await,
             ProtocolClient::Stomp(stomp) => stomp.consume(limit).await,
+            ProtocolClient::OpenWire(jms) => jms.consume(limit).await,
         }
     }
 
@@ -212,6 +227,7 @@ impl ProtocolClient {
             ProtocolClient::Amqp(amqp) => amqp.settle(handle, id, gives_back).await,
             ProtocolClient::Amqp10(amqp) => amqp.settle(handle, id, gives_back).await,
             ProtocolClient::Stomp(stomp) => stomp.settle(handle, id, gives_back).await,
+            ProtocolClient::OpenWire(jms) => jms.settle(handle, id, gives_back).await,
         }
     }
 
@@ -224,6 +240,7 @@ impl ProtocolClient {
             ProtocolClient::Amqp(amqp) => amqp.hear(time).await,
             ProtocolClient::Amqp10(amqp) => amqp.hear(time).await,
             ProtocolClient::Stomp(stomp) => stomp.hear(time).await,
+            ProtocolClient::OpenWire(jms) => jms.hear(time).await,
         }
     }
 }
