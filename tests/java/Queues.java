@@ -146,6 +146,18 @@ public class Queues extends Jms {
         equal(later, expect(wildcard, "later").getJMSDestination());
     }
 
+    public void aPooledProducerRepliesAfterAFailover() throws Exception {
+        url = "failover:(" + url + ")?maxReconnectDelay=100";
+        Session pooled = session();
+        MessageProducer anonymous = pooled.createProducer(null);
+        ask("restart");
+        Session asking = session();
+        Queue replies = asking.createTemporaryQueue();
+        send(pooled, queue, "has reconnected");
+        anonymous.send(replies, pooled.createTextMessage("reply"));
+        expect(asking.createConsumer(replies), "reply");
+    }
+
     public void temporaryDestinations() throws Exception {
         Session asking = session(), answering = session(), pooled = session();
         MessageProducer anonymous = pooled.createProducer(null);

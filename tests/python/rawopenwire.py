@@ -8,7 +8,7 @@ import socket
 import struct
 import uuid
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Self
 
 from helpers import PATIENCE_S
 
@@ -186,7 +186,7 @@ class OpenWire:
         assert (offer.read(8), offer.number("i"), kind) == (b"ActiveMQ", version, BROKER)
         self.offered = Fields(offer.blob()).table()
 
-    def __enter__(self) -> OpenWire:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -223,8 +223,9 @@ class OpenWire:
         """The id of the connection (120), its session (121), consumer (122) or producer (123)."""
         return bytes([1, kind]) + text(self.id) + i64(1) * numbers
 
-    def login_fields(self, user: str | None, password: str | None, client_id: str = "",
-                     failover: bool = False) -> bytes:
+    def login_fields(
+        self, user: str | None, password: str | None, client_id: str = "", failover: bool = False
+    ) -> bytes:
         names = text(client_id or self.id) + text(password) + text(user)
         return self.object(120) + names + NULL * 4 + bytes([failover, failover, 0])
 
@@ -238,25 +239,58 @@ class OpenWire:
         producer = self.object(123, 2)
         own = b"\1\x6e" + NULL * (self.version >= 10) + producer + i64(next(self.numbers)) + i64(0)
         properties = table(m.properties) if isinstance(m.properties, dict) else m.properties
-        return b"".join([
-            producer, destination(to), transaction, NULL, own, NULL, text(m.group), i32(0),
-            text(m.correlation_id), struct.pack(">?qB", m.persistent, m.expiration, m.priority),
-            destination(m.reply_to), i64(m.timestamp), text(m.type), blob(m.content),
-            blob(properties), NULL * 2, bytes([m.compressed]), NULL * 13, text(m.user), NULL * 20,
-        ])
+        return b"".join(
+            [
+                producer,
+                destination(to),
+                transaction,
+                NULL,
+                own,
+                NULL,
+                text(m.group),
+                i32(0),
+                text(m.correlation_id),
+                struct.pack(">?qB", m.persistent, m.expiration, m.priority),
+                destination(m.reply_to),
+                i64(m.timestamp),
+                text(m.type),
+                blob(m.content),
+                blob(properties),
+                NULL * 2,
+                bytes([m.compressed]),
+                NULL * 13,
+                text(m.user),
+                NULL * 20,
+            ]
+        )
 
     def send(self, to: str, message: Message | None = None, transaction: bytes = NULL) -> None:
         message = message or Message(b"published")
         self.request(message.kind, self.message_fields(to, message, transaction))
 
-    def consumer_fields(self, source: str, prefetch: int = 10, selector: str | None = None,
-                        durable: str | None = None, browses: bool = False,
-                        retroactive: bool = False) -> bytes:
-        return b"".join([
-            self.object(122, 2), bytes([browses]), destination(source), i32(prefetch), NULL * 5,
-            text(selector), NULL * (self.version >= 10), text(durable),
-            bytes([0, 0, retroactive]), NULL * 7,
-        ])
+    def consumer_fields(
+        self,
+        source: str,
+        prefetch: int = 10,
+        selector: str | None = None,
+        durable: str | None = None,
+        browses: bool = False,
+        retroactive: bool = False,
+    ) -> bytes:
+        return b"".join(
+            [
+                self.object(122, 2),
+                bytes([browses]),
+                destination(source),
+                i32(prefetch),
+                NULL * 5,
+                text(selector),
+                NULL * (self.version >= 10),
+                text(durable),
+                bytes([0, 0, retroactive]),
+                NULL * 7,
+            ]
+        )
 
     def consume(self, source: str, **options: Any) -> None:
         self.request(CONSUMER, self.consumer_fields(source, **options))
@@ -271,8 +305,9 @@ class OpenWire:
         self.request(PULL, self.object(122, 2) + NULL + i64(-1) + NULL * 2)
         return self.receive()
 
-    def ack(self, message: Message, kind: int = STANDARD, transaction: bytes = NULL,
-            cause: bytes = NULL) -> None:
+    def ack(
+        self, message: Message, kind: int = STANDARD, transaction: bytes = NULL, cause: bytes = NULL
+    ) -> None:
         covered = bytes([kind]) + message.id * 2 + i32(1)
         self.request(ACK, NULL + transaction + self.object(122, 2) + covered + cause)
 

@@ -18,16 +18,30 @@ from test_mqtt import api
 pytestmark = [pytest.mark.jms, pytest.mark.timeout(120)]
 
 SOURCES = Path(__file__).parents[1] / "java"
-JARS = """activemq-client activemq-openwire-legacy geronimo-jms_1.1_spec hawtbuf slf4j-api slf4j-nop
-    geronimo-j2ee-management-1.1-spec commons-logging spring3-jms spring3-core spring3-beans
-    spring3-transaction spring3-context spring3-aop spring3-messaging""".split()
+JARS = [
+    "activemq-client",
+    "activemq-openwire-legacy",
+    "geronimo-jms_1.1_spec",
+    "hawtbuf",
+    "slf4j-api",
+    "slf4j-nop",
+    "geronimo-j2ee-management-1.1-spec",
+    "commons-logging",
+    "spring3-jms",
+    "spring3-core",
+    "spring3-beans",
+    "spring3-transaction",
+    "spring3-context",
+    "spring3-aop",
+    "spring3-messaging",
+]
 QUICK_START = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 SCENARIOS = [
     f"{group} {method}"
     for group in ("Messages", "Queues", "Topics", "Spring", "Xa")
     for method in re.findall(r"public void (\w+)\(\)", (SOURCES / f"{group}.java").read_text())
 ]
-KILLS = int(os.environ.get("ISTHMUS_TEST_KILLS", 20))
+KILLS = int(os.environ.get("ISTHMUS_TEST_KILLS", "20"))
 
 
 class Java:
@@ -43,7 +57,11 @@ class Java:
         """Runs a scenario, and the actions that it asks for."""
         self.process = self.process or subprocess.Popen(
             ["java", *QUICK_START, "-cp", self.path, "Jms"],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            bufsize=1,
+        )
         try:
             print(scenario, url, file=self.process.stdin)
             while (line := self.process.stdout.readline()) not in ("ok\n", "failed\n", ""):
@@ -76,9 +94,12 @@ def broker(tmp_path_factory: pytest.TempPathFactory, certificates: Path) -> Iter
     ports = Ports()
     plain, tls = ports.take(2)
     settings = {
-        "listeners.any": f"127.0.0.1:{plain}", "listeners.anys": f"127.0.0.1:{tls}",
-        "listeners.amqps": "off", "listeners.https": "off",
-        "tls.certificate": certificates / "server.pem", "tls.key": certificates / "server.key",
+        "listeners.any": f"127.0.0.1:{plain}",
+        "listeners.anys": f"127.0.0.1:{tls}",
+        "listeners.amqps": "off",
+        "listeners.https": "off",
+        "tls.certificate": certificates / "server.pem",
+        "tls.key": certificates / "server.key",
     }
     with Broker(tmp_path_factory.mktemp("jms") / "data", settings) as broker:
         yield broker
@@ -117,8 +138,12 @@ def test_scenario(java: Java, broker: Broker, scenario: str) -> None:
 
 def test_failover_over_tls(java: Java, broker: Broker, certificates: Path) -> None:
     url = f"failover:(ssl://localhost:{broker.ports['anys']})?maxReconnectDelay=100"
-    java.run("Failover overTlsWithATrustStore", url, authority=lambda: certificates / "ca.pem",
-             **actions(broker))
+    java.run(
+        "Failover overTlsWithATrustStore",
+        url,
+        authority=lambda: certificates / "ca.pem",
+        **actions(broker),
+    )
 
 
 @pytest.mark.timeout(600)

@@ -14,6 +14,7 @@ from broker import Broker
 from rawmqtt import Mqtt
 from rawopenwire import NULL, Message, OpenWire, Refused, command, i32, sized, text, utf
 from rawstomp import Stomp
+from test_mqtt import api
 
 HUGE = i32(2**31 - 1)
 SPRING = "org.springframework.context.support.ClassPathXmlApplicationContext"
@@ -21,8 +22,11 @@ SPRING = "org.springframework.context.support.ClassPathXmlApplicationContext"
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
-    settings = {"limits.message_bytes_max": "2 MiB", "openwire.prioritized_messages": "true",
-                "openwire.populate_user_id": "true"}
+    settings = {
+        "limits.message_bytes_max": "2 MiB",
+        "openwire.prioritized_messages": "true",
+        "openwire.populate_user_id": "true",
+    }
     with Broker(tmp_path_factory.mktemp("openwire") / "data", settings) as broker:
         yield broker
         assert "panicked" not in broker.log()
@@ -35,17 +39,22 @@ def client(broker: Broker) -> Iterator[OpenWire]:
         yield client
 
 
-@pytest.mark.parametrize("version, tight, cache", [(10, False, False), (11, True, False), (12, True, True)],
-                         ids=["NMS", "C++", "Java 6"])
+@pytest.mark.parametrize(
+    "version, tight, cache",
+    [(10, False, False), (11, True, False), (12, True, True)],
+    ids=["NMS", "C++", "Java 6"],
+)
 def test_other_clients_agree_on_the_loose_encoding(
-        broker: Broker, name: str, version: int, tight: bool, cache: bool) -> None:
+    broker: Broker, name: str, version: int, tight: bool, cache: bool
+) -> None:
     options = {"TightEncodingEnabled": tight, "CacheEnabled": cache, "StackTraceEnabled": tight}
     with OpenWire(broker.ports["any"], version, **options).login() as client:
         assert [client.offered[option] for option in options] == [False] * 3
         sent = Message(sized(b"text"), wire.TEXT, {"n": 1}, "group", "id", reply_to="topic://t")
         client.send(name, sent)
         client.consume(name, prefetch=0)
-        assert (got := client.pull()) == sent
+        got = client.pull()
+        assert got == sent
         client.ack(got)
         assert client.pull() is None
 
@@ -82,9 +91,14 @@ def test_a_repeated_send_is_stored_once(tmp_path: Path) -> None:
 
 
 def test_a_full_queue_refuses_and_poison_follows_its_exchange(
-        broker: Broker, client: OpenWire, name: str) -> None:
-    arguments = {"x-max-length": 1, "x-overflow": "reject-publish", "x-dead-letter-exchange": "",
-                 "x-dead-letter-routing-key": f"{name}.dead"}
+    broker: Broker, client: OpenWire, name: str
+) -> None:
+    arguments = {
+        "x-max-length": 1,
+        "x-overflow": "reject-publish",
+        "x-dead-letter-exchange": "",
+        "x-dead-letter-routing-key": f"{name}.dead",
+    }
     with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
         channel = connection.channel()
         channel.queue_declare(name, durable=True, arguments=arguments)
@@ -99,15 +113,53 @@ def test_a_full_queue_refuses_and_poison_follows_its_exchange(
         assert channel.basic_get(f"{name}.dead")[1].headers["dlqDeliveryFailureCause"] == "why"
 
 
+@pytest.mark.parametrize("steps", [[wire.COMMIT], [wire.END, wire.PREPARE]], ids=["local", "XA"])
+def test_a_send_to_a_deleted_queue_fails_its_transaction(
+    broker: Broker, client: OpenWire, name: str, steps: list[int]
+) -> None:
+    client.send(f"{name},{name}.out")
+    api(broker, "DELETE", f"queues/%2F/{name}.out")
+    client.consume(name)
+    transaction = wire.xid(name) if wire.END in steps else client.local()
+    client.transact(transaction, wire.BEGIN)
+    client.ack(client.receive(), transaction=transaction)
+    client.send(f"{name}.out", transaction=transaction)
+    with pytest.raises(Refused, match="RolledBack|xaErrorCode:100"):
+        for step in steps:
+            client.transact(transaction, step)
+    client.send(f"{name}.out")
+    client.close()
+    with OpenWire(broker.ports["any"]).login() as other:
+        other.consume(name)
+        assert other.receive().redeliveries == 1
+
+
+def test_messages_of_other_protocols_get_new_ids_after_a_restart(own_isthmus: Broker) -> None:
+    """A failover client would treat one with an old id as poison."""
+    ids = []
+    for _ in range(2):
+        ports = own_isthmus.restart().ports
+        with Stomp(ports["stomp"]) as stomp, OpenWire(ports["any"]).login() as client:
+            stomp.request("SEND", destination="/queue/transient", JMSXUserID="admin")
+            client.consume("transient")
+            got = client.receive()
+            assert got.properties == {}
+            ids.append(got.id[:-8])
+    assert ids[0] != ids[1]
+
+
 def test_a_retroactive_subscriber_gets_retained_messages(
-        broker: Broker, client: OpenWire, name: str) -> None:
+    broker: Broker, client: OpenWire, name: str
+) -> None:
     with Mqtt(broker.ports["mqtt"]) as device:
         assert device.publish(name.replace(".", "/"), b"kept", retain=True) == 0
     client.consume(f"topic://{name}", retroactive=True)
     assert client.receive().content == b"kept"
 
 
-def test_stomp_shares_virtual_topics_and_groups(broker: Broker, client: OpenWire, name: str) -> None:
+def test_stomp_shares_virtual_topics_and_groups(
+    broker: Broker, client: OpenWire, name: str
+) -> None:
     queue = f"Consumer.A.VirtualTopic.{name}"
     with Stomp(broker.ports["stomp"]) as stomp:
         stomp.subscribe(f"/queue/{queue}")
@@ -122,9 +174,11 @@ def test_stomp_shares_virtual_topics_and_groups(broker: Broker, client: OpenWire
 # Inputs of the kinds that ActiveMQ has had CVEs for. These end the connection.
 FATAL = {
     "CVE-2023-46604, an exception response that names a class": command(
-        wire.EXCEPTION, i32(0) + b"\1" + text(SPRING) + text("beans.xml")),
+        wire.EXCEPTION, i32(0) + b"\1" + text(SPRING) + text("beans.xml")
+    ),
     "CVE-2023-46604, a connection error that names a class": command(
-        wire.ERROR, b"\1" + text(SPRING) + text("beans.xml") + NULL),
+        wire.ERROR, b"\1" + text(SPRING) + text("beans.xml") + NULL
+    ),
     "CVE-2014-3576, a shutdown command": command(14, text("shutdown")),
     "CVE-2025-27533, a huge frame": HUGE + bytes([wire.CONSUMER]) + NULL * 5,
     "CVE-2025-27533, a huge field": command(wire.TRANSACTION, b"\0\1\x70" + i32(1) + b"\1" + HUGE),
@@ -162,6 +216,7 @@ BAD_MESSAGES = {
     **{f"properties with {case}": Message(properties=data) for case, data in BAD_MAPS.items()},
     **{f"a map with {case}": Message(data, wire.MAP) for case, data in BAD_MAPS.items()},
     "a million nulls": Message(NULL * 1_000_000, wire.STREAM),
+    "JSON beyond the limit": Message(b"\x0d" + sized(b"\1" * 400_000), wire.STREAM),
     "a huge text": Message(HUGE, wire.TEXT),
     "inflates beyond the limit": Message(i32(1) + zlib.compress(NULL * 3_000_000), compressed=True),
     "not zlib": Message(HUGE + b"junk", compressed=True),

@@ -9,7 +9,7 @@ import rawopenwire as wire
 from helpers import eventually
 from rawopenwire import NULL, Message, OpenWire, Refused, command, destination, xid
 from stage import CONFIGURE, READ, TOPIC_READ, TOPIC_WRITE, USERS, WRITE, Stage, broker, stage
-from test_mqtt import api
+from test_mqtt import api, permit
 
 # Fixtures.
 __all__ = ["broker", "stage"]
@@ -93,8 +93,12 @@ def test_a_command_needs_what_it_needs(stage: Stage, name: str) -> None:
             call(client, stage.name)
 
 
-@pytest.mark.parametrize("login", [None, ("all", "wrong"), ("all", ""), ("all", None), (None, None)], ids=str)
-def test_a_stranger_can_do_nothing(stage: Stage, login: tuple[str | None, str | None] | None) -> None:
+@pytest.mark.parametrize(
+    "login", [None, ("all", "wrong"), ("all", ""), ("all", None), (None, None)], ids=str
+)
+def test_a_stranger_can_do_nothing(
+    stage: Stage, login: tuple[str | None, str | None] | None
+) -> None:
     before = stage.everything()
     with OpenWire(stage.port("any")) as client:
         said = command(wire.CONNECTION, client.login_fields(*login)) if login else b""
@@ -104,6 +108,18 @@ def test_a_stranger_can_do_nothing(stage: Stage, login: tuple[str | None, str | 
         with pytest.raises(Refused, match="SecurityException"):
             client.receive()
     assert stage.everything() == before
+
+
+def test_a_user_name_may_name_a_virtual_host(stage: Stage) -> None:
+    api(stage.broker, "PUT", "vhosts/shop", {})
+    permit(stage.broker, "billing", "shop")
+    with connect(stage, "shop:billing") as client:
+        client.consume(stage.name, prefetch=0)
+        assert client.pull() is None
+    for name in ("billing", "shop:all"):
+        with OpenWire(stage.port("any")) as client, pytest.raises(Refused, match="Security"):
+            client.login(name)
+    api(stage.broker, "DELETE", "vhosts/shop")
 
 
 def test_a_socket_stays_with_its_user(stage: Stage) -> None:
@@ -136,7 +152,10 @@ def test_poison_that_may_not_be_moved_is_kept(stage: Stage) -> None:
 def test_only_the_same_user_takes_a_connection_over(stage: Stage) -> None:
     with connect(stage, "all", id="ID:known") as first:
         first.create("temp-queue://ID:known:1")
-        with OpenWire(stage.port("any"), id="ID:known") as other, pytest.raises(Refused, match="InvalidClientID"):
+        with (
+            OpenWire(stage.port("any"), id="ID:known") as other,
+            pytest.raises(Refused, match="InvalidClientID"),
+        ):
             other.login("guest")
         first.request(wire.FLUSH, b"")
         with connect(stage, "all", id="ID:known") as second:
@@ -149,7 +168,11 @@ def test_only_the_same_user_takes_a_connection_over(stage: Stage) -> None:
 @pytest.mark.parametrize("scheme", ["temp-queue", "temp-topic"])
 def test_another_user_cannot_get_at_replies(stage: Stage, scheme: str) -> None:
     replies, requests = f"{scheme}://ID:known:1", f"{stage.name}-other"
-    with connect(stage, "guest", "other", "ID:known") as other, connect(stage, "all", id="ID:known") as owner, connect(stage, "guest") as server:
+    with (
+        connect(stage, "guest", "other", "ID:known") as other,
+        connect(stage, "all", id="ID:known") as owner,
+        connect(stage, "guest") as server,
+    ):
         # The other user is there first, as may happen after a failover.
         for client in (other, owner):
             client.create(replies)
