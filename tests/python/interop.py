@@ -7,9 +7,12 @@ speaker writes such a list onto the wire with a client of its protocol, and read
 import datetime
 import decimal
 import re
+import uuid
 
 import pika
+import proton
 
+import rawamqp10
 from helpers import PATIENCE_S, Consumer
 from mqttclient import V3, V5, Client
 from rawstomp import Stomp
@@ -31,6 +34,12 @@ def told(value):
     match value:
         case bool() | None:
             return {True: "true", False: "false", None: "void"}[value]
+        case proton.timestamp():
+            return f"time {int(value)}"
+        case proton.decimal64():
+            return f"decimal64 {value:x}"
+        case uuid.UUID():
+            return f"uuid {value}"
         case bytes() | bytearray():
             return "bytes " + value.hex(" ")
         case datetime.datetime():
@@ -38,7 +47,7 @@ def told(value):
         case decimal.Decimal():
             return f"decimal {value}"
         case str():
-            return f'"{value}"' if re.fullmatch(r"-?[0-9.]*", value) else repr(value)[1:-1]
+            return f'"{value}"' if re.fullmatch(r"-?[0-9.]*", value) else repr(str(value))[1:-1]
         case int():
             return str(int(value))
         case list():
@@ -97,6 +106,59 @@ class Amqp:
 
     def close(self):
         self.connection.close()
+
+
+class Amqp10:
+    """AMQP 1.0, encoded by Proton. Names in maps begin with `application.` and `annotations.`."""
+
+    HEADER = ("durable", "priority", "ttl")
+    PROPERTIES = ("message-id", "user-id", "to", "subject", "reply-to", "correlation-id",
+                  "content-type", "content-encoding", "absolute-expiry-time", "creation-time",
+                  "group-id", "group-sequence", "reply-to-group-id")
+
+    def __init__(self, broker):
+        self.client = rawamqp10.connect(broker.ports["amqp"])
+        self.link = None
+
+    def listen(self, key):
+        self.link = self.client.receiver(f"topic://{key}.#", 10**6, {"snd_settle_mode": 1})
+
+    def send(self, key, pairs, body, exchange="amq.topic"):
+        """With `("body", "text")` among the pairs, the body is a string and not data."""
+        said = dict(pairs)
+
+        def within(prefix, kind):
+            return {kind(name.removeprefix(prefix)): value
+                    for name, value in pairs if name.startswith(prefix)}
+
+        sections = {0x70: [said.get(name) for name in self.HEADER],
+                    0x72: within("annotations.", proton.symbol),
+                    0x73: [said.get(name) for name in self.PROPERTIES],
+                    0x74: within("application.", str)}
+        sections |= {0x77: body.decode()} if "body" in said else {0x75: body}
+        message = b"".join(rawamqp10.section(*each) for each in sections.items())
+        self.client.put(f"/exchange/{exchange}/{key}", message)
+
+    def receive(self, within_s=PATIENCE_S):
+        self.client.socket.settimeout(within_s)
+        rest, sections = self.client.receive(self.link).payload, {}
+        while rest:
+            data = proton.Data()
+            rest = rest[data.decode(rest):]
+            section = data.get_object()
+            sections[section.descriptor] = rawamqp10.plain(section.value)
+        annotations = sections.get(0x72, {})
+        address = " ".join(annotations.pop(name, "") for name in ("x-exchange", "x-routing-key"))
+        fields = [*zip(self.HEADER, sections[0x70]), *zip(self.PROPERTIES, sections.get(0x73, []))]
+        pairs = [(name, value) for name, value in fields if value is not None]
+        pairs += [(f"annotations.{name}", value) for name, value in annotations.items()]
+        pairs += [(f"application.{name}", value) for name, value in sections.get(0x74, {}).items()]
+        if 0x77 in sections:
+            return Message(address, [*pairs, ("body", "text")], sections[0x77].encode())
+        return Message(address, pairs, sections[0x75])
+
+    def close(self):
+        self.client.hang_up()
 
 
 class Mqtt:
@@ -196,6 +258,7 @@ class ByHand:
 
 MADE = {
     "AMQP 0-9-1": Amqp,
+    "AMQP 1.0": Amqp10,
     "MQTT 3.1.1": lambda broker: Mqtt(broker, V3),
     "MQTT 5.0": lambda broker: Mqtt(broker, V5),
     "STOMP 1.0": lambda broker: ByHand(broker, "1.0"),

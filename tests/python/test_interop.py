@@ -8,14 +8,16 @@ import decimal
 import os
 import queue
 import random
+import uuid
 from pathlib import Path
 
 import pika
 import pytest
+from proton import Message, symbol, timestamp, ubyte, uint, ulong
 
 from broker import Broker
 from helpers import Consumer
-from interop import USER_PROPERTY, Amqp, Mqtt, speaker, speakers, told
+from interop import USER_PROPERTY, Amqp, Amqp10, Mqtt, speaker, speakers, told
 
 DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "interop.md"
 BEGIN, END = "<!-- measured: begin -->\n", "<!-- measured: end -->\n"
@@ -71,6 +73,26 @@ AMQP_ROWS = [
     [("headers.n", {"a": {"b": 3}})],
     [("headers.BCC", ["hidden"])],
 ]
+AMQP10_ROWS = [
+    [("body", "text")],
+    [("durable", True)],
+    [("priority", ubyte(7))],
+    [("ttl", uint(60_000))],
+    [("message-id", uuid.UUID(int=1))],
+    [("correlation-id", ulong(7))],
+    [("user-id", b"guest")],
+    [("to", "orders")],
+    [("subject", "greeting")],
+    [("reply-to", "/queues/answers")],
+    [("reply-to", "topic://answers")],
+    [("content-type", symbol("application/json")), ("content-encoding", symbol("gzip"))],
+    [("absolute-expiry-time", timestamp(4_000_000_000_000))],
+    [("creation-time", timestamp(1_700_000_000_123))],
+    [("group-id", "g-1"), ("group-sequence", uint(2)), ("reply-to-group-id", "g-2")],
+    [("annotations.x-opt-tenant", "blue")],
+    [("application.n", -5)],
+    [("application.x-tenant", "blue")],
+]
 MQTT5_ROWS = [
     [("QoS", 0)],
     [("QoS", 2)],
@@ -120,6 +142,7 @@ STOMP_ROWS = [
 # STOMP 1.0 escapes nothing.
 ROWS = {
     "AMQP 0-9-1": AMQP_ROWS,
+    "AMQP 1.0": AMQP10_ROWS,
     "MQTT 3.1.1": MQTT3_ROWS,
     "MQTT 5.0": MQTT5_ROWS,
     "STOMP 1.0": STOMP_ROWS + [[("a", "c:d")]],
@@ -133,9 +156,9 @@ def in_time(sent, pairs):
     """The pairs as if no time had passed since they were sent: an expiry tells what is left."""
     due_ms = {float(value) * unit for name, value in sent
               for unit in [1000 if name == "Message Expiry Interval" else 1]
-              if name in ("Message Expiry Interval", "expiration")}
+              if name in ("Message Expiry Interval", "expiration", "ttl")}
     for name, value in pairs:
-        unit = {"Message Expiry Interval": 1000, "expiration": 1, "isthmus-expiry": 1}.get(
+        unit = {"Message Expiry Interval": 1000, "expiration": 1, "ttl": 1, "isthmus-expiry": 1}.get(
             name.removeprefix("headers.").removeprefix(USER_PROPERTY))
         if unit is not None:
             left_ms = float(value) * unit
@@ -309,6 +332,7 @@ def measure_addresses(ways):
 # amq.topic with its name.
 REQUESTS = {
     "AMQP 0-9-1": [[("reply-to", "{queue}")], [("reply-to", "bound.{queue}")]],
+    "AMQP 1.0": [[("reply-to", "{queue}")]],
     "MQTT 5.0": [[("Response Topic", "{topic}")]],
     "STOMP 1.2": [[("reply-to", "/queue/{queue}")], [("reply-to", "/temp-queue/answers")],
                   [("reply-to", "/topic/{key}")]],
@@ -327,7 +351,9 @@ class Asker:
     def ask(self, key, pairs):
         pairs = [(name, value.format(**self.names)) for name, value in pairs]
         address = pairs[0][1]
-        if self.protocol.startswith("AMQP"):
+        if self.protocol == "AMQP 1.0":
+            self.speaker.link = self.speaker.client.receiver(address, 1)
+        elif self.protocol.startswith("AMQP"):
             self.speaker.channel.queue_declare(address, exclusive=True)
             if address.startswith("bound"):
                 self.speaker.channel.queue_bind(address, "amq.topic", address)
@@ -353,6 +379,9 @@ def answer(responder, message):
     said = dict(message.pairs)
     if isinstance(responder, Amqp):
         responder.send(said["reply-to"], [], b"answer", exchange="")
+    elif isinstance(responder, Amqp10):
+        reply = Message(b"answer", address=said["reply-to"], inferred=True)
+        responder.client.send(responder.client.sender(), reply)
     elif isinstance(responder, Mqtt):
         if "Response Topic" in said:
             responder.client.publish(said["Response Topic"], b"answer")
