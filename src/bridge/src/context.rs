@@ -95,6 +95,14 @@ impl Context {
         })
     }
 
+    /// Checks that a policymaker may still enter the bridge's virtual host, whose secrets it uses.
+    pub(crate) async fn check_owner(&self) -> Result<(), CommandError> {
+        match self.trust {
+            Trust::Policymaker => check_access(&*self.owner, &self.vhost, &[]).await,
+            Trust::File | Trust::Administrator => Ok(()),
+        }
+    }
+
     /// Who acts at `place`.
     pub(crate) fn user(&self, place: &Place) -> Result<Arc<dyn User>, CommandError> {
         match place.user.as_deref().filter(|name| *name != &**self.owner.name()) {

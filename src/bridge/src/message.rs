@@ -41,6 +41,8 @@ pub(crate) struct Message {
     /// Whether `head` can be stored in place of `properties`: it comes from this broker, and nothing
     /// has changed.
     pub(crate) keeps_head: bool,
+    /// The size of the properties, if there is no `head`.
+    pub(crate) property_bytes: usize,
     pub(crate) body: Bytes,
     pub(crate) retain: bool,
     pub(crate) redelivered: bool,
@@ -87,7 +89,7 @@ impl Message {
     pub(crate) fn bytes(&self) -> usize {
         self.body.len()
             + self.routing_key.len()
-            + self.head.as_ref().map_or(0, |(_, head)| head.len())
+            + self.head.as_ref().map_or(self.property_bytes, |(_, head)| head.len())
     }
 }
 

@@ -1,16 +1,16 @@
 //! What happens to a message between source and destination: selection, loop detection, its new
 //! address, and changes to headers and properties.
 
+mod loops;
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use isthmus_model::{Properties, Table, Value};
 
+pub(crate) use self::loops::PATH;
 use crate::context::Context;
 use crate::definition::{Changes, Definition, Input, Output, Template};
 use crate::message::{DEDUPLICATION, Message, matches_any};
-
-/// The header that lists the bridges that a message has crossed, separated by commas.
-pub(crate) const PATH: &str = "x-isthmus-path";
 
 /// What deduplication ids begin with that a bridge has made.
 const OWN_ID: &str = "isthmus:";
@@ -35,7 +35,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
         cx.meter.lock().counts.filtered += 1;
         return Fate::Drop;
     }
-    let fate = extend_path(cx, message);
+    let fate = loops::around(cx, message, |message| change(changes, message));
     if fate != Fate::Forward {
         cx.meter.lock().counts.looped += 1;
         return fate;
@@ -54,39 +54,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
             message.set_header(DEDUPLICATION, Value::String(id));
         }
     }
-    change(changes, message);
     add_shovel_headers(cx, message);
-    Fate::Forward
-}
-
-/// Adds this bridge to the message's path, unless the message goes round in a loop.
-///
-/// A bridge that subscribes gets copies. It adds its virtual host's mark, and drops copies that have
-/// that mark or too many others. A bridge that empties a queue has the only copy. It adds a mark of
-/// its own, with a dot, and dead-letters what has crossed it too often.
-fn extend_path(cx: &Context, message: &mut Message) -> Fate {
-    let hops = cx.definition.hops;
-    if hops == 0 {
-        return Fate::Forward;
-    }
-    let path = message.properties.headers.get(PATH).and_then(Value::as_str).unwrap_or_default();
-    let subscribes = cx.definition.input.subscribes();
-    let mark = if subscribes { &cx.vhost_mark } else { &cx.mark };
-    let crossed = path.split(',').filter(|other| other == mark).count();
-    if subscribes {
-        let copies = path.split(',').filter(|mark| !mark.is_empty() && !mark.contains('.')).count();
-        if crossed > 0 || copies >= hops {
-            return Fate::Drop;
-        }
-    } else if crossed >= hops {
-        message.rejection =
-            Some(format!("it is in a loop: it has crossed this bridge {crossed} times"));
-        // Whoever mends the loop can send it again.
-        message.remove_headers(|name| name == PATH);
-        return Fate::DeadLetter;
-    }
-    let path = if path.is_empty() { mark.clone() } else { format!("{path},{mark}") };
-    message.set_header(PATH, Value::String(path));
     Fate::Forward
 }
 

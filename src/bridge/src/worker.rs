@@ -72,6 +72,7 @@ impl Worker {
         drain: &mut Goal,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<(), Failure> {
+        cx.check_owner().await?;
         let source = tokio::select! {
             source = open_source(cx) => source?,
             _ = stop.changed() => return Ok(()),

@@ -50,8 +50,10 @@ impl Inbound {
         if attributes.remove(EMPTY_BODY).is_some() && body == "-" {
             body.clear();
         }
+        let mut property_bytes = 0;
         for (name, AttributeValue { data_type, string_value, binary_value }) in attributes {
             let text = binary_value.or(string_value).unwrap_or_default();
+            property_bytes += name.len() + text.len();
             let bytes =
                 data_type.starts_with("Binary").then(|| STANDARD.decode(&text).ok()).flatten();
             let value = bytes.unwrap_or(text.into_bytes()).into();
@@ -73,6 +75,7 @@ impl Inbound {
             receipt: Receipt { tag: 0, id },
             routing_key: queue.to_owned(),
             properties,
+            property_bytes,
             body: body.into(),
             redelivered: system.get("ApproximateReceiveCount").is_some_and(|count| count != "1"),
             waited_ms: sent_ms

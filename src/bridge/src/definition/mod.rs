@@ -37,7 +37,7 @@ pub(crate) struct Definition {
     pub(crate) hops: usize,
     pub(crate) unroutable: Unroutable,
     pub(crate) trusts_user_id: bool,
-    pub(crate) dead_letter_queue: Option<String>,
+    pub(crate) dead_letter_queue: String,
     pub(crate) reconnect_delay: Option<Duration>,
     pub(crate) delete_after: Goal,
     pub(crate) lifetime: Option<Duration>,

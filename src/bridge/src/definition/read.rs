@@ -15,6 +15,7 @@ use super::{
     Changes, Consuming, Definition, Input, MqttServer, Order, Output, Place, Queue, Receiving,
     Sending, Service, Template, Unroutable, Uri,
 };
+use crate::message::hash;
 use crate::pump::Goal;
 use crate::transform::set_property;
 
@@ -90,6 +91,12 @@ impl Definition {
         if definition.queues().is_some_and(|[from, to]| from == to) {
             return Err("source and destination are the same queue".to_owned());
         }
+        if let Input::Local(place, from) = &definition.input
+            && place.vhost == vhost
+            && from.queue.name == definition.dead_letter_queue
+        {
+            return Err(reader.keys.error("dead-letter-queue", "must not be the source queue"));
+        }
         for key in ["src", "dest"].iter().flat_map(|end| SHOWN.map(|key| format!("{end}-{key}"))) {
             let texts = reader.keys.texts(&key).unwrap_or_default();
             definition.shown.extend((!texts.is_empty()).then(|| (key, texts.join(", "))));
@@ -111,9 +118,12 @@ impl Reader<'_> {
             keys.parsed("filter", |text| Selector::parse(text).map_err(|e| e.to_string()))?;
         let (order, linger) = self.batching(&output)?;
         let usual_hops = match (&input, &output) {
-            _ if input.subscribes() => 1,
             // Loops among these are refused when they are defined, so messages stay untouched.
-            (Input::Local(..), Output::Local(_, Some(_))) if selector.is_none() => 0,
+            (Input::Local(..), Output::Local(_, Some(_)))
+                if selector.is_none() && !input.subscribes() =>
+            {
+                0
+            }
             _ => 16,
         };
         let policies = [
@@ -142,7 +152,9 @@ impl Reader<'_> {
             hops: keys.number("hops", 0..=255)?.unwrap_or(usual_hops) as usize,
             unroutable: keys.word("unroutable", &policies)?.unwrap_or(usual_policy),
             trusts_user_id: matches!(output, Output::Amqp091(..)) && keys.flag("trust-user-id")?,
-            dead_letter_queue: keys.name("dead-letter-queue")?.map(str::to_owned),
+            dead_letter_queue: keys
+                .name("dead-letter-queue")?
+                .map_or_else(|| format!("bridge.{}.dead-letters", self.name), str::to_owned),
             reconnect_delay: seconds("reconnect-delay", 86_400)?,
             delete_after: self.delete_after()?,
             lifetime: seconds("src-delete-after-duration", u32::MAX.into())?,
@@ -204,7 +216,15 @@ impl Reader<'_> {
         Ok(match self.protocol("src")? {
             protocol @ (Protocol::Amqp091 | Protocol::Local) => {
                 match self.broker("src", protocol)? {
-                    Broker::This(place) => Input::Local(place, self.consuming(true)?),
+                    Broker::This(place) => {
+                        let mut from = self.consuming(true)?;
+                        // Bridges of several virtual hosts may have one name.
+                        if from.binding.is_some() && place.vhost != self.vhost {
+                            from.queue.name +=
+                                &format!(".{:08x}", hash(&[self.vhost.as_bytes()]) >> 96);
+                        }
+                        Input::Local(place, from)
+                    }
                     Broker::Other(uris) => Input::Amqp091(uris, self.consuming(false)?),
                 }
             }

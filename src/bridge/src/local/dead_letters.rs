@@ -17,11 +17,7 @@ use crate::meter::Part;
 
 /// Stores `messages` in the bridge's dead-letter queue, however long that takes.
 pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<Receipt> {
-    let name = cx
-        .definition
-        .dead_letter_queue
-        .clone()
-        .unwrap_or_else(|| format!("bridge.{}.dead-letters", cx.name));
+    let name = cx.definition.dead_letter_queue.clone();
     let mut reason = String::new();
     for message in &mut messages {
         reason = message.rejection.take().unwrap_or_default();

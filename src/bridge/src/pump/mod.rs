@@ -351,7 +351,13 @@ impl<'g> Pump<'g> {
                     (State::Unroutable, Unroutable::DeadLetter) => {
                         message.rejection = Some(failure.text.to_string());
                     }
-                    _ => refusal = refusal.or(Some(failure)),
+                    (state, _) => {
+                        // An exchange may have routed it to other queues beside the full one.
+                        if state == State::Full && !message.exchange.is_empty() {
+                            message.mark_possible_duplicate();
+                        }
+                        refusal = refusal.or(Some(failure));
+                    }
                 },
             }
             match message.rejection {
@@ -372,6 +378,7 @@ impl<'g> Pump<'g> {
     }
 
     async fn tick(&mut self) -> Result<(), Failure> {
+        self.cx.check_owner().await?;
         let backlog = self.source.tick().await?;
         let (now, quiet) = (Instant::now(), self.active_at.elapsed());
         let is_idle = self.held.is_empty() && self.destination.is_some() && quiet >= IDLE_AFTER;

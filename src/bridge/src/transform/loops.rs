@@ -1,0 +1,91 @@
+//! Ends loops. Each bridge adds an entry to a header of the message.
+//!
+//! A bridge that empties a queue has the only copy, and applications may send that round on purpose.
+//! Its entry is its mark, and it dead-letters what has crossed it too often.
+//!
+//! A bridge that subscribes gets copies. Its entry is `MARK@ADDRESS`, with a hash of the address that
+//! it heard the message at. It drops a copy that it has heard there before, or that it would send to
+//! an address in the list. Chains of bridges pass, and a pair in both directions makes no echo.
+
+use isthmus_model::Value;
+
+use super::Fate;
+use crate::context::Context;
+use crate::definition::{Input, Output, Uri};
+use crate::message::{Message, hash};
+
+/// The header with the entries, separated by commas.
+pub(crate) const PATH: &str = "x-isthmus-path";
+
+/// Lets `change` give the message its new address, and adds this bridge's entry unless the message is
+/// in a loop.
+pub(super) fn around(
+    cx: &Context,
+    message: &mut Message,
+    change: impl FnOnce(&mut Message),
+) -> Fate {
+    let hops = cx.definition.hops;
+    if hops == 0 {
+        change(message);
+        return Fate::Forward;
+    }
+    let path =
+        message.properties.headers.get(PATH).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let heard_at = source_address(cx, message);
+    let entry = heard_at.as_ref().map_or_else(|| cx.mark.clone(), |at| format!("{}@{at}", cx.mark));
+    let crossed = path.split(',').filter(|other| *other == entry).count();
+    change(message);
+    if heard_at.is_some() && !path.is_empty() {
+        let visited: Vec<&str> =
+            path.split(',').filter_map(|each| Some(each.split_once('@')?.1)).collect();
+        let goes_back =
+            destination_address(cx, message).is_some_and(|to| visited.contains(&to.as_str()));
+        if crossed > 0 || goes_back || visited.len() >= hops {
+            return Fate::Drop;
+        }
+    } else if crossed >= hops {
+        message.rejection =
+            Some(format!("it is in a loop: it has crossed this bridge {crossed} times"));
+        // Whoever mends the loop can send it again.
+        message.remove_headers(|name| name == PATH);
+        return Fate::DeadLetter;
+    }
+    message.set_header(
+        PATH,
+        Value::String(if path.is_empty() { entry } else { format!("{path},{entry}") }),
+    );
+    Fate::Forward
+}
+
+/// `None` if the bridge does not subscribe.
+fn source_address(cx: &Context, message: &Message) -> Option<String> {
+    let (input, key) = (&cx.definition.input, &message.routing_key);
+    match input {
+        Input::Local(place, _) => {
+            Some(address([&cx.vhost_mark, &place.vhost, &input.binding()?.0, key]))
+        }
+        Input::Amqp091(uris, _) => remote_address(uris, &input.binding()?.0, key),
+        Input::Mqtt(server, _) => remote_address(&server.uris, "", key),
+        _ => None,
+    }
+}
+
+/// `None` if no bridge can subscribe there.
+fn destination_address(cx: &Context, message: &Message) -> Option<String> {
+    let Message { exchange, routing_key: key, .. } = message;
+    match &cx.definition.output {
+        Output::Local(place, _) => Some(address([&cx.vhost_mark, &place.vhost, exchange, key])),
+        Output::Amqp091(uris, _) => remote_address(uris, exchange, key),
+        Output::Mqtt(server) => remote_address(&server.uris, "", key),
+        _ => None,
+    }
+}
+
+fn remote_address(uris: &[Uri], exchange: &str, key: &str) -> Option<String> {
+    uris.first().map(|uri| address([&uri.origin(), uri.vhost(), exchange, key]))
+}
+
+/// A hash of server, virtual host, exchange and routing key.
+fn address(parts: [&str; 4]) -> String {
+    format!("{:016x}", hash(&parts.map(str::as_bytes)) >> 64)
+}
