@@ -67,6 +67,9 @@ pub struct AwsGrant {
     credentials: Option<String>,
     /// Queue URLs, topic ARNs and `s3://BUCKET`. Each may end in `*`.
     resources: Vec<String>,
+    /// Whether bridges may also receive from these queues, and so empty them.
+    #[serde(default)]
+    receive: bool,
     /// Endpoints that such a bridge may set.
     #[serde(default)]
     endpoints: Vec<String>,
@@ -80,6 +83,7 @@ impl AwsGrant {
     fn allows(&self, vhost: &str, source: &CredentialSource, service: &Service) -> bool {
         let bucket = service.bucket.as_ref().map(|bucket| format!("s3://{}", bucket.name));
         matches_any(&self.vhosts, vhost)
+            && (self.receive || !service.is_source)
             && self.source().as_ref() == Ok(source)
             && bucket
                 .iter()
@@ -221,8 +225,8 @@ impl Config {
                 }
                 Err(format!(
                     "bridges of vhost '{vhost}' may not use the machine's AWS credentials \
-                     '{source:?}' for {}; give the bridge an access key, or allow its resources \
-                     and endpoints in [[bridge_grants]]",
+                     '{source:?}' for {}; give the bridge an access key, or see resources, \
+                     receive and endpoints in [[bridge_grants]]",
                     service.resource
                 ))
             }

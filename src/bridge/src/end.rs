@@ -102,6 +102,11 @@ pub(crate) trait Source: Send {
     /// wait at the source, if that is known.
     fn tick(&mut self) -> Work<'_, Option<u64>>;
 
+    /// For a source whose count is only an estimate: whether its last request found no message.
+    fn was_found_empty(&self) -> Option<bool> {
+        None
+    }
+
     /// Sends outstanding settlements and gives the other messages back.
     fn close(self: Box<Self>) -> Work<'static>;
 }

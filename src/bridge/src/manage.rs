@@ -121,6 +121,13 @@ impl Bridges {
         old: Option<Plan>,
         action: Action,
     ) -> Result<Option<Plan>, CommandError> {
+        let is_privileged = |trust| matches!(trust, Some(Trust::File | Trust::Administrator));
+        if is_privileged(old.as_ref().and_then(|old| self.shared.trust(&old.owner)))
+            && !is_privileged(Trust::of(user))
+        {
+            let text = "only administrators may change a bridge of an administrator or of the file";
+            return Err(CommandError::Refused(text.to_owned()));
+        }
         let plan = match (action, old) {
             (Action::Delete, _) if self.shared.has_parameter(key) => return Ok(None),
             (Action::Define(_) | Action::Delete, Some(Plan { owner: Owner::File, .. })) => {
@@ -175,7 +182,7 @@ impl Bridges {
             ends.push(("source", place, needed));
         }
         if let Output::Local(place, _) = &cx.definition.output {
-            let exchange = cx.definition.changes.exchange.as_ref().and_then(|name| name.constant());
+            let exchange = cx.definition.changes.fixed_exchange();
             ends.push((
                 "destination",
                 place,

@@ -11,7 +11,10 @@ use isthmus_model::{EncodingId, Properties, Value};
 pub(crate) const DEDUPLICATION: &str = "x-deduplication-header";
 
 /// The header that says that the destination may have got the message before.
-const POSSIBLE_DUPLICATE: &str = "x-isthmus-possible-duplicate";
+pub(crate) const POSSIBLE_DUPLICATE: &str = "x-isthmus-possible-duplicate";
+
+/// Headers that brokers change at each redelivery.
+const DELIVERY_COUNTS: [&str; 2] = ["x-delivery-count", "x-acquired-count"];
 
 /// A source stops reading while it holds this many bytes for which the bridge has no room.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
@@ -78,11 +81,18 @@ impl Message {
     }
 
     /// An id for sources that assign none, if the publisher gave the message one. Publishers reuse
-    /// ids, so the address and the body count too.
+    /// ids, so address, headers and body count too.
     pub(crate) fn publishers_id(&self) -> Option<Id> {
         let Properties { headers, message_id, .. } = &self.properties;
         let given = text_of(headers.get(DEDUPLICATION).or(message_id.as_ref())?);
-        Some(hash(&[given.as_bytes(), self.routing_key.as_bytes(), &self.body]))
+        let mut parts = vec![given, self.properties.group_id.clone().unwrap_or_default()];
+        for (name, value) in
+            headers.0.iter().filter(|(name, _)| !DELIVERY_COUNTS.contains(&name.as_str()))
+        {
+            parts.extend([name.clone(), text_of(value)]);
+        }
+        let texts = parts.iter().chain([&self.exchange, &self.routing_key]).map(String::as_bytes);
+        Some(hash(&texts.chain([&self.body[..]]).collect::<Vec<_>>()))
     }
 
     /// Roughly the bytes that it holds.

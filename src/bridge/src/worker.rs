@@ -143,7 +143,7 @@ impl Worker {
         if next.is_some_and(|next| next.value == old.value) || old.owner == Owner::Nobody {
             return;
         }
-        let Key { vhost, name } = &self.key;
+        let (Key { vhost, name }, next_plan) = (&self.key, next);
         let next = next.map(|next| Definition::read(vhost, name, &next.value, Spelling::Parameter));
         // An invalid import must not cost the messages in the bridge's own queue.
         let Ok(next) = next.transpose() else { return };
@@ -153,6 +153,14 @@ impl Worker {
                 && !matches!(&next, Some(Definition { output: Output::Local(same, _), .. }) if same.vhost == place.vhost)
             {
                 end_session(&cx, place).await?;
+            }
+            // The new subscription begins before the old one ends, so that nothing falls between them.
+            if let (Some(plan), Some(next)) = (next_plan, &next)
+                && next.input.replaces_subscription(&cx.definition.input)
+            {
+                let mut source = open_source(&self.context(plan).await?).await?;
+                source.tick().await?;
+                source.close().await?;
             }
             retire_source(&cx, next.as_ref().map(|next| &next.input)).await
         };

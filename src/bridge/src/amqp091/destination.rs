@@ -177,14 +177,20 @@ fn mark_returned(
 impl Destination for AmqpDestination {
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
         Box::pin(async move {
-            let failure = match self.publish(batch, verdicts).await {
-                Err(failure) if self.connection.is_closed_with(ReplyCode::PreconditionFailed) => {
-                    failure
+            let Err(failure) = self.publish(batch, verdicts).await else { return Ok(()) };
+            let names_exchange = self.cx.definition.changes.fixed_exchange().is_none();
+            if self.connection.is_closed_with(ReplyCode::PreconditionFailed) {
+                // One message is too large or has an invalid property, and the server does not say which.
+                Verdict::blame(verdicts, &failure);
+            } else if self.connection.is_closed_with(ReplyCode::NotFound) && names_exchange {
+                // The exchange of one message is missing.
+                Verdict::blame(verdicts, &failure);
+                if let [only] = verdicts {
+                    *only = Verdict::Retry(Failure { state: State::Unroutable, ..failure });
                 }
-                other => return other,
-            };
-            // One message is too large or has an invalid property, and the server does not say which.
-            Verdict::blame(verdicts, &failure);
+            } else {
+                return Err(failure);
+            }
             self.connection.open_channel().await?;
             self.last_tag = 0;
             self.connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await.map(drop)

@@ -40,7 +40,9 @@ pub(crate) async fn open(
     let told = client.attribute("MaximumMessageSize").await?;
     let usual = if service.is_sns { SNS_BYTES_MAX } else { SQS_BYTES_MAX };
     let message_bytes_max = how.message_bytes_max.or(told).unwrap_or(usual) as usize;
-    Ok(Box::new(AwsDestination { client, how: Arc::new(how.clone()), message_bytes_max }))
+    let how =
+        Arc::new(Sending { message_bytes_max: Some(message_bytes_max as u64), ..how.clone() });
+    Ok(Box::new(AwsDestination { client, how, message_bytes_max }))
 }
 
 impl AwsDestination {

@@ -54,6 +54,8 @@ impl Error {
     pub(super) fn new(code: &str, message: &str, is_senders_fault: bool) -> Error {
         let code =
             code.rsplit('#').next().unwrap_or(code).trim_start_matches("AWS.SimpleQueueService.");
+        // Further lines may quote the request, with its session token.
+        let message = message.lines().next().unwrap_or_default();
         let state = if code.contains("Throttl") || SLOW_DOWN.contains(&code) {
             State::Throttled
         } else if is_senders_fault && !PASSING.contains(&code) {

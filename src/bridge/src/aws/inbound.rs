@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use isthmus_aws::mapping::{self, Attribute, BASE64, ENCODING};
 use isthmus_model::{Properties, Value};
+use tokio::time::Instant;
 
 use super::shapes::{AttributeValue, Notification, Pointer, SqsMessage};
 use super::{EMPTY_BODY, JMS_TYPE, PAYLOAD_SIZE};
@@ -20,6 +21,7 @@ const POINTER_MARKS: [&str; 2] = [PAYLOAD_SIZE, "SQSLargePayloadSize"];
 pub(crate) struct Inbound {
     pub(super) message: Message,
     pub(super) handle: String,
+    pub(super) received_at: Instant,
     is_base64: bool,
 }
 
@@ -82,7 +84,7 @@ impl Inbound {
                 .map_or(0, |ms| unix_ms(SystemTime::now()).saturating_sub(ms.unsigned_abs())),
             ..Message::default()
         };
-        Inbound { message, handle: receipt_handle, is_base64 }
+        Inbound { message, handle: receipt_handle, received_at: Instant::now(), is_base64 }
     }
 
     /// Where the real body is, if it is in S3.

@@ -11,7 +11,7 @@ use isthmus_model::{Properties, Value};
 use super::shapes::{AttributeValue, Entry};
 use super::{EMPTY_BODY, JMS_TYPE, PAYLOAD_SIZE};
 use crate::definition::{Overflow, Sending, Service};
-use crate::message::{Message, hash, matches_any};
+use crate::message::{Message, POSSIBLE_DUPLICATE, hash, matches_any};
 use crate::transform::PATH;
 
 /// The longest group or deduplication id.
@@ -55,7 +55,18 @@ pub(crate) fn entry<'m>(
         how.is_jms
             .then(|| (JMS_TYPE, Value::String(if is_base64 { "byte" } else { "text" }.to_owned()))),
     );
-    let properties = ranked(&message.properties, own, how);
+    let mut properties = ranked(&message.properties, own, how);
+    // The mark on a retry must not turn a valid message into a dead letter.
+    if properties.headers.get(POSSIBLE_DUPLICATE).is_some() {
+        let all = mapping::attributes(&properties, is_base64);
+        let bytes = pointer.as_deref().unwrap_or(&text).len()
+            + all.iter().map(Attribute::bytes).sum::<usize>();
+        let overflows =
+            how.overflow == Overflow::Refuse && all.iter().any(|each| each.name == MORE);
+        if overflows || how.message_bytes_max.is_some_and(|max| bytes as u64 > max) {
+            properties.headers.0.retain(|(name, _)| name != POSSIBLE_DUPLICATE);
+        }
+    }
     let mut attributes = mapping::attributes(&properties, is_base64);
     let count = attributes.len();
     attributes.retain(|Attribute { name, .. }| match (how.overflow, &how.attributes) {

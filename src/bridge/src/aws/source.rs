@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::Method;
 use serde_json::{Value, json};
@@ -118,11 +118,11 @@ async fn poll(client: &Client, how: Receiving, max: usize) -> Result<Vec<Inbound
         client.sqs("ReceiveMessage", &request, Duration::from_secs(how.wait_s)).await?;
     let (queue, mut all) = (url.rsplit('/').next().unwrap_or_default(), Vec::new());
     for received in response.messages.unwrap_or_default().into_iter().take(max) {
-        let mut inbound = Inbound::new(received, queue, how.unwraps_sns);
-        fetch_payload(client, &mut inbound).await?;
-        inbound.decode();
-        all.push(inbound);
+        all.push(Inbound::new(received, queue, how.unwraps_sns));
     }
+    let fetches: Vec<_> = all.iter_mut().map(|inbound| fetch_payload(client, inbound)).collect();
+    try_join_all(fetches).await?;
+    all.iter_mut().for_each(Inbound::decode);
     Ok(all)
 }
 
@@ -146,6 +146,8 @@ async fn fetch_payload(client: &Client, inbound: &mut Inbound) -> Result<(), Err
         }
         Ok(_) => "is larger than limits.message_bytes_max",
         Err(error) if error.code == "NoSuchKey" => "does not exist",
+        // Without s3:ListBucket, this is also the answer for a missing object.
+        Err(error) if error.is_denial() => "does not exist or may not be read",
         Err(error) => return Err(error),
     };
     inbound.message.rejection = Some(format!("its body in S3 {problem}"));
@@ -153,8 +155,8 @@ async fn fetch_payload(client: &Client, inbound: &mut Inbound) -> Result<(), Err
 }
 
 impl SqsSource {
-    fn half_time(&self) -> Instant {
-        Instant::now() + Duration::from_secs(self.how.visibility_s) / 2
+    fn half_time(&self, since: Instant) -> Instant {
+        since + Duration::from_secs(self.how.visibility_s) / 2
     }
 
     /// A request that deletes messages, or sets their visibility timeout.
@@ -207,6 +209,7 @@ impl SqsSource {
             Done::Counted(backlog) => self.backlog = backlog.or(self.backlog),
             Done::Polled(asked, result) => {
                 self.asked -= asked;
+                self.is_empty = false;
                 self.take(result.map_err(|error| error.failure)?);
             }
             Done::Deleted(ids, Ok(results)) => self.finish_deletions(ids, &results)?,
@@ -217,7 +220,7 @@ impl SqsSource {
             Done::Extended(ids, results) => {
                 for (at, id) in ids.iter().enumerate() {
                     let extend_at = match results.as_ref().map(|all| all.of(&at.to_string())) {
-                        Ok(Ok(())) => Some(self.half_time()),
+                        Ok(Ok(())) => Some(self.half_time(Instant::now())),
                         Ok(Err(error)) if error.is_final() => None,
                         _ => Some(Instant::now()),
                     };
@@ -239,10 +242,13 @@ impl SqsSource {
         self.backlog = self.backlog.map(|count| {
             if self.is_empty { 0 } else { count.saturating_sub(received.len() as u64) }
         });
-        for Inbound { mut message, handle, .. } in received {
+        for Inbound { mut message, handle, received_at, .. } in received {
             let id = message.receipt.id.unwrap_or_default();
             // If its visibility has run out meanwhile, only the handle is new.
-            if self.leases.insert(id, Lease { handle, extend_at: Some(self.half_time()) }).is_some()
+            if self
+                .leases
+                .insert(id, Lease { handle, extend_at: Some(self.half_time(received_at)) })
+                .is_some()
             {
                 continue;
             }
@@ -365,6 +371,10 @@ impl Source for SqsSource {
             self.counted_at = now;
         }
         Box::pin(std::future::ready(Ok(self.backlog)))
+    }
+
+    fn was_found_empty(&self) -> Option<bool> {
+        Some(self.is_empty)
     }
 
     fn close(mut self: Box<Self>) -> Work<'static> {

@@ -13,6 +13,7 @@ use super::{Password, Template, Uri};
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) is_sns: bool,
+    pub(crate) is_source: bool,
     /// The queue's URL, or the topic's ARN.
     pub(crate) resource: String,
     pub(crate) region: String,
@@ -98,6 +99,7 @@ impl Service {
         let store = s3.as_ref().or(endpoint.as_ref());
         let service = Service {
             is_sns,
+            is_source: end == "src",
             resource: if is_sns { given } else { url.to_string() },
             bucket: keys.parsed(&key("bucket"), |name| Bucket::new(name, &region, store))?,
             set_endpoints: endpoint.iter().chain(&s3).cloned().collect(),

@@ -129,10 +129,27 @@ pub(crate) struct Changes {
     pub(crate) adds_timestamp: bool,
 }
 
+impl Changes {
+    /// The destination exchange, if it is the same for all messages.
+    pub(crate) fn fixed_exchange(&self) -> Option<&str> {
+        self.exchange.as_ref()?.constant()
+    }
+}
+
 impl Input {
     /// Whether the bridge gets copies of messages, instead of emptying somebody's queue.
     pub(crate) fn subscribes(&self) -> bool {
         matches!(self, Input::Mqtt(..)) || self.binding().is_some()
+    }
+
+    /// Whether it subscribes, and no longer to everything that `old` did.
+    pub(crate) fn replaces_subscription(&self, old: &Input) -> bool {
+        match (self, old) {
+            (Input::Mqtt(_, new), Input::Mqtt(_, old)) => {
+                !old.iter().all(|topic| new.contains(topic))
+            }
+            _ => self.binding().zip(old.binding()).is_some_and(|(new, old)| new != old),
+        }
     }
 
     /// The exchange and the key that the bridge's own queue is bound with.

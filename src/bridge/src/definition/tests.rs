@@ -76,6 +76,9 @@ fn the_machines_credentials_need_a_grant() {
     assert!(allows("/", Trust::Policymaker, "shop-1"));
     assert!(!allows("other", Trust::Administrator, "shop-1"));
     assert!(!allows("/", Trust::Policymaker, "shop-1 aws-ca-file=ca.pem"));
+    let receiver =
+        valid("src-protocol=sqs src-uri=https://sqs.eu-west-1.amazonaws.com/1/shop-1 dest-queue=q");
+    assert!(config.allow("/", Trust::Administrator, &receiver).is_err());
     for rest in [
         "payroll",
         "shop-1 aws-credentials=profile:root",

@@ -38,6 +38,8 @@ struct LocalDestination {
     user: Arc<str>,
     /// Whether the bridge declares its destination queue.
     has_queue: bool,
+    /// Whether all messages go to one exchange.
+    has_exchange: bool,
     /// All ids that have a note.
     noted: HashSet<Id>,
     /// Those of earlier sessions that have not come again.
@@ -79,6 +81,7 @@ pub(crate) async fn open(
         vhost: place.vhost.clone(),
         user: Arc::clone(cx.user(place)?.name()),
         has_queue: queue.is_some(),
+        has_exchange: cx.definition.changes.fixed_exchange().is_some(),
         noted: ids.iter().copied().collect(),
         inherited: newest.iter().copied().collect(),
         opened_at: Instant::now(),
@@ -207,7 +210,10 @@ impl LocalDestination {
         let mut result = Ok(());
         for exception in exceptions {
             let at = exception.record as usize;
-            let failure = explain(exception.refusal, messages[at], &self.user, &self.vhost);
+            let mut failure = explain(exception.refusal, messages[at], &self.user, &self.vhost);
+            if exception.refusal == PublishRefusal::NoExchange && !self.has_exchange {
+                failure.state = State::Unroutable;
+            }
             if self.has_queue && failure.state == State::Unroutable {
                 // Opening the destination again declares the queue.
                 (*awaited[at], result) = (Verdict::Unsent, Err(failure));

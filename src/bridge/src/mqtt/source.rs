@@ -138,6 +138,11 @@ impl Inbox {
                         "cannot subscribe to '{topic}': {reason}"
                     )));
                 }
+                if answer.reasons.contains(&Qos::AtMostOnce.bits()) {
+                    return Err(Failure::refused(
+                        "the server grants only QoS 0, which loses messages",
+                    ));
+                }
                 self.is_subscribed = true;
             }
             _ => {}

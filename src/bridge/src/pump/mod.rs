@@ -324,6 +324,7 @@ impl<'g> Pump<'g> {
         verdicts: Vec<Verdict>,
     ) -> (Vec<Message>, Option<Failure>) {
         let (mut settled, mut again, mut refusal) = (Vec::new(), Vec::new(), None);
+        let is_local = matches!(self.cx.definition.output, Output::Local(..));
         let policy = self.cx.definition.unroutable;
         let mut figures = self.cx.meter.lock();
         let counts = &mut figures.counts;
@@ -352,8 +353,8 @@ impl<'g> Pump<'g> {
                         message.rejection = Some(failure.text.to_string());
                     }
                     (state, _) => {
-                        // An exchange may have routed it to other queues beside the full one.
-                        if state == State::Full && !message.exchange.is_empty() {
+                        // Another broker may have routed it to other queues beside the full one.
+                        if state == State::Full && !is_local && !message.exchange.is_empty() {
                             message.mark_possible_duplicate();
                         }
                         refusal = refusal.or(Some(failure));
@@ -383,10 +384,13 @@ impl<'g> Pump<'g> {
         let (now, quiet) = (Instant::now(), self.active_at.elapsed());
         let is_idle = self.held.is_empty() && self.destination.is_some() && quiet >= IDLE_AFTER;
         // What a selector leaves in the queue is never moved.
-        let is_empty = backlog.unwrap_or(0) == 0 || self.cx.definition.leaves_unselected;
+        let found_empty = self.source.was_found_empty();
+        let count = backlog.filter(|_| found_empty.is_none());
+        let is_empty = found_empty.unwrap_or(backlog.unwrap_or(0) == 0)
+            || self.cx.definition.leaves_unselected;
         for goal in self.goals.iter_mut() {
             if let Goal::Backlog(left) = goal {
-                *left = if is_idle && is_empty { Some(0) } else { left.or(backlog) };
+                *left = if is_idle && is_empty { Some(0) } else { left.or(count) };
             }
         }
         self.pace.tick();

@@ -39,7 +39,8 @@ impl Client {
     }
 
     /// As [`Client::publish`], in a bridge's session. Each note is about one record of `batch`: it is
-    /// stored in the same log entry, unless that message is refused. Calls must not overlap.
+    /// stored in the same log entry, unless that message is refused. A refused message reaches no
+    /// queue at all. Calls must not overlap.
     ///
     /// # Errors
     /// As [`Client::publish`]. Open another client then.
@@ -48,15 +49,15 @@ impl Client {
         batch: Arc<Batch>,
         notes: Vec<(u32, Note)>,
     ) -> Result<Vec<PublishException>, CommandError> {
-        // In a transaction without notes, one refusal would undo the other messages too.
-        if notes.is_empty() {
-            return self.publish(batch).await;
-        }
         self.0.wait_to_publish(&batch).await?;
         let (bytes, transaction) = (batch.chunk.len() as u64, Some(TRANSACTION));
         let command = |token| Command::Publish(Publish { token, batch, transaction, apart: true });
         let (publish, published) = self.0.begin(bytes, command).await?;
-        let (records, notes) = notes.into_iter().unzip();
+        let (records, mut notes): (_, Vec<_>) = notes.into_iter().unzip();
+        // In a transaction without notes, one refusal would undo the other messages too.
+        if notes.is_empty() {
+            notes.push(Note { key: [0].into(), value: None });
+        }
         let of = Some(NotesOf { publish, records });
         let noted =
             self.0.request_unchecked(|token| Command::Note { token, notes, of, transaction });
