@@ -104,8 +104,9 @@ def test_policies(isthmus, name):
 
 
 def test_shovels_and_upstreams_are_kept(isthmus, name):
-    """They do nothing here, but a plan that has them can be applied."""
-    shovel = {"src-uri": "amqp://a", "src-queue": "a", "dest-uri": "amqp://b", "dest-queue": "b",
+    """A plan that has them can be applied, and shows no change afterwards."""
+    shovel = {"src-uri": ["amqp://"], "src-queue": f"{name}.a", "dest-uri": ["amqp://"],
+              "dest-queue": f"{name}.b",
               "ack-mode": "on-confirm", "src-delete-after": "never"}
     for component, value in [("shovel", shovel), ("federation-upstream", {"uri": "amqp://a"})]:
         path = f"parameters/{component}/%2F/{name}"

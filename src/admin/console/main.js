@@ -7,6 +7,7 @@ import { time } from './format.js'
 import { loginDialog, loginPage } from './login.js'
 import { access } from './pages/access.js'
 import { activity } from './pages/activity.js'
+import { bridge, bridges } from './pages/bridges.js'
 import { cluster } from './pages/cluster.js'
 import { connect } from './pages/connect.js'
 import { connection, connections } from './pages/connections.js'
@@ -48,6 +49,7 @@ const PAGES = [
   { page: 'mqtt', label: 'MQTT', open: mqtt },
   { page: 'topics', label: 'SNS topics', open: (r) => r.names.length > 1 ? topic(r) : topics(r) },
   { page: 'transactions', label: 'Transactions', open: transactions },
+  { page: 'bridges', label: 'Bridges', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },
   { page: 'policies', label: 'Policies', begins: true, open: policies },
   { page: 'users', label: 'Access', open: access },
   { page: 'cluster', label: 'Cluster', open: cluster },
@@ -60,7 +62,8 @@ const PAGES = [
  * Pages of RabbitMQ's console that are parts of others here.
  * @type {Record<string, string>}
  */
-const ALIASES = { '': 'start', channels: 'connections', nodes: 'cluster', vhosts: 'users' }
+const ALIASES = { '': 'start', channels: 'connections', nodes: 'cluster', vhosts: 'users',
+  shovels: 'bridges', 'dynamic-shovels': 'bridges' }
 
 const main = el('main', { id: 'content', tabindex: '-1' })
 const stale = el('p', { class: 'stale', role: 'status', hidden: true })

@@ -14,7 +14,7 @@ mod names;
 mod origin;
 mod process;
 
-pub use api::{Api, ApiError, LeftOut, LeftOutCode, OtherNodes, Topics};
+pub use api::{Api, ApiError, BridgeAction, Bridges, LeftOut, LeftOutCode, OtherNodes, Topics};
 pub use axum::Router;
 pub use health::{Role, Status};
 pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connection};

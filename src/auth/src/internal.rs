@@ -87,6 +87,12 @@ impl Internal {
         }
     }
 
+    /// The user `name`, for work that goes on after a login has ended. One who does not exist has no
+    /// tags and no permissions.
+    pub fn without_login(directory: &SharedDirectory, name: &str) -> Arc<dyn LoggedIn> {
+        Arc::new(DirectoryUser::new(&name.into(), directory))
+    }
+
     /// The name under which the user `name` of `certificate` is stored.
     fn stored_name<'c>(&self, name: &'c str, certificate: &'c CertificateIdentity) -> &'c str {
         let directory = self.directory.load();

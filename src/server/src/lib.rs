@@ -8,6 +8,7 @@ mod any;
 mod api_client;
 mod aws;
 mod backup_cli;
+mod bridges;
 mod broker;
 mod certs_cli;
 mod check_cli;

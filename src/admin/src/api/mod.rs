@@ -10,6 +10,7 @@ mod activity;
 mod backup;
 mod bindings;
 mod body;
+mod bridges;
 mod caller;
 mod checks;
 mod columns;
@@ -71,6 +72,7 @@ use isthmus_model::{SettingKey, Table};
 use tokio::sync::Mutex;
 
 use self::activity::Activities;
+pub use self::bridges::{BridgeAction, Bridges};
 use self::caller::Logins;
 pub(crate) use self::definitions::BYTES_MAX as DEFINITIONS_BYTES_MAX;
 pub use self::definitions::{LeftOut, LeftOutCode};
@@ -84,6 +86,7 @@ use crate::{Metrics, Status};
 /// The management API.
 pub struct Api {
     broker: OnceLock<Broker>,
+    bridges: OnceLock<Arc<dyn Bridges>>,
     logins: Logins,
     cookies: Cookies,
     failures: Failures,
@@ -122,6 +125,7 @@ impl Api {
         let logins = Logins::new(logins);
         Api {
             broker: OnceLock::new(),
+            bridges: OnceLock::new(),
             logins,
             cookies: Cookies::new(access_keys.ring().clone()),
             failures: Failures::default(),

@@ -19,7 +19,7 @@ use isthmus_broker::QueueFigures;
 
 use super::caller::{Caller, Tag};
 use super::view::apart;
-use super::{Api, ApiError, ApiState, vhosts};
+use super::{Api, ApiError, ApiState, bridges, vhosts};
 use crate::metrics::{Format, Identity, Page, Type, write_identity};
 
 /// Samples that are written at a time.
@@ -134,7 +134,7 @@ async fn per_object(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    page(&api, &caller, &headers, "rabbitmq_", |_| true, |_| true).await
+    page(&api, &caller, &headers, "rabbitmq_", true, |_| true, |_| true).await
 }
 
 /// Those groups and virtual hosts that the query names (`family`, `vhost`), each once or more. Without
@@ -156,7 +156,8 @@ async fn detailed(
             || metric.group == "queue_consumer_count" && groups.iter().any(|g| g == "queue_metrics")
     };
     let sees = move |vhost: &str| vhosts.is_empty() || vhosts.iter().any(|wanted| wanted == vhost);
-    page(&api, &caller, &headers, "rabbitmq_detailed_", is_wanted, sees).await
+    let with_bridges = groups.iter().any(|group| group == "bridge_metrics");
+    page(&api, &caller, &headers, "rabbitmq_detailed_", with_bridges, is_wanted, sees).await
 }
 
 async fn page(
@@ -164,15 +165,19 @@ async fn page(
     caller: &Caller,
     headers: &HeaderMap,
     prefix: &'static str,
+    with_bridges: bool,
     is_wanted: impl Fn(&Metric) -> bool,
-    sees: impl Fn(&str) -> bool + Send + 'static,
+    sees: impl Fn(&str) -> bool + Send + Sync + 'static,
 ) -> Result<Response, ApiError> {
     caller.must_be(Tag::Monitoring)?;
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let format = Format::accepted(accept);
+    let bridges =
+        if with_bridges { bridges::metrics::of_vhosts(api, &sees).await } else { Vec::new() };
     let rows = Arc::new(rows(api, caller, sees).await?);
     let mut head = Page::new(format);
     write_identity(&mut head, &api.identity(), api.status.version());
+    bridges::metrics::write(&mut head, &bridges);
     let wanted: Vec<&'static Metric> = METRICS.iter().filter(|metric| is_wanted(metric)).collect();
     let pieces = wanted.into_iter().flat_map(move |metric| {
         let rows = Arc::clone(&rows);

@@ -8,6 +8,7 @@ use isthmus_model::{SettingKey, SettingKind, Table};
 use serde_json::{Map, Value, json};
 
 use super::body::Body;
+use super::bridges::{self, BridgeAction};
 use super::caller::{Caller, Tag};
 use super::{Api, ApiError, ApiState, json as convert};
 
@@ -26,7 +27,7 @@ pub(super) fn table(value: Value) -> Table {
     Table(vec![(VALUE.to_owned(), convert::value(value))])
 }
 
-fn value_of(table: &Table) -> Value {
+pub(super) fn value_of(table: &Table) -> Value {
     table.get(VALUE).map_or(Value::Null, convert::json)
 }
 
@@ -117,14 +118,17 @@ pub(super) async fn get(
     first.map(Json).ok_or(ApiError::NotFound)
 }
 
+fn given(body: Body<Map<String, Value>>) -> Result<Value, ApiError> {
+    body.0?.remove(VALUE).ok_or_else(|| ApiError::Invalid(format!("'{VALUE}' is missing")))
+}
+
 /// Sets a parameter to the value in `body`: 201 if it is new.
 async fn set(
     api: &Api,
     key: SettingKey,
     body: Body<Map<String, Value>>,
 ) -> Result<StatusCode, ApiError> {
-    let value = body.0?.remove(VALUE);
-    let value = value.ok_or_else(|| ApiError::Invalid(format!("'{VALUE}' is missing")))?;
+    let value = given(body)?;
     let was_there = api.change(key, |_| Ok(Some(table(value)))).await?;
     Ok(if was_there { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
 }
@@ -157,6 +161,10 @@ pub(super) async fn put(
     body: Body<Map<String, Value>>,
 ) -> Result<StatusCode, ApiError> {
     let key = settable(&api, &caller, &path).await?;
+    if path.0 == bridges::COMPONENT {
+        let action = BridgeAction::Define(convert::value(given(body)?));
+        return bridges::act(&api, &caller, (&path.1, &path.2), action).await;
+    }
     set(&api, key, body).await
 }
 
@@ -166,6 +174,10 @@ pub(super) async fn delete(
     Path(path): Path<(String, String, String)>,
 ) -> Result<StatusCode, ApiError> {
     let key = settable(&api, &caller, &path).await?;
+    if path.0 == bridges::COMPONENT {
+        return bridges::act(&api, &caller, (&path.1, &path.2), BridgeAction::Named("delete"))
+            .await;
+    }
     remove(&api, key).await
 }
 

@@ -15,10 +15,11 @@ use axum::routing::MethodRouter;
 
 use super::caller::{Caller, Tag};
 use super::{
-    Api, ApiError, access_keys, act, activity, backup, bindings, checks, columns, connections,
-    consumers, definitions, exchanges, fetch, findings, fixed, iam, jobs, keys, limits, login,
-    matches, may, messages, nodes, openapi, overview, parameters, permissions, policies, publish,
-    queues, retained, route, sessions, topics, trace, transactions, users, vhosts,
+    Api, ApiError, access_keys, act, activity, backup, bindings, bridges, checks, columns,
+    connections, consumers, definitions, exchanges, fetch, findings, fixed, iam, jobs, keys,
+    limits, login, matches, may, messages, nodes, openapi, overview, parameters, permissions,
+    policies, publish, queues, retained, route, sessions, topics, trace, transactions, users,
+    vhosts,
 };
 
 /// A row of the table.
@@ -221,6 +222,18 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/global-parameters/{name}" policymaker parameters::get_global "A global parameter";
     put    "/api/global-parameters/{name}" administrator parameters::put_global "Set a global parameter";
     delete "/api/global-parameters/{name}" administrator parameters::delete_global "Delete a global parameter";
+
+    // Bridges. The parameter `shovel` defines them.
+    get    "/api/bridges" management bridges::get "All bridges, with state, lag, rate and last error";
+    get    "/api/bridges/{vhost}" management bridges::get "The bridges of a virtual host";
+    get    "/api/bridges/{vhost}/{name}" management bridges::get "A bridge";
+    post   "/api/bridges/{vhost}/{name}/test" policymaker bridges::test "Connect to both ends of a bridge, or of a definition, and move nothing";
+    post   "/api/bridges/{vhost}/{name}/{action}" policymaker bridges::post "Pause, resume, drain or restart a bridge";
+    get    "/api/shovels" management bridges::get_shovels "All bridges, as RabbitMQ shows shovels";
+    get    "/api/shovels/{vhost}" management bridges::get_shovels "Those of a virtual host";
+    get    "/api/shovels/vhost/{vhost}/{name}" management bridges::get_shovels "One of them";
+    delete "/api/shovels/vhost/{vhost}/{name}" policymaker bridges::delete "Delete a bridge";
+    delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker bridges::restart "Restart a bridge";
 
     // Limits.
     get    "/api/user-limits" monitoring limits::list_users "The limits of all users";

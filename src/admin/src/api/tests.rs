@@ -574,7 +574,7 @@ async fn who_sees_every_vhost_sets_policies_only_where_he_may_enter() {
 async fn parameters_are_given_back_as_they_came() {
     let world = World::start();
     let value = json!({ "src-uri": "amqp://", "n": [1, -2, 0.5, null, { "deep": true }], "": "" });
-    for path in ["parameters/shovel/%2F/mine", "global-parameters/mine"] {
+    for path in ["parameters/any/%2F/mine", "global-parameters/mine"] {
         assert_eq!(world.put(path, &json!({})).await, 400, "no value");
         assert_eq!(world.get(path).await.status, 404);
         assert_eq!(world.put(path, &json!({ "value": value, "name": "mine" })).await, 201);

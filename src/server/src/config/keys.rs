@@ -41,6 +41,7 @@ impl Keys {
         keys.extend(stomp_and_aws_keys());
         keys.extend(openwire_keys());
         keys.extend(traces_keys());
+        keys.extend(bridge_keys());
         keys.extend(cluster_keys());
         keys.extend(oauth2_keys());
         keys.extend(ldap_keys());
@@ -310,6 +311,14 @@ fn openwire_keys() -> Vec<Key> {
         ranged("openwire.consumers_max", |c| &mut c.openwire.consumers_max, 2..=1_000_000),
         plain("openwire.prioritized_messages", |c| &mut c.openwire.prioritized_messages),
         plain("openwire.populate_user_id", |c| &mut c.openwire.populate_user_id),
+    ]
+}
+
+fn bridge_keys() -> Vec<Key> {
+    vec![
+        plain("bridges", |c| &mut c.bridges.bridges),
+        plain("bridge_grants", |c| &mut c.bridges.grants),
+        plain("secrets", |c| &mut c.bridges.secrets),
     ]
 }
 

@@ -9,6 +9,7 @@
 mod alarms;
 mod aws;
 mod backends;
+mod bridges;
 mod cluster;
 mod elsewhere;
 mod keys;
@@ -78,6 +79,8 @@ pub(crate) struct Config {
     pub(crate) openwire: openwire::OpenWire,
     /// `[aws]`
     pub(crate) aws: Aws,
+    /// `[[bridges]]`, `[[bridge_grants]]` and `[secrets]`
+    pub(crate) bridges: isthmus_bridge::Config,
     /// `[websocket]`
     pub(crate) websocket: WebSocket,
     /// `[storage]`
@@ -454,7 +457,9 @@ impl Config {
                 report(key, message);
             }
         }
-        for (key, message) in self.tls.check().into_iter().chain(self.cluster.check()) {
+        for (key, message) in
+            self.tls.check().into_iter().chain(self.cluster.check()).chain(self.bridges.check())
+        {
             report(key, message);
         }
         if !self.tls.is_on() {

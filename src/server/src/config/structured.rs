@@ -25,7 +25,7 @@ impl<T: DeserializeOwned> Setting for Structured<T> {
 }
 
 /// Parses the text of the environment or the command line as TOML.
-fn given(text: &str) -> Result<Value, String> {
+pub(super) fn given(text: &str) -> Result<Value, String> {
     let line = format!("value = {text}");
     let table = DeTable::parse(&line).map_err(|error| {
         format!("must be a TOML value: {}", error.message().replace('\n', "; "))

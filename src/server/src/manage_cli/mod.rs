@@ -2,6 +2,7 @@
 //! its management API.
 
 mod access;
+mod bridges;
 mod keys;
 mod messages;
 mod objects;
@@ -74,6 +75,9 @@ pub(crate) enum ManageCommand {
     Permissions(access::PermissionsArgs),
     /// List, set and delete policies
     Policies(access::PoliciesArgs),
+    /// List, define, test, pause and drain bridges to other brokers, SQS and SNS
+    #[command(alias = "bridge")]
+    Bridges(bridges::BridgesArgs),
     /// Export and import definitions
     Definitions(access::DefinitionsArgs),
     /// Show the key ring, with which the broker encrypts logins and access keys, and change it
@@ -137,6 +141,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Keys(args) => keys::keys(&to(&args.target)?, args),
         ManageCommand::Permissions(args) => access::permissions(&to(&args.target)?, args),
         ManageCommand::Policies(args) => access::policies(&to(&args.target)?, args),
+        ManageCommand::Bridges(args) => bridges::bridges(&to(&args.target)?, args),
         ManageCommand::Definitions(args) => access::definitions(&to(&args.target)?, args),
         ManageCommand::Publish(args) => messages::publish(&to(&args.target)?, args),
         ManageCommand::Get(args) => messages::get(&to(&args.target)?, args),

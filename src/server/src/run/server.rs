@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_admin::{Role, Status};
+use isthmus_bridge::Bridges;
 use isthmus_broker::HandOverError;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -49,6 +50,7 @@ pub(crate) struct Server {
     connections: Connections,
     /// Tasks that run as long as the server.
     background: JoinSet<()>,
+    bridges: Arc<Bridges>,
     management: Management,
     /// `None` if messages are not traced.
     traces: Option<Traces>,
@@ -92,6 +94,7 @@ impl Server {
             form(peers, manager).await?;
         }
         let broker = Broker::start(Arc::clone(&config), users.clone(), peers.clone()).await?;
+        let bridges = crate::bridges::prepare(&config, broker.inner(), &users, &management.api);
         management.set_broker(&broker);
         if let Some(peers) = &peers {
             peers.set_api(&management.api, broker.inner());
@@ -117,6 +120,7 @@ impl Server {
             listening,
             connections,
             background,
+            bridges,
             management,
             traces,
             _data_dir: data_dir,
@@ -124,15 +128,17 @@ impl Server {
         let clients = server.prepare(users, definitions).await?;
         server.accept_clients(client_listeners, clients)?;
         server.watch(alarms);
+        server.background.spawn(Arc::clone(&server.bridges).run());
         let connections_max = server.config.limits.connections_max;
         server.status.set_up(server.listening.iter(), connections_max.into());
         server.status.set_ready(true);
         Ok(server)
     }
 
-    /// Stops in the opposite order: clients, the broker, the cluster, HTTP.
+    /// Stops in the opposite order: bridges, clients, the broker, the cluster, HTTP.
     pub(crate) async fn stop(mut self) {
         self.status.set_ready(false);
+        self.bridges.stop().await;
         hand_over(&self.broker).await;
         self.accepting.shutdown().await;
         self.close_connections().await;

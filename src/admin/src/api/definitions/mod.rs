@@ -116,7 +116,7 @@ async fn import_document(
 }
 
 async fn known(api: &Api) -> Result<Known, ApiError> {
-    let (vhosts, topic_permissions, vhost_properties) = api
+    let (vhosts, topic_permissions, vhost_properties, parameters) = api
         .inspect(|shard| {
             let vhosts = shard.dispatcher().topology().vhosts().into_iter().cloned().collect();
             let of_kind = |kind| {
@@ -125,11 +125,11 @@ async fn known(api: &Api) -> Result<Known, ApiError> {
             };
             let [topics, properties] =
                 [SettingKind::TopicPermission, SettingKind::VhostProperties].map(of_kind);
-            (vhosts, topics, properties)
+            (vhosts, topics, properties, of_kind(SettingKind::ComponentParameter))
         })
         .await?;
     let (directory, hashing) = (api.directory.load_full(), api.hashing.clone());
-    Ok(Known { vhosts, directory, topic_permissions, vhost_properties, hashing })
+    Ok(Known { vhosts, directory, topic_permissions, vhost_properties, parameters, hashing })
 }
 
 /// Checks that `file` contains a document.

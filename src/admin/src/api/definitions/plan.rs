@@ -36,6 +36,7 @@ pub(super) struct Known {
     pub(super) directory: Arc<Directory>,
     pub(super) topic_permissions: BTreeMap<SettingKey, Arc<Table>>,
     pub(super) vhost_properties: BTreeMap<SettingKey, Arc<Table>>,
+    pub(super) parameters: BTreeMap<SettingKey, Arc<Table>>,
     pub(super) hashing: Hashing,
 }
 
@@ -469,8 +470,14 @@ impl Checker {
                 parameters::check_component(component).map_err(|error| {
                     LeftOut::new(SECTION, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
                 })?;
-                self.left_out.extend(unsupported::parameter(component, entry));
                 let key = SettingKey::parameter(vhost, component, name);
+                // An unchanged bridge keeps its owner, and goes on running.
+                let before =
+                    self.known.parameters.get(&key).map(|table| parameters::value_of(table));
+                if component == crate::api::bridges::COMPONENT && before.as_ref() == Some(&value) {
+                    return Ok(None);
+                }
+                self.left_out.extend(unsupported::parameter(component, entry));
                 let value = Some(Arc::new(parameters::table(value)));
                 Ok(Some(Change::Manage(ManageOp::Set { key, value })))
             }

@@ -21,6 +21,7 @@ const COST: HashCost =
 /// for as long as it takes to compile patterns.
 pub(in crate::api) fn preview(file: &[u8], vhost: &str) -> Result<Vec<LeftOut>, ApiError> {
     let known = Known {
+        parameters: Default::default(),
         vhosts: HashSet::from([Arc::from(vhost)]),
         directory: Arc::new(Directory::default()),
         topic_permissions: Default::default(),

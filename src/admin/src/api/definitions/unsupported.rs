@@ -24,12 +24,12 @@ pub(super) fn tracing(entry: &Value) -> Option<LeftOut> {
 pub(super) fn parameter(component: &str, entry: &Value) -> Option<LeftOut> {
     let (reason, action) = match component {
         "shovel" => (
-            "the parameter is kept, but Isthmus runs no shovels",
-            "run the shovel on a RabbitMQ node or use another bridge",
+            "the shovel is imported as a bridge, and paused",
+            "resume it when no other broker runs it: isthmus bridges resume NAME",
         ),
         "federation-upstream" | "federation-upstream-set" => (
             "the parameter is kept, but Isthmus has no federation",
-            "forward the messages with a shovel on a RabbitMQ node or another bridge",
+            "forward the messages with a bridge",
         ),
         _ => return None,
     };

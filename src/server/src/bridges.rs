@@ -1,0 +1,62 @@
+//! The bridges' place in the server: their users, and their routes in the management API.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use isthmus_admin::{Api, BridgeAction};
+use isthmus_bridge::{Action, Bridges};
+use isthmus_broker::{Broker, Client, User};
+use isthmus_model::{CommandError, Value};
+use serde_json::Value as Json;
+
+use crate::config::Config;
+use crate::users::Users;
+
+/// The bridges of `broker`, which `api` manages from now on. They do not run yet.
+pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api) -> Arc<Bridges> {
+    let directory = Arc::clone(&users.directory);
+    let users = Box::new(move |name: &str| isthmus_auth::Internal::without_login(&directory, name));
+    let bytes_max = config.limits.message_bytes_max.0;
+    let bridges = Arc::new(Bridges::new(broker.clone(), config.bridges.clone(), users, bytes_max));
+    api.set_bridges(Arc::new(Managed(Arc::clone(&bridges))));
+    bridges
+}
+
+/// Joins the two crates, so that neither waits for the other in a build.
+struct Managed(Arc<Bridges>);
+
+impl isthmus_admin::Bridges for Managed {
+    fn list<'a>(
+        &'a self,
+        vhost: Option<&'a str>,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Vec<Json>> {
+        self.0.list(vhost, name)
+    }
+
+    fn act<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        bridge: (&str, &str),
+        action: BridgeAction<'_>,
+    ) -> BoxFuture<'a, Result<bool, CommandError>> {
+        let action = match action {
+            BridgeAction::Define(value) => Ok(Action::Define(value)),
+            BridgeAction::Named(word) => word.parse(),
+        };
+        match action {
+            Ok(action) => self.0.act(user, operator, bridge, action),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
+    }
+
+    fn test<'a>(
+        &'a self,
+        user: &'a dyn User,
+        bridge: (&str, &str),
+        value: Option<Value>,
+    ) -> BoxFuture<'a, Result<Json, CommandError>> {
+        self.0.test(user, bridge, value)
+    }
+}

@@ -1,0 +1,52 @@
+//! `[[bridges]]`, `[[bridge_grants]]` and `[secrets]`
+
+use std::collections::BTreeMap;
+
+use isthmus_bridge::{AwsGrant, Configured, Secret};
+use isthmus_model::{Table, Value as ModelValue};
+
+use super::structured::{Structured, given};
+use super::value::{Setting, Value};
+
+impl Setting for Vec<Configured> {
+    fn read(value: &Value) -> Result<Self, String> {
+        const EXPECTED: &str = "must be a list of tables; write [[bridges]] above each bridge";
+        let ModelValue::List(bridges) = converted(value)? else { return Err(EXPECTED.to_owned()) };
+        let read = |bridge: &ModelValue| match bridge {
+            ModelValue::Map(table) => Configured::new(table),
+            _ => Err(EXPECTED.to_owned()),
+        };
+        bridges.iter().map(read).collect()
+    }
+}
+
+impl Setting for Vec<AwsGrant> {
+    fn read(value: &Value) -> Result<Self, String> {
+        Structured::read(value).map(|grants| grants.0)
+    }
+}
+
+impl Setting for BTreeMap<String, Secret> {
+    fn read(value: &Value) -> Result<Self, String> {
+        Structured::read(value).map(|secrets| secrets.0)
+    }
+}
+
+/// TOML's parser has bounded the depth.
+fn converted(value: &Value) -> Result<ModelValue, String> {
+    Ok(match value {
+        Value::Given(text) => converted(&given(text)?)?,
+        Value::Text(text) => ModelValue::String(text.clone()),
+        Value::Integer(number) => ModelValue::Int(*number),
+        Value::Fraction(number) => ModelValue::Double(*number),
+        Value::Boolean(flag) => ModelValue::Bool(*flag),
+        Value::List(items) => {
+            ModelValue::List(items.iter().map(converted).collect::<Result<_, _>>()?)
+        }
+        Value::Table(entries) => {
+            let entries = entries.iter().map(|(key, value)| Ok((key.clone(), converted(value)?)));
+            ModelValue::Map(Table(entries.collect::<Result<_, String>>()?))
+        }
+        Value::Other(kind) => return Err(format!("cannot hold {kind}")),
+    })
+}
