@@ -13,6 +13,7 @@ from typing import Callable, NamedTuple
 import pika
 import pytest
 
+from amqp10_rights import AMQP10
 from rawmqtt import PUBACK, PUBLISH, Mqtt, packet, text
 from rawstomp import Stomp
 from stage import (
@@ -235,7 +236,7 @@ COMMANDS = {
     f"{protocol}: {name}": Command(*command)
     for protocol, commands in {
         "AMQP 0-9-1": AMQP, "MQTT 3.1.1": mqtt_commands(4), "MQTT 5.0": mqtt_commands(5),
-        "STOMP": STOMP}.items()
+        "STOMP": STOMP, "AMQP 1.0": AMQP10}.items()
     for name, command in commands.items()
 }
 
