@@ -33,6 +33,10 @@ impl<'a> Sections<'a> {
     #[inline]
     pub fn read(mut bytes: &'a [u8]) -> Result<Sections<'a>, Malformed> {
         let (mut sections, mut header) = (Sections::default(), Item::NULL);
+        // RabbitMQ's Python client writes a null body over the header of a message that has no body.
+        if let [0, 0x53, 0x77, code::NULL, 0, 0x53, 0x71..=0x74, ..] = bytes {
+            bytes = &bytes[4..];
+        }
         while !bytes.is_empty() {
             let rest = bytes;
             let (section, is_map) = match take_descriptor(&mut bytes)? {

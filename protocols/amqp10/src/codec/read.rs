@@ -264,13 +264,14 @@ impl<'a> Item<'a> {
     /// # Errors
     /// If any part is malformed, or nested deeper than [`DEPTH_MAX`].
     pub fn check(self) -> Result<(), Malformed> {
-        self.check_within(DEPTH_MAX)
+        // It takes many zero-width arrays to have more values than this.
+        self.check_within(DEPTH_MAX, &mut (2 * self.data.len() + ZERO_WIDTH_MAX as usize))
     }
 
     #[inline]
-    fn check_within(self, depth: usize) -> Result<(), Malformed> {
+    fn check_within(self, depth: usize, values_left: &mut usize) -> Result<(), Malformed> {
         match self.code {
-            code::DESCRIBED | code::LIST8.. => self.check_parts(depth),
+            code::DESCRIBED | code::LIST8.. => self.check_parts(depth, values_left),
             _ if self.is_text() && !self.data.is_ascii() => {
                 self.as_str().map(drop).ok_or(Malformed::NOT_UTF8)
             }
@@ -279,7 +280,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    fn check_parts(self, depth: usize) -> Result<(), Malformed> {
+    fn check_parts(self, depth: usize, values_left: &mut usize) -> Result<(), Malformed> {
         let too_deep = Malformed::new("values are nested more than 64 levels deep");
         let depth = depth.checked_sub(1).ok_or(too_deep)?;
         let mut parts = match self.code {
@@ -289,7 +290,8 @@ impl<'a> Item<'a> {
         if self.is_map() && parts.left % 2 == 1 {
             return Err(Malformed::new("a map has a key without a value"));
         }
-        parts.try_for_each(|part| part?.check_within(depth))?;
+        *values_left = values_left.checked_sub(parts.left as usize).ok_or(Malformed::TRUNCATED)?;
+        parts.try_for_each(|part| part?.check_within(depth, values_left))?;
         if parts.rest.is_empty() {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use isthmus_contract::jms::Destination;
 use isthmus_contract::typed::as_text;
 use isthmus_model::{
-    Annotations, Batch, Encoding, EncodingId, Properties as Neutral, Record, Typed, Value,
+    Annotations, Delivery, Encoding, EncodingId, Properties as Neutral, Typed, Value,
 };
 
 use super::outgoing::write_section;
@@ -232,13 +232,10 @@ impl<'a> Foreign<'a> {
     }
 }
 
-/// What the head of `record` would be if it had been published with AMQP 1.0.
-pub(super) fn head(
-    audience: &Audience,
-    batch: &Batch,
-    record: &Record,
-    annotations: Option<&Annotations>,
-) -> Vec<u8> {
+/// What the head of message `n` of `delivery` would be in AMQP 1.0.
+pub(super) fn head(audience: &Audience, delivery: &Delivery, n: u32) -> Vec<u8> {
+    let (batch, annotations) = (&delivery.batch, delivery.annotations.as_deref());
+    let record = &batch.records[(delivery.record + n) as usize];
     let (head, body) = (batch.head(record), batch.body(record));
     let Some(encoding) = audience.encodings.get(batch.encoding) else {
         return Foreign::new(&Neutral::default(), body).head();
@@ -246,6 +243,11 @@ pub(super) fn head(
     let mut properties = encoding.properties(head);
     if annotations.is_some_and(Annotations::expiry_spent) {
         properties.expiry_ms = None;
+    }
+    // JMS applications expect every message to have an id, and the same one when it comes again.
+    if audience.is_jms && properties.message_id.is_none() {
+        let (queue, sequence) = (delivery.queue, delivery.first + u64::from(n));
+        properties.message_id = Some(Value::String(format!("ID:isthmus-{queue}-{sequence}")));
     }
     let mut message = Foreign::new(&properties, body).with_types(encoding, head);
     // Only AMQP verifies the name of a sender.

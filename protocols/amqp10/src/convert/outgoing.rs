@@ -1,13 +1,13 @@
 //! A stored message as a receiver gets it. The broker writes the header and adds annotations; it
 //! does not change properties or body (3.2).
 
-use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Record, Span};
+use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Span};
 
 use super::value::to_value;
 use super::{DELAY, EXCHANGE, ROUTING_KEY, foreign};
 use crate::codec::{
-    Compound, Described, Encode, Encoded, Item, Sections, Strings, Symbol, Timestamp, code,
-    descriptor,
+    Compound, Described, Encode, Encoded, Item, Properties, Sections, Strings, Symbol, Timestamp,
+    code, descriptor,
 };
 
 const DEATHS: &str = "x-opt-deaths";
@@ -23,16 +23,18 @@ pub struct Audience {
     pub is_rabbitmq: bool,
 }
 
-/// Appends the start of a message of `delivery`. Returns the span of the batch's chunk that
+/// Appends the start of message `n` of `delivery`. Returns the span of the batch's chunk that
 /// completes the message.
 #[inline]
-pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, record: &Record) -> Span {
+pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32) -> Span {
     let (batch, added) = (&*delivery.batch, delivery.annotations.as_deref());
+    let record = &batch.records[(delivery.record + n) as usize];
+    let is_dead = added.is_some_and(Annotations::expiry_spent);
     let converted;
     let head = if batch.encoding == EncodingId::AMQP_1_0 {
         batch.head(record)
     } else {
-        converted = foreign::head(to, batch, record, added);
+        converted = foreign::head(to, delivery, n);
         &converted
     };
     // It was checked when it was published.
@@ -42,7 +44,7 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, record:
     let mut header = Compound::list(out);
     header.push(&sections.header.durable);
     header.push(&sections.header.priority);
-    header.push(&sections.header.ttl.filter(|_| !added.is_some_and(Annotations::expiry_spent)));
+    header.push(&sections.header.ttl.filter(|_| !is_dead));
     header.push(&!delivery.redelivered);
     // JMS derives JMSRedelivered from the count, which a restart or failover does not raise.
     header.push(&delivery.delivery_count.max(u32::from(to.is_jms && delivery.redelivered)));
@@ -60,7 +62,15 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, record:
     } else {
         write_section(out, descriptor::MESSAGE_ANNOTATIONS, sections.annotations);
     }
-    write_section(out, descriptor::PROPERTIES, sections.properties);
+    if is_dead
+        && to.is_jms
+        && let Ok(properties) = sections.properties()
+    {
+        // JMS clients discard what has expired, so they could never read this dead letter.
+        Properties { absolute_expiry_time: None, ..properties }.encode(out);
+    } else {
+        write_section(out, descriptor::PROPERTIES, sections.properties);
+    }
     write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
     out.extend_from_slice(sections.body.0);
     write_section(out, descriptor::FOOTER, sections.early_footer);

@@ -144,6 +144,11 @@ pub(super) fn typed_body(mut body: Body<'_>) -> Typed {
     Typed::List(list)
 }
 
+#[inline]
+fn flag(is_set: bool, flag: RecordFlags) -> RecordFlags {
+    if is_set { flag } else { RecordFlags::default() }
+}
+
 /// Records for a batch whose chunk is still in the input.
 #[derive(Default)]
 pub(crate) struct Drafts {
@@ -181,7 +186,7 @@ impl Drafts {
     #[inline]
     pub(crate) fn push(&mut self, draft: &Draft<'_>, at: usize, to: (Span, Span), mandatory: bool) {
         let header = &draft.sections.header;
-        let flag = |is_set, flag| if is_set { flag } else { RecordFlags::default() };
+
         let mut record = Record {
             exchange: to.0,
             routing_key: to.1,
@@ -207,7 +212,7 @@ impl Drafts {
     }
 
     /// Adds the last message again, for another destination.
-    pub(crate) fn repeat(&mut self, to: &Destination) {
+    pub(crate) fn repeat(&mut self, to: &Destination, mandatory: bool) {
         let Some(last) = self.records.last().copied() else { return };
         let number = self.records.len();
         for appended in [&mut self.appended_heads, &mut self.appended_bodies] {
@@ -216,7 +221,10 @@ impl Drafts {
             }
         }
         let (exchange, routing_key) = self.place(to);
-        self.records.push(Record { exchange, routing_key, ..last });
+        let kept = |kept| flag(last.flags.has(kept), kept);
+        let flags = kept(RecordFlags::DURABLE).with(kept(RecordFlags::DELAYED));
+        let flags = flags.with(flag(mandatory, RecordFlags::MANDATORY));
+        self.records.push(Record { exchange, routing_key, flags, ..last });
     }
 
     /// Makes the batch. `chunk` is extended in place if it has room and no other owner.
@@ -245,6 +253,7 @@ impl Drafts {
 }
 
 /// A batch of one message that another broker delivered at `unix_ms`. Any delay is over by then.
+/// Its `user-id` is not verified: store it by way of [`Foreign`](super::Foreign).
 ///
 /// # Errors
 /// Why the message cannot be stored.

@@ -38,7 +38,7 @@ pub(super) struct Attaching {
     place: Place,
     /// The fields of the client's `attach`.
     request: Encoded,
-    link: Link,
+    pub(super) link: Link,
     /// The broker's end of the link as it will be in force.
     terminus: Encoded,
 }
@@ -175,7 +175,12 @@ impl Amqp10Session {
         let request = Attach::from_list(request.item()).unwrap_or_default();
         let terminus = match result {
             Ok(found) => found.map_or(terminus, stored_source),
-            Err(error) => return self.refuse(place, &request, &error.into()),
+            Err(error) => {
+                if let Link::Consumer(consumer) = link {
+                    self.delete_temporary(consumer.temporary);
+                }
+                return self.refuse(place, &request, &error.into());
+            }
         };
         self.send_attach(place, &request, terminus.item());
         match link {

@@ -152,7 +152,8 @@ impl Amqp10Session {
         let Some(Publisher { node: Node::Messages(router), .. }) = self.publishers.get(&id) else {
             return false;
         };
-        let is_queue = router.address.rules != Rules::BySubject && router.is_mandatory(false);
+        let is_queue =
+            router.address.rules != Rules::BySubject && destination(exception).is_queue();
         !router.is_anonymous && (is_queue || exception.refusal == PublishRefusal::NoExchange)
     }
 

@@ -253,9 +253,11 @@ impl Amqp10Session {
         ];
         let properties = Encoded::of(&Map(&properties[usize::from(!has_failed)..]));
         let capabilities = Encoded::of(&Symbols(&CAPABILITIES));
+        // uamqp splits messages by the broker's maximum, but cannot write a frame above its own.
+        let usable = (self.peer.frame_bytes_max as u32).max(64 * 1024);
         let open = Open {
             container_id: Some(&config.node),
-            max_frame_size: Some(config.frame_bytes_max),
+            max_frame_size: Some(config.frame_bytes_max.min(usable)),
             channel_max: Some(config.channel_max),
             idle_time_out: u32::try_from(config.heartbeat.as_millis()).ok().filter(|ms| *ms > 0),
             offered_capabilities: capabilities.item(),

@@ -1,6 +1,7 @@
 //! Transfers to the client, within link credit (2.6.7) and the channel's window (2.5.6).
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use isthmus_contract::jms::Destination;
@@ -49,6 +50,8 @@ pub(super) struct Consumer {
     is_stalled: bool,
     /// The dynamic node that ends with it.
     pub(super) temporary: Option<Destination>,
+    /// The queue of a subscription that ends with it.
+    pub(super) own_queue: Option<Arc<str>>,
     pub(super) unsubscribe: Option<Box<Unsubscribe>>,
     /// If it receives management responses and has no queue: the name of its link pair.
     pub(super) responds_to: Option<Box<str>>,
@@ -107,6 +110,7 @@ impl Consumer {
             waiting: VecDeque::new(),
             is_stalled: false,
             temporary: None,
+            own_queue: None,
             unsubscribe: None,
             responds_to: None,
         }
@@ -121,7 +125,7 @@ impl Consumer {
         frame_bytes_max: usize,
     ) -> Result<(), Fault> {
         let batch = &*delivery.batch;
-        let records = &batch.records[delivery.record as usize..];
+
         let mut transfer = TransferHead {
             channel: self.place.channel,
             handle: self.place.handle,
@@ -129,14 +133,11 @@ impl Consumer {
             settled: self.is_settled,
         };
         let (mut sent, mut result) = (0, Ok(()));
-        for record in &records[..delivery.len.min(self.credit) as usize] {
-            if channel.window == 0 {
-                break;
-            }
+        while sent < delivery.len.min(self.credit) && channel.window > 0 {
             let out = outbox.buf();
             let start = out.len();
             transfer.write(out, 0, false);
-            let body = write_head(out, &self.audience, delivery, record);
+            let body = write_head(out, &self.audience, delivery, sent);
             let size = out.len() - start + body.len as usize;
             let (len, max) = ((size - TransferHead::BYTES) as u64, self.message_bytes_max);
             if len > max {

@@ -101,6 +101,11 @@ impl Amqp10Session {
                     consumer.waiting.iter().for_each(|delivery| self.release(delivery));
                 }
                 self.delete_temporary(consumer.temporary);
+                // The queue goes with its consumer; this makes the connection forget its name.
+                if let Some(name) = consumer.own_queue {
+                    let change = TopologyChange::ReleaseQueue { name };
+                    self.commands.push_back(Command::Topology { token: Token::SILENT, change });
+                }
             } else if let Some(publisher) = self.publishers.remove(id) {
                 if publisher.is_coordinator() {
                     self.abandon_transactions(*id);
@@ -133,7 +138,7 @@ impl Amqp10Session {
         }
     }
 
-    fn delete_temporary(&mut self, node: Option<Destination>) {
+    pub(super) fn delete_temporary(&mut self, node: Option<Destination>) {
         if let Some(Destination { key: name, .. }) = node.filter(Destination::is_queue) {
             let change = TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
             self.commands.push_back(Command::Topology { token: Token::SILENT, change });

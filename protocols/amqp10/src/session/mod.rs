@@ -29,8 +29,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use isthmus_contract::{
-    ChannelDescription, ChannelQuota, Command, CommandError, Description, Event, Input, Outbox,
-    PublishGate, Reply, Session, TokenCounter, is_congested,
+    ChannelDescription, ChannelQuota, CloseReason, Command, CommandError, Description, Event,
+    Input, Outbox, PublishGate, Reply, Session, TokenCounter, is_congested,
 };
 use isthmus_model::{ConsumerId, IdMap, IdSet, Time, Token};
 
@@ -224,7 +224,10 @@ impl Amqp10Session {
     }
 
     fn done(&mut self, token: Token, result: Result<Reply, CommandError>) {
-        if let Some(pending) = self.pending.remove(&token) {
+        if self.phase == Phase::Running && matches!(result, Err(CommandError::NotLeader)) {
+            // Clients resend what is unsettled when they reconnect, but not what was rejected.
+            self.send_close(Some(&CloseReason::NotLeader.into()));
+        } else if let Some(pending) = self.pending.remove(&token) {
             self.answered(pending, result);
         } else if let Some(operation) = self.operation.take_if(|waiting| waiting.token == token) {
             self.resume(operation, result);

@@ -7,7 +7,7 @@ use isthmus_contract::jms::{Setup, Step};
 use isthmus_contract::{Attach, Command, CommandError, Reply, TopologyChange};
 use isthmus_model::{ConsumerId, Token};
 
-use super::attach::Attaching;
+use super::attach::{Attaching, Link};
 use super::management::Request;
 use super::publish::Incoming;
 use super::{Amqp10Session, Place};
@@ -70,6 +70,8 @@ pub(super) struct Operation {
     tasks: VecDeque<Task>,
     /// The last setup that has succeeded, with its queue.
     setup: Option<(Box<Setup>, Arc<str>)>,
+    /// The last queue that it has declared as the connection's own.
+    own_queue: Option<Arc<str>>,
     goal: Goal,
 }
 
@@ -87,6 +89,9 @@ impl Operation {
         let command = loop {
             match step.take() {
                 Some((Step::Ask(change), setup)) => {
+                    if let TopologyChange::DeclareOwnQueue(def) = &change {
+                        self.own_queue = Some(Arc::clone(&def.name));
+                    }
                     self.current = Some(Task::Setup(setup));
                     break Command::Topology { token, change };
                 }
@@ -128,7 +133,14 @@ enum Next {
 impl Amqp10Session {
     pub(super) fn start(&mut self, tasks: impl IntoIterator<Item = Task>, goal: Goal) {
         let tasks = tasks.into_iter().collect();
-        let operation = Operation { token: Token::SILENT, current: None, tasks, setup: None, goal };
+        let operation = Operation {
+            token: Token::SILENT,
+            current: None,
+            tasks,
+            setup: None,
+            own_queue: None,
+            goal,
+        };
         self.resume(Box::new(operation), Ok(Reply::Ok));
     }
 
@@ -151,11 +163,14 @@ impl Amqp10Session {
             Ok(Next::Finish(reply)) => Ok(reply),
             Err(error) => Err(error),
         };
-        let Operation { goal, setup, .. } = *operation;
+        let Operation { goal, setup, own_queue, .. } = *operation;
         match goal {
             Goal::Login => self.logged_in(result.err()),
             Goal::Open => self.opened(result.err()),
-            Goal::Attach(attaching) => {
+            Goal::Attach(mut attaching) => {
+                if let Link::Consumer(consumer) = &mut attaching.link {
+                    consumer.own_queue = own_queue;
+                }
                 let found = setup.as_ref().and_then(|(setup, _)| setup.found());
                 self.attached(*attaching, result.map(|_| found));
             }

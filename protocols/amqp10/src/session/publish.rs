@@ -149,12 +149,12 @@ impl Amqp10Session {
         let (mut end, mut frame_len, mut stored) = (0, frame.len, 0);
         while received.len < publisher.credit && self.gate.is_open() && stored < RUN_BYTES_ENOUGH {
             let Ok(draft) = &check(payload, &self.peer, unix_ms) else { break };
-            let Ok(route) = router.route(draft, &self.known_queues) else { break };
+            let Ok(route) = router.route(draft, &mut self.known_queues) else { break };
             let (spans, mandatory) = match (route, to, &router.address.nodes[..]) {
                 _ if draft.stored_len() > self.config.message_bytes_max => break,
                 (Route::Same, Some(to), _) => to,
                 (Route::Same | Route::Changed, _, [node]) => {
-                    *to.insert((drafts.place(node), router.is_mandatory(received.awaits_outcome())))
+                    *to.insert((drafts.place(node), router.is_mandatory(node, &received)))
                 }
                 _ => break,
             };
@@ -319,7 +319,7 @@ impl Amqp10Session {
                 "the link was closed before its message was sent",
             ));
         };
-        let route = router.route(&draft, &self.known_queues)?;
+        let route = router.route(&draft, &mut self.known_queues)?;
         let nodes = &router.address.nodes;
         let stored = draft.stored_len().saturating_mul(nodes.len());
         if stored > self.config.message_bytes_max {
@@ -335,8 +335,10 @@ impl Amqp10Session {
         }
         let mut drafts = Drafts::default();
         let to = drafts.place(&nodes[0]);
-        drafts.push(&draft, 0, to, router.is_mandatory(received.awaits_outcome()));
-        nodes[1..].iter().for_each(|node| drafts.repeat(node));
+        drafts.push(&draft, 0, to, router.is_mandatory(&nodes[0], &received));
+        nodes[1..]
+            .iter()
+            .for_each(|node| drafts.repeat(node, router.is_mandatory(node, &received)));
         let bytes = message.bytes.len();
         // The buffer grew by doubling, and stays in memory for as long as the message.
         message.bytes.shrink_to(bytes + drafts.appended_len());

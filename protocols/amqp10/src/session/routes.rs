@@ -1,10 +1,11 @@
 //! Where the messages of a publisher go: to its target, or to what each message names.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use isthmus_contract::jms::{Destination, Kind};
+use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX};
 
+use super::confirm::Received;
 use crate::address::{Address, Rules, kind_of_to};
 use crate::convert::Draft;
 use crate::fault::{Fault, INVALID_FIELD};
@@ -16,6 +17,8 @@ const KNOWN_MAX: usize = 1000;
 #[derive(Default)]
 pub(super) struct KnownQueues {
     names: HashSet<Arc<str>>,
+    /// Short addresses whose queues are among them, by their text.
+    addresses: HashMap<Box<str>, (Kind, Arc<Address>)>,
     /// Changes when a queue turns out to be gone, so that routers check theirs again.
     version: u64,
 }
@@ -30,7 +33,25 @@ impl KnownQueues {
 
     pub(super) fn forget(&mut self, queue: &str) {
         self.names.remove(queue);
+        self.addresses.clear();
         self.version += 1;
+    }
+
+    /// The address `to`, and whether all queues that it would create are known.
+    fn resolve(&mut self, to: &str, kind: Kind) -> Result<(Arc<Address>, bool), Fault> {
+        if let Some((_, address)) = self.addresses.get(to).filter(|known| known.0 == kind) {
+            return Ok((Arc::clone(address), true));
+        }
+        let address = Arc::new(Address::parse(to, kind)?);
+        let is_known = |node: &Destination| !node.is_queue() || self.names.contains(&node.key);
+        let is_ready = address.rules != Rules::Jms || address.nodes.iter().all(is_known);
+        if is_ready && address.nodes.len() == 1 && to.len() <= NAME_BYTES_MAX {
+            if self.addresses.len() >= KNOWN_MAX {
+                self.addresses.clear();
+            }
+            self.addresses.insert(to.into(), (kind, Arc::clone(&address)));
+        }
+        Ok((address, is_ready))
     }
 }
 
@@ -46,7 +67,7 @@ pub(super) enum Route {
 
 pub(super) struct Router {
     /// The address of the last message.
-    pub(super) address: Address,
+    pub(super) address: Arc<Address>,
     pub(super) is_anonymous: bool,
     /// The `to` that `address` was read from, its kind, and when its queues were known.
     to: Option<(String, Kind, u64)>,
@@ -54,11 +75,11 @@ pub(super) struct Router {
 
 impl Router {
     pub(super) fn fixed(address: Address) -> Router {
-        Router { address, is_anonymous: false, to: None }
+        Router { address: Arc::new(address), is_anonymous: false, to: None }
     }
 
     pub(super) fn anonymous() -> Router {
-        Router { address: Address::default(), is_anonymous: true, to: None }
+        Router { address: Arc::default(), is_anonymous: true, to: None }
     }
 
     /// Sets `self.address` for a message.
@@ -66,7 +87,7 @@ impl Router {
     pub(super) fn route(
         &mut self,
         message: &Draft<'_>,
-        known: &KnownQueues,
+        known: &mut KnownQueues,
     ) -> Result<Route, Fault> {
         let route = if self.is_anonymous { self.follow_to(message, known)? } else { Route::Same };
         let subject = message.properties.subject.unwrap_or_default();
@@ -74,14 +95,14 @@ impl Router {
             [node] if self.address.rules == Rules::BySubject && *node.key != *subject => {
                 let node =
                     Destination { exchange: Arc::clone(&node.exchange), key: subject.into() };
-                self.address = Address::single(node, Rules::BySubject)?;
+                self.address = Arc::new(Address::single(node, Rules::BySubject)?);
                 Ok(Route::Changed)
             }
             _ => Ok(route),
         }
     }
 
-    fn follow_to(&mut self, message: &Draft<'_>, known: &KnownQueues) -> Result<Route, Fault> {
+    fn follow_to(&mut self, message: &Draft<'_>, known: &mut KnownQueues) -> Result<Route, Fault> {
         let to = message.properties.to.ok_or_else(|| {
             Fault::new(INVALID_FIELD, "the link has no target address, so each message needs 'to'")
         })?;
@@ -93,19 +114,22 @@ impl Router {
         {
             return Ok(Route::Same);
         }
-        self.address = Address::parse(to, kind)?;
-        let is_known = |node: &Destination| !node.is_queue() || known.names.contains(&node.key);
-        let is_ready = self.address.rules != Rules::Jms || self.address.nodes.iter().all(is_known);
-        self.to = is_ready.then(|| (to.to_owned(), kind, known.version));
+        let mut text = self.to.take().map(|last| last.0).unwrap_or_default();
+        let (address, is_ready) = known.resolve(to, kind)?;
+        to.clone_into(&mut text);
+        (self.address, self.to) = (address, is_ready.then_some((text, kind, known.version)));
         Ok(if is_ready { Route::Changed } else { Route::Unknown })
     }
 
-    /// Whether the broker must report it if no queue takes the last message. A topic without
-    /// subscribers is no failure; nor is an exchange without bindings, unless the client waits for
-    /// this message's outcome.
-    #[inline]
-    pub(super) fn is_mandatory(&self, awaits_outcome: bool) -> bool {
-        self.address.nodes.iter().all(Destination::is_queue)
-            || awaits_outcome && self.address.rules != Rules::Jms
+    /// Whether it is a failure if no queue takes a message for `node`.
+    pub(super) fn is_mandatory(&self, node: &Destination, received: &Received) -> bool {
+        match node.kind() {
+            Kind::Queue => true,
+            // A reply to a client that has left must not undo the work on its request.
+            Kind::TemporaryQueue => received.txn.is_none(),
+            Kind::Topic | Kind::TemporaryTopic => {
+                self.address.rules != Rules::Jms && received.awaits_outcome()
+            }
+        }
     }
 }

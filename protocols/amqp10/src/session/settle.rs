@@ -68,15 +68,24 @@ impl Amqp10Session {
         let (first, last) = (frame.first, frame.last.unwrap_or(frame.first));
         let mut range = self.channel(number)?.unsettled.range(first, last);
         let mut annotated = Vec::new();
+        let mut missing = range.end.saturating_sub(range.start);
         while !range.is_empty()
             && let Some(run) = self.channel(number)?.unsettled.take_next(&mut range)
         {
             let settlement = run.settlement(self.effective_outcome(&run, outcome));
+            missing -= u64::from(settlement.len);
             match run.transaction.or(txn) {
                 Some(txn) => self.retire(number, run, settlement, txn, frame.settled)?,
                 None if headers.is_empty() => self.settle(settlement, None),
                 None => annotated.push(settlement),
             }
+        }
+        // The broker has requeued the deliveries of links that it closed, so no commit can settle them.
+        if txn.is_some()
+            && missing > 0
+            && self.channel(number)?.handles.values().any(Option::is_none)
+        {
+            self.transactions.spoil(txn, "a message was settled on a link that had been closed");
         }
         if !annotated.is_empty() {
             self.commands.push_back(Command::Annotate { deliveries: annotated.clone(), headers });
@@ -98,7 +107,8 @@ impl Amqp10Session {
         match given.or_else(|| consumer().map(|link| link.default_outcome)).unwrap_or(RELEASE) {
             // That is how RabbitMQ's clients discard a message with annotations.
             Outcome::Modify { undeliverable_here: true, .. }
-                if consumer().is_some_and(|link| link.audience.is_rabbitmq) =>
+                if consumer()
+                    .is_some_and(|link| link.audience.is_rabbitmq && !link.audience.is_jms) =>
             {
                 Outcome::Reject
             }
