@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::definition::{Input, Output};
 use crate::message::{Id, Message, Receipt};
 use crate::meter::State;
-use crate::{amqp091, aws, local, mqtt};
+use crate::{amqp10, amqp091, aws, local, mqtt};
 
 /// Characters of an error that are kept: the other side chooses some of them.
 const TEXT_MAX: usize = 500;
@@ -174,6 +174,7 @@ pub(crate) async fn open_source(cx: &Arc<Context>) -> Result<Box<dyn Source>, Fa
     within_time(match &cx.definition.input {
         Input::Local(place, queue) => Box::pin(local::source::open(cx, place, queue)),
         Input::Amqp091(uris, queue) => Box::pin(amqp091::source::open(cx, uris, queue)),
+        Input::Amqp10(uris, address) => Box::pin(amqp10::source::open(cx, uris, address)),
         Input::Mqtt(server, topics) => Box::pin(mqtt::source::open(cx, server, topics)),
         Input::Sqs(service, how) => Box::pin(aws::source::open(cx, service, how)),
     })
@@ -189,6 +190,7 @@ pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destin
         Output::Amqp091(uris, queue) => {
             Box::pin(amqp091::destination::open(cx, uris, queue.as_ref()))
         }
+        Output::Amqp10(uris, address) => Box::pin(amqp10::destination::open(cx, uris, address)),
         Output::Mqtt(server) => Box::pin(mqtt::destination::open(cx, server)),
         Output::Aws(service, how) => Box::pin(aws::destination::open(cx, service, how)),
     })
@@ -210,6 +212,10 @@ pub(crate) async fn retire_source(cx: &Arc<Context>, next: Option<&Input>) -> Re
             Box::pin(amqp091::source::retire(cx, uris, queue, next.is_none()))
         }
         Input::Mqtt(server, topics) => Box::pin(mqtt::source::retire(cx, server, topics, next)),
+        // Attaching to another topic replaces the subscription.
+        Input::Amqp10(uris, address) if input.subscribes() && next.is_none() => {
+            Box::pin(amqp10::source::retire(cx, uris, address))
+        }
         _ => return Ok(()),
     })
     .await

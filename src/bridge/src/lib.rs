@@ -4,9 +4,11 @@
 //! messages from a source, sorts them into `lanes`, and sends them to a destination in batches. It
 //! settles a message at the source only after the destination has accepted that message.
 //!
-//! Each protocol implements the two traits in `end`: `local` (this broker), `amqp091`, `mqtt`, `aws`.
+//! Each protocol implements the two traits in `end`: `local` (this broker), `amqp091`, `amqp10`,
+//! `mqtt`, `aws`.
 
 mod amqp091;
+mod amqp10;
 mod aws;
 mod backoff;
 mod config;

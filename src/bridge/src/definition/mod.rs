@@ -49,6 +49,8 @@ pub(crate) struct Definition {
 pub(crate) enum Input {
     Local(Place, Consuming),
     Amqp091(Vec<Uri>, Consuming),
+    /// With the address.
+    Amqp10(Vec<Uri>, String),
     /// With topic filters.
     Mqtt(MqttServer, Vec<String>),
     Sqs(Box<Service>, Receiving),
@@ -58,6 +60,8 @@ pub(crate) enum Input {
 pub(crate) enum Output {
     Local(Place, Option<Queue>),
     Amqp091(Vec<Uri>, Option<Queue>),
+    /// With the address, which is the same for all messages.
+    Amqp10(Vec<Uri>, String),
     Mqtt(MqttServer),
     Aws(Box<Service>, Sending),
 }
@@ -139,7 +143,9 @@ impl Changes {
 impl Input {
     /// Whether the bridge gets copies of messages, instead of emptying somebody's queue.
     pub(crate) fn subscribes(&self) -> bool {
-        matches!(self, Input::Mqtt(..)) || self.binding().is_some()
+        matches!(self, Input::Mqtt(..))
+            || matches!(self, Input::Amqp10(_, address) if crate::amqp10::source::is_topic(address))
+            || self.binding().is_some()
     }
 
     /// Whether it subscribes, and no longer to everything that `old` did.
@@ -164,16 +170,22 @@ impl Input {
 impl Definition {
     /// The queues between which it moves messages, each as its place and its name.
     pub(crate) fn queues(&self) -> Option<[(String, String); 2]> {
-        let remote = |uris: &[Uri]| Some(format!("{}/{}", uris.first()?.origin(), uris[0].vhost()));
+        let remote = |uris: &[Uri]| {
+            let uri = uris.first()?;
+            let named = uri.option("hostname").and_then(|name| name.strip_prefix("vhost:"));
+            Some(format!("{}/{}", uri.origin(), named.unwrap_or(uri.vhost())))
+        };
         let from = match &self.input {
             Input::Local(place, from) => (place.vhost.clone(), from.queue.name.clone()),
             Input::Amqp091(uris, from) => (remote(uris)?, from.queue.name.clone()),
+            Input::Amqp10(uris, address) => (remote(uris)?, address.clone()),
             Input::Sqs(service, _) => (service.endpoint.origin(), service.resource.clone()),
             _ => return None,
         };
         let to = match &self.output {
             Output::Local(place, Some(queue)) => (place.vhost.clone(), queue.name.clone()),
             Output::Amqp091(uris, Some(queue)) => (remote(uris)?, queue.name.clone()),
+            Output::Amqp10(uris, address) => (remote(uris)?, address.clone()),
             Output::Aws(service, _) => (service.endpoint.origin(), service.resource.clone()),
             _ => return None,
         };
@@ -201,11 +213,15 @@ impl Definition {
     /// The URIs of the other brokers that it connects to.
     pub(crate) fn uris(&self) -> impl Iterator<Item = &Uri> {
         let from = match &self.input {
-            Input::Amqp091(uris, _) | Input::Mqtt(MqttServer { uris, .. }, _) => uris.as_slice(),
+            Input::Amqp091(uris, _)
+            | Input::Amqp10(uris, _)
+            | Input::Mqtt(MqttServer { uris, .. }, _) => uris.as_slice(),
             Input::Local(..) | Input::Sqs(..) => &[],
         };
         let to = match &self.output {
-            Output::Amqp091(uris, _) | Output::Mqtt(MqttServer { uris, .. }) => uris.as_slice(),
+            Output::Amqp091(uris, _)
+            | Output::Amqp10(uris, _)
+            | Output::Mqtt(MqttServer { uris, .. }) => uris.as_slice(),
             Output::Local(..) | Output::Aws(..) => &[],
         };
         from.iter().chain(to)

@@ -43,6 +43,7 @@ const SHOWN: [&str; 6] = ["queue", "exchange", "exchange-key", "address", "topic
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Protocol {
     Amqp091,
+    Amqp10,
     Local,
     Mqtt,
     Sqs,
@@ -51,6 +52,7 @@ enum Protocol {
 
 const PROTOCOLS: &[(&str, Protocol)] = &[
     ("amqp091", Protocol::Amqp091),
+    ("amqp10", Protocol::Amqp10),
     ("local", Protocol::Local),
     ("mqtt", Protocol::Mqtt),
     ("sqs", Protocol::Sqs),
@@ -228,6 +230,7 @@ impl Reader<'_> {
                     Broker::Other(uris) => Input::Amqp091(uris, self.consuming(false)?),
                 }
             }
+            Protocol::Amqp10 => self.amqp10("src", Input::Amqp10)?,
             Protocol::Mqtt => Input::Mqtt(self.mqtt_server("src")?, self.topics()?),
             Protocol::Sqs => Input::Sqs(self.service("src", false)?, Receiving::read(&self.keys)?),
             Protocol::Sns => {
@@ -246,6 +249,7 @@ impl Reader<'_> {
                 Broker::This(place) => Output::Local(place, self.address(input, changes, true)?),
                 Broker::Other(uris) => Output::Amqp091(uris, self.address(input, changes, false)?),
             },
+            Protocol::Amqp10 => self.amqp10("dest", Output::Amqp10)?,
             Protocol::Mqtt => {
                 changes.routing_key = self.keys.parsed("dest-topic", Template::parse_topic)?;
                 Output::Mqtt(self.mqtt_server("dest")?)
@@ -347,7 +351,7 @@ impl Reader<'_> {
             (template("dest-exchange")?, template("dest-exchange-key")?);
         let name = keys.name("dest-queue")?;
         let queue = self.queue("dest", name.unwrap_or_default(), is_local)?;
-        let needs_one = matches!(input, Input::Sqs(..));
+        let needs_one = matches!(input, Input::Sqs(..) | Input::Amqp10(..));
         match (name, keys.name("dest-exchange")?) {
             (Some(name), None) => {
                 (changes.exchange, changes.routing_key) =
@@ -361,6 +365,17 @@ impl Reader<'_> {
                 keys.spelt("dest-exchange")
             )),
         }
+    }
+
+    fn amqp10<T>(&mut self, end: &str, make: fn(Vec<Uri>, String) -> T) -> Result<T, String> {
+        let (uris, key) = (self.uris(end, AMQP)?, format!("{end}-address"));
+        let missing = || self.keys.error(&key, "is needed with amqp10, such as \"orders\"");
+        let address = self.keys.name(&key)?.ok_or_else(missing)?;
+        if end == "src" && matches!(self.delete_after()?, Goal::Backlog(_)) {
+            let problem = "AMQP 1.0 does not tell the length of a queue; use a number";
+            return Err(self.keys.error("src-delete-after", problem));
+        }
+        Ok(make(self.remote(end, uris)?, address.to_owned()))
     }
 
     fn mqtt_server(&mut self, end: &str) -> Result<MqttServer, String> {

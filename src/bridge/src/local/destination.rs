@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use isthmus_amqp10::convert::Foreign;
 use isthmus_broker::Client;
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{
@@ -105,7 +106,7 @@ fn encoding(message: &Message) -> EncodingId {
     message
         .head
         .as_ref()
-        .filter(|_| message.keeps_head)
+        .filter(|head| message.keeps_head || head.0 == EncodingId::AMQP_1_0)
         .map_or(EncodingId::AMQP_0_9_1, |head| head.0)
 }
 
@@ -129,6 +130,10 @@ pub(super) fn batch_of(messages: &[&Message]) -> Arc<Batch> {
             routing_key: add(message.routing_key.as_bytes()),
             head: match &message.head {
                 Some((_, head)) if message.keeps_head => add(head),
+                // Only this encoding keeps the types of a map message.
+                Some((EncodingId::AMQP_1_0, head)) => {
+                    add(&Foreign::new(properties, &message.body).with_original(head).head())
+                }
                 _ => add(&head::encode(message, false)),
             },
             body: add(&message.body),

@@ -1,0 +1,5 @@
+//! Other brokers over AMQP 1.0: ActiveMQ, Artemis, RabbitMQ, Azure Service Bus.
+
+mod connection;
+pub(crate) mod destination;
+pub(crate) mod source;
