@@ -21,6 +21,7 @@ def command(call: Callable[[Client, str], Any]) -> Run:
                 if refused.error.condition != "amqp:unauthorized-access":
                     raise
                 raise Denied from refused
+
     return run
 
 
@@ -54,6 +55,7 @@ def manage(method: str, path: str, body: Callable[[str], Any] = lambda _: None) 
         if status == 403:
             raise Denied
         assert status < 300, answer
+
     return command(call)
 
 
@@ -77,17 +79,29 @@ AMQP10 = {
     "look up a queue": (manage("GET", "/queues/{}"), set()),
     "declare a queue that dead-letters": (
         manage("PUT", "/queues/{}-made", lambda n: {"arguments": {"x-dead-letter-exchange": n}}),
-        {CONFIGURE, WRITE, READ}),
+        {CONFIGURE, WRITE, READ},
+    ),
     "declare an exchange with an alternate": (
         manage("PUT", "/exchanges/{}-made", lambda n: {"arguments": {"alternate-exchange": n}}),
-        {CONFIGURE, WRITE, READ}),
+        {CONFIGURE, WRITE, READ},
+    ),
     "delete a queue": (manage("DELETE", "/queues/{}"), {CONFIGURE}),
     "delete an exchange": (manage("DELETE", "/exchanges/{}-y"), {CONFIGURE}),
     "purge": (manage("DELETE", "/queues/{}/messages"), {READ}),
-    "bind": (manage("POST", "/bindings", lambda n: {
-        "source": "amq.topic", "destination_queue": n, "binding_key": n}), {WRITE, READ, TOPIC_READ}),
-    "list bindings": (manage("GET", "/bindings?src=amq.topic&dste={0}-y&key={0}.bound"),
-                      {WRITE, READ, TOPIC_READ}),
-    "unbind": (manage("DELETE", "/bindings/src=amq.topic;dste={0}-y;key={0}.bound;args="),
-               {WRITE, READ, TOPIC_READ}),
+    "bind": (
+        manage(
+            "POST",
+            "/bindings",
+            lambda n: {"source": "amq.topic", "destination_queue": n, "binding_key": n},
+        ),
+        {WRITE, READ, TOPIC_READ},
+    ),
+    "list bindings": (
+        manage("GET", "/bindings?src=amq.topic&dste={0}-y&key={0}.bound"),
+        {WRITE, READ, TOPIC_READ},
+    ),
+    "unbind": (
+        manage("DELETE", "/bindings/src=amq.topic;dste={0}-y;key={0}.bound;args="),
+        {WRITE, READ, TOPIC_READ},
+    ),
 }

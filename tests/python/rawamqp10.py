@@ -14,13 +14,22 @@ from helpers import PATIENCE_S
 AMQP, SASL = b"AMQP\0\1\0\0", b"AMQP\3\1\0\0"
 TERMINUS = "address durable expiry_policy timeout dynamic dynamic_node_properties"
 TYPES = {
-    "open": (0x10, "container_id hostname max_frame_size channel_max idle_time_out _ _ offered "
-                   "desired properties"),
+    "open": (
+        0x10,
+        "container_id hostname max_frame_size channel_max idle_time_out _ _ offered "
+        "desired properties",
+    ),
     "begin": (0x11, "remote_channel next_outgoing_id incoming_window outgoing_window"),
-    "attach": (0x12, "name handle role snd_settle_mode rcv_settle_mode source target _ _ "
-                     "initial_delivery_count max_message_size offered desired properties"),
-    "flow": (0x13, "next_incoming_id incoming_window next_outgoing_id outgoing_window handle "
-                   "delivery_count link_credit available drain echo"),
+    "attach": (
+        0x12,
+        "name handle role snd_settle_mode rcv_settle_mode source target _ _ "
+        "initial_delivery_count max_message_size offered desired properties",
+    ),
+    "flow": (
+        0x13,
+        "next_incoming_id incoming_window next_outgoing_id outgoing_window handle "
+        "delivery_count link_credit available drain echo",
+    ),
     "transfer": (0x14, "handle delivery_id tag format settled more _ state resume aborted"),
     "disposition": (0x15, "role first last settled state"),
     "detach": (0x16, "handle closed error"),
@@ -46,12 +55,18 @@ TYPES = {
 }
 NAMES = {number: name for name, (number, _) in TYPES.items()}
 # All other numbers in these types are uints.
-WIDTHS = {"channel_max": ushort, "remote_channel": ushort, "snd_settle_mode": ubyte,
-          "rcv_settle_mode": ubyte, "max_message_size": ulong}
+WIDTHS = {
+    "channel_max": ushort,
+    "remote_channel": ushort,
+    "snd_settle_mode": ubyte,
+    "rcv_settle_mode": ubyte,
+    "max_message_size": ulong,
+}
 
 
 def make(kind: str, /, **fields: Any) -> Described:
     """A composite value. A list of strings becomes an array of symbols."""
+
     def typed(name: str, value: Any) -> Any:
         if type(value) is int:
             return WIDTHS.get(name, uint)(value % 2**32)
@@ -172,8 +187,11 @@ class Client:
         self.hang_up()
 
     def windows(self) -> dict[str, int]:
-        return {"next_outgoing_id": self.frames_out, "incoming_window": self.window,
-                "outgoing_window": 2**31 - 1}
+        return {
+            "next_outgoing_id": self.frames_out,
+            "incoming_window": self.window,
+            "outgoing_window": 2**31 - 1,
+        }
 
     def write(self, kind: str, payload: bytes = b"", channel: int = 0, **fields: Any) -> None:
         self.frames_out += kind == "transfer"
@@ -201,6 +219,7 @@ class Client:
 
     def read(self, kind: str, /, **wanted: Any) -> SimpleNamespace:
         """The next frame of this kind with these fields. A frame with an error is raised."""
+
         def is_wanted(found: SimpleNamespace) -> bool:
             return found.kind == kind and wanted.items() <= vars(found).items()
 
@@ -225,13 +244,22 @@ class Client:
         return fields["handle"]
 
     def sender(self, address: str | None = None, **target: Any) -> int:
-        return self.attach(role=False, initial_delivery_count=self.next_id,
-                           target=make("target", address=address, **target))
+        return self.attach(
+            role=False,
+            initial_delivery_count=self.next_id,
+            target=make("target", address=address, **target),
+        )
 
-    def receiver(self, address: str | None = None, credit: int = 0,
-                 link: dict[str, Any] | None = None, **source: Any) -> int:
-        handle = self.attach(role=True, source=make("source", address=address, **source),
-                             **link or {})
+    def receiver(
+        self,
+        address: str | None = None,
+        credit: int = 0,
+        link: dict[str, Any] | None = None,
+        **source: Any,
+    ) -> int:
+        handle = self.attach(
+            role=True, source=make("source", address=address, **source), **link or {}
+        )
         if credit:
             self.flow(handle, credit)
         return handle
@@ -243,11 +271,23 @@ class Client:
 
     def flow(self, handle: int | None = None, credit: int | None = None, **fields: Any) -> None:
         count = None if handle is None else self.counts[handle]
-        self.write("flow", handle=handle, link_credit=credit, next_incoming_id=self.frames_in,
-                   **self.windows(), **{"delivery_count": count} | fields)
+        self.write(
+            "flow",
+            handle=handle,
+            link_credit=credit,
+            next_incoming_id=self.frames_in,
+            **self.windows(),
+            **{"delivery_count": count} | fields,
+        )
 
-    def transfer(self, handle: int, message: Message | str | bytes, txn: bytes | None = None,
-                 piece: int = 100_000, **fields: Any) -> int:
+    def transfer(
+        self,
+        handle: int,
+        message: Message | str | bytes,
+        txn: bytes | None = None,
+        piece: int = 100_000,
+        **fields: Any,
+    ) -> int:
         """Sends a message, a text or encoded sections in frames of `piece` bytes."""
         message = Message(message) if isinstance(message, str) else message
         payload = message if isinstance(message, bytes) else bytes(message.encode())
@@ -256,7 +296,7 @@ class Client:
         fields = {"delivery_id": number, "tag": b"%d" % number, "state": state} | fields
         for at in range(0, len(payload) or 1, piece):
             more = {"more": at + piece < len(payload)}
-            self.write("transfer", payload[at:at + piece], handle=handle, **more | fields)
+            self.write("transfer", payload[at : at + piece], handle=handle, **more | fields)
             fields = {}
         return number
 
@@ -285,8 +325,11 @@ class Client:
         return Delivery(int(frames[0].delivery_id), frames[0].settled, payload, message)
 
     def arrived(self, handle: int) -> list[Delivery]:
-        ends = [each for each in self.early
-                if each.kind == "transfer" and each.handle == handle and not each.more]
+        ends = [
+            each
+            for each in self.early
+            if each.kind == "transfer" and each.handle == handle and not each.more
+        ]
         return [self.receive(handle) for _ in ends]
 
     def drain(self, handle: int, credit: int = 1000) -> list[Delivery]:
@@ -309,8 +352,14 @@ class Client:
         for _ in range(2):
             self.detach(self.sender())
 
-    def settle(self, delivery: Delivery, outcome: str = "accepted", txn: bytes | None = None,
-               settled: bool = True, **fields: Any) -> None:
+    def settle(
+        self,
+        delivery: Delivery,
+        outcome: str = "accepted",
+        txn: bytes | None = None,
+        settled: bool = True,
+        **fields: Any,
+    ) -> None:
         state = make(outcome, **fields)
         state = make("transactional", txn=txn, outcome=state) if txn else state
         self.write("disposition", role=True, first=delivery.id, settled=settled, state=state)
@@ -327,8 +376,10 @@ class Client:
         """Status and body of a request to the management node."""
         if not hasattr(self, "pair"):
             link = {"name": "pair", "snd_settle_mode": 1, "properties": {"paired": True}}
-            self.pair = (self.attach(role=False, target=make("target", address="/management"), **link),
-                         self.receiver("/management", 1000, link))
+            self.pair = (
+                self.attach(role=False, target=make("target", address="/management"), **link),
+                self.receiver("/management", 1000, link),
+            )
         request = Message(body, id=self.next_id, subject=method, address=path, reply_to="$me")
         self.transfer(self.pair[0], request, settled=True)
         response = self.receive(self.pair[1])

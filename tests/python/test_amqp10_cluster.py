@@ -41,8 +41,11 @@ def through_standby(cluster: Cluster) -> Client:
 
 @pytest.mark.parametrize("listener", ["any", "http"])
 def test_a_standby_passes_websockets_through(cluster: Cluster, name: str, listener: str) -> None:
-    with (through_standby(cluster) as plain, relay(cluster.standby().ports[listener], "amqp") as port,
-          connect(port) as web):
+    with (
+        through_standby(cluster) as plain,
+        relay(cluster.standby().ports[listener], "amqp") as port,
+        connect(port) as web,
+    ):
         plain.put(name, "x" * 200_000)
         assert web.bodies(web.receiver(name)) == ["x" * 200_000]
 
