@@ -16,19 +16,25 @@ TERMINUS = "address durable expiry_policy timeout dynamic dynamic_node_propertie
 TYPES = {
     "open": (
         0x10,
-        "container_id hostname max_frame_size channel_max idle_time_out _ _ offered "
-        "desired properties",
+        (
+            "container_id hostname max_frame_size channel_max idle_time_out _ _ offered "
+            "desired properties"
+        ),
     ),
     "begin": (0x11, "remote_channel next_outgoing_id incoming_window outgoing_window"),
     "attach": (
         0x12,
-        "name handle role snd_settle_mode rcv_settle_mode source target _ _ "
-        "initial_delivery_count max_message_size offered desired properties",
+        (
+            "name handle role snd_settle_mode rcv_settle_mode source target _ _ "
+            "initial_delivery_count max_message_size offered desired properties"
+        ),
     ),
     "flow": (
         0x13,
-        "next_incoming_id incoming_window next_outgoing_id outgoing_window handle "
-        "delivery_count link_credit available drain echo",
+        (
+            "next_incoming_id incoming_window next_outgoing_id outgoing_window handle "
+            "delivery_count link_credit available drain echo"
+        ),
     ),
     "transfer": (0x14, "handle delivery_id tag format settled more _ state resume aborted"),
     "disposition": (0x15, "role first last settled state"),

@@ -10,6 +10,7 @@ use isthmus_front::upgrade::Subprotocol;
 
 use super::{Protocol, amqp091, unix_ms_at_zero};
 use crate::config::Config;
+use crate::run::node_name;
 
 pub(super) const ROW: Protocol = Protocol {
     name: "amqp10",
@@ -53,6 +54,7 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
     });
     SessionConfig {
         vhost: amqp.default_vhost.as_str().into(),
+        node: node_name(config).into(),
         frame_bytes_max: u32::try_from(limits.frame_bytes_max.0).unwrap_or(u32::MAX),
         initial_frame_bytes_max: u32::try_from(amqp.initial_frame_bytes_max.0).unwrap_or(u32::MAX),
         channel_max: u16::try_from(limits.channels_max).unwrap_or(u16::MAX),

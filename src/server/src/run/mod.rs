@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use tokio::signal::unix::Signal;
 
-pub(crate) use self::server::Server;
+pub(crate) use self::server::{Server, node_name};
 use crate::broker::{Broker, BrokerError};
 use crate::cluster::{self, ClusterError, Peers};
 use crate::config::Config;

@@ -233,8 +233,8 @@ impl Server {
     }
 }
 
-/// The name of this node among others that are traced.
-fn node_name(config: &Config) -> String {
+/// The name of this node in traces and for AMQP 1.0 clients.
+pub(crate) fn node_name(config: &Config) -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     match config.cluster.node {
         0 => format!("isthmus@{host}"),
