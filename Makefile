@@ -73,7 +73,7 @@ peers-ldap: | $(RESULTS)
 	tests/apt-install slapd
 	rm -f $(NEXTEST_RESULTS) $(RESULTS)/ldap.xml $(RESULTS)/ldap.log
 	if $(HAS_NEXTEST); then \
-	  status=0; cargo nextest run --package isthmus-ldap --package isthmus --run-ignored only || status=$$?; \
+	  status=0; cargo nextest run --workspace --run-ignored only -E 'package(isthmus-ldap) | package(isthmus)' || status=$$?; \
 	  cp $(NEXTEST_RESULTS) $(RESULTS)/ldap.xml; exit $$status; \
 	else \
 	  cargo test --package isthmus-ldap --package isthmus --test slapd --test integration -- --ignored 2>&1 | tee $(RESULTS)/ldap.log; \
