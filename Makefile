@@ -59,8 +59,8 @@ test-clients: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	( $(PYTEST) -m serial --junitxml $(RESULTS)/serial.xml ) || status=$$?; \
 	exit $$status
 
-.PHONY: peers-rabbitmq peers-rabbitmq-all peers-ldap peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
-test-peers: peers-rabbitmq peers-ldap peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
+.PHONY: peers-rabbitmq peers-rabbitmq-all peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
+test-peers: peers-rabbitmq peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
 
 # The AMQP tests against Debian's rabbitmq-server: those of the files that have changed, and all.
 peers-rabbitmq: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
@@ -105,6 +105,12 @@ peers-mosquitto: build $(VENV)/requirements.txt | $(RESULTS)
 	tests/apt-install mosquitto mosquitto-clients
 	$(PYTEST) -m mosquitto --junitxml $(RESULTS)/mosquitto.xml
 
+# Bridges to and from Debian's RabbitMQ and Mosquitto, in a network namespace that has only loopback.
+peers-bridges: build $(VENV)/requirements.txt | $(RESULTS)
+	tests/apt-install rabbitmq-server mosquitto
+	unshare --user --map-root-user --net $(VENV)/bin/python $(PYTHON_TESTS)/loopback.py \
+	  $(VENV)/bin/pytest $(PYTHON_TESTS)/bridges/suite_peers.py --junitxml $(RESULTS)/bridges.xml
+
 # Tools made for RabbitMQ: rabbitmqadmin and the checks for Nagios.
 peers-tools: build $(VENV)/requirements.txt | $(RESULTS)
 	tests/apt-install rabbitmq-server nagios-plugins-rabbitmq
@@ -132,6 +138,7 @@ bench: build $(VENV)/requirements.txt
 	tests/load-peers
 	$(VENV)/bin/python $(PYTHON_TESTS)/load_cluster.py
 	$(VENV)/bin/python $(PYTHON_TESTS)/load_import.py
+	$(VENV)/bin/python $(PYTHON_TESTS)/load_bridges.py
 	$(VENV)/bin/python $(PYTHON_TESTS)/load_console.py
 	$(VENV)/bin/python $(PYTHON_TESTS)/load_sqs.py
 

@@ -43,8 +43,8 @@ const BAD = {
   throttled: 'AWS asks for fewer requests.',
   stalled: 'The destination has confirmed nothing for 30 seconds.',
   blocked: 'The destination holds publishers back.',
-  retrying: 'An end has failed. The bridge keeps trying.',
-  refused: 'An end refuses the bridge. Messages wait until that is mended.',
+  retrying: 'The source or the destination has failed. The bridge keeps trying.',
+  refused: 'The source or the destination refuses the bridge. Messages wait.',
   unroutable: 'No queue takes the next message. Messages wait until one is bound.',
   full: 'The destination is full. Messages wait until it has room.',
 }

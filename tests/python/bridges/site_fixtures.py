@@ -1,0 +1,63 @@
+"""Two brokers that the tests of one process share."""
+
+import os
+import socket
+import uuid
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from sites import Site, aws_client
+
+for variable in [name for name in os.environ if name.startswith("AWS_")]:
+    del os.environ[variable]
+os.environ.update(
+    AWS_EC2_METADATA_DISABLED="true",
+    AWS_CONFIG_FILE=os.devnull,
+    AWS_SHARED_CREDENTIALS_FILE=os.devnull,
+)
+
+
+def pytest_sessionstart() -> None:
+    if [name for _, name in socket.if_nameindex()] != ["lo"]:
+        pytest.exit(
+            "these suites need a network namespace with only loopback: see test_bridges.py", 1
+        )
+
+
+@pytest.fixture(scope="session")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with Site(tmp_path_factory.mktemp("near") / "data") as site:
+        yield site
+        assert site.stop() == 0, site.log()
+
+
+@pytest.fixture
+def near(shared: Site) -> Iterator[Site]:
+    """The broker that runs the bridges; they are deleted after each test."""
+    lines = len(shared.output)
+    yield shared
+    print("".join(shared.output[lines:]))
+    for bridge in shared.api("GET", "bridges"):
+        shared.ask("DELETE", f"parameters/shovel/%2F/{bridge['name']}")
+    assert "panicked" not in shared.log()
+
+
+@pytest.fixture(scope="session")
+def far(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    """The other broker."""
+    with Site(
+        tmp_path_factory.mktemp("far") / "data", {"limits.message_bytes_max": "2 MiB"}
+    ) as site:
+        yield site
+
+
+@pytest.fixture(scope="session")
+def sqs(far: Site) -> Any:
+    return aws_client("sqs", far.aws_url)
+
+
+@pytest.fixture
+def name() -> str:
+    return f"n{uuid.uuid4().hex[:10]}"

@@ -1,0 +1,82 @@
+"""The machine's AWS credentials. Every provider's endpoint is set to a mock on loopback."""
+
+import time
+from pathlib import Path
+from typing import Any, ClassVar
+
+import pytest
+
+from proxies import FaultySqs, Handler, Server
+from sites import REGION, Site, until
+from suite_aws import make_queue
+
+
+class Issuer(Handler):
+    """Instance metadata, a container's endpoint, and STS."""
+
+    paths: ClassVar[list[str]] = []
+
+    def issue(self) -> None:
+        self.body()
+        self.paths.append(self.path)
+        source = {"latest": "instance", "container": "container"}.get(
+            self.path.split("/")[1], "web-identity"
+        )
+        lasts_s = 15 if source == "container" else 3600
+        expiry = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + lasts_s))
+        key = {"AccessKeyId": source, "SecretAccessKey": "s", "Expiration": expiry}
+        if self.path.endswith(("/token", "/security-credentials/")):
+            self.answer(200, "name")
+        elif source == "web-identity":
+            xml = "".join(f"<{k}>{v}</{k}>" for k, v in (key | {"SessionToken": "t"}).items())
+            for tag in (
+                "Credentials",
+                "AssumeRoleWithWebIdentityResult",
+                "AssumeRoleWithWebIdentityResponse",
+            ):
+                xml = f"<{tag}>{xml}</{tag}>"
+            self.answer(200, xml)
+        else:
+            self.answer(200, key | {"Code": "Success", "Token": f"t{len(self.paths)}"})
+
+    do_GET = do_PUT = do_POST = issue
+
+
+def test_each_source_signs_and_expiring_ones_are_renewed(
+    far: Site, sqs: Any, name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = make_queue(sqs, name)
+    (tmp_path / "token").write_text("token")
+    (tmp_path / "keys").write_text(
+        "[shop]\naws_access_key_id = profile\naws_secret_access_key = s\n"
+    )
+    sources = ["environment", "default", "profile:shop", "web-identity", "instance", "container"]
+    with Server(Issuer) as issuer, FaultySqs(far.ports["aws"]) as proxy:
+        for variable, value in {
+            "ACCESS_KEY_ID": "environment",
+            "SECRET_ACCESS_KEY": "s",
+            "SHARED_CREDENTIALS_FILE": tmp_path / "keys",
+            "WEB_IDENTITY_TOKEN_FILE": tmp_path / "token",
+            "ROLE_ARN": "arn:aws:iam::123456789012:role/shop",
+            "ENDPOINT_URL_STS": issuer.url,
+            "CONTAINER_CREDENTIALS_FULL_URI": f"{issuer.url}/container",
+            "EC2_METADATA_SERVICE_ENDPOINT": issuer.url,
+            "EC2_METADATA_DISABLED": "false",
+        }.items():
+            monkeypatch.setenv(f"AWS_{variable}", str(value))
+        grant = f'vhosts = ["/"], resources = ["{url}"], endpoints = ["{proxy.url}"]'
+        grants = ", ".join(f'{{credentials = "{source}", {grant}}}' for source in sources)
+        keys = {"dest_protocol": "sqs", "aws_region": REGION, "aws_endpoint": proxy.url}
+        with Site(tmp_path / "data", {"bridge_grants": f"[{grants}]"}) as site:
+            assert (
+                site.try_bridge("other", src_queue="a", dest_uri=f"{url}-other", **keys)[0] == 403
+            )
+            for source in sources:
+                proxy.logins.clear()
+                site.fill(source, [b"a"])
+                site.bridge(source, src_queue=source, dest_uri=url, aws_credentials=source, **keys)
+                site.wait(source, forwarded=1)
+                expected = "environment" if source == "default" else source.split(":")[0]
+                assert {key for key, _ in proxy.logins} == {expected}
+                assert bool(Issuer.paths) == (source in sources[3:])
+            until(lambda: site.publish("container", [b"a"]) or len(proxy.logins) > 1)
