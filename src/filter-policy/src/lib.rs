@@ -18,6 +18,8 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
+use std::cell::Cell;
+
 use serde_json::{Map, Value};
 
 use crate::rule::Rule;
@@ -25,6 +27,10 @@ use crate::rule::Rule;
 /// The largest body that is parsed, in bytes: the largest message of SNS. Other protocols allow
 /// more, and parsed JSON takes many times the memory of its text.
 const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// Keys, array items and comparisons that one policy may spend on one message. Without a limit, 150
+/// rules on an array of half a million values would hold a thread for a second.
+const STEPS_MAX: usize = 100_000;
 
 /// The part of a message that a policy looks at.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,15 +126,20 @@ impl FilterPolicy {
 
     /// Whether a message matches.
     pub fn matches(&self, document: &Document) -> bool {
-        self.conditions.iter().all(|condition| condition.holds(document))
+        let search = Search::new(document);
+        self.conditions.iter().all(|condition| search.holds(condition))
     }
 
     /// Why a message does not match, for people; `None` if it matches.
     pub fn mismatch(&self, document: &Document) -> Option<String> {
-        Some(match self.conditions.iter().find(|condition| !condition.holds(document))? {
+        let search = Search::new(document);
+        Some(match self.conditions.iter().find(|condition| !search.holds(condition))? {
+            _ if search.is_spent() => format!("matching takes more than {STEPS_MAX} steps"),
             _ if document.root.is_null() => "the body is not a JSON object of up to 1 MiB".into(),
             Condition::Or(_) => "no branch of \"$or\" matches".into(),
-            Condition::Key { path, .. } if any_at(&document.root, Some(path), &mut |_| true) => {
+            Condition::Key { path, .. }
+                if search.any_at(&document.root, Some(path), &mut |_| true) =>
+            {
                 format!("no rule for \"{path}\" matches its value")
             }
             Condition::Key { path, .. } => format!("the message has no \"{path}\""),
@@ -136,40 +147,71 @@ impl FilterPolicy {
     }
 }
 
-impl Condition {
-    fn holds(&self, document: &Document) -> bool {
-        match self {
-            _ if document.root.is_null() => false,
+/// One policy at work on one document.
+struct Search<'d> {
+    document: &'d Document,
+    steps: Cell<usize>,
+}
+
+impl Search<'_> {
+    fn new(document: &Document) -> Search<'_> {
+        Search { document, steps: Cell::new(0) }
+    }
+
+    fn is_spent(&self) -> bool {
+        self.steps.get() > STEPS_MAX
+    }
+
+    /// Whether so many more steps are allowed.
+    fn spend(&self, steps: usize) -> bool {
+        self.steps.set(self.steps.get() + steps);
+        !self.is_spent()
+    }
+
+    fn holds(&self, condition: &Condition) -> bool {
+        let Document { root, is_untyped } = self.document;
+        match condition {
+            _ if root.is_null() => false,
             Condition::Or(branches) => {
-                branches.iter().any(|all| all.iter().all(|condition| condition.holds(document)))
+                branches.iter().any(|all| all.iter().all(|one| self.holds(one)))
             }
             Condition::Key { path, rules } => {
                 let mut exists = false;
-                let matches = any_at(&document.root, Some(path), &mut |value| {
+                let matches = self.any_at(root, Some(path), &mut |value| {
                     exists = true;
-                    rules.iter().any(|rule| rule.matches(value, document.is_untyped))
+                    rules.iter().any(|rule| {
+                        self.spend(rule.steps(value)) && rule.matches(value, *is_untyped)
+                    })
                 });
-                matches || (!exists && rules.iter().any(|rule| matches!(rule, Rule::Exists(false))))
+                let is_missing = !exists && !self.is_spent();
+                matches
+                    || (is_missing && rules.iter().any(|rule| matches!(rule, Rule::Exists(false))))
             }
         }
     }
-}
 
-/// Whether a scalar at `path` below `value` passes `test`. Arrays are entered at any depth. A dot
-/// in the path may separate two keys or be part of one.
-///
-/// Each part of the document is visited once at the most; serde_json limits its depth to 128.
-fn any_at(value: &Value, path: Option<&str>, test: &mut dyn FnMut(&Value) -> bool) -> bool {
-    match (value, path) {
-        (Value::Array(items), _) => items.iter().any(|item| any_at(item, path, test)),
-        (Value::Object(members), Some(path)) => {
-            members.iter().any(|(key, member)| match path.strip_prefix(key.as_str()) {
-                Some("") => any_at(member, None, test),
-                Some(rest) => rest.strip_prefix('.').is_some_and(|r| any_at(member, Some(r), test)),
-                None => false,
-            })
+    /// Whether a scalar at `path` below `value` passes `test`. Arrays are entered at any depth, which
+    /// serde_json limits to 128. A dot in the path may separate two keys or be part of one.
+    fn any_at(
+        &self,
+        value: &Value,
+        path: Option<&str>,
+        test: &mut dyn FnMut(&Value) -> bool,
+    ) -> bool {
+        match (value, path) {
+            (Value::Array(items), _) => {
+                items.iter().take_while(|_| self.spend(1)).any(|item| self.any_at(item, path, test))
+            }
+            (Value::Object(members), Some(path)) => {
+                let mut members = members.iter().take_while(|_| self.spend(1));
+                members.any(|(key, member)| match path.strip_prefix(key.as_str()) {
+                    Some("") => self.any_at(member, None, test),
+                    Some(rest) if rest.starts_with('.') => self.any_at(member, rest.get(1..), test),
+                    _ => false,
+                })
+            }
+            (Value::Object(_), None) | (_, Some(_)) => false,
+            (scalar, None) => test(scalar),
         }
-        (Value::Object(_), None) | (_, Some(_)) => false,
-        (scalar, None) => test(scalar),
     }
 }

@@ -16,6 +16,9 @@ const KEYS_MAX: usize = 5;
 /// Each key multiplies the combinations by its rules and its depth; branches of `$or` add up.
 const COMBINATIONS_MAX: usize = 150;
 
+/// Bytes of a key with those above it. Each condition has a copy.
+const PATH_BYTES_MAX: usize = 1_024;
+
 /// Stars in one wildcard pattern.
 const STARS_MAX: usize = 3;
 
@@ -112,6 +115,9 @@ impl<'p> Place<'p> {
             Value::Array(rules) => {
                 let combinations = within_limit(rules.len() * self.keys.len())?;
                 let path = self.keys.join(".");
+                if path.len() > PATH_BYTES_MAX {
+                    return invalid(format!("A key must not exceed {PATH_BYTES_MAX} bytes"));
+                }
                 let rules = rules.iter().map(rule).collect::<Result<_, _>>();
                 let rules = rules.or_else(|why| invalid(format!("{why}\n at key \"{path}\"")))?;
                 out.push(Condition::Key { path, rules });

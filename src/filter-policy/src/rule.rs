@@ -66,6 +66,17 @@ impl Values {
 }
 
 impl Rule {
+    /// What comparing it with `value` costs. Only a pattern with two stars searches a whole string.
+    pub(crate) fn steps(&self, value: &Value) -> usize {
+        match (self, value) {
+            (Rule::AnythingBut(rule), _) => rule.steps(value),
+            (Rule::Wildcard(pieces), Value::String(text)) if pieces.len() > 2 => {
+                1 + text.len() / 64
+            }
+            _ => 1,
+        }
+    }
+
     /// Whether a value that the message has matches.
     pub(crate) fn matches(&self, value: &Value, is_untyped: bool) -> bool {
         let text = value.as_str();

@@ -125,6 +125,18 @@ fn limits_are_those_of_sns() {
     assert_eq!(nested.err(), Some(ParseError::Nested));
 }
 
+#[test]
+fn the_work_for_one_message_is_bounded() {
+    let policy = parsed(&json!({ "a": (1..=150).collect::<Vec<_>>() }).to_string());
+    let behind = |zeros: usize| {
+        let body = format!(r#"{{"a":[{}1]}}"#, "0,".repeat(zeros));
+        policy.mismatch(&Document::of_body(body.as_bytes()))
+    };
+    assert_eq!(behind(600), None);
+    assert_eq!(behind(700).as_deref(), Some("matching takes more than 100000 steps"));
+    assert!(refusal(&json!({ "a".repeat(1_025): [1] }).to_string()).ends_with("1024 bytes"));
+}
+
 fn any_json() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![(0..3).prop_map(Value::from), "[ab*<>=\\\\]{0,2}".prop_map(Value::from)];
     leaf.prop_recursive(4, 16, 3, |inner| {

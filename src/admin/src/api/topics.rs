@@ -45,10 +45,10 @@ impl Api {
 /// Answers a change only once subscriptions follow it: no message may reach a subscriber after the
 /// operator was told that the permission is gone.
 pub(super) async fn catch_up(State(api): ApiState, request: Request, next: Next) -> Response {
-    let may_change = !request.method().is_safe();
+    let version = || api.broker.get().map(|broker| broker.settings().borrow().version());
+    let before = version().filter(|_| !request.method().is_safe());
     let response = next.run(request).await;
-    if let Some(topics) = api.topics.get().filter(|_| may_change && response.status().is_success())
-    {
+    if let Some(topics) = api.topics.get().filter(|_| before.is_some() && before != version()) {
         topics.catch_up().await;
     }
     response

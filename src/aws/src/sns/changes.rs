@@ -26,6 +26,9 @@ const FILTERS_MAX: usize = 200;
 
 const TAGS_MAX: usize = 50;
 
+/// Subscribing again mails another confirmation only after this many seconds.
+const RESEND_AFTER_S: i64 = 60;
+
 /// Settings that are written in one turn.
 const SLICE: usize = 256;
 
@@ -206,6 +209,8 @@ impl Actor<'_> {
                 // This is how a subscription is taken over from a user who has left.
                 if self.has_lapsed(&old).await {
                     again.subscriber = new.subscriber;
+                } else if protocol.is_mail() && again.since_s - old.since_s < RESEND_AFTER_S {
+                    return Ok(again);
                 }
                 again
             }
@@ -303,7 +308,12 @@ impl Actor<'_> {
             Some(arn) => {
                 // Dead letters are the topic's messages.
                 self.may(Need::Read, &topic.key.name).await?;
-                self.check_queue(topic, &arn).await
+                self.check_queue(topic, &arn).await?;
+                // They are delivered with the rights of the subscriber, who may be somebody else.
+                let route = routing::route(&self.account, &topic.key.name, &arn)?;
+                stored_subscriber(&subscription.subscriber)?
+                    .may_subscribe(self.shared, &route)
+                    .await
             }
             None => Ok(()),
         }

@@ -17,7 +17,7 @@ use isthmus_notify::{
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::notification::{Addressing, Notification, RAW_MARK};
+use super::notification::{Addressing, Notification};
 use super::subscription::{Protocol, State, Subscription, queue_of};
 use super::topic::Topic;
 use super::{links, routing, service_client};
@@ -33,8 +33,8 @@ const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Outlasts that wait, an attempt and a dead letter.
 const LEASE: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs(10));
 
-/// When a message is tried again that a full or unavailable dead-letter queue did not take.
-const DEAD_LETTER_RETRY_MS: u64 = 20_000;
+/// How long a message waits for a full dead-letter queue, or for a subscriber with the right to it.
+const HELD_MS: u64 = 20_000;
 
 /// A subscription logs one failure in this many seconds.
 const LOG_EVERY_S: i64 = 60;
@@ -75,11 +75,13 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
     while let Some((topic, subscription)) = current() {
         let window: usize = match subscription.protocol {
             Protocol::Sqs => 64,
-            Protocol::Http | Protocol::Https | Protocol::Lambda => 16,
             Protocol::Email | Protocol::EmailJson => 1,
+            // Endpoints that hang must not hold all of the node's requests.
+            _ if subscription.status.lock().last_error.is_some() => 2,
+            Protocol::Http | Protocol::Https | Protocol::Lambda => 16,
         };
         while attempts.try_join_next().is_some() {}
-        if attempts.len() >= window {
+        while attempts.len() >= window {
             attempts.join_next().await;
         }
         let rate = subscription.delivery(&topic).and_then(|policy| policy.rate_max());
@@ -145,16 +147,23 @@ impl Courier {
         let mark = run.annotations.as_ref().and_then(|annotations| annotations.mark.as_deref());
         let is_due = match subscription.state {
             // Only the binding marks messages. Anybody may have put others into the outbox.
-            state if state.is_active() => mark == Some(RAW_MARK) || mark == Some(&self.topic.arn),
+            state if state.is_active() => mark == Some(&self.topic.arn),
             state => message.text(Field::Confirmation) == Some(state.name()),
         };
         if !is_due {
             return LeaseEnd::Delete;
         }
+        if routing::check_topic(&self.shared, subscription).await.is_err() {
+            return LeaseEnd::VisibleAfter(HELD_MS);
+        }
+        let places = if subscription.protocol.is_mail() {
+            &self.shared.sns.mails
+        } else {
+            &self.shared.sns.requests
+        };
         let result = if subscription.protocol == Protocol::Sqs {
             self.enqueue(&message, &subscription.endpoint).await
-        } else if let Ok(_place) = timeout(PLACE_TIMEOUT, self.shared.sns.requests.acquire()).await
-        {
+        } else if let Ok(_place) = timeout(PLACE_TIMEOUT, places.acquire()).await {
             self.send(&message).await
         } else {
             return LeaseEnd::NotDelivered;
@@ -204,7 +213,7 @@ impl Courier {
         let reason = format!("{failure} (dead-letter queue: {why})");
         if let Failure::Temporary(_) = why {
             self.report(reason, "retrying");
-            return LeaseEnd::VisibleAfter(DEAD_LETTER_RETRY_MS);
+            return LeaseEnd::VisibleAfter(HELD_MS);
         }
         add(&self.shared.counts.sns_dropped, 1);
         self.subscription.status.lock().dropped += 1;
@@ -222,9 +231,9 @@ impl Courier {
         status.last_error = Some(reason);
     }
 
-    fn addressing<'a>(&'a self, signer: Option<&'a Signer>) -> Addressing<'a> {
+    fn addressing<'a>(&'a self, signer: Option<&'a Signer>, has_token: bool) -> Addressing<'a> {
         let known = Some((&*self.topic, &*self.subscription));
-        Addressing { sns: &self.shared.sns, topic_arn: &self.topic.arn, known, signer }
+        Addressing { sns: &self.shared.sns, topic_arn: &self.topic.arn, known, signer, has_token }
     }
 
     /// Stores what the endpoint is to get in a queue: the subscribed one, or that for dead letters.
@@ -242,7 +251,8 @@ impl Courier {
             Protocol::Sqs => shared.sns.signing.for_queues(shared).await?,
             _ => Some(shared.sns.signing.signer(shared).await?),
         };
-        let addressing = (!subscription.is_raw()).then(|| self.addressing(signer.as_deref()));
+        let addressing =
+            (!subscription.is_raw()).then(|| self.addressing(signer.as_deref(), false));
         let mut message = notification.for_queue(subscription.protocol, addressing.as_ref())?;
         if notification.body.len() > queue.message_bytes_max {
             let why = format!("the message exceeds the MaximumMessageSize of the queue {name}");
@@ -265,7 +275,8 @@ impl Courier {
             State::Unsubscribed => Confirmation::Unsubscribe,
             State::Confirmed | State::Authenticated => {
                 let content = notification.content(subscription.protocol);
-                let addressing = self.addressing((!subscription.is_raw()).then_some(&*signer));
+                let addressing =
+                    self.addressing((!subscription.is_raw()).then_some(&*signer), true);
                 return self.transmit(&notification.envelope(&content, &addressing)?).await;
             }
         };

@@ -11,6 +11,7 @@ use isthmus_model::{CommandError, SettingKey, SettingKind};
 use isthmus_notify::SigningKey;
 
 use super::changes::Change;
+use super::notification::Addressing;
 use super::subscription::{State, Subscription};
 use super::topic::Arn;
 use super::{invalid, signing};
@@ -26,11 +27,12 @@ pub(super) fn token(subscription: &Subscription) -> String {
     URL_SAFE_NO_PAD.encode(format!("{} {name} {vhost}", subscription.secret))
 }
 
-pub(super) fn unsubscribe_url(base: &str, topic_arn: &str, of: Option<&Subscription>) -> String {
+pub(super) fn unsubscribe_url(to: &Addressing<'_>) -> String {
+    let (base, of) = (to.sns.base_url(), to.known.map(|(_, subscription)| subscription));
     // Consumers expect the field, also where the subscription is gone.
     let id = of.map_or("00000000-0000-0000-0000-000000000000", Subscription::id);
-    let mut url = [base, "/?Action=Unsubscribe&SubscriptionArn=", topic_arn, ":", id].concat();
-    if let Some(subscription) = of.filter(|of| of.state == State::Confirmed) {
+    let mut url = [base, "/?Action=Unsubscribe&SubscriptionArn=", to.topic_arn, ":", id].concat();
+    if let Some(subscription) = of.filter(|of| to.has_token && of.state == State::Confirmed) {
         url.extend(["&Token=", &token(subscription)]);
     }
     url
@@ -60,11 +62,18 @@ pub(super) async fn confirm(
     state: State,
 ) -> Result<String, Error> {
     let topic = fields.text("TopicArn")?.unwrap_or_default();
-    Arn::parse(&topic, "TopicArn").map_err(|_| invalid("Topic"))?;
+    let topic = Arn::parse(&topic, "TopicArn").map_err(|_| invalid("Topic"))?;
     // Strangers must not queue up for the lock.
     holder(shared, fields)?;
     let change = Change::begin(shared, None).await;
     let subscription = holder(shared, fields)?;
+    // SNS does not compare the topic, but here the caller's right to it was checked.
+    let account = shared.accounts.of(&subscription.key.vhost);
+    if state == State::Authenticated
+        && (topic.account, topic.topic) != (&*account, subscription.topic())
+    {
+        return Err(invalid("Topic"));
+    }
     if !subscription.state.is_active() {
         change.store_and_tell(&subscription.in_state(state)).await?;
     }

@@ -243,7 +243,8 @@ async fn test(actor: &Actor<'_>, topic: &Topic, test: Test) -> Result<Value, Err
             false => Some("the subscription is not confirmed".to_owned()),
         };
         let (id, matches) = (one.id(), reason.is_none());
-        Ok(json!({ "id": id, "endpoint": one.endpoint, "matches": matches, "reason": reason }))
+        let endpoint = routing::local_queue(actor.shared, &one).unwrap_or(&one.endpoint);
+        Ok(json!({ "id": id, "endpoint": endpoint, "matches": matches, "reason": reason }))
     };
     subscriptions(actor, topic).await?.into_iter().map(verdict).collect()
 }

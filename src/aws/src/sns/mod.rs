@@ -56,6 +56,9 @@ const QUEUE_PREFIX: &str = "amq.sns.";
 /// Requests to other servers that are under way at a time, over all subscriptions.
 const REQUESTS_MAX: usize = 512;
 
+/// Connections to the mail relay. Each takes a thread.
+const MAILS_MAX: usize = 8;
+
 /// How notifications leave the broker.
 pub struct SnsOptions {
     /// Delivers to `http` and `https`.
@@ -80,6 +83,7 @@ pub(crate) struct Sns {
     reconciler: reconciler::Handle,
     pub(crate) signing: signing::Signing,
     requests: Semaphore,
+    mails: Semaphore,
 }
 
 impl Sns {
@@ -92,6 +96,7 @@ impl Sns {
             reconciler: reconciler::Handle::default(),
             signing: signing::Signing::default(),
             requests: Semaphore::new(REQUESTS_MAX),
+            mails: Semaphore::new(MAILS_MAX),
         }
     }
 

@@ -105,9 +105,7 @@ impl<'n> Notification<'n> {
             let version = to.known.map(|(topic, _)| topic.signature_version());
             envelope.sign(signer, version.unwrap_or_default(), base_url)?;
         }
-        let subscription = to.known.map(|(_, subscription)| subscription);
-        envelope
-            .add("UnsubscribeURL", links::unsubscribe_url(base_url, to.topic_arn, subscription));
+        envelope.add("UnsubscribeURL", links::unsubscribe_url(to));
         Ok(envelope)
     }
 
@@ -145,6 +143,9 @@ pub(super) struct Addressing<'a> {
     /// `None` if the subscription has ended since the message was published.
     pub(super) known: Option<(&'a Topic, &'a Subscription)>,
     pub(super) signer: Option<&'a Signer>,
+    /// Whether the link works without a signature. Not in a dead letter: its reader could confirm
+    /// in the endpoint's name.
+    pub(super) has_token: bool,
 }
 
 type Known = Option<(Arc<Topic>, Arc<Subscription>)>;
@@ -185,7 +186,7 @@ impl<'r> Reader<'r> {
         }
         let known = last.2.as_ref().map(|(topic, subscription)| (&**topic, &**subscription));
         let (sns, signer) = (&self.shared.sns, self.signer.as_deref());
-        let addressing = Addressing { sns, topic_arn: mark, known, signer };
+        let addressing = Addressing { sns, topic_arn: mark, known, signer, has_token: false };
         notification.for_queue(Protocol::Sqs, Some(&addressing))
     }
 

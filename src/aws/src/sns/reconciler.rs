@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use isthmus_broker::{Client, Leader, Settings, Topology};
 use isthmus_model::{
     BindingDef, CommandError, QueueId, SettingKey, SettingKind, Table, TopologyChange, Value,
@@ -18,6 +19,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
+use super::actor::stored_subscriber;
 use super::catalog::changed_keys;
 use super::changes::Change;
 use super::routing::{self, Plan, SUBSCRIPTION};
@@ -32,6 +34,9 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// Queues that are looked at in one turn.
 const SLICE: usize = 1_000;
+
+/// Subscriptions that are wired at a time, so that they share the log's syncs.
+const CONCURRENCY: usize = 128;
 
 /// What somebody has changed.
 #[derive(Debug)]
@@ -216,10 +221,12 @@ impl<'t> Term<'t> {
     /// Marks what the changes up to `now` concern.
     fn follow(&mut self, now: Settings) {
         let catalog = self.shared.sns.catalog();
-        let mut concerns_all = false;
+        let (mut users, mut vhosts, mut concerns_all) = (BTreeSet::new(), BTreeSet::new(), false);
         for key in changed_keys(&self.settings, &now) {
             match key.kind {
-                SettingKind::Subscription => drop(self.dirty.insert(key.clone())),
+                SettingKind::Subscription => {
+                    self.dirty.insert(key.clone());
+                }
                 SettingKind::Topic => {
                     self.dirty.insert(key.clone());
                     self.dirty.extend(catalog.of_topic(key).map(|found| found.key.clone()));
@@ -227,15 +234,31 @@ impl<'t> Term<'t> {
                 SettingKind::User
                 | SettingKind::Permission
                 | SettingKind::TopicPermission
-                | SettingKind::IdentityPolicy
-                | SettingKind::Role
-                | SettingKind::Policy
-                | SettingKind::OperatorPolicy => concerns_all = true,
+                | SettingKind::IdentityPolicy => {
+                    users.insert(&*key.name);
+                }
+                SettingKind::Policy | SettingKind::OperatorPolicy => {
+                    vhosts.insert(&key.vhost);
+                }
+                SettingKind::Role => concerns_all = true,
                 _ => {}
             }
         }
-        if concerns_all {
-            self.dirty.extend(catalog.subscriptions.keys().cloned());
+        if concerns_all || !users.is_empty() || !vhosts.is_empty() {
+            let all: Vec<_> = catalog.subscriptions.values().cloned().collect();
+            // Publishers wait for this lock.
+            drop(catalog);
+            // A role can have the permissions of a user other than the subscriber.
+            let mut of_roles =
+                now.of_kind(SettingKind::Role).filter_map(|(_, role)| role.get("user")?.as_str());
+            concerns_all |= of_roles.any(|user| users.contains(user));
+            let concerned = all.iter().filter(|one| {
+                concerns_all
+                    || vhosts.contains(&one.key.vhost)
+                    || stored_subscriber(&one.subscriber)
+                        .is_ok_and(|who| users.contains(who.user()))
+            });
+            self.dirty.extend(concerned.map(|one| one.key.clone()));
         }
         self.settings = now;
     }
@@ -280,40 +303,42 @@ impl<'t> Term<'t> {
     }
 
     async fn reconcile(&mut self) -> Result<(), CommandError> {
-        // Removals come first: a successor may be about to bind the same queue.
-        let mut keys = Vec::from_iter(std::mem::take(&mut self.dirty));
-        keys.sort_by_cached_key(|key| (Arc::clone(&key.vhost), self.settings.get(key).is_some()));
-        let groups: Vec<_> = keys.chunk_by(|one, other| one.vhost == other.vhost).collect();
-        for keys in groups {
-            let client = match service_client(&self.shared.broker, &keys[0].vhost).await {
-                Err(CommandError::NotLeader) => return Err(CommandError::NotLeader),
-                // Otherwise the virtual host is gone, with everything in it.
-                opened => opened.ok(),
-            };
-            for key in keys {
-                let mut wiring = self.wirings.remove(key).unwrap_or_default();
-                let has_failed = self.failed.remove(key).is_some();
-                let Some(client) = &client else { continue };
-                if let Err(error) = self.wire(client, key, &mut wiring).await {
-                    if !has_failed && !client.is_closed() {
-                        tracing::warn!(%key, reason = ?error.message, "SNS routing failed; retrying");
+        while !self.dirty.is_empty() {
+            let keys = std::iter::from_fn(|| self.dirty.pop_first()).take(CONCURRENCY);
+            let mut work: Vec<_> =
+                keys.map(|key| (self.wirings.remove(&key).unwrap_or_default(), key)).collect();
+            let wiring: Vec<_> =
+                work.iter_mut().map(|(wiring, key)| self.wire(key, wiring)).collect();
+            let results = join_all(wiring).await;
+            for ((wiring, key), result) in work.into_iter().zip(results) {
+                let has_failed = self.failed.remove(&key).is_some();
+                if let Err(error) = result {
+                    if error == CommandError::NotLeader.into() {
+                        return Err(CommandError::NotLeader);
+                    }
+                    if !has_failed {
+                        let reason = &*error.message;
+                        tracing::warn!(%key, reason, "SNS routing failed; retrying");
                     }
                     self.failed.insert(key.clone(), error);
                 }
                 if wiring.queue.is_some() || !wiring.bindings.is_empty() {
-                    self.wirings.insert(key.clone(), wiring);
+                    self.wirings.insert(key, wiring);
                 }
             }
         }
         Ok(())
     }
 
-    async fn wire(
-        &self,
-        client: &Client,
-        key: &SettingKey,
-        wiring: &mut Wiring,
-    ) -> Result<(), Error> {
+    async fn wire(&self, key: &SettingKey, wiring: &mut Wiring) -> Result<(), Error> {
+        let client = &match service_client(&self.shared.broker, &key.vhost).await {
+            // The virtual host is gone, with everything in it.
+            Err(error) if error != CommandError::NotLeader => {
+                *wiring = Wiring::default();
+                return Ok(());
+            }
+            opened => opened?,
+        };
         let subscription = self.shared.sns.catalog().any_subscription(key);
         if let Some((topic, subscription)) = subscription {
             let wired = self.wire_subscription(client, &topic, &subscription, wiring).await;

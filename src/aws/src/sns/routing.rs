@@ -126,8 +126,10 @@ pub(super) async fn plan(
 
 /// The binding of a subscription to `queue`.
 pub(super) fn binding(subscription: &Subscription, queue: &str) -> BindingDef {
-    // All bindings of a topic share two marks, so the log stores no mark for each queue.
-    let mark = if subscription.is_raw() { RAW_MARK } else { subscription.topic_arn() };
+    // All bindings of a topic share two marks, so the log stores no mark for each queue. In an
+    // outbox, the mark proves which topic a message is from.
+    let is_raw = subscription.is_raw() && !queue.starts_with(QUEUE_PREFIX);
+    let mark = if is_raw { RAW_MARK } else { subscription.topic_arn() };
     let mut arguments = vec![(binding::MARK, mark)];
     if let Some(policy) = subscription.get(FILTER_POLICY) {
         arguments.extend([(binding::FILTER_POLICY, policy), (SCOPE, subscription.scope().name())]);

@@ -60,6 +60,10 @@ impl Protocol {
         matches!(self, Protocol::Http | Protocol::Https)
     }
 
+    pub(super) fn is_mail(self) -> bool {
+        matches!(self, Protocol::Email | Protocol::EmailJson)
+    }
+
     /// Whether the endpoint must agree. For the others, the subscriber's permissions decide.
     pub(super) fn needs_confirmation(self) -> bool {
         !matches!(self, Protocol::Sqs | Protocol::Lambda)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isthmus_iam::{Kind, Policy};
 use isthmus_model::{SettingKey, SettingKind, Table};
 use isthmus_notify::{DeliveryPolicy, SignatureVersion};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::attributes::{self, Attributes, flag};
 use super::fifo::Intake;
@@ -110,7 +110,7 @@ impl Topic {
         set: Attributes,
         tags: Attributes,
     ) -> Topic {
-        let policy = set.get(POLICY).map(|text| Arc::new(Policy::stored(text, Kind::Resource)));
+        let policy = set.get(POLICY).and_then(|text| in_force(text, &arn)).map(Arc::new);
         let delivery =
             set.get("DeliveryPolicy").and_then(|text| DeliveryPolicy::of_topic(text).ok());
         let (delivery, intake) = (delivery.unwrap_or_default(), Arc::default());
@@ -220,15 +220,8 @@ impl Topic {
     /// Its policy, or the one that SNS shows for a topic without.
     pub(super) fn policy_text(&self) -> String {
         let default = || {
-            let statement = json!({
-                "Sid": "__default_statement_ID",
-                "Effect": "Allow",
-                "Principal": { "AWS": "*" },
-                "Action": ACTIONS.map(|action| format!("SNS:{action}")),
-                "Resource": self.arn,
-                "Condition": { "StringEquals": { "AWS:SourceOwner": self.account() } },
-            });
-            json!({ "Version": "2008-10-17", "Id": "__default_policy_ID", "Statement": [statement] })
+            let statements = [default_statement(&self.arn)];
+            json!({ "Version": "2008-10-17", "Id": "__default_policy_ID", "Statement": statements })
         };
         self.get(POLICY).map_or_else(|| default().to_string(), str::to_owned)
     }
@@ -251,4 +244,27 @@ impl Topic {
         let shown = shown.into_iter().map(|(name, value)| (name.to_owned(), value));
         shown.chain(self.attributes.clone()).collect()
     }
+}
+
+fn default_statement(arn: &str) -> Value {
+    json!({
+        "Sid": "__default_statement_ID",
+        "Effect": "Allow",
+        "Principal": { "AWS": "*" },
+        "Action": ACTIONS.map(|action| format!("SNS:{action}")),
+        "Resource": arn,
+        "Condition": { "StringEquals": { "AWS:SourceOwner": arn.split(':').nth(4) } },
+    })
+}
+
+/// A policy without the default statement. That is only shown: a tool that writes it back, or adds
+/// to it, must not open the topic to users whom their own policies keep out.
+fn in_force(text: &str, arn: &str) -> Option<Policy> {
+    let mut policy: Value = serde_json::from_str(text).unwrap_or_default();
+    let Some(Value::Array(statements)) = policy.get_mut("Statement") else {
+        return Some(Policy::stored(text, Kind::Resource));
+    };
+    let default = default_statement(arn);
+    statements.retain(|statement| *statement != default);
+    (!statements.is_empty()).then(|| Policy::stored(&policy.to_string(), Kind::Resource))
 }

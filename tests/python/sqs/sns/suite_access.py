@@ -7,6 +7,7 @@ from botocore.client import BaseClient
 
 from broker import Broker
 from helpers import eventually
+from iam import allow, make_user, restrict
 from test_mqtt import api, permit
 from wire import connect, refused
 
@@ -15,9 +16,7 @@ from .servers import Hook
 
 
 def user(broker: Broker, name: str, **patterns: str) -> BaseClient:
-    permit(broker, name, **patterns)
-    _, key = api(broker, "POST", "access-keys", {"user": name})
-    return connect(f"http://127.0.0.1:{broker.ports['aws']}", key["id"], key["secret"], "sns")
+    return make_user(broker, name, **patterns).sns
 
 
 def policy(effect: str, topic: Topic) -> dict:
@@ -137,28 +136,40 @@ def test_the_policy_of_a_topic(topic: Topic) -> None:
     topic.publish("an administrator is not locked out")
 
 
-def test_the_queues_of_sns_take_nothing_from_others(
-    broker: Broker, sns: BaseClient, sqs: BaseClient, topic: Topic, hook: Hook
-) -> None:
-    topic.hook(hook)
-    fifo = Topic(sns, FifoTopic=True)
-    queue = fifo.queue(sqs)
-    outbox = f"amq.sns.{topic.status(broker)['id']}"
-    for own in api(broker, "GET", "queues/%2F")[1]:
-        if own["name"].startswith((outbox, "amq.sns.fifo.")):
-            sqs.send_message(QueueUrl=own["name"], MessageBody="forged")
-    eventually(lambda: topic.status(broker)["waiting"] == 0)
-    fifo.publish("real", MessageGroupId="g", MessageDeduplicationId="1")
-    assert queue.messages(1) == ["real"]
-    assert hook.received.empty()
-    sqs.delete_queue(QueueUrl=outbox)
-    eventually(
-        lambda: (
-            topic.status(broker)["waiting"] == 0
-            and api(broker, "GET", f"queues/%2F/{outbox}/bindings")[1][1:]
-        )
+def test_adding_a_permission_grants_nothing_else(broker: Broker, topic: Topic, name: str) -> None:
+    confined = user(broker, name)
+    restrict(broker, name, allow("sqs:*"))
+    topic.sns.add_permission(
+        TopicArn=topic.arn, Label="a", AWSAccountId=["1" * 12], ActionName=["Publish"]
     )
-    topic.publish("the outbox is back")
-    assert hook.next().json["Message"] == "the outbox is back"
-    sns.delete_topic(TopicArn=topic.arn)
-    assert outbox not in json.dumps(api(broker, "GET", "queues/%2F")[1])
+    assert refused(confined.publish, TopicArn=topic.arn, Message="a")[0] == "AuthorizationError"
+
+
+def test_a_dead_letter_queue_must_suit_the_subscriber(
+    broker: Broker, sqs: BaseClient, topic: Topic, name: str
+) -> None:
+    queue, redrive = Queue(sqs), json.dumps(Queue(sqs).as_redrive)
+    arn = Topic(user(broker, name, write=queue.name), topic.name).subscribe(queue.arn)
+    change = {"SubscriptionArn": arn, "AttributeName": "RedrivePolicy", "AttributeValue": redrive}
+    assert name in refused(topic.sns.set_subscription_attributes, **change)[1]
+
+
+def test_the_queues_of_sns_take_nothing_from_others(
+    broker: Broker, sqs: BaseClient, topic: Topic, hook: Hook
+) -> None:
+    topic.hook(hook, RawMessageDelivery=True)
+    fifo, other = Topic(topic.sns, FifoTopic=True), Topic(topic.sns)
+    queue, outbox = fifo.queue(sqs), f"amq.sns.{topic.status(broker)['id']}"
+    names = [one["name"] for one in api(broker, "GET", "queues/%2F")[1]]
+    # Dead letters reach any queue, and keep the mark of the subscription that they came by.
+    for own in [outbox, *(name for name in names if name.startswith("amq.sns.fifo."))]:
+        way = {"x-max-length": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": own}
+        api(broker, "PUT", f"queues/%2F/{own[-36:]}", {"durable": True, "arguments": way})
+        other.subscribe(Queue(sqs, own[-36:]).arn, RawMessageDelivery=True)
+    other.publish("forged")
+    fifo.publish("real", MessageGroupId="g", MessageDeduplicationId="1")
+    topic.publish("real")
+    eventually(lambda: topic.status(broker)["waiting"] == 0)
+    assert queue.messages(1) == [request.body for request in hook.received.queue] == ["real"]
+    topic.sns.delete_topic(TopicArn=topic.arn)
+    assert outbox not in [one["name"] for one in api(broker, "GET", "queues/%2F")[1]]

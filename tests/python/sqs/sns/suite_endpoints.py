@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import ssl
 import threading
 import time
@@ -105,7 +106,8 @@ def test_failures_end_in_the_dead_letter_queue(
     topic.publish("a")
     [letter] = dead.envelopes(1)
     tried = list(hook.received.queue)
-    assert [(request.path, request.json) for request in tried] == [("/", letter)] * attempts
+    sent = [(one.path, json.loads(re.sub('&Token=[^"]+', "", one.body))) for one in tried]
+    assert sent == [("/", letter)] * attempts, "a dead letter has all but the token"
     assert attempts == 1 or tried[2].at - tried[1].at > 0.9
     eventually(lambda: topic.status(broker)["dead_lettered"] == 1)
     assert str(status) in topic.status(broker)["problem"]
@@ -153,7 +155,8 @@ def test_a_name_that_changes_its_address(tmp_path: Path, hook: Hook) -> None:
 
 def test_mail(sns: BaseClient, relay: Relay) -> None:
     topic = Topic(sns, DisplayName='Größe "x"')
-    topic.subscribe("ops@example.com", "email")
+    for _ in range(2):
+        topic.subscribe("ops@example.com", "email")
     fetch(relay.next().get_content().split()[-1])
     assert base64.b64decode(relay.login) == b"\0sns\0secret"
     topic.publish("é\n.\nQUIT", Subject="Füllstand")
