@@ -3,6 +3,7 @@
 
 mod access;
 mod bridges;
+mod iam;
 mod keys;
 mod messages;
 mod objects;
@@ -71,6 +72,8 @@ pub(crate) enum ManageCommand {
     Users(access::UsersArgs),
     /// List, make and revoke access keys, with which programs sign their requests as AWS' SDKs do
     AccessKeys(keys::AccessKeysArgs),
+    /// List and change IAM policies of users, and roles
+    Iam(iam::IamArgs),
     /// List, set and clear permissions
     Permissions(access::PermissionsArgs),
     /// List, set and delete policies
@@ -138,6 +141,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Transactions(args) => transactions::run(&to(&args.target)?, args),
         ManageCommand::Users(args) => access::users(&to(&args.target)?, args),
         ManageCommand::AccessKeys(args) => keys::access_keys(&to(&args.target)?, args),
+        ManageCommand::Iam(args) => iam::run(&to(&args.target)?, args),
         ManageCommand::Keys(args) => keys::keys(&to(&args.target)?, args),
         ManageCommand::Permissions(args) => access::permissions(&to(&args.target)?, args),
         ManageCommand::Policies(args) => access::policies(&to(&args.target)?, args),
