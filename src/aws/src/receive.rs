@@ -154,6 +154,7 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
         naming: call.naming(&account),
         encodings: shared.broker.encodings(),
         sealer: Sealer::new(&*shared.handles),
+        taken: &taken,
         first_receives: &shared.first_receives,
         now_ms: crate::now_ms(),
     };
@@ -245,6 +246,7 @@ struct Writer<'w> {
     naming: Naming<'w>,
     encodings: Encodings,
     sealer: Sealer,
+    taken: &'w Taken,
     first_receives: &'w FirstReceives,
     now_ms: u64,
 }
@@ -399,7 +401,13 @@ impl<'w> Writer<'w> {
             let value = match name {
                 "ApproximateReceiveCount" => (run.delivery_count + 1).to_string().into(),
                 "ApproximateFirstReceiveTimestamp" => {
-                    self.first_receives.of(run.queue, sequence, self.now_ms).to_string().into()
+                    let logged =
+                        self.taken.first_taken.iter().find(|(of, _)| of.contains(&sequence));
+                    let transient = || self.first_receives.of(run.queue, sequence, self.now_ms);
+                    let first_ms = logged.map_or_else(transient, |(_, at)| at.as_millis());
+                    // Log time may lag behind the clock that stamped the message.
+                    let sent_ms = own("SentTimestamp").and_then(|ms| ms.parse().ok());
+                    first_ms.max(sent_ms.unwrap_or_default()).to_string().into()
                 }
                 "SequenceNumber" if self.queue.is_fifo => sequence_number(sequence).into(),
                 "DeadLetterQueueSourceArn" => {

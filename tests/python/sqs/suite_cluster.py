@@ -1,48 +1,24 @@
 """SQS in front of three nodes, whose leader is killed between receive and delete, send and answer."""
 
-import itertools
 import threading
 import time
 
 import pytest
-from botocore.exceptions import BotoCoreError, ClientError
+from botocore.exceptions import ClientError
 
+from anywhere import SHARED_SECRET, Anywhere
 from cluster import Cluster
-from wire import connect
+from helpers import eventually
 
 VISIBILITY_S = 3
 GROUPS = 6
+CONSUMERS = 20
 MESSAGES = 240
-
-
-class Anywhere:
-    """A client that goes on with another node when one is gone."""
-
-    def __init__(self, cluster, number):
-        self.cluster = cluster
-        self.turns = itertools.cycle([*cluster.nodes.values()][number % 3:])
-
-    def __call__(self, operation, **parameters):
-        deadline = time.monotonic() + 40
-        while True:
-            node = next(self.turns)
-            try:
-                client = connect(f"http://127.0.0.1:{node.ports['aws']}", read_timeout=10,
-                                 connect_timeout=2)
-                return getattr(client, operation)(**parameters)
-            except (BotoCoreError, KeyError):
-                pass
-            except ClientError as error:
-                if error.response["ResponseMetadata"]["HTTPStatusCode"] < 500:
-                    raise
-            assert time.monotonic() < deadline, f"{operation} was not answered"
-            time.sleep(0.1)
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    # Receipt handles of one leader are read by the next only where the nodes share a secret.
-    with Cluster(tmp_path, {"cluster.token": "0123456789abcdef"}) as formed:
+    with Cluster(tmp_path, SHARED_SECRET) as formed:
         yield formed
 
 
@@ -54,8 +30,12 @@ def test_groups_keep_their_order_while_leaders_are_killed(cluster):
     received, deleted, lock = [], set(), threading.Lock()
     failures, is_over = [], threading.Event()
 
+    # The sender must not be done before the last kill.
+    sendable = 0
+
     def produce():
         for number in range(MESSAGES):
+            eventually(lambda number=number: number < sendable, 60)
             first("send_message", QueueUrl=queue, MessageBody=str(number),
                   MessageGroupId=str(number % GROUPS), MessageDeduplicationId=str(number))
 
@@ -86,12 +66,12 @@ def test_groups_keep_their_order_while_leaders_are_killed(cluster):
         return threading.Thread(target=run)
 
     producer = guarded(produce)
-    consumers = [guarded(consume, number) for number in range(6)]
+    consumers = [guarded(consume, number) for number in range(CONSUMERS)]
     for thread in (producer, *consumers):
         thread.start()
-    for _ in range(2):
-        time.sleep(2)
+    for sendable in (MESSAGES // 2, MESSAGES):
         victim = cluster.leader()
+        eventually(lambda enough=sendable - 100: len(deleted) > enough, 60)
         cluster.kill(victim.number)
         cluster.leader()
         cluster.start_nodes(victim.number)
@@ -118,3 +98,18 @@ def test_groups_keep_their_order_while_leaders_are_killed(cluster):
         else:
             assert number == before + GROUPS or before == -1, f"{number} came before its turn"
         last[group] = (at, number)
+
+
+def test_the_time_of_the_first_receive_outlives_the_leader(cluster):
+    call = Anywhere(cluster)
+    call("create_queue", QueueName="orders")
+    call("send_message", QueueUrl="orders", MessageBody="a")
+
+    def first_receive():
+        [message] = call("receive_message", QueueUrl="orders", AttributeNames=["All"],
+                         VisibilityTimeout=0, WaitTimeSeconds=10)["Messages"]
+        return int(message["Attributes"]["ApproximateFirstReceiveTimestamp"])
+    first = first_receive()
+    assert abs(first / 1000 - time.time()) < 30
+    cluster.kill(cluster.leader().number)
+    assert first_receive() == first
