@@ -153,3 +153,49 @@ pub fn shown(key: &SettingKey, table: &Table) -> Json {
         _ => json!({ "name": name, "vhost": field("vhost"), POLICIES: policies }),
     }
 }
+
+/// Checks the attribute `Policy` of a queue.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn check_queue_policy(given: &Json) -> Result<(), FormError> {
+    match given {
+        Json::Null => Ok(()),
+        Json::String(_) => document("Policy", given, Kind::Resource).map(drop),
+        _ => Err(FormError::new("Policy", "must be text")),
+    }
+}
+
+/// A role that no longer trusts `user`, or a subscription that is no longer the user's; `None` if
+/// the setting does not name the user. A later user with the same name must inherit neither.
+pub fn without_user(setting: &Table, user: &str) -> Option<Table> {
+    let (field, value) = if let Ok(subscriber) = text(setting, "subscriber").map(parsed) {
+        let is_own = subscriber["user"] == user || subscriber["assumed"]["by"] == user;
+        is_own.then(|| entry("subscriber", ""))?
+    } else {
+        let (mut trust, end) = (parsed(text(setting, TRUST).ok()?), format!(":user/{user}"));
+        let allowing =
+            items(trust.get_mut("Statement")?).iter_mut().filter(|s| s["Effect"] == "Allow");
+        let mut is_named = false;
+        for arn in allowing.filter_map(|each| each.pointer_mut("/Principal/AWS")).flat_map(items) {
+            if let Json::String(arn) = arn
+                && arn.ends_with(&end)
+            {
+                arn.push_str(" (deleted)");
+                is_named = true;
+            }
+        }
+        is_named.then(|| entry(TRUST, trust.to_string()))?
+    };
+    let mut changed = setting.clone();
+    changed.0.iter_mut().find(|(name, _)| *name == field)?.1 = value;
+    Some(changed)
+}
+
+/// The items of a list, or a single value as the only item.
+fn items(value: &mut Json) -> &mut [Json] {
+    match value {
+        Json::Array(items) => items,
+        single => std::slice::from_mut(single),
+    }
+}

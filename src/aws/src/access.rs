@@ -15,6 +15,7 @@ pub(crate) use self::subscriber::{Route, Subscriber};
 use crate::call::{Account, Call};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::queue::Queue;
 use crate::session::Assumed;
 
 /// The longest name or value that is compared with patterns. It bounds the work for a request.
@@ -42,7 +43,7 @@ pub(crate) struct Actor<'a> {
     who: Who<'a>,
     pub(crate) account: Cow<'a, str>,
     issued_s: Option<i64>,
-    address: IpAddr,
+    address: Option<IpAddr>,
     is_secure: bool,
 }
 
@@ -76,7 +77,7 @@ impl Actor<'_> {
             resource: to.name,
             now_s: crate::now_s(),
             issued_s: self.issued_s,
-            address: Some(self.address),
+            address: self.address,
             is_secure: self.is_secure,
             keys: to.keys,
         }
@@ -173,7 +174,7 @@ impl Call<'_> {
             who,
             account: shared.accounts.of(&self.connection.home(caller).await?),
             issued_s: caller.session.as_ref().map(|session| session.grant.issued_s),
-            address: caller.peer.address.ip(),
+            address: Some(caller.peer.address.ip()),
             is_secure: self.connection.is_tls(),
         })
     }
@@ -210,6 +211,23 @@ impl Call<'_> {
     ) -> Result<(), Error> {
         let target = Target { account: &account.id, name, policy, keys: &[] };
         self.authorize("sqs", action, &target).await
+    }
+
+    /// Checks that the caller may make `queue` get dead letters, which is a way to send to it. Tools
+    /// that deploy queues seldom may send, so the right to manage it will do, unless sending is denied.
+    pub(crate) async fn authorize_dead_letters(
+        &self,
+        account: &Account,
+        queue: &Queue,
+    ) -> Result<(), Error> {
+        let (actor, policy) = (self.actor().await?, queue.policy.as_deref());
+        let target = Target { account: &account.id, name: &queue.name, policy, keys: &[] };
+        let may = |action| actor.check("sqs", action, self.region, &target).is_ok();
+        let send = actor.request("sqs", "SendMessage", &target);
+        match actor.policies(policy).decide(&send) {
+            Decision::NotAllowed(_) if may("CreateQueue") || may("SetQueueAttributes") => Ok(()),
+            decision => enforce(decision, &send, self.region),
+        }
     }
 
     /// Whether the caller may replace a resource policy whatever that policy says, as the root user

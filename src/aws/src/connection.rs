@@ -242,8 +242,9 @@ impl Connection {
         let permanent = session.as_ref().map_or(id, |session| &session.grant.key);
         let mut user = keys.user(permanent, &peer).map_err(denied)?;
         let signer = Arc::clone(user.name());
-        if let Some(name) = role.as_ref().and_then(|role| role.user.as_ref()) {
-            user = keys.user_named(name, &peer).map_err(denied)?;
+        let assumed = session.as_ref().and_then(|session| session.grant.assumed.as_ref());
+        if let Some((assumed, role)) = assumed.zip(role.as_ref()) {
+            user = keys.user_named(assumed.user(role), &peer).map_err(denied)?;
         }
         known.asked = Some(Instant::now());
         if let Some(caller) = same {

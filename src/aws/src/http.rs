@@ -46,7 +46,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// around the messages.
 const BODY_BYTES_MAX: usize = (6 << 20) + (256 << 10);
 
-/// The largest body of a request whose key is not known.
+/// The largest body of a request that is not signed, or whose key is not known.
 const UNKNOWN_BODY_BYTES_MAX: usize = 64 << 10;
 
 /// How much is read of a body that nobody wants, and thrown away. A client that is still sending
@@ -187,14 +187,19 @@ async fn carry_out(
     };
     let caller = connection.authenticate(&claim, key.as_ref(), &head, &body)?;
     drop(place);
-    if !matches!(claim.service(), "sqs" | "sns" | "sts") {
+    let request = service::read(protocol, headers, head.query, &body)?;
+    let scope = match request.operation {
+        _ if request.is_sns => "sns",
+        operation if crate::sts::OPERATIONS.contains(&operation) => "sts",
+        _ => "sqs",
+    };
+    if claim.service() != scope {
         let text = format!(
-            "Credential should be scoped to correct service: 'sqs' or 'sns', not '{}'.",
+            "Credential should be scoped to correct service: '{scope}', not '{}'.",
             claim.service()
         );
         return Err(Error::new(Code::SignatureDoesNotMatch, text));
     }
-    let request = service::read(protocol, headers, head.query, &body)?;
     let is_of_queue = Address::of_path(head.path).is_some_and(|address| address.account.is_some());
     if head.method == "GET"
         && is_of_queue
@@ -226,9 +231,10 @@ async fn carry_out_unsigned(
         discard(body).await;
         return Err(unsigned());
     };
-    // Kept until the answer, as the body is.
-    let _place = if is_large(&body) { place(&connection.shared).await? } else { None };
-    let body = read_body(body, BODY_BYTES_MAX).await?;
+    let body = read_body(body, UNKNOWN_BODY_BYTES_MAX).await.map_err(|error| {
+        let text = format!("The request is not signed. {}", error.message);
+        Error::new(Code::MissingAuthenticationToken, text)
+    })?;
     let request = service::read(protocol, head.headers, head.query, &body).ok();
     let request =
         request.filter(|request| can_be_public(request.operation)).ok_or_else(unsigned)?;

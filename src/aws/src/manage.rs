@@ -63,6 +63,7 @@ async fn given(
             }
             Err(error) => return Err(error),
         };
+        call.authorize_dead_letters(account, &target).await?;
         if target.is_fifo != is_fifo {
             // The two periods are AWS' own.
             return refuse("Dead-letter queue must be same type of queue as the source..");

@@ -31,6 +31,8 @@ pub(crate) struct Assumed {
     /// See [`Role::created_ms`].
     pub(crate) created_ms: i64,
     pub(crate) session: String,
+    /// Whose permissions the caller had: not the key's owner's, if it came by another role.
+    pub(crate) by: String,
     /// The session policy.
     pub(crate) policy: Option<String>,
     #[serde(skip)]
@@ -41,6 +43,11 @@ impl Assumed {
     /// The role as it is now; `None` if it was deleted.
     pub(crate) fn current(&self, keys: &dyn AccessKeys) -> Option<Arc<Role>> {
         keys.role(&self.vhost, &self.role).filter(|role| role.created_ms == self.created_ms)
+    }
+
+    /// The user whose permissions bound the session.
+    pub(crate) fn user<'a>(&'a self, role: &'a Role) -> &'a str {
+        role.user.as_deref().unwrap_or(&self.by)
     }
 
     pub(crate) fn policy(&self) -> Option<&Policy> {

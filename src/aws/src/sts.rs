@@ -159,6 +159,7 @@ async fn assume_role(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, 
         role: name.to_owned(),
         created_ms: role.created_ms,
         session: session.to_string(),
+        by: call.caller.user.name().to_string(),
         policy,
         parsed: OnceLock::new(),
     };

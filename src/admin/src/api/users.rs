@@ -244,10 +244,12 @@ async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
         set_with(&mut operator, key.clone(), None).await?;
     }
     // After the keys, which would be allowed more without the policies.
-    for kind in [SettingKind::Role, SettingKind::IdentityPolicy] {
+    for kind in [SettingKind::Subscription, SettingKind::Role, SettingKind::IdentityPolicy] {
         for (key, table) in settings.of_kind(kind) {
             if super::definitions::owner(key, table) == Some(name) {
                 set_with(&mut operator, key.clone(), None).await?;
+            } else if let Some(changed) = isthmus_auth::iam::without_user(table, name) {
+                set_with(&mut operator, key.clone(), Some(changed)).await?;
             }
         }
     }

@@ -28,8 +28,8 @@ pub(crate) struct Route<'r> {
 pub(crate) struct Subscriber {
     user: String,
     assumed: Option<Assumed>,
-    issued_s: Option<i64>,
-    address: IpAddr,
+    /// `None` in the management API, to which identity policies do not apply.
+    address: Option<IpAddr>,
     is_secure: bool,
 }
 
@@ -46,9 +46,9 @@ impl Call<'_> {
         if self.caller.is_anonymous() {
             return Err(unsigned());
         }
-        let Actor { issued_s, address, is_secure, .. } = self.actor().await?;
+        let Actor { address, is_secure, .. } = self.actor().await?;
         let (user, assumed) = (self.caller.signer.to_string(), self.caller.assumed().cloned());
-        Ok(Subscriber { user, assumed, issued_s, address, is_secure })
+        Ok(Subscriber { user, assumed, address, is_secure })
     }
 }
 
@@ -61,8 +61,8 @@ impl Subscriber {
         if !user.is_internal() {
             return Err(denied("Only the broker's own users can make subscriptions.".to_owned()));
         }
-        let (user, address) = (user.name().to_string(), Ipv4Addr::UNSPECIFIED.into());
-        Ok(Subscriber { user, assumed: None, issued_s: None, address, is_secure: false })
+        let user = user.name().to_string();
+        Ok(Subscriber { user, assumed: None, address: None, is_secure: false })
     }
 
     /// The stored form.
@@ -85,11 +85,12 @@ impl Subscriber {
         let named = |name: &str| shared.keys.user_named(name, &here).map_err(denied);
         let user = named(&self.user)?;
         let Some(assumed) = &self.assumed else {
-            return Ok((Who::User(&self.user, shared.keys.identity(&self.user)), user));
+            let identity = self.address.and_then(|_| shared.keys.identity(&self.user));
+            return Ok((Who::User(&self.user, identity), user));
         };
         let role = assumed.current(&*shared.keys);
         let role = role.ok_or_else(|| denied(format!("The role {} was deleted.", assumed.role)))?;
-        let user = role.user.as_deref().map_or(Ok(user), named)?;
+        let user = named(assumed.user(&role))?;
         Ok((Who::Role(assumed, role), user))
     }
 
@@ -104,7 +105,9 @@ impl Subscriber {
             Some(home) => home,
             None => first_vhost(shared, &*user).await?,
         };
-        let Subscriber { issued_s, address, is_secure, .. } = *self;
+        let Subscriber { address, is_secure, .. } = *self;
+        // A subscription outlives its session, also where a policy revokes older sessions.
+        let issued_s = self.assumed.as_ref().map(|_| crate::now_s());
         Ok(Actor { who, account: shared.accounts.of(&home), issued_s, address, is_secure })
     }
 

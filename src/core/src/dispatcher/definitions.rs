@@ -39,6 +39,8 @@ pub enum Definition {
         vhost: Arc<str>,
         /// The queue.
         def: Arc<QueueDef>,
+        /// What was set on a queue that was removed.
+        attributes: Option<Arc<Table>>,
     },
     /// A binding.
     Binding {
@@ -76,7 +78,7 @@ impl DefinitionChange {
     }
 
     /// Adds what was removed from `vhost`, as far as it was durable.
-    fn add_removed(&mut self, vhost: &Arc<str>, removed: &Removed) {
+    fn add_removed(&mut self, vhost: &Arc<str>, removed: &Removed, attributes: Option<Arc<Table>>) {
         let exchanges = removed.exchanges.iter().filter(|exchange| exchange.durable);
         let exchanges = exchanges
             .map(|def| Definition::Exchange { vhost: Arc::clone(vhost), def: Arc::clone(def) });
@@ -86,7 +88,7 @@ impl DefinitionChange {
                 return;
             }
             let def = Arc::clone(&queue.def);
-            self.removed.push(Definition::Queue { vhost: Arc::clone(vhost), def });
+            self.removed.push(Definition::Queue { vhost: Arc::clone(vhost), def, attributes });
         }
         let bindings = removed.bindings.iter().take(BINDINGS_MAX);
         self.is_complete &= removed.bindings.len() <= BINDINGS_MAX;
@@ -102,9 +104,11 @@ impl DefinitionChange {
             Fact::DeclareExchange { vhost, def } => {
                 Definition::Exchange { vhost: Arc::clone(vhost), def: Arc::new(def.clone()) }
             }
-            Fact::DeclareQueue { vhost, def, .. } if !is_own(def) => {
-                Definition::Queue { vhost: Arc::clone(vhost), def: Arc::clone(def) }
-            }
+            Fact::DeclareQueue { vhost, def, .. } if !is_own(def) => Definition::Queue {
+                vhost: Arc::clone(vhost),
+                def: Arc::clone(def),
+                attributes: None,
+            },
             Fact::Bind { vhost, def } => {
                 Definition::Binding { vhost: Arc::clone(vhost), def: def.clone() }
             }
@@ -151,9 +155,14 @@ impl Dispatcher {
     }
 
     /// Notes what was removed, if somebody's command did it.
-    pub(super) fn note_removed(&mut self, vhost: &Arc<str>, removed: &Removed) {
+    pub(super) fn note_removed(
+        &mut self,
+        vhost: &Arc<str>,
+        removed: &Removed,
+        attributes: Option<Arc<Table>>,
+    ) {
         if let Some(change) = &mut self.changing {
-            change.add_removed(vhost, removed);
+            change.add_removed(vhost, removed, attributes);
         }
     }
 

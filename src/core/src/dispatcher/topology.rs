@@ -105,7 +105,7 @@ impl Dispatcher {
             TopologyChange::DeleteExchange { name, if_unused } => {
                 match self.topology.delete_exchange(vhost, &name, if_unused) {
                     Err(TopologyError::NotFound { .. }) => {}
-                    removed => self.log_removed(vhost, &removed?),
+                    removed => self.log_removed(vhost, &removed?, None),
                 }
                 Ok(Reply::Ok)
             }
@@ -250,7 +250,7 @@ impl Dispatcher {
             let vhost = Arc::clone(vhost);
             self.proposals.add(Fact::Unbind { vhost, def }, DECLARATION_BYTES);
         }
-        self.log_removed(vhost, &removed);
+        self.log_removed(vhost, &removed, None);
         Ok(())
     }
 
@@ -541,15 +541,16 @@ impl Dispatcher {
         {
             session.exclusive_queues.remove(id);
         }
+        let attributes = queue.attributes().cloned();
         self.clear_away(queue);
         if let Ok(removed) = self.topology.delete_queue(&vhost, &name) {
-            self.log_removed(&vhost, &removed);
+            self.log_removed(&vhost, &removed, attributes);
         }
     }
 
     /// Adds the facts of a removal, as far as it was durable. Holding queues go with their exchanges.
-    fn log_removed(&mut self, vhost: &Arc<str>, removed: &Removed) {
-        self.note_removed(vhost, removed);
+    fn log_removed(&mut self, vhost: &Arc<str>, removed: &Removed, attributes: Option<Arc<Table>>) {
+        self.note_removed(vhost, removed, attributes);
         if let Some(queue) = &removed.queue
             && queue.def.lifetime == Lifetime::Durable
         {

@@ -70,7 +70,7 @@ fn changed(action: Action, definition: &Definition) -> Changed {
     match definition {
         Definition::Vhost(name) => changed("vhost", name, name),
         Definition::Exchange { vhost, def } => changed("exchange", vhost, &def.name),
-        Definition::Queue { vhost, def } => changed("queue", vhost, &def.name),
+        Definition::Queue { vhost, def, .. } => changed("queue", vhost, &def.name),
         Definition::Binding { vhost, def } => {
             let (Destination::Queue(to) | Destination::Exchange(to)) = &def.destination;
             changed("binding", vhost, &format!("{} -> {to} ({})", def.source, def.routing_key))

@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use isthmus_broker::{Client, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
-use isthmus_model::{CommandError, SettingKey, Table, Token, Value};
+use isthmus_model::{CommandError, Reply, SettingKey, Table, Token, TopologyChange, Value};
 
 use super::super::{Api, ApiError, request};
-use super::left_out::LeftOut;
+use super::left_out::{LeftOut, LeftOutCode};
 use super::plan::{Change, Job, Stage};
 
 /// Changes in one input of the broker. They share a turn, during which everybody else waits, and a sync
@@ -99,6 +99,9 @@ async fn apply_batch(api: &Api, batch: Vec<Job>) -> Result<Vec<LeftOut>, ApiErro
         let answers = answers.map_err(|_| ApiError::Unavailable)?;
         for (job, answer) in jobs.into_iter().zip(answers) {
             match answer {
+                Ok(Reply::Queue { is_new: false, .. }) => {
+                    left_out.extend(other_attribute(api, &job).await?)
+                }
                 Ok(_) => {}
                 Err(CommandError::NotLeader) => return Err(ApiError::Unavailable),
                 Err(error) => left_out.extend(refused(api, job, error).await?),
@@ -106,6 +109,22 @@ async fn apply_batch(api: &Api, batch: Vec<Job>) -> Result<Vec<LeftOut>, ApiErro
         }
     }
     Ok(left_out)
+}
+
+/// A queue that exists keeps its attributes. Reports the first that `job` would have changed.
+async fn other_attribute(api: &Api, job: &Job) -> Result<Option<LeftOut>, ApiError> {
+    let Change::Topology(vhost, TopologyChange::DeclareQueueWith { def, attributes }) = &job.change
+    else {
+        return Ok(None);
+    };
+    let has = in_vhost(api, vhost).await?.describe_queue(&def.name).await?.attributes;
+    let mut wanted = attributes.0.iter().filter(|(name, _)| !name.ends_with("Timestamp"));
+    Ok(wanted.find(|(name, value)| has.get(name) != Some(value)).map(|(name, _)| {
+        let (reason, action) =
+            ("the queue exists with another value", "set it with SetQueueAttributes");
+        LeftOut::new(job.section, &job.entry, LeftOutCode::Exists, reason, action)
+            .field(format!("attributes.{name}"))
+    }))
 }
 
 /// The virtual host in which a change is made; `None` for changes of operators.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use isthmus_model::binding::MARK;
-use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKind};
+use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKind, Table};
 use serde_json::{Value, json};
 
 use super::super::caller::{Caller, Tag};
@@ -104,14 +104,19 @@ async fn add_attributes(api: &Api, queues: &mut [Value]) -> Result<(), ApiError>
         names.iter().map(attributes).collect::<Vec<_>>()
     });
     for (queue, found) in queues.iter_mut().zip(found.await?) {
-        let mut attributes = found.map(Arc::unwrap_or_clone).unwrap_or_default();
-        // These are state, and an import must not start them.
-        attributes.0.retain(|(name, _)| name != "MoveTasks");
+        let attributes = without_state(found);
         if !attributes.is_empty() {
             queue["attributes"] = convert::object(&attributes);
         }
     }
     Ok(())
+}
+
+/// The attributes that define a queue. The others are work under way, which a copy must not resume.
+pub(super) fn without_state(attributes: Option<Arc<Table>>) -> Table {
+    let mut attributes = attributes.map(Arc::unwrap_or_clone).unwrap_or_default();
+    attributes.0.retain(|(name, _)| name != "MoveTasks" && !name.starts_with(RESERVED_PREFIX));
+    attributes
 }
 
 /// Whether a queue can be imported again. Queues of a connection end with it, and only the broker gives

@@ -516,6 +516,9 @@ impl Checker {
         let vhost = entry.get("vhost").and_then(Value::as_str).unwrap_or_default();
         let def = queues::definition(name.into(), vhost, body)
             .map_err(|error| LeftOut::refused("queues", entry, &error))?;
+        iam::check_queue_policy(&entry["attributes"]["Policy"]).map_err(|error| {
+            LeftOut::new("queues", entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
+        })?;
         let change = match entry["attributes"].as_object().cloned().map(convert::table) {
             Some(attributes) => TopologyChange::DeclareQueueWith { def, attributes },
             None => TopologyChange::DeclareQueue(def),

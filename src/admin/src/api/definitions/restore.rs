@@ -52,10 +52,11 @@ pub(in crate::api) async fn restore(
                 let change = TopologyChange::DeclareExchange((*def).clone());
                 (&mut exchanges, Change::Topology(vhost, change))
             }
-            Definition::Queue { vhost, def } => {
+            Definition::Queue { vhost, def, attributes } => {
                 let mut def = (*def).clone();
                 keep_type(&settings, &vhost, &mut def);
-                let change = TopologyChange::DeclareQueue(def);
+                let attributes = super::export::without_state(attributes);
+                let change = TopologyChange::DeclareQueueWith { def, attributes };
                 (&mut queues, Change::Topology(vhost, change))
             }
             Definition::Binding { vhost, def } => {
@@ -147,7 +148,7 @@ fn named(definition: &Definition) -> (&'static str, Value) {
     match definition {
         Definition::Vhost(name) => ("vhosts", json!({ "name": &**name })),
         Definition::Exchange { vhost, def } => ("exchanges", object(vhost, &def.name)),
-        Definition::Queue { vhost, def } => ("queues", object(vhost, &def.name)),
+        Definition::Queue { vhost, def, .. } => ("queues", object(vhost, &def.name)),
         Definition::Binding { vhost, def } => {
             let (kind, destination) = match &def.destination {
                 Destination::Queue(name) => ("queue", name),

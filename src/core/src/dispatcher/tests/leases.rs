@@ -588,3 +588,16 @@ fn a_consumer_that_holds_a_message_too_long_is_ended() {
     assert_eq!(rig.counts("q"), (2, 0));
     assert_eq!(rig.timeout_ms(), None);
 }
+
+#[test]
+fn no_more_than_120_000_messages_are_taken_at_a_time() {
+    let mut rig = with_messages(120_002);
+    let thousand = |_| rig.taken_now("anna", Take { max: 1000, ..ten("q") });
+    let taken: Vec<Got> = (0..120).flat_map(thousand).collect();
+    rig.take("ben", ten("q"));
+    rig.run();
+    assert!(rig.heard("ben")[0].starts_with("refused"));
+    rig.change("anna", "q", &taken[..1], LeaseEnd::Delete);
+    rig.run();
+    assert_eq!(bodies(&rig.taken_now("ben", ten("q"))), ["120001"]);
+}
