@@ -25,7 +25,7 @@ BY_PROTOCOL = ["queues", "messages", "fifo", "deadletters"]
 pytestmark = [pytest.mark.timeout(WITHIN_S + 10), pytest.mark.heavy]
 
 
-def run(suites, botocore=None):
+def run(suites, botocore=None, within_s=WITHIN_S):
     """Runs suites; they all pass."""
     if subprocess.run([*ALONE, "true"], capture_output=True, check=False).returncode != 0:
         pytest.skip("this system forbids network namespaces")
@@ -34,7 +34,7 @@ def run(suites, botocore=None):
     ran = subprocess.run(
         [*command, *(str(HERE / "sqs" / f"suite_{suite}.py") for suite in suites)], cwd=HERE / "sqs",
         env=os.environ | {"PYTHONPATH": os.pathsep.join(path)}, stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT, text=True, timeout=WITHIN_S, check=False)
+        stderr=subprocess.STDOUT, text=True, timeout=within_s, check=False)
     print(ran.stdout)
     assert ran.returncode == 0, ran.stdout
 
@@ -45,11 +45,21 @@ def test_json():
 
 def test_query():
     assert OLD_BOTOCORE.is_dir(), "make tools installs it"
-    run(BY_PROTOCOL, OLD_BOTOCORE)
+    run([*BY_PROTOCOL, "nodes"], OLD_BOTOCORE)
+
+
+def test_policies():
+    run(["iam", "rights"])
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(3600)
+def test_kills():
+    run(["kills"], within_s=3500)
 
 
 def test_clients():
-    run(["clients"])
+    run(["clients", "nodes"])
 
 
 def test_cluster():

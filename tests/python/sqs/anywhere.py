@@ -8,6 +8,8 @@ from typing import Any
 from botocore.exceptions import BotoCoreError, ClientError
 
 from cluster import Cluster
+from helpers import eventually
+from test_mqtt import api
 from wire import connect
 
 # Receipt handles of one leader are valid at the next only where the nodes share a secret.
@@ -15,6 +17,11 @@ SHARED_SECRET = {"cluster.token": "0123456789abcdef"}
 
 # boto3's default session is not safe for threads; the clients that it makes are.
 CONNECTING = threading.Lock()
+
+
+def wait_for_sqs(cluster: Cluster) -> None:
+    """A new cluster serves SQS once its nodes have agreed on a format. The key ring comes next."""
+    eventually(lambda: api(cluster.leader(), "GET", "keys")[1]["keys"], 30)
 
 
 class Anywhere:

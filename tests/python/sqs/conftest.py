@@ -5,7 +5,7 @@ import uuid
 
 import pytest
 
-from anywhere import SHARED_SECRET
+from anywhere import SHARED_SECRET, wait_for_sqs
 from broker import Broker
 from cluster import Cluster
 from wire import connect
@@ -38,6 +38,7 @@ def either_url(request, tmp_path_factory):
     # A busy machine must not cause an election.
     settings = SHARED_SECRET | {"cluster.election_timeout": "2s"}
     with Cluster(tmp_path_factory.mktemp("nodes"), settings) as cluster:
+        wait_for_sqs(cluster)
         yield f"http://127.0.0.1:{cluster.standby().ports['aws']}"
 
 

@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from wire import bodies, refused
+from broker import Broker
+from wire import bodies, connect, refused
 
 
 def arn(sqs, queue):
@@ -163,3 +164,19 @@ def test_the_retention_period_can_be_changed(sqs, queue):
     sqs.set_queue_attributes(QueueUrl=queue, Attributes={"MessageRetentionPeriod": "60"})
     answer = sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=["MessageRetentionPeriod"])
     assert answer["Attributes"] == {"MessageRetentionPeriod": "60"}
+
+
+def test_deleted_dead_letters_stay_away_after_a_restart(tmp_path):
+    with Broker(tmp_path / "data") as broker:
+        sqs = connect(f"http://127.0.0.1:{broker.ports['aws']}")
+        sqs.create_queue(QueueName="dead")
+        sqs.create_queue(QueueName="a", Attributes=redrive("arn:aws:sqs:r:000000000000:dead", 1))
+        for body in ("deleted", "kept"):
+            sqs.send_message(QueueUrl="a", MessageBody=body)
+            sqs.receive_message(QueueUrl="a", VisibilityTimeout=0)
+        [message] = sqs.receive_message(QueueUrl="dead", VisibilityTimeout=0)["Messages"]
+        sqs.delete_message(QueueUrl="dead", ReceiptHandle=message["ReceiptHandle"])
+        broker.kill()
+        sqs = connect(f"http://127.0.0.1:{broker.start().ports['aws']}")
+        left = [sqs.receive_message(QueueUrl=each, MaxNumberOfMessages=10) for each in ("a", "dead")]
+        assert [bodies(answer) for answer in left] == [[], ["kept"]]

@@ -85,6 +85,7 @@ def test_unsigned_and_wrongly_signed_requests_are_refused(broker, url):
     assert refused(connect_client(url, key="AKIANOBODY").list_queues)[0] == "InvalidClientTokenId"
     status, _, body = call(port, "ListQueues", service="s3")
     assert (status, json.loads(body)["__type"].split("#")[1]) == (403, "InvalidSignatureException")
+    assert call(port, "ListQueues", service="sts")[0] == 403
     # Signed for another host, as behind a proxy that changes it.
     status, _, body = call(port, "ListQueues", host="queues.example")
     assert status == 200, "the host is what was signed"
