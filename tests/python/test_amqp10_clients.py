@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 import rabbitmq_amqp_python_client as rabbit
-from rabbitmq_amqp_python_client.qpid.proton.utils import LinkDetached
+from rabbitmq_amqp_python_client.qpid.proton.utils import LinkDetached, SendException
 
 from broker import Broker
 from helpers import PATIENCE_S, eventually
@@ -107,7 +107,9 @@ def test_rabbitmq_client_manages_and_publishes(broker: Broker, name: str) -> Non
     )
     assert management.purge_queue(name) == 1
     management.unbind(binding)
-    assert publisher.publish(rabbit.Message(b"m")).remote_state == rabbit.OutcomeState.RELEASED
+    with pytest.raises(SendException) as raised:
+        publisher.publish(rabbit.Message(b"m"))
+    assert raised.value.state == rabbit.OutcomeState.RELEASED
     with pytest.raises(rabbit.ValidationCodeException, match="Precondition"):
         management.declare_queue(rabbit.ClassicQueueSpecification(name=name))
     management.delete_queue(name)

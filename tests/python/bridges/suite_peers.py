@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 import suite_amqp
+import suite_amqp10
 import suite_mqtt
 from peers import Mosquitto
 from sites import Client
@@ -18,6 +19,7 @@ globals().update(
     for name, test in (vars(suite_amqp) | vars(suite_mqtt)).items()
     if name.startswith("test_") and not any(word in name for word in NEED_ISTHMUS)
 )
+globals().update(item for item in vars(suite_amqp10).items() if item[0].startswith("test_amqp10_"))
 
 
 class StrictMosquitto(Mosquitto):
@@ -36,7 +38,9 @@ def far(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
         mosquitto = StrictMosquitto(tmp_path_factory.mktemp("mosquitto")).start()
         stack.callback(mosquitto.stop)
         rabbit = RabbitMq(
-            tmp_path_factory.mktemp("rabbitmq"), config="max_message_size = 2097152\n", plugins=()
+            tmp_path_factory.mktemp("rabbitmq"),
+            config="max_message_size = 2097152\n",
+            plugins=("rabbitmq_amqp1_0",),
         )
         stack.callback(rabbit.start().stop)
         yield Client(amqp=rabbit.amqp_port, mqtt=mosquitto.ports["mqtt"])

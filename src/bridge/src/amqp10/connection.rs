@@ -59,6 +59,8 @@ pub(super) struct Connection {
     pub(super) wire: Wire,
     /// The largest frame that may be sent.
     pub(super) frame_bytes_max: usize,
+    /// Whether the server marks first deliveries. ActiveMQ and Artemis only count failed ones.
+    pub(super) sets_first_acquirer: bool,
     /// How often the server needs to hear from the bridge, and when it does next.
     heartbeat: (Duration, Instant),
     /// The server's channel for the session with the link.
@@ -82,6 +84,7 @@ impl Connection {
                 wire,
                 frame_bytes_max: MIN_MAX_BYTES as usize,
                 heartbeat: (unlimited, Instant::now() + unlimited),
+                sets_first_acquirer: false,
                 channel: 0,
                 next_incoming_id: 0,
                 next_outgoing_id: 0,
@@ -150,6 +153,7 @@ impl Connection {
         });
         let open = self.expect(descriptor::OPEN).await?;
         let open = Open::from_list(open.performative()?.fields)?;
+        self.sets_first_acquirer = open.properties.get("product").is("RabbitMQ");
         let frame_bytes_max = open.max_frame_size.unwrap_or(u32::MAX);
         self.frame_bytes_max = frame_bytes_max.clamp(MIN_MAX_BYTES, FRAME_BYTES_MAX) as usize;
         self.wire.keep_alive(HEARTBEAT, Duration::from_secs(uri.heartbeat_s().into()));

@@ -87,7 +87,7 @@ pub(crate) async fn retire(cx: &Context, uris: &[Uri], address: &str) -> Result<
 }
 
 /// A delivery from `address`. One that cannot be read is dead-lettered with all its bytes as body.
-fn message(bytes: Vec<u8>, address: &str) -> Message {
+fn message(bytes: Vec<u8>, address: &str, sets_first_acquirer: bool) -> Message {
     let bytes = bytes::Bytes::from(bytes);
     let sections = Sections::read(&bytes).unwrap_or_default();
     let annotation = |name| sections.annotations.get(name).as_str();
@@ -96,9 +96,8 @@ fn message(bytes: Vec<u8>, address: &str) -> Message {
     let message = Message {
         exchange: annotation("x-exchange").unwrap_or_default().to_owned(),
         routing_key: annotation("x-routing-key").unwrap_or(name).to_owned(),
-        // ActiveMQ and Artemis never set first-acquirer; brokers that add the route do.
         redelivered: sections.header.delivery_count > Some(0)
-            || annotation("x-exchange").is_some() && !sections.header.first_acquirer,
+            || sets_first_acquirer && !sections.header.first_acquirer,
         ..Message::default()
     };
     let now = unix_ms(SystemTime::now()).cast_signed();
@@ -141,7 +140,7 @@ impl Receiver {
         self.delivery_count = self.delivery_count.wrapping_add(1);
         self.credit = self.credit.saturating_sub(1);
         if !transfer.aborted {
-            let mut message = message(bytes, &self.address);
+            let mut message = message(bytes, &self.address, self.connection.sets_first_acquirer);
             message.receipt = Receipt { tag: self.last_tag, id: message.publishers_id() };
             self.unsettled += 1;
             self.unread.push(message);
