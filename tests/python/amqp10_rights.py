@@ -1,4 +1,4 @@
-"""The commands of AMQP 1.0 for test_authorization.py, with the permissions that each needs."""
+"""AMQP 1.0 for test_authorization.py and test_strangers.py: commands, and what each needs."""
 
 import contextlib
 from collections.abc import Callable
@@ -6,7 +6,7 @@ from typing import Any
 
 from proton import Message, symbol
 
-from rawamqp10 import Client, Refused, connect
+from rawamqp10 import AMQP, SASL, Client, Refused, connect, encode, frame, make, section
 from stage import CONFIGURE, READ, TOPIC_READ, TOPIC_WRITE, WRITE, Denied, Stage
 
 Run = Callable[[Stage, str], None]
@@ -105,3 +105,25 @@ AMQP10 = {
         {WRITE, READ, TOPIC_READ},
     ),
 }
+
+
+def amqp10_stream(stage: Stage, user: str | None, password: str | None, vhost: str) -> bytes:
+    """A login, unless there is no user, and work that does not wait for its result."""
+    init = make("init", mechanism=symbol("PLAIN"), response=f"\0{user}\0{password}".encode())
+    login = b"" if user is None else SASL + frame(encode(init), is_sasl=True)
+    target = make("target", address=f"{stage.name}-made,topic://{stage.name}.key")
+    bodies = [
+        encode(make("open", container_id="stranger", hostname=f"vhost:{vhost}")),
+        encode(make("begin", next_outgoing_id=0, incoming_window=9, outgoing_window=9)),
+        encode(make("attach", name="link", handle=0, role=False, target=target)),
+        *(encode(make("transfer", handle=0, delivery_id=n)) + section(0x75, b"m") for n in (0, 1)),
+    ]
+    return login + AMQP + b"".join(map(frame, bodies))
+
+
+def amqp10_refusal(answer: bytes) -> str | None:
+    """The answer, if it asks for SASL, fails the login or refuses the `open`."""
+    login_failed = answer.endswith(b"\0\x53\x44\xc0\3\1\x50\1")
+    if answer == SASL or login_failed or b"amqp:connection-establishment-failed" in answer:
+        return repr(answer)
+    return None

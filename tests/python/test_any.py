@@ -68,7 +68,7 @@ def test_what_is_of_no_protocol_is_hung_up_on(tmp_path, said, why):
         eventually(lambda: why in broker.log())
 
 
-@pytest.mark.parametrize("header", [b"AMQP\0\1\0\0", b"AMQP\3\1\0\0", b"AMQP\1\1\0\x0a"])
+@pytest.mark.parametrize("header", [b"AMQP\0\2\0\0", b"AMQP\1\1\0\x0a"])
 def test_other_versions_of_amqp_are_told_which_is_served(port, header):
     with socket.create_connection(("127.0.0.1", port), timeout=5) as stream:
         stream.sendall(header)

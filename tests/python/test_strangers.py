@@ -10,6 +10,7 @@ import pika
 import pytest
 
 import rawamqp
+from amqp10_rights import amqp10_refusal, amqp10_stream
 import rawmqtt
 from broker import Broker
 from helpers import eventually
@@ -81,7 +82,7 @@ def stomp_stream(stage, user, password, vhost):
 
 
 STREAMS = {"AMQP 0-9-1": amqp_stream, "MQTT 3.1.1": mqtt_stream(4), "MQTT 5.0": mqtt_stream(5),
-           "STOMP": stomp_stream}
+           "STOMP": stomp_stream, "AMQP 1.0": amqp10_stream}
 # User, password and virtual host.
 STRANGERS = {
     "nobody": (None, None, "/"),
@@ -101,6 +102,8 @@ def refusal_of(protocol, answer):
         # Only a CONNACK with a reason, or not a word to who has not said CONNECT.
         if answer == b"" or answer[0] == 0x20 and answer[3] and answer[1] == len(answer) - 2:
             return answer.hex(" ")
+    elif protocol == "AMQP 1.0":
+        return amqp10_refusal(answer)
     elif protocol == "STOMP":
         if answer.startswith(b"ERROR\n") and answer.count(b"\0") == 1:
             return answer.decode()
