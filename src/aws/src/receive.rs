@@ -341,7 +341,8 @@ impl<'w> Writer<'w> {
         let mut properties =
             encoding.map(|encoding| encoding.properties(batch.head(record))).unwrap_or_default();
         // The broker has checked who sent it in AMQP's own field alone.
-        let checked = encoding.filter(|_| batch.encoding == EncodingId::AMQP_0_9_1);
+        let checked = encoding
+            .filter(|_| matches!(batch.encoding, EncodingId::AMQP_0_9_1 | EncodingId::AMQP_1_0));
         let sender = checked.and_then(|encoding| encoding.property(batch.head(record), "user_id"));
         if let Some(annotations) = &run.annotations {
             properties.spend(annotations);
