@@ -265,6 +265,11 @@ fn in_force(text: &str, arn: &str) -> Option<Policy> {
         return Some(Policy::stored(text, Kind::Resource));
     };
     let default = default_statement(arn);
-    statements.retain(|statement| *statement != default);
+    // Terraform resets a policy to an older default, which has one more action.
+    let mut older = default.clone();
+    if let Some(actions) = older["Action"].as_array_mut() {
+        actions.push(Value::from("SNS:Receive"));
+    }
+    statements.retain(|statement| *statement != default && *statement != older);
     (!statements.is_empty()).then(|| Policy::stored(&policy.to_string(), Kind::Resource))
 }

@@ -136,12 +136,16 @@ def test_the_policy_of_a_topic(topic: Topic) -> None:
     topic.publish("an administrator is not locked out")
 
 
-def test_adding_a_permission_grants_nothing_else(broker: Broker, topic: Topic, name: str) -> None:
+def test_the_default_statement_grants_nothing(broker: Broker, topic: Topic, name: str) -> None:
     confined = user(broker, name)
     restrict(broker, name, allow("sqs:*"))
     topic.sns.add_permission(
         TopicArn=topic.arn, Label="a", AWSAccountId=["1" * 12], ActionName=["Publish"]
     )
+    assert refused(confined.publish, TopicArn=topic.arn, Message="a")[0] == "AuthorizationError"
+    older = json.loads(topic.sns.get_topic_attributes(TopicArn=topic.arn)["Attributes"]["Policy"])
+    older["Statement"][0]["Action"].append("SNS:Receive")
+    topic.set("Policy", older)
     assert refused(confined.publish, TopicArn=topic.arn, Message="a")[0] == "AuthorizationError"
 
 
@@ -173,3 +177,14 @@ def test_the_queues_of_sns_take_nothing_from_others(
     assert queue.messages(1) == [request.body for request in hook.received.queue] == ["real"]
     topic.sns.delete_topic(TopicArn=topic.arn)
     assert outbox not in [one["name"] for one in api(broker, "GET", "queues/%2F")[1]]
+
+
+def test_nobody_drains_an_outbox(broker: Broker, sqs: BaseClient, topic: Topic, hook: Hook) -> None:
+    topic.hook(hook)
+    outbox = f"amq.sns.{topic.status(broker)['id']}"
+    for operation in (sqs.receive_message, sqs.purge_queue, sqs.delete_queue):
+        assert refused(operation, QueueUrl=outbox)[0] == "AccessDenied"
+    full = {"max-length": 0, "overflow": "reject-publish"}
+    api(broker, "PUT", f"policies/%2F/{topic.name}", {"pattern": outbox, "definition": full})
+    topic.publish("a")
+    assert hook.next().json["Message"] == "a"
