@@ -52,6 +52,12 @@ impl Encoding for AwsEncoding {
         self.properties(head).headers
     }
 
+    fn may_have_group(&self, head: &[u8]) -> bool {
+        // An attribute such as `JMSXGroupID` can name a group, too.
+        Head::read(head).is_some_and(|head| head.text(Field::Group).is_some())
+            || head.windows(4).any(|part| part == b"roup")
+    }
+
     fn more_routing_keys(&self, _head: &[u8]) -> Vec<String> {
         Vec::new()
     }

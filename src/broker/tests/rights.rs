@@ -80,6 +80,8 @@ async fn what_belongs_to_the_broker_or_needs_a_permission_is_refused() {
     };
     let token = Token(1000);
     let changes = [
+        TopologyChange::Check(vec![Use::Queue(Action::Read, "amq.sns.1".into())]),
+        TopologyChange::DeleteQueue { name: "amq.sns.1".into(), if_unused: false, if_empty: false },
         TopologyChange::Bind(bound("amq.topic", binding::MARK)),
         TopologyChange::Unbind(bound("amq.topic", binding::MARK)),
         TopologyChange::Bind(bound("amq.direct", binding::SELECTOR)),

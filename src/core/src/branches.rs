@@ -46,12 +46,16 @@ pub struct Consumed {
 impl Branch {
     /// About how many bytes it takes.
     pub(crate) fn bytes(&self) -> u64 {
+        Branch::bytes_of(self.batches.iter(), self.consumed.len())
+    }
+
+    /// The same for a branch with these batches and so many runs of consumed messages.
+    pub(crate) fn bytes_of<'b>(batches: impl Iterator<Item = &'b Arc<Batch>>, runs: usize) -> u64 {
         let of_record = |r: &Record| {
             let spans = [r.exchange, r.routing_key, r.head, r.body];
             spans.iter().map(|span| u64::from(span.len)).sum::<u64>() + size_of::<Record>() as u64
         };
-        let records = self.batches.iter().flat_map(|batch| &batch.records);
-        let runs = (self.batches.len() + self.consumed.len()) as u64;
-        BRANCH_BYTES + runs * RUN_BYTES + records.map(of_record).sum::<u64>()
+        let of_batch = |b: &Arc<Batch>| RUN_BYTES + b.records.iter().map(of_record).sum::<u64>();
+        BRANCH_BYTES + runs as u64 * RUN_BYTES + batches.map(of_batch).sum::<u64>()
     }
 }

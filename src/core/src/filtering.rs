@@ -110,6 +110,10 @@ impl Routed<'_> {
             return;
         }
         let (key, more) = (batch.routing_key(record), self.more_keys());
+        if more.is_empty() {
+            topology.route(vhost, batch.exchange(record), &[key], self, queues).ok();
+            return;
+        }
         let keys: Vec<&str> = std::iter::once(key).chain(more.iter().map(|k| &**k)).collect();
         topology.route(vhost, batch.exchange(record), &keys, self, queues).ok();
     }

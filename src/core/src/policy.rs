@@ -377,6 +377,9 @@ impl Policy {
     }
 
     fn matches_queue(&self, def: &QueueDef) -> bool {
+        if def.name.starts_with(crate::topology::SERVICE_QUEUE_PREFIX) {
+            return false;
+        }
         self.apply_to.includes_queue(def) && self.pattern.matches(&def.name)
     }
 

@@ -16,6 +16,11 @@ impl Encoding for MqttEncoding {
         super::properties::to_neutral(head).map(|neutral| neutral.headers).unwrap_or_default()
     }
 
+    fn may_have_group(&self, head: &[u8]) -> bool {
+        // What the names `isthmus-group-id` and `JMSXGroupID` have in common.
+        head.windows(4).any(|part| part == b"roup")
+    }
+
     fn more_routing_keys(&self, _head: &[u8]) -> Vec<String> {
         Vec::new()
     }

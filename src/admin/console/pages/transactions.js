@@ -33,7 +33,7 @@ export function transactions() {
       { label: 'Xid', text: (t) => t.xid },
       { label: 'Virtual host', text: (t) => t.vhost, isWide: true },
       { label: 'User', text: (t) => t.user, isWide: true },
-      { label: 'State', text: (t) => t.state },
+      { label: 'Transaction is', text: (t) => t.state },
       { label: 'Prepared', text: (t) => date(t.prepared_at), isWide: true },
       { label: 'Messages', isWide: true, text: (t) => [
         ...t.consumed.map((from) => `${from.messages} from ${from.queue}`),

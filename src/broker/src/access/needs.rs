@@ -9,6 +9,7 @@
 //! published in its name, and so is checked when it is left.
 
 use isthmus_contract::Recall;
+use isthmus_core::topology::SERVICE_QUEUE_PREFIX;
 use isthmus_model::binding::MARK;
 use isthmus_model::{
     Action, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef, REPLY_QUEUE_PREFIX,
@@ -59,6 +60,15 @@ pub(super) fn check_write(
     check_use(access, owned, Action::Write, queue)
 }
 
+/// Whether `action` may be done to a queue that is not the session's own.
+fn check_named(access: &mut dyn Access, action: Action, queue: &str) -> Result<(), Denied> {
+    if queue.starts_with(SERVICE_QUEUE_PREFIX) && !access.is_broker() {
+        let text = format!("queue '{queue}' belongs to SNS; clients cannot use it");
+        return Err(CommandError::Refused(text).into());
+    }
+    access.check(action, Resource::Queue(queue))
+}
+
 /// Whether a queue may be used that may be the session's own. Where that is not known yet and the
 /// user may not use it otherwise, it is waited for.
 fn check_use(
@@ -70,7 +80,7 @@ fn check_use(
     if owned.has(queue) {
         return Ok(());
     }
-    let checked = access.check(action, Resource::Queue(queue));
+    let checked = check_named(access, action, queue);
     match checked {
         Err(denied) => match owned.wait_for(queue) {
             Some(asking) => Err(Denied::Asking(asking)),
@@ -113,7 +123,7 @@ pub(super) fn check_change(
             check_attributes(access, declared_name(def), attributes)
         }
         TopologyChange::SetQueueAttributes { name, attributes } => {
-            access.check(Action::Configure, Resource::Queue(name))?;
+            check_named(access, Action::Configure, name)?;
             check_attributes(access, name, attributes)
         }
         TopologyChange::DeclareQueueFor { def, uses } => {
@@ -126,9 +136,7 @@ pub(super) fn check_change(
         TopologyChange::MakeQueue { prefix, def } => check_queue(access, prefix, def),
         // A reply queue is exclusive, so the core refuses every session but its own.
         TopologyChange::DeleteQueue { name, .. } if name.starts_with(REPLY_QUEUE_PREFIX) => Ok(()),
-        TopologyChange::DeleteQueue { name, .. } => {
-            access.check(Action::Configure, Resource::Queue(name))
-        }
+        TopologyChange::DeleteQueue { name, .. } => check_named(access, Action::Configure, name),
         TopologyChange::Bind(binding)
         | TopologyChange::Unbind(binding)
         | TopologyChange::LookUpBindings(binding) => check_binding(access, owned, binding),
@@ -147,8 +155,8 @@ fn check_attributes(access: &mut dyn Access, name: &str, attributes: &Table) -> 
         if attribute == attributes::DEAD_LETTER_QUEUE
             && let Some(dead_letters) = value.as_str()
         {
-            access.check(Action::Read, Resource::Queue(name))?;
-            access.check(Action::Write, Resource::Queue(dead_letters))?;
+            check_named(access, Action::Read, name)?;
+            check_named(access, Action::Write, dead_letters)?;
         }
     }
     Ok(())
@@ -156,7 +164,7 @@ fn check_attributes(access: &mut dyn Access, name: &str, attributes: &Table) -> 
 
 fn check_queue(access: &mut dyn Access, name: &str, def: &QueueDef) -> Result<(), Denied> {
     let queue = Resource::Queue(name);
-    access.check(Action::Configure, queue)?;
+    check_named(access, Action::Configure, name)?;
     if let Some(exchange) = &def.options.dead_letter_exchange {
         access.check(Action::Read, queue)?;
         access.check(Action::Write, Resource::Exchange(exchange))?;

@@ -1,11 +1,13 @@
 //! Headers that consumers add to messages before they give them back.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_model::{Command, QueueId, SessionId, Settlement, Table};
+use isthmus_model::{Annotations, Command, QueueId, Sequence, SessionId, Settlement, Table};
 
 use super::Dispatcher;
 use super::commands::{GoesOn, Request};
+use super::proposals::Effect;
 use super::topology::check_nesting;
 use crate::topology::write_value;
 use crate::{Fact, Ledger, MessageRun};
@@ -15,6 +17,35 @@ const HEADERS_MAX: usize = 64;
 
 /// Bytes of these headers at the most.
 const HEADER_BYTES_MAX: usize = 16 << 10;
+
+/// Annotations that are on their way through the log. The settlement that follows them sees them here,
+/// and need not wait for the ledger.
+#[derive(Debug, Default)]
+pub(super) struct Annotating(BTreeMap<(QueueId, Sequence), Arc<Annotations>>);
+
+impl Annotating {
+    /// The first messages of a run that was read from the ledger, with their latest annotations.
+    #[inline]
+    pub(super) fn update(&self, queue: QueueId, mut run: MessageRun) -> MessageRun {
+        if !self.0.is_empty()
+            && let Some(((_, at), latest)) =
+                self.0.range((queue, run.first)..(queue, run.end())).next()
+        {
+            run.len = (at - run.first).max(1) as u32;
+            if *at == run.first {
+                run.annotations = Some(Arc::clone(latest));
+            }
+        }
+        run
+    }
+
+    /// The ledger has these annotations of a message now.
+    pub(super) fn committed(&mut self, message: (QueueId, Sequence), logged: &Arc<Annotations>) {
+        if self.0.get(&message).is_some_and(|latest| Arc::ptr_eq(latest, logged)) {
+            self.0.remove(&message);
+        }
+    }
+}
 
 /// The size of `headers`; `None` if they exceed the limits.
 fn bytes_within_limits(headers: &Table) -> Option<u64> {
@@ -42,16 +73,9 @@ impl Dispatcher {
         if !self.logs_attributes || bytes_within_limits(&headers).is_none() {
             return;
         }
-        let mark = self.proposals.mark();
-        let rest = self.annotate_some(ledger, &mut deliveries, &headers);
-        self.follow_facts_since(mark, session);
-        match rest {
-            Some(when) => {
-                let rest = Command::Annotate { deliveries, headers };
-                self.go_on_later(session, Request::Command(rest), when);
-            }
-            // The settlement that follows reads the annotations from the ledger.
-            None => self.go_on_later(session, Request::AwaitCommit, GoesOn::NextTurn),
+        if let Some(when) = self.annotate_some(ledger, &mut deliveries, &headers) {
+            let rest = Command::Annotate { deliveries, headers };
+            self.go_on_later(session, Request::Command(rest), when);
         }
     }
 
@@ -83,7 +107,7 @@ impl Dispatcher {
     }
 
     fn annotate_run(&mut self, id: QueueId, run: &MessageRun, headers: &Table) {
-        self.budget.add_steps(1 + headers.0.len() as u64);
+        self.budget.add_steps(u64::from(run.len) + headers.0.len() as u64);
         let mut annotations = run.annotations.as_deref().cloned().unwrap_or_default();
         annotations.headers.merge(headers);
         let Some(bytes) = bytes_within_limits(&annotations.headers) else { return };
@@ -92,6 +116,11 @@ impl Dispatcher {
         if queue.volatile().run(run.first).is_some() {
             queue.volatile_mut().annotate(run.first, len, &annotations, None);
         } else {
+            for message in (run.first..run.end()).map(|sequence| (id, sequence)) {
+                let annotations = Arc::clone(&annotations);
+                self.annotating.0.insert(message, Arc::clone(&annotations));
+                self.proposals.after_next(Effect::Annotated { message, annotations });
+            }
             let (runs, enqueued_at) = (vec![(id, run.first, len)], Some(run.enqueued_at));
             self.proposals.add(Fact::Annotate { runs, annotations, enqueued_at }, 128 + bytes);
         }

@@ -40,8 +40,6 @@ pub(super) enum Request {
     DeleteVhost(Box<VhostDeletion>),
     /// A search for queues that goes on.
     FindQueues(Box<QueueSearch>),
-    /// Does nothing, but waits until what its session has done is committed.
-    AwaitCommit,
     /// The connection has ended; nothing comes behind this.
     Leave(Box<Departure>),
 }
@@ -139,7 +137,6 @@ impl Dispatcher {
                 | Request::DeleteVhost(_)
                 | Request::FindQueues(_)
                 | Request::Leave(_) => false,
-                Request::AwaitCommit => true,
                 // No more of it is on its way through the log than one step makes.
                 Request::Recall(_) | Request::Purge(_) => true,
             };
@@ -197,7 +194,6 @@ impl Dispatcher {
             Request::Purge(purge) => self.go_on_purging(ledger, id, purge),
             Request::DeleteVhost(deletion) => self.go_on_deleting_vhost(ledger, id, deletion),
             Request::FindQueues(search) => self.go_on_finding(ledger, id, search),
-            Request::AwaitCommit => {}
             Request::Leave(departure) => self.go_on_leaving(ledger, id, departure),
         }
     }

@@ -199,7 +199,7 @@ impl Dispatcher {
             lease.epoch == change.epoch || (is_for_all && lease.epoch != Lease::NOBODY)
         };
         let place = match queue.leased().and_then(|leased| leased.hidden.get(change.sequence)) {
-            Some(IN_DOUBT) => Place::Taken,
+            Some(IN_DOUBT) => return LeaseAnswer::TakenSince,
             Some(lease) if may_change(&lease) => {
                 return self.change_lasting(ledger, id, change, lease);
             }

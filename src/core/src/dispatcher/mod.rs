@@ -97,6 +97,7 @@ use isthmus_model::{
 use slab::Slab;
 
 use self::agenda::Agenda;
+use self::annotate::Annotating;
 use self::budget::Budget;
 use self::clients::OpenClients;
 use self::consumer::Consumer;
@@ -104,6 +105,7 @@ use self::dedup::DedupWindows;
 use self::departures::AllRemains;
 use self::exchange_figures::ExchangeFigures;
 use self::figures::Figures;
+use self::find::Searches;
 use self::moves::Moves;
 use self::pages::Pages;
 use self::policies::PolicyRound;
@@ -223,6 +225,8 @@ pub struct Dispatcher {
     sessions: IdMap<SessionId, Box<Session>>,
     clients: OpenClients,
     two_phase: TwoPhase,
+    annotating: Annotating,
+    searches: Searches,
     consumers: Slab<Consumer>,
     remains: AllRemains,
     /// Queues that nobody needs any more, and whose bindings are removed one after the other.
@@ -276,6 +280,8 @@ impl Dispatcher {
             sessions: IdMap::default(),
             clients: OpenClients::recovered(ledger.clients()),
             two_phase: TwoPhase::recover(ledger),
+            annotating: Annotating::default(),
+            searches: Searches::default(),
             consumers: Slab::new(),
             remains: AllRemains::new(),
             dying: BTreeSet::new(),
@@ -415,6 +421,9 @@ impl Dispatcher {
                 if let Some(leased) = queue.and_then(|queue| queue.leased_if_any()) {
                     leased.forgetting -= 1;
                 }
+            }
+            Effect::Annotated { message, annotations } => {
+                self.annotating.committed(message, &annotations);
             }
             Effect::EnqueueVolatile { queue, run } => self.enqueue_volatile(queue, run),
             Effect::Tell { session, event } => match event {

@@ -3,6 +3,8 @@
 //! Most queues with sticky groups never see a group. Their consumers are served in order, and begin to
 //! choose only when the first group has an owner.
 
+use std::cell::Cell;
+
 use isthmus_model::{AttachMode, IdMap, QueueId, Sequence};
 
 use super::Dispatcher;
@@ -21,20 +23,46 @@ const SHARES: u32 = 4096;
 /// Which consumer has which groups, by the consumer's number.
 #[derive(Debug, Default)]
 pub(super) struct Owners {
-    groups: IdMap<u32, u64>,
+    /// With the latest message of each that another consumer has passed over.
+    groups: IdMap<u32, (u64, Cell<Sequence>)>,
     shares: IdMap<u32, u64>,
     /// Whether any group has had an owner.
     is_used: bool,
+    /// Whether a group was closed since a consumer last left. With priorities or filters, its owner
+    /// may leave earlier messages of it behind, which the others have passed over.
+    has_closed: bool,
 }
 
 impl Owners {
     fn of(&self, group: u32) -> Option<u64> {
-        self.groups.get(&group).or_else(|| self.shares.get(&(group % SHARES))).copied()
+        self.groups
+            .get(&group)
+            .map(|(owner, _)| owner)
+            .or_else(|| self.shares.get(&(group % SHARES)))
+            .copied()
     }
 
     /// Whether a consumer may get messages of a group; 0 stands for no group.
     pub(super) fn admit(&self, group: u32, consumer: u64) -> bool {
         group == 0 || self.of(group).is_none_or(|owner| owner == consumer)
+    }
+
+    /// Notes that a consumer has passed over a message of another's group.
+    pub(super) fn pass(&self, group: u32, sequence: Sequence) {
+        if let Some((_, passed)) = self.groups.get(&group) {
+            passed.set(passed.get().max(sequence));
+        }
+    }
+
+    /// Closes a group with the message `last`. Returns whether a later one was passed over.
+    fn close(&mut self, group: u32, last: Sequence) -> bool {
+        self.has_closed = true;
+        self.groups.remove(&group).is_some_and(|(_, passed)| passed.get() > last)
+    }
+
+    /// False while every group is closed. The groups of a consumer that has left are still open.
+    pub(super) fn keeps_order(&self) -> bool {
+        !self.has_closed || !self.groups.is_empty() || !self.shares.is_empty()
     }
 
     /// A consumer gets a message of a group, which stays with it.
@@ -44,18 +72,18 @@ impl Owners {
             return;
         }
         if self.groups.len() < GROUPS_MAX {
-            self.groups.insert(group, consumer);
+            self.groups.insert(group, (consumer, Cell::new(0)));
         } else {
             self.shares.insert(group % SHARES, consumer);
         }
     }
 
-    /// Frees the groups whose owner `loses` them; returns whether there were any.
+    /// Frees the groups whose owner `loses` them; returns whether others must look again.
     fn take_back(&mut self, loses: impl Fn(u64) -> bool) -> bool {
         let before = self.groups.len() + self.shares.len();
-        self.groups.retain(|_, owner| !loses(*owner));
+        self.groups.retain(|_, (owner, _)| !loses(*owner));
         self.shares.retain(|_, owner| !loses(*owner));
-        self.groups.len() + self.shares.len() < before
+        std::mem::take(&mut self.has_closed) || self.groups.len() + self.shares.len() < before
     }
 }
 
@@ -80,12 +108,13 @@ impl Dispatcher {
         let queue = self.queues.get_mut(&id).filter(|queue| queue.is_sticky() && !consumer.look);
         let Some(owners) = queue.and_then(|queue| queue.rare_mut().owners.as_mut()) else { return };
         let Some(encoding) = encodings.get(run.batch.encoding) else { return };
-        let (was_used, mut has_closed) = (owners.is_used, false);
-        for record in &run.batch.records[run.record as usize..(run.record + run.len) as usize] {
+        let (was_used, mut is_reopened) = (owners.is_used, false);
+        let records = &run.batch.records[run.record as usize..(run.record + run.len) as usize];
+        for (sequence, record) in (run.first..).zip(records) {
             match membership(encoding, run.batch.head(record)) {
                 None => {}
                 Some(member) if member.closes => {
-                    has_closed |= owners.groups.remove(&member.group).is_some();
+                    is_reopened |= owners.close(member.group, sequence);
                 }
                 Some(member) => owners.give(member.group, consumer.number),
             }
@@ -93,7 +122,7 @@ impl Dispatcher {
         if owners.is_used != was_used {
             self.update_choosing(id);
         }
-        if has_closed {
+        if is_reopened {
             self.offer_anew(id, Some(key));
         }
     }

@@ -190,7 +190,7 @@ impl Dispatcher {
     /// If the page does not hold them: its checksum was right, so the ledger is wrong.
     pub(super) fn fetch(&mut self, queue: QueueId, part: Part) -> Option<MessageRun> {
         let paged = match part {
-            Part::Here(run) => return Some(run),
+            Part::Here(run) => return Some(self.annotating.update(queue, run)),
             Part::Paged(paged) => paged,
         };
         let key = paged.page.key;
@@ -198,7 +198,7 @@ impl Dispatcher {
             self.pages.want(key, Some(queue));
             return None;
         };
-        let run = paged.read(content);
+        let run = paged.read(content).map(|run| self.annotating.update(queue, run));
         let first = paged.first;
         Some(run.unwrap_or_else(|| {
             panic!(

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use isthmus_model::{Event, QueueId, Sequence, SessionId, SettingKey, Time};
+use isthmus_model::{Annotations, Event, QueueId, Sequence, SessionId, SettingKey, Time};
 
 use super::definitions::DefinitionChange;
 use crate::dedup::DedupKey;
@@ -31,6 +31,8 @@ pub(super) enum Effect {
     Forgotten { queue: QueueId },
     /// Messages that are not in the log are enqueued.
     EnqueueVolatile { queue: QueueId, run: MessageRun },
+    /// The ledger has these annotations of a message.
+    Annotated { message: (QueueId, Sequence), annotations: Arc<Annotations> },
     /// A session is told something.
     Tell { session: SessionId, event: Event },
     /// A session's waiting requests go on.

@@ -427,7 +427,7 @@ impl Queue {
             && (self.consumers.len() <= 1
                 || self.options().single_active_consumer
                 || self.sole_consumer().is_some()
-                || self.owners().is_some())
+                || self.owners().is_some_and(Owners::keeps_order))
     }
 
     pub(super) fn is_durable(&self) -> bool {

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isthmus_model::{Batch, Overflow, PublishException, PublishRefusal, QueueId, SessionId};
+use isthmus_model::{
+    Batch, EncodingId, Overflow, PublishException, PublishRefusal, QueueId, SessionId,
+};
 
 use super::Dispatcher;
 use crate::Ledger;
@@ -12,9 +14,15 @@ use crate::dedup::DedupScope;
 /// Room that the prediction takes up in a queue: how many messages, and their bytes.
 type Taken = (QueueId, u64, u64);
 
+/// Whether a mandatory message that reaches no queue fails its transaction. Clients of AMQP 1.0 and
+/// OpenWire learn only how the whole commit went; the others are told of each message.
+fn needs_route(batch: &Batch) -> bool {
+    matches!(batch.encoding, EncodingId::AMQP_1_0 | EncodingId::OPENWIRE)
+}
+
 impl Dispatcher {
     /// The messages that would be refused if a session published `batches` now, in this order. Those
-    /// that no queue is bound for do not count.
+    /// that no queue is bound for count only as [`needs_route`] says.
     pub(super) fn predict_refusals<'b>(
         &mut self,
         session: SessionId,
@@ -104,7 +112,7 @@ impl Dispatcher {
                 refusal,
             };
             match route.refusal {
-                Some(PublishRefusal::Unroutable) => {}
+                Some(PublishRefusal::Unroutable) if !needs_route(batch) => {}
                 Some(refusal) => refused.extend((first..first + len).map(|r| refuse(r, refusal))),
                 None if route.is_duplicate => {}
                 None => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use isthmus_model::{QueueId, Sequence, Time};
 
 use super::Dispatcher;
+use super::two_phase::IN_DOUBT;
 use crate::{Ledger, Part};
 
 /// Runs of messages that are looked at for their age in one go.
@@ -161,7 +162,7 @@ impl Dispatcher {
         end: Sequence,
         all_at_once: bool,
     ) -> (u64, bool) {
-        let mut count = 0;
+        let (mut count, mut hidden_from) = (0, 0);
         loop {
             if self.has_gathered_enough() && !all_at_once {
                 return (count, false);
@@ -180,7 +181,14 @@ impl Dispatcher {
             }
             let leased = queue.leased_if_any();
             let hidden = leased.and_then(|leased| {
-                let run = leased.hidden.next_from(0).filter(|run| run.first < end)?;
+                // What a prepared transaction has consumed must be there for its rollback.
+                let run = loop {
+                    let run = leased.hidden.next_from(hidden_from).filter(|run| run.first < end)?;
+                    if run.lease != IN_DOUBT {
+                        break run;
+                    }
+                    hidden_from = run.end();
+                };
                 leased.hidden.take_out(run.first, run.len.min(end - run.first)).pop()
             });
             if let Some(run) = hidden {

@@ -99,8 +99,10 @@ impl Scan<'_> {
         }
         let record = &run.batch.records[(run.record + offset) as usize];
         if let Some((owners, consumer, encodings)) = self.groups
-            && !owners.admit(group_of(encodings, &run.batch, record), consumer)
+            && let group = group_of(encodings, &run.batch, record)
+            && !owners.admit(group, consumer)
         {
+            owners.pass(group, run.first + u64::from(offset));
             return (Verdict::Leave, 1);
         }
         let Some(filter) = self.filter else { return (Verdict::Take, 1) };

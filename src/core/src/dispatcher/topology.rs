@@ -17,7 +17,10 @@ use super::formats::check_newest;
 use super::queue::Queue;
 use crate::codec::LEVELS_MAX;
 use crate::dedup::{DedupOptions, DedupScope};
-use crate::topology::{Declared, DeclaredQueue, Removed, TopologyError, has_filter, holding_queue};
+use crate::topology::{
+    Declared, DeclaredQueue, Removed, SERVICE_QUEUE_PREFIX, TopologyError, has_filter,
+    holding_queue,
+};
 use crate::{Fact, Ledger};
 
 /// About how many bytes a declaration has in the log.
@@ -29,6 +32,9 @@ const GENERATED_PREFIX: &str = "amq.gen-";
 /// Bindings with which a queue or an exchange is deleted at once. If it has more, others need not wait
 /// for all of them: the rest is removed before, in several turns.
 const BINDINGS_AT_ONCE: usize = 200;
+
+/// Bytes of a filter that are compiled in one step, about.
+const COMPILED_IN_A_STEP: usize = 64;
 
 /// The longest mark of a binding, in bytes.
 const MARK_BYTES_MAX: usize = 1024;
@@ -49,7 +55,7 @@ impl Dispatcher {
         if !self.sessions.contains_key(&id) {
             return;
         }
-        if self.awaits_namesake(id, &change) {
+        if self.awaits_namesake(id, &change) || self.awaits_budget(id, &change) {
             let request = Request::Command(Command::Topology { token, change });
             return self.go_on_later(id, request, GoesOn::NextTurn);
         }
@@ -216,6 +222,21 @@ impl Dispatcher {
                 Ok(Reply::Ok)
             }
         }
+    }
+
+    /// Whether `change` has a filter to compile and the turn has done enough. If it has not, the
+    /// compiling is counted.
+    fn awaits_budget(&mut self, id: SessionId, change: &TopologyChange) -> bool {
+        let TopologyChange::Bind(def) = change else { return false };
+        if !has_filter(def) || self.sessions.get(&id).is_none_or(|session| session.closing) {
+            return false;
+        }
+        if self.has_gathered_enough() {
+            return true;
+        }
+        let texts = def.arguments.0.iter().filter_map(|(_, value)| value.as_str());
+        self.budget.add_steps((texts.map(str::len).sum::<usize>() / COMPILED_IN_A_STEP) as u64);
+        false
     }
 
     /// Whether `change` declares a queue whose namesake is dying. It waits until that is gone:
@@ -442,6 +463,7 @@ impl Dispatcher {
         let id = self.next_queue;
         self.next_queue = QueueId(id.0 + 1);
         self.counters.queues_created += 1;
+        self.searches.queue_changed(&def);
         match def.lifetime {
             Lifetime::Durable => {
                 let (vhost, def) = (Arc::clone(vhost), Arc::clone(&def));
@@ -489,7 +511,7 @@ impl Dispatcher {
         let Some(max) = limit.and_then(|max| usize::try_from(max.as_i64()?).ok()) else {
             return Ok(());
         };
-        if self.topology.queue_count(vhost)? < max {
+        if self.topology.queue_count(vhost)? < max || name.starts_with(SERVICE_QUEUE_PREFIX) {
             return Ok(());
         }
         Err(CommandError::Limit(format!(
@@ -530,6 +552,7 @@ impl Dispatcher {
     pub(super) fn remove_queue(&mut self, id: QueueId) {
         let Some(mut queue) = self.queues.remove(&id) else { return };
         self.counters.queues_deleted += 1;
+        self.searches.queue_changed(&queue.def);
         self.deleting.remove(&id);
         self.dying.remove(&id);
         self.figures.forget(&mut queue, self.queues.len());

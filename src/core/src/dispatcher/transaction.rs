@@ -78,6 +78,11 @@ impl Transaction {
         Ok(())
     }
 
+    /// Whether it neither publishes nor settles.
+    pub(super) fn is_empty(&self) -> bool {
+        self.batches.is_empty() && self.settlements.is_empty()
+    }
+
     /// What it publishes.
     pub(super) fn batches(&self) -> impl Iterator<Item = &Arc<Batch>> {
         self.batches.iter().map(|(_, batch)| batch)

@@ -3,7 +3,7 @@
 //! Each step happens within one call, so all of its facts go into one log entry. See
 //! [`crate::branches`] for what is stored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use isthmus_model::{
@@ -29,6 +29,9 @@ const ID_BYTES_MAX: usize = 256;
 /// Unprepared branches of one connection at the most.
 const OPEN_MAX: usize = 1000;
 
+/// Branches that are remembered as having lost a part.
+const BROKEN_MAX: usize = 10_000;
+
 /// Bytes of the stored branches of one user in one virtual host at the most. They stay in memory, and
 /// every checkpoint holds them.
 const STORED_BYTES_MAX: u64 = 128 << 20;
@@ -42,6 +45,11 @@ pub(super) struct TwoPhase {
     open: BTreeMap<BranchKey, Open>,
     /// The open branches that each session has added to.
     of_session: BTreeMap<SessionId, BTreeSet<BranchKey>>,
+    /// Unprepared branches that were rolled back with their connection. Another connection may still
+    /// add to one, and that part must not commit alone.
+    broken: BTreeSet<BranchKey>,
+    /// The same, oldest first.
+    broken_in_order: VecDeque<BranchKey>,
     stored: BTreeMap<BranchKey, Stored>,
     /// Bytes of the stored branches, by virtual host and user.
     stored_bytes: BTreeMap<(Arc<str>, Arc<str>), u64>,
@@ -51,7 +59,8 @@ pub(super) struct TwoPhase {
 #[derive(Debug, Default)]
 struct Open {
     work: Transaction,
-    sessions: BTreeSet<SessionId>,
+    /// Who has added to it, and what each has consumed.
+    sessions: BTreeMap<SessionId, Vec<Settlement>>,
 }
 
 /// A branch that the log has.
@@ -92,14 +101,14 @@ impl TwoPhase {
         Some(stored)
     }
 
-    fn take_open(&mut self, key: &BranchKey) -> Result<Transaction, CommandError> {
+    fn take_open(&mut self, key: &BranchKey) -> Result<Open, CommandError> {
         let open = self.open.remove(key).ok_or_else(|| unknown(key))?;
-        for session in &open.sessions {
+        for session in open.sessions.keys() {
             if let Some(keys) = self.of_session.get_mut(session) {
                 keys.remove(key);
             }
         }
-        Ok(open.work)
+        Ok(open)
     }
 
     fn state(&self, key: &BranchKey) -> Option<BranchState> {
@@ -107,7 +116,7 @@ impl TwoPhase {
     }
 
     /// Rolls back the open branches of a session that has ended. One that others have added to stays
-    /// as failed: if it were forgotten, a part of it could be sent again and commit alone.
+    /// as failed.
     pub(super) fn forget_session(&mut self, session: SessionId) {
         for key in self.of_session.remove(&session).into_iter().flatten() {
             let Some(open) = self.open.get_mut(&key) else { continue };
@@ -115,7 +124,14 @@ impl TwoPhase {
             open.work.spoil();
             if open.sessions.is_empty() {
                 self.open.remove(&key);
+                if self.broken.insert(key.clone()) {
+                    self.broken_in_order.push_back(key);
+                }
             }
+        }
+        let excess = self.broken_in_order.len().saturating_sub(BROKEN_MAX);
+        for key in self.broken_in_order.drain(..excess) {
+            self.broken.remove(&key);
         }
     }
 
@@ -196,7 +212,8 @@ impl Dispatcher {
             }
             TwoPhaseOp::Rollback(xid) => {
                 let (key, state) = (key(xid)?, BranchState::RolledBack);
-                if self.two_phase.take_open(&key).is_ok() {
+                if let Ok(open) = self.two_phase.take_open(&key) {
+                    self.roll_back_open(ledger, id, open);
                     return Ok(Reply::Branch(state));
                 }
                 self.complete(ledger, id, &key, state).map(Reply::Branch)
@@ -249,14 +266,69 @@ impl Dispatcher {
             )));
         }
         keys.insert(key.clone());
+        let is_broken = self.two_phase.broken.contains(&key);
         let open = self.two_phase.open.entry(key).or_default();
-        open.sessions.insert(id);
+        if is_broken {
+            open.work.spoil();
+        }
+        open.sessions.entry(id).or_default().extend(&work.settlements);
         open.work.append(work).map(|()| Reply::Ok)
     }
 
-    /// Takes out the work of an open branch, and checks that all of it can take effect now.
-    fn take_work(&mut self, id: SessionId, key: &BranchKey) -> Result<Transaction, CommandError> {
-        let work = self.two_phase.take_open(key)?;
+    /// Requeues what other sessions than `id` have consumed in a branch: they do not hear of its end.
+    fn roll_back_open(&mut self, ledger: &Ledger, id: SessionId, mut open: Open) {
+        open.sessions.remove(&id);
+        for consumed in open.sessions.into_values().flatten() {
+            self.settle_now(ledger, id, &[Settlement { outcome: Outcome::Requeue, ..consumed }]);
+        }
+    }
+
+    /// Takes an open branch out, and rolls it back unless all of it can take effect now. With
+    /// `is_stored`, there must also be room to prepare it.
+    fn take_work(
+        &mut self,
+        ledger: &Ledger,
+        id: SessionId,
+        key: &BranchKey,
+        is_stored: bool,
+    ) -> Result<Transaction, CommandError> {
+        let open = self.two_phase.take_open(key)?;
+        let mut checked = self.check_work(id, key, &open.work);
+        if is_stored && !open.work.is_empty() {
+            checked = checked.and_then(|()| self.check_storable(ledger, key, &open.work));
+        }
+        if let Err(error) = checked {
+            self.roll_back_open(ledger, id, open);
+            return Err(error);
+        }
+        Ok(open.work)
+    }
+
+    fn check_storable(
+        &self,
+        ledger: &Ledger,
+        key: &BranchKey,
+        work: &Transaction,
+    ) -> Result<(), CommandError> {
+        check_newest(ledger, "prepared transactions")?;
+        let before = self.two_phase.stored_bytes.get(&owner(key)).copied().unwrap_or(0);
+        if before + Branch::bytes_of(work.batches(), work.settlements.len()) <= STORED_BYTES_MAX {
+            return Ok(());
+        }
+        Err(CommandError::Limit(format!(
+            "the prepared transactions of user '{}' would exceed {} MiB; use smaller \
+             transactions, or complete those that `isthmus transactions` lists",
+            key.user,
+            STORED_BYTES_MAX >> 20
+        )))
+    }
+
+    fn check_work(
+        &mut self,
+        id: SessionId,
+        key: &BranchKey,
+        work: &Transaction,
+    ) -> Result<(), CommandError> {
         if work.is_spoiled {
             return Err(rolled_back(key, "a part was refused, or one of its connections closed"));
         }
@@ -264,7 +336,7 @@ impl Dispatcher {
             return Err(rolled_back(key, "a message that it consumed was requeued or deleted"));
         }
         let refused = self.predict_refusals(id, work.batches());
-        let Some(refused) = refused.first() else { return Ok(work) };
+        let Some(refused) = refused.first() else { return Ok(()) };
         let record = &refused.batch.records[refused.record as usize];
         let why = match refused.refusal {
             PublishRefusal::Full => "a queue is full",
@@ -292,7 +364,7 @@ impl Dispatcher {
         if self.two_phase.stored.contains_key(key) {
             return Err(out_of_order(key, "is prepared: commit it in two phases"));
         }
-        let work = self.take_work(id, key)?;
+        let work = self.take_work(ledger, id, key, false)?;
         for batch in work.batches() {
             self.publish_in(ledger, id, &key.vhost, batch, RoutedBatch::promised());
         }
@@ -309,23 +381,13 @@ impl Dispatcher {
         if let Some(state) = self.two_phase.state(key) {
             return Ok(state);
         }
-        let work = self.take_work(id, key)?;
-        let batches: Vec<Arc<Batch>> = work.batches().map(trimmed).collect();
-        if batches.is_empty() && work.settlements.is_empty() {
+        let work = self.take_work(ledger, id, key, true)?;
+        if work.is_empty() {
             return Ok(BranchState::ReadOnly);
         }
-        check_newest(ledger, "prepared transactions")?;
         let (state, prepared_at) = (BranchState::Prepared, self.clock.log);
+        let batches = work.batches().map(trimmed).collect();
         let mut branch = Branch { state, prepared_at, batches, consumed: Vec::new() };
-        let before = self.two_phase.stored_bytes.get(&owner(key)).copied().unwrap_or(0);
-        if before + branch.bytes() > STORED_BYTES_MAX {
-            return Err(CommandError::Limit(format!(
-                "the prepared transactions of user '{}' would exceed {} MiB; use smaller \
-                 transactions, or complete those that `isthmus transactions` shows",
-                key.user,
-                STORED_BYTES_MAX >> 20
-            )));
-        }
         let held = self.hide_consumed(&work.settlements, &mut branch.consumed);
         self.store_branch(key, Stored { branch: Arc::new(branch), held });
         Ok(state)
@@ -410,7 +472,7 @@ impl Dispatcher {
         Ok(state)
     }
 
-    /// Ends the lease of consumed messages, unless they were deleted meanwhile. They go back to the
+    /// Ends the lease of consumed messages, unless their queue is deleted. They go back to the
     /// consumer of `back_to` if that is still attached, and are settled otherwise.
     fn release_consumed(&mut self, ledger: &Ledger, run: Consumed, back_to: Option<Checkout>) {
         let id = run.queue;

@@ -56,6 +56,10 @@ pub(crate) use holding::{HOLDING_PREFIX, delay_ms, holding_queue};
 
 use crate::dedup::DedupOptions;
 
+/// What the names of the queues begin with that SNS keeps for itself. Users cannot use them, and neither
+/// policies nor the limit on queues apply to them.
+pub const SERVICE_QUEUE_PREFIX: &str = "amq.sns.";
+
 /// The properties of a message that routing may depend on, beside its routing keys.
 pub trait Properties {
     /// Its headers.

@@ -155,6 +155,7 @@ fn added_headers_stay_with_requeued_and_dead_lettered_messages() {
         let got = rig.got("anna");
         annotate(&mut rig, &got, name);
         rig.settle("anna", outcome, &got);
+        assert_eq!(rig.counts("q").1, 0, "the settlement does not wait for the log");
         rig.run();
     }
     let added = rig.got("ben").into_iter().map(|got| got.annotations.unwrap().headers.0.len());
@@ -196,4 +197,15 @@ fn queues_are_found_by_pattern_over_several_turns() {
     rig.dispatch();
     assert!(rig.heard("ben").is_empty());
     assert_eq!(rig.last_answer("ben"), "1007.7 2007.7 7.7");
+    let find = |rig: &mut Rig, pattern: &str| {
+        rig.topology("ben", TopologyChange::FindQueues { pattern: pattern.into() })
+    };
+    find(&mut rig, "*.7");
+    rig.dispatch();
+    assert_eq!(rig.heard("ben").len(), 1, "the result was kept");
+    rig.delete("anna", "7.7");
+    find(&mut rig, "*.7");
+    assert_eq!(rig.last_answer("ben"), "1007.7 2007.7");
+    find(&mut rig, "#");
+    assert_eq!(rig.last_answer("ben"), "limit");
 }

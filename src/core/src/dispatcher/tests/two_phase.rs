@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use isthmus_model::{
-    BranchKey, Command, ManageOp, Outcome, Overflow, Resolution, TransactionId, TwoPhaseOp, Xid,
+    Batch, BranchKey, Command, EncodingId, ManageOp, Outcome, Overflow, Publish, Resolution,
+    TransactionId, TwoPhaseOp, Xid,
 };
 use proptest::prelude::*;
 
@@ -188,13 +189,13 @@ fn steps_out_of_order_are_refused_and_an_empty_branch_is_read_only() {
 }
 
 #[test]
-fn a_branch_outlives_its_messages_and_queues_but_not_its_virtual_host() {
-    for op in [commit(1), rollback(1)] {
+fn a_branch_outlives_purges_and_queues_but_not_its_virtual_host() {
+    for (op, unsettled) in [(commit(1), 0), (rollback(1), 1)] {
         let (mut rig, _) = prepared();
         rig.manage("anna", ManageOp::PurgeAll { queue: "in".into() });
         rig.delete("anna", "out");
         rig.step("anna", op);
-        assert!(rig.ledger.branches().is_empty() && rig.counts("in") == (0, 0));
+        assert!(rig.ledger.branches().is_empty() && rig.counts("in") == (0, unsettled));
     }
     let (mut rig, _) = prepared();
     rig.delete_vhost("anna", VHOST);
@@ -203,6 +204,43 @@ fn a_branch_outlives_its_messages_and_queues_but_not_its_virtual_host() {
     rig.open("ben");
     assert_eq!(rig.step("ben", TwoPhaseOp::Recover), "[]");
     assert!(rig.ledger.branches().is_empty());
+}
+
+#[test]
+fn a_part_does_not_commit_alone_after_an_earlier_part_was_lost() {
+    let (mut rig, _) = ended();
+    rig.close("anna");
+    rig.open("ben");
+    rig.forward("ben", 1, &[]);
+    assert_eq!(rig.step("ben", prepare(1)), "precondition");
+}
+
+#[test]
+fn an_unprepared_branch_that_is_rolled_back_from_elsewhere_is_redelivered() {
+    let (mut rig, _) = ended();
+    rig.open("coordinator");
+    assert_eq!(rig.step("coordinator", rollback(1)), "RolledBack");
+    assert_eq!(bodies(&rig.got("anna")), ["1"]);
+}
+
+#[test]
+fn a_jms_message_for_a_missing_queue_fails_local_and_two_phase_transactions() {
+    let (mut rig, got) = ended();
+    let lost = batch([durable("missing", "m").mandatory()]);
+    for tx in [1, 2] {
+        let batch = Batch { encoding: EncodingId::OPENWIRE, ..(*lost).clone() }.into();
+        let transaction = Some(TransactionId(tx));
+        rig.begin("anna", tx);
+        rig.ask("anna", |token| {
+            Command::Publish(Publish { token, batch, transaction, apart: false })
+        });
+    }
+    rig.forward("anna", 1, &[]);
+    assert_eq!(rig.step("anna", prepare(1)), "precondition");
+    rig.settle_in("anna", Some(2), Outcome::Accept, &got);
+    rig.commit_tx("anna", 2);
+    rig.run();
+    assert_eq!((rig.counts("in"), rig.counts("out")), ((0, 1), (0, 0)));
 }
 
 /// Where each message must be.
