@@ -155,7 +155,10 @@ fn added_headers_stay_with_requeued_and_dead_lettered_messages() {
         let got = rig.got("anna");
         annotate(&mut rig, &got, name);
         rig.settle("anna", outcome, &got);
-        assert_eq!(rig.counts("q").1, 0, "the settlement does not wait for the log");
+        // This reads the page, and commits nothing.
+        rig.dispatch();
+        let is_waiting = rig.dispatcher.sessions[&rig.session("anna")].has_waiting();
+        assert!(!is_waiting, "the settlement does not wait for the log");
         rig.run();
     }
     let added = rig.got("ben").into_iter().map(|got| got.annotations.unwrap().headers.0.len());
