@@ -30,6 +30,9 @@ use crate::{Error, Pending, with_causes};
 /// this interval, because their file may have changed.
 const RENEWAL_S: i64 = 300;
 
+/// reqsign does not sign with credentials that expire within this time.
+const HEADROOM_S: i64 = 10;
+
 /// The pause after a failed renewal, while the old credentials are still valid.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
 
@@ -207,7 +210,7 @@ impl Signer {
     }
 
     fn seconds_left(&self, credential: &Credential) -> Option<i64> {
-        credential.expires_in.map(|end| end.as_second() - self.now_s())
+        credential.expires_in.map(|end| end.as_second() - self.now_s() - HEADROOM_S)
     }
 
     async fn credential(&self) -> Result<Arc<Credential>, Error> {
