@@ -1,7 +1,7 @@
 //! Keeps one worker for each bridge while this node leads.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -66,6 +66,8 @@ impl Slot {
 /// The bridges of a broker.
 pub struct Bridges {
     pub(crate) shared: Arc<Shared>,
+    /// Whether this node serves clients; set by [`Bridges::run`].
+    serves: OnceLock<watch::Receiver<bool>>,
     /// `None` once the broker stops.
     slots: Mutex<Option<BTreeMap<Key, Slot>>>,
 }
@@ -80,12 +82,18 @@ impl Bridges {
             message_bytes_max,
             changing: tokio::sync::Mutex::default(),
         };
-        Bridges { shared: Arc::new(shared), slots: Mutex::new(Some(BTreeMap::new())) }
+        Bridges {
+            shared: Arc::new(shared),
+            serves: OnceLock::new(),
+            slots: Mutex::new(Some(BTreeMap::new())),
+        }
     }
 
-    /// Runs the bridges whenever this node leads.
+    /// Runs the bridges whenever this node leads and `serves` clients. Before that, a bridge could
+    /// declare a queue that the first definitions declare with other arguments.
     #[inline(never)]
-    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+    pub fn run(self: Arc<Self>, mut serves: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
+        self.serves.get_or_init(|| serves.clone());
         Box::pin(async move {
             let (mut leads, mut settings) =
                 (self.shared.broker.leads(), self.shared.broker.settings());
@@ -93,6 +101,7 @@ impl Bridges {
                 self.reconcile(None);
                 let changed = tokio::select! {
                     changed = leads.changed() => changed,
+                    changed = serves.changed() => changed,
                     changed = settings.changed() => changed,
                     // The directory of users may follow the settings a moment later.
                     () = tokio::time::sleep(Duration::from_secs(5)) => Ok(()),
@@ -122,7 +131,8 @@ impl Bridges {
         let mut slots = self.slots.lock();
         let Some(slots) = slots.as_mut() else { return };
         let mut before = std::mem::take(slots);
-        if !*self.shared.broker.leads().borrow() {
+        let serves = self.serves.get().is_some_and(|serves| *serves.borrow());
+        if !serves || !*self.shared.broker.leads().borrow() {
             return;
         }
         for (key, plan) in self.shared.plans() {

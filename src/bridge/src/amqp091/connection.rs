@@ -149,6 +149,16 @@ impl Connection {
         );
     }
 
+    /// Fails if there is no such exchange.
+    pub(super) async fn look_up_exchange(&mut self, name: &str) -> Result<u32, Failure> {
+        let none = Table::default();
+        self.call(
+            method::EXCHANGE_DECLARE,
+            &[TICKET, Name(name), Name("direct"), Bits(PASSIVE), Fields(&none)],
+        )
+        .await
+    }
+
     /// Declares `queue` if it is missing, and returns how many messages it has.
     pub(super) async fn ensure_queue(
         &mut self,

@@ -42,14 +42,17 @@ pub(crate) async fn open(
     queue: Option<&Queue>,
 ) -> Result<Box<dyn Destination>, Failure> {
     let mut connection = Connection::open(cx, uris).await?;
-    if let Some(queue) = queue {
-        match connection.ensure_queue(queue, cx.is_test).await {
-            // A user may be allowed to publish and nothing else. Returns show if the queue is missing.
-            Err(_) if connection.is_closed_with(ReplyCode::AccessRefused) => {
-                connection.open_channel().await?
-            }
-            ensured => ensured.map(drop)?,
+    let found = match (queue, cx.definition.changes.fixed_exchange()) {
+        (Some(queue), _) => connection.ensure_queue(queue, cx.is_test).await,
+        (None, None | Some("")) => Ok(0),
+        (None, Some(exchange)) => connection.look_up_exchange(exchange).await,
+    };
+    match found {
+        // A user may be allowed to publish and nothing else. Publishing shows what is missing.
+        Err(_) if connection.is_closed_with(ReplyCode::AccessRefused) => {
+            connection.open_channel().await?
         }
+        found => found.map(drop)?,
     }
     connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await?;
     Ok(Box::new(AmqpDestination {

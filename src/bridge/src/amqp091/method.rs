@@ -16,6 +16,7 @@ pub(super) const BLOCKED: MethodId = (10, 60);
 pub(super) const UNBLOCKED: MethodId = (10, 61);
 pub(super) const CHANNEL_OPEN: MethodId = (20, 10);
 pub(super) const CHANNEL_CLOSE: MethodId = (20, 40);
+pub(super) const EXCHANGE_DECLARE: MethodId = (40, 10);
 pub(super) const DECLARE: MethodId = (50, 10);
 pub(super) const DECLARE_OK: MethodId = (50, 11);
 pub(super) const BIND: MethodId = (50, 20);

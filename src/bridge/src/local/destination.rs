@@ -13,11 +13,11 @@ use isthmus_broker::Client;
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{
     BRIDGE_CLIENT_PREFIX, Batch, CommandError, EncodingId, NO_TTL, Note, PublishRefusal, Record,
-    RecordFlags, Span, TTL_MS_MAX, TtlMs,
+    RecordFlags, Span, TTL_MS_MAX, TopologyChange, TtlMs,
 };
 use tokio::time::Instant;
 
-use super::ensure_queue;
+use super::{change, ensure_queue};
 use crate::amqp091::head;
 use crate::context::Context;
 use crate::definition::{Place, Queue};
@@ -60,6 +60,9 @@ pub(crate) async fn open(
     let client = cx.client(place).await?;
     if let Some(queue) = queue {
         ensure_queue(&client, &place.vhost, queue, cx.is_test).await?;
+    }
+    if let Some(name) = cx.definition.changes.fixed_exchange().filter(|name| !name.is_empty()) {
+        change(&client, TopologyChange::LookUpExchange { name: name.into() }).await?;
     }
     let mut notes = Vec::new();
     if !cx.is_test {

@@ -128,7 +128,6 @@ impl Server {
         let clients = server.prepare(users, definitions).await?;
         server.accept_clients(client_listeners, clients)?;
         server.watch(alarms);
-        server.background.spawn(Arc::clone(&server.bridges).run());
         let connections_max = server.config.limits.connections_max;
         server.status.set_up(server.listening.iter(), connections_max.into());
         server.status.set_ready(true);
@@ -153,8 +152,8 @@ impl Server {
         self.management.server.stop().await;
     }
 
-    /// Makes what a new broker begins with, and says where clients are served. In a cluster that is
-    /// the leader's to do, whichever node that is.
+    /// Makes what a new broker begins with, starts the bridges, and says where clients are served.
+    /// In a cluster that is the leader's to do, whichever node that is.
     async fn prepare(
         &mut self,
         users: Users,
@@ -162,11 +161,13 @@ impl Server {
     ) -> Result<Clients, RunError> {
         let Some(peers) = &self.peers else {
             definitions.import(&self.management.api).await?;
+            self.background.spawn(Arc::clone(&self.bridges).run(self.broker.inner().leads()));
             return Ok(Clients::alone());
         };
         let broker = self.broker.inner();
         let (serves, served) = watch::channel(false);
         let serve = serve_for_peers(&self.broker, &self.connections, &self.management.router);
+        self.background.spawn(Arc::clone(&self.bridges).run(served.clone()));
         peers.set_serve(served.clone(), serve);
         let cluster = &self.config.cluster;
         let (dialer, hold) = (peers.dialer.clone(), cluster.hold.0);
