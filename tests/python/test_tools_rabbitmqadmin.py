@@ -107,7 +107,7 @@ def everything(broker, name):
         (f"parameters/shovel/{vhost}/old",
          {"name": "old", "vhost": vhost, "component": "shovel",
           "value": {"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://",
-                    "dest-queue": "b"}}),
+                    "dest-queue": "b", "src-predeclared": True, "reconnect-delay": 3600}}),
         (f"vhost-limits/{vhost}/max-queues", {"value": 100}),
         (f"user-limits/{user}/max-connections", {"value": 100}),
     ]
@@ -169,9 +169,7 @@ def test_definitions_have_the_types_that_version_2_insists_on(isthmus, name):
         queues = [queue for queue in exported["queues"] if queue["vhost"] == vhost]
         assert [queue["name"] for queue in queues] == ["jobs"]
         imported = ask(isthmus, "POST", "definitions", exported)
-        assert imported.status == 200, imported
-        # It is kept, but has no effect.
-        assert [left_out["section"] for left_out in imported.json["left_out"]] == ["parameters"]
+        assert imported.status == 204, imported
 
 
 def test_messages_are_published_and_got_by_version_2(isthmus, name):
