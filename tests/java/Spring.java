@@ -54,7 +54,7 @@ public class Spring extends Jms {
                 String text = text(message);
                 template.convertAndSend(name + ".done", text);
                 if (attempts.merge(text, 1, Integer::sum) == 1 || text.equals(name)) {
-                    throw new JMSException("try again");
+                    throw new RuntimeException("try again");
                 }
             });
             Session session = session();
