@@ -79,7 +79,7 @@ impl OpenWireSession {
             // The connection stays: a failover client would send the message again for ever. Its
             // transaction is not known, so none of the open ones may commit.
             let fault = too_large(self.config.message_bytes_max);
-            self.transactions.fail_all(&fault);
+            self.transactions.fail_if(&fault, |_| true);
             self.refuse(request, &fault);
         }
         self.large = LargeFrame { bytes: Vec::new(), missing: len, is_refused };

@@ -300,6 +300,10 @@ impl OpenWireSession {
     }
 
     pub(super) fn found(&mut self, id: (i64, i64), opening: Option<Box<Opening>>, answer: Answer) {
+        let opening = match opening {
+            Some(opening) if answer.is_err() => return self.attached(opening, answer),
+            other => other,
+        };
         if let (Some(key), Ok(Reply::Names(names))) = (self.consumers.key_of(id), answer) {
             for queue in names {
                 let tried = &self.consumers.all[key].tried;
@@ -349,6 +353,8 @@ impl OpenWireSession {
         };
         let text = format!("the consumer of queue '{}' was closed: {why}", source.queue);
         let fault = Exception::IllegalState.with(text);
+        // Another consumer may get the messages that these transactions acknowledge.
+        self.transactions.fail_if(&fault, |open| open.held.iter().any(|entry| entry.source == id));
         let (consumer, version) = (&self.consumers.all[source.consumer], self.peer.version);
         self.outbox.buf().put_command(types::CONSUMER_CONTROL, |out| {
             out.put_unset(usize::from(version >= 6)); // destination

@@ -53,8 +53,8 @@ impl Transactions {
         }
     }
 
-    pub(super) fn fail_all(&mut self, fault: &Fault) {
-        for open in self.open.values_mut() {
+    pub(super) fn fail_if(&mut self, fault: &Fault, is_affected: impl Fn(&Open) -> bool) {
+        for open in self.open.values_mut().filter(|open| is_affected(open)) {
             open.failure.get_or_insert_with(|| fault.text.clone());
         }
     }
