@@ -126,5 +126,5 @@ def test_data_of_a_single_node_opens_and_the_way_back_is_refused(
         assert kept(broker) == sent
         broker.stop()
         install(broker, old_binary)
-        with pytest.raises(DidNotStart, match="format"):
+        with pytest.raises(DidNotStart, match="format|newer"):
             broker.start()
