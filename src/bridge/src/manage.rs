@@ -113,6 +113,16 @@ impl Bridges {
         })
     }
 
+    /// Refuses a user who is trusted less than the owner, whose credentials the bridge uses.
+    fn check_owner(&self, user: &dyn User, owner: &Owner) -> Result<(), CommandError> {
+        let is_privileged = |trust| matches!(trust, Some(Trust::File | Trust::Administrator));
+        if is_privileged(self.shared.trust(owner)) && !is_privileged(Trust::of(user)) {
+            let text = "only administrators may change or test a bridge of an administrator or of the file";
+            return Err(CommandError::Refused(text.to_owned()));
+        }
+        Ok(())
+    }
+
     /// What is to be stored after `action`.
     async fn decide(
         &self,
@@ -121,12 +131,8 @@ impl Bridges {
         old: Option<Plan>,
         action: Action,
     ) -> Result<Option<Plan>, CommandError> {
-        let is_privileged = |trust| matches!(trust, Some(Trust::File | Trust::Administrator));
-        if is_privileged(old.as_ref().and_then(|old| self.shared.trust(&old.owner)))
-            && !is_privileged(Trust::of(user))
-        {
-            let text = "only administrators may change a bridge of an administrator or of the file";
-            return Err(CommandError::Refused(text.to_owned()));
+        if let Some(old) = &old {
+            self.check_owner(user, &old.owner)?;
         }
         let plan = match (action, old) {
             (Action::Delete, _) if self.shared.has_parameter(key) => return Ok(None),
@@ -216,6 +222,7 @@ impl Bridges {
                 }
                 (None, plan) => plan.ok_or_else(|| not_found(&key))?,
             };
+            self.check_owner(user, &plan.owner)?;
             let mut cx = self.checked(&key, &plan, &self.shared.origin().await?).await?;
             cx.is_test = true;
             let cx = Arc::new(cx);

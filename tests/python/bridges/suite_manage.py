@@ -113,7 +113,7 @@ def test_others_see_no_messages_and_change_nothing(near: Site, name: str) -> Non
     path = f"bridges/%2F/{name}"
     assert near.act(name, "test")["message"]["body"] == "private"
     add_user(near, name, "policymaker", "^$")
-    assert near.ask("POST", f"{path}/test", user=name)[1]["message"] is None
+    assert near.ask("POST", f"{path}/test", user=name)[0] == 403
     assert near.ask("POST", f"{path}/resume", user=name)[0] == 403
     add_user(near, name, "management", ".*")
     assert near.ask("POST", f"{path}/resume", user=name)[0] == 403

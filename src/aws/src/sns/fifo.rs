@@ -129,8 +129,12 @@ fn numbered(topic: &Topic, messages: &[Message]) -> Arc<Batch> {
     let mut draft = Draft::new(EXCHANGE, &topic.key.name, bytes);
     for message in messages {
         let (batch, record) = message.record();
-        // Only Publish writes this field. Anybody may have put other messages into the queue.
-        if Head::of(batch, record).and_then(|head| head.text(Field::Topic)) == Some(&topic.id) {
+        // Anybody may have put other messages into the queue. Only Publish writes the topic's id,
+        // and a copy that was delivered before has a sequence number.
+        let is_published = Head::of(batch, record).is_some_and(|head| {
+            head.text(Field::Topic) == Some(&topic.id) && head.field(Field::Sequence).is_none()
+        });
+        if is_published {
             draft.push(message.body(), |head| {
                 head.extend_from_slice(batch.head(record));
                 write_field(head, Field::Sequence, &message.delivery().first.to_le_bytes());

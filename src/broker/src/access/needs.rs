@@ -219,6 +219,9 @@ pub(super) fn check_transfer(
     transfer: &Transfer,
 ) -> Result<(), Denied> {
     check_read(access, owned, &transfer.from)?;
+    if transfer.to.starts_with(SERVICE_QUEUE_PREFIX) {
+        check_named(access, Action::Write, &transfer.to)?;
+    }
     access.check(Action::Write, Resource::Exchange(""))?;
     access.check_topic(Action::Write, "", &transfer.to)
 }

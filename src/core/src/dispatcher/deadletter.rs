@@ -11,6 +11,7 @@ use super::proposals::Effect;
 use super::queue::Queue;
 use super::route::headers_of;
 use crate::filtering::Marks;
+use crate::topology::SERVICE_QUEUE_PREFIX;
 use crate::{Fact, Ledger, MessageRun, Part, Placement};
 
 /// Where a message is when it is dead-lettered.
@@ -298,8 +299,10 @@ impl Dispatcher {
             return Targets::default();
         }
         targets.retain(|id| {
-            let queue = self.queues.get(id);
-            queue.is_some_and(|q| may_return || !is_cycle(&q.def.name, &annotations.deaths))
+            let Some(name) = self.queues.get(id).map(|queue| &queue.def.name) else { return false };
+            // A dead letter keeps its subscription's mark, so SNS would take it for a new notification.
+            let is_forbidden = exchange.is_empty() && name.starts_with(SERVICE_QUEUE_PREFIX);
+            !is_forbidden && (may_return || !is_cycle(name, &annotations.deaths))
         });
         Targets { marks: self.end_routing(head, &targets), queues: targets }
     }

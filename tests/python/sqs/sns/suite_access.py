@@ -165,11 +165,13 @@ def test_the_queues_of_sns_take_nothing_from_others(
     fifo, other = Topic(topic.sns, FifoTopic=True), Topic(topic.sns)
     queue, outbox = fifo.queue(sqs), f"amq.sns.{topic.status(broker)['id']}"
     names = [one["name"] for one in api(broker, "GET", "queues/%2F")[1]]
-    # Dead letters reach any queue, and keep the mark of the subscription that they came by.
+    # Dead letters may name any queue, and keep the mark of the subscription that they came by.
     for own in [outbox, *(name for name in names if name.startswith("amq.sns.fifo."))]:
         way = {"x-max-length": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": own}
         api(broker, "PUT", f"queues/%2F/{own[-36:]}", {"durable": True, "arguments": way})
         other.subscribe(Queue(sqs, own[-36:]).arn, RawMessageDelivery=True)
+        # A subscriber must not replay the real message either.
+        topic.subscribe(Queue(sqs, own[-36:]).arn)
     other.publish("forged")
     fifo.publish("real", MessageGroupId="g", MessageDeduplicationId="1")
     topic.publish("real")
