@@ -511,11 +511,15 @@ fn skip_user_property(bytes: &[u8], is_fine: impl Fn(&[u8]) -> bool) -> Option<&
 fn is_plain_ascii(text: &[u8]) -> bool {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let Some(last) = text.last_chunk() else { return text.iter().all(|b| (1..0x80).contains(b)) };
-    let is_plain = |word: &[u8; 8]| {
+    let marks = |word: &[u8; 8]| {
         let word = u64::from_le_bytes(*word);
-        (word | word.wrapping_sub(ONES)) & (ONES << 7) == 0
+        word | word.wrapping_sub(ONES)
     };
-    is_plain(last) && text.as_chunks().0.iter().all(is_plain)
+    let mut all = marks(last);
+    for word in text.as_chunks().0 {
+        all |= marks(word);
+    }
+    all & (ONES << 7) == 0
 }
 
 /// Reads every property and refuses what `owner` may not have, has twice or with a wrong value.
