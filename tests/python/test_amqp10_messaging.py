@@ -1,6 +1,7 @@
 """AMQP 1.0: addresses, outcomes, messages, transactions, and the frames of Qpid JMS."""
 
 import json
+import socket
 import time
 import uuid
 from typing import Any
@@ -91,6 +92,22 @@ def test_publishers_learn_what_became_of_each_message(client: Client, name: str)
     with refused("detach amqp:resource-deleted"):
         client.read("detach")
     assert client.send(anonymous, addressed) == "accepted"
+
+
+def test_messages_that_arrive_together_keep_their_own_content(client: Client, name: str) -> None:
+    link = client.sender(name)
+    bodies = ["a", "b", "c", "dd", b"\xff", b"\xfe", [1], [2], None, None, "e", "f"]
+    sent = [(subject, body) for subject in ("x", "y") for body in bodies]
+    encoded = [bytes(Message(body, subject=subject).encode()) for subject, body in sent]
+    client.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+    for message in encoded:
+        client.transfer(link, message, settled=True)
+    client.transfer(link, encoded[-1][:-1] + b"\xff", settled=True)
+    client.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+    with refused("detach amqp:decode-error"):
+        client.read("detach")
+    got = client.drain(client.receiver(name))
+    assert [(each.message.subject, each.body) for each in got] == sent
 
 
 def test_a_false_user_id_is_rejected(client: Client, name: str) -> None:

@@ -13,9 +13,10 @@ pub(crate) mod value;
 
 pub use foreign::Foreign;
 pub use neutral::Amqp10Encoding;
+pub(crate) use outgoing::Heads;
 pub use outgoing::{Audience, write_head};
 pub use stored::batch_of;
-pub(crate) use stored::{Draft, Drafts};
+pub(crate) use stored::{Draft, Drafts, Shape};
 
 // Headers of other protocols for what only AMQP 1.0 has.
 pub(crate) const TO: &str = "isthmus-to";

@@ -1,7 +1,7 @@
 //! A stored message as a receiver gets it. The broker writes the header and adds annotations; it
 //! does not change properties or body (3.2).
 
-use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Span};
+use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Record, Span};
 
 use super::value::to_value;
 use super::{DELAY, EXCHANGE, ROUTING_KEY, foreign};
@@ -76,6 +76,45 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
     write_section(out, descriptor::FOOTER, sections.early_footer);
     let has_whole_body = { sections.body }.take().is_ok();
     if has_whole_body { Span::default() } else { record.body }
+}
+
+/// Writes the heads of one delivery, in order, as [`write_head`] does. It copies the head of a message
+/// that is like the one before.
+#[derive(Default)]
+pub(crate) struct Heads {
+    /// The head of the next message; empty if it is not known.
+    next: Vec<u8>,
+}
+
+impl Heads {
+    #[inline]
+    pub(crate) fn write(
+        &mut self,
+        out: &mut Vec<u8>,
+        to: &Audience,
+        delivery: &Delivery,
+        n: u32,
+    ) -> Span {
+        let (batch, number) = (&*delivery.batch, (delivery.record + n) as usize);
+        let (record, start) = (&batch.records[number], out.len());
+        let body = if self.next.is_empty() {
+            write_head(out, to, delivery, n)
+        } else {
+            out.extend_from_slice(&self.next);
+            record.body
+        };
+        let is_alike = |next: &Record| {
+            (next.exchange, next.routing_key) == (record.exchange, record.routing_key)
+                && batch.head(next) == batch.head(record)
+        };
+        let is_own = batch.encoding == EncodingId::AMQP_1_0 && body == record.body;
+        if !(is_own && n + 1 < delivery.len && is_alike(&batch.records[number + 1])) {
+            self.next.clear();
+        } else if self.next.is_empty() {
+            self.next.extend_from_slice(&out[start..]);
+        }
+        body
+    }
 }
 
 /// Writes a section unless it is null.

@@ -7,7 +7,7 @@ use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags, Span, TtlMs,
 use super::DELAY;
 use super::outgoing::write_section;
 use super::value::{Tree, count, to_value};
-use crate::codec::{Body, Described, Encode, Map, Properties, Sections, Symbol, descriptor};
+use crate::codec::{Body, Described, Encode, Map, Properties, Sections, Symbol, code, descriptor};
 use crate::fault::{Fault, INVALID_FIELD, MESSAGE_TOO_LARGE};
 
 /// The most bytes before the body. Routing and selectors decode them while other clients wait.
@@ -75,6 +75,14 @@ impl<'a> Draft<'a> {
         self.bytes.len() + self.converted.as_ref().map_or(0, Vec::len)
     }
 
+    /// Its shape, if it is stored as it lies in the input.
+    #[inline]
+    pub(crate) fn shape(&self) -> Option<Shape<'a>> {
+        let is_binary = matches!(self.sections.body.kind()?, (_, code::BINARY8 | code::BINARY32));
+        let shape = Shape { head: &self.bytes[..self.head_len], len: self.bytes.len(), is_binary };
+        (self.converted.is_none() && self.delay_ms == 0).then_some(shape)
+    }
+
     /// Writes its head with the delay as the only delivery annotation. Receivers never get those.
     fn write_delayed_head(&self, out: &mut Vec<u8>) {
         let sections = &self.sections;
@@ -86,6 +94,24 @@ impl<'a> Draft<'a> {
         write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
         write_section(out, descriptor::FOOTER, sections.early_footer);
         out.extend_from_slice(&self.bytes[self.bytes.len() - sections.body.0.len()..self.head_len]);
+    }
+}
+
+/// A checked message without the content of its body. Comparing the next message with it is cheaper
+/// than reading that.
+#[derive(Clone, Copy)]
+pub(crate) struct Shape<'a> {
+    head: &'a [u8],
+    len: usize,
+    is_binary: bool,
+}
+
+impl Shape<'_> {
+    /// Whether `message` is valid and differs only in the content of its body.
+    #[inline]
+    pub(crate) fn fits(&self, message: &[u8]) -> bool {
+        let is_valid = |content| self.is_binary || std::str::from_utf8(content).is_ok();
+        message.len() == self.len && message.strip_prefix(self.head).is_some_and(is_valid)
     }
 }
 
@@ -208,6 +234,15 @@ impl Drafts {
             record.flags = record.flags.with(RecordFlags::DELAYED);
             self.appended_heads.push(self.records.len());
         }
+        self.records.push(record);
+    }
+
+    /// Adds a message that begins at offset `at` and has the [`Shape`] of the last one.
+    #[inline]
+    pub(crate) fn push_like_last(&mut self, at: usize) {
+        let Some(mut record) = self.records.last().copied() else { return };
+        record.head.start = at as u32;
+        record.body.start = record.head.end();
         self.records.push(record);
     }
 

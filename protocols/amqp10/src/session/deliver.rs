@@ -14,7 +14,7 @@ use super::source::Unsubscribe;
 use super::{Amqp10Session, LinkId, Place};
 use crate::codec::Flow;
 use crate::codec::frame::{TransferHead, set_size};
-use crate::convert::{Audience, write_head};
+use crate::convert::{Audience, Heads};
 use crate::fault::{Fault, MESSAGE_TOO_LARGE};
 
 /// How far a request to drain has come.
@@ -132,12 +132,12 @@ impl Consumer {
             delivery_id: channel.unsettled.next_id(),
             settled: self.is_settled,
         };
-        let (mut sent, mut result) = (0, Ok(()));
+        let (mut sent, mut result, mut heads) = (0, Ok(()), Heads::default());
         while sent < delivery.len.min(self.credit) && channel.window > 0 {
             let out = outbox.buf();
             let start = out.len();
             transfer.write(out, 0, false);
-            let body = write_head(out, &self.audience, delivery, sent);
+            let body = heads.write(out, &self.audience, delivery, sent);
             let size = out.len() - start + body.len as usize;
             let (len, max) = ((size - TransferHead::BYTES) as u64, self.message_bytes_max);
             if len > max {

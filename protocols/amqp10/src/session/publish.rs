@@ -19,7 +19,7 @@ use super::transaction::{TxnId, transaction_of};
 use super::{Amqp10Session, Place};
 use crate::codec::frame::Frame;
 use crate::codec::{Item, Transfer, descriptor};
-use crate::convert::{Draft, Drafts};
+use crate::convert::{Draft, Drafts, Shape};
 use crate::fault::{
     Fault, INVALID_FIELD, LIMIT_EXCEEDED, NOT_IMPLEMENTED, TRANSFER_LIMIT, UNAUTHORIZED,
 };
@@ -103,7 +103,7 @@ impl Run {
 }
 
 /// The transfer in `frame` and its payload, if that is a whole message of the standard format.
-#[inline]
+#[inline(always)]
 fn whole_transfer<'a>(frame: &Frame<'a>) -> Option<(Transfer<'a>, &'a [u8])> {
     let performative = frame.performative().ok()?;
     if performative.descriptor != descriptor::TRANSFER || frame.is_sasl {
@@ -147,20 +147,28 @@ impl Amqp10Session {
         let mut received = Received { place, first: first.delivery_id?, len: 0, settled, txn };
         let (mut drafts, mut to) = (Drafts::default(), None);
         let (mut end, mut frame_len, mut stored) = (0, frame.len, 0);
+        let mut shape: Option<Shape<'a>> = None;
         while received.len < publisher.credit && self.gate.is_open() && stored < RUN_BYTES_ENOUGH {
-            let Ok(draft) = &check(payload, &self.peer, unix_ms) else { break };
-            let Ok(route) = router.route(draft, &mut self.known_queues) else { break };
-            let (spans, mandatory) = match (route, to, &router.address.nodes[..]) {
-                _ if draft.stored_len() > self.config.message_bytes_max => break,
-                (Route::Same, Some(to), _) => to,
-                (Route::Same | Route::Changed, _, [node]) => {
-                    *to.insert((drafts.place(node), router.is_mandatory(node, &received)))
-                }
-                _ => break,
-            };
+            let at = end + frame_len - payload.len();
+            if shape.is_some_and(|shape| shape.fits(payload)) {
+                drafts.push_like_last(at);
+                stored += payload.len();
+            } else {
+                let Ok(draft) = &check(payload, &self.peer, unix_ms) else { break };
+                let Ok(route) = router.route(draft, &mut self.known_queues) else { break };
+                let (spans, mandatory) = match (route, to, &router.address.nodes[..]) {
+                    _ if draft.stored_len() > self.config.message_bytes_max => break,
+                    (Route::Same, Some(to), _) => to,
+                    (Route::Same | Route::Changed, _, [node]) => {
+                        *to.insert((drafts.place(node), router.is_mandatory(node, &received)))
+                    }
+                    _ => break,
+                };
+                drafts.push(draft, at, spans, mandatory);
+                stored += draft.stored_len();
+                shape = draft.shape();
+            }
             end += frame_len;
-            drafts.push(draft, end - payload.len(), spans, mandatory);
-            stored += draft.stored_len();
             received.len += 1;
             self.gate.count();
 
