@@ -233,11 +233,13 @@ impl From<CommandError> for Error {
             CommandError::Refused(why) | CommandError::Locked(why) => {
                 Error::new(Code::AccessDenied, why)
             }
+            CommandError::NotImplemented(why) | CommandError::Precondition(why)
+                if why.ends_with(NOT_YET) =>
+            {
+                Error::new(Code::ServiceUnavailable, why)
+            }
             CommandError::Precondition(why) | CommandError::Invalid(why) => {
                 Error::new(Code::InvalidParameterValue, why)
-            }
-            CommandError::NotImplemented(why) if why.ends_with(NOT_YET) => {
-                Error::new(Code::ServiceUnavailable, why)
             }
             CommandError::NotImplemented(why) => Error::new(Code::UnsupportedOperation, why),
             CommandError::Limit(why) => Error::new(Code::RequestThrottled, why),
