@@ -18,7 +18,11 @@ class client : public proton::messaging_handler {
     void on_container_start(proton::container &container) override {
         proton::connection_options options;
         options.user("guest").password("guest").ssl_client_options({ca_file});
-        container.connect(url, options).open_sender(queue);
+        container.connect(url, options);
+    }
+
+    void on_connection_open(proton::connection &connection) override {
+        connection.open_sender(queue);
     }
 
     void on_sendable(proton::sender &sender) override {

@@ -127,7 +127,18 @@ class Cluster:
         self.start_nodes()
         self.wait_whole(FORMED_WITHIN_S)
         self.wait_for_guest()
+        self.wait_for_format()
         return self
+
+    def wait_for_format(self):
+        """A new cluster refuses what needs the newest format until its nodes have agreed on that."""
+        deadline = time.monotonic() + FORMED_WITHIN_S
+        while True:
+            status = self.leader().status()
+            if status and status.get("format") == status.get("newest_format"):
+                return
+            assert time.monotonic() < deadline, f"no agreement on the format: {status}"
+            time.sleep(0.05)
 
     def wait_for_guest(self):
         """The first leader makes the first user."""

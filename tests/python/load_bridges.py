@@ -15,7 +15,6 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent / "bridges"))
 
 from sites import KEY, Json, Site, aws_client
-
 from test_sqs import ALONE
 
 PIECE = 10_000

@@ -175,7 +175,7 @@ def test_the_queues_of_sns_take_nothing_from_others(
     other.publish("forged")
     fifo.publish("real", MessageGroupId="g", MessageDeduplicationId="1")
     topic.publish("real")
-    eventually(lambda: topic.status(broker)["waiting"] == 0)
+    eventually(lambda: api(broker, "GET", f"queues/%2F/{outbox}")[1]["messages"] == 0)
     assert queue.messages(1) == [request.body for request in hook.received.queue] == ["real"]
     topic.sns.delete_topic(TopicArn=topic.arn)
     assert outbox not in [one["name"] for one in api(broker, "GET", "queues/%2F")[1]]

@@ -17,7 +17,6 @@ from wire import connect, refused
 
 from .objects import Queue, Topic, attribute, verify
 
-
 ATTRIBUTES = {"kind": attribute("é"), "bytes": {"DataType": "Binary", "BinaryValue": b"\0\xff"}}
 
 
