@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use isthmus_amqp10::codec::frame::{self, AMQP_HEADER, Frame, Performative, SASL_HEADER};
 use isthmus_amqp10::codec::{
-    ACCEPTED, Attach, Begin, Binary, Described, Disposition, Encode, Encoded, Flow, Header, Open,
-    RECEIVER, RELEASED, SENDER, SaslInit, Sections, Source, Symbol, Target, Transfer, descriptor,
+    ACCEPTED, Attach, Begin, Binary, Described, Disposition, Encode, Encoded, Flow, Header,
+    Modified, Open, RECEIVER, SENDER, SaslInit, Sections, Source, Symbol, Target, Transfer,
+    descriptor,
 };
 
 use super::{ClientEvent, Line};
@@ -96,7 +97,9 @@ impl Amqp10 {
         id: u64,
         gives_back: bool,
     ) -> Result<(), Disconnected> {
-        let (first, state) = (handle as u32, if gives_back { RELEASED } else { ACCEPTED });
+        // `released` would say that the message was not seen, and JMS consumers would get it as new.
+        let failed = Encoded::of(&Modified { delivery_failed: true, ..Modified::default() });
+        let (first, state) = (handle as u32, if gives_back { failed.item() } else { ACCEPTED });
         if !gives_back {
             self.unsettled.insert(first, id);
         }

@@ -155,7 +155,7 @@ def test_command_line_and_metrics(
     def published() -> int:
         return int(
             re.findall(
-                r"^isthmus_sns_messages_published_total (\d+)", broker.get("/metrics")[1], re.M
+                r"^isthmus_sns_messages_published_total (\d+)", broker.get("/metrics")[1], re.MULTILINE
             )[0]
         )
 
