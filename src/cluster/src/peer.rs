@@ -109,7 +109,6 @@ mod frame;
 pub mod fuzzing;
 mod handshake;
 mod identity;
-mod large_reads;
 mod last_contact;
 mod network;
 mod options;
@@ -132,7 +131,6 @@ pub use self::{
     dial::{BoxedStream, Dial, Dialer, Listen, PeerStream, TcpDial, TcpListen},
     handshake::{PeerError, Random},
     identity::{ClusterId, Directory, Identity, MemberId},
-    large_reads::LargeReads,
     network::{Link, Network},
     options::{Local, PeerOptions, Security, Token, Versions},
     preface::{Purpose, Refusal, RefusalCode},

@@ -12,7 +12,7 @@ use rustls::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{dial::BoxedStream, handshake::PeerError, large_reads::LargeReads};
+use super::{dial::BoxedStream, handshake::PeerError};
 
 /// With this ALPN name, the TLS handshake rejects clients of other protocols.
 const ALPN: &[u8] = b"isthmus-peer";
@@ -119,8 +119,7 @@ impl PeerTls {
 
     pub(super) async fn accept(&self, stream: BoxedStream) -> Result<BoxedStream, PeerError> {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.current.load().server));
-        let stream =
-            acceptor.accept(LargeReads::new(stream)).await.map_err(|e| PeerError::Tls(named(e)))?;
+        let stream = acceptor.accept(stream).await.map_err(|e| PeerError::Tls(named(e)))?;
         Ok(Box::new(stream))
     }
 
@@ -135,8 +134,7 @@ impl PeerTls {
             PeerError::Tls(io::Error::new(io::ErrorKind::InvalidInput, text))
         })?;
         let connector = TlsConnector::from(Arc::clone(&self.current.load().client));
-        let stream =
-            connector.connect(name, LargeReads::new(stream)).await.map_err(PeerError::Tls)?;
+        let stream = connector.connect(name, stream).await.map_err(PeerError::Tls)?;
         Ok(Box::new(stream))
     }
 }

@@ -17,6 +17,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio_rustls::server::TlsStream;
 
 pub(crate) use http::{HTTP_CONNECTIONS_MAX, HttpServer};
 pub(crate) use proxies::Proxies;
@@ -279,7 +280,7 @@ pub(crate) fn serve_for_peers(
 /// The protocol that a client has asked for in its TLS handshake, by ALPN or by the host name
 /// (SNI), as [`any::serve`] takes its name.
 fn requested_protocol(
-    stream: &tls::TlsStream,
+    stream: &TlsStream<TcpStream>,
     protocols: &[Served],
     server_names: &ServerNames,
 ) -> Option<&'static str> {
@@ -302,7 +303,7 @@ async fn handshake(
     stream: TcpStream,
     peer: SocketAddr,
     refusals: &RefusalLog,
-) -> Option<(tls::TlsStream, Peer)> {
+) -> Option<(TlsStream<TcpStream>, Peer)> {
     match tls.accept(stream, name == ANY.tls.name).await {
         Ok((stream, secured)) => {
             Some((stream, Peer { address: peer, tls: Some(Arc::new(secured)) }))

@@ -21,13 +21,13 @@ use std::time::Duration;
 use std::{io, thread};
 
 use arc_swap::ArcSwap;
-use isthmus_broker::cluster::peer::LargeReads;
 use isthmus_broker::{Broker, CertificateIdentity, TlsPeer};
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
 
 pub(crate) use dates::{Dated, Kind, keep_warning, warn_of};
 pub(crate) use failure::Failure;
@@ -41,9 +41,6 @@ use crate::config::Config;
 /// One signature may be made at a time for so many cores. With RSA one takes about a millisecond of
 /// a core, and a flood of handshakes must not take all cores from messaging.
 const CORES_PER_SIGNATURE: usize = 2;
-
-/// A client's connection after its handshake.
-pub(crate) type TlsStream = tokio_rustls::server::TlsStream<LargeReads<TcpStream>>;
 
 /// The state that all TLS listeners share. Clones share it.
 #[derive(Clone)]
@@ -139,10 +136,9 @@ impl Tls {
         &self,
         stream: TcpStream,
         with_alpn: bool,
-    ) -> Result<(TlsStream, TlsPeer), Failure> {
+    ) -> Result<(TlsStream<TcpStream>, TlsPeer), Failure> {
         let handshake = async {
-            let hello =
-                LazyConfigAcceptor::new(Acceptor::default(), LargeReads::new(stream)).await?;
+            let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
             let permit = self.signatures.acquire().await.map_err(io::Error::other)?;
             let current = self.current.load_full();
             let config = if with_alpn { &current.with_alpn } else { &current.config };
