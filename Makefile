@@ -136,11 +136,9 @@ deb: build
 bench: build $(VENV)/requirements.txt
 	cargo bench --workspace
 	tests/load-peers
-	$(VENV)/bin/python $(PYTHON_TESTS)/load_cluster.py
-	$(VENV)/bin/python $(PYTHON_TESTS)/load_import.py
-	$(VENV)/bin/python $(PYTHON_TESTS)/load_bridges.py
-	$(VENV)/bin/python $(PYTHON_TESTS)/load_console.py
-	$(VENV)/bin/python $(PYTHON_TESTS)/load_sqs.py
+	status=0; for load in cluster import bridges sqs sns console; do \
+	  $(VENV)/bin/python $(PYTHON_TESTS)/load_$$load.py || status=$$?; \
+	done; exit $$status
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 soak: build $(VENV)/requirements.txt peers-rabbitmq-all
