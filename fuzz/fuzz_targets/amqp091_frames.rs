@@ -21,7 +21,9 @@ const HANDSHAKE: &[u8] = b"AMQP\0\0\x09\x01\
 /// What a broker that takes everything and holds nothing says to `command`.
 fn answer(command: Command, asked: &mut Vec<String>) -> Vec<Event> {
     let (token, reply) = match command {
-        Command::Authenticate { token, .. } => (token, Reply::Authenticated { user: "a".into() }),
+        Command::Authenticate { token, .. } => {
+            (token, Reply::Authenticated { user: "a".into(), impersonates: false })
+        }
         Command::Publish(publish) => {
             let batch = &publish.batch;
             for r in &batch.records {

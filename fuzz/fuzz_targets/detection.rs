@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use isthmus_front::first::{FIRST_BYTES_MAX, FirstBytes, tell};
 use isthmus_front::frames::{Frames, Payload};
 use isthmus_front::proxy::{Header, Source};
-use isthmus_front::upgrade::{Accepted, Subprotocol, accept};
+use isthmus_front::upgrade::{Accepted, Agreed, Subprotocol, accept};
 use libfuzzer_sys::fuzz_target;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -122,7 +122,7 @@ fn proxy(data: &[u8], piece: usize) -> Option<(Option<Source>, usize)> {
     Some((None, at))
 }
 
-fn websocket(data: &[u8], piece: usize) -> Option<(Subprotocol, Vec<u8>, bool)> {
+fn websocket(data: &[u8], piece: usize) -> Option<(Agreed, Vec<u8>, bool)> {
     let client = Client { data, piece, heard: Vec::new() };
     let accepted = Accepted { subprotocols: SUBPROTOCOLS.to_vec(), origins: Vec::new() };
     let (mut frames, subprotocol) = run(accept(client, &accepted)).ok()?;
