@@ -65,6 +65,7 @@ fn answer(command: Command, asked: &mut Vec<String>) -> Vec<Event> {
         | Command::Settle { token, .. }
         | Command::Extend { token, .. }
         | Command::Transact { token, .. } => (token, Reply::Ok),
+        other => panic!("a session of AMQP 0-9-1 does not send {other:?}"),
     };
     vec![Event::Done { token, result: Ok(reply) }]
 }
