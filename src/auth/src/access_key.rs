@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use isthmus_broker::{Peer, User as LoggedIn};
 use isthmus_model::{Table, Value};
@@ -229,8 +229,11 @@ impl AccessKeys {
         if id != DEFAULT_ACCESS_KEY || !self.has_first_password(directory) {
             return None;
         }
-        let opened = Opened::new(DEFAULT_ACCESS_KEY, GUEST, DEFAULT_ACCESS_KEY.into());
-        Some(AccessKey { id: id.into(), user: GUEST.into(), opened, stored: None })
+        static DEFAULT: LazyLock<AccessKey> = LazyLock::new(|| {
+            let opened = Opened::new(DEFAULT_ACCESS_KEY, GUEST, DEFAULT_ACCESS_KEY.into());
+            AccessKey { id: DEFAULT_ACCESS_KEY.into(), user: GUEST.into(), opened, stored: None }
+        });
+        Some(DEFAULT.clone())
     }
 
     /// Whether guest is there and has the password with which he was created.

@@ -114,6 +114,7 @@ impl Answer {
         self.out.into()
     }
 
+    #[inline]
     fn raw(&mut self, text: &str) {
         self.out.extend_from_slice(text.as_bytes());
     }
@@ -179,10 +180,36 @@ impl Answer {
         self.bare(name, if value { "true" } else { "false" });
     }
 
-    /// Bytes in hexadecimal digits.
-    pub(crate) fn hex(&mut self, name: &str, value: &[u8]) {
-        let mut digits = [0; 64];
-        self.text(name, hex(value, &mut digits));
+    /// A text of the broker's own, with no character that must be escaped.
+    #[inline(always)]
+    pub(crate) fn plain(&mut self, name: &'static str, value: &[u8]) {
+        if self.protocol == Protocol::Query {
+            self.open(name);
+            self.out.extend_from_slice(value);
+            return self.close(name);
+        }
+        if std::mem::replace(&mut self.has_member, true) {
+            self.out.push(b',');
+        }
+        self.out.push(b'"');
+        self.raw(name);
+        self.raw("\":\"");
+        self.out.extend_from_slice(value);
+        self.out.push(b'"');
+    }
+
+    /// An MD5, in hexadecimal digits.
+    #[inline(always)]
+    pub(crate) fn hex(&mut self, name: &'static str, value: &[u8; 16]) {
+        let mut digits = [0; 32];
+        write_hex(value, &mut digits);
+        self.plain(name, &digits);
+    }
+
+    /// The id of a message.
+    #[inline(always)]
+    pub(crate) fn id(&mut self, name: &'static str, id: &[u8; 16]) {
+        self.plain(name, &crate::head::uuid_digits(id));
     }
 
     /// Writes a list or a map: in JSON between `brackets`, in XML as an element for each item. An
@@ -347,16 +374,23 @@ fn words_of_query(error: &Error) -> &str {
 /// # Panics
 /// If there is no room for all.
 pub(crate) fn hex<'d>(bytes: &[u8], digits: &'d mut [u8; 64]) -> &'d str {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for (byte, pair) in bytes.iter().zip(digits.chunks_exact_mut(2)) {
-        pair[0] = DIGITS[usize::from(byte >> 4)];
-        pair[1] = DIGITS[usize::from(byte & 15)];
-    }
+    write_hex(bytes, digits);
     std::str::from_utf8(&digits[..2 * bytes.len()]).unwrap_or_default()
 }
 
-/// Writes a text with its quotation marks.
-fn json_text(out: &mut Vec<u8>, text: &str) {
+/// Writes two hexadecimal digits for each byte.
+#[inline]
+pub(crate) fn write_hex(bytes: &[u8], digits: &mut [u8]) {
+    // Computed and not looked up, so that it vectorises.
+    let digit = |value: u8| value + if value < 10 { b'0' } else { b'a' - 10 };
+    for (byte, pair) in bytes.iter().zip(digits.chunks_exact_mut(2)) {
+        pair[0] = digit(byte >> 4);
+        pair[1] = digit(byte & 15);
+    }
+}
+
+/// Writes a text as a JSON string, with its quotation marks.
+pub fn json_text(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     escaped(
         out,
@@ -448,15 +482,16 @@ mod tests {
             );
         });
         answer.object("O", |answer| answer.flag("F", true));
-        answer.hex("H", &[0x0a, 0xff]);
+        answer.hex("H", &[0x0a; 16]);
     }
 
     #[test]
     fn both_protocols_say_the_same() {
+        let md5 = "0a".repeat(16);
         let tags = r#""Tags":{"k":"v","l":"w"}"#;
         let items = format!(r#""Items":[{{"Id":1,{tags}}},{{"Id":2,{tags}}}]"#);
         let expected = format!(
-            r#"{{"T":"a\"<\r\u0001é","N":-5,"Urls":["a","b"],{items},"O":{{"F":true}},"H":"0aff"}}"#
+            r#"{{"T":"a\"<\r\u0001é","N":-5,"Urls":["a","b"],{items},"O":{{"F":true}},"H":"{md5}"}}"#
         );
         assert_eq!(written(Protocol::Json, write_all), expected);
         let tags = "<Tag><Key>k</Key><Value>v</Value></Tag><Tag><Key>l</Key><Value>w</Value></Tag>";
@@ -464,7 +499,7 @@ mod tests {
         let expected = format!(
             "<?xml version=\"1.0\"?><DoResponse xmlns=\"{}\"><DoResult>\
              <T>a&quot;&lt;&#xD;\u{fffd}é</T>\
-             <N>-5</N><Url>a</Url><Url>b</Url>{items}<O><F>true</F></O><H>0aff</H></DoResult>\
+             <N>-5</N><Url>a</Url><Url>b</Url>{items}<O><F>true</F></O><H>{md5}</H></DoResult>\
              <ResponseMetadata><RequestId>id</RequestId></ResponseMetadata></DoResponse>",
             Service::SQS.namespace
         );

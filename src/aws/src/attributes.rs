@@ -126,9 +126,11 @@ pub(crate) fn read_trace_header<'v>(
 }
 
 fn read_map<'v>(fields: Fields<'v, '_>, names: Names) -> Result<Vec<Attribute<'v>>, Error> {
-    let protocol = fields.protocol();
-    let entries = fields.map(names, ("Name", "Value"))?.into_iter();
-    entries.map(|(name, value)| read_one(name, Fields::of(value, protocol))).collect()
+    let (protocol, entries) = (fields.protocol(), fields.map(names, ("Name", "Value"))?);
+    if entries.is_empty() {
+        return Ok(Vec::new());
+    }
+    entries.into_iter().map(|(name, value)| read_one(name, Fields::of(value, protocol))).collect()
 }
 
 fn read_one<'v>(name: Cow<'v, str>, value: Fields<'v, '_>) -> Result<Attribute<'v>, Error> {

@@ -3,8 +3,6 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use hyper::HeaderMap;
-use hyper::header::HOST;
 use isthmus_broker::{Access, Client, Denied};
 use isthmus_model::{Action, Resource};
 
@@ -12,6 +10,7 @@ use crate::address::{Address, is_account, url};
 use crate::answer::{Answer, Service};
 use crate::connection::{Caller, Connection};
 use crate::error::{Code, Error};
+use crate::http::Headers;
 use crate::protocol::{Protocol, wants_json};
 use crate::queue::{Naming, Queue};
 use crate::value::Fields;
@@ -23,7 +22,7 @@ pub(crate) struct Call<'c> {
     /// The region that the client has asked: it is in every ARN of the answer.
     pub(crate) region: &'c str,
     pub(crate) path: &'c str,
-    pub(crate) headers: &'c HeaderMap,
+    pub(crate) headers: &'c Headers,
     pub(crate) protocol: Protocol,
     pub(crate) operation: &'static str,
 }
@@ -165,7 +164,7 @@ impl Call<'_> {
             Some(base) => Cow::Borrowed(&**base),
             None => {
                 let scheme = if self.connection.is_tls() { "https" } else { "http" };
-                let host = self.headers.get(HOST).and_then(|host| host.to_str().ok());
+                let host = self.headers.text("host");
                 Cow::Owned(format!("{scheme}://{}", host.unwrap_or("localhost")))
             }
         };

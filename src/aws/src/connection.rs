@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::{digest, hmac};
-use hyper::header::{ACCEPT_LANGUAGE, HOST};
-use hyper::{HeaderMap, Method, Uri};
+use hyper::Uri;
 use isthmus_broker::{Client, Closing, Peer, Refusal, RefusalKind, User};
 use isthmus_front::origin;
 use isthmus_iam::Role;
@@ -16,6 +15,7 @@ use crate::access::first_vhost;
 use crate::answer::hex;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::http::Headers;
 use crate::keys::AccessKey;
 use crate::session::{Assumed, Credentials, Session};
 use crate::signature::{Claim, Head, signing_key};
@@ -140,7 +140,7 @@ impl Connection {
             (Ok(_), None) => Err(unknown_key()),
         };
         caller.inspect_err(|error| {
-            let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
+            let host = head.headers.text("host");
             // It is ASCII, and as long as the client wants.
             let host = host.map_or("(none)", |host| &host[..host.len().min(HOST_BYTES_MAX)]);
             let remedy = (error.code == Code::SignatureDoesNotMatch).then(|| {
@@ -186,7 +186,8 @@ impl Connection {
             || own_host
                 .is_some_and(|host| claim.is_made_by(&signer.signing, head, hash, Some(host)));
         // Services other than S3 have no use for unsigned bodies.
-        let is_whole = head.headers.get("x-amz-content-sha256").is_none_or(|said| said == hash);
+        let is_whole =
+            head.headers.get("x-amz-content-sha256").is_none_or(|said| said == hash.as_bytes());
         if !is_right || !is_whole {
             return Err(Error::new(
                 Code::SignatureDoesNotMatch,
@@ -196,8 +197,7 @@ impl Connection {
             ));
         }
         self.known.lock().signer = Some(signer);
-        let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
-        let is_sent_to = |url: &str| !is_of_head || host == Some(url);
+        let is_sent_to = |url: &str| !is_of_head || head.headers.text("host") == Some(url);
         Ok(own_host.is_some_and(|url| is_sent_to(url) && !is_loopback(url)))
     }
 
@@ -283,9 +283,9 @@ impl Connection {
     /// is, it does not count as local. Nor does anybody behind a proxy on this machine.
     fn believed_peer(&self, head: &Head<'_>, is_by_proxy: bool) -> Peer {
         let mut peer = self.peer.clone();
-        let is_silent_browser = head.method == Method::GET.as_str()
-            && head.headers.contains_key(ACCEPT_LANGUAGE)
-            && !head.headers.contains_key(origin::SITE);
+        let is_silent_browser = head.method == "GET"
+            && head.headers.has("accept-language")
+            && !head.headers.has(origin::SITE);
         let is_elsewhere = is_by_proxy
             || is_passed_on(head.headers)
             || is_silent_browser
@@ -354,13 +354,13 @@ impl Connection {
 }
 
 /// Whether a page of another site has made the request.
-pub(crate) fn is_of_other_site(headers: &HeaderMap) -> bool {
+pub(crate) fn is_of_other_site(headers: &Headers) -> bool {
     origin::is_cross_site(headers)
 }
 
 /// Whether a proxy says that it has passed a request on.
-fn is_passed_on(headers: &HeaderMap) -> bool {
-    ["forwarded", "via", "x-forwarded-for"].into_iter().any(|name| headers.contains_key(name))
+fn is_passed_on(headers: &Headers) -> bool {
+    ["forwarded", "via", "x-forwarded-for"].into_iter().any(|name| headers.has(name))
 }
 
 /// Whether `host`, which may have a port, is this machine for whoever names it.
@@ -378,17 +378,11 @@ fn unknown_key() -> Error {
 
 #[cfg(test)]
 mod tests {
-    use hyper::header::HeaderValue;
-
     use super::*;
 
     #[test]
     fn proxies_are_recognised() {
-        let with = |name: &'static str| {
-            let mut headers = HeaderMap::new();
-            headers.insert(name, HeaderValue::from_static("x"));
-            is_passed_on(&headers)
-        };
+        let with = |name: &'static str| is_passed_on(&Headers::of(&[(name, "x")]));
         assert!(with("x-forwarded-for") && with("forwarded") && with("via"));
         assert!(!with("user-agent"));
         for own in ["localhost", "localhost:4566", "127.0.0.1:4566", "[::1]:4566"] {

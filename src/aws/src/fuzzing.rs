@@ -1,38 +1,35 @@
 //! The parsers that a request passes, without a broker: for the fuzzer and a property test.
 
-use hyper::HeaderMap;
-use hyper::header::HeaderValue;
+use bytes::BytesMut;
 
 use crate::address::Address;
-use crate::protocol::{Names, Protocol, TARGET};
+use crate::protocol::{Names, Protocol};
 use crate::settings::Given;
-use crate::signature::{Claim, Head, signing_key};
+use crate::signature::{Claim, signing_key};
 use crate::value::Fields;
-use crate::{attributes, batch, service};
+use crate::{attributes, batch, http, service};
 
-/// Reads `input` as the lines path, query, `Authorization` and `X-Amz-Date`, followed by a body.
+/// Reads `input` as an HTTP request.
 ///
 /// # Panics
 /// If a parser does, or a signature that nobody made is accepted.
 pub fn read_request(input: &[u8]) {
-    let mut lines = input.splitn(5, |byte| *byte == b'\n');
-    let [path, query, authorization, date, body] = [(); 5].map(|()| lines.next().unwrap_or(b""));
-    let [path, query] = [path, query].map(String::from_utf8_lossy);
-    let mut headers = HeaderMap::new();
-    headers.insert(TARGET, HeaderValue::from_static("AmazonSQS.SendMessage"));
-    for (name, value) in [("authorization", authorization), ("x-amz-date", date)] {
-        if let Some(value) = HeaderValue::from_bytes(value).ok().filter(|value| !value.is_empty()) {
-            headers.insert(name, value);
-        }
-    }
-    let head = Head { method: "POST", path: &path, query: &query, headers: &headers };
-    let _ = (Address::of_url(&path), Address::of_arn(&path), head.session_token());
+    let mut input = BytesMut::from(input);
+    let Ok(Some(request)) = http::Request::take(&mut input) else { return };
+    let (head, mut body) = (request.head(), http::Body::new(request.framing));
+    let pieces = std::iter::from_fn(|| body.next(&mut input).ok()?);
+    // What follows counts too, so that a body need not fit its length.
+    let mut body: Vec<u8> = pieces.flatten().collect();
+    body.extend_from_slice(&input);
+    let _ = (Address::of_url(head.path), Address::of_arn(head.query), head.session_token());
     if let Ok(claim) = Claim::read(&head) {
-        let _ = (claim.key_id(), claim.check_time(0), claim.check_signed_headers(&headers));
+        let _ = (claim.key_id(), claim.check_time(0), claim.check_signed_headers(head.headers));
         assert!(!claim.is_made_by(&signing_key("secret", claim.scope()), &head, "", None));
     }
     for protocol in [Protocol::Json, Protocol::Query] {
-        let Ok(request) = service::read(protocol, &headers, &query, body) else { continue };
+        let Ok(request) = service::read(protocol, head.headers, head.query, &body) else {
+            continue;
+        };
         let fields = Fields::of(&request.fields, protocol);
         let entries = batch::entries(fields, "SendMessageBatchRequestEntry").unwrap_or_default();
         for message in entries.into_iter().map(|(_, entry)| entry).chain([fields]) {
@@ -61,10 +58,13 @@ mod tests {
             damage in proptest::collection::vec((any::<Index>(), any::<u8>()), 0..4),
         ) {
             let mut input = format!(
-                "/000000000000/a%2F\nAction=SendMessage\nAWS4-HMAC-SHA256 \
-                 Credential=k/20300101/r/sqs/aws4_request, SignedHeaders=host, Signature={:064}\n\
-                 20300101T000000Z\n{body}",
-                0
+                "POST /000000000000/a%2F?Action=SendMessage HTTP/1.1\r\nAuthorization: \
+                 AWS4-HMAC-SHA256 Credential=k/20300101/r/sqs/aws4_request, SignedHeaders=host, \
+                 Signature={:064}\r\nX-Amz-Date: 20300101T000000Z\r\n\
+                 X-Amz-Target: AmazonSQS.SendMessage\r\nTransfer-Encoding: chunked\r\n\r\n\
+                 {:x}\r\n{body}\r\n0\r\n\r\n",
+                0,
+                body.len()
             )
             .into_bytes();
             for (at, byte) in damage {

@@ -4,11 +4,11 @@
 //! The numbers in it are small, and whoever knows them may delete the message. Any node reads a
 //! handle, also after a restart.
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use blake2::Blake2sMac;
-use blake2::digest::consts::U8;
-use blake2::digest::{KeyInit, Mac};
+use blake2::Blake2sVarCore;
+use blake2::digest::core_api::{Buffer, UpdateCore, VariableOutputCore};
 use isthmus_model::{LeaseEpoch, QueueId, Sequence};
 
 use crate::keys::HandleKeys;
@@ -20,7 +20,12 @@ const VERSION: u8 = 1;
 const SEALED: usize = 2 + 3 * 8 + 4;
 
 /// All bytes.
-const LEN: usize = SEALED + 8;
+const LEN: usize = SEALED + SEAL_BYTES;
+
+const SEAL_BYTES: usize = 8;
+
+/// The same in base64.
+const TEXT_BYTES: usize = (LEN * 4).div_ceil(3);
 
 /// What a handle stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,17 +40,17 @@ pub(crate) struct Handle {
 /// Writes handles with the newest key.
 pub(crate) struct Sealer {
     number: u8,
-    mac: Blake2sMac<U8>,
+    mac: Mac,
 }
 
 impl Sealer {
     pub(crate) fn new(keys: &dyn HandleKeys) -> Sealer {
         let (number, key) = keys.newest();
-        Sealer { number, mac: mac(&key) }
+        Sealer { number, mac: Mac::new(&key) }
     }
 
     /// The text of a handle.
-    pub(crate) fn seal(&self, handle: &Handle) -> String {
+    pub(crate) fn seal(&self, handle: &Handle) -> [u8; TEXT_BYTES] {
         let mut bytes = [0; LEN];
         bytes[0] = VERSION;
         bytes[1] = self.number;
@@ -53,21 +58,40 @@ impl Sealer {
         bytes[10..18].copy_from_slice(&handle.sequence.to_le_bytes());
         bytes[18..26].copy_from_slice(&handle.epoch.0.to_le_bytes());
         bytes[26..30].copy_from_slice(&handle.received_s.to_le_bytes());
-        let seal = self.mac.clone().chain_update(&bytes[..SEALED]).finalize().into_bytes();
+        let seal = self.mac.of(&bytes[..SEALED]);
         bytes[SEALED..].copy_from_slice(&seal);
-        URL_SAFE_NO_PAD.encode(bytes)
+        let mut text = [0; TEXT_BYTES];
+        URL_SAFE_NO_PAD.encode_slice(bytes, &mut text).expect("the text has room for all bytes");
+        text
     }
 }
 
-fn mac(key: &[u8; 32]) -> Blake2sMac<U8> {
-    <Blake2sMac<U8> as KeyInit>::new(key.into())
+/// Keyed BLAKE2s after the block of its key. `Blake2sMac` hashes that block again for each handle,
+/// which doubles the work.
+struct Mac(Blake2sVarCore);
+
+impl Mac {
+    fn new(key: &[u8; 32]) -> Mac {
+        let mut state = Blake2sVarCore::new_with_params(&[], &[], key.len(), SEAL_BYTES);
+        let mut block = [0; 64];
+        block[..key.len()].copy_from_slice(key);
+        state.update_blocks(&[block.into()]);
+        Mac(state)
+    }
+
+    /// The seal of 1 to 64 bytes.
+    fn of(&self, bytes: &[u8]) -> [u8; SEAL_BYTES] {
+        let mut hash = Default::default();
+        self.0.clone().finalize_variable_core(&mut Buffer::<Blake2sVarCore>::new(bytes), &mut hash);
+        std::array::from_fn(|at| hash[at])
+    }
 }
 
 /// Reads handles. Those of a request mostly have the same key, which is derived once.
 pub(crate) struct Opener<'k> {
     keys: &'k dyn HandleKeys,
     /// The number of the last key, and what it verifies with.
-    last: Option<(u8, Blake2sMac<U8>)>,
+    last: Option<(u8, Mac)>,
 }
 
 impl<'k> Opener<'k> {
@@ -84,11 +108,10 @@ impl<'k> Opener<'k> {
             return None;
         }
         if self.last.as_ref().is_none_or(|(number, _)| *number != bytes[1]) {
-            self.last = Some((bytes[1], mac(&self.keys.get(bytes[1])?)));
+            self.last = Some((bytes[1], Mac::new(&self.keys.get(bytes[1])?)));
         }
-        let (_, state) = self.last.as_ref()?;
-        let sealed = state.clone().chain_update(&bytes[..SEALED]);
-        sealed.verify_slice(&bytes[SEALED..LEN]).ok()?;
+        let (_, mac) = self.last.as_ref()?;
+        verify_slices_are_equal(&mac.of(&bytes[..SEALED]), &bytes[SEALED..LEN]).ok()?;
         let number = |at: usize| {
             let mut number = [0; 8];
             number.copy_from_slice(&bytes[at..at + 8]);
@@ -121,6 +144,14 @@ mod tests {
     }
 
     #[test]
+    fn the_seal_is_keyed_blake2s() {
+        use blake2::digest::{KeyInit, Mac as _, consts::U8};
+        let (key, bytes) = ([9; 32], [4; SEALED]);
+        let usual = <blake2::Blake2sMac<U8> as KeyInit>::new(&key.into()).chain_update(bytes);
+        assert_eq!(Mac::new(&key).of(&bytes), usual.finalize().into_bytes()[..]);
+    }
+
+    #[test]
     fn only_handles_of_this_broker_are_read() {
         let mut opener = Opener::new(&Keys);
         let mut open = |text: &str| opener.open(text);
@@ -130,12 +161,13 @@ mod tests {
             epoch: LeaseEpoch::new(5, 6),
             received_s: 1_700_000_000,
         };
-        let text = Sealer::new(&Keys).seal(&handle);
+        let seal = |sealer: Sealer| String::from_utf8(sealer.seal(&handle).into()).expect("ASCII");
+        let text = seal(Sealer::new(&Keys));
         assert_eq!(text.len(), 51);
         assert_eq!(open(&text), Some(handle));
-        let earlier = Sealer { number: 6, mac: mac(&[6; 32]) }.seal(&handle);
+        let earlier = seal(Sealer { number: 6, mac: Mac::new(&[6; 32]) });
         assert_eq!(open(&earlier), Some(handle));
-        let gone = Sealer { number: 5, mac: mac(&[5; 32]) }.seal(&handle);
+        let gone = seal(Sealer { number: 5, mac: Mac::new(&[5; 32]) });
         assert_eq!(open(&gone), None);
         for at in 0..text.len() {
             let mut changed = text.clone().into_bytes();

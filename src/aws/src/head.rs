@@ -181,10 +181,17 @@ pub(crate) fn id_of_place(queue: QueueId, sequence: Sequence) -> [u8; 16] {
 
 /// The id of a message as SQS shows it.
 pub(crate) fn uuid(id: &[u8; 16]) -> String {
-    let mut digits = [0; 64];
-    let digits = crate::answer::hex(id, &mut digits);
-    let parts = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
-    parts.join("-")
+    String::from_utf8(uuid_digits(id).into()).unwrap_or_default()
+}
+
+/// The same as ASCII bytes.
+pub(crate) fn uuid_digits(id: &[u8; 16]) -> [u8; 36] {
+    let (mut digits, mut out) = ([0; 32], [b'-'; 36]);
+    crate::answer::write_hex(id, &mut digits);
+    for (dashes, part) in [0..8, 8..12, 12..16, 16..20, 20..32].into_iter().enumerate() {
+        out[part.start + dashes..part.end + dashes].copy_from_slice(&digits[part]);
+    }
+    out
 }
 
 #[cfg(test)]

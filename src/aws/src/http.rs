@@ -1,28 +1,29 @@
-//! HTTP: one connection, with limits on time and size.
+//! One HTTP connection: from each request to its operation, and back to a response.
+//!
+//! The modules below are a small HTTP/1.1 server. ADR 18 says why it is not hyper's.
 
-mod patient;
+mod body;
+mod headers;
+mod request;
+mod response;
+mod wire;
 
-use std::convert::Infallible;
-use std::pin::pin;
+use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
-use hyper::http::request::Parts;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use bytes::BytesMut;
 use isthmus_broker::{Closing, Peer, Stream};
 use tokio::sync::SemaphorePermit;
 
-use self::patient::{Pace, Patient};
+pub(crate) use self::body::Body;
+pub(crate) use self::headers::{Headers, ascii};
+use self::request::Malformed;
+pub(crate) use self::request::Request;
+use self::response::Response;
+use self::wire::{BODY_TIMEOUT, BodyError, Wire};
 use crate::access::{can_be_public, not_public, unsigned};
 use crate::address::Address;
-use crate::answer::{refusal, refusal_to_form};
+use crate::answer::{Answer, refusal, refusal_to_form};
 use crate::call::Call;
 use crate::connection::{Connection, is_of_other_site};
 use crate::endpoint::Shared;
@@ -33,15 +34,6 @@ use crate::service;
 use crate::signature::{Claim, Head};
 use crate::sns::links;
 
-/// How long a connection may be idle between requests. Clients keep theirs for the next one.
-const IDLE_MAX: Duration = Duration::from_secs(120);
-
-/// How long the body of a request may take.
-const BODY_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The largest head of a request, and the most that is read at a time.
-const HEAD_BYTES_MAX: usize = 16 * 1024;
-
 /// The largest body: a batch of 1 MiB, each byte of which may be written as `\u0041`, and what is
 /// around the messages.
 const BODY_BYTES_MAX: usize = (6 << 20) + (256 << 10);
@@ -49,62 +41,64 @@ const BODY_BYTES_MAX: usize = (6 << 20) + (256 << 10);
 /// The largest body of a request that is not signed, or whose key is not known.
 const UNKNOWN_BODY_BYTES_MAX: usize = 64 << 10;
 
-/// How much is read of a body that nobody wants, and thrown away. A client that is still sending
-/// when its connection is closed may lose the answer, which says what is wrong.
-const DISCARDED_BYTES_MAX: usize = 32 << 20;
-
 /// Serves a connection until the client closes it, is too slow, or `closing` is requested and the
 /// current request is answered.
 pub(crate) async fn serve(shared: Arc<Shared>, stream: Stream, peer: Peer, closing: Closing) {
-    let pace = Arc::new(Pace::default());
-    let connection = Arc::new(Connection::new(shared, peer, closing.clone()));
-    let answered = Arc::clone(&pace);
-    let service = service_fn(move |request: Request<Incoming>| {
-        let (connection, pace) = (Arc::clone(&connection), Arc::clone(&answered));
-        pace.set_busy(true);
-        async move {
-            let response = answer(&connection, request).await;
-            if connection.has_caller() {
-                pace.set_known();
-            }
-            pace.set_busy(false);
-            Ok::<_, Infallible>(response)
-        }
-    });
-    let serving = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_MAX)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(Patient::new(stream, pace)), service);
-    let mut serving = pin!(serving);
-    let result = tokio::select! {
-        result = &mut serving => result,
-        () = closing.requested() => {
-            serving.as_mut().graceful_shutdown();
-            serving.await
-        }
-    };
-    if let Err(error) = result {
+    let connection = Connection::new(shared, peer, closing);
+    if let Err(error) = serve_requests(&connection, &mut Wire::new(stream)).await {
         // Clients that disconnect or time out are normal.
         tracing::debug!(%error, "SQS connection ended");
     }
 }
 
-/// Answers a request, whatever it is.
-async fn answer(connection: &Connection, request: Request<Incoming>) -> Response<Full<Bytes>> {
-    let (head, body) = request.into_parts();
-    let protocol = Protocol::of(&head.headers);
-    let shared = &connection.shared;
-    if let Some(pem) = links::certificate(shared, head.uri.path()) {
-        let mut response = Response::new(Full::from(pem));
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-        return response;
+async fn serve_requests(connection: &Connection, wire: &mut Wire) -> io::Result<()> {
+    let (mut closing, mut is_known) = (connection.closing.clone().requested(), false);
+    loop {
+        let request = tokio::select! {
+            biased;
+            request = wire.next(is_known) => request?,
+            () = &mut closing => break,
+        };
+        let request = match request {
+            Ok(request) => request,
+            Err(Malformed { status, text }) => {
+                let mut response = Response::new(status, "text/plain", text.into());
+                response.add("connection", "close");
+                wire.respond(response).await?;
+                break;
+            }
+        };
+        let head = request.head();
+        let (mut response, must_close) = answer(connection, &head, wire).await;
+        is_known = is_known || connection.has_caller();
+        let is_kept = wire.discard_body().await
+            && request.keeps_alive
+            && !must_close
+            && !connection.closing.is_requested();
+        if !is_kept || request.is_http_10 {
+            response.add("connection", if is_kept { "keep-alive" } else { "close" });
+        }
+        if head.method == "HEAD" {
+            response.omit_body();
+        }
+        wire.respond(response).await?;
+        if !is_kept {
+            break;
+        }
+    }
+    wire.close().await
+}
+
+/// Answers a request, whatever it is. Also returns whether the connection must close.
+async fn answer(connection: &Connection, head: &Head<'_>, wire: &mut Wire) -> (Response, bool) {
+    let (protocol, shared) = (Protocol::of(head.headers), &connection.shared);
+    if let Some(pem) = links::certificate(shared, head.path) {
+        return (Response::new(200, "text/plain", pem.into()), false);
     }
     let id = shared.request_id();
     add(&shared.counts.requests, 1);
-    let result = carry_out(connection, &head, body, protocol).await;
-    let (content_type, bytes, error) = match result {
-        Ok(answer) => (answer.content_type(), answer.finish(&id), None),
+    let (mut response, must_close) = match carry_out(connection, head, wire, protocol).await {
+        Ok(answer) => (Response::new(200, answer.content_type(), answer.finish(&id)), false),
         Err(error) => {
             // An operator has closed the connection, for example. It closes, and the client comes
             // again: otherwise each of its requests would be refused from now on.
@@ -113,79 +107,66 @@ async fn answer(connection: &Connection, request: Request<Incoming>) -> Response
                 false => error,
             };
             add(&shared.counts.refused, 1);
-            let is_to_form = protocol == Protocol::Query
-                && wants_json(&head.headers)
-                && error.code != Code::UnknownOperation;
-            if is_to_form {
-                (JSON_TO_FORM, refusal_to_form(&error, &id), Some(error))
-            } else {
-                (protocol.content_type(), refusal(protocol, &error, &id), Some(error))
+            // Another node may lead: a new connection is passed to it.
+            let must_close = matches!(error.code, Code::ServiceUnavailable | Code::RequestTooLarge);
+            if must_close {
+                connection.forget();
             }
+            (refuse(head.headers, protocol, &error, &id), must_close)
         }
     };
-    let mut response = Response::new(Full::new(bytes));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    if let Ok(id) = HeaderValue::from_str(&id) {
-        headers.insert("x-amzn-requestid", id);
-    }
-    let Some(error) = error else { return response };
+    response.add("x-amzn-requestid", &id);
+    (response, must_close)
+}
+
+/// The response to a request that is refused.
+fn refuse(headers: &Headers, protocol: Protocol, error: &Error, id: &str) -> Response {
     let row = error.code.row();
+    let is_to_form =
+        protocol == Protocol::Query && wants_json(headers) && error.code != Code::UnknownOperation;
+    let mut response = match is_to_form {
+        true => Response::new(row.status, JSON_TO_FORM, refusal_to_form(error, id)),
+        false => Response::new(row.status, protocol.content_type(), refusal(protocol, error, id)),
+    };
     if protocol == Protocol::Json {
         let who = if error.is_of_sender() { "Sender" } else { "Receiver" };
-        if let Ok(code) = HeaderValue::from_str(&format!("{};{who}", row.query)) {
-            headers.insert("x-amzn-query-error", code);
-        }
+        response.add("x-amzn-query-error", &format!("{};{who}", row.query));
     }
     if let Some(ms) = error.retry_after_ms() {
-        headers.insert("x-amz-retry-after", HeaderValue::from(ms));
+        response.add("x-amz-retry-after", itoa::Buffer::new().format(ms));
     }
-    if matches!(error.code, Code::ServiceUnavailable | Code::RequestTooLarge) {
-        // Another node may lead: a new connection is passed to it.
-        headers.insert(CONNECTION, HeaderValue::from_static("close"));
-        connection.forget();
-    }
-    *response.status_mut() = StatusCode::from_u16(row.status).unwrap_or(StatusCode::BAD_REQUEST);
     response
 }
 
 async fn carry_out(
     connection: &Connection,
-    parts: &Parts,
-    body: Incoming,
+    head: &Head<'_>,
+    wire: &mut Wire,
     protocol: Protocol,
-) -> Result<crate::answer::Answer, Error> {
-    let headers = &parts.headers;
-    let head = Head {
-        method: parts.method.as_str(),
-        path: parts.uri.path(),
-        query: parts.uri.query().unwrap_or_default(),
-        headers,
-    };
+) -> Result<Answer, Error> {
+    let headers = head.headers;
     if head.method == "GET" && links::is_link(head.query) {
         return Box::pin(links::follow(&connection.shared, head.query)).await;
     }
-    let claim = match claim_of(&head) {
-        Ok(claim) => claim,
+    let claim = match claim_of(head) {
         Err(error) if error.code == Code::MissingAuthenticationToken => {
-            return Box::pin(carry_out_unsigned(connection, &head, body, protocol)).await;
+            return Box::pin(carry_out_unsigned(connection, head, wire, protocol)).await;
         }
-        Err(error) => {
-            discard(body).await;
-            return Err(error);
-        }
+        claim => claim?,
     };
-    let key = connection.credentials(claim.key_id(), &head);
+    let key = connection.credentials(claim.key_id(), head);
     let place = match key {
-        Some(_) if is_large(&body) && !connection.has_caller() => place(&connection.shared).await?,
+        Some(_) if wire.may_exceed(UNKNOWN_BODY_BYTES_MAX) && !connection.has_caller() => {
+            Box::pin(place(&connection.shared)).await?
+        }
         _ => None,
     };
     let body = match key {
-        Some(_) => read_body(body, BODY_BYTES_MAX).await?,
+        Some(_) => read_body(wire, BODY_BYTES_MAX).await?,
         // Whatever it is, the client is to hear that there is no such key.
-        None => read_body(body, UNKNOWN_BODY_BYTES_MAX).await.unwrap_or_default(),
+        None => read_body(wire, UNKNOWN_BODY_BYTES_MAX).await.unwrap_or_default(),
     };
-    let caller = connection.authenticate(&claim, key.as_ref(), &head, &body)?;
+    let caller = connection.authenticate(&claim, key.as_ref(), head, &body)?;
     drop(place);
     let request = service::read(protocol, headers, head.query, &body)?;
     let scope = match request.operation {
@@ -200,9 +181,8 @@ async fn carry_out(
         );
         return Err(Error::new(Code::SignatureDoesNotMatch, text));
     }
-    let is_of_queue = Address::of_path(head.path).is_some_and(|address| address.account.is_some());
     if head.method == "GET"
-        && is_of_queue
+        && Address::of_path(head.path).is_some_and(|address| address.account.is_some())
         && matches!(request.operation, "CreateQueue" | "ListQueues")
     {
         let text = format!("The action {} is not valid for this endpoint.", request.operation);
@@ -217,21 +197,31 @@ async fn carry_out(
         protocol,
         operation: request.operation,
     };
-    service::carry_out(&call, &request).await
+    run(&call, &request, wire).await
+}
+
+/// Runs an operation. A receive ends when its client leaves, or it would take messages for nobody.
+async fn run(
+    call: &Call<'_>,
+    request: &service::Request<'_>,
+    wire: &mut Wire,
+) -> Result<Answer, Error> {
+    tokio::select! {
+        biased;
+        () = wire.closed(), if call.operation == "ReceiveMessage" => Ok(call.answer(0)),
+        result = service::carry_out(call, request) => result,
+    }
 }
 
 /// Serves a request without a signature, if the policy of its queue or topic allows it.
 async fn carry_out_unsigned(
     connection: &Connection,
     head: &Head<'_>,
-    body: Incoming,
+    wire: &mut Wire,
     protocol: Protocol,
-) -> Result<crate::answer::Answer, Error> {
-    let Some(caller) = connection.anonymous(head) else {
-        discard(body).await;
-        return Err(unsigned());
-    };
-    let body = read_body(body, UNKNOWN_BODY_BYTES_MAX).await.map_err(|error| {
+) -> Result<Answer, Error> {
+    let caller = connection.anonymous(head).ok_or_else(unsigned)?;
+    let body = read_body(wire, UNKNOWN_BODY_BYTES_MAX).await.map_err(|error| {
         let text = format!("The request is not signed. {}", error.message);
         Error::new(Code::MissingAuthenticationToken, text)
     })?;
@@ -247,7 +237,7 @@ async fn carry_out_unsigned(
         protocol,
         operation: request.operation,
     };
-    match service::carry_out(&call, &request).await {
+    match run(&call, &request, wire).await {
         Err(Error {
             code:
                 Code::AccessDenied
@@ -262,10 +252,6 @@ async fn carry_out_unsigned(
         }
         result => result,
     }
-}
-
-fn is_large(body: &Incoming) -> bool {
-    body.size_hint().upper().is_none_or(|max| max > UNKNOWN_BODY_BYTES_MAX as u64)
 }
 
 /// What a request says of its signature.
@@ -298,82 +284,34 @@ async fn place(shared: &Shared) -> Result<Option<SemaphorePermit<'_>>, Error> {
     }
 }
 
-/// Reads a body of `max` bytes at the most. Memory is taken for what has come, not for what was
-/// announced.
-async fn read_body(mut body: Incoming, max: usize) -> Result<Bytes, Error> {
-    let too_large = || {
-        let text = format!("The request must be shorter than {max} bytes.");
-        Error::new(Code::RequestTooLarge, text)
-    };
-    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    if announced > max {
-        discard(body).await;
-        return Err(too_large());
-    }
-    let reading = async {
-        let mut first = Bytes::new();
-        let mut all = BytesMut::new();
-        while let Some(frame) = body.frame().await {
-            let frame =
-                frame.map_err(|_| Error::new(Code::MalformedRequest, "The body is not whole."))?;
-            let Ok(data) = frame.into_data() else { continue };
-            if all.is_empty() && first.is_empty() {
-                // Most bodies come in one piece, which is not copied.
-                first = data;
-                continue;
-            }
-            if all.is_empty() {
-                all.extend_from_slice(&first);
-            }
-            if all.len() + data.len() > max {
-                return Err(too_large());
-            }
-            all.extend_from_slice(&data);
+/// Reads a body of `max` bytes at the most.
+async fn read_body(wire: &mut Wire, max: usize) -> Result<BytesMut, Error> {
+    wire.read_body(max).await.map_err(|error| match error {
+        BodyError::TooLarge => {
+            let text = format!("The request must be shorter than {max} bytes.");
+            Error::new(Code::RequestTooLarge, text)
         }
-        Ok(if all.is_empty() { first } else { all.freeze() })
-    };
-    match tokio::time::timeout(BODY_TIMEOUT, reading).await {
-        Ok(read) => read,
-        Err(_) => Err(Error::new(Code::MalformedRequest, "The body did not come in time.")),
-    }
-}
-
-/// Reads what a client sends with a request that is refused.
-async fn discard(mut body: Incoming) {
-    let reading = async {
-        let mut left = DISCARDED_BYTES_MAX;
-        while let Some(Ok(frame)) = body.frame().await {
-            let bytes = frame.data_ref().map_or(0, Bytes::len);
-            match left.checked_sub(bytes) {
-                Some(fewer) => left = fewer,
-                None => return,
-            }
-        }
-    };
-    // If it takes too long, the connection ends with the answer.
-    let _ = tokio::time::timeout(BODY_TIMEOUT, reading).await;
+        BodyError::TimedOut => Error::new(Code::MalformedRequest, "The body did not come in time."),
+        BodyError::Broken => Error::new(Code::MalformedRequest, "The body is not whole."),
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use hyper::HeaderMap;
-
     use super::*;
 
     #[test]
     fn other_methods_and_pages_of_other_sites_are_refused() {
-        let refused = |method: &str, headers: &HeaderMap| {
-            let head = Head { method, path: "/", query: "", headers };
+        let refused = |method: &str, headers: &[(&str, &str)]| {
+            let head = Head { method, path: "/", query: "", headers: &Headers::of(headers) };
             claim_of(&head).expect_err("it is not signed").code
         };
-        let mut headers = HeaderMap::new();
         for method in ["GET", "POST"] {
-            assert_eq!(refused(method, &headers), Code::MissingAuthenticationToken);
+            assert_eq!(refused(method, &[]), Code::MissingAuthenticationToken);
         }
         for method in ["HEAD", "PUT", "OPTIONS"] {
-            assert_eq!(refused(method, &headers), Code::InvalidAction);
+            assert_eq!(refused(method, &[]), Code::InvalidAction);
         }
-        headers.insert("sec-fetch-site", HeaderValue::from_static("cross-site"));
-        assert_eq!(refused("POST", &headers), Code::AccessDenied);
+        assert_eq!(refused("POST", &[("sec-fetch-site", "cross-site")]), Code::AccessDenied);
     }
 }

@@ -60,6 +60,7 @@ pub use sns::{SnsOptions, compile_filter_policy};
 
 /// Converts between properties and message attributes, for clients of SQS and SNS.
 pub mod mapping {
+    pub use crate::answer::json_text;
     pub use crate::attributes::{Attribute, is_legal};
     pub use crate::convert::{BASE64, ENCODING, MORE, attributes, take};
 }

@@ -1,7 +1,6 @@
 //! The two wire protocols, and what tells them apart.
 
-use hyper::HeaderMap;
-use hyper::header::{ACCEPT, CONTENT_TYPE};
+use crate::http::Headers;
 
 /// The header that names the operation of a JSON request.
 pub(crate) const TARGET: &str = "x-amz-target";
@@ -17,10 +16,10 @@ pub(crate) enum Protocol {
 
 impl Protocol {
     /// The protocol of a request with these headers, also of one that is refused.
-    pub(crate) fn of(headers: &HeaderMap) -> Protocol {
-        let content = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        let is_json = content.is_some_and(|content| content.starts_with("application/x-amz-json"));
-        if is_json || headers.contains_key(TARGET) { Protocol::Json } else { Protocol::Query }
+    pub(crate) fn of(headers: &Headers) -> Protocol {
+        let content = headers.get("content-type");
+        let is_json = content.is_some_and(|content| content.starts_with(b"application/x-amz-json"));
+        if is_json || headers.has(TARGET) { Protocol::Json } else { Protocol::Query }
     }
 
     /// The media type of answers.
@@ -36,9 +35,8 @@ impl Protocol {
 pub(crate) const JSON_TO_FORM: &str = "application/json";
 
 /// Whether the sender of a form asks for an answer in JSON, as Amazon's API Gateway does.
-pub(crate) fn wants_json(headers: &HeaderMap) -> bool {
-    let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    accepted.is_some_and(|accepted| accepted.starts_with(JSON_TO_FORM))
+pub(crate) fn wants_json(headers: &Headers) -> bool {
+    headers.text("accept").is_some_and(|accepted| accepted.starts_with(JSON_TO_FORM))
 }
 
 /// What a list or a map is called in JSON, and in a form and in XML, where it has no name of its

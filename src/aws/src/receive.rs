@@ -170,6 +170,14 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
     written.map(|()| answer)
 }
 
+/// How long a poll waits: up to 0.3 % longer than it asks, so that idle polls end in groups. Waking
+/// the broker for each costs more than answering it.
+fn wait_ms(wait_s: u32, now_ms: u64) -> u32 {
+    let (asked_ms, step_ms) = (wait_s * 1_000, u64::from(wait_s) * 3);
+    let end_ms = now_ms + u64::from(asked_ms);
+    asked_ms + end_ms.checked_next_multiple_of(step_ms).map_or(0, |end| (end - end_ms) as u32)
+}
+
 async fn take(
     call: &Call<'_>,
     account: &Account,
@@ -181,7 +189,7 @@ async fn take(
         token,
         queue: name,
         max: request.max,
-        wait_ms: request.wait_s * 1_000,
+        wait_ms: wait_ms(request.wait_s, crate::now_ms()),
         lease_ms: u64::from(request.visibility_s) * 1_000,
         attempt: request.attempt,
     });
@@ -261,7 +269,7 @@ impl<'w> Writer<'w> {
             epoch: run.epoch,
             received_s: u32::try_from(self.now_ms / 1_000).unwrap_or(u32::MAX),
         };
-        answer.text("ReceiptHandle", &self.sealer.seal(&handle));
+        answer.plain("ReceiptHandle", &self.sealer.seal(&handle));
         if let Some(annotations) = &run.annotations
             && let Some(mark) = &annotations.mark
         {
@@ -271,7 +279,7 @@ impl<'w> Writer<'w> {
             let message = self.notifications.read(&notification, mark, subscribed);
             let message =
                 message.map_err(|why| Error::new(Code::InternalFailure, why.to_string()))?;
-            answer.text("MessageId", &uuid(&id_of_copy(notification.id, subscribed)));
+            answer.id("MessageId", &id_of_copy(notification.id, subscribed));
             self.write_notification(answer, run, sequence, &notification, &message);
             return Ok(());
         }
@@ -312,7 +320,7 @@ impl<'w> Writer<'w> {
         head: Head<'_>,
         body: &[u8],
     ) {
-        answer.text("MessageId", &uuid(&head.fixed.message_id));
+        answer.id("MessageId", &head.fixed.message_id);
         answer.hex("MD5OfBody", &head.fixed.body_md5);
         match std::str::from_utf8(body) {
             Ok(text) if !head.fixed.is_base64 => answer.text("Body", text),
@@ -397,6 +405,9 @@ impl<'w> Writer<'w> {
             TRACE_HEADER,
             "DeadLetterQueueSourceArn",
         ];
+        if self.shown.system.is_empty() {
+            return;
+        }
         let asked = NAMES.into_iter().filter(|name| self.shown.shows(name));
         let known = asked.filter_map(|name| {
             let value = match name {
@@ -463,6 +474,17 @@ mod tests {
             assert!(shown.shows("SenderId"));
             assert_eq!(shown.shows("SentTimestamp"), is_shown, "{protocol:?}");
         }
+    }
+
+    #[test]
+    fn polls_end_together_and_never_early() {
+        let ends = (1_000..7_000).map(|now_ms| {
+            let wait_ms = wait_ms(20, now_ms);
+            assert!((20_000..20_060).contains(&wait_ms), "{wait_ms}");
+            now_ms + u64::from(wait_ms)
+        });
+        assert!(ends.collect::<std::collections::BTreeSet<_>>().len() <= 101);
+        assert_eq!(wait_ms(0, 1_234), 0);
     }
 
     #[test]

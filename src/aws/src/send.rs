@@ -20,7 +20,7 @@ use crate::call::{Call, Named};
 use crate::convert::{BASE64, ENCODING};
 use crate::error::{Code, Error};
 use crate::figures::add;
-use crate::head::{Field, Fixed, uuid, write_attribute, write_field};
+use crate::head::{Field, Fixed, write_attribute, write_field};
 use crate::queue::Queue;
 use crate::value::Fields;
 
@@ -179,7 +179,7 @@ pub(crate) struct Receipt {
 
 impl Receipt {
     fn write(&self, answer: &mut Answer) {
-        answer.text("MessageId", &uuid(&self.message_id));
+        answer.id("MessageId", &self.message_id);
         answer.hex("MD5OfMessageBody", &self.body_md5);
         if let Some(md5) = &self.attributes_md5 {
             answer.hex("MD5OfMessageAttributes", md5);
@@ -284,10 +284,11 @@ struct Outgoing<'q> {
 }
 
 impl<'q> Outgoing<'q> {
-    /// For messages of about `bytes` together.
-    fn new(queue: &'q Queue, sender: &'q str, bytes: usize) -> Outgoing<'q> {
+    /// For `count` messages of about `bytes` together.
+    fn new(queue: &'q Queue, sender: &'q str, count: usize, bytes: usize) -> Outgoing<'q> {
         let draft = Draft::new("", &queue.name, bytes);
-        Outgoing { queue, sender, draft, each: Vec::new(), receipts: Vec::new() }
+        let (each, receipts) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        Outgoing { queue, sender, draft, each, receipts }
     }
 
     fn add(&mut self, message: &Message<'_>, message_id: [u8; 16]) {
@@ -338,8 +339,8 @@ pub(crate) async fn deliver(
     sender: &str,
     key: &[u8],
 ) -> Result<(), Error> {
-    let mut outgoing = Outgoing::new(queue, sender, message.bytes());
-    for message_id in message_ids(1)? {
+    let mut outgoing = Outgoing::new(queue, sender, 1, message.bytes());
+    for message_id in message_ids(1) {
         let identity = || Identity { key: key.to_vec(), remembered_ms: REMEMBERED_MS, message_id };
         outgoing.add_as(message, message_id, queue.is_fifo.then(identity));
     }
@@ -362,18 +363,15 @@ pub(crate) async fn patiently<T, F: Future<Output = Result<T, CommandError>>>(
 }
 
 /// Ids of new messages, which are random.
-pub(crate) fn message_ids(count: usize) -> Result<Vec<[u8; 16]>, Error> {
+pub(crate) fn message_ids(count: usize) -> Vec<[u8; 16]> {
     let mut ids = vec![[0; 16]; count];
-    getrandom::fill(ids.as_flattened_mut()).map_err(|error| {
-        let text = format!("the system gives no random numbers: {error}");
-        Error::new(Code::InternalFailure, text)
-    })?;
+    rand::fill(ids.as_flattened_mut());
     for id in &mut ids {
         // Version 4 of RFC 9562.
         id[6] = id[6] & 0x0f | 0x40;
         id[8] = id[8] & 0x3f | 0x80;
     }
-    Ok(ids)
+    ids
 }
 
 /// SendMessage
@@ -389,8 +387,8 @@ pub(crate) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
             "One or more parameters are invalid. Reason: Message must be shorter than {max} bytes."
         )));
     }
-    let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), bytes);
-    for id in message_ids(1)? {
+    let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), 1, bytes);
+    for id in message_ids(1) {
         outgoing.add(&message, id);
     }
     let mut answer = call.answer(256);
@@ -423,10 +421,10 @@ pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         );
         return Err(Error::new(Code::BatchRequestTooLong, text));
     }
-    let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), bytes);
-    let ids = message_ids(messages.len())?;
+    let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), messages.len(), bytes);
+    let ids = message_ids(messages.len());
     // Of those that are sent the receipt comes later.
-    let mut results: batch::Results<'_, Option<Receipt>> = Vec::new();
+    let mut results: batch::Results<'_, Option<Receipt>> = Vec::with_capacity(ids.len());
     for ((id, message), message_id) in messages.into_iter().zip(ids) {
         let result = message.and_then(|message| {
             let max = queue.message_bytes_max;

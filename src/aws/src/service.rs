@@ -1,11 +1,10 @@
 //! From a request that was signed to its operation.
 
-use hyper::HeaderMap;
-
 use crate::answer::Answer;
 use crate::call::Call;
 use crate::error::{Code, Error};
 use crate::form::{self, Plus};
+use crate::http::Headers;
 use crate::protocol::{Protocol, TARGET};
 use crate::value::{Fields, Value};
 use crate::{manage, moves, receive, send, settle, sns, sts, tags};
@@ -55,18 +54,19 @@ pub(crate) struct Request<'r> {
 /// If it is malformed, or asks for what is not served here.
 pub(crate) fn read<'r>(
     protocol: Protocol,
-    headers: &HeaderMap,
+    headers: &Headers,
     query: &'r str,
     body: &'r [u8],
 ) -> Result<Request<'r>, Error> {
+    let body = std::str::from_utf8(body)
+        .map_err(|_| Error::new(Code::MalformedRequest, "The body is not valid UTF-8."))?;
     match protocol {
         Protocol::Json => {
-            let target = headers.get(TARGET).and_then(|target| target.to_str().ok());
-            let operation = operation_of(target.unwrap_or_default())?;
+            let operation = operation_of(headers.text(TARGET).unwrap_or_default())?;
             let fields = if body.is_empty() {
                 Value::Map(Vec::new())
             } else {
-                serde_json::from_slice(body).map_err(|error| {
+                serde_json::from_str(body).map_err(|error| {
                     let text = format!("The body is not valid JSON: {error}");
                     Error::new(Code::MalformedRequest, text)
                 })?
@@ -74,8 +74,6 @@ pub(crate) fn read<'r>(
             Ok(Request { operation, is_sns: false, fields })
         }
         Protocol::Query => {
-            let body = std::str::from_utf8(body)
-                .map_err(|_| Error::new(Code::MalformedRequest, "The body is not valid UTF-8."))?;
             let Value::Map(mut fields) = form::read(query, Plus::Plus)? else {
                 return Err(Error::new(Code::MalformedRequest, "The URL has no parameters."));
             };
@@ -191,19 +189,16 @@ async fn manage(call: &Call<'_>, operation: &str, fields: Fields<'_, '_>) -> Res
 
 #[cfg(test)]
 mod tests {
-    use hyper::header::HeaderValue;
-
     use super::*;
 
     fn json(target: &'static str, body: &str) -> Result<&'static str, Code> {
-        let mut headers = HeaderMap::new();
-        headers.insert(TARGET, HeaderValue::from_static(target));
+        let headers = Headers::of(&[(TARGET, target)]);
         let read = read(Protocol::Json, &headers, "", body.as_bytes());
         read.map(|request| request.operation).map_err(|error| error.code)
     }
 
     fn form(query: &str, body: &str) -> Result<&'static str, Code> {
-        let read = read(Protocol::Query, &HeaderMap::new(), query, body.as_bytes());
+        let read = read(Protocol::Query, &Headers::default(), query, body.as_bytes());
         read.map(|request| request.operation).map_err(|error| error.code)
     }
 

@@ -6,12 +6,11 @@
 use std::borrow::Cow;
 
 use aws_lc_rs::{digest, hmac};
-use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, HOST};
 
 use crate::answer::hex;
 use crate::error::{Code, Error};
 use crate::form::{Plus, decoded};
+use crate::http::{Headers, ascii};
 
 /// The name of the algorithm.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -33,14 +32,14 @@ pub(crate) struct Head<'r> {
     pub(crate) path: &'r str,
     /// As it came; empty if there is none.
     pub(crate) query: &'r str,
-    pub(crate) headers: &'r HeaderMap,
+    pub(crate) headers: &'r Headers,
 }
 
 impl<'r> Head<'r> {
     /// A parameter of the URL, as it came.
     fn parameter(&self, name: &str) -> Option<&'r str> {
         let mut pairs =
-            self.query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+            parts(self.query, b'&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
     }
 
@@ -56,10 +55,12 @@ impl<'r> Head<'r> {
 pub(crate) struct Claim<'r> {
     /// `KEY/DATE/REGION/SERVICE/aws4_request`
     credential: Cow<'r, str>,
-    /// Where the last four parts begin in it.
-    scope_at: usize,
+    /// Where the slashes before its last four parts are.
+    slashes: [usize; 4],
     /// Like `20150830T123600Z`.
     timestamp: Cow<'r, str>,
+    /// The same in seconds since 1970.
+    signed_s: i64,
     signed_headers: Cow<'r, str>,
     signature: [u8; 32],
     /// For how many seconds a URL is valid; `None` for a signature in a header.
@@ -70,15 +71,24 @@ fn incomplete(why: &str) -> Error {
     Error::new(Code::IncompleteSignature, why.to_owned())
 }
 
+/// The parts of `text` between an ASCII `separator`. For parts this short it takes a third of the
+/// instructions of `str::split`.
+fn parts(text: &str, separator: u8) -> impl Iterator<Item = &str> {
+    let mut start = 0;
+    let ends = memchr::memchr_iter(separator, text.as_bytes()).chain([text.len()]);
+    ends.map(move |end| &text[std::mem::replace(&mut start, end + 1)..end])
+}
+
 /// The only value of a header.
-fn single<'r>(headers: &'r HeaderMap, name: &str) -> Result<Option<&'r str>, Error> {
-    let mut values = headers.get_all(name).iter();
+fn single<'r>(headers: &'r Headers, name: &str) -> Result<Option<&'r str>, Error> {
+    let mut values = headers.all(name);
     let (Some(value), next) = (values.next(), values.next()) else { return Ok(None) };
     if next.is_some() {
         return Err(incomplete(&format!("The header {name} must be there once.")));
     }
-    let value = value.to_str();
-    value.map(Some).map_err(|_| incomplete(&format!("The header {name} must be ASCII text.")))
+    ascii(value)
+        .map(Some)
+        .ok_or_else(|| incomplete(&format!("The header {name} must be ASCII text.")))
 }
 
 impl<'r> Claim<'r> {
@@ -88,7 +98,7 @@ impl<'r> Claim<'r> {
     /// If there is none, or it is not complete.
     pub(crate) fn read(head: &Head<'r>) -> Result<Claim<'r>, Error> {
         let in_url = |name: &str| head.parameter(name);
-        match (single(head.headers, AUTHORIZATION.as_str())?, in_url("X-Amz-Signature")) {
+        match (single(head.headers, "authorization")?, in_url("X-Amz-Signature")) {
             (Some(_), Some(_)) => {
                 Err(incomplete("The request is signed twice: in its URL and in its header."))
             }
@@ -118,14 +128,13 @@ impl<'r> Claim<'r> {
     }
 
     fn of_header(header: &'r str, date: Option<&'r str>) -> Result<Claim<'r>, Error> {
-        let parts = header.strip_prefix(ALGORITHM).filter(|rest| rest.starts_with(' '));
-        let parts = parts.ok_or_else(|| {
+        let list = header.strip_prefix(ALGORITHM).filter(|rest| rest.starts_with(' '));
+        let list = list.ok_or_else(|| {
             incomplete("The header Authorization must begin with AWS4-HMAC-SHA256.")
         })?;
         let part = |name: &str| {
-            let mut named = parts.split(',').filter_map(|part| part.trim().split_once('='));
-            let found = named.find(|(known, _)| *known == name).map(|(_, value)| value);
-            found.ok_or_else(|| {
+            let value = |part: &'r str| part.trim_ascii().strip_prefix(name)?.strip_prefix('=');
+            parts(list, b',').find_map(value).ok_or_else(|| {
                 incomplete(&format!("Authorization header requires '{name}' parameter."))
             })
         };
@@ -146,52 +155,52 @@ impl<'r> Claim<'r> {
         let malformed = || {
             incomplete("Credential must have the form KEY/YYYYMMDD/REGION/SERVICE/aws4_request.")
         };
-        let scope_at = credential.rmatch_indices('/').nth(3).map(|(at, _)| at + 1);
-        let scope_at = scope_at.filter(|at| *at > 1).ok_or_else(malformed)?;
-        let mut scope = credential[scope_at..].split('/');
-        let date = scope.next().unwrap_or_default();
-        if scope.next_back() != Some(TERMINATOR) || scope.any(str::is_empty) {
+        let mut from_the_end = memchr::memrchr_iter(b'/', credential.as_bytes());
+        let mut slashes = [0; 4];
+        for slash in slashes.iter_mut().rev() {
+            *slash = from_the_end.next().ok_or_else(malformed)?;
+        }
+        let [key_end, date_end, region_end, service_end] = slashes;
+        let has_all = key_end > 0 && region_end > date_end + 1 && service_end > region_end + 1;
+        if !has_all || credential[service_end + 1..] != *TERMINATOR {
             return Err(malformed());
         }
-        if unix_time(&timestamp).is_none() {
-            return Err(incomplete(
-                "Date must be in ISO-8601 'basic format', like 20150830T123600Z.",
-            ));
-        }
+        let date = &credential[key_end + 1..date_end];
+        let signed_s = unix_time(&timestamp).ok_or_else(|| {
+            incomplete("Date must be in ISO-8601 'basic format', like 20150830T123600Z.")
+        })?;
         if !timestamp.starts_with(date) || date.len() != 8 {
             return Err(incomplete("The date in Credential must be that of X-Amz-Date."));
         }
         let signature = bytes_of(signature)
             .ok_or_else(|| incomplete("Signature must be 64 hexadecimal digits."))?;
-        let mut names = signed_headers.split(';');
-        let mut last = names.next().unwrap_or_default();
-        let is_sorted = names.all(|name| std::mem::replace(&mut last, name) < name);
+        let is_sorted = parts(&signed_headers, b';').is_sorted_by(|one, next| one < next);
         if !is_sorted || signed_headers.bytes().any(|byte| byte.is_ascii_uppercase()) {
             return Err(incomplete(
                 "SignedHeaders must be in lower case, in order, and each once.",
             ));
         }
-        Ok(Claim { credential, scope_at, timestamp, signed_headers, signature, expires_s })
+        Ok(Claim { credential, slashes, timestamp, signed_s, signed_headers, signature, expires_s })
     }
 
     /// The id of the access key.
     pub(crate) fn key_id(&self) -> &str {
-        &self.credential[..self.scope_at - 1]
+        &self.credential[..self.slashes[0]]
     }
 
     /// `DATE/REGION/SERVICE/aws4_request`
     pub(crate) fn scope(&self) -> &str {
-        &self.credential[self.scope_at..]
+        &self.credential[self.slashes[0] + 1..]
     }
 
     /// The region that the client has asked.
     pub(crate) fn region(&self) -> &str {
-        self.scope().split('/').nth(1).unwrap_or_default()
+        &self.credential[self.slashes[1] + 1..self.slashes[2]]
     }
 
     /// The service that the client has asked, like `sqs`.
     pub(crate) fn service(&self) -> &str {
-        self.scope().split('/').nth(2).unwrap_or_default()
+        &self.credential[self.slashes[2] + 1..self.slashes[3]]
     }
 
     /// Checks that it is neither old nor of the future.
@@ -199,10 +208,9 @@ impl<'r> Claim<'r> {
     /// # Errors
     /// If it is; clients correct their clocks by the header `Date` of the answer.
     pub(crate) fn check_time(&self, now_s: i64) -> Result<(), Error> {
-        let signed_s = unix_time(&self.timestamp).unwrap_or_default();
-        let (signed, now) = (&*self.timestamp, iso(now_s));
+        let (signed, signed_s) = (&*self.timestamp, self.signed_s);
         if signed_s > now_s + SKEW_S {
-            let latest = iso(now_s + SKEW_S);
+            let (now, latest) = (iso(now_s), iso(now_s + SKEW_S));
             let text = format!(
                 "Signature not yet current: {signed} is still later than {latest} ({now} + 15 min.)"
             );
@@ -213,8 +221,9 @@ impl<'r> Claim<'r> {
             let text = match self.expires_s {
                 Some(_) => "Request has expired.".to_owned(),
                 None => format!(
-                    "Signature expired: {signed} is now earlier than {} ({now} - 15 min.)",
-                    iso(now_s - SKEW_S)
+                    "Signature expired: {signed} is now earlier than {} ({} - 15 min.)",
+                    iso(now_s - SKEW_S),
+                    iso(now_s)
                 ),
             };
             return Err(Error::new(Code::RequestExpired, text));
@@ -226,14 +235,14 @@ impl<'r> Claim<'r> {
     ///
     /// # Errors
     /// If something is not.
-    pub(crate) fn check_signed_headers(&self, headers: &HeaderMap) -> Result<(), Error> {
-        let is_signed = |name: &str| self.signed_headers.split(';').any(|signed| signed == name);
-        let mut needed = headers.keys().map(|name| name.as_str());
-        let unsigned = needed.find(|name| name.starts_with("x-amz-") && !is_signed(name));
-        match unsigned.or_else(|| (!is_signed("host")).then_some("host")) {
+    pub(crate) fn check_signed_headers(&self, headers: &Headers) -> Result<(), Error> {
+        let is_signed =
+            |name: &[u8]| parts(&self.signed_headers, b';').any(|each| each.as_bytes() == name);
+        let of_aws = headers.names().filter(|name| name.starts_with(b"x-amz-"));
+        match of_aws.chain([&b"host"[..]]).find(|name| !is_signed(name)) {
             None => Ok(()),
             Some(name) => {
-                let text = format!("'{name}' must be a signed header.");
+                let text = format!("'{}' must be a signed header.", name.escape_ascii());
                 Err(Error::new(Code::SignatureDoesNotMatch, text))
             }
         }
@@ -264,11 +273,11 @@ impl<'r> Claim<'r> {
         text.push('\n');
         write_query(&mut text, head.query);
         text.push('\n');
-        for name in self.signed_headers.split(';') {
+        for name in parts(&self.signed_headers, b';') {
             text.push_str(name);
             text.push(':');
             match host {
-                Some(host) if name == HOST => text.push_str(host),
+                Some(host) if name == "host" => text.push_str(host),
                 _ => write_header(&mut text, head.headers, name),
             }
             text.push('\n');
@@ -294,6 +303,9 @@ pub(crate) fn signing_key(secret: &str, scope: &str) -> hmac::Key {
 /// The path without empty parts and dots, and with percent signs for what is not a plain character:
 /// also for the percent signs that it has.
 fn write_path(out: &mut String, path: &str) {
+    if path == "/" {
+        return out.push('/');
+    }
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
@@ -370,14 +382,17 @@ pub(crate) fn encode(out: &mut String, bytes: &[u8]) {
 }
 
 /// The values of a header, joined by commas, with one space where there were several.
-fn write_header(out: &mut String, headers: &HeaderMap, name: &str) {
-    for (at, value) in headers.get_all(name).iter().enumerate() {
+fn write_header(out: &mut String, headers: &Headers, name: &str) {
+    for (at, value) in headers.all(name).enumerate() {
         if at > 0 {
             out.push(',');
         }
-        let value = String::from_utf8_lossy(value.as_bytes());
-        let mut words =
-            value.split(|c: char| c.is_ascii_whitespace()).filter(|word| !word.is_empty());
+        if let Some(word) = ascii(value).filter(|_| memchr::memchr2(b' ', b'\t', value).is_none()) {
+            out.push_str(word);
+            continue;
+        }
+        let value = String::from_utf8_lossy(value);
+        let mut words = value.split_ascii_whitespace();
         if let Some(first) = words.next() {
             out.push_str(first);
         }
@@ -403,15 +418,11 @@ fn bytes_of(digits: &str) -> Option<[u8; 32]> {
 /// Seconds since 1970 of a time like `20150830T123600Z`.
 fn unix_time(text: &str) -> Option<i64> {
     let bytes = text.as_bytes();
-    let is_digit = |at: usize| bytes[at].is_ascii_digit();
-    if bytes.len() != 16
-        || bytes[8] != b'T'
-        || bytes[15] != b'Z'
-        || !(0..8).chain(9..15).all(is_digit)
-    {
+    if bytes.len() != 16 || bytes[8] != b'T' || bytes[15] != b'Z' {
         return None;
     }
-    let number = |from: usize, to: usize| text[from..to].parse::<i64>().ok();
+    let add = |sum: i64, digit: &u8| Some(10 * sum + i64::from(char::from(*digit).to_digit(10)?));
+    let number = |from: usize, to: usize| bytes[from..to].iter().try_fold(0, add);
     let (year, month, day) = (number(0, 4)?, number(4, 6)?, number(6, 8)?);
     let (hour, minute, second) = (number(9, 11)?, number(11, 13)?, number(13, 15)?);
     if !(1..=12).contains(&month)

@@ -46,6 +46,7 @@ impl<'a> Value<'a> {
 
     /// It as a text, if it is no list or map. Old clients send numbers as texts, and shell scripts
     /// the other way round.
+    #[inline]
     fn text(&self) -> Option<Cow<'_, str>> {
         match self {
             Value::Text(text) => Some(Cow::Borrowed(text)),
@@ -173,9 +174,10 @@ impl<'v, 'a> Fields<'v, 'a> {
     }
 
     /// What is given under `name`; `null` counts as not given.
+    #[inline]
     fn get(self, name: &str) -> Option<&'v Value<'a>> {
         let found = self.members.iter().find(|(known, _)| known == name);
-        found.map(|(_, value)| value).filter(|value| **value != Value::Null)
+        found.map(|(_, value)| value).filter(|value| !matches!(value, Value::Null))
     }
 
     /// The members of the object called `name`; none if it is not given.
@@ -185,6 +187,7 @@ impl<'v, 'a> Fields<'v, 'a> {
     }
 
     /// The text called `name`, if it is given.
+    #[inline]
     pub(crate) fn text(self, name: &str) -> Result<Option<Cow<'v, str>>, Error> {
         let Some(value) = self.get(name) else { return Ok(None) };
         value.text().map(Some).ok_or_else(|| wrong_type(name, "a string"))

@@ -9,22 +9,32 @@
 
 use std::net::IpAddr;
 
-use hyper::header::{ACCEPT_LANGUAGE, HOST, HeaderValue, ORIGIN};
+use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Uri};
 
 /// The relation between the page's site and this one. Browsers send it over HTTPS and to localhost.
 pub const SITE: &str = "sec-fetch-site";
 
+/// The header fields of a request.
+pub trait Headers {
+    /// Every value of the field `name`, which is in lower case.
+    fn values_of(&self, name: &'static str) -> impl Iterator<Item = &[u8]>;
+}
+
+impl Headers for HeaderMap {
+    fn values_of(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
+        self.get_all(name).iter().map(HeaderValue::as_bytes)
+    }
+}
+
 /// Whether this is a browser that names this node by a host name. A page that reads from its own
 /// site sends no `Origin`, and over plain HTTP no `Sec-Fetch-Site` either, but it cannot suppress
 /// `Accept-Language`.
-pub fn may_be_rebound(headers: &HeaderMap) -> bool {
-    let is_browser = headers.contains_key(ORIGIN)
-        || headers.contains_key(SITE)
-        || headers.contains_key(ACCEPT_LANGUAGE);
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let host = host.and_then(|host| host.parse::<Uri>().ok());
-    is_browser && !host.is_some_and(|host| host.host().is_some_and(is_own_address))
+pub fn may_be_rebound(headers: &impl Headers) -> bool {
+    let first = |name| headers.values_of(name).next();
+    let is_browser = ["origin", SITE, "accept-language"].into_iter().any(|n| first(n).is_some());
+    let host = || Uri::try_from(first("host")?).ok();
+    is_browser && !host().is_some_and(|host| host.host().is_some_and(is_own_address))
 }
 
 fn is_own_address(host: &str) -> bool {
@@ -34,17 +44,17 @@ fn is_own_address(host: &str) -> bool {
 
 /// Whether a page of another site has made the request. Clients that are no browsers say nothing of
 /// it.
-pub fn is_cross_site(headers: &HeaderMap) -> bool {
+pub fn is_cross_site(headers: &impl Headers) -> bool {
     // Preferred to `Origin`: behind a proxy the `Host` header may have another name.
-    if let Some(site) = headers.get(SITE) {
-        return site != "same-origin" && site != "none";
+    if let Some(site) = headers.values_of(SITE).next() {
+        return site != b"same-origin" && site != b"none";
     }
-    let host = headers.get(HOST).map(HeaderValue::as_bytes).unwrap_or_default();
-    let is_own = |origin: &HeaderValue| {
-        let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
+    let is_own = |origin: &[u8]| {
+        let host = headers.values_of("host").next().unwrap_or_default();
+        let authority = std::str::from_utf8(origin).ok().and_then(|text| text.split_once("://"));
         authority.is_some_and(|(_, name)| name.as_bytes().eq_ignore_ascii_case(host))
     };
-    !headers.get_all(ORIGIN).iter().all(is_own)
+    !headers.values_of("origin").all(is_own)
 }
 
 #[cfg(test)]

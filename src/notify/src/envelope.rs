@@ -167,18 +167,26 @@ impl<'e> Envelope<'e> {
 /// Writes a JSON string. It also escapes the two characters that JSON allows and XML does not,
 /// because SQS may answer in XML.
 fn quote(out: &mut String, mut text: &str) {
-    let is_special = |c: char| c < ' ' || matches!(c, '"' | '\\' | '\u{fffe}' | '\u{ffff}');
+    // Those two begin with the byte EF.
+    let may_be_special = |byte: u8| (byte < b' ') | matches!(byte, b'"' | b'\\' | 0xef);
     out.push('"');
-    while let Some((at, special)) = text.char_indices().find(|(_, c)| is_special(*c)) {
-        out.push_str(&text[..at]);
-        match special {
-            '"' | '\\' => out.extend(['\\', special]),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            _ => out.push_str(&format!("\\u{:04x}", u32::from(special))),
+    // Most texts have none. This test has no branch for each byte, so it vectorises.
+    if text.bytes().fold(false, |any, byte| any | may_be_special(byte)) {
+        while let Some(at) = text.bytes().position(may_be_special) {
+            out.push_str(&text[..at]);
+            let mut rest = text[at..].chars();
+            match rest.next().unwrap_or_default() {
+                special @ ('"' | '\\') => out.extend(['\\', special]),
+                '\n' => out.push_str("\\n"),
+                '\r' => out.push_str("\\r"),
+                '\t' => out.push_str("\\t"),
+                special @ (..' ' | '\u{fffe}' | '\u{ffff}') => {
+                    out.push_str(&format!("\\u{:04x}", u32::from(special)));
+                }
+                other => out.push(other),
+            }
+            text = rest.as_str();
         }
-        text = &text[at + special.len_utf8()..];
     }
     out.extend([text, "\""]);
 }
@@ -196,7 +204,7 @@ mod tests {
 
     #[test]
     fn any_text_comes_back_from_the_json() {
-        let text: String = ('\0'..='\u{17f}').chain(['\u{ffff}', '😀']).collect();
+        let text: String = ('\0'..='\u{17f}').chain(['\u{fffd}', '\u{ffff}', '😀']).collect();
         let attribute = |name| EnvelopeAttribute { name, kind: "String", value: (&text).into() };
         let attributes = vec![attribute("a"), attribute("\"")];
         let json = Envelope::notification("i".into(), "t", None, &text, 86_400_007, attributes);

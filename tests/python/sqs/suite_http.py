@@ -3,7 +3,6 @@
 import http.client
 import json
 import re
-import re
 import socket
 
 import pytest
@@ -194,6 +193,74 @@ def test_chunked_bodies_are_read(broker):
     connection.request("POST", "/", iter([b"{", b"}"]), prepared, encode_chunked=True)
     assert connection.getresponse().status == 200
     connection.close()
+
+
+def raw(port, operation, fields, more="", version="1.1"):
+    """The head and the body of a signed request."""
+    body, headers = json.dumps(fields), JSON | {"X-Amz-Target": f"AmazonSQS.{operation}"}
+    request = AWSRequest("POST", f"http://127.0.0.1:{port}/", data=body, headers=headers)
+    SigV4Auth(Credentials("test", "test"), "sqs", REGION).add_auth(request)
+    lines = "".join(f"{name}: {value}\r\n" for name, value in request.prepare().headers.items())
+    head = f"POST / HTTP/{version}\r\nHost: 127.0.0.1:{port}\r\n{lines}{more}\r\n"
+    return head.encode(), body.encode()
+
+
+def exchange(port, *parts, half_closes=False):
+    """All that the broker sends until it closes the connection."""
+    with socket.create_connection(("127.0.0.1", port), timeout=5) as client:
+        client.sendall(b"".join(parts))
+        if half_closes:
+            client.shutdown(socket.SHUT_WR)
+        return client.makefile("rb").read()
+
+
+def statuses(answers):
+    return [int(status) for status in re.findall(rb"HTTP/1\.1 (\d+) ", answers)]
+
+
+def test_pipelined_requests_wait_for_a_long_poll(broker, queue):
+    port = broker.ports["aws"]
+    answers = exchange(
+        port, *raw(port, "ReceiveMessage", {"QueueUrl": queue, "WaitTimeSeconds": 1}),
+        *raw(port, "SendMessage", {"QueueUrl": queue, "MessageBody": "later"}),
+        *raw(port, "ReceiveMessage", {"QueueUrl": queue}, "Connection: close\r\n"))
+    assert statuses(answers) == [200] * 3
+    assert [b'"later"' in each for each in answers.split(b"HTTP/1.1")[1:]] == [False, False, True]
+
+
+def test_clients_of_http_1_0_and_those_that_half_close_are_answered(broker, sqs, queue):
+    port, fields = broker.ports["aws"], {"QueueUrl": queue, "MessageBody": "a"}
+    assert statuses(exchange(port, *raw(port, "SendMessage", fields, version="1.0"))) == [200]
+    assert statuses(exchange(port, *raw(port, "SendMessage", fields), half_closes=True)) == [200]
+    assert bodies(sqs.receive_message(QueueUrl=queue, MaxNumberOfMessages=10)) == ["a", "a"]
+
+
+def test_a_client_that_expects_100_is_told_to_continue(broker):
+    port = broker.ports["aws"]
+    head, body = raw(port, "ListQueues", {}, "Expect: 100-continue\r\nConnection: close\r\n")
+    with socket.create_connection(("127.0.0.1", port), timeout=5) as client:
+        client.sendall(head)
+        assert client.recv(100) == b"HTTP/1.1 100 Continue\r\n\r\n"
+        client.sendall(body)
+        assert statuses(client.makefile("rb").read()) == [200]
+
+
+def test_no_request_is_found_in_the_body_of_another(broker, sqs, queue):
+    port = broker.ports["aws"]
+    hidden = b"".join(raw(port, "SendMessage", {"QueueUrl": queue, "MessageBody": "a"}))
+    length, chunked = b"Content-Length: %d\r\n" % len(hidden), b"Transfer-Encoding: chunked\r\n"
+    for start, fields, body, status in (
+        (b"POST /", length, hidden, 403),
+        (b"PUT /", length, hidden, 400),
+        (b"GET /?Action=Unsubscribe&Token=a", length, hidden, 400),
+        (b"POST /", length + chunked, b"0\r\n\r\n" + hidden, 400),
+        (b"POST /", b"Content-Length: 0\r\n" + length, hidden, 400),
+        (b"POST /", b"A: b\n" + length, hidden, 400),
+        (b"POST /", chunked, b"0\n\n" + hidden, 403),
+    ):
+        answers = exchange(port, start, b" HTTP/1.1\r\n", fields, b"\r\n", body, half_closes=True)
+        assert statuses(answers) == [status], answers
+    assert bodies(sqs.receive_message(QueueUrl=queue)) == []
 
 
 def test_counts_are_metrics(broker, sqs, queue):

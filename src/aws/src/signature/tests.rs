@@ -1,4 +1,3 @@
-use hyper::header::{HeaderName, HeaderValue};
 use proptest::prelude::*;
 
 use super::*;
@@ -50,15 +49,7 @@ impl Request {
 
     /// Whether it would be served.
     fn is_accepted(&self) -> bool {
-        let mut headers = HeaderMap::new();
-        for (name, value) in &self.headers {
-            let (Ok(name), Ok(value)) =
-                (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_str(value))
-            else {
-                return false;
-            };
-            headers.append(name, value);
-        }
+        let headers = Headers::of(&self.headers);
         let head =
             Head { method: &self.method, path: &self.path, query: &self.query, headers: &headers };
         let Ok(claim) = Claim::read(&head) else { return false };
@@ -202,14 +193,10 @@ fn the_body_is_signed() {
 
 /// Signs a URL, or a request by its header, with a claim that is otherwise as it would be read.
 fn sign(head: &Head<'_>, signed_headers: &str) -> String {
-    let claim = Claim {
-        credential: format!("AKIDEXAMPLE/{SCOPE}").into(),
-        scope_at: "AKIDEXAMPLE/".len(),
-        timestamp: "20150830T123600Z".into(),
-        signed_headers: signed_headers.into(),
-        signature: [0; 32],
-        expires_s: None,
-    };
+    let (credential, timestamp) = (format!("AKIDEXAMPLE/{SCOPE}"), "20150830T123600Z");
+    let (signed_headers, blank) = (signed_headers.into(), "0".repeat(64));
+    let claim = Claim::new(credential.into(), signed_headers, &blank, timestamp.into(), None);
+    let claim = claim.expect("complete");
     let canonical = claim.canonical_request(head, EMPTY, None);
     let hash = digest::digest(&digest::SHA256, canonical.as_bytes());
     let (mut one, mut two) = ([0; 64], [0; 64]);
@@ -225,8 +212,7 @@ fn signed_url() -> Request {
         "Action=ReceiveMessage&MaxNumberOfMessages=1&X-Amz-Algorithm=AWS4-HMAC-SHA256&\
          X-Amz-Credential={credential}&X-Amz-Date=20150830T123600Z&X-Amz-Expires=60&X-Amz-SignedHeaders=host"
     );
-    let mut headers = HeaderMap::new();
-    headers.insert(HOST, HeaderValue::from_static("127.0.0.1:4566"));
+    let headers = Headers::of(&[("host", "127.0.0.1:4566")]);
     let path = "/000000000000/orders";
     let signature = sign(&Head { method: "GET", path, query: &query, headers: &headers }, "host");
     Request {
@@ -242,7 +228,7 @@ fn signed_url() -> Request {
 fn urls_are_accepted_until_they_expire() {
     let url = signed_url();
     assert!(url.is_accepted());
-    let headers = HeaderMap::new();
+    let headers = Headers::default();
     let head = Head { method: "GET", path: "/", query: &url.query, headers: &headers };
     let claim = Claim::read(&head).expect("a claim");
     assert_eq!((claim.region(), claim.service()), ("us-east-1", "service"));
@@ -257,11 +243,7 @@ fn urls_are_accepted_until_they_expire() {
 #[test]
 fn clocks_may_be_off_by_a_quarter_of_an_hour() {
     let request = Request::signed("GET", "/", &[], "host;x-amz-date", &"0".repeat(64));
-    let mut headers = HeaderMap::new();
-    for (name, value) in &request.headers {
-        let name = HeaderName::from_bytes(name.as_bytes()).expect("a name");
-        headers.insert(name, HeaderValue::from_str(value).expect("a value"));
-    }
+    let headers = Headers::of(&request.headers);
     let head = Head { method: "GET", path: "/", query: "", headers: &headers };
     let claim = Claim::read(&head).expect("a claim");
     for (off_s, is_valid) in [(900, true), (901, false), (-900, true), (-901, false)] {
@@ -278,11 +260,9 @@ fn clocks_may_be_off_by_a_quarter_of_an_hour() {
 #[test]
 fn claims_that_are_not_complete_are_refused() {
     let read = |authorization: Option<&str>, date: Option<&str>, query: &str| {
-        let mut headers = HeaderMap::new();
         let given = [("authorization", authorization), ("x-amz-date", date)];
-        for (name, value) in given.into_iter().filter_map(|(name, value)| Some((name, value?))) {
-            headers.insert(name, HeaderValue::from_str(value).expect("a value"));
-        }
+        let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        let headers = Headers::of(&given.collect::<Vec<_>>());
         Claim::read(&Head { method: "GET", path: "/", query, headers: &headers })
             .err()
             .map(|e| e.code)

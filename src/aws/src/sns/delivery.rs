@@ -51,7 +51,7 @@ impl From<Error> for Failure {
 pub(super) async fn send_confirmation(shared: &Shared, to: &Subscription) -> Result<(), Error> {
     let outbox = to.outbox();
     let mut draft = Draft::new("", &outbox, 0);
-    for id in message_ids(1)? {
+    for id in message_ids(1) {
         draft.add(&Message::default(), id, "", |head| {
             write_field(head, Field::Confirmation, to.state.name().as_bytes());
         });

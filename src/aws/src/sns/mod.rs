@@ -129,7 +129,7 @@ fn invalid(what: impl Display) -> Error {
 
 /// A random UUID.
 fn new_id() -> Result<String, Error> {
-    Ok(crate::send::message_ids(1)?.iter().map(crate::head::uuid).collect())
+    Ok(crate::send::message_ids(1).iter().map(crate::head::uuid).collect())
 }
 
 /// A session of SNS itself. Its users' permissions are checked before it acts for them.

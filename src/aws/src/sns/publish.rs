@@ -15,7 +15,7 @@ use crate::batch;
 use crate::call::Call;
 use crate::error::{Code, Error};
 use crate::figures::add;
-use crate::head::{Field, uuid, write_field, write_variant};
+use crate::head::{Field, write_field, write_variant};
 use crate::protocol::Names;
 use crate::send::{Draft, Message, message_ids, patiently, sequence_number, visible};
 use crate::value::Fields;
@@ -107,7 +107,7 @@ fn split_structure(body: &mut Cow<'_, str>) -> Result<Vec<(Protocol, String)>, E
 type Receipt = ([u8; 16], Option<Sequence>);
 
 fn write_receipt(answer: &mut Answer, (id, sequence): &Receipt) {
-    answer.text("MessageId", &uuid(id));
+    answer.id("MessageId", id);
     if let Some(sequence) = sequence {
         answer.text("SequenceNumber", &sequence_number(*sequence));
     }
@@ -119,10 +119,10 @@ async fn store<'v>(
     topic: &Topic,
     mut messages: Vec<Published<'v>>,
 ) -> Result<Vec<Result<Receipt, Error>>, Error> {
-    let trace = call.headers.get("x-amzn-trace-id").and_then(|header| header.to_str().ok());
+    let trace = call.headers.text("x-amzn-trace-id");
     let trace = trace.filter(|header| header.len() <= TRACE_HEADER_BYTES_MAX);
     let mut draft = Draft::new(EXCHANGE, &topic.key.name, messages.iter().map(|m| m.bytes).sum());
-    let (ids, sender) = (message_ids(messages.len())?, call.caller.user.name());
+    let (ids, sender) = (message_ids(messages.len()), call.caller.user.name());
     for (one, id) in messages.iter_mut().zip(&ids) {
         one.message.trace_header =
             trace.map(|text| Attribute::of_text(TRACE_HEADER, "String", text));

@@ -1,0 +1,83 @@
+//! The header fields of a request, read where they lie.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use isthmus_front::origin;
+
+/// The name and the value of a field, as places in the request's head.
+pub(super) type Field = (Range<u16>, Range<u16>);
+
+/// The header fields of a request. Names are in lower case. A request has about ten, so looking
+/// through them is cheaper than building a map.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Headers {
+    head: Bytes,
+    fields: Vec<Field>,
+}
+
+impl Headers {
+    pub(super) fn new(head: Bytes, fields: Vec<Field>) -> Headers {
+        Headers { head, fields }
+    }
+
+    /// A part of the request's head.
+    #[inline]
+    pub(super) fn bytes(&self, range: &Range<u16>) -> &[u8] {
+        &self.head[range.start.into()..range.end.into()]
+    }
+
+    /// The name of every field.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.fields.iter().map(|(name, _)| self.bytes(name))
+    }
+
+    /// Every value of the field `name`.
+    #[inline]
+    pub(crate) fn all<'h>(&'h self, name: &str) -> impl Iterator<Item = &'h [u8]> {
+        let is_named = move |(known, _): &&Field| {
+            known.len() == name.len() && self.bytes(known) == name.as_bytes()
+        };
+        self.fields.iter().filter(is_named).map(|(_, value)| self.bytes(value))
+    }
+
+    /// The first value of the field `name`.
+    #[inline]
+    pub(crate) fn get(&self, name: &str) -> Option<&[u8]> {
+        self.all(name).next()
+    }
+
+    /// The first value of the field `name`, if it is ASCII text.
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.get(name).and_then(ascii)
+    }
+
+    #[inline]
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    /// Headers with these names and values.
+    #[cfg(test)]
+    pub(crate) fn of<T: AsRef<str>>(pairs: &[(T, T)]) -> Headers {
+        let mut head = Vec::new();
+        let mut add = |text: &T| {
+            let start = head.len() as u16;
+            head.extend_from_slice(text.as_ref().as_bytes());
+            start..head.len() as u16
+        };
+        let fields = pairs.iter().map(|(name, value)| (add(name), add(value))).collect();
+        Headers { head: head.into(), fields }
+    }
+}
+
+/// A field's value, if it is ASCII text.
+pub(crate) fn ascii(value: &[u8]) -> Option<&str> {
+    std::str::from_utf8(value).ok().filter(|text| text.is_ascii())
+}
+
+impl origin::Headers for Headers {
+    fn values_of(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
+        self.all(name)
+    }
+}

@@ -1,0 +1,355 @@
+//! Reads requests and writes responses on one stream, with limits on time and size.
+//!
+//! A connection has no buffer while it waits: bytes are read onto the stack, and only those that
+//! came are kept.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use isthmus_broker::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::body::{BadChunk, Body};
+use super::request::{HEAD_BYTES_MAX, Malformed, Request};
+use super::response::Response;
+
+/// How long a connection may be idle between requests. Clients keep theirs for the next one.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+
+/// How long the head of a request may take from its first byte on. Clients that have signed nothing
+/// yet must send a whole head within that time: the broker's connections are limited, and anybody
+/// can open one.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long the body of a request may take.
+pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a client may take to read more of its response, which stays in memory until then.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The most that is read at a time.
+const READ_BYTES: usize = 16 * 1024;
+
+/// How much is read of a body that nobody wants, and thrown away. A client that is still sending
+/// when its connection is closed may lose the response, which says what is wrong.
+const DISCARDED_BYTES_MAX: usize = 32 << 20;
+
+/// Why a body was not read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BodyError {
+    TooLarge,
+    TimedOut,
+    /// The connection has ended, or chunks are malformed.
+    Broken,
+}
+
+impl From<io::Error> for BodyError {
+    fn from(error: io::Error) -> BodyError {
+        if error.kind() == io::ErrorKind::TimedOut { Self::TimedOut } else { Self::Broken }
+    }
+}
+
+/// See the module's documentation.
+pub(super) struct Wire {
+    stream: Stream,
+    /// Bytes that were read and not taken yet.
+    input: BytesMut,
+    /// What is left of the current request's body; `None` if reading it has failed.
+    body: Option<Body>,
+    /// The client waits for `100 Continue`.
+    expects_continue: bool,
+    /// One for all waits: moving a timer to a later time costs less than making one.
+    timer: Pin<Box<Sleep>>,
+}
+
+impl Wire {
+    pub(super) fn new(stream: Stream) -> Wire {
+        let (input, timer) = (BytesMut::new(), Box::pin(sleep(HEAD_TIMEOUT)));
+        Wire { stream, input, body: Some(Body::Ended), expects_continue: false, timer }
+    }
+
+    /// Reads the head of the next request. A client that `is_known` may be idle before it.
+    ///
+    /// # Errors
+    /// The outer one if the client has closed the connection, or is too slow.
+    pub(super) async fn next(&mut self, is_known: bool) -> io::Result<Result<Request, Malformed>> {
+        if self.input.is_empty() {
+            // Even an empty part of the last request would keep all of it in memory.
+            self.input = BytesMut::new();
+            if is_known {
+                self.fill(&mut Deadline::after(IDLE_MAX)).await?;
+            }
+        }
+        let (mut deadline, mut seen) = (Deadline::after(HEAD_TIMEOUT), 0);
+        loop {
+            // A head that comes in pieces is parsed again only when a line has ended.
+            let is_worth_a_look = seen == 0
+                || self.input.len() >= HEAD_BYTES_MAX
+                || self.input[seen..].contains(&b'\n');
+            seen = self.input.len();
+            if is_worth_a_look && let Some(taken) = Request::take(&mut self.input).transpose() {
+                return Ok(taken.inspect(|request| {
+                    self.body = Some(Body::new(request.framing));
+                    self.expects_continue = request.expects_continue;
+                }));
+            }
+            self.fill(&mut deadline).await?;
+        }
+    }
+
+    /// Whether the body may have more than `bytes`.
+    pub(super) fn may_exceed(&self, bytes: usize) -> bool {
+        match self.body {
+            Some(Body::Rest(left)) => left > bytes as u64,
+            body => body != Some(Body::Ended),
+        }
+    }
+
+    /// Reads a body of `max` bytes at the most. Memory is taken for what has come, not for what was
+    /// announced.
+    pub(super) async fn read_body(&mut self, max: usize) -> Result<BytesMut, BodyError> {
+        if matches!(self.body, Some(Body::Rest(left)) if left > max as u64) {
+            return Err(BodyError::TooLarge);
+        }
+        let (mut all, mut deadline) = (BytesMut::new(), Deadline::after(BODY_TIMEOUT));
+        while let Some(piece) = self.next_piece(&mut deadline).await? {
+            if all.len() + piece.len() > max {
+                return Err(BodyError::TooLarge);
+            }
+            // Most bodies come in one piece, which this does not copy.
+            all.unsplit(piece);
+        }
+        Ok(all)
+    }
+
+    /// Reads what is left of the body. Returns whether it has ended, so that another request can
+    /// follow.
+    pub(super) async fn discard_body(&mut self) -> bool {
+        let (mut bytes, mut deadline) = (0, Deadline::after(BODY_TIMEOUT));
+        while bytes <= DISCARDED_BYTES_MAX
+            && let Ok(Some(piece)) = self.next_piece(&mut deadline).await
+        {
+            bytes += piece.len();
+        }
+        self.body == Some(Body::Ended)
+    }
+
+    /// The next piece of the body; `None` at its end.
+    async fn next_piece(&mut self, deadline: &mut Deadline) -> Result<Option<BytesMut>, BodyError> {
+        // It is put back only if all goes well.
+        let mut body = self.body.take().ok_or(BodyError::Broken)?;
+        loop {
+            let piece = body.next(&mut self.input).map_err(|BadChunk| BodyError::Broken)?;
+            if piece.is_some() || body == Body::Ended {
+                self.body = Some(body);
+                return Ok(piece);
+            }
+            if std::mem::take(&mut self.expects_continue) {
+                self.write(b"HTTP/1.1 100 Continue\r\n\r\n", &[]).await?;
+            }
+            self.fill(deadline).await?;
+        }
+    }
+
+    /// Completes when the client has closed the connection. Requests that it sends meanwhile wait
+    /// for their turn.
+    pub(super) async fn closed(&mut self) {
+        while self.input.len() < HEAD_BYTES_MAX {
+            if poll_fn(|cx| self.poll_fill(cx)).await.is_err() {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Writes a response.
+    pub(super) async fn respond(&mut self, response: Response) -> io::Result<()> {
+        let (head, body) = response.finish();
+        self.write(&head, &body).await
+    }
+
+    /// Ends the connection, for TLS with an alert.
+    pub(super) async fn close(&mut self) -> io::Result<()> {
+        let mut deadline = Deadline::after(HEAD_TIMEOUT);
+        self.until(&mut deadline, |wire, cx| Pin::new(&mut wire.stream).poll_shutdown(cx)).await
+    }
+
+    async fn write(&mut self, head: &[u8], body: &[u8]) -> io::Result<()> {
+        let mut rest = head.chain(body);
+        while rest.has_remaining() {
+            let slices = [IoSlice::new(rest.first_ref()), IoSlice::new(rest.last_ref())];
+            let mut deadline = Deadline::after(RESPONSE_TIMEOUT);
+            let writing = self.until(&mut deadline, |wire, cx| {
+                Pin::new(&mut wire.stream).poll_write_vectored(cx, &slices)
+            });
+            match writing.await? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                written => rest.advance(written),
+            }
+        }
+        let mut deadline = Deadline::after(RESPONSE_TIMEOUT);
+        self.until(&mut deadline, |wire, cx| Pin::new(&mut wire.stream).poll_flush(cx)).await
+    }
+
+    /// Reads more bytes. The end of the stream is an error.
+    async fn fill(&mut self, deadline: &mut Deadline) -> io::Result<()> {
+        self.until(deadline, Wire::poll_fill).await
+    }
+
+    /// Not inlined, so that its buffer is on the stack only while it reads.
+    #[inline(never)]
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut room = [MaybeUninit::uninit(); READ_BYTES];
+        let mut buffer = ReadBuf::uninit(&mut room);
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer))?;
+        if buffer.filled().is_empty() {
+            return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+        }
+        self.input.extend_from_slice(buffer.filled());
+        Poll::Ready(Ok(()))
+    }
+
+    /// Polls an operation until it completes or its time is over.
+    fn until<T>(
+        &mut self,
+        deadline: &mut Deadline,
+        mut poll: impl FnMut(&mut Wire, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> impl Future<Output = io::Result<T>> {
+        poll_fn(move |cx| {
+            if let Poll::Ready(result) = poll(self, cx) {
+                return Poll::Ready(result);
+            }
+            let at = *deadline.at.get_or_insert_with(|| Instant::now() + deadline.length);
+            if self.timer.deadline() != at {
+                self.timer.as_mut().reset(at);
+            }
+            self.timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        })
+    }
+}
+
+/// A time limit. It begins with the first wait, so what does not wait reads no clock.
+struct Deadline {
+    length: Duration,
+    at: Option<Instant>,
+}
+
+impl Deadline {
+    fn after(length: Duration) -> Deadline {
+        Deadline { length, at: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+    use super::*;
+
+    fn connect(room: usize) -> (DuplexStream, Wire) {
+        let (client, stream) = tokio::io::duplex(room);
+        (client, Wire::new(Stream::new(stream)))
+    }
+
+    /// After how long the wait for a request times out.
+    async fn patience(wire: &mut Wire, is_known: bool) -> Duration {
+        let began = Instant::now();
+        let error = wire.next(is_known).await.expect_err("no request comes");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        began.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_known_clients_may_be_idle() {
+        let (_client, mut wire) = connect(64);
+        assert_eq!(patience(&mut wire, true).await, IDLE_MAX);
+        assert_eq!(patience(&mut wire, false).await, HEAD_TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_head_that_trickles_in_times_out() {
+        let (mut client, mut wire) = connect(64);
+        tokio::spawn(async move {
+            while client.write_all(b"P").await.is_ok() {
+                sleep(HEAD_TIMEOUT / 5).await;
+            }
+        });
+        assert_eq!(patience(&mut wire, true).await, HEAD_TIMEOUT);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_follow_each_other_in_any_pieces() {
+        let text = "POST /1 HTTP/1.1\r\nContent-Length: 3\r\n\r\nabc\
+                    POST /2 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n\
+                    1\r\nd\r\n2\r\nef\r\n0\r\n\r\n\
+                    POST /3 HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n\
+                    4\r\nGET \r\n4\r\n/x H\r\n0\r\n\r\n\
+                    POST /4 HTTP/1.1\r\nContent-Length: 4\r\n\r\nGET \
+                    GET /5 HTTP/1.1\r\n\r\n";
+        for room in 1..=text.len() {
+            let (mut client, mut wire) = connect(room);
+            tokio::spawn(async move { client.write_all(text.as_bytes()).await });
+            let mut read = Vec::new();
+            while let Ok(request) = wire.next(true).await {
+                let path = request.expect("valid").head().path.to_owned();
+                read.push(format!("{path} {:?}", wire.read_body(3).await));
+                assert!(wire.discard_body().await);
+            }
+            let expected =
+                r#"/1 Ok(b"abc") /2 Ok(b"def") /3 Err(TooLarge) /4 Err(TooLarge) /5 Ok(b"")"#;
+            assert_eq!(read.join(" "), expected, "{room}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_request_follows_a_broken_body() {
+        for (rest, error) in [
+            ("Content-Length: 9\r\n\r\nabc", BodyError::TimedOut),
+            ("Transfer-Encoding: chunked\r\n\r\n1\r\nab\r\n0\r\n\r\n", BodyError::Broken),
+        ] {
+            let (mut client, mut wire) = connect(1_024);
+            let text = format!("POST / HTTP/1.1\r\n{rest}");
+            client.write_all(text.as_bytes()).await.expect("written");
+            wire.next(false).await.expect("read").expect("valid");
+            assert_eq!(wire.read_body(100).await, Err(error));
+            assert!(!wire.discard_body().await);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_are_told_to_continue() {
+        let (mut client, mut wire) = connect(1_024);
+        let head = b"POST / HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n";
+        client.write_all(head).await.expect("written");
+        wire.next(false).await.expect("read").expect("valid");
+        let sending = async {
+            let mut told = [0; 25];
+            client.read_exact(&mut told).await.expect("read");
+            assert_eq!(&told, b"HTTP/1.1 100 Continue\r\n\r\n");
+            client.write_all(b"a").await.expect("written");
+        };
+        let (body, ()) = tokio::join!(wire.read_body(1), sending);
+        assert_eq!(body.expect("read"), "a");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_must_read_their_responses() {
+        let (mut client, mut wire) = connect(1);
+        let slow = async {
+            for _ in 0..3 {
+                sleep(RESPONSE_TIMEOUT / 2).await;
+                client.read_u8().await.expect("a byte");
+            }
+        };
+        let (written, ()) = tokio::join!(wire.write(b"a", b"bc"), slow);
+        written.expect("it was read all the time");
+        let error = wire.write(b"d", b"e").await.expect_err("nobody reads");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+}
