@@ -88,11 +88,12 @@ impl Authenticator {
         }
         let user = self.directory.load().user(name).cloned();
         let (hashing, password) = (self.hashing.clone(), password.to_owned());
+        let permit = Mutex::new(Some(permit));
         let verification = self.hashers.run(move |memory| {
             let hash = user.as_ref().map(|user| &user.password_hash);
             let verified = hashing.verify(&password, hash, memory);
             // The permit lives as long as the work: dropping the future does not stop a thread.
-            (verified.and_then(|()| user.ok_or(AuthError::Refused)), permit)
+            (verified.and_then(|()| user.clone().ok_or(AuthError::Refused)), permit.lock().take())
         });
         let (user, permit) = verification.await.ok_or(AuthError::Unavailable)?;
         let user = user?;

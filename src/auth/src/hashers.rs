@@ -35,6 +35,10 @@ const LATE_TIMES: u32 = 8;
 const TRIAL: Duration = Duration::from_millis(6);
 const TRIED_FOR: Duration = Duration::from_secs(1);
 
+/// Processors can become busy after an idle thread has taken work. If it has not finished after this
+/// time, a nicer thread does the same work again, and the first result counts.
+const STARVED_AFTER: Duration = Duration::from_millis(1500);
+
 /// How long the idle threads then leave all work to the nicer ones.
 const BUSY_FOR: Duration = Duration::from_secs(3);
 
@@ -52,7 +56,7 @@ pub(crate) struct Hashers {
     queue: Arc<Queue>,
 }
 
-type Work = Box<dyn FnOnce(&mut HashMemory) -> Answer + Send>;
+type Work = Arc<dyn Fn(&mut HashMemory) -> Answer + Send + Sync>;
 
 /// Sends the result to the caller. Runs after the memory was returned, because the caller may then
 /// start the next verification.
@@ -67,6 +71,8 @@ struct Queue {
 #[derive(Default)]
 struct Waiting {
     work: VecDeque<(Instant, Work)>,
+    /// What the idle threads are doing, and since when; oldest first.
+    begun: VecDeque<(Instant, Work)>,
     /// Memory of finished hashes, for reuse. It does not belong to the threads: one that gets no
     /// processor could not free it.
     memory: Vec<HashMemory>,
@@ -93,16 +99,17 @@ impl Hashers {
     }
 
     /// Runs `work` on one of the threads and returns its result, `None` if it panicked. The work is
-    /// done even if the future is dropped.
+    /// done even if the future is dropped, and twice if the first thread starves.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut HashMemory) -> T + Send + 'static,
+        work: impl Fn(&mut HashMemory) -> T + Send + Sync + 'static,
     ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        let work: Work = Box::new(move |memory| {
-            let done = work(memory);
+        let answer = Mutex::new(Some(answer));
+        let work: Work = Arc::new(move |memory| {
+            let (done, answer) = (work(memory), answer.lock().take());
             // The caller may have gone.
-            Box::new(move || drop(answer.send(done)))
+            Box::new(move || drop(answer.map(|answer| answer.send(done))))
         });
         self.queue.waiting.lock().work.push_back((Instant::now(), work));
         self.queue.changed.notify_all();
@@ -121,7 +128,13 @@ impl Waiting {
     /// The first piece of work, if a thread of this priority should do it now; otherwise the time
     /// until which the thread should wait, or `None` to wait for a change of the queue.
     fn take(&mut self, priority: Priority, now: Instant) -> Result<Work, Option<Instant>> {
-        let Some((since, _)) = self.work.front() else { return Err(None) };
+        let starved_at = self.begun.front().map(|(since, _)| *since + STARVED_AFTER);
+        let starved_at = starved_at.filter(|_| priority == Priority::Nice);
+        if starved_at.is_some_and(|at| at <= now) {
+            self.busy_until = Some(now + BUSY_FOR);
+            return self.begun.pop_front().map(|(_, work)| work).ok_or(None);
+        }
+        let Some((since, _)) = self.work.front() else { return Err(starved_at) };
         let picked_up_until = *since + PICKED_UP_WITHIN;
         let busy_until = self.busy_until.filter(|until| now < *until);
         match (priority, busy_until) {
@@ -130,7 +143,11 @@ impl Waiting {
             (Priority::Nice, None) => self.busy_until = Some(now + BUSY_FOR),
             (Priority::Idle, None) | (Priority::Nice, Some(_)) => {}
         }
-        self.work.pop_front().map(|(_, work)| work).ok_or(None)
+        let (_, work) = self.work.pop_front().ok_or(None)?;
+        if priority == Priority::Idle {
+            self.begun.push_back((now, Arc::clone(&work)));
+        }
+        Ok(work)
     }
 }
 
@@ -179,7 +196,11 @@ fn serve(queue: &Queue, priority: Priority) {
     while let Some((work, mut memory)) = queue.next(priority, &mut tried) {
         let (began, spent_before) = (Instant::now(), scheduling::time_spent());
         let done = catch_unwind(AssertUnwindSafe(|| work(&mut memory)));
-        queue.waiting.lock().memory.push(memory);
+        let mut waiting = queue.waiting.lock();
+        waiting.memory.push(memory);
+        waiting.begun.retain(|(_, other)| !Arc::ptr_eq(other, &work));
+        drop(waiting);
+        drop(work);
         match done {
             Ok(answer) => answer(),
             Err(panic) => {
@@ -230,7 +251,7 @@ mod tests {
 
     fn waiting(since: Instant, pieces: usize) -> Waiting {
         let work = (0..pieces)
-            .map(|_| (since, Box::new(|_: &mut HashMemory| Box::new(|| {}) as Answer) as Work));
+            .map(|_| (since, Arc::new(|_: &mut HashMemory| Box::new(|| {}) as Answer) as Work));
         Waiting { work: work.collect(), ..Waiting::default() }
     }
 
@@ -245,9 +266,21 @@ mod tests {
         assert!(waiting.take(Priority::Nice, late).is_ok());
         assert_eq!(waiting.take(Priority::Idle, late).err(), Some(Some(late + BUSY_FOR)));
         assert!(waiting.take(Priority::Nice, late).is_ok());
-        assert_eq!(waiting.take(Priority::Nice, late).err(), Some(None));
+        assert_eq!(waiting.take(Priority::Nice, late).err(), Some(Some(now + STARVED_AFTER)));
         waiting.work = self::waiting(late + BUSY_FOR, 1).work;
         assert!(waiting.take(Priority::Idle, late + BUSY_FOR).is_ok());
+    }
+
+    #[test]
+    fn a_nicer_thread_repeats_work_that_starves() {
+        let now = Instant::now();
+        let mut waiting = waiting(now, 1);
+        let begun = waiting.take(Priority::Idle, now).expect("work");
+        let starved = now + STARVED_AFTER;
+        assert_eq!(waiting.take(Priority::Nice, now).err(), Some(Some(starved)));
+        assert_eq!(waiting.take(Priority::Idle, starved).err(), Some(None));
+        assert!(Arc::ptr_eq(&waiting.take(Priority::Nice, starved).expect("work"), &begun));
+        assert_eq!(waiting.take(Priority::Nice, starved).err(), Some(None), "only once");
     }
 
     #[test]
