@@ -267,7 +267,7 @@ async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {
     if let Output::Aws(service, how) = &cx.definition.output {
         let entry = aws::outbound::entry(&message, service, how, None);
         return Some(
-            entry.map_or_else(|reason| json!({ "not_sent": reason }), |entry| json!(entry)),
+            entry.map_or_else(|reason| json!({ "not_sent": reason }), |entry| entry.show()),
         );
     }
     let headers = message.properties.headers.0.iter();

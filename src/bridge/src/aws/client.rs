@@ -64,10 +64,20 @@ impl Client {
         request: &(impl Serialize + Sync),
         wait: Duration,
     ) -> Result<T, Error> {
+        let body = serde_json::to_vec(request).expect("requests have only strings as keys");
+        self.sqs_json(action, body, wait).await
+    }
+
+    /// The same with a request that is JSON already.
+    pub(super) async fn sqs_json<T: DeserializeOwned>(
+        &self,
+        action: &str,
+        body: Vec<u8>,
+        wait: Duration,
+    ) -> Result<T, Error> {
         let head = Request::post(&self.url)
             .header(CONTENT_TYPE, "application/x-amz-json-1.0")
             .header("x-amz-target", format!("AmazonSQS.{action}"));
-        let body = serde_json::to_vec(request).expect("requests have only strings as keys");
         serde_json::from_slice(&self.call("sqs", head, body.into(), wait).await?)
             .map_err(|_| Error::unreadable())
     }

@@ -1,6 +1,7 @@
 //! Sends batches to an SQS queue or an SNS topic.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::Method;
 use serde_json::json;
@@ -8,7 +9,7 @@ use serde_json::json;
 use super::client::Client;
 use super::errors::Error;
 use super::outbound;
-use super::shapes::{BatchResult, Entry, Form};
+use super::shapes::{BatchResult, Entry, Form, send_batch};
 use crate::context::Context;
 use crate::definition::{Sending, Service};
 use crate::end::{Destination, Failure, Verdict, Work};
@@ -71,12 +72,15 @@ impl AwsDestination {
         if *is_sns {
             BatchResult::of_sns(&self.client.sns(Form::publish_batch(resource, entries)).await?)
         } else {
-            self.client.sqs_batch("SendMessageBatch", entries).await
+            self.client
+                .sqs_json("SendMessageBatch", send_batch(resource, entries), Duration::ZERO)
+                .await
         }
     }
 
     async fn send_batch(&self, batch: &[Message], verdicts: &mut [Verdict]) -> Result<(), Failure> {
-        let (mut entries, mut places) = (Vec::new(), Vec::new());
+        let (mut entries, mut places) =
+            (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
         let mut room = self.message_bytes_max.max(BATCH_BYTES_MIN);
         for (at, message) in batch.iter().enumerate() {
             match self.entry(message).await.map_err(|error| error.failure.at("S3"))? {

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use isthmus_aws::mapping::json_text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
@@ -13,40 +14,83 @@ pub(super) const ESCAPED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// The type and the value of a message attribute.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct AttributeValue {
     /// The aliases are the names in SNS's notifications.
     #[serde(alias = "Type")]
     pub(super) data_type: String,
-    #[serde(alias = "Value", skip_serializing_if = "Option::is_none")]
+    #[serde(alias = "Value")]
     pub(super) string_value: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) binary_value: Option<String>,
 }
 
 pub(super) type Attributes = BTreeMap<String, AttributeValue>;
 
 /// A message in `SendMessageBatch` or `PublishBatch`.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
 pub(crate) struct Entry<'a> {
     pub(super) id: String,
     pub(super) message_body: Cow<'a, str>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) message_attributes: Attributes,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) message_attributes: Vec<(String, AttributeValue)>,
     pub(super) message_group_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) message_deduplication_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) delay_seconds: Option<u64>,
     /// What it counts towards the limits of a message and of a batch.
-    #[serde(skip)]
     pub(super) bytes: usize,
     /// Whether headers or properties were left out.
-    #[serde(skip)]
     pub(super) is_trimmed: bool,
+}
+
+impl Entry<'_> {
+    /// Writes it for SQS. By hand, because serde looks at a message's body byte by byte, which took a
+    /// tenth of a bridge's time.
+    fn write_json(&self, out: &mut Vec<u8>) {
+        add(out, r#"{"Id":"#, Some(&self.id));
+        add(out, r#","MessageBody":"#, Some(&self.message_body));
+        add(out, r#","MessageGroupId":"#, self.message_group_id.as_deref());
+        add(out, r#","MessageDeduplicationId":"#, self.message_deduplication_id.as_deref());
+        if let Some(seconds) = self.delay_seconds {
+            out.extend_from_slice(format!(r#","DelaySeconds":{seconds}"#).as_bytes());
+        }
+        for (at, (name, value)) in self.message_attributes.iter().enumerate() {
+            add(out, if at == 0 { r#","MessageAttributes":{"# } else { "," }, Some(name));
+            add(out, r#":{"DataType":"#, Some(&value.data_type));
+            add(out, r#","StringValue":"#, value.string_value.as_deref());
+            add(out, r#","BinaryValue":"#, value.binary_value.as_deref());
+            out.push(b'}');
+        }
+        out.extend_from_slice(if self.message_attributes.is_empty() { b"}" } else { b"}}" });
+    }
+
+    /// What SQS would get, for operators.
+    pub(crate) fn show(&self) -> serde_json::Value {
+        let mut json = Vec::new();
+        self.write_json(&mut json);
+        serde_json::from_slice(&json).unwrap_or_default()
+    }
+}
+
+/// Writes a JSON string behind `before`, if there is one.
+fn add(out: &mut Vec<u8>, before: &str, text: Option<&str>) {
+    if let Some(text) = text {
+        out.extend_from_slice(before.as_bytes());
+        json_text(out, text);
+    }
+}
+
+/// The body of a `SendMessageBatch`.
+pub(super) fn send_batch(queue_url: &str, entries: &[Entry<'_>]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(entries.iter().map(|entry| entry.bytes + 512).sum());
+    add(&mut out, r#"{"QueueUrl":"#, Some(queue_url));
+    out.extend_from_slice(br#","Entries":["#);
+    for (at, entry) in entries.iter().enumerate() {
+        if at > 0 {
+            out.push(b',');
+        }
+        entry.write_json(&mut out);
+    }
+    out.extend_from_slice(b"]}");
+    out
 }
 
 #[derive(Serialize)]
@@ -205,4 +249,57 @@ pub(super) struct Notification {
 pub(crate) struct Pointer {
     pub(super) s3_bucket_name: String,
     pub(super) s3_key: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn batches_are_written_as_json() {
+        let bare = |id: &str| Entry {
+            id: id.to_owned(),
+            message_body: "a\"\\\né".into(),
+            message_attributes: Vec::new(),
+            message_group_id: None,
+            message_deduplication_id: None,
+            delay_seconds: None,
+            bytes: 0,
+            is_trimmed: false,
+        };
+        let value = |kind: &str, text: Option<&str>, binary: Option<&str>| AttributeValue {
+            data_type: kind.to_owned(),
+            string_value: text.map(str::to_owned),
+            binary_value: binary.map(str::to_owned),
+        };
+        let full = Entry {
+            message_attributes: vec![
+                ("s".to_owned(), value("String", Some("\""), None)),
+                ("b".to_owned(), value("Binary", None, Some("AA=="))),
+            ],
+            message_group_id: Some("g".to_owned()),
+            message_deduplication_id: Some("d".to_owned()),
+            delay_seconds: Some(5),
+            ..bare("1")
+        };
+        let written: Value =
+            serde_json::from_slice(&send_batch("q", &[full, bare("2")])).expect("JSON");
+        let expected = json!({ "QueueUrl": "q", "Entries": [
+            {
+                "Id": "1",
+                "MessageBody": "a\"\\\né",
+                "MessageGroupId": "g",
+                "MessageDeduplicationId": "d",
+                "DelaySeconds": 5,
+                "MessageAttributes": {
+                    "s": { "DataType": "String", "StringValue": "\"" },
+                    "b": { "DataType": "Binary", "BinaryValue": "AA==" },
+                },
+            },
+            { "Id": "2", "MessageBody": "a\"\\\né" },
+        ]});
+        assert_eq!(written, expected);
+    }
 }
