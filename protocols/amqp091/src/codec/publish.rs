@@ -19,10 +19,10 @@ const HEADER_FIXED_BYTES: usize = 12;
 /// The arguments of a `basic.publish`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arguments<'a> {
-    /// The exchange's name.
-    pub exchange: &'a str,
-    /// The routing key.
-    pub routing_key: &'a str,
+    /// The exchange's name, in UTF-8.
+    pub exchange: &'a [u8],
+    /// The routing key, in UTF-8.
+    pub routing_key: &'a [u8],
     /// Whether it is returned if no queue takes it.
     pub mandatory: bool,
     /// Whether it is returned if no consumer takes it at once.
@@ -48,8 +48,10 @@ pub fn read_arguments(payload: &[u8]) -> Result<Arguments<'_>, Malformed> {
 }
 
 #[inline]
-fn utf8(bytes: &[u8]) -> Result<&str, Malformed> {
-    std::str::from_utf8(bytes).map_err(|_| Malformed("short string"))
+fn utf8(bytes: &[u8]) -> Result<&[u8], Malformed> {
+    // The first test is inlined. Calls of the second took 5 % of the time of a small message.
+    let is_valid = bytes.is_ascii() || std::str::from_utf8(bytes).is_ok();
+    if is_valid { Ok(bytes) } else { Err(Malformed("short string")) }
 }
 
 /// A content header.

@@ -208,8 +208,8 @@ impl Amqp091Session {
             return Err(Fault::new(ReplyCode::NotImplemented, "immediate=true"));
         }
         let mut chunk = Vec::new();
-        let mut keep = |text: &str| {
-            chunk.extend_from_slice(text.as_bytes());
+        let mut keep = |text: &[u8]| {
+            chunk.extend_from_slice(text);
             Span::new(chunk.len() - text.len(), text.len())
         };
         let (exchange, routing_key) = (keep(arguments.exchange), keep(arguments.routing_key));
