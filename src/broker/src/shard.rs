@@ -319,7 +319,11 @@ impl Shard {
             leading.log_warnings();
         }
         self.hold_publishers();
-        self.timer.send_if_modified(|armed| std::mem::replace(armed, timeout) != timeout);
+        // A timer that is set too early stays so, and costs one needless turn. Under load the time
+        // changes with nearly every turn, and each change would wake the timer's task.
+        self.timer.send_if_modified(|armed| {
+            (timeout < *armed || *armed <= began) && std::mem::replace(armed, timeout) != timeout
+        });
         let deleted = self.replica.ledger.take_deleted();
         if !deleted.is_empty() {
             // Should no thread start, they are dropped here.

@@ -165,12 +165,21 @@ impl Dispatcher {
             return Err(CommandError::Limit(text));
         }
         let (id, _) = self.usable_queue(session, &change.queue)?;
-        let answers = change.changes.iter().map(|change| match change.queue == id {
-            true => self.change_lease(ledger, id, change),
-            // It was of a queue that is deleted.
-            false => LeaseAnswer::Gone,
-        });
-        let answers = answers.collect();
+        let mut answers = Vec::with_capacity(change.changes.len());
+        let is_next = |one: &LeaseChange, next: &LeaseChange| {
+            (one.queue, one.epoch, one.to) == (next.queue, next.epoch, next.to)
+                && one.sequence.checked_add(1) == Some(next.sequence)
+        };
+        for run in change.changes.chunk_by(is_next) {
+            if run[0].queue != id {
+                // It was of a queue that is deleted.
+                answers.extend(run.iter().map(|_| LeaseAnswer::Gone));
+            } else if self.delete_run(&run[0], run.len() as u64) {
+                answers.extend(run.iter().map(|_| LeaseAnswer::Done));
+            } else {
+                answers.extend(run.iter().map(|change| self.change_lease(ledger, id, change)));
+            }
+        }
         // A message that was tried too often has left its group: somebody may wait for the next.
         self.mark_dirty(id);
         Ok(Reply::Leases(answers))
@@ -186,6 +195,28 @@ impl Dispatcher {
             }
             self.mark_dirty(queue);
         }
+    }
+
+    /// Deletes `len` neighbours at once, if `first` asks for that and they are still under the lease
+    /// that it names. Most receivers delete what they got together; one by one that takes five times
+    /// as long.
+    fn delete_run(&mut self, first: &LeaseChange, len: u64) -> bool {
+        let LeaseChange { queue: id, sequence, epoch, to } = *first;
+        if to != LeaseEnd::Delete || is_lost(epoch, self.term) {
+            return false;
+        }
+        let leased = self.queues.get_mut(&id).and_then(|queue| queue.leased_if_any());
+        let Some(leased) = leased else { return false };
+        let run = leased
+            .hidden
+            .next_from(sequence)
+            .filter(|run| run.first == sequence && run.len >= len && run.lease.epoch == epoch);
+        let Some(run) = run.filter(|run| run.lease != IN_DOUBT) else { return false };
+        leased.hidden.take_out(sequence, len);
+        leased.attempts.forget(run.lease.attempt, epoch);
+        self.budget.add_steps(len);
+        self.delete_taken(id, sequence, len);
+        true
     }
 
     fn change_lease(&mut self, ledger: &Ledger, id: QueueId, change: &LeaseChange) -> LeaseAnswer {
@@ -217,7 +248,7 @@ impl Dispatcher {
         match change.to {
             LeaseEnd::Delete => {
                 self.pull_out(ledger, id, change.sequence, place);
-                self.delete_taken(id, change.sequence);
+                self.delete_taken(id, change.sequence, 1);
             }
             _ if place == Place::Taken => return LeaseAnswer::TakenSince,
             // It is visible, or will be by itself.
@@ -251,7 +282,7 @@ impl Dispatcher {
         }
         let run = LeasedRun { first, len: 1, lease };
         match change.to {
-            LeaseEnd::Delete => self.delete_taken(id, first),
+            LeaseEnd::Delete => self.delete_taken(id, first, 1),
             LeaseEnd::VisibleAfter(0) => self.end_lease(ledger, id, run),
             LeaseEnd::VisibleAfter(ms) => {
                 let until = self.clock.log + Duration::from_millis(ms);
@@ -265,12 +296,12 @@ impl Dispatcher {
         LeaseAnswer::Done
     }
 
-    fn delete_taken(&mut self, id: QueueId, sequence: Sequence) {
-        self.counters.acknowledged += 1;
+    fn delete_taken(&mut self, id: QueueId, first: Sequence, len: u64) {
+        self.counters.acknowledged += len;
         if let Some(queue) = self.queues.get_mut(&id) {
-            queue.counters_mut().acknowledged += 1;
+            queue.counters_mut().acknowledged += len;
         }
-        self.remove_messages(id, sequence, 1);
+        self.remove_messages(id, first, len);
         // Others of its group may be available now.
         self.mark_dirty(id);
     }
