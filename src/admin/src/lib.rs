@@ -12,6 +12,7 @@ mod metrics;
 mod mirror;
 mod names;
 mod origin;
+mod pace;
 mod process;
 
 pub use api::{Api, ApiError, BridgeAction, Bridges, LeftOut, LeftOutCode, OtherNodes, Topics};

@@ -351,6 +351,11 @@ impl Broker {
 
     /// Every connection, oldest first.
     pub fn connections(&self) -> Vec<ConnectionStatus> {
+        self.each_connection().collect()
+    }
+
+    /// The same one by one, for a caller that pauses in a long list.
+    pub fn each_connection(&self) -> impl Iterator<Item = ConnectionStatus> + use<> {
         self.0.connections.registry.statuses()
     }
 
@@ -358,6 +363,11 @@ impl Broker {
     /// busy, and clients within the process, are left out.
     pub async fn describe(&self, connections: &[SessionId]) -> Vec<(SessionId, Arc<Description>)> {
         self.0.connections.registry.describe(connections).await
+    }
+
+    /// The time of day; in a simulation, that of this node.
+    pub fn wall_clock(&self) -> std::time::SystemTime {
+        self.0.connections.threads.wall_clock()
     }
 
     /// How the properties of messages are read and written.

@@ -45,6 +45,9 @@ pub struct ConnectionStatus {
     pub received_bytes: u64,
     /// Bytes written to it.
     pub sent_bytes: u64,
+    /// What its session last said of itself, unless it may have changed since. Otherwise ask
+    /// [`Broker::describe`](crate::Broker::describe).
+    pub description: Option<Arc<Description>>,
 }
 
 /// Every connection, and every client within the process that acts for a user.
@@ -277,8 +280,8 @@ impl Registry {
     }
 
     /// Every connection, oldest first.
-    pub(crate) fn statuses(&self) -> Vec<ConnectionStatus> {
-        self.all().iter().map(|connection| connection.status()).collect()
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = ConnectionStatus> + use<> {
+        self.all().into_iter().map(|connection| connection.status())
     }
 
     /// Has the connections with these ids describe themselves. Those that are gone, or do not answer
@@ -377,7 +380,18 @@ impl OpenConnection {
         let Said { protocol, user, vhost } = self.said.lock().clone();
         let (received_bytes, sent_bytes) = self.traffic.totals();
         let (id, peer, since) = (self.id, self.peer.clone(), self.since);
-        ConnectionStatus { id, peer, protocol, since, user, vhost, received_bytes, sent_bytes }
+        let description = self.questions.answer.lock().clone();
+        ConnectionStatus {
+            id,
+            peer,
+            protocol,
+            since,
+            user,
+            vhost,
+            received_bytes,
+            sent_bytes,
+            description,
+        }
     }
 }
 

@@ -33,6 +33,11 @@ impl Columns {
         Columns(columns)
     }
 
+    /// Whether anything of the field `name` is shown.
+    pub(super) fn shows(&self, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|columns| columns.iter().any(|column| column[0] == name))
+    }
+
     /// What is shown of `value`.
     pub(super) fn of(&self, value: Value) -> Value {
         let Some(columns) = &self.0 else { return value };

@@ -10,42 +10,109 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use isthmus_broker::{Broker, ConnectionStatus};
-use isthmus_contract::{ChannelDescription, Description};
+use isthmus_contract::ChannelDescription;
 use isthmus_model::SessionId;
 use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
+use super::columns::Columns;
 use super::pages::{Completed, Key, Part, Row};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, json as convert, stats};
 use crate::mirror::Counted;
+use crate::pace;
 
 /// The name by which the API identifies a connection.
 pub(super) fn name(connection: &ConnectionStatus) -> String {
     format!("{}#{}", connection.peer.address, connection.id.0)
 }
 
-/// Rows that are completed before other tasks have their turn.
-const COMPLETED_AT_ONCE: usize = 64;
+/// The fields of a connection, beside those that its session tells ([`Completed::FIELDS`]).
+const OWN_FIELDS: [&str; 20] = [
+    "name",
+    "node",
+    "type",
+    "user",
+    "vhost",
+    "protocol",
+    "peer_host",
+    "peer_port",
+    "host",
+    "port",
+    "connected_at",
+    "recv_oct",
+    "send_oct",
+    "recv_oct_details",
+    "send_oct_details",
+    "state",
+    "ssl",
+    "ssl_protocol",
+    "ssl_cipher",
+    "peer_cert_subject",
+];
 
 /// A connection in a list.
 #[derive(Clone)]
 struct Listed {
     connection: ConnectionStatus,
     node: Arc<str>,
-    /// `None` until it is asked for.
-    more: Option<More>,
-}
-
-/// What is not at hand for every connection.
-#[derive(Clone)]
-struct More {
-    /// What its session says, if it has answered.
-    description: Option<Arc<Description>>,
     /// The server's end: the listener of its protocol.
     server: Option<SocketAddr>,
     /// Bytes received and sent, a second.
     rates: [f64; 2],
+}
+
+impl Listed {
+    fn new(api: &Api, node: &Arc<str>, connection: ConnectionStatus) -> Listed {
+        let ConnectionStatus { id, protocol, received_bytes, sent_bytes, .. } = connection;
+        Listed {
+            node: Arc::clone(node),
+            server: api.status.listener_of(protocol, connection.peer.tls.is_some()),
+            rates: api.mirror.rates(Counted::Connection(id), [received_bytes, sent_bytes]),
+            connection,
+        }
+    }
+
+    /// The value of a field; `None` if the connection does not have it.
+    fn field(&self, field: &str) -> Option<Value> {
+        let connection = &self.connection;
+        let (tls, said) = (connection.peer.tls.as_deref(), connection.description.as_deref());
+        Some(match field {
+            "name" => name(connection).into(),
+            "node" => (*self.node).into(),
+            "type" => "network".into(),
+            // Empty while the client logs in: RabbitMQ's clients expect a text.
+            "user" => connection.user.as_deref().unwrap_or_default().into(),
+            "vhost" => connection.vhost.as_deref().unwrap_or_default().into(),
+            "protocol" => connection.protocol.into(),
+            "peer_host" => connection.peer.address.ip().to_string().into(),
+            "peer_port" => connection.peer.address.port().into(),
+            "host" => self.server?.ip().to_string().into(),
+            "port" => self.server?.port().into(),
+            "connected_at" => since_ms(connection).into(),
+            "recv_oct" => connection.received_bytes.into(),
+            "send_oct" => connection.sent_bytes.into(),
+            "recv_oct_details" => stats::rate(self.rates[0]),
+            "send_oct_details" => stats::rate(self.rates[1]),
+            "state" => if connection.vhost.is_some() { "running" } else { "opening" }.into(),
+            "ssl" => tls.is_some().into(),
+            "ssl_protocol" => tls.map(|tls| tls.version.as_str()).into(),
+            "ssl_cipher" => tls.map(|tls| tls.cipher.as_str()).into(),
+            "peer_cert_subject" => {
+                tls.and_then(|tls| Some(tls.certificate.as_ref()?.subject.as_str())).into()
+            }
+            "client_properties" => {
+                said.map_or_else(|| json!({}), |said| convert::object(&said.client_properties))
+            }
+            "channels" => said.map_or(0, |said| said.channels.len()).into(),
+            "timeout" => said?.heartbeat_s.into(),
+            "auth_mechanism" => said?.auth_mechanism.as_deref().into(),
+            "user_provided_name" => said?.client_name.as_deref()?.into(),
+            "frame_max" => said?.frame_bytes_max?.into(),
+            "channel_max" => said?.channels_max?.into(),
+            _ => return None,
+        })
+    }
 }
 
 /// When it was opened, in milliseconds since 1970.
@@ -73,82 +140,24 @@ impl Row for Listed {
             "connected_at" => Key::Number(since_ms(&self.connection) as f64),
             "recv_oct" => Key::Number(self.connection.received_bytes as f64),
             "send_oct" => Key::Number(self.connection.sent_bytes as f64),
-            "recv_oct_details.rate" => Key::Number(self.more.as_ref()?.rates[0]),
-            "send_oct_details.rate" => Key::Number(self.more.as_ref()?.rates[1]),
-            "channels" => {
-                let description = self.more.as_ref()?.description.as_ref()?;
-                Key::Number(description.channels.len() as f64)
-            }
+            "recv_oct_details.rate" => Key::Number(self.rates[0]),
+            "send_oct_details.rate" => Key::Number(self.rates[1]),
+            "channels" => Key::Number(self.connection.description.as_ref()?.channels.len() as f64),
             _ => return None,
         })
     }
 
     fn show(&self) -> Value {
-        let Listed { connection, node, more } = self;
-        let tls = connection.peer.tls.as_deref();
-        let certificate = tls.and_then(|tls| tls.certificate.as_ref());
-        let mut shown = json!({
-            "name": name(connection),
-            "node": &**node,
-            "type": "network",
-            // Empty while the client logs in: RabbitMQ's clients expect a text.
-            "user": connection.user.as_deref().unwrap_or_default(),
-            "vhost": connection.vhost.as_deref().unwrap_or_default(),
-            "protocol": connection.protocol,
-            "peer_host": connection.peer.address.ip().to_string(),
-            "peer_port": connection.peer.address.port(),
-            "connected_at": since_ms(connection),
-            "recv_oct": connection.received_bytes,
-            "send_oct": connection.sent_bytes,
-            "state": if connection.vhost.is_some() { "running" } else { "opening" },
-            "ssl": tls.is_some(),
-            "ssl_protocol": tls.map(|tls| tls.version.as_str()),
-            "ssl_cipher": tls.map(|tls| tls.cipher.as_str()),
-            "peer_cert_subject": certificate.map(|certificate| certificate.subject.as_str()),
-            "client_properties": {},
-            "channels": 0,
-        });
-        if let Some(more) = more {
-            more.add_to(&mut shown);
-        }
-        shown
+        self.show_some(&Columns::default())
     }
-}
 
-/// Adds what the connection's session says of its client.
-fn describe(shown: &mut Value, description: &Description) {
-    shown["client_properties"] = convert::object(&description.client_properties);
-    shown["channels"] = description.channels.len().into();
-    shown["timeout"] = description.heartbeat_s.into();
-    shown["auth_mechanism"] = description.auth_mechanism.as_deref().into();
-    if let Some(name) = &description.client_name {
-        shown["user_provided_name"] = name.as_str().into();
-    }
-    if let Some(bytes) = description.frame_bytes_max {
-        shown["frame_max"] = bytes.into();
-    }
-    if let Some(max) = description.channels_max {
-        shown["channel_max"] = max.into();
-    }
-}
-
-impl More {
-    fn add_to(&self, shown: &mut Value) {
-        if let Some(description) = &self.description {
-            describe(shown, description);
-        }
-        if let Some(server) = self.server {
-            shown["host"] = server.ip().to_string().into();
-            shown["port"] = server.port().into();
-        }
-        let [received, sent] = self.rates;
-        shown["recv_oct_details"] = stats::rate(received);
-        shown["send_oct_details"] = stats::rate(sent);
+    fn show_some(&self, columns: &Columns) -> Value {
+        let names = OWN_FIELDS.iter().chain(Self::FIELDS).filter(|name| columns.shows(name));
+        names.filter_map(|name| Some((*name, self.field(name)?))).collect()
     }
 }
 
 impl Completed for Listed {
-    /// Those that come from [`More`].
     const FIELDS: &'static [&'static str] = &[
         "client_properties",
         "channels",
@@ -157,29 +166,17 @@ impl Completed for Listed {
         "user_provided_name",
         "frame_max",
         "channel_max",
-        "host",
-        "port",
-        "recv_oct_details",
-        "send_oct_details",
     ];
 
-    /// Asks the connections' sessions.
+    /// Asks the sessions of those connections that have been at work since they were last asked.
     async fn complete(api: &Api, rows: &mut [Listed]) -> Result<(), ApiError> {
-        let ids: Vec<SessionId> = rows.iter().map(|row| row.connection.id).collect();
-        let described = api.broker()?.describe(&ids).await;
-        let mut described = described.into_iter().peekable();
-        for some in rows.chunks_mut(COMPLETED_AT_ONCE) {
-            for row in some {
-                let ConnectionStatus { id, protocol, received_bytes, sent_bytes, .. } =
-                    row.connection;
-                let description = described.next_if(|(described, _)| *described == id);
-                row.more = Some(More {
-                    description: description.map(|(_, description)| description),
-                    server: api.status.listener_of(protocol, row.connection.peer.tls.is_some()),
-                    rates: api.mirror.rates(Counted::Connection(id), [received_bytes, sent_bytes]),
-                });
-            }
-            tokio::task::yield_now().await;
+        let connections = rows.iter_mut().map(|row| &mut row.connection);
+        let unknown: Vec<_> = connections.filter(|one| one.description.is_none()).collect();
+        let ids: Vec<SessionId> = unknown.iter().map(|connection| connection.id).collect();
+        let mut described = api.broker()?.describe(&ids).await.into_iter().peekable();
+        for connection in unknown {
+            let found = described.next_if(|(id, _)| *id == connection.id);
+            connection.description = found.map(|(_, description)| description);
         }
         Ok(())
     }
@@ -190,9 +187,8 @@ impl Completed for Listed {
 pub(super) fn visible(api: &Api, caller: &Caller) -> Result<Vec<ConnectionStatus>, ApiError> {
     let all = caller.is(Tag::Monitoring);
     let own = caller.user.name();
-    let mut connections = api.broker()?.connections();
-    connections.retain(|connection| all || connection.user.as_ref() == Some(own));
-    Ok(connections)
+    let connections = pace::each(api.broker()?.each_connection());
+    Ok(connections.filter(|connection| all || connection.user.as_ref() == Some(own)).collect())
 }
 
 /// The requested part of the visible connections for which `is_wanted` is true.
@@ -204,8 +200,8 @@ async fn listed(
 ) -> Result<Response, ApiError> {
     let (node, shared): (Arc<str>, _) = (api.node_name().into(), Arc::clone(api));
     let rows = apart(move || {
-        let listed = |connection| Listed { connection, node: Arc::clone(&node), more: None };
-        visible(&shared, &caller).map(|all| all.into_iter().filter(is_wanted).map(listed).collect())
+        let listed = |connection| Listed::new(&shared, &node, connection);
+        visible(&shared, &caller).map(|all| pace::each(all).filter(is_wanted).map(listed).collect())
     });
     part.of_completed(api, rows.await??).await
 }
@@ -249,7 +245,7 @@ pub(super) async fn get(
     Path(wanted): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     let connection = find(&api, &caller, &wanted)?;
-    let mut rows = [Listed { connection, node: api.node_name().into(), more: None }];
+    let mut rows = [Listed::new(&api, &api.node_name().into(), connection)];
     Listed::complete(&api, &mut rows).await?;
     Ok(Json(rows[0].show()))
 }

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::pages::{Key, Row, field_of};
+use super::pages::{Key, Row, keys_of};
 
 /// The parameters `having` and `without`: fields separated by commas.
 #[derive(Debug, Default)]
@@ -26,15 +26,19 @@ impl Having {
         self.some.iter().chain(&self.none)
     }
 
-    pub(super) fn fits<R: Row>(&self, row: &R) -> bool {
-        let has = |field: &String| {
-            let value = row.key(field).unwrap_or_else(|| field_of(&row.show(), field));
-            match value {
-                Key::Number(number) => number > 0.0,
-                Key::Text(text) => !text.is_empty(),
-                Key::Other(other) => !matches!(other, Value::Null | Value::Bool(false)),
-            }
-        };
-        self.some.iter().all(has) && !self.none.iter().any(has)
+    /// Tells whether a row fits.
+    pub(super) fn test<'r, R: Row + 'r>(&self) -> impl Fn(&'r R) -> bool {
+        let some = self.some.iter().map(|field| (keys_of(field), true));
+        let none = self.none.iter().map(|field| (keys_of(field), false));
+        let tests: Vec<_> = some.chain(none).collect();
+        move |row| tests.iter().all(|(key, is_wanted)| is_some(&key(row)) == *is_wanted)
+    }
+}
+
+fn is_some(value: &Key<'_>) -> bool {
+    match value {
+        Key::Number(number) => *number > 0.0,
+        Key::Text(text) => !text.is_empty(),
+        Key::Other(other) => !matches!(other, Value::Null | Value::Bool(false)),
     }
 }

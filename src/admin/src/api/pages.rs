@@ -20,6 +20,7 @@ use super::columns::{Columns, Filtered};
 use super::having::Having;
 use super::view::apart;
 use super::{Api, ApiError};
+use crate::pace;
 
 /// The default page size.
 const SIZE: usize = 100;
@@ -41,8 +42,21 @@ pub(super) trait Row {
         (field == "name").then(|| Key::Text(self.name()))
     }
 
+    /// [`Row::key`] for many rows. Long lists look up the name of the field only once.
+    fn keys<'r>(field: &str) -> impl Fn(&'r Self) -> Option<Key<'r>>
+    where
+        Self: 'r,
+    {
+        move |row| row.key(field)
+    }
+
     /// The whole row.
     fn show(&self) -> Value;
+
+    /// At least these columns of the row.
+    fn show_some(&self, _columns: &Columns) -> Value {
+        self.show()
+    }
 }
 
 /// A row of which some fields are found out only when they are needed.
@@ -163,8 +177,9 @@ impl Part {
             None => true,
             Some(page) => page.names.has(|| rows[*place].name()),
         };
-        let fits = |place: &usize| has_name(place) && self.having.fits(&rows[*place]);
-        let mut places: Vec<usize> = (0..total).filter(fits).collect();
+        let has_figures = self.having.test();
+        let fits = |place: &usize| has_name(place) && has_figures(&rows[*place]);
+        let mut places: Vec<usize> = pace::each(0..total).filter(fits).collect();
         let filtered = places.len();
         let shown = match &self.page {
             None => 0..filtered,
@@ -188,12 +203,11 @@ impl Part {
         places: Vec<usize>,
         end: usize,
     ) -> Vec<usize> {
-        let key = |place: usize| {
-            let row = &rows[place];
-            (row.key(field).unwrap_or_else(|| field_of(&row.show(), field)), place)
-        };
-        let mut keyed: Vec<(Key<'_>, usize)> = places.into_iter().map(key).collect();
+        let key = keys_of(field);
+        let keyed = pace::each(places).map(|place| (key(&rows[place]), place));
+        let mut keyed: Vec<(Key<'_>, usize)> = keyed.collect();
         let order = |(a, at): &(Key<'_>, usize), (b, other): &(Key<'_>, usize)| {
+            pace::step();
             let order = compare(a, b).then(at.cmp(other));
             if self.reverse { order.reverse() } else { order }
         };
@@ -211,7 +225,7 @@ impl Part {
     pub(super) fn answer(&self, chosen: &Chosen, rows: impl Iterator<Item = Value>) -> Response {
         let mut items = String::from("[");
         let mut count = 0;
-        for row in rows {
+        for row in pace::each(rows) {
             if count > 0 {
                 items.push(',');
             }
@@ -252,8 +266,9 @@ impl Part {
         }
         let (part, chosen, mut shown) = apart(move || {
             let chosen = self.choose(&rows)?;
-            let shown = chosen.places.iter().map(|place| rows[*place].clone());
+            let shown = pace::each(&chosen.places).map(|place| rows[*place].clone());
             let shown: Vec<R> = shown.collect();
+            pace::each(rows).for_each(drop);
             Ok::<_, ApiError>((self, chosen, shown))
         })
         .await??;
@@ -261,7 +276,10 @@ impl Part {
             R::complete(api, &mut shown).await?;
         }
         // All 10,000 connections make a megabyte.
-        apart(move || part.answer(&chosen, shown.iter().map(Row::show))).await
+        apart(move || {
+            part.answer(&chosen, shown.into_iter().map(|row| row.show_some(&part.columns)))
+        })
+        .await
     }
 
     /// The requested part of `rows`.
@@ -320,6 +338,12 @@ fn number_within(name: &str, text: &str, max: usize) -> Result<usize, ApiError> 
         let range = if max == usize::MAX { "above 0".to_owned() } else { format!("1 to {max}") };
         ApiError::Invalid(format!("{name} must be a number {range}, not '{text}'"))
     })
+}
+
+/// Finds the value of any field in rows.
+pub(super) fn keys_of<'r, R: Row + 'r>(field: &str) -> impl Fn(&'r R) -> Key<'r> {
+    let key = R::keys(field);
+    move |row| key(row).unwrap_or_else(|| field_of(&row.show(), field))
 }
 
 /// A field of a row; nested ones are separated by dots.

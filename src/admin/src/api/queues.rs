@@ -22,6 +22,7 @@ use super::pages::{Key, Part, Row};
 use super::view::{View, apart};
 use super::{Api, ApiError, ApiState, consumers, json as convert, stats, vhosts};
 use crate::mirror::{Known, QUEUE_SERIES, Queues, Ranges, now_ms, queue_point};
+use crate::pace;
 
 /// Lists up to this length show exact figures; those of longer ones may be a second old.
 const EXACT_MAX: usize = 500;
@@ -103,19 +104,23 @@ impl Row for Listed<'_> {
             "vhost" => Key::Text(Cow::Borrowed(self.vhost)),
             "consumers" => Key::Number(self.figures().consumers.into()),
             "message_bytes_ready" => Key::Number(self.figures().ready_bytes as f64),
-            field => {
-                let field = field.strip_prefix("message_stats.").unwrap_or(field);
-                let (name, is_rate) = match field.strip_suffix("_details.rate") {
-                    Some(name) => (name, true),
-                    None => (field, false),
-                };
-                let series = QUEUE_SERIES.iter().position(|series| *series == name)?;
-                Key::Number(match is_rate {
-                    true => self.rate(series),
-                    false => self.known.map_or(0.0, |known| known.value(series) as f64),
-                })
-            }
+            _ => return None,
         })
+    }
+
+    fn keys<'r>(field: &str) -> impl Fn(&'r Self) -> Option<Key<'r>>
+    where
+        Self: 'r,
+    {
+        let name = field.strip_prefix("message_stats.").unwrap_or(field);
+        let (name, is_rate) =
+            name.strip_suffix("_details.rate").map_or((name, false), |of| (of, true));
+        let series = QUEUE_SERIES.iter().position(|series| *series == name);
+        move |row| match series {
+            Some(series) if is_rate => Some(Key::Number(row.rate(series))),
+            Some(series) => Some(Key::Number(row.known.map_or(0, |k| k.value(series)) as f64)),
+            None => row.key(field),
+        }
     }
 
     fn show(&self) -> Value {
@@ -169,7 +174,8 @@ async fn listed(
         queues.sort(&shared.view.topology);
         let rows = seen(&shared, &queues, sees);
         let chosen = part.choose(&rows)?;
-        let kept: Vec<Chosen> = chosen.places.iter().map(|place| rows[*place].keep()).collect();
+        let kept: Vec<Chosen> =
+            pace::each(&chosen.places).map(|place| rows[*place].keep()).collect();
         drop(rows);
         Ok::<_, ApiError>((part, shared, chosen, kept))
     })

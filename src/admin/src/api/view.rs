@@ -27,11 +27,12 @@ impl Api {
     }
 }
 
-/// Runs what may take milliseconds where it holds up no other request.
+/// Runs what may take milliseconds where it holds up no other request. Long loops in it count
+/// their steps ([`crate::pace`]).
 pub(super) async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| ApiError::Unavailable)
+    tokio::task::spawn_blocking(|| crate::pace::run(work)).await.map_err(|_| ApiError::Unavailable)
 }
 
 impl View {

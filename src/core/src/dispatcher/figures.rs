@@ -81,7 +81,9 @@ pub struct Watch {
 pub struct QueueChanges {
     /// What to ask for the next ones with.
     pub watch: Watch,
-    /// Whether the watch began with these: the observer forgets what it knew.
+    /// Whether the watch begins now. The observer forgets what it knew, and asks for the figures of the
+    /// queues that there are ([`Dispatcher::figures_of`]): only to list 100,000 would take a turn
+    /// a millisecond.
     pub begins: bool,
     /// The figures of each; `None` if it was deleted. Queues that were never used are left out.
     pub queues: Vec<(QueueId, Option<QueueFigures>)>,
@@ -238,13 +240,13 @@ impl Dispatcher {
 
     /// Takes out up to `max` queues that have changed since this was last called with `watch`. An
     /// observer begins with [`Watch::default`]. There is one at a time: if another has begun since,
-    /// or another term, this one begins anew and gets every queue once more.
+    /// or another term, this one begins anew.
     pub fn take_queue_changes(&mut self, watch: Watch, max: usize) -> QueueChanges {
         let current = Watch { term: self.term, number: self.figures.watch };
         let begins = watch != current || self.figures.changed.is_none();
         if begins {
             self.figures.watch += 1;
-            self.figures.changed = Some(self.queues.keys().copied().collect());
+            self.figures.changed = Some(Vec::new());
         }
         let watch = Watch { term: self.term, number: self.figures.watch };
         let mut changes = QueueChanges { watch, begins, ..QueueChanges::default() };

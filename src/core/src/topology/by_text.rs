@@ -55,6 +55,12 @@ impl<V: Clone> ByText<V> {
         self.0.remove(compared_with(text));
     }
 
+    /// The values that may differ from those of `other`, in no order. They are few if one map is a
+    /// copy of the other with few changes.
+    pub(super) fn unshared<'t>(&'t self, other: &Self) -> impl Iterator<Item = &'t V> + use<'t, V> {
+        self.0.unshared(&other.0).map(|(_, value)| value)
+    }
+
     /// Every value, in no order.
     pub(super) fn values(&self) -> impl Iterator<Item = &V> {
         self.0.iter().map(|(_, value)| value)

@@ -468,6 +468,21 @@ impl Topology {
         Ok(queues.filter(|queue| !queue.def.name.starts_with(HOLDING_PREFIX)))
     }
 
+    /// Those of [`Topology::unsorted_queues`] that `other` does not have, with their virtual hosts.
+    /// Of an earlier or later snapshot it does not look at the queues that both share.
+    pub fn queues_not_in(&self, other: &Topology) -> Vec<(&Arc<str>, &QueueEntry)> {
+        let mut all = Vec::new();
+        for (name, vhost) in &self.vhosts {
+            let queues = match other.vhosts.get(name) {
+                Some(other) => vhost.queues_not_in(other),
+                None => vhost.unsorted_queues().collect(),
+            };
+            let queues = queues.into_iter().filter(|q| !q.def.name.starts_with(HOLDING_PREFIX));
+            all.extend(queues.map(|queue| (name, queue)));
+        }
+        all
+    }
+
     /// Every queue of a virtual host in the order of their names.
     pub(crate) fn all_queues(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
         Ok(self.vhost(vhost)?.queues())

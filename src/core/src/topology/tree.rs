@@ -1,6 +1,7 @@
 //! Persistent ordered maps whose entries lie side by side.
 
 use std::cmp::Ordering;
+use std::collections::HashSet;
 use std::slice;
 use std::sync::Arc;
 
@@ -103,6 +104,18 @@ impl<K: Clone + Ord, V: Clone> Tree<K, V> {
         iter
     }
 
+    /// The entries of the leaves that `other` does not share: all that differ, and their neighbours.
+    pub(super) fn unshared<'t>(
+        &'t self,
+        other: &Self,
+    ) -> impl Iterator<Item = &'t (K, V)> + use<'t, K, V> {
+        let (mut own, mut others) = (Vec::new(), Vec::new());
+        self.0.add_leaves(&mut own);
+        other.0.add_leaves(&mut others);
+        let shared: HashSet<_> = others.into_iter().map(<[_]>::as_ptr).collect();
+        own.into_iter().filter(move |leaf| !shared.contains(&leaf.as_ptr())).flatten()
+    }
+
     /// Calls `each` with every entry, in order; allocates nothing.
     pub(super) fn for_each<'t>(&'t self, mut each: impl FnMut(&'t (K, V))) {
         self.0.for_each(&mut each);
@@ -119,6 +132,15 @@ impl<K, V> Node<K, V> {
         match self {
             Node::Leaf(entries) => entries.len(),
             Node::Branch(children) => children.len(),
+        }
+    }
+
+    fn add_leaves<'t>(&'t self, leaves: &mut Vec<&'t [(K, V)]>) {
+        match self {
+            Node::Leaf(entries) => leaves.push(entries),
+            Node::Branch(children) => {
+                children.iter().for_each(|(_, child)| child.add_leaves(leaves))
+            }
         }
     }
 

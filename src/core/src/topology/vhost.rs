@@ -93,6 +93,15 @@ impl VirtualHost {
         self.queues.values().map(|queue| &queue.entry)
     }
 
+    /// The queues that `other` does not have, in no order.
+    pub(super) fn queues_not_in<'t>(&'t self, other: &VirtualHost) -> Vec<&'t QueueEntry> {
+        // Where all differ, looking up each name would take longer than making a set.
+        let known: HashSet<QueueId> =
+            other.queues.unshared(&self.queues).map(|queue| queue.entry.id).collect();
+        let differing = self.queues.unshared(&other.queues).map(|queue| &queue.entry);
+        differing.filter(|entry| !known.contains(&entry.id)).collect()
+    }
+
     pub(super) fn queue_count(&self) -> usize {
         self.visible
     }

@@ -9,7 +9,7 @@ use isthmus_model::{Destination, SettingKind, Value};
 
 use super::super::view::View;
 use crate::mirror::{Queues, now_ms};
-use crate::{Alarms, Cluster, Snapshot};
+use crate::{Alarms, Cluster, Snapshot, pace};
 
 /// Queues that are named for each kind of finding: those with most messages.
 const NAMED_MAX: usize = 10;
@@ -136,7 +136,7 @@ impl Sample {
         let mut dead = by_policy(&view.settings);
         let mut queues = Vec::new();
         for vhost in view.topology.vhosts() {
-            for queue in view.topology.unsorted_queues(vhost).into_iter().flatten() {
+            for queue in pace::each(view.topology.unsorted_queues(vhost).into_iter().flatten()) {
                 let options = &queue.def.options;
                 if let Some(exchange) = &options.dead_letter_exchange {
                     let key = options.dead_letter_routing_key.clone();
@@ -160,6 +160,7 @@ impl Sample {
         }
         // Of queues with as many messages, the same come first each time.
         queues.sort_unstable_by(|a, b| {
+            pace::step();
             let by_messages = (b.ready + b.unacked).cmp(&(a.ready + a.unacked));
             by_messages.then_with(|| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)))
         });

@@ -24,7 +24,10 @@ impl Observer {
             let changes = rig.dispatcher.take_queue_changes(self.watch, 2);
             if changes.begins {
                 self.begun += 1;
-                self.known.clear();
+                let ids: Vec<_> = rig.dispatcher.queue_statuses().iter().map(|s| s.id).collect();
+                self.known = rig.dispatcher.figures_of(&ids).into_iter().collect();
+                self.known.retain(|_, figures| *figures != QueueFigures::default());
+                count += self.known.len();
             }
             self.watch = changes.watch;
             count += changes.queues.len();

@@ -1,0 +1,301 @@
+//! The figures of all queues, and their order in lists.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use isthmus_broker::{Broker, QueueEntry, QueueFigures, Topology, Watch};
+use isthmus_model::{IdMap, QueueId};
+
+use super::{PERIOD, QUEUE_SERIES, QueuePoint, RATE_MS, is_count, now_ms, queue_point};
+use crate::pace;
+
+/// Queues that are taken over in one turn of the core: a few hundred microseconds of work.
+const SLICE: usize = 500;
+
+/// The shortest time over which a rate is measured: what happens within milliseconds says little.
+const RATE_MS_MIN: u64 = 1_000;
+
+/// The figures of a queue as they were taken over last, and what they were before.
+#[derive(Clone, Debug)]
+pub(crate) struct Known {
+    pub(crate) figures: QueueFigures,
+    now: QueuePoint,
+    /// What rates are measured from.
+    before: QueuePoint,
+    /// What they will be measured from next, if the queue changes all the time.
+    later: QueuePoint,
+}
+
+impl Known {
+    /// The rate of a figure at the time `at_ms`, a second.
+    pub(crate) fn rate(&self, series: usize, at_ms: u64) -> f64 {
+        // What changes is taken over: if nothing was, nothing has changed.
+        if at_ms.saturating_sub(self.now.at_ms) > RATE_MS {
+            return 0.0;
+        }
+        let before_ms = self.before.at_ms.min(self.now.at_ms.saturating_sub(RATE_MS_MIN));
+        let before = QueuePoint { at_ms: before_ms, ..self.before };
+        self.now.rate(&before, series, is_count(QUEUE_SERIES[series]))
+    }
+
+    /// The latest value of a figure.
+    pub(crate) fn value(&self, series: usize) -> u64 {
+        self.now.values[series]
+    }
+}
+
+/// A queue with its virtual host.
+type Placed = (Arc<str>, QueueEntry);
+
+/// What lists have queues in the order of.
+fn place((vhost, queue): &Placed) -> (&str, &str) {
+    (&**vhost, &*queue.def.name)
+}
+
+/// Puts `new` in its places among `old`; both are in order.
+fn merged(old: Vec<Placed>, new: Vec<Placed>) -> Vec<Placed> {
+    if new.is_empty() {
+        return old;
+    }
+    // They are mostly few, so most names of `old` are compared with none.
+    let find = |one| old.partition_point(|other| place(other) < place(one));
+    let places: Vec<usize> = pace::each(&new).map(find).collect();
+    let mut all = Vec::with_capacity(old.len() + new.len());
+    let (mut old, mut taken) = (old.into_iter(), 0);
+    for (one, at) in new.into_iter().zip(places) {
+        all.extend(pace::each(old.by_ref().take(at - taken)));
+        all.push(one);
+        taken = at;
+    }
+    all.extend(pace::each(old));
+    all
+}
+
+/// All queues that were ever used in this term.
+#[derive(Debug, Default)]
+pub(crate) struct Queues {
+    watch: Watch,
+    known: IdMap<QueueId, Arc<Known>>,
+    /// Every queue of `topology`, in order.
+    order: Vec<Placed>,
+    topology: Topology,
+    /// When everything was last taken over.
+    pub(super) complete: Option<Instant>,
+    /// The same time, in milliseconds since 1970.
+    complete_ms: u64,
+}
+
+impl Queues {
+    pub(crate) fn get(&self, id: QueueId) -> Option<&Arc<Known>> {
+        self.known.get(&id)
+    }
+
+    /// Brings the order of the queues up to date. Only new ones are sorted: sorting 100,000 names takes
+    /// longer than everything else that a list needs, and some clients make queues all the time.
+    pub(crate) fn sort(&mut self, topology: &Topology) {
+        if self.topology.revision() == topology.revision() {
+            return;
+        }
+        // What a queue was declared as never changes: another queue has another id.
+        let gone = self.topology.queues_not_in(topology).into_iter();
+        let gone: IdMap<QueueId, ()> = gone.map(|(_, queue)| (queue.id, ())).collect();
+        if !gone.is_empty() {
+            self.order.retain(|(_, queue)| {
+                pace::step();
+                !gone.contains_key(&queue.id)
+            });
+        }
+        let new = pace::each(topology.queues_not_in(&self.topology));
+        let mut new: Vec<Placed> = new.map(|(vhost, q)| (Arc::clone(vhost), q.clone())).collect();
+        new.sort_unstable_by(|a, b| {
+            pace::step();
+            place(a).cmp(&place(b))
+        });
+        self.order = merged(std::mem::take(&mut self.order), new);
+        self.topology = topology.clone();
+    }
+
+    /// Every queue with its virtual host, in order, and its figures if it was used in this term.
+    pub(crate) fn in_order(
+        &self,
+    ) -> impl Iterator<Item = (&Arc<str>, &QueueEntry, Option<&Arc<Known>>)> {
+        pace::each(&self.order).map(|(vhost, entry)| (vhost, entry, self.known.get(&entry.id)))
+    }
+
+    /// Takes over what has changed: all of it if that was a second ago, otherwise one slice, which
+    /// keeps small brokers exact. `None` if this node does not lead.
+    pub(super) async fn catch_up(&mut self, broker: &Broker) -> Option<()> {
+        let is_due = self.complete.is_none_or(|complete| complete.elapsed() >= PERIOD);
+        loop {
+            let changes = broker.take_queue_changes(self.watch, SLICE).await?;
+            if changes.begins {
+                *self = Queues::default();
+                self.take_all(broker).await?;
+            }
+            self.watch = changes.watch;
+            let at_ms = now_ms();
+            for (id, figures) in changes.queues {
+                match figures {
+                    Some(figures) => self.update(id, figures, at_ms),
+                    None => drop(self.known.remove(&id)),
+                }
+            }
+            if !changes.are_more {
+                (self.complete, self.complete_ms) = (Some(Instant::now()), at_ms);
+                return Some(());
+            }
+            if !is_due && self.complete.is_some() {
+                return Some(());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Takes over the figures of every queue that was used, a slice at a time.
+    async fn take_all(&mut self, broker: &Broker) -> Option<()> {
+        let topology = broker.inspect(|leader| leader.dispatcher().topology().clone()).await?;
+        let list = move || {
+            let of = |vhost: &Arc<str>| topology.unsorted_queues(vhost).into_iter().flatten();
+            let queues = pace::each(topology.vhosts().into_iter().flat_map(of));
+            queues.map(|queue| queue.id).collect::<Vec<_>>()
+        };
+        let ids = tokio::task::spawn_blocking(|| pace::run(list)).await.ok()?;
+        for slice in ids.chunks(SLICE).map(<[_]>::to_vec) {
+            let all = broker.inspect(move |leader| leader.dispatcher().figures_of(&slice)).await?;
+            let at_ms = now_ms();
+            for (id, figures) in all {
+                if figures != QueueFigures::default() {
+                    self.update(id, figures, at_ms);
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        Some(())
+    }
+
+    fn update(&mut self, id: QueueId, figures: QueueFigures, at_ms: u64) {
+        let now = queue_point(at_ms, &figures);
+        // Until then, nothing has changed that was not taken over.
+        let unchanged_ms = self.complete_ms.min(at_ms.saturating_sub(RATE_MS_MIN));
+        let is_past = |point: &QueuePoint, ms: u64| at_ms.saturating_sub(point.at_ms) >= ms;
+        let (before, later) = match self.known.get(&id) {
+            // Rates are measured over a few seconds, or since somebody last looked.
+            Some(known) if is_past(&known.before, RATE_MS) => {
+                let last = QueuePoint { at_ms: known.now.at_ms.max(unchanged_ms), ..known.now };
+                if is_past(&last, RATE_MS_MIN) {
+                    (last, last)
+                } else if is_past(&known.later, RATE_MS_MIN) {
+                    (known.later, last)
+                } else {
+                    (known.before, known.later)
+                }
+            }
+            Some(known) => (known.before, known.later),
+            // It is new, or was not used before.
+            None if self.complete.is_some() => {
+                let unused = QueuePoint { at_ms: unchanged_ms, values: Default::default() };
+                (unused, unused)
+            }
+            None => (now, now),
+        };
+        self.known.insert(id, Arc::new(Known { figures, now, before, later }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use isthmus_broker::QueueCounters;
+    use isthmus_model::{Lifetime, QueueDef, SharedOptions, Table};
+
+    use super::*;
+
+    #[test]
+    fn queues_stay_in_order_while_they_come_and_go() {
+        let mut topology = Topology::new();
+        for vhost in ["b", "a"] {
+            topology.declare_vhost(vhost);
+        }
+        let mut queues = Queues::default();
+        for id in 1..=600 {
+            // In no order, and each name again and again.
+            let (vhost, name) = (["a", "b"][id % 2], (id * 37 % 101).to_string());
+            let def = QueueDef {
+                name: name.as_str().into(),
+                lifetime: Lifetime::Durable,
+                auto_delete: false,
+                options: SharedOptions::default(),
+                arguments: Table::default(),
+            };
+            if topology.delete_queue(vhost, &name).is_err() || id % 3 == 0 {
+                topology.declare_queue(vhost, def, QueueId(id as u64)).expect("a new queue");
+            }
+            if id % 250 == 0 {
+                topology.delete_vhost("b").expect("a virtual host");
+                topology.declare_vhost("b");
+            }
+            if id % 7 != 0 {
+                continue;
+            }
+            queues.sort(&topology);
+            let expected = ["a", "b"].into_iter().flat_map(|vhost| {
+                let queues = topology.queues(vhost).expect("a virtual host").into_iter();
+                queues.map(move |queue| (vhost, queue.id))
+            });
+            let expected: Vec<_> = expected.collect();
+            let order = queues.in_order().map(|(vhost, queue, _)| (&**vhost, queue.id));
+            assert_eq!(order.collect::<Vec<_>>(), expected);
+            assert!(expected.len() > 2);
+        }
+    }
+
+    fn figures(published: u64) -> QueueFigures {
+        let counters = QueueCounters { published, ..QueueCounters::default() };
+        QueueFigures { ready: published, counters, ..QueueFigures::default() }
+    }
+
+    #[test]
+    fn rates_come_from_two_looks() {
+        const PUBLISH: usize = 3;
+        let id = QueueId(1);
+        let mut queues = Queues::default();
+        queues.update(id, figures(100), 1_000);
+        let rate = |queues: &Queues, at| queues.get(id).expect("known").rate(PUBLISH, at);
+        assert_eq!(rate(&queues, 1_000), 0.0, "nothing is known of the time before");
+        (queues.complete, queues.complete_ms) = (Some(Instant::now()), 1_000);
+        queues.update(id, figures(300), 3_000);
+        assert_eq!(rate(&queues, 3_000), 100.0);
+        assert_eq!(rate(&queues, 20_000), 0.0, "what does not change is not taken over");
+        // Somebody looks every 30 s.
+        queues.complete_ms = 3_000;
+        queues.update(id, figures(600), 33_000);
+        assert_eq!(rate(&queues, 33_000), 10.0);
+        // A queue that came since.
+        queues.complete_ms = 33_000;
+        queues.update(QueueId(2), figures(50), 38_000);
+        assert_eq!(queues.get(QueueId(2)).expect("known").rate(PUBLISH, 38_000), 10.0);
+    }
+
+    #[test]
+    fn looks_at_short_intervals_show_no_spikes() {
+        const PUBLISH: usize = 3;
+        let (busy, idle, new) = (QueueId(1), QueueId(2), QueueId(3));
+        let mut queues = Queues::default();
+        let mut look = |id, published, at_ms| {
+            queues.update(id, figures(published), at_ms);
+            (queues.complete, queues.complete_ms) = (Some(Instant::now()), at_ms);
+            queues.get(id).expect("known").rate(PUBLISH, at_ms)
+        };
+        look(busy, 0, 10_000);
+        look(idle, 0, 10_000);
+        // One message every 10 ms, and two looks at a time.
+        for at_ms in (10_100_u64..40_000).step_by(100) {
+            for at_ms in [at_ms, at_ms + 3] {
+                let rate = look(busy, (at_ms - 10_000).div_ceil(10), at_ms);
+                assert!(rate <= 101.0, "{rate} at {at_ms}");
+                assert!(rate >= 99.0 || at_ms < 11_000, "{rate} at {at_ms}");
+            }
+        }
+        assert_eq!(look(idle, 5, 40_000), 5.0, "it had none until a second ago");
+        assert_eq!(look(new, 5, 40_001), 5.0);
+    }
+}
