@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::end::Failure;
 use crate::meter::State;
+use crate::random;
 
 const FIRST: Duration = Duration::from_millis(50);
 
@@ -26,7 +27,7 @@ impl Backoff {
         let first = first.unwrap_or(usual);
         let span = first.saturating_mul(1 << self.failures.min(16)).min(LONGEST.max(first));
         self.failures = self.failures.saturating_add(1);
-        span.mul_f64(rand::random_range(0.5..=1.0))
+        span.mul_f64(0.5 + 0.5 * (random::number() as f64 / u64::MAX as f64))
     }
 }
 

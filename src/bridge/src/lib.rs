@@ -24,6 +24,7 @@ mod message;
 mod meter;
 mod mqtt;
 mod pump;
+mod random;
 mod status;
 mod stored;
 mod supervisor;
@@ -33,4 +34,5 @@ mod worker;
 
 pub use config::{AwsGrant, Config, Configured, Secret};
 pub use manage::Action;
+pub use random::draw_from;
 pub use supervisor::{Bridges, Users};

@@ -212,7 +212,7 @@ impl Shared {
         {
             return Ok(id);
         }
-        let id = format!("{:032x}", rand::random::<u128>());
+        let id = format!("{:032x}", crate::random::id());
         let table = Table(vec![(VALUE.to_owned(), Value::String(id.clone()))]);
         set(&self.broker.operator().await?, key, Some(table)).await?;
         Ok(id)

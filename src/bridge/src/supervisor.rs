@@ -100,6 +100,8 @@ impl Bridges {
             loop {
                 self.reconcile(None);
                 let changed = tokio::select! {
+                    // In this order, so that a simulation replays.
+                    biased;
                     changed = leads.changed() => changed,
                     changed = serves.changed() => changed,
                     changed = settings.changed() => changed,

@@ -43,7 +43,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     // A destination drops whatever repeats this id, and publishers may repeat a message id on purpose.
     let is_unique = matches!(input, Input::Local(..) | Input::Sqs(..))
         || message.properties.headers.get(DEDUPLICATION).is_some();
-    message.retry_id = message.receipt.id.filter(|_| is_unique).unwrap_or_else(rand::random);
+    message.retry_id = message.receipt.id.filter(|_| is_unique).unwrap_or_else(crate::random::id);
     let is_local = matches!((input, output), (Input::Local(..), Output::Local(..)));
     // Within this broker, the notes tell for sure whether a durable message was stored.
     if message.redelivered && !(is_local && message.properties.durable) {

@@ -74,8 +74,9 @@ impl Worker {
     ) -> Result<(), Failure> {
         cx.check_owner().await?;
         let source = tokio::select! {
-            source = open_source(cx) => source?,
+            biased;
             _ = stop.changed() => return Ok(()),
+            source = open_source(cx) => source?,
         };
         self.meter.recover(Part::Source);
         let delete_after = match (
@@ -88,8 +89,9 @@ impl Worker {
         };
         let mut goals = [delete_after, *drain];
         let result = tokio::select! {
-            result = Pump::new(cx, source, &mut goals).run(stop) => result,
+            biased;
             never = self.keep_record(cx, plan) => match never {},
+            result = Pump::new(cx, source, &mut goals).run(stop) => result,
         };
         *drain = goals[1];
         self.record(plan, goals[0].remaining(), drain.remaining() == Some(0)).await?;

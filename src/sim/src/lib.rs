@@ -20,9 +20,11 @@
 //!   message before an earlier one of its group is deleted. Counts of deliveries do not go back.
 //! - A prepared transaction is never lost, hides what it has consumed and published, and takes effect
 //!   once or not at all.
+//! - A bridge between two queues stores each confirmed message once, and in order.
 //! - A term has at most one leader, and two nodes never act as the leader at the same time.
 //! - In the end all nodes have the same ledger.
 
+mod bridge;
 mod client;
 mod cluster;
 mod disk;

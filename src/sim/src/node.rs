@@ -57,6 +57,8 @@ pub(crate) struct Setup {
     pub(crate) pages: bool,
     /// Whether the log is purged so early that lagging nodes need snapshots.
     pub(crate) forgets: bool,
+    /// Whether the nodes have a bridge.
+    pub(crate) bridges: bool,
 }
 
 /// An incarnation of a node. A node that lost its data has a new one.
@@ -268,6 +270,9 @@ impl Node {
         *serving.0.lock() = Some(broker.clone());
         let clients = Mutex::default();
         let this = Node { broker, driver, serving, directory, listening, clients };
+        if setup.bridges && !incarnation.is_old {
+            this.serves(tokio::spawn(crate::bridge::run(this.broker.clone())).abort_handle());
+        }
         if let Some(membership) = this.broker.membership() {
             let member = membership.member();
             server.set_raft(member.raft().clone());

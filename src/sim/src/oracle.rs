@@ -55,6 +55,7 @@ struct State {
     /// How many messages were taken by leases.
     taken: u64,
     prepared: u64,
+    bridged: u64,
 }
 
 /// Records the events of clients. Clones share it.
@@ -80,6 +81,8 @@ pub struct Tally {
     pub taken: u64,
     /// Two-phase transactions that were prepared.
     pub prepared: u64,
+    /// Messages that a bridge has moved.
+    pub bridged: u64,
     /// Messages of QoS 2 that were delivered.
     pub exactly_once: u64,
     /// Nodes that joined without data.
@@ -135,6 +138,7 @@ impl Oracle {
             confirmed_by_protocol: state.confirmed_by_protocol,
             taken: state.taken,
             prepared: state.prepared,
+            bridged: state.bridged,
             exactly_once: count(|message| message.exactly_once && message.deliveries > 0),
             terms: state.leaders.len() as u64,
             ..Tally::default()
@@ -205,6 +209,14 @@ impl Oracle {
     pub(crate) fn prepared(&self) {
         self.with("prepared", |state| {
             state.prepared += 1;
+            None
+        });
+    }
+
+    /// Records that a bridge has moved so many messages.
+    pub(crate) fn bridged(&self, messages: usize) {
+        self.with(("bridged", messages), |state| {
+            state.bridged += messages as u64;
             None
         });
     }
@@ -352,6 +364,7 @@ impl Tally {
             confirmed_by_protocol: self.confirmed_by_protocol + other.confirmed_by_protocol,
             taken: self.taken + other.taken,
             prepared: self.prepared + other.prepared,
+            bridged: self.bridged + other.bridged,
             exactly_once: self.exactly_once + other.exactly_once,
             joined: self.joined + other.joined,
             terms: self.terms + other.terms,

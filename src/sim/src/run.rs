@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::bridge::Feeder;
 use crate::cluster::{Cluster, add_members, watch_leaders};
 use crate::faults::inject_faults;
 use crate::groups::{self, Groups};
@@ -84,6 +85,7 @@ async fn in_simulation(
         disks_fail: plan.faults == Faults::All && rng.chance(40),
         pages: rng.chance(40),
         forgets: rng.chance(40),
+        bridges: rng.chance(25),
     };
     let mut cluster = Cluster::new(setup, simulation, &mut rng, prepare);
     let oracle = Oracle::default();
@@ -124,6 +126,8 @@ async fn in_simulation(
     let coordinator = rng
         .chance(40)
         .then(|| tokio::spawn(Coordinator::run(context.clone(), Rng::new(rng.next_u64()))));
+    let feeder =
+        setup.bridges.then(|| tokio::spawn(Feeder::run(context.clone(), Rng::new(rng.next_u64()))));
     let watching = tokio::spawn(watch_leaders(running.clone(), oracle.clone()));
     let taking_in = tokio::spawn(add_members(running, cluster.members.clone()));
     let result = inject_faults(&mut cluster, &mut rng, plan, &oracle).await;
@@ -131,7 +135,7 @@ async fn in_simulation(
     let checked = match result {
         // A cluster that has broken a promise may not even be usable, and is not waited for.
         Ok(()) if oracle.broken().is_none() => {
-            let clients = Clients { clients, publishers_ended, subscribers, groups };
+            let clients = Clients { clients, publishers_ended, subscribers, groups, feeder };
             check(&mut cluster, &mut rng, &oracle, clients, coordinator).await
         }
         broken => broken,
@@ -155,6 +159,8 @@ struct Clients {
     subscribers: Vec<JoinHandle<()>>,
     /// What those did that take messages by leases.
     groups: Option<Groups>,
+    /// The client that feeds the bridge.
+    feeder: Option<JoinHandle<Feeder>>,
 }
 
 impl Clients {
@@ -178,12 +184,12 @@ async fn check(
     cluster: &mut Cluster<'_>,
     rng: &mut Rng,
     oracle: &Oracle,
-    clients: Clients,
+    mut clients: Clients,
     coordinator: Option<JoinHandle<Coordinator>>,
 ) -> Result<(), Violation> {
     tracing::info!("healing everything and checking the result");
     cluster.heal().await?;
-    let groups = clients.groups.clone();
+    let (groups, feeder) = (clients.groups.take(), clients.feeder.take());
     clients.end().await?;
     let context = ClientContext {
         running: cluster.running.clone(),
@@ -207,6 +213,9 @@ async fn check(
     }
     if let Some(coordinator) = coordinator {
         coordinator.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
+    }
+    if let Some(feeder) = feeder {
+        feeder.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
     }
     oracle.broken().map_or(Ok(()), Err)?;
     compare(cluster).await

@@ -9,7 +9,7 @@ use isthmus_storage::threads::Simulation;
 pub(crate) use isthmus_test_simulation::virtual_time;
 
 /// Runs `test` in virtual time. `seed` determines the order of threads and the random numbers of
-/// elections. Returns the result and a hash of the schedule.
+/// elections and bridges. Returns the result and a hash of the schedule.
 ///
 /// # Errors
 /// The names of threads that are stuck at the end.
@@ -19,7 +19,10 @@ pub(crate) fn simulated<T, F: Future<Output = T>>(
 ) -> Result<(T, u64), String> {
     let mut drawn = Rng::new(!seed);
     draw_from(Some(Box::new(move || drawn.next_u64())));
+    let mut drawn = Rng::new(seed.rotate_left(32));
+    isthmus_bridge::draw_from(Some(Box::new(move || drawn.next_u64())));
     let result = isthmus_test_simulation::simulated(seed, test);
     draw_from(None);
+    isthmus_bridge::draw_from(None);
     result
 }

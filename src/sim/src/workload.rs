@@ -308,21 +308,30 @@ pub(crate) async fn queue_contents(
     let mut client = context.connect(rng).await.ok_or(Disconnected)?;
     let mut held = Vec::new();
     for (consumer, queue) in QUEUES.iter().enumerate() {
-        let credit = Credit::Explicit { credit: u32::MAX, drain: true, deadline: Time(0) };
-        client.consume(queue, consumer as u64, credit).await;
-        let mut taken = Vec::new();
-        loop {
-            match client.event(Duration::from_secs(5)).await? {
-                Some(Event::Deliveries(deliveries)) => {
-                    taken.extend(deliveries.iter().map(|delivery| (delivery.first, ids(delivery))));
-                }
-                Some(Event::CreditState { .. }) => break,
-                Some(_) => {}
-                None => return Err(Disconnected),
-            }
-        }
-        taken.sort();
-        held.push(taken.into_iter().flat_map(|(_, ids)| ids).collect());
+        held.push(contents(&mut client, queue, consumer as u64).await?);
     }
     Ok(held)
+}
+
+/// Reads the content of one queue in order. It goes back when the client disconnects.
+pub(crate) async fn contents(
+    client: &mut Client,
+    queue: &str,
+    consumer: u64,
+) -> Result<Vec<u64>, Disconnected> {
+    let credit = Credit::Explicit { credit: u32::MAX, drain: true, deadline: Time(0) };
+    client.consume(queue, consumer, credit).await;
+    let mut taken = Vec::new();
+    loop {
+        match client.event(Duration::from_secs(5)).await? {
+            Some(Event::Deliveries(deliveries)) => {
+                taken.extend(deliveries.iter().map(|delivery| (delivery.first, ids(delivery))));
+            }
+            Some(Event::CreditState { .. }) => break,
+            Some(_) => {}
+            None => return Err(Disconnected),
+        }
+    }
+    taken.sort();
+    Ok(taken.into_iter().flat_map(|(_, ids)| ids).collect())
 }

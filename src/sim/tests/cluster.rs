@@ -68,6 +68,7 @@ fn run_seeds(short: u64, plan: Plan) {
     assert!(sum.confirmed > 0 && sum.settled > 0 && sum.redeliveries > 0, "too few messages");
     assert!(sum.confirmed_by_protocol > 0 && sum.exactly_once > 0, "an unused protocol");
     assert!(sum.taken > 0, "nothing was taken by a lease");
+    assert!(sum.bridged > 0, "no bridge moved anything");
     assert!(sum.prepared > 0, "no transaction was prepared");
     assert!(plan.faults != Faults::All || sum.joined > 0, "no node joined");
     assert!(plan.faults != Faults::LostTails || sum.tails_lost > 0, "no disk lost entries");

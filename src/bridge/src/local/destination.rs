@@ -6,10 +6,10 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use isthmus_amqp10::convert::Foreign;
-use isthmus_broker::Client;
+use isthmus_broker::{Broker, Client};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{
     BRIDGE_CLIENT_PREFIX, Batch, CommandError, EncodingId, NO_TTL, Note, PublishRefusal, Record,
@@ -34,6 +34,7 @@ const INHERITED_FOR: Duration = Duration::from_secs(2 * 3600);
 const INHERITED_MAX: usize = 70_000;
 
 struct LocalDestination {
+    broker: Broker,
     client: Client,
     vhost: String,
     user: Arc<str>,
@@ -81,6 +82,7 @@ pub(crate) async fn open(
         notes.iter().filter_map(|note| Some(Id::from_be_bytes(*note.key.first_chunk()?))).collect();
     let (newest, oldest) = ids.split_at(ids.len().min(INHERITED_MAX));
     let mut destination = LocalDestination {
+        broker: cx.shared.broker.clone(),
         client,
         vhost: place.vhost.clone(),
         user: Arc::clone(cx.user(place)?.name()),
@@ -189,7 +191,7 @@ impl LocalDestination {
             verdicts.fill(Verdict::Retry(Failure::new(State::Blocked, text)));
             return Ok(());
         }
-        let now: Arc<[u8]> = unix_ms(SystemTime::now()).to_be_bytes().into();
+        let now: Arc<[u8]> = unix_ms(self.broker.wall_clock()).to_be_bytes().into();
         let (mut messages, mut awaited, mut notes) = (Vec::new(), Vec::new(), Vec::new());
         let alike = batch.iter().take_while(|each| encoding(each) == encoding(&batch[0]));
         for (message, verdict) in alike.zip(verdicts) {

@@ -59,7 +59,7 @@ pub(crate) async fn open(
         client,
         consumer: None,
         is_durable: false,
-        salt: rand::random(),
+        salt: crate::random::number().to_le_bytes(),
         last_tag: 0,
         unsettled: BTreeMap::new(),
         settling: VecDeque::new(),

@@ -163,17 +163,20 @@ impl<'g> Pump<'g> {
             }
             let (wake_at, room) = (self.dispatch(), self.room());
             tokio::select! {
+                // In this order, so that a simulation replays. Jobs end without new messages, so the
+                // source gets its turn; and each round starts what is due.
+                biased;
                 _ = stop.changed() => break,
                 _ = ticks.tick() => self.tick().await?,
                 Some(done) = self.jobs.next() => self.finish(done),
-                received = self.source.next(room) => match received? {
-                    Received::Messages(messages) => self.take(messages),
-                    Received::Confirmed(ids) => self.confirmed.extend(ids),
-                },
                 Err(failure) = idle(&mut self.destination) => {
                     self.destination = None;
                     self.fail(&failure, true);
                 }
+                received = self.source.next(room) => match received? {
+                    Received::Messages(messages) => self.take(messages),
+                    Received::Confirmed(ids) => self.confirmed.extend(ids),
+                },
                 () = sleep_until(wake_at.unwrap_or(self.active_at)), if wake_at.is_some() => {}
             }
             // Local ends may always be ready.

@@ -1,0 +1,120 @@
+//! A bridge between two queues of the cluster, and a client that feeds it. The bridge runs on whichever
+//! node leads. Each message must arrive once, and in order.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_bridge::{Bridges, Config, Configured};
+use isthmus_broker::Broker;
+use isthmus_contract::{Command, Publish};
+use isthmus_model::{Table, Value};
+use isthmus_storage::fs::Rng;
+use isthmus_test_users::AcceptAll;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Client, Disconnected, batch};
+use crate::oracle::Violation;
+use crate::workload::{ClientContext, contents};
+
+const SOURCE: &str = "bridge source";
+const DESTINATION: &str = "bridge destination";
+
+/// Above the longest pause of a bridge that was refused, as it is while an old member is there.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Runs the bridge whenever `broker` leads.
+pub(crate) async fn run(broker: Broker) {
+    let text = |text: &str| Value::String(text.to_owned());
+    let keys = [
+        ("name", text("sim")),
+        ("src-queue", text(SOURCE)),
+        ("dest-queue", text(DESTINATION)),
+        // Few, so that a change of leader often finds some under way and others waiting.
+        ("src-prefetch-count", Value::Int(4)),
+    ];
+    let table = Table(keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect());
+    let bridges = vec![Configured::new(&table).expect("it has a name")];
+    let users = Box::new(|name: &str| AcceptAll::default().user(name));
+    let bridges = Bridges::new(broker, Config { bridges, ..Config::default() }, users, 1 << 20);
+    let (_serving, serves) = watch::channel(true);
+    Arc::new(bridges).run(serves).await;
+}
+
+/// Publishes numbered messages to the bridge's source.
+#[derive(Default)]
+pub(crate) struct Feeder {
+    last: u64,
+    /// The messages that the broker has confirmed, in order.
+    confirmed: Vec<u64>,
+}
+
+impl Feeder {
+    /// Publishes until the run ends.
+    pub(crate) async fn run(context: ClientContext, mut rng: Rng) -> Feeder {
+        let mut feeder = Feeder::default();
+        while let Some(mut client) = context.connect(&mut rng).await {
+            feeder.feed(&context, &mut rng, &mut client).await.unwrap_or_default();
+        }
+        feeder
+    }
+
+    async fn feed(
+        &mut self,
+        context: &ClientContext,
+        rng: &mut Rng,
+        client: &mut Client,
+    ) -> Result<(), Disconnected> {
+        client.declare(SOURCE).await?;
+        while !context.stops() {
+            let first = self.last + 1;
+            self.last += 1 + rng.below(6);
+            let ids: Vec<u64> = (first..=self.last).collect();
+            let (batch, transaction, apart) = (batch(SOURCE, &ids), None, false);
+            client
+                .ask(|token| Command::Publish(Publish { token, batch, transaction, apart }))
+                .await?;
+            self.confirmed.extend(ids);
+            sleep(Duration::from_millis(rng.below(200))).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until all confirmed messages have arrived, and checks what else has.
+    pub(crate) async fn check(
+        &self,
+        context: &ClientContext,
+        rng: &mut Rng,
+    ) -> Result<(), Violation> {
+        let began = Instant::now();
+        loop {
+            let arrived = arrived(context, rng).await.unwrap_or_default();
+            let mut sorted = arrived.clone();
+            sorted.sort_unstable();
+            if let Some(twice) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
+                return Err(format!("the bridge has stored message {} twice", twice[0]));
+            }
+            // A publish without an answer may take effect after later ones of the next connection.
+            let is_confirmed = |id: &u64| self.confirmed.binary_search(id).is_ok();
+            let known: Vec<u64> = arrived.into_iter().filter(is_confirmed).collect();
+            if !self.confirmed.starts_with(&known) {
+                return Err(format!("the bridge has moved {known:?} of {:?}", self.confirmed));
+            }
+            if known.len() == self.confirmed.len() {
+                context.oracle.bridged(known.len());
+                return Ok(());
+            }
+            if began.elapsed() > PATIENCE {
+                return Err(format!("the bridge stays at message {}", self.confirmed[known.len()]));
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+}
+
+/// What is in the destination, in order.
+async fn arrived(context: &ClientContext, rng: &mut Rng) -> Result<Vec<u64>, Disconnected> {
+    let mut client = context.connect(rng).await.ok_or(Disconnected)?;
+    client.declare(DESTINATION).await?;
+    contents(&mut client, DESTINATION, 0).await
+}
