@@ -241,6 +241,8 @@ impl Producer<'_> {
             }
         };
         let in_time = tokio::select! {
+            // Both are ready if the run was over before this producer left.
+            biased;
             () = confirmed => true,
             () = shared.is_over() => false,
         };
