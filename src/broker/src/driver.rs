@@ -1,6 +1,7 @@
 //! On which thread a turn runs.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -37,6 +38,10 @@ struct Work {
 /// connection's task is kept from its own socket.
 const TURNS_MAX: usize = 16;
 
+/// The same in time. Meanwhile the thread looks at no socket, and the last task that a turn has woken
+/// waits for it: tokio lets no other thread take that one.
+const BUSY_MAX: Duration = Duration::from_micros(500);
+
 impl Combining {
     /// Drives `shard`; its helper runs on the current tokio runtime until the driver is dropped.
     pub fn start(shard: Shard) -> Arc<Combining> {
@@ -55,21 +60,27 @@ impl Combining {
     /// Nothing is left behind: an input is in the inbox before its submitter tries the lock. If
     /// the lock is taken, its holder looks into the inbox again *after* it has given the lock
     /// back, and so sees the input.
-    fn drain(&self) {
-        let mut wakes = Wakes::default();
+    ///
+    /// Returns whether it was enough: other tasks of this thread are to run first.
+    fn drain(&self) -> bool {
+        let (mut wakes, mut busy) = (Wakes::default(), Duration::ZERO);
         for _ in 0..TURNS_MAX {
             {
-                let Some(mut work) = self.shard.try_lock() else { return };
+                let Some(mut work) = self.shard.try_lock() else { return false };
                 let Work { shard, inputs } = &mut *work;
                 std::mem::swap(&mut *self.inbox.lock(), inputs);
-                abort_on_panic(|| shard.turn(inputs, &mut wakes));
+                busy += abort_on_panic(|| shard.turn(inputs, &mut wakes));
             }
             wakes.wake();
             if self.inbox.lock().is_empty() {
-                return;
+                return busy >= BUSY_MAX;
+            }
+            if busy >= BUSY_MAX {
+                break;
             }
         }
         self.helper.notify_one();
+        true
     }
 }
 
@@ -94,8 +105,10 @@ impl Driver for Combining {
 async fn help(driver: Weak<Combining>, helper: Arc<Notify>) {
     loop {
         helper.notified().await;
-        let Some(driver) = driver.upgrade() else { return };
-        driver.drain();
+        let Some(was_enough) = driver.upgrade().map(|driver| driver.drain()) else { return };
+        if was_enough {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

@@ -20,6 +20,7 @@ mod turn_times;
 
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 use isthmus_cluster::SingleNode;
 use isthmus_cluster::member::{Committed, Content};
@@ -267,7 +268,8 @@ impl Shard {
     }
 
     /// Handles what came in, proposes what must be logged, and posts answers and deliveries.
-    pub fn turn(&mut self, inputs: &mut Vec<Input>, wakes: &mut Wakes) {
+    /// Returns how long that took.
+    pub fn turn(&mut self, inputs: &mut Vec<Input>, wakes: &mut Wakes) -> Duration {
         // Once for the whole turn, which is far shorter than the lease's margin.
         let is_frozen = self.is_frozen();
         // A leader reads the clock for its turn anyway.
@@ -329,7 +331,9 @@ impl Shard {
             // Should no thread start, they are dropped here.
             drop(self.threads.spawn("free", move || drop(deleted)));
         }
-        self.turn_times.add(monotonic(self.start).since(began));
+        let took = monotonic(self.start).since(began);
+        self.turn_times.add(took);
+        took
     }
 
     fn is_frozen(&self) -> bool {

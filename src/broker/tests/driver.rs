@@ -141,3 +141,28 @@ async fn log_thread_may_drop_the_last_broker_handle() {
     eventually("the log has ended", || sim.lock().is_ok()).await;
     assert!(failures.lock().is_empty(), "{:?}", failures.lock());
 }
+
+#[tokio::test]
+async fn other_tasks_run_between_long_turns() {
+    /// A turn of a millisecond that brings the next one, as a slice of long work does.
+    fn work(driver: Arc<Combining>, turns: Arc<AtomicU64>) {
+        let next = Arc::clone(&driver);
+        driver.submit_elsewhere(Input::Inspect(Box::new(move |_| {
+            std::thread::sleep(Duration::from_millis(1));
+            if turns.fetch_add(1, Ordering::Relaxed) < 99 {
+                work(next, turns);
+            }
+        })));
+    }
+    let mut driver = None;
+    let drive = |shard| Arc::clone(driver.insert(Combining::start(shard)));
+    let (_broker, _) = setup().start_with(Arc::new(SimStorage::new(1)), drive).unwrap();
+    let turns = Arc::new(AtomicU64::new(0));
+    work(driver.unwrap(), Arc::clone(&turns));
+    let mut seen = 0;
+    while seen < 100 {
+        tokio::task::yield_now().await;
+        let before = std::mem::replace(&mut seen, turns.load(Ordering::Relaxed));
+        assert!(seen - before <= 8, "{} long turns in a row", seen - before);
+    }
+}

@@ -7,8 +7,8 @@
 /// million messages that expire at once are not to become one entry, nor one turn.
 const BYTES_ENOUGH: u64 = 8 << 20;
 
-/// Steps at which the same is done. A step takes a microsecond or two: a message that is dead-lettered
-/// or requeued by itself, a consumer that is detached.
+/// Steps at which the same is done. A step takes a microsecond or two: a message that is requeued
+/// by itself, a consumer that is detached.
 const STEPS_ENOUGH: u64 = 1000;
 
 /// Queues that are served in one turn at the most: a message to all subscribers, or a policy for all

@@ -182,7 +182,8 @@ impl Dispatcher {
         annotations: &Arc<Annotations>,
         keeps: Option<(Time, u32)>,
     ) {
-        self.budget.add_steps(targets.len().max(1) as u64);
+        // With its annotations, and applying it in a later turn, a move takes some 5 µs.
+        self.budget.add_steps(2 + targets.len().max(1) as u64);
         let durable = run.batch.records[run.record as usize].flags.has(RecordFlags::DURABLE);
         let (logged, volatile): (Vec<QueueId>, Vec<QueueId>) = targets
             .into_iter()
