@@ -31,6 +31,8 @@ struct State {
     rng: Rng,
     /// The listeners of running nodes.
     listeners: BTreeMap<usize, mpsc::UnboundedSender<Accepted>>,
+    /// How often each node has ended.
+    ends: BTreeMap<usize, u64>,
     /// Blocked directions, as sender and receiver.
     blocked: Vec<(usize, usize)>,
     pipes: Vec<Weak<Pipe>>,
@@ -80,6 +82,7 @@ impl Net {
         Net(Arc::new(Mutex::new(State {
             rng: Rng::new(seed),
             listeners: BTreeMap::new(),
+            ends: BTreeMap::new(),
             blocked: Vec::new(),
             pipes: Vec::new(),
             opened: Arc::new(Notify::new()),
@@ -93,15 +96,20 @@ impl Net {
         Accepting(accepted)
     }
 
-    /// The dialler of node `node`.
+    /// The dialler of node `node`. It works until the node ends.
     pub(crate) fn dialling(&self, node: usize) -> Dialling {
-        Dialling { net: self.clone(), from: node }
+        Dialling { net: self.clone(), from: node, ends: self.ends(node) }
+    }
+
+    fn ends(&self, node: usize) -> u64 {
+        self.0.lock().ends.get(&node).copied().unwrap_or_default()
     }
 
     /// Closes all connections of node `node`.
     pub(crate) fn end(&self, node: usize, close_mode: CloseMode) {
         let mut state = self.0.lock();
         state.listeners.remove(&node);
+        *state.ends.entry(node).or_default() += 1;
         state.each(|pipe| pipe.from == node || pipe.to == node, close_mode);
     }
 
@@ -179,6 +187,8 @@ impl State {
 pub(crate) struct Dialling {
     net: Net,
     from: usize,
+    /// How often the node had ended before this start.
+    ends: u64,
 }
 
 /// The address of a node.
@@ -201,6 +211,11 @@ impl Dial for Dialling {
                     break;
                 }
                 opened.await;
+            }
+            // Tasks of a simulated node outlive it for a moment. A process that has ended connects
+            // to nobody: its peers would take its old release for that of its successor.
+            if self.net.ends(self.from) != self.ends {
+                return Err(io::ErrorKind::ConnectionAborted.into());
             }
             self.net.connect(self.from, to)
         })

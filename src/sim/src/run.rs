@@ -243,7 +243,8 @@ async fn compare(cluster: &Cluster<'_>) -> Result<(), Violation> {
             return Err(if are_upgraded {
                 format!("a node does not catch up: {applied:?}")
             } else {
-                "the newest format has not begun".to_owned()
+                let all = cluster.running.all().into_iter().map(|(_, node)| node.broker.format());
+                format!("the newest format has not begun: {:?}", all.collect::<Vec<_>>())
             });
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
