@@ -11,8 +11,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from broker import Broker, DidNotStart
-from test_management import ask
 from helpers import eventually
+from test_management import ask
 from wire import REGION, bodies, refused, send, signed
 from wire import connect as connect_client
 
