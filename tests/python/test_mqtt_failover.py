@@ -118,6 +118,8 @@ def test_delayed_wills_wait_across_a_kill_of_the_leader(cluster, name):
     heir.subscribe(name)
     for _ in range(WILL_KILLS):
         dying, back = client("dying").connect(), client("back").connect()
+        # Paho takes up to a second to stop, which must not pass between the two ends.
+        back.fall_silent()
         for each in (dying, back):
             each.hang_up()
         gone_s = time.monotonic()
