@@ -145,12 +145,12 @@ async fn log_thread_may_drop_the_last_broker_handle() {
 #[tokio::test]
 async fn other_tasks_run_between_long_turns() {
     /// A turn of a millisecond that brings the next one, as a slice of long work does.
-    fn work(driver: Arc<Combining>, turns: Arc<AtomicU64>) {
-        let next = Arc::clone(&driver);
+    fn work(driver: &Arc<Combining>, turns: Arc<AtomicU64>) {
+        let next = Arc::clone(driver);
         driver.submit_elsewhere(Input::Inspect(Box::new(move |_| {
             std::thread::sleep(Duration::from_millis(1));
             if turns.fetch_add(1, Ordering::Relaxed) < 99 {
-                work(next, turns);
+                work(&next, turns);
             }
         })));
     }
@@ -158,7 +158,8 @@ async fn other_tasks_run_between_long_turns() {
     let drive = |shard| Arc::clone(driver.insert(Combining::start(shard)));
     let (_broker, _) = setup().start_with(Arc::new(SimStorage::new(1)), drive).unwrap();
     let turns = Arc::new(AtomicU64::new(0));
-    work(driver.unwrap(), Arc::clone(&turns));
+    let driver = driver.unwrap();
+    work(&driver, Arc::clone(&turns));
     let mut seen = 0;
     while seen < 100 {
         tokio::task::yield_now().await;
