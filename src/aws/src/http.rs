@@ -57,7 +57,7 @@ async fn serve_requests(connection: &Connection, wire: &mut Wire) -> io::Result<
         let request = tokio::select! {
             biased;
             request = wire.next(is_known) => request?,
-            () = &mut closing => break,
+            () = &mut closing => return wire.close().await,
         };
         let request = match request {
             Ok(request) => request,
@@ -86,7 +86,7 @@ async fn serve_requests(connection: &Connection, wire: &mut Wire) -> io::Result<
             break;
         }
     }
-    wire.close().await
+    wire.close_after_response().await
 }
 
 /// Answers a request, whatever it is. Also returns whether the connection must close.

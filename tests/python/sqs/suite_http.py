@@ -263,6 +263,13 @@ def test_no_request_is_found_in_the_body_of_another(broker, sqs, queue):
     assert bodies(sqs.receive_message(QueueUrl=queue)) == []
 
 
+def test_a_client_that_is_still_sending_reads_why_it_was_refused(broker):
+    head = b"POST / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n"
+    answer = exchange(broker.ports["aws"], head, bytes(16 << 20), half_closes=True)
+    assert statuses(answer) == [400]
+    assert answer.endswith(b"one Transfer-Encoding.")
+
+
 def test_counts_are_metrics(broker, sqs, queue):
     sqs.send_message(QueueUrl=queue, MessageBody="a")
     status, text = broker.get("/metrics")

@@ -40,6 +40,9 @@ const READ_BYTES: usize = 16 * 1024;
 /// when its connection is closed may lose the response, which says what is wrong.
 const DISCARDED_BYTES_MAX: usize = 32 << 20;
 
+/// How long a client has to close its side after its last response.
+const LINGER: Duration = Duration::from_secs(2);
+
 /// Why a body was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BodyError {
@@ -178,6 +181,18 @@ impl Wire {
     pub(super) async fn close(&mut self) -> io::Result<()> {
         let mut deadline = Deadline::after(HEAD_TIMEOUT);
         self.until(&mut deadline, |wire, cx| Pin::new(&mut wire.stream).poll_shutdown(cx)).await
+    }
+
+    /// Ends the connection after a last response, and discards what the client still sends. If a
+    /// socket is closed with unread bytes, the system resets the connection, and the client may lose
+    /// the response (RFC 9112, section 9.6).
+    pub(super) async fn close_after_response(&mut self) -> io::Result<()> {
+        self.close().await?;
+        let (mut bytes, mut deadline) = (0, Deadline::after(LINGER));
+        while bytes <= DISCARDED_BYTES_MAX && self.fill(&mut deadline).await.is_ok() {
+            bytes += std::mem::take(&mut self.input).len();
+        }
+        Ok(())
     }
 
     async fn write(&mut self, head: &[u8], body: &[u8]) -> io::Result<()> {
@@ -336,6 +351,25 @@ mod tests {
         };
         let (body, ()) = tokio::join!(wire.read_body(1), sending);
         assert_eq!(body.expect("read"), "a");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_may_finish_sending_after_the_last_response() {
+        for (closes, took) in [(true, LINGER / 2), (false, LINGER)] {
+            let (mut client, mut wire) = connect(8);
+            let began = Instant::now();
+            let sending = async {
+                assert_eq!(client.read(&mut [0]).await.expect("the end"), 0);
+                sleep(LINGER / 2).await;
+                client.write_all(&[b'x'; 100]).await.expect("it is read");
+                if closes {
+                    client.shutdown().await.expect("closed");
+                }
+            };
+            let (closed, ()) = tokio::join!(wire.close_after_response(), sending);
+            closed.expect("closed");
+            assert_eq!(began.elapsed(), took);
+        }
     }
 
     #[tokio::test(start_paused = true)]
