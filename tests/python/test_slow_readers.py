@@ -23,6 +23,9 @@ pytestmark = [pytest.mark.serial, pytest.mark.usefixtures(many_descriptors.__nam
 # Subscribers that never read.
 COUNT = 500
 EACH_KIB_MAX = 256
+# With QoS 1 a subscriber's durable queue also keeps track of every message. Runs vary from 215 to
+# 260 KiB; a copy of all bodies would add 350.
+EACH_KIB_MAX_QOS_1 = 320
 # What flows to each of them: far more than sockets and the broker's buffers for one hold.
 BODY = bytes(KIB)
 MESSAGES = 350
@@ -155,7 +158,7 @@ def test_500_subscribers_that_never_read_cost_little_and_delay_nobody(shared, ki
               f"{max(waiting, default=0)} messages at most")
         # The broker drops messages of QoS 0 that a subscriber's buffer has no room for.
         assert len(waiting) >= COUNT or kind == "mqtt-qos-0", "buffers held all messages"
-        assert grown_kib < COUNT * EACH_KIB_MAX
+        assert grown_kib < COUNT * (EACH_KIB_MAX_QOS_1 if kind == "mqtt-qos-1" else EACH_KIB_MAX)
         assert shared.is_allowed(flooded_s)
     # The next test begins without them.
     eventually(lambda: not shared.waiting())
