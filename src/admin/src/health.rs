@@ -100,7 +100,8 @@ impl Status {
     ) {
         let listeners = listeners.flat_map(|(name, addresses)| {
             let protocol = match name.strip_suffix('s') {
-                Some("http") | None => name.to_owned(),
+                // The "s" of `aws` does not stand for TLS; `awss` is its twin.
+                Some("http" | "aw") | None => name.to_owned(),
                 Some(plain) => format!("{plain}/ssl"),
             };
             let parsed = addresses.split(',').filter_map(|address| address.parse().ok());
@@ -200,10 +201,12 @@ mod tests {
             ("amqp", "127.0.0.1:5672,[::1]:5672"),
             ("amqps", "127.0.0.1:5671"),
             ("https", "127.0.0.1:15671"),
+            ("aws", "127.0.0.1:4566"),
+            ("awss", "127.0.0.1:4567"),
         ];
         status.set_up(open.into_iter(), 9);
         let names: Vec<&str> = status.listeners().iter().map(|l| l.protocol.as_str()).collect();
-        assert_eq!(names, ["amqp", "amqp", "amqp/ssl", "https"]);
+        assert_eq!(names, ["amqp", "amqp", "amqp/ssl", "https", "aws", "aws/ssl"]);
         let port = |protocol, is_tls| status.listener_of(protocol, is_tls).map(|addr| addr.port());
         assert_eq!((port("AMQP 0-9-1", false), port("AMQP 0-9-1", true)), (Some(5672), Some(5671)));
         assert_eq!((port("MQTT 5.0", false), status.connections_max()), (None, Some(9)));
