@@ -34,5 +34,4 @@ mod worker;
 
 pub use config::{AwsGrant, Config, Configured, Secret};
 pub use manage::Action;
-pub use random::draw_from;
 pub use supervisor::{Bridges, Users};

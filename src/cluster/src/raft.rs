@@ -25,12 +25,10 @@ use std::fmt;
 
 use bytes::Bytes;
 
-#[cfg(feature = "planted-bugs")]
-pub(crate) use self::runtime::drawn;
 pub use self::{
     convert::{EntryKind, alone},
     log_store::{OpenError, RaftLog, RaftLogOptions, RaftLogReader},
-    runtime::{Runtime, draw_from},
+    runtime::{Runtime, draw_from, drawn},
     settings::settings,
     snapshot::{Chunk, Chunks, Install, SnapshotData},
 };

@@ -19,10 +19,7 @@ pub(crate) fn simulated<T, F: Future<Output = T>>(
 ) -> Result<(T, u64), String> {
     let mut drawn = Rng::new(!seed);
     draw_from(Some(Box::new(move || drawn.next_u64())));
-    let mut drawn = Rng::new(seed.rotate_left(32));
-    isthmus_bridge::draw_from(Some(Box::new(move || drawn.next_u64())));
     let result = isthmus_test_simulation::simulated(seed, test);
     draw_from(None);
-    isthmus_bridge::draw_from(None);
     result
 }

@@ -23,14 +23,14 @@ thread_local! {
     static SOURCE: RefCell<Option<Source>> = const { RefCell::new(None) };
 }
 
-/// Makes openraft use random numbers from `source` on this thread, so that a simulation can be
-/// replayed. With `None`, the default, it uses a generator seeded by the operating system.
+/// Makes openraft and bridges use random numbers from `source` on this thread, so that a simulation
+/// can be replayed. With `None`, the default, they use a generator seeded by the operating system.
 pub fn draw_from(source: Option<Source>) {
     SOURCE.set(source);
 }
 
 /// A number from the source of this thread, if there is one.
-pub(crate) fn drawn() -> Option<u64> {
+pub fn drawn() -> Option<u64> {
     SOURCE.with_borrow_mut(|source| source.as_mut().map(|draw| draw()))
 }
 
