@@ -13,13 +13,53 @@ use proptest::sample::select;
 /// A PUBLISH of 5.0 of QoS 0 or 1, whose packet identifier is not its own yet. There are few topics
 /// and properties, so that neighbours often have the same.
 fn publish() -> impl Strategy<Value = (u8, &'static str, &'static [u8], Vec<u8>)> {
-    let properties = select(vec![&[0][..], &[0], &[3, 3, 0, 0], &[5, 2, 0, 0, 0, 9]]);
+    let properties = select(vec![
+        &[0][..],
+        &[0],
+        &[3, 3, 0, 0],
+        &[5, 2, 0, 0, 0, 9],
+        &[7, 0x26, 0, 1, b'k', 0, 1, b'a'],
+        &[7, 0x26, 0, 1, b'k', 0, 1, b'b'],
+    ]);
     (
         select(vec![0x30, 0x32, 0x32, 0x33]),
         select(vec!["a", "a", "b/c.d"]),
         properties,
         prop_oneof![vec(0..9_u8, 0..4), Just(vec![7; 50])],
     )
+}
+
+/// PUBLISHes of one topic and QoS with properties of one length, and mostly of one form.
+fn similar() -> impl Strategy<Value = Vec<(u8, &'static str, &'static [u8], Vec<u8>)>> {
+    let properties = prop_oneof![
+        9 => select(vec![&b"\x07\x26\0\x01k\0\x01a"[..], b"\x07\x26\0\x01k\0\x01b"]),
+        1 => select(vec![&b"\x07\x02\0\0\0\x09\x01\x01"[..], b"\x07\x26\0\0\0\x02ab"]),
+    ];
+    (select(vec![0x30, 0x32]), vec((properties, vec(0..9_u8, 0..4)), 8..24)).prop_map(
+        |(first, all)| {
+            all.into_iter().map(|(properties, body)| (first, "a", properties, body)).collect()
+        },
+    )
+}
+
+/// Whether a message is taken does not depend on those before it.
+#[test]
+fn changed_properties_are_checked_after_many_of_one_form() {
+    let properties = *b"\x12\x26\0\x01k\0\x02ab\x09\0\x02cd\x03\0\x02ef";
+    let publish = |properties: &[u8]| p(0x30, &[&s("a"), properties, b"body"]);
+    let outcome = |before: usize, changed: &[u8]| {
+        let mut rig = Rig::accepted();
+        let said = rig.send(&[publish(&properties).repeat(before), publish(changed)].concat());
+        (said, rig.batch.as_ref().map(|batch| batch.records.len() - before))
+    };
+    assert_eq!(outcome(12, &properties), (Vec::new(), Some(1)));
+    for at in 0..properties.len() {
+        for byte in [0, 1, 2, 9, 0x23, 0x26, b'z', 0x7f, 0x80, 0xff] {
+            let mut changed = properties;
+            changed[at] = byte;
+            assert_eq!(outcome(12, &changed), outcome(1, &changed), "{byte} at {at}");
+        }
+    }
 }
 
 /// What a client is sent that gets `deliveries` of one message, all at once or one by one, and what
@@ -46,7 +86,7 @@ fn sent(client: &[u8], qos: u8, deliveries: &[Delivery], at_once: bool) -> [Vec<
 proptest! {
     #[test]
     fn batch_encoding_matches_single_messages(
-        publishes in vec(publish(), 1..12),
+        publishes in prop_oneof![vec(publish(), 1..12), similar()],
         qos in 0..2_u8,
         first in select(vec![1, 32_760]),
         client in 0..4_usize,

@@ -42,6 +42,17 @@ fn similar_sends() -> impl Strategy<Value = Vec<String>> {
     })
 }
 
+/// Many SENDs whose heads have one length, and mostly one form.
+fn sends_of_one_length() -> impl Strategy<Value = Vec<String>> {
+    let lines = prop_oneof![
+        6 => "id:[a-c:]{8}\n",
+        1 => select(vec!["id:a\nack:bc\n", "ack:abcdefg\n", "id:abcdefg\r\n", "id:abcdefé\n"]).prop_map(String::from),
+    ];
+    let frame =
+        |lines| format!("SEND\ndestination:/topic/a.b\n{lines}content-length:1\nk:v\n\na\0");
+    vec(lines.prop_map(frame), 8..24)
+}
+
 /// Each message that was published, the receipts, and how the messages are delivered: each batch at
 /// once, or one by one.
 fn outcome(frames: &[String], at_once: bool) -> (Vec<String>, String, String) {
@@ -89,7 +100,7 @@ fn outcome(frames: &[String], at_once: bool) -> (Vec<String>, String, String) {
 
 proptest! {
     #[test]
-    fn batch_decoding_matches_single_frames(frames in prop_oneof![vec(send(), 1..12), similar_sends()]) {
+    fn batch_decoding_matches_single_frames(frames in prop_oneof![vec(send(), 1..12), similar_sends(), sends_of_one_length()]) {
         let (messages, receipts, delivered) = outcome(&frames, true);
         prop_assert!(messages.len() >= frames.len() && delivered.contains("MESSAGE\n"));
         prop_assert_eq!((messages, receipts, delivered), outcome(&frames, false));

@@ -26,6 +26,7 @@
 //! - [`PublishGate`] and [`is_congested`]: when to stop taking publishes, or anything;
 //! - [`Unacked`]: deliveries by the tag that the client knows them by;
 //! - [`Confirms`]: publishes that the client waits for;
+//! - [`Stencil`]: headers of the same form as earlier ones;
 //! - [`declare`]: what the arguments of declarations mean;
 //! - [`jms`]: destinations and subscriptions of JMS clients;
 //! - [`typed`]: values of any type as text.
@@ -41,6 +42,7 @@ pub mod jms;
 mod keep_alive;
 mod outbox;
 mod session;
+mod stencil;
 mod tokens;
 pub mod typed;
 mod unacked;
@@ -60,5 +62,6 @@ pub use isthmus_model::{
 pub use keep_alive::{HeartbeatTimer, IdleTimer};
 pub use outbox::Outbox;
 pub use session::Session;
+pub use stencil::Stencil;
 pub use tokens::TokenCounter;
 pub use unacked::{Unacked, UnackedTag, push_merged};

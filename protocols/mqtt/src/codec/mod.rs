@@ -12,6 +12,7 @@ mod packet;
 pub mod property;
 pub mod publish;
 mod reader;
+mod shape;
 mod subscribe;
 pub mod topic;
 
@@ -23,6 +24,7 @@ pub use frame::{Frame, Kind};
 pub use packet::Packet;
 pub use property::{Properties, PropertiesBuf, Property};
 pub use publish::Publish;
+pub use shape::Shape;
 pub use subscribe::{
     Filters, FiltersBuf, RetainHandling, SubAck, Subscribe, Subscription, Subscriptions,
     SubscriptionsBuf, UnsubAck, Unsubscribe,

@@ -6,6 +6,7 @@ use std::fmt;
 use super::Sender;
 use super::frame::{Kind, with_length, write_varint};
 use super::reader::{Reader, VARINT_MAX, write_binary};
+use super::shape::Shape;
 use super::topic;
 use crate::fault::{Fault, Problem, TooLong};
 
@@ -130,7 +131,8 @@ pub(crate) const MESSAGE_EXPIRY_INTERVAL: u8 = 0x02;
 pub(crate) const SUBSCRIPTION_IDENTIFIER: u8 = 0x0B;
 pub(crate) const WILL_DELAY_INTERVAL: u8 = 0x18;
 pub(crate) const TOPIC_ALIAS: u8 = 0x23;
-const USER_PROPERTY: u8 = 0x26;
+pub(super) const CORRELATION_DATA: u8 = 0x09;
+pub(super) const USER_PROPERTY: u8 = 0x26;
 
 /// Whether the server removes or replaces this property when it passes a message on.
 #[inline]
@@ -347,9 +349,22 @@ impl<'a> Properties<'a> {
     /// Reads the length of the properties and them, of a packet of `owner`.
     #[inline]
     pub(super) fn read(r: &mut Reader<'a>, owner: Owner) -> Result<Properties<'a>, Fault> {
+        Properties::read_like(r, owner, None)
+    }
+
+    /// As [`Properties::read`]. They may have the `known` shape of earlier ones of the same owner.
+    #[inline]
+    pub(super) fn read_like(
+        r: &mut Reader<'a>,
+        owner: Owner,
+        known: Option<&Shape>,
+    ) -> Result<Properties<'a>, Fault> {
         const FIELD: &str = "Property Length";
         let len = r.varint(FIELD)?;
         let bytes = r.take(len as usize, FIELD)?;
+        if let Some(properties) = known.and_then(|shape| shape.read(bytes)) {
+            return Ok(properties);
+        }
         let has_hop_by_hop = !bytes.is_empty() && validate(Reader::new(bytes, r.packet()), owner)?;
         Ok(Properties { bytes, has_hop_by_hop })
     }
@@ -358,6 +373,12 @@ impl<'a> Properties<'a> {
     #[inline]
     pub(crate) fn stored(bytes: &'a [u8]) -> Properties<'a> {
         Properties { bytes, has_hop_by_hop: Raw { rest: bytes }.any(|(id, _)| is_hop_by_hop(id)) }
+    }
+
+    /// Valid properties, of which it is known whether any [`is_hop_by_hop`].
+    #[inline]
+    pub(super) fn checked(bytes: &'a [u8], has_hop_by_hop: bool) -> Properties<'a> {
+        Properties { bytes, has_hop_by_hop }
     }
 
     /// Whether any of them [`is_hop_by_hop`].

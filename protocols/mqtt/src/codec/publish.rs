@@ -4,13 +4,12 @@ use bytes::Bytes;
 use isthmus_contract::Outbox;
 use isthmus_model::Span;
 
-use super::connect::read_properties;
 use super::frame::{self, Frame, Kind, varint_len, write_varint};
 use super::property::{
     MESSAGE_EXPIRY_INTERVAL, Owner, Properties, SUBSCRIPTION_IDENTIFIER, TOPIC_ALIAS, is_hop_by_hop,
 };
 use super::reader::{Reader, VARINT_MAX, write_binary};
-use super::{Qos, Sender, Version, topic};
+use super::{Qos, Sender, Shape, Version, topic};
 use crate::convert::topic::swap;
 use crate::fault::{Fault, Problem, TooLong};
 
@@ -58,11 +57,11 @@ impl<'a> Publish<'a> {
     /// alias is known and not too high is for the session to see.
     #[inline]
     pub fn read(frame: &Frame<'a>, version: Version, sender: Sender) -> Result<Publish<'a>, Fault> {
-        Publish::read_after(frame, version, sender, "")
+        Publish::read_after(frame, version, sender, "", None)
     }
 
-    /// As [`Publish::read`], for a PUBLISH that comes after one with the topic `known`. Most have
-    /// the same topic, which need not be checked again.
+    /// As [`Publish::read`], for a PUBLISH that comes after one with the topic `known`, and one with
+    /// properties of this `shape`. Most have the same, which need not be checked again.
     ///
     /// # Errors
     /// As [`Publish::read`].
@@ -72,6 +71,7 @@ impl<'a> Publish<'a> {
         version: Version,
         sender: Sender,
         known: &'a str,
+        shape: Option<&Shape>,
     ) -> Result<Publish<'a>, Fault> {
         let mut r = Reader::new(frame.body, Kind::Publish);
         let bits = frame.first >> QOS_SHIFT & 3;
@@ -89,7 +89,10 @@ impl<'a> Publish<'a> {
         let is_known = !known.is_empty() && bytes == known.as_bytes();
         let topic = if is_known { known } else { r.text(bytes, TOPIC)? };
         let packet_id = if qos == Qos::AtMostOnce { 0 } else { r.packet_id()? };
-        let properties = read_properties(&mut r, version, Owner::publish(sender))?;
+        let properties = match version.has_properties() {
+            true => Properties::read_like(&mut r, Owner::publish(sender), shape)?,
+            false => Properties::NONE,
+        };
         if topic.is_empty() && version == Version::V5 {
             let without = || r.protocol(TOPIC, Problem::Without("Topic Alias"));
             properties.topic_alias().ok_or_else(without)?;
@@ -361,52 +364,71 @@ impl Outgoing<'_> {
     }
 }
 
-/// PUBLISHes that differ in packet identifier and payload alone.
+/// PUBLISHes that differ in packet identifier, payload and their own properties alone.
 #[derive(Debug)]
 pub struct Template {
     first: u8,
-    /// The variable header.
-    variable: Vec<u8>,
-    /// Where the packet identifier lies in it, if there is one.
-    packet_id_at: Option<usize>,
+    /// The topic with its length.
+    topic: Vec<u8>,
+    is_acknowledged: bool,
+    /// The properties that all have; `None` before 5.0.
+    properties: Option<Vec<u8>>,
 }
 
 impl Template {
     /// Those like `outgoing`; `None` if none of them could be sent.
     pub fn of(outgoing: &Outgoing<'_>) -> Option<Template> {
         let properties_len = outgoing.lengths(u32::MAX)?.properties;
-        let mut variable = Vec::with_capacity(64);
-        outgoing.write_variable(&mut variable, properties_len);
+        let mut topic = Vec::with_capacity(64);
+        outgoing.write_variable(&mut topic, properties_len);
         let is_acknowledged = outgoing.qos != Qos::AtMostOnce;
-        let dup = outgoing.dup && is_acknowledged;
-        Some(Template {
-            first: first_byte(dup, outgoing.qos, outgoing.retain),
-            variable,
-            packet_id_at: is_acknowledged.then(|| 2 + outgoing.topic.bytes().len()),
-        })
+        let properties = outgoing
+            .version
+            .has_properties()
+            .then(|| topic[topic.len() - properties_len..].to_vec());
+        topic.truncate(2 + outgoing.topic.bytes().len());
+        let first = first_byte(outgoing.dup && is_acknowledged, outgoing.qos, outgoing.retain);
+        Some(Template { first, topic, is_acknowledged, properties })
     }
 
-    /// Whether the one with `payload` takes `packet_max` bytes at the most, and no more than any
-    /// packet may have.
+    /// Appends the one with `own` properties before the common ones, and with `payload`, which lies
+    /// in `chunk`. Small payloads are copied, large ones referred to.
+    ///
+    /// Returns `false`, and appends nothing, if it is a case for [`Outgoing::write`]: the packet is
+    /// too long, or one of `own` must not be passed on as it is.
     #[inline]
-    pub fn fits(&self, payload: Span, packet_max: u32) -> bool {
-        let remaining = self.variable.len() + payload.len as usize;
+    pub fn write(
+        &self,
+        out: &mut Outbox,
+        packet_id: u16,
+        own: Properties<'_>,
+        chunk: &Bytes,
+        payload: Span,
+        packet_max: u32,
+    ) -> bool {
+        let properties_len = self.properties.as_ref().map(|all| own.as_bytes().len() + all.len());
+        let remaining = self.topic.len()
+            + 2 * usize::from(self.is_acknowledged)
+            + properties_len.map_or(0, |len| varint_len(len) + len)
+            + payload.len as usize;
         let packet = 1 + varint_len(remaining) + remaining;
-        remaining <= VARINT_MAX as usize && packet <= packet_max as usize
-    }
-
-    /// Appends the one with `payload`, which fits and lies in `chunk`. Small payloads are copied,
-    /// large ones referred to.
-    #[inline]
-    pub fn write(&self, out: &mut Outbox, packet_id: u16, chunk: &Bytes, payload: Span) {
+        if own.has_hop_by_hop() || remaining > VARINT_MAX as usize || packet > packet_max as usize {
+            return false;
+        }
         let buf = out.buf();
         buf.push(self.first);
-        write_varint(buf, self.variable.len() as u32 + payload.len);
-        let at = buf.len();
-        buf.extend_from_slice(&self.variable);
-        if let Some(id_at) = self.packet_id_at {
-            buf[at + id_at..][..2].copy_from_slice(&packet_id.to_be_bytes());
+        write_varint(buf, remaining as u32);
+        buf.extend_from_slice(&self.topic);
+        if self.is_acknowledged {
+            buf.extend_from_slice(&packet_id.to_be_bytes());
+        }
+        if let Some((common, len)) = self.properties.as_ref().zip(properties_len) {
+            write_varint(buf, len as u32);
+            for properties in [own.as_bytes(), common].into_iter().filter(|p| !p.is_empty()) {
+                buf.extend_from_slice(properties);
+            }
         }
         out.push_slice(chunk, payload);
+        true
     }
 }

@@ -21,7 +21,7 @@ use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags, Span, TtlMs}
 use super::topic::swap;
 use crate::codec::frame::write_varint;
 use crate::codec::property::WILL_DELAY_INTERVAL;
-use crate::codec::{Frame, Properties, Publish, Qos, Will};
+use crate::codec::{Frame, Properties, Publish, Qos, Shape, Will};
 
 /// The bits of the first byte of a PUBLISH that the head keeps.
 const KEPT: u8 = 0b0111;
@@ -42,6 +42,12 @@ impl<'a> Head<'a> {
     /// Reads the head of a record; `None` if it is not one that was stored by this module.
     #[inline]
     pub fn read(head: &'a [u8]) -> Option<Head<'a>> {
+        Head::read_like(head, None)
+    }
+
+    /// As [`Head::read`]. Its properties may have the `known` shape of another's.
+    #[inline]
+    pub fn read_like(head: &'a [u8], known: Option<&Shape>) -> Option<Head<'a>> {
         let (&flags, rest) = head.split_first()?;
         let qos = Qos::from_bits(flags >> QOS_SHIFT)?;
         // The properties are all the rest: of their length, only its own length is of interest.
@@ -52,7 +58,8 @@ impl<'a> Head<'a> {
                 break;
             }
         }
-        let properties = Properties::stored(properties);
+        let known = known.and_then(|shape| shape.read(properties));
+        let properties = known.unwrap_or_else(|| Properties::stored(properties));
         Some(Head { qos, retain: flags & 1 != 0, properties })
     }
 }

@@ -1,15 +1,17 @@
-//! Consecutive messages of a batch mostly differ only in their payloads. The beginning of the first
-//! PUBLISH is then copied for the others, and they are tracked as one run.
+//! Consecutive messages of a batch mostly differ only in their payloads, and in properties that are
+//! passed on as they came. The beginning of the first PUBLISH is then copied for the others, and
+//! they are tracked as one run.
 
-use isthmus_contract::Delivery;
-use isthmus_model::{Batch, NO_TTL, Record, RecordFlags};
+use isthmus_contract::{Delivery, Stencil};
+use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags};
 
 use super::MqttSession;
 use super::lanes::Lane;
 use super::outgoing::left_ms;
 use super::packet_ids::{Held, in_a_row, of_sequence};
-use crate::codec::Qos;
 use crate::codec::publish::{Outgoing, Template, TopicName};
+use crate::codec::{Properties, Qos, Shape};
+use crate::convert::stored::Head;
 use crate::convert::topic::is_topic_name;
 
 /// Shorter runs are written message by message, which costs no more than comparing them and
@@ -63,6 +65,8 @@ impl MqttSession {
         if qos != lane_qos || first.ttl_ms != NO_TTL || left_ms(first, properties, 0).is_some() {
             return None;
         }
+        // Those of MQTT are copied from each message; converted ones are the same for all.
+        let is_mqtt = batch.encoding == EncodingId::MQTT;
         let template = Template::of(&Outgoing {
             version: self.peer.version,
             dup: false,
@@ -72,26 +76,42 @@ impl MqttSession {
             packet_id: 0,
             expiry_left_s: None,
             subscription_ids: &granted.ids,
-            properties,
+            properties: if is_mqtt { Properties::NONE } else { properties },
             chunk: &batch.chunk,
             payload: first.body,
         })?;
-        let max = self.peer.packet_max;
-        let fitting = records.iter().take_while(|record| template.fits(record.body, max)).count();
         let sequence = delivery.first + u64::from(offset);
-        let (len, id) = match qos {
-            Qos::AtMostOnce => (fitting as u32, 0),
+        let (len_max, id) = match qos {
+            Qos::AtMostOnce => (records.len() as u32, 0),
             _ => {
                 let room = self.inflight_max().saturating_sub(self.flights.counted());
-                let len = (fitting as u32).min(room).min(in_a_row(lane, sequence));
+                let len = (records.len() as u32).min(room).min(in_a_row(lane, sequence));
                 (len, of_sequence(lane, sequence))
             }
         };
-        if len == 0 || qos != Qos::AtMostOnce && !self.flights.are_free(id, len as u16) {
+        if len_max == 0 || qos != Qos::AtMostOnce && !self.flights.are_free(id, len_max as u16) {
             return None;
         }
-        for (number, record) in records.iter().take(len as usize).enumerate() {
-            template.write(&mut self.outbox, id + number as u16, &batch.chunk, record.body);
+        let is_long = len_max as usize >= Stencil::MESSAGES_MIN;
+        let shape = if is_mqtt && is_long { Shape::of(properties) } else { None };
+        let (max, mut len) = (self.peer.packet_max, 0);
+        for record in &records[..len_max as usize] {
+            let own = match is_mqtt {
+                true => {
+                    Head::read_like(batch.head(record), shape.as_ref()).map(|head| head.properties)
+                }
+                false => Some(Properties::NONE),
+            };
+            let id = if qos == Qos::AtMostOnce { 0 } else { id + len as u16 };
+            let write =
+                |own| template.write(&mut self.outbox, id, own, &batch.chunk, record.body, max);
+            if !own.is_some_and(write) {
+                break;
+            }
+            len += 1;
+        }
+        if len == 0 {
+            return None;
         }
         if qos != Qos::AtMostOnce {
             let held = Held { queue: delivery.queue, sequence, epoch: delivery.epoch };
@@ -101,10 +121,13 @@ impl MqttSession {
     }
 }
 
-/// Whether two records of `batch` differ in their bodies alone.
+/// Whether two records of `batch` differ in their bodies alone, or also in MQTT's properties.
 fn are_alike(batch: &Batch, one: &Record, other: &Record) -> bool {
     let chunk = &batch.chunk;
+    let (head, others) = (one.head.of(chunk), other.head.of(chunk));
+    // The first byte of MQTT's head has QoS and RETAIN.
+    let is_mqtt = batch.encoding == EncodingId::MQTT;
     one.routing_key.of(chunk) == other.routing_key.of(chunk)
-        && one.head.of(chunk) == other.head.of(chunk)
+        && if is_mqtt { head.first() == others.first() } else { head == others }
         && (one.flags, one.ttl_ms) == (other.flags, other.ttl_ms)
 }

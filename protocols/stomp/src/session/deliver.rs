@@ -2,18 +2,18 @@
 
 use std::io::Write;
 
-use isthmus_contract::{Command as Ask, Delivery};
+use isthmus_contract::{Command as Ask, Delivery, Stencil};
 use isthmus_model::{
     Annotations, Batch, ConsumerId, EncodingId, Encodings, Outcome, Properties, Record, SessionId,
     Settlement, Token, Value,
 };
-use memchr::{memchr, memchr_iter};
 
 use super::StompSession;
+use super::copied::{self, Layout};
 use super::settle::{write_id_of, write_number};
 use super::subscribe::{AckMode, Subscription};
 use crate::codec::{Headers, Rules, Version, header};
-use crate::convert::properties::{DELAY, OF_FRAME, X_DELAY, from_neutral, is_of_frame};
+use crate::convert::properties::{DELAY, X_DELAY, from_neutral, is_of_frame};
 use crate::convert::stored::read_head;
 use crate::destination::written;
 
@@ -100,6 +100,9 @@ struct Before<'a> {
     /// id.
     head: Option<(&'a [u8], u32)>,
     lines: Vec<u8>,
+    /// How many different heads there were, and the layout of one of them.
+    heads: usize,
+    layout: Option<Layout>,
 }
 
 impl<'a> Before<'a> {
@@ -158,8 +161,12 @@ impl<'a> Shared<'a> {
         let head = is_stomp.then(|| (batch.head(record), record.body.len));
         if head.is_none() || before.head != head {
             before.head = head;
+            before.heads += 1;
+            if before.heads == Stencil::MESSAGES_MIN {
+                before.layout = head.and_then(|(head, _)| Layout::of(self.version, head));
+            }
             before.lines.clear();
-            self.write_lines(&mut before.lines, record);
+            self.write_lines(&mut before.lines, record, before.layout.as_ref());
         }
         out.extend_from_slice(&before.lines);
         outbox.push_slice(&batch.chunk, record.body);
@@ -167,7 +174,7 @@ impl<'a> Shared<'a> {
     }
 
     /// Writes what stands between the id and the body.
-    fn write_lines(&self, out: &mut Vec<u8>, record: &Record) {
+    fn write_lines(&self, out: &mut Vec<u8>, record: &Record, layout: Option<&Layout>) {
         let Shared { version, delivery, .. } = *self;
         let (batch, rules) = (&*delivery.batch, Rules::of(version));
         let moved = delivery.annotations.as_deref();
@@ -185,7 +192,7 @@ impl<'a> Shared<'a> {
             batch.encoding == EncodingId::STOMP && moved.is_none_or(|m| m.headers.is_empty());
         let head = is_as_sent.then(|| batch.head(record));
         let content_length = if let Some(head) = head.filter(|_| moved.is_none())
-            && let Some(content_length) = copy_stored(out, version, head)
+            && let Some(content_length) = copied::copy(out, version, head, layout)
         {
             content_length
         } else if let Some(headers) = head.and_then(read_head) {
@@ -236,29 +243,6 @@ fn write_deaths(out: &mut Vec<u8>, rules: Rules, moved: &Annotations) {
     header::write(out, rules, "x-first-death-queue", &death.queue);
     header::write(out, rules, "x-first-death-reason", death.reason.name());
     header::write(out, rules, "x-first-death-exchange", &death.exchange);
-}
-
-/// A shortcut for [`write_stored`] that copies whole runs of lines; `None` if lines have to be
-/// written anew: those of another version, with carriage returns, or with the blanks of 1.0.
-fn copy_stored(out: &mut Vec<u8>, version: Version, head: &[u8]) -> Option<bool> {
-    let lines = head.strip_prefix(&[version.bits()])?;
-    if version == Version::V1_0 || memchr(b'\r', lines).is_some() {
-        return None;
-    }
-    let (mut run_at, mut line_at, mut content_length) = (0, 0, false);
-    for end in memchr_iter(b'\n', lines) {
-        let line = &lines[line_at..end];
-        let is_named =
-            |name: &str| line.get(name.len()) == Some(&b':') && line.starts_with(name.as_bytes());
-        if OF_FRAME.iter().any(|name| is_named(name)) {
-            content_length |= is_named("content-length");
-            out.extend_from_slice(&lines[run_at..line_at]);
-            run_at = end + 1;
-        }
-        line_at = end + 1;
-    }
-    out.extend_from_slice(&lines[run_at..]);
-    Some(content_length)
 }
 
 /// Writes the headers of a message that was published with STOMP; returns whether it had a

@@ -7,6 +7,7 @@
 
 mod config;
 mod connect;
+mod copied;
 mod deliver;
 mod pending;
 mod queues;

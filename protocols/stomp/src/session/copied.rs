@@ -1,0 +1,80 @@
+//! Passes the headers of a STOMP message on by copying whole runs of lines. Writing them one by
+//! one ([`super::deliver`]) gives the same bytes.
+
+use std::ops::Range;
+
+use isthmus_contract::Stencil;
+use memchr::{memchr, memchr_iter};
+
+use crate::codec::Version;
+use crate::convert::properties::OF_FRAME;
+
+/// Which lines of a stored head are passed on. It serves for all heads of the same form.
+pub(super) struct Layout {
+    stencil: Stencil,
+    kept: Vec<Range<usize>>,
+    content_length: bool,
+}
+
+impl Layout {
+    /// That of `head`; `None` as for [`copy`].
+    pub(super) fn of(version: Version, head: &[u8]) -> Option<Layout> {
+        let mut kept = Vec::new();
+        let content_length = for_kept(version, head, |run| kept.push(run))?;
+        let mut stencil = Stencil::of(head);
+        for line in lines(head) {
+            let colon = line.start + memchr(b':', &head[line.clone()])?;
+            stencil.open(colon + 1..line.end, Stencil::PRINTABLE);
+        }
+        Some(Layout { stencil, kept, content_length })
+    }
+}
+
+/// Appends the headers of `head`, which may have the `known` layout of another, and returns whether
+/// it had a `content-length`. `None` if lines have to be written anew: those of another version,
+/// with carriage returns, or with the blanks of 1.0.
+#[inline]
+pub(super) fn copy(
+    out: &mut Vec<u8>,
+    version: Version,
+    head: &[u8],
+    known: Option<&Layout>,
+) -> Option<bool> {
+    let append = |run| out.extend_from_slice(&head[run]);
+    match known.filter(|layout| layout.stencil.fits(head)) {
+        Some(layout) => {
+            layout.kept.iter().cloned().for_each(append);
+            Some(layout.content_length)
+        }
+        None => for_kept(version, head, append),
+    }
+}
+
+/// Calls `keep` with each run of lines that is passed on; returns what [`copy`] does.
+fn for_kept(version: Version, head: &[u8], mut keep: impl FnMut(Range<usize>)) -> Option<bool> {
+    let text = head.strip_prefix(&[version.bits()])?;
+    if version == Version::V1_0 || memchr(b'\r', text).is_some() {
+        return None;
+    }
+    let (mut run_at, mut content_length) = (1, false);
+    for Range { start, end } in lines(head) {
+        let line = &head[start..end];
+        let is_named =
+            |name: &str| line.get(name.len()) == Some(&b':') && line.starts_with(name.as_bytes());
+        if OF_FRAME.iter().any(|name| is_named(name)) {
+            content_length |= is_named("content-length");
+            if run_at < start {
+                keep(run_at..start);
+            }
+            run_at = end + 1;
+        }
+    }
+    keep(run_at..head.len());
+    Some(content_length)
+}
+
+/// Where the lines of a stored head are, without their line feeds. Its first byte is the version.
+fn lines(head: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let mut start = 1;
+    memchr_iter(b'\n', head).map(move |end| std::mem::replace(&mut start, end + 1)..end)
+}
