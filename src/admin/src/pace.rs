@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 const SLICE: Duration = Duration::from_micros(100);
 
 /// Steps between two looks at the clock. A step takes from 10 ns to a few microseconds.
-const STEPS: u32 = 16;
+const STEPS: u32 = 32;
 
 /// If others keep the processor for this long, they have more to do than pass on a message. Then
 /// the work goes on for as long as they did, so that it still gets its share.
@@ -36,16 +36,20 @@ pub(crate) fn run<T>(work: impl FnOnce() -> T) -> T {
 /// Counts a step of a long loop. Outside of [`run`] it has no effect.
 #[inline]
 pub(crate) fn step() {
-    let steps = STEPS_DONE.get().wrapping_add(1);
-    STEPS_DONE.set(steps);
-    if steps.is_multiple_of(STEPS) {
+    if STEPS_DONE.with(|done| done.replace(done.get().wrapping_add(1))).is_multiple_of(STEPS) {
         offer_if_due();
     }
 }
 
 /// `items`, each of which counts as a step.
 pub(crate) fn each<I: IntoIterator>(items: I) -> impl Iterator<Item = I::Item> {
-    items.into_iter().inspect(|_| step())
+    let mut steps = 0_u32;
+    items.into_iter().inspect(move |_| {
+        steps = steps.wrapping_add(1);
+        if steps.is_multiple_of(STEPS) {
+            offer_if_due();
+        }
+    })
 }
 
 fn offer_if_due() {

@@ -33,9 +33,18 @@ impl Columns {
         Columns(columns)
     }
 
-    /// Whether anything of the field `name` is shown.
-    pub(super) fn shows(&self, name: &str) -> bool {
-        self.0.as_ref().is_none_or(|columns| columns.iter().any(|column| column[0] == name))
+    /// Whether nothing is left out.
+    pub(super) fn are_all(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// What is shown within the field `name`; `None` if the field is left out.
+    pub(super) fn within(&self, name: &str) -> Option<Columns> {
+        let Some(columns) = &self.0 else { return Some(Columns(None)) };
+        let named = columns.iter().filter(|column| column[0] == name);
+        let within: Vec<Vec<String>> = named.map(|column| column[1..].to_vec()).collect();
+        let is_whole = within.iter().any(Vec::is_empty);
+        (!within.is_empty()).then(|| Columns((!is_whole).then_some(within)))
     }
 
     /// What is shown of `value`.
@@ -79,7 +88,7 @@ pub(super) async fn filter(request: Request, next: Next) -> Result<Response, Api
         .get(header::CONTENT_TYPE)
         .is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
     let is_filtered = response.extensions().get::<Filtered>().is_some();
-    if columns.0.is_none() || is_filtered || !is_json || !response.status().is_success() {
+    if columns.are_all() || is_filtered || !is_json || !response.status().is_success() {
         return Ok(response);
     }
     let (mut head, body) = response.into_parts();
@@ -111,7 +120,11 @@ mod tests {
             (Some("x"), json!({})),
             (Some("a.x"), json!({ "a": 1 })),
         ] {
-            assert_eq!(Columns::read(columns).of(value.clone()), expected, "{columns:?}");
+            let columns = Columns::read(columns);
+            assert_eq!(columns.of(value.clone()), expected, "{columns:?}");
+            let field = |name| Some((name, columns.within(name)?.of(value[name].clone())));
+            let by_field: Value = ["a", "b", "g"].into_iter().filter_map(field).collect();
+            assert_eq!(by_field, expected, "{columns:?}");
         }
     }
 }

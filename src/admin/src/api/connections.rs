@@ -1,6 +1,7 @@
 //! Connections, and their channels.
 
 use std::borrow::Cow;
+use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::columns::Columns;
-use super::pages::{Completed, Key, Part, Row};
+use super::pages::{Completed, Key, Part, Row, write_json};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, json as convert, stats};
 use crate::mirror::Counted;
@@ -24,7 +25,10 @@ use crate::pace;
 
 /// The name by which the API identifies a connection.
 pub(super) fn name(connection: &ConnectionStatus) -> String {
-    format!("{}#{}", connection.peer.address, connection.id.0)
+    // With room for an IPv4 address from the start: lists sort 10,000 connections by name.
+    let mut name = String::with_capacity(32);
+    let _ = write!(name, "{}#{}", connection.peer.address, connection.id.0);
+    name
 }
 
 /// The fields of a connection, beside those that its session tells ([`Completed::FIELDS`]).
@@ -51,26 +55,36 @@ const OWN_FIELDS: [&str; 20] = [
     "peer_cert_subject",
 ];
 
+/// What the rows of one list share.
+struct Shared {
+    api: Arc<Api>,
+    node: String,
+}
+
+impl Shared {
+    fn new(api: &Arc<Api>) -> Arc<Shared> {
+        Arc::new(Shared { api: Arc::clone(api), node: api.node_name() })
+    }
+}
+
 /// A connection in a list.
 #[derive(Clone)]
 struct Listed {
     connection: ConnectionStatus,
-    node: Arc<str>,
-    /// The server's end: the listener of its protocol.
-    server: Option<SocketAddr>,
-    /// Bytes received and sent, a second.
-    rates: [f64; 2],
+    shared: Arc<Shared>,
 }
 
 impl Listed {
-    fn new(api: &Api, node: &Arc<str>, connection: ConnectionStatus) -> Listed {
-        let ConnectionStatus { id, protocol, received_bytes, sent_bytes, .. } = connection;
-        Listed {
-            node: Arc::clone(node),
-            server: api.status.listener_of(protocol, connection.peer.tls.is_some()),
-            rates: api.mirror.rates(Counted::Connection(id), [received_bytes, sent_bytes]),
-            connection,
-        }
+    /// The server's end: the listener of its protocol.
+    fn server(&self) -> Option<SocketAddr> {
+        let ConnectionStatus { protocol, peer, .. } = &self.connection;
+        self.shared.api.status.listener_of(protocol, peer.tls.is_some())
+    }
+
+    /// Bytes received and sent, a second.
+    fn rates(&self) -> [f64; 2] {
+        let ConnectionStatus { id, received_bytes, sent_bytes, .. } = self.connection;
+        self.shared.api.mirror.rates(Counted::Connection(id), [received_bytes, sent_bytes])
     }
 
     /// The value of a field; `None` if the connection does not have it.
@@ -79,7 +93,7 @@ impl Listed {
         let (tls, said) = (connection.peer.tls.as_deref(), connection.description.as_deref());
         Some(match field {
             "name" => name(connection).into(),
-            "node" => (*self.node).into(),
+            "node" => self.shared.node.as_str().into(),
             "type" => "network".into(),
             // Empty while the client logs in: RabbitMQ's clients expect a text.
             "user" => connection.user.as_deref().unwrap_or_default().into(),
@@ -87,13 +101,13 @@ impl Listed {
             "protocol" => connection.protocol.into(),
             "peer_host" => connection.peer.address.ip().to_string().into(),
             "peer_port" => connection.peer.address.port().into(),
-            "host" => self.server?.ip().to_string().into(),
-            "port" => self.server?.port().into(),
+            "host" => self.server()?.ip().to_string().into(),
+            "port" => self.server()?.port().into(),
             "connected_at" => since_ms(connection).into(),
             "recv_oct" => connection.received_bytes.into(),
             "send_oct" => connection.sent_bytes.into(),
-            "recv_oct_details" => stats::rate(self.rates[0]),
-            "send_oct_details" => stats::rate(self.rates[1]),
+            "recv_oct_details" => stats::rate(self.rates()[0]),
+            "send_oct_details" => stats::rate(self.rates()[1]),
             "state" => if connection.vhost.is_some() { "running" } else { "opening" }.into(),
             "ssl" => tls.is_some().into(),
             "ssl_protocol" => tls.map(|tls| tls.version.as_str()).into(),
@@ -140,20 +154,36 @@ impl Row for Listed {
             "connected_at" => Key::Number(since_ms(&self.connection) as f64),
             "recv_oct" => Key::Number(self.connection.received_bytes as f64),
             "send_oct" => Key::Number(self.connection.sent_bytes as f64),
-            "recv_oct_details.rate" => Key::Number(self.rates[0]),
-            "send_oct_details.rate" => Key::Number(self.rates[1]),
+            "recv_oct_details.rate" => Key::Number(self.rates()[0]),
+            "send_oct_details.rate" => Key::Number(self.rates()[1]),
             "channels" => Key::Number(self.connection.description.as_ref()?.channels.len() as f64),
             _ => return None,
         })
     }
 
     fn show(&self) -> Value {
-        self.show_some(&Columns::default())
+        let names = OWN_FIELDS.iter().chain(Self::FIELDS);
+        names.filter_map(|name| Some((*name, self.field(name)?))).collect()
     }
 
-    fn show_some(&self, columns: &Columns) -> Value {
-        let names = OWN_FIELDS.iter().chain(Self::FIELDS).filter(|name| columns.shows(name));
-        names.filter_map(|name| Some((*name, self.field(name)?))).collect()
+    /// Writes field by field: the console asks for a few columns of all connections.
+    fn writer(columns: &Columns) -> impl Fn(&Listed, &mut Vec<u8>) {
+        let names = OWN_FIELDS.iter().chain(Self::FIELDS);
+        let shown = names.filter_map(|name| Some((*name, columns.within(name)?)));
+        let shown: Vec<_> =
+            shown.map(|(name, within)| (name, format!("\"{name}\":"), within)).collect();
+        move |row, out| {
+            out.push(b'{');
+            for (name, label, within) in &shown {
+                if let Some(value) = row.field(name) {
+                    out.extend_from_slice(label.as_bytes());
+                    write_json(out, &within.of(value));
+                    out.push(b',');
+                }
+            }
+            out.pop_if(|last| *last == b',');
+            out.push(b'}');
+        }
     }
 }
 
@@ -167,6 +197,10 @@ impl Completed for Listed {
         "frame_max",
         "channel_max",
     ];
+
+    fn is_complete(&self) -> bool {
+        self.connection.description.is_some()
+    }
 
     /// Asks the sessions of those connections that have been at work since they were last asked.
     async fn complete(api: &Api, rows: &mut [Listed]) -> Result<(), ApiError> {
@@ -185,10 +219,17 @@ impl Completed for Listed {
 /// The connections that `caller` may see: with the tag `monitoring` all, otherwise the caller's
 /// own.
 pub(super) fn visible(api: &Api, caller: &Caller) -> Result<Vec<ConnectionStatus>, ApiError> {
+    Ok(each_visible(api, caller)?.collect())
+}
+
+fn each_visible(
+    api: &Api,
+    caller: &Caller,
+) -> Result<impl Iterator<Item = ConnectionStatus>, ApiError> {
     let all = caller.is(Tag::Monitoring);
     let own = caller.user.name();
     let connections = pace::each(api.broker()?.each_connection());
-    Ok(connections.filter(|connection| all || connection.user.as_ref() == Some(own)).collect())
+    Ok(connections.filter(move |connection| all || connection.user.as_ref() == Some(own)))
 }
 
 /// The requested part of the visible connections for which `is_wanted` is true.
@@ -198,10 +239,12 @@ async fn listed(
     part: Part,
     is_wanted: impl Fn(&ConnectionStatus) -> bool + Send + 'static,
 ) -> Result<Response, ApiError> {
-    let (node, shared): (Arc<str>, _) = (api.node_name().into(), Arc::clone(api));
+    let shared = Shared::new(api);
     let rows = apart(move || {
-        let listed = |connection| Listed::new(&shared, &node, connection);
-        visible(&shared, &caller).map(|all| pace::each(all).filter(is_wanted).map(listed).collect())
+        let wanted = each_visible(&shared.api, &caller)?.filter(is_wanted);
+        let mut rows = Vec::with_capacity(wanted.size_hint().1.unwrap_or_default());
+        rows.extend(wanted.map(|connection| Listed { connection, shared: Arc::clone(&shared) }));
+        Ok::<_, ApiError>(rows)
     });
     part.of_completed(api, rows.await??).await
 }
@@ -235,8 +278,10 @@ pub(super) async fn list_of_user(
 
 /// The connection of this name, if `caller` may see it.
 fn find(api: &Api, caller: &Caller, wanted: &str) -> Result<ConnectionStatus, ApiError> {
-    let mut connections = visible(api, caller)?.into_iter();
-    connections.find(|connection| name(connection) == wanted).ok_or(ApiError::NotFound)
+    let id = wanted.rsplit_once('#').and_then(|(_, id)| id.parse().ok()).map(SessionId);
+    let is_it =
+        |connection: &ConnectionStatus| Some(connection.id) == id && name(connection) == wanted;
+    each_visible(api, caller)?.find(is_it).ok_or(ApiError::NotFound)
 }
 
 pub(super) async fn get(
@@ -245,7 +290,7 @@ pub(super) async fn get(
     Path(wanted): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     let connection = find(&api, &caller, &wanted)?;
-    let mut rows = [Listed::new(&api, &api.node_name().into(), connection)];
+    let mut rows = [Listed { connection, shared: Shared::new(&api) }];
     Listed::complete(&api, &mut rows).await?;
     Ok(Json(rows[0].show()))
 }

@@ -71,8 +71,8 @@ impl Api {
 
     async fn sample(&self) -> Result<Sample, ApiError> {
         let metrics = self.metrics.get().cloned();
+        let mut known = self.mirror.queues(self.broker()?).await.ok_or(ApiError::Unavailable)?;
         let view = self.view().await?;
-        let known = self.mirror.queues(self.broker()?).await.ok_or(ApiError::Unavailable)?;
         let short_nodes = nodes::short(self).await;
         let logins = Logins {
             guest_is_local: self.directory.load().user("guest").map(|guest| guest.loopback_only),
@@ -82,6 +82,7 @@ impl Api {
         };
         let sample = move || {
             let figures = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
+            known.sort(&view.topology);
             let mut sample = Sample::new(Instant::now(), &figures, &view, &known, logins);
             sample.short_nodes = short_nodes;
             sample

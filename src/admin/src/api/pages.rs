@@ -53,9 +53,9 @@ pub(super) trait Row {
     /// The whole row.
     fn show(&self) -> Value;
 
-    /// At least these columns of the row.
-    fn show_some(&self, _columns: &Columns) -> Value {
-        self.show()
+    /// Appends these columns of rows as JSON. Long lists look at the columns only once.
+    fn writer(columns: &Columns) -> impl Fn(&Self, &mut Vec<u8>) {
+        |row, out| write_json(out, &columns.of(row.show()))
     }
 }
 
@@ -63,6 +63,11 @@ pub(super) trait Row {
 pub(super) trait Completed: Row + Clone + Send + Sync + 'static {
     /// These fields, or those that they are in.
     const FIELDS: &'static [&'static str];
+
+    /// Whether the row has them already.
+    fn is_complete(&self) -> bool {
+        false
+    }
 
     /// Finds them out for `rows`.
     fn complete(api: &Api, rows: &mut [Self]) -> impl Future<Output = Result<(), ApiError>> + Send;
@@ -173,66 +178,84 @@ impl Part {
     /// Chooses the rows that are shown.
     pub(super) fn choose<R: Row>(&self, rows: &[R]) -> Result<Chosen, ApiError> {
         let total = rows.len();
-        let has_name = |place: &usize| match &self.page {
-            None => true,
-            Some(page) => page.names.has(|| rows[*place].name()),
-        };
+        let names = self.page.as_ref().map_or(&Names::All, |page| &page.names);
         let has_figures = self.having.test();
-        let fits = |place: &usize| has_name(place) && has_figures(&rows[*place]);
-        let mut places: Vec<usize> = pace::each(0..total).filter(fits).collect();
-        let filtered = places.len();
+        let mut filtered = 0;
+        let places = pace::each(0..total).filter_map(|number| {
+            let place = if self.reverse { total - 1 - number } else { number };
+            let fits = names.has(|| rows[place].name()) && has_figures(&rows[place]);
+            filtered += usize::from(fits);
+            fits.then_some(place)
+        });
+        let end = self.page.as_ref().map_or(total, |page| page.number.saturating_mul(page.size));
+        let mut places = match &self.sort {
+            Some(field) => self.sorted(rows, field, places, end),
+            None => places.collect(),
+        };
         let shown = match &self.page {
             None => 0..filtered,
             Some(page) => page.range(filtered)?,
         };
-        match &self.sort {
-            Some(field) => places = self.sorted(rows, field, places, shown.end),
-            None if self.reverse => places.reverse(),
-            None => {}
-        }
         places.truncate(shown.end);
         places.drain(..shown.start);
         Ok(Chosen { places, total, filtered })
     }
 
     /// The first `end` places at least, by the field and then in the order of the list.
+    ///
+    /// Most of a long list is never shown. So at most twice `end` rows are kept, and a row that
+    /// comes after `end` known ones costs one comparison.
     fn sorted<R: Row>(
         &self,
         rows: &[R],
         field: &str,
-        places: Vec<usize>,
+        places: impl Iterator<Item = usize>,
         end: usize,
     ) -> Vec<usize> {
         let key = keys_of(field);
-        let keyed = pace::each(places).map(|place| (key(&rows[place]), place));
-        let mut keyed: Vec<(Key<'_>, usize)> = keyed.collect();
         let order = |(a, at): &(Key<'_>, usize), (b, other): &(Key<'_>, usize)| {
-            pace::step();
             let order = compare(a, b).then(at.cmp(other));
             if self.reverse { order.reverse() } else { order }
         };
-        // Most of a long list is never shown, and need not be in order.
-        if end < keyed.len() {
-            keyed.select_nth_unstable_by(end, order);
-            keyed.truncate(end);
+        let paced = |a: &(Key<'_>, usize), b: &(Key<'_>, usize)| {
+            pace::step();
+            order(a, b)
+        };
+        let (mut first, mut is_cut) = (Vec::new(), false);
+        for place in places {
+            let row = (key(&rows[place]), place);
+            if is_cut && order(&row, &first[end - 1]).is_gt() {
+                continue;
+            }
+            first.push(row);
+            if first.len() / 2 == end {
+                first.select_nth_unstable_by(end - 1, paced);
+                first.truncate(end);
+                is_cut = true;
+            }
         }
-        keyed.sort_unstable_by(order);
-        keyed.into_iter().map(|(_, place)| place).collect()
+        first.sort_unstable_by(paced);
+        first.into_iter().map(|(_, place)| place).collect()
     }
 
     /// The answer with the chosen rows. They become text one by one: a long list takes a multiple of
     /// its text in any other form.
-    pub(super) fn answer(&self, chosen: &Chosen, rows: impl Iterator<Item = Value>) -> Response {
-        let mut items = String::from("[");
+    pub(super) fn answer<R: Row>(
+        &self,
+        chosen: &Chosen,
+        rows: impl Iterator<Item = R>,
+    ) -> Response {
+        let write = R::writer(&self.columns);
+        let mut items = vec![b'['];
         let mut count = 0;
         for row in pace::each(rows) {
             if count > 0 {
-                items.push(',');
+                items.push(b',');
             }
-            items.push_str(&self.columns.of(row).to_string());
+            write(&row, &mut items);
             count += 1;
         }
-        items.push(']');
+        items.push(b']');
         let text = match &self.page {
             None => items,
             Some(Page { size, number, .. }) => {
@@ -244,7 +267,8 @@ impl Part {
                     "page_size": size,
                     "page_count": chosen.filtered.div_ceil(*size),
                 });
-                format!("{},\"items\":{items}}}", counts.to_string().trim_end_matches('}'))
+                let counts = counts.to_string();
+                [counts.trim_end_matches('}').as_bytes(), b",\"items\":", &items, b"}"].concat()
             }
         };
         let headers = [(header::CONTENT_TYPE, "application/json")];
@@ -264,22 +288,21 @@ impl Part {
         if completes_all {
             R::complete(api, &mut rows).await?;
         }
-        let (part, chosen, mut shown) = apart(move || {
+        let (part, chosen, mut shown, are_complete) = apart(move || {
             let chosen = self.choose(&rows)?;
-            let shown = pace::each(&chosen.places).map(|place| rows[*place].clone());
-            let shown: Vec<R> = shown.collect();
-            pace::each(rows).for_each(drop);
-            Ok::<_, ApiError>((self, chosen, shown))
+            if !chosen.places.iter().copied().eq(0..rows.len()) {
+                let shown = pace::each(&chosen.places).map(|place| rows[*place].clone()).collect();
+                pace::each(std::mem::replace(&mut rows, shown)).for_each(drop);
+            }
+            let are_complete = completes_all || pace::each(&rows).all(R::is_complete);
+            Ok::<_, ApiError>((self, chosen, rows, are_complete))
         })
         .await??;
-        if !completes_all {
+        if !are_complete {
             R::complete(api, &mut shown).await?;
         }
         // All 10,000 connections make a megabyte.
-        apart(move || {
-            part.answer(&chosen, shown.into_iter().map(|row| row.show_some(&part.columns)))
-        })
-        .await
+        apart(move || part.answer(&chosen, shown.into_iter())).await
     }
 
     /// The requested part of `rows`.
@@ -340,6 +363,11 @@ fn number_within(name: &str, text: &str, max: usize) -> Result<usize, ApiError> 
     })
 }
 
+/// Appends `value` as JSON.
+pub(super) fn write_json(out: &mut Vec<u8>, value: &Value) {
+    serde_json::to_writer(out, value).expect("a vector takes everything, and keys are texts");
+}
+
 /// Finds the value of any field in rows.
 pub(super) fn keys_of<'r, R: Row + 'r>(field: &str) -> impl Fn(&'r R) -> Key<'r> {
     let key = R::keys(field);
@@ -384,11 +412,46 @@ impl Row for Value {
     fn show(&self) -> Value {
         self.clone()
     }
+
+    fn writer(columns: &Columns) -> impl Fn(&Value, &mut Vec<u8>) {
+        |row, out| match columns.are_all() {
+            true => write_json(out, row),
+            false => write_json(out, &columns.of(row.clone())),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pages_of_a_long_list_are_parts_of_the_sorted_whole() {
+        // Many equal keys in no order, and keys that only rise or fall.
+        let row = |n: usize| json!({ "name": n, "mixed": n * 37 % 11, "up": n, "down": 500 - n });
+        let all: Value = (0..500).map(row).collect();
+        for (field, reverse) in
+            ["mixed", "up", "down"].into_iter().flat_map(|f| [(f, false), (f, true)])
+        {
+            let mut expected = all.as_array().cloned().expect("a list");
+            expected.sort_by_key(|row| row[field].as_u64());
+            if reverse {
+                expected.reverse();
+            }
+            let order = format!("sort={field}&sort_reverse={reverse}");
+            assert_eq!(ask(&order, &all), Ok(expected.clone().into()));
+            for (number, size) in [(1, 1), (1, 7), (3, 7), (2, 125), (2, 300)] {
+                let page = ask(&format!("{order}&page={number}&page_size={size}"), &all);
+                let part: Value =
+                    expected.iter().skip((number - 1) * size).take(size).cloned().collect();
+                assert_eq!(
+                    page.expect("a page")["items"],
+                    part,
+                    "{order}, page {number} of {size}"
+                );
+            }
+        }
+    }
 
     fn ask(query: &str, all: &Value) -> Result<Value, String> {
         let uri = format!("/api/queues?{query}").parse().expect("a path");

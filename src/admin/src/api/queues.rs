@@ -21,7 +21,7 @@ use super::exchanges::yes;
 use super::pages::{Key, Part, Row};
 use super::view::{View, apart};
 use super::{Api, ApiError, ApiState, consumers, json as convert, stats, vhosts};
-use crate::mirror::{Known, QUEUE_SERIES, Queues, Ranges, now_ms, queue_point};
+use crate::mirror::{Known, Placed, QUEUE_SERIES, Queues, Ranges, now_ms, queue_point};
 use crate::pace;
 
 /// Lists up to this length show exact figures; those of longer ones may be a second old.
@@ -210,8 +210,13 @@ fn seen<'a>(
             is_seen
         }
     };
-    let in_order = queues.in_order().filter(|(vhost, ..)| is_seen(vhost));
-    in_order.map(|(vhost, entry, known)| Listed { shared, vhost, entry, known }).collect()
+    let mut rows = Vec::with_capacity(queues.len());
+    for (Placed { vhost, entry, .. }, known) in queues.in_order() {
+        if is_seen(vhost) {
+            rows.push(Listed { shared, vhost, entry, known });
+        }
+    }
+    rows
 }
 
 /// The present figures of those queues that still exist, in order.

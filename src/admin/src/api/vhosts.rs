@@ -52,7 +52,7 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiErro
     let view = api.view().await?;
     let (topology, settings) = (view.topology, view.settings);
     let status = move |name: &Arc<str>| {
-        let queues = topology.unsorted_queues(name).into_iter().flatten();
+        let queues = crate::pace::each(topology.unsorted_queues(name).into_iter().flatten());
         let figures = queues.filter_map(|queue| Some(known.get(queue.id)?.figures));
         let (ready, unacked) = figures.fold((0, 0), |(ready, unacked), figures| {
             (ready + figures.ready, unacked + figures.unacked)

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use isthmus_broker::{Broker, QueueCounters, QueueFigures};
 use isthmus_model::{QueueId, SessionId};
 
-pub(crate) use self::queues::{Known, Queues};
+pub(crate) use self::queues::{Known, Placed, Queues};
 pub(crate) use self::track::{Point, RATE_MS, Ranges, Track};
 
 /// How old the figures of a long list may be.

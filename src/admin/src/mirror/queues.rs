@@ -34,6 +34,9 @@ impl Known {
             return 0.0;
         }
         let before_ms = self.before.at_ms.min(self.now.at_ms.saturating_sub(RATE_MS_MIN));
+        if self.now.values[series] == self.before.values[series] {
+            return 0.0;
+        }
         let before = QueuePoint { at_ms: before_ms, ..self.before };
         self.now.rate(&before, series, is_count(QUEUE_SERIES[series]))
     }
@@ -45,11 +48,25 @@ impl Known {
 }
 
 /// A queue with its virtual host.
-type Placed = (Arc<str>, QueueEntry);
+#[derive(Debug)]
+pub(crate) struct Placed {
+    pub(crate) vhost: Arc<str>,
+    pub(crate) entry: QueueEntry,
+    /// Whether it was declared with a dead-letter exchange. To look into the definitions of 100,000
+    /// queues takes 25 ms: each lies elsewhere in memory.
+    pub(crate) has_dead_letters: bool,
+}
+
+impl Placed {
+    fn new((vhost, entry): (&Arc<str>, &QueueEntry)) -> Placed {
+        let has_dead_letters = entry.def.options.dead_letter_exchange.is_some();
+        Placed { vhost: Arc::clone(vhost), entry: entry.clone(), has_dead_letters }
+    }
+}
 
 /// What lists have queues in the order of.
-fn place((vhost, queue): &Placed) -> (&str, &str) {
-    (&**vhost, &*queue.def.name)
+fn place(queue: &Placed) -> (&str, &str) {
+    (&queue.vhost, &queue.entry.def.name)
 }
 
 /// Puts `new` in its places among `old`; both are in order.
@@ -100,13 +117,13 @@ impl Queues {
         let gone = self.topology.queues_not_in(topology).into_iter();
         let gone: IdMap<QueueId, ()> = gone.map(|(_, queue)| (queue.id, ())).collect();
         if !gone.is_empty() {
-            self.order.retain(|(_, queue)| {
+            self.order.retain(|queue| {
                 pace::step();
-                !gone.contains_key(&queue.id)
+                !gone.contains_key(&queue.entry.id)
             });
         }
         let new = pace::each(topology.queues_not_in(&self.topology));
-        let mut new: Vec<Placed> = new.map(|(vhost, q)| (Arc::clone(vhost), q.clone())).collect();
+        let mut new: Vec<Placed> = new.map(Placed::new).collect();
         new.sort_unstable_by(|a, b| {
             pace::step();
             place(a).cmp(&place(b))
@@ -115,11 +132,14 @@ impl Queues {
         self.topology = topology.clone();
     }
 
-    /// Every queue with its virtual host, in order, and its figures if it was used in this term.
-    pub(crate) fn in_order(
-        &self,
-    ) -> impl Iterator<Item = (&Arc<str>, &QueueEntry, Option<&Arc<Known>>)> {
-        pace::each(&self.order).map(|(vhost, entry)| (vhost, entry, self.known.get(&entry.id)))
+    /// How many queues there were at the last [`Queues::sort`].
+    pub(crate) fn len(&self) -> usize {
+        self.order.len()
+    }
+
+    /// Those queues in order, each with its figures if it was used in this term.
+    pub(crate) fn in_order(&self) -> impl Iterator<Item = (&Placed, Option<&Arc<Known>>)> {
+        pace::each(&self.order).map(|queue| (queue, self.known.get(&queue.entry.id)))
     }
 
     /// Takes over what has changed: all of it if that was a second ago, otherwise one slice, which
@@ -242,7 +262,7 @@ mod tests {
                 queues.map(move |queue| (vhost, queue.id))
             });
             let expected: Vec<_> = expected.collect();
-            let order = queues.in_order().map(|(vhost, queue, _)| (&**vhost, queue.id));
+            let order = queues.in_order().map(|(queue, _)| (&*queue.vhost, queue.entry.id));
             assert_eq!(order.collect::<Vec<_>>(), expected);
             assert!(expected.len() > 2);
         }

@@ -109,17 +109,38 @@ impl<K: Clone + Ord, V: Clone> Tree<K, V> {
         &'t self,
         other: &Self,
     ) -> impl Iterator<Item = &'t (K, V)> + use<'t, K, V> {
-        let (mut own, mut others) = (Vec::new(), Vec::new());
-        self.0.add_leaves(&mut own);
-        other.0.add_leaves(&mut others);
-        let shared: HashSet<_> = others.into_iter().map(<[_]>::as_ptr).collect();
-        own.into_iter().filter(move |leaf| !shared.contains(&leaf.as_ptr())).flatten()
+        let (mut own, mut others) = (vec![&self.0], vec![&other.0]);
+        // Level by level, so that nothing below a shared node is looked at.
+        loop {
+            let addresses = |nodes: &[&Arc<Node<K, V>>]| -> HashSet<_> {
+                nodes.iter().copied().map(Arc::as_ptr).collect()
+            };
+            let (in_own, in_others) = (addresses(&own), addresses(&others));
+            own.retain(|node| !in_others.contains(&Arc::as_ptr(node)));
+            others.retain(|node| !in_own.contains(&Arc::as_ptr(node)));
+            if own.iter().chain(&others).all(|node| node.entries().is_some()) {
+                return own.into_iter().filter_map(|leaf| leaf.entries()).flatten();
+            }
+            (own, others) = (next_level(own), next_level(others));
+        }
     }
 
     /// Calls `each` with every entry, in order; allocates nothing.
     pub(super) fn for_each<'t>(&'t self, mut each: impl FnMut(&'t (K, V))) {
         self.0.for_each(&mut each);
     }
+}
+
+/// `nodes`, with each branch replaced by its children.
+fn next_level<K, V>(nodes: Vec<&Arc<Node<K, V>>>) -> Vec<&Arc<Node<K, V>>> {
+    let mut next = Vec::new();
+    for node in nodes {
+        match &**node {
+            Node::Leaf(_) => next.push(node),
+            Node::Branch(children) => next.extend(children.iter().map(|(_, child)| child)),
+        }
+    }
+    next
 }
 
 /// The child that what is looked for is in if it is in any.
@@ -135,12 +156,11 @@ impl<K, V> Node<K, V> {
         }
     }
 
-    fn add_leaves<'t>(&'t self, leaves: &mut Vec<&'t [(K, V)]>) {
+    /// The entries of a leaf; `None` for a branch.
+    fn entries(&self) -> Option<&[(K, V)]> {
         match self {
-            Node::Leaf(entries) => leaves.push(entries),
-            Node::Branch(children) => {
-                children.iter().for_each(|(_, child)| child.add_leaves(leaves))
-            }
+            Node::Leaf(entries) => Some(entries),
+            Node::Branch(_) => None,
         }
     }
 
@@ -315,6 +335,24 @@ mod tests {
         let (len, room) = leaf_room(&tree.0);
         assert_eq!(len, 10_000);
         assert!(room < 10_000 + 2 * WIDTH, "{room}");
+    }
+
+    #[test]
+    fn unshared_entries_are_the_changes_and_their_neighbours() {
+        // Up to 32 entries the tree is a leaf, and it gains a level after 32 and 1,024.
+        for len in [0, 31, 32, 1_024, 30_000] {
+            let mut old = Tree::default();
+            (0..len).for_each(|key| old.insert(key, 1));
+            assert_eq!(old.unshared(&old.clone()).count(), 0);
+            let mut new = old.clone();
+            new.insert(len, 1);
+            new.insert(len / 2, 2);
+            let entries: Vec<(u64, u32)> = new.unshared(&old).copied().collect();
+            assert!(entries.contains(&(len / 2, 2)), "{len}");
+            assert!(entries.iter().any(|(key, _)| *key == len), "{len}");
+            assert!(entries.len() <= 3 * WIDTH, "{} of {len}", entries.len());
+            assert_eq!(old.unshared(&new).any(|entry| *entry == (len / 2, 1)), len > 0);
+        }
     }
 
     proptest! {

@@ -8,7 +8,7 @@ use isthmus_broker::{Settings, Topology};
 use isthmus_model::{Destination, SettingKind, Value};
 
 use super::super::view::View;
-use crate::mirror::{Queues, now_ms};
+use crate::mirror::{Placed, Queues, now_ms};
 use crate::{Alarms, Cluster, Snapshot, pace};
 
 /// Queues that are named for each kind of finding: those with most messages.
@@ -126,6 +126,7 @@ struct Waiting {
 }
 
 impl Sample {
+    /// `known` has the queues of `view` ([`Queues::sort`]).
     pub(super) fn new(
         at: Instant,
         figures: &Snapshot,
@@ -135,27 +136,22 @@ impl Sample {
     ) -> Sample {
         let mut dead = by_policy(&view.settings);
         let mut queues = Vec::new();
-        for vhost in view.topology.vhosts() {
-            for queue in pace::each(view.topology.unsorted_queues(vhost).into_iter().flatten()) {
-                let options = &queue.def.options;
-                if let Some(exchange) = &options.dead_letter_exchange {
-                    let key = options.dead_letter_routing_key.clone();
-                    dead.insert((Arc::clone(vhost), Arc::clone(exchange), key));
-                }
-                let Some(figures) = known.get(queue.id).map(|known| known.figures) else {
-                    continue;
-                };
-                if figures.ready + figures.unacked > 0 {
-                    queues.push(Waiting {
-                        vhost: Arc::clone(vhost),
-                        name: Arc::clone(&queue.def.name),
-                        ready: figures.ready,
-                        unacked: figures.unacked,
-                        acknowledged: figures.counters.acknowledged,
-                        consumers: figures.consumers,
-                        gets_dead_letters: false,
-                    });
-                }
+        for (Placed { vhost, entry, has_dead_letters }, known) in known.in_order() {
+            if *has_dead_letters && let Some(exchange) = &entry.def.options.dead_letter_exchange {
+                let key = entry.def.options.dead_letter_routing_key.clone();
+                dead.insert((Arc::clone(vhost), Arc::clone(exchange), key));
+            }
+            let Some(figures) = known.map(|known| &known.figures) else { continue };
+            if figures.ready + figures.unacked > 0 {
+                queues.push(Waiting {
+                    vhost: Arc::clone(vhost),
+                    name: Arc::clone(&entry.def.name),
+                    ready: figures.ready,
+                    unacked: figures.unacked,
+                    acknowledged: figures.counters.acknowledged,
+                    consumers: figures.consumers,
+                    gets_dead_letters: false,
+                });
             }
         }
         // Of queues with as many messages, the same come first each time.

@@ -150,6 +150,25 @@ async fn lists_show_at_once_what_was_declared_deleted_and_published() {
 }
 
 #[tokio::test]
+async fn lists_of_connections_have_the_fields_of_a_single_one() {
+    let world = World::start();
+    let _client = world.connect("anna").await;
+    let listed = world.get("connections").await.json[0].clone();
+    let name = listed["name"].as_str().unwrap().replace('#', "%23");
+    let one = world.get(&format!("connections/{name}")).await.json;
+    let fields = |row: &Value| row.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
+    assert_eq!(fields(&listed), fields(&one));
+    for (columns, expected) in [
+        ("user,channels", json!({ "user": "anna", "channels": one["channels"] })),
+        ("recv_oct_details.nothing,type", json!({ "recv_oct_details": {}, "type": "network" })),
+        ("nothing", json!({})),
+    ] {
+        let list = world.get(&format!("connections?columns={columns}")).await.json;
+        assert_eq!(list, json!([expected]), "{columns}");
+    }
+}
+
+#[tokio::test]
 async fn lists_are_chosen_by_figures_that_must_be_asked_for() {
     let world = World::start();
     let _client = world.connect("anna").await;
