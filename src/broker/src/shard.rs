@@ -13,6 +13,7 @@
 //! While its lease does not hold, a leading shard holds the input of sessions, and delivers and answers
 //! nothing.
 
+mod checkpoints;
 mod input;
 mod leading;
 mod replica;
@@ -25,7 +26,7 @@ use std::time::Duration;
 use isthmus_cluster::SingleNode;
 use isthmus_cluster::member::{Committed, Content};
 use isthmus_core::codec::DecodeError;
-use isthmus_core::paging::{Page, PageContent, PageKey, WrittenRun};
+use isthmus_core::paging::PageKey;
 use isthmus_core::{
     DefinitionChange, Dispatcher, DispatcherOptions, Formats, FormatsHeard, Ledger, LogPosition,
     QueueChanges, Watch, codec,
@@ -42,6 +43,7 @@ use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
 use crate::trace::Feed;
 
+pub(crate) use self::checkpoints::{Due, Snapshot};
 pub use self::input::Input;
 pub(crate) use self::input::{Election, MailboxHandle};
 pub(crate) use self::leading::Proposal;
@@ -160,36 +162,6 @@ impl<'a> Leader<'a> {
     pub fn dispatcher(&self) -> &'a Dispatcher {
         self.dispatcher
     }
-}
-
-/// What a checkpoint would achieve now.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Due {
-    /// About how many bytes the log has grown since the last one.
-    pub(crate) log_bytes: u64,
-    /// About how many bytes are in memory and in no page.
-    pub(crate) unpaged_bytes: u64,
-    /// Messages in pages.
-    pub(crate) paged_len: u64,
-    /// Whether disk space is short.
-    pub(crate) is_disk_short: bool,
-    /// The format of the log.
-    pub(crate) format: u32,
-    /// The last entry that is applied.
-    pub(crate) applied: u64,
-    /// The last entry that is no longer young.
-    pub(crate) old_upto: u64,
-    /// Whether all that is applied is committed.
-    pub(crate) is_committed: bool,
-}
-
-/// A copy of the ledger, with its position in the log.
-pub(crate) struct Snapshot {
-    pub(crate) ledger: Ledger,
-    /// The last entry that it has applied.
-    pub(crate) index: u64,
-    /// The consensus term of that entry.
-    pub(crate) term: u64,
 }
 
 impl Shard {
@@ -537,11 +509,6 @@ impl Shard {
         }
     }
 
-    /// Says whether the last attempt to write messages to pages has failed.
-    pub(crate) fn set_paging_fails(&mut self, fails: bool) {
-        self.paging_fails = fails;
-    }
-
     /// How long its turns took.
     pub fn turn_times(&self) -> TurnTimes {
         self.turn_times
@@ -572,49 +539,6 @@ impl Shard {
         }
     }
 
-    /// What a checkpoint would be for. Entries are young for as long as less than `young_bytes` of
-    /// the log came after them.
-    pub(crate) fn due(&self, young_bytes: u64) -> Due {
-        let replica = &self.replica;
-        Due {
-            log_bytes: replica.marks.bytes() - replica.checkpointed_at_bytes,
-            unpaged_bytes: replica.ledger.unpaged_bytes(),
-            paged_len: replica.ledger.paged_len(),
-            is_disk_short: self.pressure.shortage().disk,
-            format: replica.ledger.format(),
-            applied: replica.applied,
-            is_committed: self.committed >= replica.applied,
-            old_upto: replica.marks.index_before(young_bytes).min(replica.applied),
-        }
-    }
-
-    /// A copy of the ledger; `None` if its last entry is not committed yet: durable before the log
-    /// is, a checkpoint would be ahead of it after a power cut. Bodies are shared, not copied.
-    pub(crate) fn copy(&self) -> Option<Snapshot> {
-        let Replica { ledger, applied, applied_term, .. } = &self.replica;
-        let is_committed = self.committed >= *applied;
-        is_committed.then(|| Snapshot {
-            ledger: ledger.clone(),
-            index: *applied,
-            term: *applied_term,
-        })
-    }
-
-    /// As [`Shard::copy`], for a checkpoint: what comes into the log from now on is behind it.
-    pub(crate) fn snapshot(&mut self) -> Option<Snapshot> {
-        let copy = self.copy()?;
-        self.replica.checkpointed_at_bytes = self.replica.marks.bytes();
-        Some(copy)
-    }
-
-    /// Replaces the state with that of another node, which is ahead.
-    pub(crate) fn install(&mut self, snapshot: Snapshot) {
-        self.step_down();
-        let Snapshot { ledger, index, term } = snapshot;
-        self.committed = index;
-        self.replica.install(ledger, index, term);
-    }
-
     /// Publishes announcements of the broker itself, if this node leads.
     pub(crate) fn announce(&mut self, batch: &Batch) {
         if let Role::Leading(leading) = &mut self.role {
@@ -637,40 +561,6 @@ impl Shard {
             && !leading.is_frozen()
         {
             leading.dispatcher.agree_on_format(&self.replica.ledger, heard);
-        }
-    }
-
-    /// A wanted page has been read.
-    pub(crate) fn page_read(&mut self, key: PageKey, content: PageContent) {
-        if let Role::Leading(leading) = &mut self.role {
-            leading.dispatcher.page_read(key, content);
-        }
-    }
-
-    /// A wanted page no longer exists.
-    pub(crate) fn page_gone(&mut self, key: PageKey) {
-        if let Role::Leading(leading) = &mut self.role {
-            leading.dispatcher.page_gone(key);
-        }
-    }
-
-    /// A page is durable that was written from this ledger.
-    pub(crate) fn page_out(&mut self, page: &Arc<Page>, written: &[WrittenRun]) {
-        self.replica.ledger.page_out(page, written);
-    }
-
-    /// A checkpoint at `index` is durable: the log may forget entries up to `kept_from`, save for
-    /// those with less than `kept_bytes` behind them, which nodes that lag are given.
-    pub(crate) fn checkpointed(&mut self, index: u64, kept_from: u64, kept_bytes: u64) {
-        if let Some(checkpoints) = &self.checkpoints {
-            let kept_from = kept_from.min(self.replica.marks.index_before(kept_bytes));
-            // Nobody listens any more only when the process is about to end.
-            checkpoints.send((index, kept_from)).ok();
-        } else if let Role::Leading(leading) = &mut self.role
-            && let LogAccess::Single(Some(node)) = &leading.log
-            && let Some(term) = node.reader().term_of(kept_from)
-        {
-            node.purge_to(kept_from, term);
         }
     }
 

@@ -1,0 +1,280 @@
+//! Puts a broker together: the shard's surroundings first, then the services beside it.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use isthmus_core::filtering::Readers;
+use isthmus_core::paging::PageKey;
+use isthmus_core::{DispatcherOptions, Formats, Settings};
+use isthmus_model::Time;
+use isthmus_storage::threads::Receiver;
+use isthmus_storage::{FORMAT_VERSION, SharedStorage};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc as async_mpsc, watch};
+use tokio::time::Instant;
+
+use super::{Broker, BrokerOptions, Inner, OnFailure};
+use crate::backup::Backups;
+use crate::changes::Changes;
+use crate::checkpointer::Checkpointer;
+use crate::connection::Common;
+use crate::driver::Driver;
+use crate::durable::Durable;
+use crate::logins::LoginCounts;
+use crate::member::Membership;
+use crate::noted;
+use crate::numbers::PageNumbers;
+use crate::pager::Pager;
+use crate::prefilter::Prefilter;
+use crate::pressure::Pressure;
+use crate::recovery::{RecoveredLedger, RecoveryError};
+use crate::registry::Registry;
+use crate::rounds::{Latest, Rounds};
+use crate::scrub::Scrub;
+use crate::shard::{Around, Input, OnSettings, Recovered};
+use crate::trace::Feed;
+
+/// A broker that is being put together.
+pub(crate) struct Assembly {
+    options: BrokerOptions,
+    start: Instant,
+    pub(crate) on_failure: Arc<OnFailure>,
+    pub(crate) log_syncs: Arc<AtomicU64>,
+    registry: Arc<Registry>,
+    changes: Arc<Changes>,
+    traced: Arc<Feed>,
+    pressure: Arc<Pressure>,
+    stop: watch::Sender<bool>,
+    prefilter: Arc<Prefilter>,
+    settings: watch::Sender<Settings>,
+    pub(crate) rounds: Rounds,
+    pub(crate) checkpoint: Arc<Latest>,
+    /// In a cluster: how far the log is durable here.
+    pub(crate) durable: Option<Arc<Durable>>,
+}
+
+/// What a shard is started with, and the parts of the services beside it.
+pub(crate) struct Prepared {
+    pub(crate) recovered: Recovered,
+    pub(crate) around: Around,
+    pub(crate) services: Services,
+}
+
+/// What the services beside the shard are started with: pages, checkpoints, timers.
+pub(crate) struct Services {
+    pub(crate) pager: Arc<Pager>,
+    /// Those of its files that were verified.
+    verified: BTreeSet<u64>,
+    asked: Receiver<PageKey>,
+    timer_set: watch::Receiver<Time>,
+    leads: watch::Receiver<bool>,
+    pub(crate) formats: watch::Receiver<Formats>,
+    checkpoint_bytes: u64,
+    numbers: PageNumbers,
+}
+
+impl Assembly {
+    pub(crate) fn new(mut options: BrokerOptions) -> Assembly {
+        let on_log_failure = std::mem::replace(&mut options.on_log_failure, Box::new(|_| {}));
+        let on_log_failure = noted::noting(Arc::clone(&options.storage), on_log_failure);
+        let registry = Arc::<Registry>::default();
+        let readers = Readers { encodings: options.encodings, filters: options.filters };
+        Assembly {
+            options,
+            prefilter: Arc::new(Prefilter::new(readers)),
+            settings: watch::Sender::default(),
+            start: Instant::now(),
+            on_failure: Arc::new(OnFailure(Mutex::new(Some(on_log_failure)))),
+            log_syncs: Arc::default(),
+            pressure: Arc::new(Pressure::new(Arc::clone(&registry))),
+            registry,
+            changes: Arc::default(),
+            traced: Arc::default(),
+            stop: watch::channel(false).0,
+            rounds: Rounds::default(),
+            checkpoint: Arc::default(),
+            durable: None,
+        }
+    }
+
+    /// True once the broker stops.
+    pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
+        self.stop.subscribe()
+    }
+
+    pub(crate) fn options(&self) -> &BrokerOptions {
+        &self.options
+    }
+
+    pub(crate) fn storage(&self) -> &SharedStorage {
+        &self.options.storage
+    }
+
+    /// Prepares a shard, and the services beside it.
+    pub(crate) fn prepare(
+        &mut self,
+        recovered: RecoveredLedger,
+        checkpoints: Option<async_mpsc::UnboundedSender<(u64, u64)>>,
+    ) -> Prepared {
+        let options = &mut self.options;
+        let mut tell = std::mem::replace(&mut options.on_settings, Box::new(|_| {}));
+        let settings = self.settings.clone();
+        let on_settings: OnSettings = Box::new(move |ledger| {
+            tell(ledger);
+            settings.send_replace(ledger.settings().clone());
+        });
+        let (registry, changes) = (Arc::clone(&self.registry), Arc::clone(&self.changes));
+        let (timer, timer_set) = watch::channel(Time::NEVER);
+        let (leads, led) = watch::channel(false);
+        let (formats, formats_told) = watch::channel(Formats::default());
+        let (pages, asked) = options.threads.channel();
+        let RecoveredLedger { ledger, applied, checkpoint, extents, log_bytes, .. } = recovered;
+        let services = Services {
+            pager: Arc::new(recovered.pager),
+            verified: recovered.verified,
+            asked,
+            timer_set,
+            leads: led,
+            formats: formats_told,
+            checkpoint_bytes: checkpoint.map_or(0, |meta| meta.bytes),
+            numbers: recovered.numbers,
+        };
+        let around = Around {
+            start: self.start,
+            dispatcher: DispatcherOptions {
+                encodings: options.encodings,
+                filters: options.filters,
+                outbox_bytes_max: options.outbox_bytes_max,
+                page_bytes_max: options.page_bytes_max,
+                retained_bytes_max: options.retained_bytes_max,
+                name_seed: options.name_seed,
+                own_exchange: options.own_exchange,
+            },
+            vhosts: options.vhosts.clone(),
+            timer,
+            pages,
+            checkpoints,
+            leads,
+            formats,
+            // Twice of what makes a round due: there is as much time to write as to gather.
+            unpaged_bytes_held: options.paging.unpaged_bytes_max.saturating_mul(2),
+            pressure: Arc::clone(&self.pressure),
+            prefilter: Arc::clone(&self.prefilter),
+            on_settings,
+            on_change: Box::new(move |change| changes.tell(&registry, change)),
+            traced: Arc::clone(&self.traced),
+            threads: options.threads.clone(),
+        };
+        let (applied, applied_term) = (applied.index, applied.term);
+        let recovered = Recovered { ledger, applied, applied_term, extents, log_bytes };
+        Prepared { recovered, around, services }
+    }
+
+    /// Starts the services beside the shard.
+    pub(crate) fn finish(
+        self,
+        driver: Arc<dyn Driver>,
+        services: Services,
+        membership: Option<Membership>,
+    ) -> Result<Broker, RecoveryError> {
+        let Assembly { options, start, on_failure, log_syncs, registry, pressure, stop, .. } = self;
+        let Services { pager, verified, asked, timer_set, leads, formats, .. } = services;
+        let threads = options.threads;
+        pager.serve(&threads, asked, Arc::downgrade(&driver), Arc::clone(&on_failure))?;
+        tokio::spawn(tick(Arc::downgrade(&driver), timer_set, start));
+        let (running, checkpoints_end) = threads.channel();
+        let backups = Backups::new(Arc::clone(&pager), stop.subscribe(), threads.clone());
+        let scrub = Scrub {
+            options: options.scrub,
+            driver: Arc::downgrade(&driver),
+            pager: Arc::clone(&pager),
+            verified,
+            stop: stop.subscribe(),
+            on_failure: Arc::clone(&on_failure),
+        };
+        tokio::spawn(scrub.run());
+        let checkpointer = Checkpointer {
+            driver: Arc::downgrade(&driver),
+            storage: options.storage,
+            pager,
+            encodings: options.encodings,
+            options: options.paging,
+            last_bytes: services.checkpoint_bytes,
+            // A node that is alone has stated the newest at its start.
+            format: membership.as_ref().map_or(FORMAT_VERSION, |_| formats.borrow().in_use()),
+            numbers: Arc::new(services.numbers),
+            stop: stop.subscribe(),
+            on_failure,
+            durable: self.durable,
+            running,
+            rounds: self.rounds,
+            checkpoint: self.checkpoint,
+            threads: threads.clone(),
+        };
+        tokio::spawn(checkpointer.run());
+        let connections = Arc::new(Common {
+            driver: Arc::clone(&driver),
+            authenticate: options.authenticate,
+            registry,
+            publish_bytes_max: options.publish_bytes_max,
+            report_bytes: (options.outbox_bytes_max / 4).max(1),
+            start,
+            threads: threads.clone(),
+            pressure: Arc::clone(&pressure),
+            encodings: options.encodings,
+            prefilter: self.prefilter,
+            refusals: Arc::default(),
+            changes: self.changes,
+            logins: LoginCounts::default(),
+        });
+        Ok(Broker(Arc::new(Inner {
+            driver,
+            connections,
+            next_session: AtomicU64::new(1),
+            log_syncs,
+            longest_look_ns: Arc::default(),
+            pressure,
+            stop,
+            backups,
+            checkpoints_end: Mutex::new(checkpoints_end),
+            leads,
+            formats,
+            settings: self.settings.subscribe(),
+            traced: self.traced,
+            membership,
+            threads,
+        })))
+    }
+}
+
+/// Submits a tick whenever the shard's timer runs out.
+async fn tick(driver: Weak<dyn Driver>, mut set: watch::Receiver<Time>, start: Instant) {
+    loop {
+        let at = *set.borrow_and_update();
+        let due = async {
+            if at == Time::NEVER {
+                std::future::pending::<()>().await;
+            }
+            tokio::time::sleep_until(start + Duration::from_nanos(at.0)).await;
+        };
+        tokio::select! {
+            // In this order, so that a simulation replays.
+            biased;
+            () = due => {
+                let Some(driver) = driver.upgrade() else { return };
+                driver.submit(Input::Tick);
+                drop(driver);
+                // A timer that stays due (its work waits for a commit) is looked at again soon,
+                // not at once.
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            changed = set.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+}
