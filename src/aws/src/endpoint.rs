@@ -140,10 +140,11 @@ impl Endpoint {
         Box::pin(sns::manage(Arc::clone(&self.0), user, author, request))
     }
 
-    /// Waits until subscriptions follow the permissions as they are now.
+    /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
+    /// ceased to lead before they did.
     #[inline(never)]
-    pub fn catch_up(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        Box::pin(self.0.sns.catch_up(Changed::Settings))
+    pub fn catch_up(&self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+        Box::pin(async { self.0.sns.catch_up(Changed::Settings).await.is_ok() })
     }
 
     /// What decides on the addresses of web hooks.

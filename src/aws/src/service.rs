@@ -182,7 +182,7 @@ async fn manage(call: &Call<'_>, operation: &str, fields: Fields<'_, '_>) -> Res
         operation,
         "SetQueueAttributes" | "AddPermission" | "RemovePermission" | "DeleteQueue"
     ) {
-        call.connection.shared.sns.catch_up(sns::Changed::Queues).await;
+        call.connection.shared.sns.catch_up(sns::Changed::Queues).await?;
     }
     Ok(answer)
 }

@@ -158,7 +158,7 @@ impl Topics for Managed {
         self.0.manage_topics(user, author, request)
     }
 
-    fn catch_up(&self) -> BoxFuture<'_, ()> {
+    fn catch_up(&self) -> BoxFuture<'_, bool> {
         self.0.catch_up()
     }
 }

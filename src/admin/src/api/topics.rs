@@ -31,8 +31,9 @@ pub trait Topics: Send + Sync {
         request: Value,
     ) -> BoxFuture<'_, Result<Value, CommandError>>;
 
-    /// Waits until subscriptions follow the permissions as they are now.
-    fn catch_up(&self) -> BoxFuture<'_, ()>;
+    /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
+    /// ceased to lead before they did.
+    fn catch_up(&self) -> BoxFuture<'_, bool>;
 }
 
 impl Api {
@@ -46,10 +47,15 @@ impl Api {
 /// operator was told that the permission is gone.
 pub(super) async fn catch_up(State(api): ApiState, request: Request, next: Next) -> Response {
     let version = || api.broker.get().map(|broker| broker.settings().borrow().version());
-    let before = version().filter(|_| !request.method().is_safe());
+    // A standby changes nothing itself; its settings follow the leader's at any time.
+    let leads = || api.broker.get().is_some_and(|broker| *broker.leads().borrow());
+    let before = version().filter(|_| !request.method().is_safe() && leads());
     let response = next.run(request).await;
-    if let Some(topics) = api.topics.get().filter(|_| before.is_some() && before != version()) {
-        topics.catch_up().await;
+    if let Some(topics) = api.topics.get().filter(|_| before.is_some() && before != version())
+        && response.status().is_success()
+        && !topics.catch_up().await
+    {
+        return ApiError::Unavailable.into_response();
     }
     response
 }

@@ -108,11 +108,15 @@ impl Sns {
     }
 
     /// Waits until subscriptions follow a change of permissions or queues.
-    pub(crate) async fn catch_up(&self, changed: Changed) {
-        if !self.catalog().subscriptions.is_empty() {
-            // If this node leads no more, the next leader begins by checking every subscription.
-            self.reconciler.catch_up(changed).await.ok();
+    ///
+    /// # Errors
+    /// If this node leads no more. The next leader checks every subscription, but takes publishes
+    /// meanwhile, so the change must not be confirmed.
+    pub(crate) async fn catch_up(&self, changed: Changed) -> Result<(), Error> {
+        if self.catalog().subscriptions.is_empty() {
+            return Ok(());
         }
+        self.reconciler.catch_up(changed).await
     }
 
     fn base_url(&self) -> &str {
