@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aws_lc_rs::{digest, hmac};
 use hyper::Uri;
@@ -10,6 +10,7 @@ use isthmus_broker::{Client, Closing, Peer, Refusal, RefusalKind, User};
 use isthmus_front::origin;
 use isthmus_iam::Role;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::access::first_vhost;
 use crate::answer::hex;

@@ -17,6 +17,7 @@ mod answer;
 mod attributes;
 mod batch;
 mod call;
+mod clock;
 mod connection;
 mod convert;
 mod endpoint;
@@ -48,9 +49,9 @@ mod sts;
 mod tags;
 mod value;
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 pub use address::is_account;
+pub use clock::read_time_from;
+use clock::{now_ms, now_s};
 pub use convert::AwsEncoding;
 pub use endpoint::{Endpoint, Options};
 pub use figures::Figures;
@@ -63,15 +64,4 @@ pub mod mapping {
     pub use crate::answer::json_text;
     pub use crate::attributes::{Attribute, is_legal};
     pub use crate::convert::{BASE64, ENCODING, MORE, attributes, take};
-}
-
-/// Milliseconds since 1970.
-fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Seconds since 1970.
-fn now_s() -> i64 {
-    i64::try_from(now_ms() / 1_000).unwrap_or(i64::MAX)
 }

@@ -166,12 +166,13 @@ pub(crate) async fn run(shared: &Arc<Shared>) {
         resume(shared).await;
         loop {
             tokio::select! {
+                biased;
+                _ = leads.wait_for(|leads| !*leads) => break,
+                Some(_) = running.join_next() => {}
                 job = begun.recv() => match job {
                     Some(job) => drop(running.spawn(carry_out(Arc::clone(shared), job))),
                     None => return,
                 },
-                Some(_) = running.join_next() => {}
-                _ = leads.wait_for(|leads| !*leads) => break,
             }
         }
         running.shutdown().await;

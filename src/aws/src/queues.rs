@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use isthmus_broker::{Broker, Client, QueueEntry};
 use isthmus_model::{Lifetime, Table};
 use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
+use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::queue::Queue;
@@ -118,14 +119,14 @@ pub(crate) async fn all(broker: &Broker, vhost: &Arc<str>) -> Option<Vec<QueueEn
     let topology = broker.inspect(|leader| leader.dispatcher().topology().clone()).await?;
     let vhost = Arc::clone(vhost);
     // A copy of the topology costs nothing, and a large one takes a while to be sorted.
-    let sorted = tokio::task::spawn_blocking(move || {
+    let sorted = broker.blocking("queues", move || {
         let queues = topology.queues(&vhost).unwrap_or_default().into_iter();
         let is_shown = |entry: &&QueueEntry| {
             entry.def.lifetime == Lifetime::Durable && !entry.def.name.starts_with("amq.")
         };
         queues.filter(is_shown).cloned().collect()
     });
-    sorted.await.ok()
+    sorted.await
 }
 
 /// The durable queues of a virtual host with what was set on them. `None` if this node does not

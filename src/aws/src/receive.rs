@@ -197,6 +197,7 @@ async fn take(
         taking.await
     } else {
         tokio::select! {
+            biased;
             taken = taking => taken,
             // The server stops: the client asks again, somewhere else.
             () = call.connection.closing.clone().requested() => Ok(Taken::default()),

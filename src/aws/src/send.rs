@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_broker::Client;
+use isthmus_broker::cluster::raft::drawn;
 use isthmus_model::{
     Batch, CommandError, EncodingId, EnqueueOptions, Enqueued, Identity, NO_TTL, PublishRefusal,
     Record, RecordFlags, Sequence, Span,
@@ -367,6 +368,10 @@ pub(crate) fn message_ids(count: usize) -> Vec<[u8; 16]> {
     let mut ids = vec![[0; 16]; count];
     rand::fill(ids.as_flattened_mut());
     for id in &mut ids {
+        // A simulation has numbers of its own.
+        if let Some(number) = drawn() {
+            *id = u128::from(number).to_le_bytes();
+        }
         // Version 4 of RFC 9562.
         id[6] = id[6] & 0x0f | 0x40;
         id[8] = id[8] & 0x3f | 0x80;

@@ -363,6 +363,15 @@ impl Broker {
         self.0.connections.threads.wall_clock()
     }
 
+    /// Does `work` where it may block; see [`blocking`](crate::blocking).
+    pub async fn blocking<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        crate::blocking(&self.0.threads, name, work).await
+    }
+
     /// How the properties of messages are read and written.
     pub fn encodings(&self) -> Encodings {
         self.0.connections.encodings

@@ -12,17 +12,18 @@ use crate::run::{Faults, Plan};
 /// How long a healthy cluster may take until all members have all entries.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Injects the planned number of faults at random times.
+/// Injects the planned number of faults at random times, the first `later` than usual.
 pub(crate) async fn inject_faults(
     cluster: &mut Cluster<'_>,
     rng: &mut Rng,
     plan: Plan,
+    later: Duration,
     oracle: &Oracle,
 ) -> Result<(), Violation> {
     // Usually enough time for the cluster to start, and sometimes for the newest format to begin.
     let formats = if rng.chance(30) { 2000 } else { 0 };
     let start = Duration::from_millis(300 + rng.below(700) + formats);
-    cluster.run_until(Instant::now() + start).await?;
+    cluster.run_until(Instant::now() + start + later).await?;
     for _ in 0..plan.events {
         let lasts = match plan.faults {
             Faults::None => Duration::ZERO,

@@ -5,8 +5,8 @@
 //! Only their environment is simulated: disks ([`SimStorage`](isthmus_storage::SimStorage)),
 //! network connections, clocks, threads and random numbers.
 //!
-//! In [`run`], clients publish, consume and settle. They use AMQP, MQTT, STOMP and OpenWire, or
-//! commands of the broker. Meanwhile
+//! In [`run`], clients publish, consume and settle. They use AMQP, MQTT, STOMP, OpenWire, SNS
+//! and SQS, or commands of the broker. Meanwhile
 //! - nodes lose power, are killed and restarted, lose their data, or join,
 //! - the network is partitioned and connections break,
 //! - disks are slow or fail, wall clocks jump, and leadership is transferred.
@@ -21,9 +21,12 @@
 //! - A prepared transaction is never lost, hides what it has consumed and published, and takes effect
 //!   once or not at all.
 //! - A bridge between two queues stores each confirmed message once, and in order.
+//! - Each confirmed message of an SNS topic reaches each subscribed queue whose policy allows it, and no
+//!   other; that of a FIFO topic once and in order.
 //! - A term has at most one leader, and two nodes never act as the leader at the same time.
 //! - In the end all nodes have the same ledger.
 
+mod aws;
 mod bridge;
 mod client;
 mod cluster;
@@ -36,6 +39,7 @@ mod oracle;
 mod protocols;
 mod run;
 mod runtime;
+mod sns;
 mod two_phase;
 mod workload;
 

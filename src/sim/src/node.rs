@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use isthmus_aws::Endpoint;
 use isthmus_broker::storage::threads::{Simulation, Threads};
 use isthmus_broker::{
     Broker, BrokerOptions, ClusterOptions, Combining, Driver, Input, PagingOptions, RecoveryError,
@@ -59,6 +60,8 @@ pub(crate) struct Setup {
     pub(crate) forgets: bool,
     /// Whether the nodes have a bridge.
     pub(crate) bridges: bool,
+    /// Whether they serve SNS and SQS.
+    pub(crate) serves_aws: bool,
 }
 
 /// An incarnation of a node. A node that lost its data has a new one.
@@ -129,6 +132,7 @@ impl Handler for Serving {
 /// A running node.
 pub(crate) struct Node {
     pub(crate) broker: Broker,
+    pub(crate) aws: Option<Endpoint>,
     driver: Weak<Combining>,
     serving: Serving,
     directory: Directory,
@@ -269,7 +273,11 @@ impl Node {
         };
         *serving.0.lock() = Some(broker.clone());
         let clients = Mutex::default();
-        let this = Node { broker, driver, serving, directory, listening, clients };
+        let aws = (setup.serves_aws && !incarnation.is_old).then(|| crate::aws::endpoint(&broker));
+        let this = Node { broker, aws, driver, serving, directory, listening, clients };
+        if let Some(endpoint) = this.aws.clone() {
+            this.serves(tokio::spawn(endpoint.run(String::new())).abort_handle());
+        }
         if setup.bridges && !incarnation.is_old {
             this.serves(tokio::spawn(crate::bridge::run(this.broker.clone())).abort_handle());
         }

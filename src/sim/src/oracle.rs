@@ -56,6 +56,7 @@ struct State {
     taken: u64,
     prepared: u64,
     bridged: u64,
+    notified: u64,
 }
 
 /// Records the events of clients. Clones share it.
@@ -83,6 +84,8 @@ pub struct Tally {
     pub prepared: u64,
     /// Messages that a bridge has moved.
     pub bridged: u64,
+    /// Messages that SNS has delivered to queues.
+    pub notified: u64,
     /// Messages of QoS 2 that were delivered.
     pub exactly_once: u64,
     /// Nodes that joined without data.
@@ -139,6 +142,7 @@ impl Oracle {
             taken: state.taken,
             prepared: state.prepared,
             bridged: state.bridged,
+            notified: state.notified,
             exactly_once: count(|message| message.exactly_once && message.deliveries > 0),
             terms: state.leaders.len() as u64,
             ..Tally::default()
@@ -209,6 +213,14 @@ impl Oracle {
     pub(crate) fn prepared(&self) {
         self.with("prepared", |state| {
             state.prepared += 1;
+            None
+        });
+    }
+
+    /// Records that a queue has got so many messages of SNS.
+    pub(crate) fn notified(&self, messages: usize) {
+        self.with(("notified", messages), |state| {
+            state.notified += messages as u64;
             None
         });
     }
@@ -365,6 +377,7 @@ impl Tally {
             taken: self.taken + other.taken,
             prepared: self.prepared + other.prepared,
             bridged: self.bridged + other.bridged,
+            notified: self.notified + other.notified,
             exactly_once: self.exactly_once + other.exactly_once,
             joined: self.joined + other.joined,
             terms: self.terms + other.terms,

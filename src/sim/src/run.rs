@@ -17,6 +17,7 @@ use crate::node::{Held, Node, Setup};
 use crate::oracle::{Oracle, Tally, Violation};
 use crate::protocols::mqtt;
 use crate::runtime::simulated;
+use crate::sns;
 use crate::two_phase::Coordinator;
 use crate::workload::{ClientContext, consumer, publisher, queue_contents};
 
@@ -64,21 +65,25 @@ pub fn run(seed: u64, plan: Plan, prepare: &dyn Fn(&SimStorage)) -> Result<Trace
     let mut rng = Rng::new(seed);
     let order = rng.next_u64();
     let (result, digest) =
-        simulated(order, |simulation| in_simulation(rng, plan, simulation, prepare))?;
+        simulated(order, |simulation| in_simulation(seed, rng, plan, simulation, prepare))?;
     let mut trace = result?;
     trace.digests.push(digest);
     Ok(trace)
 }
 
 async fn in_simulation(
+    seed: u64,
     mut rng: Rng,
     plan: Plan,
     simulation: Simulation,
     prepare: &dyn Fn(&SimStorage),
 ) -> Result<Trace, Violation> {
+    // By the seed itself, so that the shortest run of seeds has one.
+    let serves_aws = seed % 5 == 3;
     let setup = Setup {
         nodes: plan.nodes,
-        begins_old: rng.chance(40),
+        // Topics need the newest format, so fewer of their runs begin without it.
+        begins_old: rng.chance(if serves_aws { 10 } else { 40 }),
         clocks_apart: Duration::from_millis(if rng.chance(50) { 0 } else { rng.below(100_000) }),
         clocks_jump: rng.chance(30),
         power_fails: plan.faults != Faults::LostTails,
@@ -86,6 +91,7 @@ async fn in_simulation(
         pages: rng.chance(40),
         forgets: rng.chance(40),
         bridges: rng.chance(25),
+        serves_aws,
     };
     let mut cluster = Cluster::new(setup, simulation, &mut rng, prepare);
     let oracle = Oracle::default();
@@ -128,14 +134,18 @@ async fn in_simulation(
         .then(|| tokio::spawn(Coordinator::run(context.clone(), Rng::new(rng.next_u64()))));
     let feeder =
         setup.bridges.then(|| tokio::spawn(Feeder::run(context.clone(), Rng::new(rng.next_u64()))));
+    let sns = setup
+        .serves_aws
+        .then(|| tokio::spawn(sns::Publisher::run(context.clone(), Rng::new(rng.next_u64()))));
     let watching = tokio::spawn(watch_leaders(running.clone(), oracle.clone()));
     let taking_in = tokio::spawn(add_members(running, cluster.members.clone()));
-    let result = inject_faults(&mut cluster, &mut rng, plan, &oracle).await;
+    let later = if setup.serves_aws { sns::SUBSCRIBING } else { Duration::ZERO };
+    let result = inject_faults(&mut cluster, &mut rng, plan, later, &oracle).await;
     stop.send_replace(true);
     let checked = match result {
         // A cluster that has broken a promise may not even be usable, and is not waited for.
         Ok(()) if oracle.broken().is_none() => {
-            let clients = Clients { clients, publishers_ended, subscribers, groups, feeder };
+            let clients = Clients { clients, publishers_ended, subscribers, groups, feeder, sns };
             check(&mut cluster, &mut rng, &oracle, clients, coordinator).await
         }
         broken => broken,
@@ -161,6 +171,7 @@ struct Clients {
     groups: Option<Groups>,
     /// The client that feeds the bridge.
     feeder: Option<JoinHandle<Feeder>>,
+    sns: Option<JoinHandle<sns::Publisher>>,
 }
 
 impl Clients {
@@ -189,7 +200,7 @@ async fn check(
 ) -> Result<(), Violation> {
     tracing::info!("healing everything and checking the result");
     cluster.heal().await?;
-    let (groups, feeder) = (clients.groups.take(), clients.feeder.take());
+    let (groups, feeder, sns) = (clients.groups.take(), clients.feeder.take(), clients.sns.take());
     clients.end().await?;
     let context = ClientContext {
         running: cluster.running.clone(),
@@ -216,6 +227,9 @@ async fn check(
     }
     if let Some(feeder) = feeder {
         feeder.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
+    }
+    if let Some(sns) = sns {
+        sns.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
     }
     oracle.broken().map_or(Ok(()), Err)?;
     compare(cluster).await

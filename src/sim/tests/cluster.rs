@@ -69,6 +69,7 @@ fn run_seeds(short: u64, plan: Plan) {
     assert!(sum.confirmed_by_protocol > 0 && sum.exactly_once > 0, "an unused protocol");
     assert!(sum.taken > 0, "nothing was taken by a lease");
     assert!(sum.bridged > 0, "no bridge moved anything");
+    assert!(sum.notified > 0, "SNS delivered nothing");
     assert!(sum.prepared > 0, "no transaction was prepared");
     assert!(plan.faults != Faults::All || sum.joined > 0, "no node joined");
     assert!(plan.faults != Faults::LostTails || sum.tails_lost > 0, "no disk lost entries");
@@ -105,7 +106,7 @@ fn survives_refused_proposals() {
 #[test]
 fn a_seed_replays() {
     let mut digests = BTreeSet::new();
-    for seed in seeds(3) {
+    for seed in seeds(4) {
         let plan = plan(Faults::All);
         let first = run(seed, plan, &untouched).unwrap();
         let second = run(seed, plan, &untouched).unwrap();

@@ -7,6 +7,7 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, PackageName};
 
 /// Crates that the simulation must use.
 const PRODUCTION: &[&str] = &[
+    "isthmus-aws",
     "isthmus-bridge",
     "isthmus-model",
     "isthmus-contract",

@@ -109,6 +109,7 @@ async fn lead(
     loop {
         let mut requests = Vec::new();
         let is_tick = tokio::select! {
+            biased;
             _ = ticks.tick() => true,
             _ = inbox.recv_many(&mut requests, SLICE) => false,
             Ok(()) = settings.changed() => false,
@@ -212,8 +213,8 @@ impl<'t> Term<'t> {
         let topology = shared.broker.inspect(|leader| leader.dispatcher().topology().clone()).await;
         let (topology, owned) = (topology.ok_or(CommandError::NotLeader)?, Arc::clone(shared));
         // The exchange may have millions of bindings of other protocols.
-        let found = tokio::task::spawn_blocking(move || existing(&owned, &topology)).await;
-        let wirings = found.map_err(|_| CommandError::NotLeader)?;
+        let found = shared.broker.blocking("sns", move || existing(&owned, &topology)).await;
+        let wirings = found.ok_or(CommandError::NotLeader)?;
         let dirty = wirings.keys().cloned().collect();
         Ok(Term { shared, settings: Settings::default(), wirings, dirty, failed: BTreeMap::new() })
     }

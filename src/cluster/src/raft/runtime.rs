@@ -23,8 +23,9 @@ thread_local! {
     static SOURCE: RefCell<Option<Source>> = const { RefCell::new(None) };
 }
 
-/// Makes openraft and bridges use random numbers from `source` on this thread, so that a simulation
-/// can be replayed. With `None`, the default, they use a generator seeded by the operating system.
+/// Makes openraft, bridges and SNS use random numbers from `source` on this thread, so that a
+/// simulation can be replayed. With `None`, the default, they use a generator seeded by the
+/// operating system.
 pub fn draw_from(source: Option<Source>) {
     SOURCE.set(source);
 }

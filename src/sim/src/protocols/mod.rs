@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use isthmus_amqp10::{Amqp10Encoding, Amqp10Session};
 use isthmus_amqp091::{Amqp091Encoding, Amqp091Session};
+use isthmus_aws::AwsEncoding;
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_contract::Session;
 use isthmus_model::{EncodingId, Encodings, SessionId, Time};
@@ -31,6 +32,7 @@ use crate::client::{Disconnected, PATIENCE};
 pub(crate) const ENCODINGS: Encodings = Encodings(&[
     (EncodingId::AMQP_0_9_1, &Amqp091Encoding),
     (EncodingId::AMQP_1_0, &Amqp10Encoding),
+    (EncodingId::AWS, &AwsEncoding),
     (EncodingId::MQTT, &MqttEncoding),
     (EncodingId::STOMP, &StompEncoding),
     (EncodingId::OPENWIRE, &OpenWireEncoding),
