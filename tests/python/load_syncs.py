@@ -1,0 +1,110 @@
+"""How much longer a durable message takes than the disk.
+
+    load_syncs.py [runs] [seconds]
+
+2,000 durable messages of 1 KiB a second, in turns with bare writes and syncs of 1 KiB at that rate
+on the same disk. Beside the messages a witness syncs a hundred times a second. Exits with 1 if the
+median p99 of messages is above three times that of bare syncs, or if a message takes more than
+10 ms in a second in which the witness has seen no slow sync. Figures mean something on a quiet
+machine only.
+"""
+
+import json
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from broker import Broker
+from load_peers import DURABLE, RATE, bench_binary
+
+RECORD = bytes(1024)
+FILE_BYTES = 16 << 20
+RATIO_MAX = 3
+SLOW_MESSAGE_MS = 10
+# A message waits for the sync that is under way, and then for its own.
+SLOW_SYNC_MS = SLOW_MESSAGE_MS / 2
+# The generator's seconds begin a little after it was started.
+MARGIN_S = 0.5
+
+
+class Sync(NamedTuple):
+    """When a sync began, and how long it took with its write."""
+
+    at_s: float
+    ms: float
+
+
+def syncs(path: Path, rate: int, goes_on: Callable[[float], bool]) -> list[Sync]:
+    """Overwrites and syncs a file piece by piece, as the log does with a segment."""
+    done: list[Sync] = []
+    with path.open("r+b", buffering=0) as file:
+        started = time.monotonic()
+        while goes_on(at_s := time.monotonic() - started):
+            os.pwrite(file.fileno(), RECORD, len(done) * len(RECORD) % FILE_BYTES)
+            os.fdatasync(file.fileno())
+            ended_s = time.monotonic() - started
+            done.append(Sync(at_s, (ended_s - at_s) * 1e3))
+            time.sleep(max(0, at_s + 1 / rate - ended_s))
+    return done
+
+
+def messages(broker: Broker, seconds: float, path: Path) -> tuple[dict[str, Any], list[Sync]]:
+    """The generator's result, and the syncs of the witness."""
+    host, port = broker.amqp
+    command = [bench_binary(), "run", f"amqp://guest:guest@{host}:{port}", *RATE, *DURABLE,
+               "--size", "1k", "--duration", f"{seconds}s", "--quiet", "--json", "-"]
+    with tempfile.TemporaryFile() as output, subprocess.Popen(command, stdout=output) as load:
+        witnessed = syncs(path, 100, lambda _: load.poll() is None)
+        assert load.returncode == 0, "the load has failed"
+        output.seek(0)
+        return json.load(output), witnessed
+
+
+def unexplained(result: dict[str, Any], witnessed: list[Sync]) -> list[float]:
+    """The longest latencies, in milliseconds, of seconds with a slow message and no slow sync."""
+    def has_slow_sync(sample: dict[str, Any]) -> bool:
+        from_s, to_s = sample["at_seconds"] - sample["seconds"], sample["at_seconds"]
+        return any(sync.ms > SLOW_SYNC_MS and from_s - MARGIN_S <= sync.at_s <= to_s + MARGIN_S
+                   for sync in witnessed)
+
+    samples = [sample for sample in result["samples"]
+               if not sample["warm_up"] and sample["latency_us"] and not has_slow_sync(sample)]
+    longest = (sample["latency_us"]["max"] / 1e3 for sample in samples)
+    return [ms for ms in longest if ms > SLOW_MESSAGE_MS]
+
+
+def main() -> None:
+    runs = int(sys.argv[1]) if len(sys.argv) > 1 else 5
+    seconds = float(sys.argv[2]) if len(sys.argv) > 2 else 10
+    ratios, slow = [], []
+    with (tempfile.TemporaryDirectory(prefix="isthmus-syncs-") as directory,
+          Broker(Path(directory) / "data") as broker):
+        path = Path(directory) / "bare"
+        with path.open("wb", buffering=0) as file:
+            for _ in range(FILE_BYTES // len(RECORD)):
+                file.write(RECORD)
+            os.fsync(file.fileno())
+        for _ in range(runs):
+            bare = syncs(path, 2_000, lambda at_s: at_s < seconds / 2)
+            bare_ms = statistics.quantiles((sync.ms for sync in bare), n=100)[-1]
+            result, witnessed = messages(broker, seconds, path)
+            p50, p99, longest = (result["latency_us"][name] / 1e3 for name in ("p50", "p99", "max"))
+            print(f"bare syncs: p99 {bare_ms:.2f} ms; messages: p50 {p50:.2f} ms, "
+                  f"p99 {p99:.2f} ms, longest {longest:.1f} ms; the longest sync beside them: "
+                  f"{max(sync.ms for sync in witnessed):.1f} ms", flush=True)
+            ratios.append(p99 / bare_ms)
+            slow += unexplained(result, witnessed)
+    ratio = statistics.median(ratios)
+    print(f"p99 of messages: {ratio:.1f} times that of bare syncs; "
+          f"slow messages without a slow sync: {slow or 'none'}")
+    sys.exit("missed" if ratio > RATIO_MAX or slow else 0)
+
+
+if __name__ == "__main__":
+    main()
