@@ -223,11 +223,6 @@ pub fn is_legal(text: &str) -> bool {
         })
 }
 
-/// The MD5 of a body.
-pub(crate) fn md5_of(body: &[u8]) -> [u8; 16] {
-    Md5::digest(body).into()
-}
-
 /// The MD5 that clients compute over attributes; `None` if there are none.
 pub(crate) fn md5_of_all<'a, 'b: 'a>(
     attributes: impl IntoIterator<Item = &'a Attribute<'b>>,

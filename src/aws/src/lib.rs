@@ -16,6 +16,7 @@ mod address;
 mod answer;
 mod attributes;
 mod batch;
+mod body_md5;
 mod call;
 mod clock;
 mod connection;

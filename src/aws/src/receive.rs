@@ -11,9 +11,8 @@ use isthmus_model::{
 };
 
 use crate::answer::Answer;
-use crate::attributes::{
-    Attribute, MESSAGE_ATTRIBUTES, TRACE_HEADER, is_legal, md5_of, md5_of_all,
-};
+use crate::attributes::{Attribute, MESSAGE_ATTRIBUTES, TRACE_HEADER, is_legal, md5_of_all};
+use crate::body_md5::md5_of;
 use crate::call::{Account, Call, Named};
 use crate::convert;
 use crate::error::{Code, Error};

@@ -15,8 +15,9 @@ use isthmus_model::{
 use tokio::time::Instant;
 
 use crate::answer::Answer;
-use crate::attributes::{self, Attribute, is_legal, md5_of, md5_of_all};
+use crate::attributes::{self, Attribute, is_legal, md5_of_all};
 use crate::batch;
+use crate::body_md5::{md5_of, md5_of_each};
 use crate::call::{Call, Named};
 use crate::convert::{BASE64, ENCODING};
 use crate::error::{Code, Error};
@@ -46,6 +47,8 @@ pub(crate) const JMS_BYTES: &str = "byte";
 #[derive(Default)]
 pub(crate) struct Message<'v> {
     pub(crate) body: Cow<'v, str>,
+    /// The MD5 of `body`, if it is known already.
+    pub(crate) body_md5: Option<[u8; 16]>,
     pub(crate) attributes: Vec<Attribute<'v>>,
     pub(crate) trace_header: Option<Attribute<'v>>,
     pub(crate) delay_s: u32,
@@ -124,6 +127,7 @@ impl<'v> Message<'v> {
         }
         let mut message = Message {
             body,
+            body_md5: None,
             attributes: attributes::read(fields)?,
             trace_header: attributes::read_trace_header(fields)?,
             delay_s: if queue.is_fifo { queue.delay_s } else { delay.unwrap_or(queue.delay_s) },
@@ -245,7 +249,7 @@ impl Draft {
         write_more: impl FnOnce(&mut Vec<u8>),
     ) -> Receipt {
         let (decoded, sent_ms) = (message.decoded(), self.sent_ms);
-        let body_md5 = md5_of(message.body.as_bytes());
+        let body_md5 = message.body_md5.unwrap_or_else(|| md5_of(message.body.as_bytes()));
         let attributes_md5 = md5_of_all(&message.attributes);
         self.push(decoded.as_deref().unwrap_or(message.body.as_bytes()), |out| {
             Fixed { is_base64: decoded.is_some(), message_id, body_md5, sent_ms }.write(out);
@@ -426,6 +430,7 @@ pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         );
         return Err(Error::new(Code::BatchRequestTooLong, text));
     }
+    digest_bodies(messages.iter_mut().filter_map(|(_, message)| message.as_mut().ok()).collect());
     let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), messages.len(), bytes);
     let ids = message_ids(messages.len());
     // Of those that are sent the receipt comes later.
@@ -459,6 +464,15 @@ pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         }
     });
     Ok(answer)
+}
+
+/// Notes the MD5 of each body, which is quicker for all at once.
+fn digest_bodies(messages: Vec<&mut Message<'_>>) {
+    let bodies: Vec<&[u8]> = messages.iter().map(|message| message.body.as_bytes()).collect();
+    let digests = md5_of_each(&bodies);
+    for (message, md5) in messages.into_iter().zip(digests) {
+        message.body_md5 = Some(md5);
+    }
 }
 
 fn count(call: &Call<'_>, messages: usize, bytes: usize) {

@@ -127,6 +127,7 @@ impl<'n> Notification<'n> {
         let trace = self.text(Field::TraceHeader);
         Ok(Message {
             body,
+            body_md5: None,
             attributes: convert::within_limit(attributes),
             trace_header: trace.map(|text| Attribute::of_text("AWSTraceHeader", "String", text)),
             delay_s: 0,

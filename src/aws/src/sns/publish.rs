@@ -42,6 +42,7 @@ impl<'v> Published<'v> {
         let attributes = attributes::read_of_notification(fields);
         let mut message = Message {
             body: body.ok_or_else(|| invalid("Empty message"))?,
+            body_md5: None,
             attributes: attributes
                 .map_err(|e| Error::new(Code::PARAMETER_VALUE_INVALID, e.message))?,
             group: visible(fields, "MessageGroupId")?,
