@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_broker::Client;
-use isthmus_broker::cluster::raft::drawn;
+use isthmus_broker::cluster::draws::drawn;
 use isthmus_model::{
     Batch, CommandError, EncodingId, EnqueueOptions, Enqueued, Identity, NO_TTL, PublishRefusal,
     Record, RecordFlags, Sequence, Span,

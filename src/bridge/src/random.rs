@@ -1,6 +1,6 @@
 //! Random numbers, which a simulation can replace so that it replays.
 
-use isthmus_broker::cluster::raft::drawn;
+use isthmus_broker::cluster::draws::drawn;
 
 pub(crate) fn number() -> u64 {
     drawn().unwrap_or_else(rand::random)

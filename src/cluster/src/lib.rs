@@ -5,6 +5,7 @@
 //! the same steps: propose, commit, apply. Its log has the same entries as that of a cluster
 //! ([`raft`]), so other nodes can join it later.
 
+pub mod draws;
 pub mod member;
 pub mod peer;
 #[cfg(feature = "planted-bugs")]

@@ -46,6 +46,6 @@ pub fn refuse_proposals(one_in: u64) {
 /// If the next proposal is refused, after which time.
 pub(crate) fn refusal() -> Option<Duration> {
     let one_in = REFUSES_ONE_IN.load(Ordering::SeqCst);
-    let drawn = (one_in > 0).then(crate::raft::drawn).flatten()?;
+    let drawn = (one_in > 0).then(crate::draws::drawn).flatten()?;
     (drawn % one_in == 0).then(|| Duration::from_millis(drawn / one_in % 30))
 }

@@ -28,7 +28,7 @@ use bytes::Bytes;
 pub use self::{
     convert::{EntryKind, alone},
     log_store::{OpenError, RaftLog, RaftLogOptions, RaftLogReader},
-    runtime::{Runtime, draw_from, drawn},
+    runtime::Runtime,
     settings::settings,
     snapshot::{Chunk, Chunks, Install, SnapshotData},
 };

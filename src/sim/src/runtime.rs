@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::SystemTime;
 
-use isthmus_cluster::raft::draw_from;
+use isthmus_cluster::draws::draw_from;
 use isthmus_storage::fs::Rng;
 use isthmus_storage::threads::Simulation;
 

@@ -1,6 +1,5 @@
 //! The async runtime for openraft.
 
-use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
@@ -11,29 +10,11 @@ use rand::TryRng;
 use rand::rngs::ThreadRng;
 
 use super::watch::OrderedWatch;
+use crate::draws::drawn;
 
-/// tokio with a replaceable source of random numbers; see [`draw_from`].
+/// tokio with a replaceable source of random numbers; see [`crate::draws`].
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
-
-/// A source of random numbers.
-type Source = Box<dyn FnMut() -> u64>;
-
-thread_local! {
-    static SOURCE: RefCell<Option<Source>> = const { RefCell::new(None) };
-}
-
-/// Makes openraft, bridges and SNS use random numbers from `source` on this thread, so that a
-/// simulation can be replayed. With `None`, the default, they use a generator seeded by the
-/// operating system.
-pub fn draw_from(source: Option<Source>) {
-    SOURCE.set(source);
-}
-
-/// A number from the source of this thread, if there is one.
-pub fn drawn() -> Option<u64> {
-    SOURCE.with_borrow_mut(|source| source.as_mut().map(|draw| draw()))
-}
 
 /// The random number generator of one thread.
 #[derive(Debug)]
@@ -132,6 +113,7 @@ mod tests {
     use rand::Rng;
 
     use super::*;
+    use crate::draws::draw_from;
 
     #[test]
     fn random_source_can_be_replaced() {
