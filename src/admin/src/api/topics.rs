@@ -52,8 +52,9 @@ pub(super) async fn catch_up(State(api): ApiState, request: Request, next: Next)
     let before = version().filter(|_| !request.method().is_safe() && leads());
     let response = next.run(request).await;
     if let Some(topics) = api.topics.get().filter(|_| before.is_some() && before != version())
-        && response.status().is_success()
         && !topics.catch_up().await
+        // A request that has failed may have changed some settings, too. It keeps its own error.
+        && response.status().is_success()
     {
         return ApiError::Unavailable.into_response();
     }
