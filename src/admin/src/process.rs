@@ -18,15 +18,23 @@ impl ProcessUsage {
     pub(crate) fn read() -> Self {
         let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
         let ticks_per_second = rustix::param::clock_ticks_per_second();
-        let fds = std::fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as u64);
         Self {
             resident_bytes: resident_pages(&stat)
                 .map(|pages| pages * rustix::param::page_size() as u64),
             cpu_seconds: cpu_ticks(&stat).map(|ticks| ticks as f64 / ticks_per_second as f64),
-            // One of those counted is the directory being read.
-            open_fds: fds.map(|count| count.saturating_sub(1)),
+            open_fds: open_fds(),
             max_fds: rustix::process::getrlimit(rustix::process::Resource::Nofile).current,
         }
+    }
+}
+
+fn open_fds() -> Option<u64> {
+    const FDS: &str = "/proc/self/fd";
+    // Since Linux 6.2 the directory's size is their number. To read 10,000 entries takes 9 ms.
+    match std::fs::metadata(FDS).ok()?.len() {
+        // One of those counted is the directory being read.
+        0 => Some((std::fs::read_dir(FDS).ok()?.count() as u64).saturating_sub(1)),
+        count => Some(count),
     }
 }
 
