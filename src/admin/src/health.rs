@@ -91,17 +91,17 @@ impl Status {
         self.disk_alarm.store(disk, Ordering::Relaxed);
     }
 
-    /// Sets the listeners that are open, as name and addresses (with commas between them), and how many
-    /// clients may connect. Only the first call has an effect.
+    /// Sets the listeners that are open, and how many clients may connect. A listener is its name,
+    /// whether it speaks TLS, and its addresses with commas between them. Only the first call has an
+    /// effect.
     pub fn set_up<'a, 'b>(
         &self,
-        listeners: impl Iterator<Item = (&'a str, &'b str)>,
+        listeners: impl Iterator<Item = (&'a str, bool, &'b str)>,
         connections_max: u64,
     ) {
-        let listeners = listeners.flat_map(|(name, addresses)| {
-            let protocol = match name.strip_suffix('s') {
-                // The "s" of `aws` does not stand for TLS; `awss` is its twin.
-                Some("http" | "aw") | None => name.to_owned(),
+        let listeners = listeners.flat_map(|(name, is_tls, addresses)| {
+            let protocol = match name.strip_suffix('s').filter(|_| is_tls) {
+                Some("http") | None => name.to_owned(),
                 Some(plain) => format!("{plain}/ssl"),
             };
             let parsed = addresses.split(',').filter_map(|address| address.parse().ok());
@@ -198,11 +198,11 @@ mod tests {
         let status = Status::new(Role::Single, "1");
         assert_eq!((status.listeners(), status.connections_max()), (&[][..], None));
         let open = [
-            ("amqp", "127.0.0.1:5672,[::1]:5672"),
-            ("amqps", "127.0.0.1:5671"),
-            ("https", "127.0.0.1:15671"),
-            ("aws", "127.0.0.1:4566"),
-            ("awss", "127.0.0.1:4567"),
+            ("amqp", false, "127.0.0.1:5672,[::1]:5672"),
+            ("amqps", true, "127.0.0.1:5671"),
+            ("https", true, "127.0.0.1:15671"),
+            ("aws", false, "127.0.0.1:4566"),
+            ("awss", true, "127.0.0.1:4567"),
         ];
         status.set_up(open.into_iter(), 9);
         let names: Vec<&str> = status.listeners().iter().map(|l| l.protocol.as_str()).collect();

@@ -72,6 +72,11 @@ impl Listeners {
         self.iter().find(|each| each.listener.name == name).map(|each| &each.addrs)
     }
 
+    /// Whether the listener called `name` speaks TLS.
+    pub(crate) fn is_tls(&self, name: &str) -> bool {
+        self.iter().any(|each| each.listener.name == name && each.is_tls)
+    }
+
     /// Has the listener called `name` listen at `addrs`.
     pub(crate) fn set(&mut self, name: &str, addrs: &ListenAddrs) {
         for each in self.all.iter_mut().filter(|each| each.listener.name == name) {

@@ -129,7 +129,10 @@ impl Server {
         server.accept_clients(client_listeners, clients)?;
         server.watch(alarms);
         let connections_max = server.config.limits.connections_max;
-        server.status.set_up(server.listening.iter(), connections_max.into());
+        let listeners = &server.config.listeners;
+        let open = server.listening.iter();
+        let open = open.map(|(name, addresses)| (name, listeners.is_tls(name), addresses));
+        server.status.set_up(open, connections_max.into());
         server.status.set_ready(true);
         Ok(server)
     }

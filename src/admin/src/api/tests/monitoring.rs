@@ -298,7 +298,7 @@ async fn health_checks_say_what_is_wrong() {
     let status = &world.api.status;
     let ready = "health/checks/ready-to-serve-clients";
     assert_eq!(world.get(ready).await.status, 503);
-    status.set_up([("amqp", "127.0.0.1:5672")].into_iter(), 1);
+    status.set_up([("amqp", false, "127.0.0.1:5672")].into_iter(), 1);
     status.set_ready(true);
     for path in [
         ready,
