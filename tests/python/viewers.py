@@ -85,8 +85,6 @@ def connection(name):
     return fixed(path, f"{path}/channels")
 
 
-GROUPED = "name,user,peer_host,user_provided_name,protocol"
-
 # Pages that somebody leaves open, to see what happens.
 OPEN_LISTS = {
     "start": start,
@@ -94,7 +92,7 @@ OPEN_LISTS = {
     "queues that grow": listed("queues", "messages_ready", reverse=True,
                                more="&having=messages_details.rate"),
     "connections": listed("connections", "name"),
-    "connections by application": fixed(f"api/connections?columns={GROUPED}"),
+    "connections by application": fixed("api/connection-groups/application"),
 }
 
 
@@ -192,7 +190,7 @@ class Viewer(threading.Thread):
     def run(self):
         try:
             self._watch()
-        except Exception as failure:  # Raised by `close`, where somebody sees it.
+        except Exception as failure:  # noqa: BLE001 - raised by `close`, where somebody sees it
             self.failure = failure
 
     def _watch(self):

@@ -352,6 +352,16 @@ impl Broker {
         self.0.connections.registry.statuses()
     }
 
+    /// The ids of all connections, in ascending order.
+    pub fn connection_ids(&self) -> Vec<SessionId> {
+        self.0.connections.registry.ids()
+    }
+
+    /// One connection, if it is open.
+    pub fn connection(&self, id: SessionId) -> Option<ConnectionStatus> {
+        self.0.connections.registry.status(id)
+    }
+
     /// What the sessions of these connections say of their clients. Connections that are gone or
     /// busy, and clients within the process, are left out.
     pub async fn describe(&self, connections: &[SessionId]) -> Vec<(SessionId, Arc<Description>)> {

@@ -284,6 +284,17 @@ impl Registry {
         self.all().into_iter().map(|connection| connection.status())
     }
 
+    /// The ids of the same.
+    pub(crate) fn ids(&self) -> Vec<SessionId> {
+        self.open.lock().connections.keys().copied().collect()
+    }
+
+    /// One of them.
+    pub(crate) fn status(&self, id: SessionId) -> Option<ConnectionStatus> {
+        let connection = self.open.lock().connections.get(&id).cloned()?;
+        Some(connection.status())
+    }
+
     /// Has the connections with these ids describe themselves. Those that are gone, or do not answer
     /// in time, are left out.
     pub(crate) async fn describe(&self, ids: &[SessionId]) -> Vec<(SessionId, Arc<Description>)> {

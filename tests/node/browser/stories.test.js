@@ -126,3 +126,15 @@ test('a message is tried out before it is published, and a policy before it is s
   assert.deepEqual((await api(URL, 'GET', 'policies/%2F/dying')).definition,
     { ...definition, 'max-length': 1000 })
 })
+
+test('an application that has opened too many connections is found, and they are closed', async () => {
+  const clientProperties = { connection_name: 'leaky & co' }
+  const leaked = await Promise.all([1, 2, 3].map(() => amqplib.connect(AMQP, { clientProperties })))
+  const closed = leaked.map((one) => new Promise((resolve) => one.on('error', () => {}).on('close', resolve)))
+  await open(page, 'connections?group=application')
+  await page.getByText('4 connections in 2 groups').waitFor()
+  await page.getByRole('button', { name: 'Close all of leaky & co' }).click()
+  await page.locator('dialog').getByRole('button', { name: 'Close all' }).click()
+  await Promise.all(closed)
+  await page.getByText('1 connection in 1 group').waitFor()
+})

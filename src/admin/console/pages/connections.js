@@ -40,16 +40,16 @@ import { button, may, userName } from '../user.js'
  * @property {boolean} [confirm]
  */
 
-/** @typedef {{ name: string, connections: string[], protocols: Set<string> }} Group */
+/** @typedef {{ name: string, connections: number, protocols: string[] }} Group */
 
 /** Connections of a group are closed at this pace, so that they do not all return at once. */
 const CLOSE_EVERY_MS = 50
 
-/** @type {Record<string, { label: string, of: (connection: Connection) => string }>} */
+/** @type {Record<string, { label: string, unnamed: string }>} */
 const GROUPS = {
-  application: { label: 'Application', of: (c) => c.user_provided_name || 'without a name' },
-  user: { label: 'User', of: (c) => c.user || 'logging in' },
-  address: { label: 'Address', of: (c) => c.peer_host },
+  application: { label: 'Application', unnamed: 'without a name' },
+  user: { label: 'User', unnamed: 'logging in' },
+  address: { label: 'Address', unnamed: '' },
 }
 
 /** @param {Connection} connection */
@@ -104,44 +104,36 @@ export function connections(route) {
 
 /** @param {string} by @param {HTMLElement} grouping @returns {import('../main.js').Page} */
 function groups(by, grouping) {
-  const { label, of } = GROUPS[by]
+  const { label, unnamed } = GROUPS[by]
   const summary = el('span', { class: 'muted' })
+  /** @param {string} name */
+  const close = async (name) => closeAll(name || unnamed,
+    await get(`connection-groups/${by}/connections?name=${encodeURIComponent(name)}`))
   const rows = table({
     caption: 'Groups', hasHeading: false, empty: 'No client is connected.',
-    // The button closes what was there when it was made.
-    key: (/** @type {Group} */ group) => JSON.stringify([group.name, group.connections]),
+    key: (/** @type {Group} */ group) => group.name,
     columns: [
-      { label, text: (g) => g.name },
-      { label: 'Protocols', text: (g) => [...g.protocols].join(', '), isWide: true },
-      { label: 'Connections', text: (g) => count(g.connections.length), isNumber: true },
-      { label: '', control: (g) => button('Close all', () => closeAll(g),
-        { kind: 'quiet', name: `Close all of ${g.name}`, tag: 'administrator' }) },
+      { label, text: (g) => g.name || unnamed },
+      { label: 'Protocols', text: (g) => g.protocols.join(', '), isWide: true },
+      { label: 'Connections', text: (g) => count(g.connections), isNumber: true },
+      { label: '', control: (g) => button('Close all', () => close(g.name),
+        { kind: 'quiet', name: `Close all of ${g.name || unnamed}`, tag: 'administrator' }) },
     ],
   })
-  const columns = 'name,user,peer_host,user_provided_name,protocol'
 
   async function refresh() {
-    /** @type {Connection[]} */
-    const all = await get(`connections?columns=${columns}`)
-    /** @type {Map<string, Group>} */
-    const found = new Map()
-    for (const connection of all) {
-      const name = of(connection)
-      const group = found.get(name) ?? { name, connections: [], protocols: new Set() }
-      group.connections.push(connection.name)
-      group.protocols.add(connection.protocol)
-      found.set(name, group)
-    }
-    const sorted = [...found.values()].sort((a, b) => b.connections.length - a.connections.length)
-    rows.update(sorted.slice(0, 200))
-    setText(summary, `${counted(all.length, 'connection')} in ${counted(found.size, 'group')}`)
+    /** @type {{ connections: number, groups: number, largest: Group[] }} */
+    const found = await get(`connection-groups/${by}`)
+    rows.update(found.largest)
+    setText(summary, `${counted(found.connections, 'connection')} in ${counted(found.groups, 'group')}`)
   }
   return { title: 'Connections', refresh,
     content: [el('div', { class: 'bar' }, grouping, summary), rows.node] }
 }
 
-/** @param {Group} group */
-function closeAll({ name, connections: names }) {
+/** @param {string} name of a group @param {string[]} names of its connections */
+function closeAll(name, names) {
+  if (names.length === 0) return announce(`${name} has no connections any more.`)
   ask({
     title: `Close ${counted(names.length, 'connection')} of ${name}?`, action: 'Close all', isDangerous: true,
     typed: names.length > 10 ? name : undefined, done: '',

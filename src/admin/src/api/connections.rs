@@ -1,10 +1,9 @@
 //! Connections, and their channels.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -20,16 +19,9 @@ use super::columns::Columns;
 use super::pages::{Completed, Key, Part, Row, write_json};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, json as convert, stats};
-use crate::mirror::Counted;
+pub(super) use crate::mirror::connection_name as name;
+use crate::mirror::{Counted, Member};
 use crate::pace;
-
-/// The name by which the API identifies a connection.
-pub(super) fn name(connection: &ConnectionStatus) -> String {
-    // With room for an IPv4 address from the start: lists sort 10,000 connections by name.
-    let mut name = String::with_capacity(32);
-    let _ = write!(name, "{}#{}", connection.peer.address, connection.id.0);
-    name
-}
 
 /// The fields of a connection, beside those that its session tells ([`Completed::FIELDS`]).
 const OWN_FIELDS: [&str; 20] = [
@@ -54,6 +46,10 @@ const OWN_FIELDS: [&str; 20] = [
     "ssl_cipher",
     "peer_cert_subject",
 ];
+
+/// Those that a [`Member`] has.
+const LASTING_FIELDS: [&str; 6] =
+    ["name", "user", "vhost", "protocol", "peer_host", "connected_at"];
 
 /// What the rows of one list share.
 struct Shared {
@@ -103,7 +99,7 @@ impl Listed {
             "peer_port" => connection.peer.address.port().into(),
             "host" => self.server()?.ip().to_string().into(),
             "port" => self.server()?.port().into(),
-            "connected_at" => since_ms(connection).into(),
+            "connected_at" => since_ms(connection.since).into(),
             "recv_oct" => connection.received_bytes.into(),
             "send_oct" => connection.sent_bytes.into(),
             "recv_oct_details" => stats::rate(self.rates()[0]),
@@ -130,13 +126,36 @@ impl Listed {
 }
 
 /// When it was opened, in milliseconds since 1970.
-fn since_ms(connection: &ConnectionStatus) -> u64 {
-    let since = connection.since.duration_since(UNIX_EPOCH).unwrap_or_default();
+fn since_ms(since: SystemTime) -> u64 {
+    let since = since.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn text(text: Option<&str>) -> Key<'_> {
     Key::Text(Cow::Borrowed(text.unwrap_or_default()))
+}
+
+/// Rows are chosen among these; those that are shown become [`Listed`].
+impl Row for &Member {
+    fn name(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.name)
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        Some(match field {
+            "name" => text(Some(&self.name)),
+            "user" => text(self.user.as_deref()),
+            "vhost" => text(self.vhost.as_deref()),
+            "protocol" => text(Some(self.protocol)),
+            "peer_host" => text(Some(&self.host)),
+            "connected_at" => Key::Number(since_ms(self.since) as f64),
+            _ => return None,
+        })
+    }
+
+    fn show(&self) -> Value {
+        json!({ "name": &*self.name })
+    }
 }
 
 impl Row for Listed {
@@ -151,7 +170,7 @@ impl Row for Listed {
             "vhost" => text(self.connection.vhost.as_deref()),
             "protocol" => text(Some(self.connection.protocol)),
             "peer_host" => Key::Text(self.connection.peer.address.ip().to_string().into()),
-            "connected_at" => Key::Number(since_ms(&self.connection) as f64),
+            "connected_at" => Key::Number(since_ms(self.connection.since) as f64),
             "recv_oct" => Key::Number(self.connection.received_bytes as f64),
             "send_oct" => Key::Number(self.connection.sent_bytes as f64),
             "recv_oct_details.rate" => Key::Number(self.rates()[0]),
@@ -166,7 +185,7 @@ impl Row for Listed {
         names.filter_map(|name| Some((*name, self.field(name)?))).collect()
     }
 
-    /// Writes field by field: the console asks for a few columns of all connections.
+    /// Writes field by field: tools ask for a few columns of all connections.
     fn writer(columns: &Columns) -> impl Fn(&Listed, &mut Vec<u8>) {
         let names = OWN_FIELDS.iter().chain(Self::FIELDS);
         let shown = names.filter_map(|name| Some((*name, columns.within(name)?)));
@@ -216,37 +235,82 @@ impl Completed for Listed {
     }
 }
 
-/// The connections that `caller` may see: with the tag `monitoring` all, otherwise the caller's
-/// own.
-pub(super) fn visible(api: &Api, caller: &Caller) -> Result<Vec<ConnectionStatus>, ApiError> {
-    Ok(each_visible(api, caller)?.collect())
-}
-
-fn each_visible(
-    api: &Api,
-    caller: &Caller,
-) -> Result<impl Iterator<Item = ConnectionStatus>, ApiError> {
+/// Whether `caller` may see a connection of `user`: with the tag `monitoring` all, otherwise the
+/// caller's own.
+fn sees(caller: &Caller) -> impl Fn(Option<&Arc<str>>) -> bool {
     let all = caller.is(Tag::Monitoring);
-    let own = caller.user.name();
-    let connections = pace::each(api.broker()?.each_connection());
-    Ok(connections.filter(move |connection| all || connection.user.as_ref() == Some(own)))
+    move |user| all || user == Some(caller.user.name())
 }
 
-/// The requested part of the visible connections for which `is_wanted` is true.
-async fn listed(
-    api: &Arc<Api>,
+/// The connections that `caller` may see.
+pub(super) fn visible(api: &Api, caller: &Caller) -> Result<Vec<ConnectionStatus>, ApiError> {
+    let (all, sees) = (pace::each(api.broker()?.each_connection()), sees(caller));
+    Ok(all.filter(|connection| sees(connection.user.as_ref())).collect())
+}
+
+/// What `look` makes of the connections that `caller` may see, `with_applications` or without.
+pub(super) async fn with_roster<T: Send + 'static>(
+    api: &Api,
     caller: Caller,
-    part: Part,
-    is_wanted: impl Fn(&ConnectionStatus) -> bool + Send + 'static,
-) -> Result<Response, ApiError> {
-    let shared = Shared::new(api);
-    let rows = apart(move || {
-        let wanted = each_visible(&shared.api, &caller)?.filter(is_wanted);
-        let mut rows = Vec::with_capacity(wanted.size_hint().1.unwrap_or_default());
-        rows.extend(wanted.map(|connection| Listed { connection, shared: Arc::clone(&shared) }));
-        Ok::<_, ApiError>(rows)
+    with_applications: bool,
+    look: impl FnOnce(Vec<&Member>) -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let broker = api.broker()?.clone();
+    let mut roster = api.mirror.roster().await;
+    let runtime = tokio::runtime::Handle::current();
+    apart(move || {
+        roster.catch_up(&broker);
+        if with_applications {
+            runtime.block_on(roster.ask_for_names(&broker));
+        }
+        let sees = sees(&caller);
+        look(roster.members().filter(|member| sees(member.user.as_ref())).collect())
+    })
+    .await
+}
+
+/// Which connections a list has.
+enum Of {
+    All,
+    Vhost(String),
+    User(String),
+}
+
+impl Of {
+    fn has(&self, vhost: Option<&str>, user: Option<&str>) -> bool {
+        match self {
+            Of::All => true,
+            Of::Vhost(name) => vhost == Some(name),
+            Of::User(name) => user == Some(name),
+        }
+    }
+}
+
+/// The requested part of some visible connections.
+async fn listed(api: &Arc<Api>, caller: Caller, part: Part, of: Of) -> Result<Response, ApiError> {
+    let (shared, broker) = (Shared::new(api), api.broker()?.clone());
+    let row = move |connection| Listed { connection, shared: Arc::clone(&shared) };
+    let is_lasting = |field| LASTING_FIELDS.contains(&field);
+    if !part.sorted_by().into_iter().chain(part.filtered_by()).all(is_lasting) {
+        let api_there = Arc::clone(api);
+        let rows = apart(move || {
+            let all = pace::each(visible(&api_there, &caller)?);
+            let wanted = all.filter(|one| of.has(one.vhost.as_deref(), one.user.as_deref()));
+            Ok::<_, ApiError>(wanted.map(row).collect())
+        });
+        return part.of_completed(api, rows.await??).await;
+    }
+    // Only the connections that are shown are read.
+    let chosen = with_roster(api, caller, false, move |mut members| {
+        members.retain(|member| of.has(member.vhost.as_deref(), member.user.as_deref()));
+        let chosen = part.choose(&members)?;
+        let open = pace::each(&chosen.places).filter_map(|at| broker.connection(members[*at].id));
+        let rows: Vec<Listed> = open.map(row).collect();
+        let are_complete = rows.iter().all(Listed::is_complete);
+        Ok::<_, ApiError>((part, chosen, rows, are_complete))
     });
-    part.of_completed(api, rows.await??).await
+    let (part, chosen, rows, are_complete) = chosen.await??;
+    part.answer_completed(api, chosen, rows, are_complete).await
 }
 
 pub(super) async fn list(
@@ -254,7 +318,7 @@ pub(super) async fn list(
     caller: Caller,
     part: Part,
 ) -> Result<Response, ApiError> {
-    listed(&api, caller, part, |_| true).await
+    listed(&api, caller, part, Of::All).await
 }
 
 pub(super) async fn list_of_vhost(
@@ -264,7 +328,7 @@ pub(super) async fn list_of_vhost(
     part: Part,
 ) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    listed(&api, caller, part, move |connection| connection.vhost.as_deref() == Some(&*vhost)).await
+    listed(&api, caller, part, Of::Vhost(vhost)).await
 }
 
 pub(super) async fn list_of_user(
@@ -273,15 +337,15 @@ pub(super) async fn list_of_user(
     Path(user): Path<String>,
     part: Part,
 ) -> Result<Response, ApiError> {
-    listed(&api, caller, part, move |connection| connection.user.as_deref() == Some(&*user)).await
+    listed(&api, caller, part, Of::User(user)).await
 }
 
 /// The connection of this name, if `caller` may see it.
 fn find(api: &Api, caller: &Caller, wanted: &str) -> Result<ConnectionStatus, ApiError> {
     let id = wanted.rsplit_once('#').and_then(|(_, id)| id.parse().ok()).map(SessionId);
-    let is_it =
-        |connection: &ConnectionStatus| Some(connection.id) == id && name(connection) == wanted;
-    each_visible(api, caller)?.find(is_it).ok_or(ApiError::NotFound)
+    let found = api.broker()?.connection(id.ok_or(ApiError::NotFound)?);
+    let is_it = |one: &ConnectionStatus| sees(caller)(one.user.as_ref()) && name(one) == wanted;
+    found.filter(is_it).ok_or(ApiError::NotFound)
 }
 
 pub(super) async fn get(

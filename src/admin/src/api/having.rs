@@ -26,6 +26,11 @@ impl Having {
         self.some.iter().chain(&self.none)
     }
 
+    /// Whether a row fits that has none of these fields.
+    pub(super) fn takes_empty(&self) -> bool {
+        self.some.is_empty()
+    }
+
     /// Tells whether a row fits.
     pub(super) fn test<'r, R: Row + 'r>(&self) -> impl Fn(&'r R) -> bool {
         let some = self.some.iter().map(|field| (keys_of(field), true));

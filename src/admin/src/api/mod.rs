@@ -14,6 +14,7 @@ mod bridges;
 mod caller;
 mod checks;
 mod columns;
+mod connection_groups;
 mod connections;
 mod consumers;
 mod definitions;

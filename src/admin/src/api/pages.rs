@@ -175,19 +175,46 @@ impl Part {
         self.sort.iter().chain(self.having.fields()).any(is_one)
     }
 
+    /// The field that rows are sorted by.
+    pub(super) fn sorted_by(&self) -> Option<&str> {
+        self.sort.as_deref()
+    }
+
+    /// The fields that rows must have, or must not have.
+    pub(super) fn filtered_by(&self) -> impl Iterator<Item = &str> {
+        self.having.fields().map(String::as_str)
+    }
+
+    /// How many rows there are up to the end of the page, and whether they are counted from the
+    /// end of the list. `None` without a page, and with a filter by name.
+    pub(super) fn reach(&self) -> Option<(usize, bool)> {
+        let page = self.page.as_ref().filter(|page| matches!(page.names, Names::All))?;
+        Some((page.end(), self.reverse))
+    }
+
     /// Chooses the rows that are shown.
     pub(super) fn choose<R: Row>(&self, rows: &[R]) -> Result<Chosen, ApiError> {
+        self.choose_among(rows, 0)
+    }
+
+    /// The same in a list that has `left_out` more rows. Those lie beyond [`Part::reach`], and have
+    /// none of the fields of [`Part::filtered_by`].
+    pub(super) fn choose_among<R: Row>(
+        &self,
+        rows: &[R],
+        left_out: usize,
+    ) -> Result<Chosen, ApiError> {
         let total = rows.len();
         let names = self.page.as_ref().map_or(&Names::All, |page| &page.names);
         let has_figures = self.having.test();
-        let mut filtered = 0;
+        let mut filtered = if self.having.takes_empty() { left_out } else { 0 };
         let places = pace::each(0..total).filter_map(|number| {
             let place = if self.reverse { total - 1 - number } else { number };
             let fits = names.has(|| rows[place].name()) && has_figures(&rows[place]);
             filtered += usize::from(fits);
             fits.then_some(place)
         });
-        let end = self.page.as_ref().map_or(total, |page| page.number.saturating_mul(page.size));
+        let end = self.page.as_ref().map_or(total, Page::end);
         let mut places = match &self.sort {
             Some(field) => self.sorted(rows, field, places, end),
             None => places.collect(),
@@ -198,7 +225,7 @@ impl Part {
         };
         places.truncate(shown.end);
         places.drain(..shown.start);
-        Ok(Chosen { places, total, filtered })
+        Ok(Chosen { places, total: total + left_out, filtered })
     }
 
     /// The first `end` places at least, by the field and then in the order of the list.
@@ -288,7 +315,7 @@ impl Part {
         if completes_all {
             R::complete(api, &mut rows).await?;
         }
-        let (part, chosen, mut shown, are_complete) = apart(move || {
+        let (part, chosen, shown, are_complete) = apart(move || {
             let chosen = self.choose(&rows)?;
             if !chosen.places.iter().copied().eq(0..rows.len()) {
                 let shown = pace::each(&chosen.places).map(|place| rows[*place].clone()).collect();
@@ -298,11 +325,22 @@ impl Part {
             Ok::<_, ApiError>((self, chosen, rows, are_complete))
         })
         .await??;
+        part.answer_completed(api, chosen, shown, are_complete).await
+    }
+
+    /// The answer with the chosen rows, which are completed first unless they `are_complete`.
+    pub(super) async fn answer_completed<R: Completed>(
+        self,
+        api: &Api,
+        chosen: Chosen,
+        mut rows: Vec<R>,
+        are_complete: bool,
+    ) -> Result<Response, ApiError> {
         if !are_complete {
-            R::complete(api, &mut shown).await?;
+            R::complete(api, &mut rows).await?;
         }
         // All 10,000 connections make a megabyte.
-        apart(move || part.answer(&chosen, shown.into_iter())).await
+        apart(move || self.answer(&chosen, rows.into_iter())).await
     }
 
     /// The requested part of `rows`.
@@ -313,6 +351,11 @@ impl Part {
 }
 
 impl Page {
+    /// How many rows this page and those before it hold.
+    fn end(&self) -> usize {
+        self.number.saturating_mul(self.size)
+    }
+
     /// The places that are shown of `filtered` rows.
     fn range(&self, filtered: usize) -> Result<std::ops::Range<usize>, ApiError> {
         let Page { number, size, .. } = self;

@@ -21,7 +21,7 @@ use super::exchanges::yes;
 use super::pages::{Key, Part, Row};
 use super::view::{View, apart};
 use super::{Api, ApiError, ApiState, consumers, json as convert, stats, vhosts};
-use crate::mirror::{Known, Placed, QUEUE_SERIES, Queues, Ranges, now_ms, queue_point};
+use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Ranges, Wanted, now_ms, queue_point};
 use crate::pace;
 
 /// Lists up to this length show exact figures; those of longer ones may be a second old.
@@ -112,13 +112,12 @@ impl Row for Listed<'_> {
     where
         Self: 'r,
     {
-        let name = field.strip_prefix("message_stats.").unwrap_or(field);
-        let (name, is_rate) =
-            name.strip_suffix("_details.rate").map_or((name, false), |of| (of, true));
-        let series = QUEUE_SERIES.iter().position(|series| *series == name);
+        let series = series_of(field);
         move |row| match series {
-            Some(series) if is_rate => Some(Key::Number(row.rate(series))),
-            Some(series) => Some(Key::Number(row.known.map_or(0, |k| k.value(series)) as f64)),
+            Some((series, true)) => Some(Key::Number(row.rate(series))),
+            Some((series, false)) => {
+                Some(Key::Number(row.known.map_or(0, |known| known.value(series)) as f64))
+            }
             None => row.key(field),
         }
     }
@@ -126,6 +125,13 @@ impl Row for Listed<'_> {
     fn show(&self) -> Value {
         self.show_with(&self.figures())
     }
+}
+
+/// Which of [`QUEUE_SERIES`] a field shows, and whether it is its rate.
+fn series_of(field: &str) -> Option<(usize, bool)> {
+    let name = field.strip_prefix("message_stats.").unwrap_or(field);
+    let (name, is_rate) = name.strip_suffix("_details.rate").map_or((name, false), |of| (of, true));
+    Some((QUEUE_SERIES.iter().position(|series| *series == name)?, is_rate))
 }
 
 fn declared(vhost: &str, def: &QueueDef) -> Value {
@@ -172,8 +178,16 @@ async fn listed(
     let shared = Shared { view, node: api.node_name(), at_ms: now_ms() };
     let (part, shared, places, rows) = apart(move || {
         queues.sort(&shared.view.topology);
-        let rows = seen(&shared, &queues, sees);
-        let chosen = part.choose(&rows)?;
+        let wanted = wanted(&part).unwrap_or(Wanted::ALL);
+        let (found, left_out) = queues.select(sees, wanted, shared.at_ms);
+        let rows = found.map(|(Placed { vhost, entry }, known)| Listed {
+            shared: &shared,
+            vhost,
+            entry,
+            known,
+        });
+        let rows: Vec<Listed<'_>> = rows.collect();
+        let chosen = part.choose_among(&rows, left_out)?;
         let kept: Vec<Chosen> =
             pace::each(&chosen.places).map(|place| rows[*place].keep()).collect();
         drop(rows);
@@ -195,28 +209,24 @@ async fn listed(
     .await
 }
 
-fn seen<'a>(
-    shared: &'a Shared,
-    queues: &'a Queues,
-    sees: impl Fn(&str) -> bool,
-) -> Vec<Listed<'a>> {
-    // One answer for all queues of a virtual host, which follow on each other.
-    let mut last: Option<(&Arc<str>, bool)> = None;
-    let mut is_seen = |vhost: &'a Arc<str>| match last {
-        Some((known, is_seen)) if Arc::ptr_eq(known, vhost) => is_seen,
-        _ => {
-            let is_seen = sees(vhost);
-            last = Some((vhost, is_seen));
-            is_seen
-        }
-    };
-    let mut rows = Vec::with_capacity(queues.len());
-    for (Placed { vhost, entry, .. }, known) in queues.in_order() {
-        if is_seen(vhost) {
-            rows.push(Listed { shared, vhost, entry, known });
-        }
+/// The queues among which those of `part` are. Queues that have none of the figures that it looks
+/// at are alike to it: of them, only as many as reach its page.
+fn wanted(part: &Part) -> Option<Wanted> {
+    let (others, from_end) = part.reach()?;
+    // Within a virtual host, queues are in the order of these two.
+    let sorted_by = part.sorted_by().filter(|field| !["name", "vhost"].contains(field));
+    let mut marks = Marks::NONE;
+    for field in sorted_by.into_iter().chain(part.filtered_by()) {
+        marks = marks
+            | match (field, series_of(field)) {
+                (_, Some((_, true))) => Marks::RATES,
+                (_, Some((series, false))) => Marks::series(series),
+                ("consumers", None) => Marks::CONSUMERS,
+                ("message_bytes_ready", None) => Marks::MESSAGES,
+                (_, None) => return None,
+            };
     }
-    rows
+    Some(Wanted { marks, others, from_end })
 }
 
 /// The present figures of those queues that still exist, in order.

@@ -16,10 +16,10 @@ use axum::routing::MethodRouter;
 use super::caller::{Caller, Tag};
 use super::{
     Api, ApiError, access_keys, act, activity, backup, bindings, bridges, checks, columns,
-    connections, consumers, definitions, exchanges, fetch, findings, fixed, iam, jobs, keys,
-    limits, login, matches, may, messages, nodes, openapi, overview, parameters, permissions,
-    policies, publish, queues, retained, route, sessions, topics, trace, transactions, users,
-    vhosts,
+    connection_groups, connections, consumers, definitions, exchanges, fetch, findings, fixed, iam,
+    jobs, keys, limits, login, matches, may, messages, nodes, openapi, overview, parameters,
+    permissions, policies, publish, queues, retained, route, sessions, topics, trace, transactions,
+    users, vhosts,
 };
 
 /// A row of the table.
@@ -123,6 +123,8 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/connections/{name}/channels" management connections::list_channels_of_connection "The channels of a connection";
     get    "/api/connections/username/{user}" management connections::list_of_user "The connections of a user";
     delete "/api/connections/username/{user}" management connections::close_of_user "Close all connections of a user";
+    get    "/api/connection-groups/{by}" management connection_groups::list "The largest groups of connections by application, user or address";
+    get    "/api/connection-groups/{by}/connections" management connection_groups::connections "The names of the connections in the group `name`";
     get    "/api/vhosts/{vhost}/connections" management connections::list_of_vhost "The connections to a virtual host";
     get    "/api/vhosts/{vhost}/channels" management connections::list_channels_of_vhost "The channels in a virtual host";
     get    "/api/channels" management connections::list_channels "All channels";

@@ -1,6 +1,7 @@
 //! The API over a broker whose disk is simulated.
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
+mod lists;
 mod monitoring;
 
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
 //! Virtual hosts.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::Json;
@@ -11,8 +12,9 @@ use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
-use super::view::apart;
+use super::view::{View, apart};
 use super::{Api, ApiError, ApiState, vhost_properties};
+use crate::mirror::{Marks, Wanted, now_ms};
 
 /// The longest name of a virtual host, in bytes: the length of a short string in AMQP.
 const NAME_BYTES_MAX: usize = 255;
@@ -48,15 +50,9 @@ pub(super) async fn get(
 }
 
 async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiError> {
-    let known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
-    let view = api.view().await?;
-    let (topology, settings) = (view.topology, view.settings);
-    let status = move |name: &Arc<str>| {
-        let queues = crate::pace::each(topology.unsorted_queues(name).into_iter().flatten());
-        let figures = queues.filter_map(|queue| Some(known.get(queue.id)?.figures));
-        let (ready, unacked) = figures.fold((0, 0), |(ready, unacked), figures| {
-            (ready + figures.ready, unacked + figures.unacked)
-        });
+    let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
+    let View { topology, settings, .. } = api.view().await?;
+    let status = move |name: &Arc<str>, (ready, unacked): (u64, u64)| {
         let properties = settings.get(&vhost_properties::key(name));
         let mut shown = vhost_properties::shown(name, properties.map(|table| &**table));
         shown.extend([
@@ -67,7 +63,19 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiErro
         ]);
         Value::Object(shown)
     };
-    apart(move || names.iter().map(status).collect()).await
+    apart(move || {
+        known.sort(&topology);
+        let mut sums: HashMap<&str, _> = names.iter().map(|name| (&**name, (0, 0))).collect();
+        let wanted = Wanted::with(Marks::MESSAGES);
+        for (queue, known) in known.select(|_| true, wanted, now_ms()).0 {
+            if let (Some(known), Some((ready, unacked))) = (known, sums.get_mut(&*queue.vhost)) {
+                *ready += known.figures.ready;
+                *unacked += known.figures.unacked;
+            }
+        }
+        names.iter().map(|name| status(name, sums[&**name])).collect()
+    })
+    .await
 }
 
 pub(super) async fn put(

@@ -5,11 +5,14 @@
 //!   old: only what has changed, and so little at a time that no message waits for it
 //!   ([`Broker::take_queue_changes`]).
 //! - **Watched queues**: those that somebody looked at one by one, for their charts and rates.
+//! - **Connections**: what does not change about them, taken over when somebody asks.
 //!
 //! What exists, and how it was declared, is not kept here: a copy of the
 //! [`Topology`](isthmus_broker::Topology) costs the core nothing and is always of now.
 
+mod order;
 mod queues;
+mod roster;
 mod track;
 
 use std::collections::HashMap;
@@ -19,7 +22,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use isthmus_broker::{Broker, QueueCounters, QueueFigures};
 use isthmus_model::{QueueId, SessionId};
 
-pub(crate) use self::queues::{Known, Placed, Queues};
+pub(crate) use self::order::{Marks, Placed, Wanted};
+pub(crate) use self::queues::{Known, Queues};
+pub(crate) use self::roster::{Member, Roster, connection_name};
 pub(crate) use self::track::{Point, RATE_MS, Ranges, Track};
 
 /// How old the figures of a long list may be.
@@ -136,6 +141,8 @@ type Reading = (u64, [u64; 2]);
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
     queues: Arc<tokio::sync::Mutex<Queues>>,
+    roster: Arc<tokio::sync::Mutex<Roster>>,
+    roster_used: Mutex<Option<Instant>>,
     totals: Mutex<TotalTrack>,
     watched: Mutex<HashMap<QueueId, Watched>>,
     /// What was read when somebody last looked, and before.
@@ -162,6 +169,12 @@ impl Mirror {
             Some(queues)
         });
         catching_up.await.ok()?
+    }
+
+    /// The connections as they were when somebody last asked: see [`Roster::catch_up`].
+    pub(crate) async fn roster(&self) -> tokio::sync::OwnedMutexGuard<Roster> {
+        *lock(&self.roster_used) = Some(Instant::now());
+        Arc::clone(&self.roster).lock_owned().await
     }
 
     /// Looks at the totals over time.
@@ -279,6 +292,11 @@ impl Mirror {
             && queues.complete.is_some_and(|complete| complete.elapsed() > FORGOTTEN_AFTER)
         {
             *queues = Queues::default();
+        }
+        if lock(&self.roster_used).is_some_and(|used| used.elapsed() > FORGOTTEN_AFTER)
+            && let Ok(mut roster) = self.roster.try_lock()
+        {
+            *roster = Roster::default();
         }
         let mut readings = lock(&self.readings);
         let oldest = now_ms().saturating_sub(FORGOTTEN_AFTER.as_millis() as u64);

@@ -1,11 +1,13 @@
-//! The figures of all queues, and their order in lists.
+//! The figures of all queues.
 
+use std::ops::BitOr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use isthmus_broker::{Broker, QueueEntry, QueueFigures, Topology, Watch};
+use isthmus_broker::{Broker, QueueFigures, Topology, Watch};
 use isthmus_model::{IdMap, QueueId};
 
+use super::order::{Marked, Marks, Order, Placed, Wanted};
 use super::{PERIOD, QUEUE_SERIES, QueuePoint, RATE_MS, is_count, now_ms, queue_point};
 use crate::pace;
 
@@ -45,47 +47,13 @@ impl Known {
     pub(crate) fn value(&self, series: usize) -> u64 {
         self.now.values[series]
     }
-}
 
-/// A queue with its virtual host.
-#[derive(Debug)]
-pub(crate) struct Placed {
-    pub(crate) vhost: Arc<str>,
-    pub(crate) entry: QueueEntry,
-    /// Whether it was declared with a dead-letter exchange. To look into the definitions of 100,000
-    /// queues takes 25 ms: each lies elsewhere in memory.
-    pub(crate) has_dead_letters: bool,
-}
-
-impl Placed {
-    fn new((vhost, entry): (&Arc<str>, &QueueEntry)) -> Placed {
-        let has_dead_letters = entry.def.options.dead_letter_exchange.is_some();
-        Placed { vhost: Arc::clone(vhost), entry: entry.clone(), has_dead_letters }
+    fn marked(&self) -> Marked {
+        let values = self.now.values.iter().enumerate();
+        let marks = values.map(|(series, value)| Marks::series(series).when(*value > 0));
+        let consumers = Marks::CONSUMERS.when(self.figures.consumers > 0);
+        Marked::new(marks.fold(consumers, BitOr::bitor), self.now.at_ms)
     }
-}
-
-/// What lists have queues in the order of.
-fn place(queue: &Placed) -> (&str, &str) {
-    (&queue.vhost, &queue.entry.def.name)
-}
-
-/// Puts `new` in its places among `old`; both are in order.
-fn merged(old: Vec<Placed>, new: Vec<Placed>) -> Vec<Placed> {
-    if new.is_empty() {
-        return old;
-    }
-    // They are mostly few, so most names of `old` are compared with none.
-    let find = |one| old.partition_point(|other| place(other) < place(one));
-    let places: Vec<usize> = pace::each(&new).map(find).collect();
-    let mut all = Vec::with_capacity(old.len() + new.len());
-    let (mut old, mut taken) = (old.into_iter(), 0);
-    for (one, at) in new.into_iter().zip(places) {
-        all.extend(pace::each(old.by_ref().take(at - taken)));
-        all.push(one);
-        taken = at;
-    }
-    all.extend(pace::each(old));
-    all
 }
 
 /// All queues that were ever used in this term.
@@ -93,9 +61,7 @@ fn merged(old: Vec<Placed>, new: Vec<Placed>) -> Vec<Placed> {
 pub(crate) struct Queues {
     watch: Watch,
     known: IdMap<QueueId, Arc<Known>>,
-    /// Every queue of `topology`, in order.
-    order: Vec<Placed>,
-    topology: Topology,
+    order: Order,
     /// When everything was last taken over.
     pub(super) complete: Option<Instant>,
     /// The same time, in milliseconds since 1970.
@@ -107,39 +73,22 @@ impl Queues {
         self.known.get(&id)
     }
 
-    /// Brings the order of the queues up to date. Only new ones are sorted: sorting 100,000 names takes
-    /// longer than everything else that a list needs, and some clients make queues all the time.
+    /// Brings the order of the queues up to date.
     pub(crate) fn sort(&mut self, topology: &Topology) {
-        if self.topology.revision() == topology.revision() {
-            return;
-        }
-        // What a queue was declared as never changes: another queue has another id.
-        let gone = self.topology.queues_not_in(topology).into_iter();
-        let gone: IdMap<QueueId, ()> = gone.map(|(_, queue)| (queue.id, ())).collect();
-        if !gone.is_empty() {
-            self.order.retain(|queue| {
-                pace::step();
-                !gone.contains_key(&queue.entry.id)
-            });
-        }
-        let new = pace::each(topology.queues_not_in(&self.topology));
-        let mut new: Vec<Placed> = new.map(Placed::new).collect();
-        new.sort_unstable_by(|a, b| {
-            pace::step();
-            place(a).cmp(&place(b))
-        });
-        self.order = merged(std::mem::take(&mut self.order), new);
-        self.topology = topology.clone();
+        let marked = |id| self.known.get(&id).map(|known| known.marked()).unwrap_or_default();
+        self.order.follow(topology, marked);
     }
 
-    /// How many queues there were at the last [`Queues::sort`].
-    pub(crate) fn len(&self) -> usize {
-        self.order.len()
-    }
-
-    /// Those queues in order, each with its figures if it was used in this term.
-    pub(crate) fn in_order(&self) -> impl Iterator<Item = (&Placed, Option<&Arc<Known>>)> {
-        pace::each(&self.order).map(|queue| (queue, self.known.get(&queue.entry.id)))
+    /// The wanted queues of the last [`Queues::sort`] in the virtual hosts for which `sees` is true,
+    /// in order, each with its figures if it was used in this term; and how many are left out.
+    pub(crate) fn select(
+        &self,
+        sees: impl Fn(&str) -> bool,
+        wanted: Wanted,
+        at_ms: u64,
+    ) -> (impl Iterator<Item = (&Placed, Option<&Arc<Known>>)>, usize) {
+        let (found, left_out) = self.order.select(sees, wanted, at_ms);
+        (pace::each(found).map(|queue| (queue, self.get(queue.entry.id))), left_out)
     }
 
     /// Takes over what has changed: all of it if that was a second ago, otherwise one slice, which
@@ -218,55 +167,17 @@ impl Queues {
             }
             None => (now, now),
         };
-        self.known.insert(id, Arc::new(Known { figures, now, before, later }));
+        let known = Known { figures, now, before, later };
+        self.order.mark(id, known.marked());
+        self.known.insert(id, Arc::new(known));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use isthmus_broker::QueueCounters;
-    use isthmus_model::{Lifetime, QueueDef, SharedOptions, Table};
 
     use super::*;
-
-    #[test]
-    fn queues_stay_in_order_while_they_come_and_go() {
-        let mut topology = Topology::new();
-        for vhost in ["b", "a"] {
-            topology.declare_vhost(vhost);
-        }
-        let mut queues = Queues::default();
-        for id in 1..=600 {
-            // In no order, and each name again and again.
-            let (vhost, name) = (["a", "b"][id % 2], (id * 37 % 101).to_string());
-            let def = QueueDef {
-                name: name.as_str().into(),
-                lifetime: Lifetime::Durable,
-                auto_delete: false,
-                options: SharedOptions::default(),
-                arguments: Table::default(),
-            };
-            if topology.delete_queue(vhost, &name).is_err() || id % 3 == 0 {
-                topology.declare_queue(vhost, def, QueueId(id as u64)).expect("a new queue");
-            }
-            if id % 250 == 0 {
-                topology.delete_vhost("b").expect("a virtual host");
-                topology.declare_vhost("b");
-            }
-            if id % 7 != 0 {
-                continue;
-            }
-            queues.sort(&topology);
-            let expected = ["a", "b"].into_iter().flat_map(|vhost| {
-                let queues = topology.queues(vhost).expect("a virtual host").into_iter();
-                queues.map(move |queue| (vhost, queue.id))
-            });
-            let expected: Vec<_> = expected.collect();
-            let order = queues.in_order().map(|(queue, _)| (&*queue.vhost, queue.entry.id));
-            assert_eq!(order.collect::<Vec<_>>(), expected);
-            assert!(expected.len() > 2);
-        }
-    }
 
     fn figures(published: u64) -> QueueFigures {
         let counters = QueueCounters { published, ..QueueCounters::default() };

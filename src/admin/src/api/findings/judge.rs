@@ -8,7 +8,7 @@ use isthmus_broker::{Settings, Topology};
 use isthmus_model::{Destination, SettingKind, Value};
 
 use super::super::view::View;
-use crate::mirror::{Placed, Queues, now_ms};
+use crate::mirror::{Marks, Placed, Queues, Wanted, now_ms};
 use crate::{Alarms, Cluster, Snapshot, pace};
 
 /// Queues that are named for each kind of finding: those with most messages.
@@ -136,8 +136,9 @@ impl Sample {
     ) -> Sample {
         let mut dead = by_policy(&view.settings);
         let mut queues = Vec::new();
-        for (Placed { vhost, entry, has_dead_letters }, known) in known.in_order() {
-            if *has_dead_letters && let Some(exchange) = &entry.def.options.dead_letter_exchange {
+        let wanted = Wanted::with(Marks::MESSAGES | Marks::DEAD_LETTERS);
+        for (Placed { vhost, entry }, known) in known.select(|_| true, wanted, now_ms()).0 {
+            if let Some(exchange) = &entry.def.options.dead_letter_exchange {
                 let key = entry.def.options.dead_letter_routing_key.clone();
                 dead.insert((Arc::clone(vhost), Arc::clone(exchange), key));
             }

@@ -1,0 +1,307 @@
+//! All queues in the order of lists, and which of their figures are not 0.
+//!
+//! Most queues of a large broker are empty and at rest. Each lies elsewhere in memory, so reading
+//! 100,000 of them takes 10 ms. Their [`Marks`] lie side by side and take a thirtieth of that.
+
+use std::ops::BitOr;
+use std::sync::Arc;
+
+use isthmus_broker::{QueueEntry, Topology};
+use isthmus_model::{IdMap, QueueId};
+use slab::Slab;
+
+use super::{QUEUE_SERIES, RATE_MS};
+use crate::pace;
+
+/// A set of things that a queue may have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Marks(u32);
+
+impl Marks {
+    pub(crate) const NONE: Marks = Marks(0);
+    /// Messages, ready or not acknowledged.
+    pub(crate) const MESSAGES: Marks = Marks::series(0);
+    pub(crate) const CONSUMERS: Marks = Marks::series(QUEUE_SERIES.len());
+    /// Its figures have changed so recently that it may have rates.
+    pub(crate) const RATES: Marks = Marks::series(QUEUE_SERIES.len() + 1);
+    /// It was declared with a dead-letter exchange.
+    pub(crate) const DEAD_LETTERS: Marks = Marks::series(QUEUE_SERIES.len() + 2);
+
+    /// This figure of [`QUEUE_SERIES`] is above 0.
+    pub(crate) const fn series(series: usize) -> Marks {
+        Marks(1 << series)
+    }
+
+    /// These marks if `is_so`, otherwise none.
+    pub(super) fn when(self, is_so: bool) -> Marks {
+        if is_so { self } else { Marks::NONE }
+    }
+}
+
+impl BitOr for Marks {
+    type Output = Marks;
+
+    fn bitor(self, other: Marks) -> Marks {
+        Marks(self.0 | other.0)
+    }
+}
+
+/// The marks of one queue.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Marked {
+    marks: Marks,
+    /// Until when it has [`Marks::RATES`], in seconds since 1970.
+    rates_until_s: u32,
+}
+
+impl Marked {
+    /// Of a queue whose figures last changed at `changed_ms`.
+    pub(super) fn new(marks: Marks, changed_ms: u64) -> Marked {
+        Marked { marks, rates_until_s: seconds(changed_ms + RATE_MS) }
+    }
+
+    fn has_any(self, wanted: Marks, at_s: u32) -> bool {
+        (self.marks | Marks::RATES.when(at_s <= self.rates_until_s)).0 & wanted.0 != 0
+    }
+}
+
+fn seconds(ms: u64) -> u32 {
+    u32::try_from(ms / 1000).unwrap_or(u32::MAX)
+}
+
+/// A queue with its virtual host.
+#[derive(Debug)]
+pub(crate) struct Placed {
+    pub(crate) vhost: Arc<str>,
+    pub(crate) entry: QueueEntry,
+}
+
+/// What lists have queues in the order of.
+fn place<'q>(vhost: &'q str, entry: &'q QueueEntry) -> (&'q str, &'q str) {
+    (vhost, &entry.def.name)
+}
+
+/// Which queues of each virtual host are wanted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    /// All that have one of these.
+    pub(crate) marks: Marks,
+    /// So many of the others,
+    pub(crate) others: usize,
+    /// and whether those are the last instead of the first.
+    pub(crate) from_end: bool,
+}
+
+impl Wanted {
+    pub(crate) const ALL: Wanted = Wanted { others: usize::MAX, ..Wanted::with(Marks::NONE) };
+
+    /// Only those that have one of `marks`.
+    pub(crate) const fn with(marks: Marks) -> Wanted {
+        Wanted { marks, others: 0, from_end: false }
+    }
+}
+
+/// Every queue of a topology. A queue keeps its slot for as long as it exists.
+#[derive(Debug, Default)]
+pub(super) struct Order {
+    topology: Topology,
+    queues: Slab<Placed>,
+    /// By slot.
+    marked: Vec<Marked>,
+    slots: IdMap<QueueId, u32>,
+    /// The slots in the order of virtual hosts and names.
+    sorted: Vec<u32>,
+}
+
+impl Order {
+    fn placed(&self, slot: u32) -> &Placed {
+        &self.queues[slot as usize]
+    }
+
+    /// Where a queue of this name is in `sorted`, or belongs.
+    fn position(&self, vhost: &str, entry: &QueueEntry) -> usize {
+        self.sorted.partition_point(|slot| {
+            let other = self.placed(*slot);
+            place(&other.vhost, &other.entry) < place(vhost, entry)
+        })
+    }
+
+    /// Takes over the queues of `topology`. Only new ones are sorted: sorting 100,000 names takes
+    /// longer than everything else that a list needs, and some clients make queues all the time.
+    pub(super) fn follow(&mut self, topology: &Topology, marked: impl Fn(QueueId) -> Marked) {
+        if self.topology.revision() == topology.revision() {
+            return;
+        }
+        // What a queue was declared as never changes: another queue has another id.
+        let before = std::mem::replace(&mut self.topology, topology.clone());
+        self.remove(&before.queues_not_in(topology));
+        let mut new = topology.queues_not_in(&before);
+        new.sort_unstable_by(|a, b| {
+            pace::step();
+            place(a.0, a.1).cmp(&place(b.0, b.1))
+        });
+        self.insert(&new, marked);
+    }
+
+    fn remove(&mut self, gone: &[(&Arc<str>, &QueueEntry)]) {
+        let slots = pace::each(gone).filter_map(|(_, entry)| self.slots.remove(&entry.id));
+        let mut is_gone = Vec::new();
+        for slot in slots {
+            is_gone.resize(self.marked.len(), false);
+            is_gone[slot as usize] = true;
+            self.queues.remove(slot as usize);
+        }
+        if !is_gone.is_empty() {
+            self.sorted.retain(|slot| !is_gone[*slot as usize]);
+        }
+    }
+
+    /// `new` is in order.
+    fn insert(&mut self, new: &[(&Arc<str>, &QueueEntry)], marked: impl Fn(QueueId) -> Marked) {
+        if new.is_empty() {
+            return;
+        }
+        let mut sorted = Vec::with_capacity(self.sorted.len() + new.len());
+        let mut taken = 0;
+        for (vhost, entry) in pace::each(new) {
+            let position = self.position(vhost, entry);
+            sorted.extend_from_slice(&self.sorted[taken..position]);
+            taken = position;
+            let slot =
+                self.queues.insert(Placed { vhost: Arc::clone(vhost), entry: (*entry).clone() });
+            self.marked.resize(self.marked.len().max(slot + 1), Marked::default());
+            let slot = u32::try_from(slot).expect("no memory holds 2^32 queues");
+            self.slots.insert(entry.id, slot);
+            self.mark(entry.id, marked(entry.id));
+            sorted.push(slot);
+        }
+        sorted.extend_from_slice(&self.sorted[taken..]);
+        self.sorted = sorted;
+    }
+
+    /// Notes the marks that the figures of a queue give it, if it is here.
+    pub(super) fn mark(&mut self, id: QueueId, mut marked: Marked) {
+        let Some(&slot) = self.slots.get(&id) else { return };
+        let options = &self.placed(slot).entry.def.options;
+        marked.marks =
+            marked.marks | Marks::DEAD_LETTERS.when(options.dead_letter_exchange.is_some());
+        self.marked[slot as usize] = marked;
+    }
+
+    /// The slots of each virtual host that has queues.
+    fn vhosts(&self) -> impl Iterator<Item = (&str, &[u32])> {
+        let mut rest = &self.sorted[..];
+        std::iter::from_fn(move || {
+            let vhost = &self.placed(*rest.first()?).vhost;
+            let count = rest.partition_point(|slot| self.placed(*slot).vhost == *vhost);
+            Some((&**vhost, rest.split_off(..count)?))
+        })
+    }
+
+    /// The wanted queues of the virtual hosts for which `sees` is true, in order, and how many of
+    /// their queues are left out.
+    pub(super) fn select(
+        &self,
+        sees: impl Fn(&str) -> bool,
+        wanted: Wanted,
+        at_ms: u64,
+    ) -> (Vec<&Placed>, usize) {
+        let at_s = seconds(at_ms);
+        let (mut found, mut all) = (Vec::new(), 0);
+        for (_, slots) in pace::each(self.vhosts()).filter(|(vhost, _)| sees(vhost)) {
+            let (first, mut others) = (found.len(), wanted.others);
+            for number in pace::each(0..slots.len()) {
+                let slot = slots[if wanted.from_end { slots.len() - 1 - number } else { number }];
+                if !self.marked[slot as usize].has_any(wanted.marks, at_s) {
+                    let Some(fewer) = others.checked_sub(1) else { continue };
+                    others = fewer;
+                }
+                found.push(self.placed(slot));
+            }
+            if wanted.from_end {
+                found[first..].reverse();
+            }
+            all += slots.len();
+        }
+        let left_out = all - found.len();
+        (found, left_out)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use isthmus_model::{Lifetime, QueueDef, SharedOptions, Table};
+
+    use super::*;
+
+    fn declare(topology: &mut Topology, vhost: &str, name: &str, id: usize) {
+        let def = QueueDef {
+            name: name.into(),
+            lifetime: Lifetime::Durable,
+            auto_delete: false,
+            options: SharedOptions::default(),
+            arguments: Table::default(),
+        };
+        topology.declare_queue(vhost, def, QueueId(id as u64)).expect("a new queue");
+    }
+
+    fn with_vhosts() -> Topology {
+        let mut topology = Topology::new();
+        for vhost in ["b", "a"] {
+            topology.declare_vhost(vhost);
+        }
+        topology
+    }
+
+    #[test]
+    fn queues_keep_order_and_marks_while_they_come_and_go() {
+        let (mut topology, mut order) = (with_vhosts(), Order::default());
+        let has_consumers = |id: QueueId| id.0.is_multiple_of(5);
+        for id in 1..=600 {
+            // In no order, and each name again and again.
+            let (vhost, name) = (["a", "b"][id % 2], (id * 37 % 101).to_string());
+            if topology.delete_queue(vhost, &name).is_err() || id % 3 == 0 {
+                declare(&mut topology, vhost, &name, id);
+            }
+            if id % 250 == 0 {
+                topology.delete_vhost("b").expect("a virtual host");
+                topology.declare_vhost("b");
+            }
+            if id % 7 != 0 {
+                continue;
+            }
+            order.follow(&topology, |id| Marked::new(Marks::CONSUMERS.when(has_consumers(id)), 0));
+            let expected = ["a", "b"].into_iter().flat_map(|vhost| {
+                let queues = topology.queues(vhost).expect("a virtual host").into_iter();
+                queues.map(move |queue| (vhost, queue.id))
+            });
+            let mut expected: Vec<_> = expected.collect();
+            let selected = |wanted| -> Vec<_> {
+                let queues = order.select(|_| true, wanted, 0).0.into_iter();
+                queues.map(|queue| (&*queue.vhost, queue.entry.id)).collect()
+            };
+            assert_eq!(selected(Wanted::ALL), expected);
+            assert!(expected.len() > 2);
+            expected.retain(|(_, id)| has_consumers(*id));
+            assert_eq!(selected(Wanted::with(Marks::CONSUMERS)), expected);
+        }
+    }
+
+    #[test]
+    fn unmarked_queues_are_taken_from_one_end_of_each_virtual_host() {
+        let (mut topology, mut order) = (with_vhosts(), Order::default());
+        for id in 1..=8 {
+            declare(&mut topology, if id <= 5 { "a" } else { "b" }, &id.to_string(), id);
+        }
+        order.follow(&topology, |_| Marked::default());
+        order.mark(QueueId(3), Marked::new(Marks::NONE, 60_000));
+        let select = |vhosts: &str, from_end, at_ms| {
+            let wanted = Wanted { marks: Marks::RATES, others: 1, from_end };
+            let (found, left_out) = order.select(|vhost| vhosts.contains(vhost), wanted, at_ms);
+            (found.iter().map(|queue| queue.entry.id.0).collect::<Vec<_>>(), left_out)
+        };
+        assert_eq!(select("ab", false, 60_000), (vec![1, 3, 6], 5));
+        assert_eq!(select("ab", true, 60_000 + RATE_MS), (vec![3, 5, 8], 5));
+        assert_eq!(select("a", true, 61_000 + RATE_MS), (vec![5], 4));
+    }
+}

@@ -1,0 +1,88 @@
+//! What stays the same about each connection, for sorting and grouping.
+//!
+//! To read 10,000 connections from the broker and write their names takes 10 ms. Here each is read
+//! until it has entered a virtual host, and then no more.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use isthmus_broker::{Broker, ConnectionStatus};
+use isthmus_model::SessionId;
+
+use crate::pace;
+
+/// Clients tell their names as they log in. One that has none at this age is not asked again.
+const NAMED_WITHIN: Duration = Duration::from_secs(60);
+
+/// The name by which the API identifies a connection.
+pub(crate) fn connection_name(connection: &ConnectionStatus) -> String {
+    format!("{}#{}", connection.peer.address, connection.id.0)
+}
+
+/// A connection.
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) id: SessionId,
+    pub(crate) name: Box<str>,
+    pub(crate) host: Box<str>,
+    pub(crate) user: Option<Arc<str>>,
+    pub(crate) vhost: Option<Arc<str>>,
+    pub(crate) protocol: &'static str,
+    pub(crate) since: SystemTime,
+    /// What the client calls itself; `None` while that is not known ([`Roster::ask_for_names`]).
+    pub(crate) application: Option<Box<str>>,
+}
+
+impl Member {
+    fn new(connection: ConnectionStatus) -> Member {
+        let name = connection_name(&connection).into();
+        let ConnectionStatus { id, peer, user, vhost, protocol, since, .. } = connection;
+        let host = peer.address.ip().to_string().into();
+        Member { id, name, host, user, vhost, protocol, since, application: None }
+    }
+}
+
+/// All connections, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Roster(Vec<Member>);
+
+impl Roster {
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
+        pace::each(&self.0)
+    }
+
+    /// Takes over the connections that are open now.
+    pub(crate) fn catch_up(&mut self, broker: &Broker) {
+        let mut open = broker.connection_ids().into_iter().peekable();
+        let mut unknown = Vec::new();
+        self.0.retain(|member| {
+            unknown.extend(std::iter::from_fn(|| open.next_if(|id| *id < member.id)));
+            member.vhost.is_some() && open.next_if_eq(&member.id).is_some()
+        });
+        unknown.extend(open);
+        let is_in_order = unknown.first() > self.0.last().map(|member| &member.id);
+        if !unknown.is_empty() {
+            let new = pace::each(unknown).filter_map(|id| broker.connection(id));
+            self.0.extend(new.map(Member::new));
+            if !is_in_order {
+                // Two runs, which this sort merges.
+                self.0.sort_by_key(|member| member.id);
+            }
+        }
+    }
+
+    /// Asks the sessions of those connections whose applications are not known yet.
+    pub(crate) async fn ask_for_names(&mut self, broker: &Broker) {
+        let unknown = self.0.iter().filter(|member| member.application.is_none());
+        let ids: Vec<SessionId> = unknown.map(|member| member.id).collect();
+        let now = broker.wall_clock();
+        for (id, description) in broker.describe(&ids).await {
+            let Ok(place) = self.0.binary_search_by_key(&id, |member| member.id) else { continue };
+            let member = &mut self.0[place];
+            let name = description.client_name.as_deref().unwrap_or_default();
+            if !name.is_empty() || now > member.since + NAMED_WITHIN {
+                member.application = Some(name.into());
+            }
+        }
+    }
+}
