@@ -3,14 +3,14 @@
 //! A list of 100,000 queues takes a thread some milliseconds. Linux may wake the thread that has a
 //! message to deliver on the same processor, and lets it wait until the time slice ends: up to 4 ms.
 //! A lower nice value does not shorten that wait, and a thread of the idle class starves when the
-//! broker is overloaded, just when operators look. So the work offers its processor ten times a
+//! broker is overloaded, just when operators look. So the work offers its processor twenty times a
 //! millisecond.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 /// How long work goes on before it offers its processor.
-const SLICE: Duration = Duration::from_micros(100);
+const SLICE: Duration = Duration::from_micros(50);
 
 /// Steps between two looks at the clock. A step takes from 10 ns to a few microseconds.
 const STEPS: u32 = 32;

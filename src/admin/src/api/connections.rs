@@ -257,11 +257,22 @@ pub(super) async fn with_roster<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     let broker = api.broker()?.clone();
     let mut roster = api.mirror.roster().await;
-    let runtime = tokio::runtime::Handle::current();
+    let mut described = None;
+    if with_applications {
+        let broker = broker.clone();
+        let unasked;
+        (roster, unasked) = apart(move || {
+            roster.catch_up(&broker);
+            let unasked = roster.unasked();
+            (roster, unasked)
+        })
+        .await?;
+        described = Some(api.broker()?.describe(&unasked).await);
+    }
     apart(move || {
-        roster.catch_up(&broker);
-        if with_applications {
-            runtime.block_on(roster.ask_for_names(&broker));
+        match described {
+            Some(described) => roster.learn(described),
+            None => roster.catch_up(&broker),
         }
         let sees = sees(&caller);
         look(roster.members().filter(|member| sees(member.user.as_ref())).collect())

@@ -60,6 +60,10 @@ impl Marked {
         Marked { marks, rates_until_s: seconds(changed_ms + RATE_MS) }
     }
 
+    fn with_dead_letters(self, is_so: bool) -> Marked {
+        Marked { marks: self.marks | Marks::DEAD_LETTERS.when(is_so), ..self }
+    }
+
     fn has_any(self, wanted: Marks, at_s: u32) -> bool {
         (self.marks | Marks::RATES.when(at_s <= self.rates_until_s)).0 & wanted.0 != 0
     }
@@ -170,9 +174,10 @@ impl Order {
             let slot =
                 self.queues.insert(Placed { vhost: Arc::clone(vhost), entry: (*entry).clone() });
             self.marked.resize(self.marked.len().max(slot + 1), Marked::default());
+            let has_dead_letters = entry.def.options.dead_letter_exchange.is_some();
+            self.marked[slot] = marked(entry.id).with_dead_letters(has_dead_letters);
             let slot = u32::try_from(slot).expect("no memory holds 2^32 queues");
             self.slots.insert(entry.id, slot);
-            self.mark(entry.id, marked(entry.id));
             sorted.push(slot);
         }
         sorted.extend_from_slice(&self.sorted[taken..]);
@@ -180,12 +185,11 @@ impl Order {
     }
 
     /// Notes the marks that the figures of a queue give it, if it is here.
-    pub(super) fn mark(&mut self, id: QueueId, mut marked: Marked) {
-        let Some(&slot) = self.slots.get(&id) else { return };
-        let options = &self.placed(slot).entry.def.options;
-        marked.marks =
-            marked.marks | Marks::DEAD_LETTERS.when(options.dead_letter_exchange.is_some());
-        self.marked[slot as usize] = marked;
+    pub(super) fn mark(&mut self, id: QueueId, marked: Marked) {
+        if let Some(&slot) = self.slots.get(&id) {
+            let kept = &mut self.marked[slot as usize];
+            *kept = marked.with_dead_letters(kept.has_any(Marks::DEAD_LETTERS, 0));
+        }
     }
 
     /// The slots of each virtual host that has queues.

@@ -14,6 +14,9 @@ use crate::pace;
 /// Queues that are taken over in one turn of the core: a few hundred microseconds of work.
 const SLICE: usize = 500;
 
+/// Queues that are updated here before messages have their turn: some 50 µs of work.
+const UPDATED_AT_ONCE: usize = 32;
+
 /// The shortest time over which a rate is measured: what happens within milliseconds says little.
 const RATE_MS_MIN: u64 = 1_000;
 
@@ -103,7 +106,10 @@ impl Queues {
             }
             self.watch = changes.watch;
             let at_ms = now_ms();
-            for (id, figures) in changes.queues {
+            for (done, (id, figures)) in changes.queues.into_iter().enumerate() {
+                if done.is_multiple_of(UPDATED_AT_ONCE) {
+                    tokio::task::yield_now().await;
+                }
                 match figures {
                     Some(figures) => self.update(id, figures, at_ms),
                     None => drop(self.known.remove(&id)),

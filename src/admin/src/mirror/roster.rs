@@ -4,15 +4,13 @@
 //! until it has entered a virtual host, and then no more.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use isthmus_broker::{Broker, ConnectionStatus};
+use isthmus_contract::Description;
 use isthmus_model::SessionId;
 
 use crate::pace;
-
-/// Clients tell their names as they log in. One that has none at this age is not asked again.
-const NAMED_WITHIN: Duration = Duration::from_secs(60);
 
 /// The name by which the API identifies a connection.
 pub(crate) fn connection_name(connection: &ConnectionStatus) -> String {
@@ -29,7 +27,7 @@ pub(crate) struct Member {
     pub(crate) vhost: Option<Arc<str>>,
     pub(crate) protocol: &'static str,
     pub(crate) since: SystemTime,
-    /// What the client calls itself; `None` while that is not known ([`Roster::ask_for_names`]).
+    /// What the client calls itself; `None` while that is not known ([`Roster::unasked`]).
     pub(crate) application: Option<Box<str>>,
 }
 
@@ -71,17 +69,19 @@ impl Roster {
         }
     }
 
-    /// Asks the sessions of those connections whose applications are not known yet.
-    pub(crate) async fn ask_for_names(&mut self, broker: &Broker) {
-        let unknown = self.0.iter().filter(|member| member.application.is_none());
-        let ids: Vec<SessionId> = unknown.map(|member| member.id).collect();
-        let now = broker.wall_clock();
-        for (id, description) in broker.describe(&ids).await {
-            let Ok(place) = self.0.binary_search_by_key(&id, |member| member.id) else { continue };
-            let member = &mut self.0[place];
-            let name = description.client_name.as_deref().unwrap_or_default();
-            if !name.is_empty() || now > member.since + NAMED_WITHIN {
-                member.application = Some(name.into());
+    /// Those that have entered a virtual host, and were not asked for their application yet.
+    /// Clients tell it before they enter.
+    pub(crate) fn unasked(&self) -> Vec<SessionId> {
+        let entered = self.members().filter(|member| member.vhost.is_some());
+        entered.filter(|member| member.application.is_none()).map(|member| member.id).collect()
+    }
+
+    /// Notes the applications that sessions have told.
+    pub(crate) fn learn(&mut self, described: Vec<(SessionId, Arc<Description>)>) {
+        for (id, description) in pace::each(described) {
+            if let Ok(place) = self.0.binary_search_by_key(&id, |member| member.id) {
+                let name = description.client_name.as_deref().unwrap_or_default();
+                self.0[place].application = Some(name.into());
             }
         }
     }
