@@ -20,6 +20,9 @@ from cluster import Cluster
 from load_peers import DURABLE, RATE, bench_binary
 from with_rabbitmq import RabbitMqCluster
 
+# New nodes make their log segments, which is slower than reusing them as they do from then on.
+WARM_UP_S = 12
+
 SCENARIOS = {
     "1 KiB, 1,000 unconfirmed": ["--size", "1k", *DURABLE],
     "1 KiB, 2,000/s": ["--size", "1k", *RATE, *DURABLE],
@@ -38,11 +41,15 @@ def cpu_seconds(pids):
 
 def run(broker, port, pids, *flags):
     """Every scenario against one node of a cluster, whose nodes are `pids`."""
-    for name, scenario in SCENARIOS.items():
+    def load(scenario, seconds):
         command = [bench_binary(), "run", f"amqp://guest:guest@127.0.0.1:{port}", *scenario, *flags,
-                   "--duration", "5s", "--quiet", "--json", "-"]
+                   "--duration", f"{seconds}s", "--quiet", "--json", "-"]
+        return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+
+    load(["--size", "1k", *DURABLE], WARM_UP_S)
+    for name, scenario in SCENARIOS.items():
         before = cpu_seconds(pids)
-        result = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+        result = load(scenario, 5)
         cpu = (cpu_seconds(pids) - before) / result["check"]["received"] * 1e6
         latency = result["latency_us"]
         print(f"{broker}, {name}: {result['measured']['received_per_second']:,.0f}/s, {cpu:.1f} "

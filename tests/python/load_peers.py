@@ -30,25 +30,30 @@ MQTT = ["--mqtt", "3.1.1", "--tolerate", "loss"]
 DURABLE = ["--persistent", "--window", "1000", "--ack-every", "100", "--prefetch", "1000"]
 RECEIPTS = ["--persistent", "--window", "1000", "--ack-every", "100"]
 RATE = ["--rate", "2000"]
+REAL_16, REAL_1K = (["--size", size, "--real"] for size in ("16", "1k"))
+MQTT_5 = ["--mqtt", "5", "--tolerate", "loss"]
 
 # Protocol, name, flags of `isthmus-bench run`.
 SCENARIOS = [
     ("amqp", "AMQP, transient 16 B", ["--size", "16"]),
+    ("amqp", "AMQP, transient 16 B, real", REAL_16),
     ("amqp", "AMQP, transient 1 KiB", ["--size", "1k"]),
+    ("amqp", "AMQP, transient 1 KiB, real", REAL_1K),
+    ("amqps", "AMQP, transient 1 KiB, TLS", ["--size", "1k"]),
     ("amqp", "AMQP, transient 64 KiB", ["--size", "64k"]),
-    ("amqp", "AMQP, durable 16 B, confirms", ["--size", "16", *DURABLE]),
-    ("amqp", "AMQP, durable 1 KiB, confirms", ["--size", "1k", *DURABLE]),
-    ("amqp", "AMQP, durable 64 KiB, confirms", ["--size", "64k", *DURABLE]),
+    ("amqp", "AMQP, durable 1 KiB, real", [*REAL_1K, *DURABLE]),
+    ("amqp", "AMQP, durable 64 KiB", ["--size", "64k", *DURABLE]),
     ("amqp", "AMQP, transient 1 KiB, 2,000/s", ["--size", "1k", *RATE]),
     ("amqp", "AMQP, durable 1 KiB, 2,000/s", ["--size", "1k", *RATE, *DURABLE]),
     ("mqtt", "MQTT, QoS 0, 16 B", ["--size", "16", *MQTT]),
-    ("mqtt", "MQTT, QoS 0, 1 KiB", ["--size", "1k", *MQTT]),
     ("mqtt", "MQTT, QoS 1, 16 B", ["--size", "16", "--qos", "1", *MQTT]),
-    ("mqtt", "MQTT, QoS 0, 16 B, 1 to 100", ["--size", "16", "--fan-out", "100", *MQTT]),
     ("mqtt", "MQTT, QoS 1, 16 B, 1 to 100",
      ["--size", "16", "--qos", "1", "--fan-out", "100", *MQTT]),
-    ("stomp", "STOMP, transient 16 B", ["--size", "16"]),
-    ("stomp", "STOMP, durable 1 KiB, receipts", ["--size", "1k", *RECEIPTS]),
+    ("mqtt5", "MQTT 5, QoS 0, 16 B, real", [*REAL_16, *MQTT_5]),
+    ("mqtt5", "MQTT 5, QoS 0, 1 KiB, real", [*REAL_1K, *MQTT_5]),
+    ("stomp", "STOMP, transient 16 B, real", REAL_16),
+    ("stomp", "STOMP, transient 1 KiB, real", REAL_1K),
+    ("stomp", "STOMP, durable 1 KiB, real", [*REAL_1K, *RECEIPTS]),
 ]
 
 
@@ -62,7 +67,10 @@ def bench_binary():
 
 def measure(peer, protocol, flags, options):
     """One run; its result, or None with the reason told."""
-    url = f"{protocol}://guest:guest@127.0.0.1:{peer.ports[protocol]}"
+    scheme = protocol.removesuffix("5")
+    url = f"{scheme}://guest:guest@127.0.0.1:{peer.ports[scheme]}"
+    if scheme == "amqps":
+        flags = [*flags, "--ca", peer.certificates() / "ca.pem"]
     command = [str(bench_binary()), "run", url, *flags, "--duration", f"{options.seconds}s",
                "--warm-up", f"{options.warm_up}s", "--drain", "10s", "--quiet", "--json", "-",
                "--broker-pid", str(peer.pid())]
@@ -102,8 +110,9 @@ def run_all(options):
     return results, failed
 
 
-SPEAKS = {"isthmus": ("amqp", "mqtt", "stomp"), "rabbitmq": ("amqp", "mqtt", "stomp"),
-          "mosquitto": ("mqtt",), "nats": ("mqtt",), "activemq": ("stomp",)}
+SPEAKS = {"isthmus": ("amqp", "amqps", "mqtt", "mqtt5", "stomp"),
+          "rabbitmq": ("amqp", "amqps", "mqtt", "stomp"),
+          "mosquitto": ("mqtt", "mqtt5"), "nats": ("mqtt",), "activemq": ("stomp",)}
 
 
 def speaks(broker, protocol):
@@ -174,7 +183,7 @@ def main():
     parser.add_argument("--brokers", default=",".join(PEERS), type=lambda text: text.split(","))
     parser.add_argument("--repeats", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5)
-    parser.add_argument("--warm-up", type=float, default=2)
+    parser.add_argument("--warm-up", type=float, default=4)
     parser.add_argument("--write", action="store_true", help="into docs/performance.md")
     options = parser.parse_args()
     # So that whatever runs is stopped then, too.

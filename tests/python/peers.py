@@ -9,7 +9,7 @@ import time
 from glob import glob
 from pathlib import Path
 
-from broker import DEFAULT_PASSWORDS, Broker
+from broker import DEFAULT_PASSWORDS, Broker, binary
 from with_rabbitmq import RabbitMq, free_ports
 
 READY_WITHIN_S = 60
@@ -30,6 +30,14 @@ class Peer:
     @classmethod
     def is_installed(cls):
         return shutil.which(cls.program) is not None
+
+    def certificates(self):
+        """The folder of `isthmus certs dev`, made when it is first asked for."""
+        folder = self.directory / "certificates"
+        if not folder.exists():
+            subprocess.run([binary(), "certs", "dev", "--out", folder], check=True,
+                           stdout=subprocess.DEVNULL)
+        return folder
 
     def command(self):
         """Writes the configuration; the command line that serves with it."""
@@ -165,11 +173,14 @@ class Rabbit(Peer):
                   "mqtt.tcp_listen_options.nodelay = true\nmqtt.prefetch = 1000\n"
                   "stomp.listeners.tcp.default = 127.0.0.1:{1}\n"
                   "stomp.tcp_listen_options.nodelay = true\n"
+                  "listeners.ssl.default = 127.0.0.1:{2}\n"
+                  f"ssl_options.certfile = {self.certificates() / 'server.pem'}\n"
+                  f"ssl_options.keyfile = {self.certificates() / 'server.key'}\n"
                   "log.file.level = warning\n")
-        self.server = RabbitMq(self.directory, config=config, more_ports=2,
+        self.server = RabbitMq(self.directory, config=config, more_ports=3,
                                plugins=("rabbitmq_mqtt", "rabbitmq_stomp")).start()
-        mqtt, stomp = self.server.more_ports
-        self.ports = {"amqp": self.server.amqp_port, "mqtt": mqtt, "stomp": stomp}
+        mqtt, stomp, amqps = self.server.more_ports
+        self.ports = {"amqp": self.server.amqp_port, "amqps": amqps, "mqtt": mqtt, "stomp": stomp}
         deadline = time.monotonic() + READY_WITHIN_S
         for port in (mqtt, stomp):
             while socket.socket().connect_ex(("127.0.0.1", port)) != 0:
@@ -192,7 +203,10 @@ class Isthmus(Peer):
         return True
 
     def start(self):
-        self.broker = Broker(self.directory / "data", DEFAULT_PASSWORDS).start()
+        tls = {"listeners.amqps": "127.0.0.1:0", "listeners.https": "off",
+               "tls.certificate": self.certificates() / "server.pem",
+               "tls.key": self.certificates() / "server.key"}
+        self.broker = Broker(self.directory / "data", DEFAULT_PASSWORDS | tls).start()
         self.ports = self.broker.ports
         return self
 
