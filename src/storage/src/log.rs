@@ -116,6 +116,10 @@ pub(crate) use self::{
 const WRITE_BYTES: usize = 1 << 20;
 /// A buffer that grew beyond this for a large entry is freed afterwards, in bytes.
 const BUFFER_KEPT_BYTES: usize = 8 << 20;
+/// A growing segment is left for a spare after this many syncs, so that an idle log takes none.
+const GROWING_SYNCS_MIN: u64 = 64;
+/// Beside syncs of this many bytes, updating the metadata of a growing segment costs little.
+const LARGE_SYNC_BYTES: u64 = 64 << 10;
 
 /// The log of one node, open for writing. It holds the lock of the data directory.
 ///
@@ -130,6 +134,8 @@ pub struct Log {
     current: Arc<Segment>,
     /// Where the buffer will be written in the current segment.
     written: u64,
+    /// How often the current segment was synced, if it grows with its records.
+    growing_syncs: Option<u64>,
     /// Records not yet written.
     buffer: Vec<u8>,
     /// Where the unfinished entry begins in the buffer.
@@ -203,6 +209,23 @@ impl Log {
 
     pub(crate) fn spares_wanted(&self) -> bool {
         self.spares.ready() < self.options.spares
+    }
+
+    /// Continues in a spare if the current segment grows by many small syncs, each of which also
+    /// has to write metadata. The first segment of a new log grows, and at a low rate it would last
+    /// for days.
+    ///
+    /// # Errors
+    /// A write or sync failed, which ends the log.
+    pub fn leave_growing_segment(&mut self) -> Result<()> {
+        self.alive()?;
+        let is_slow = |syncs| syncs >= GROWING_SYNCS_MIN && self.written / syncs < LARGE_SYNC_BYTES;
+        if !self.growing_syncs.is_some_and(is_slow) || self.spares.ready() == 0 {
+            return Ok(());
+        }
+        self.discard_unfinished();
+        let result = self.sync_all().and_then(|()| self.open_segment(self.last));
+        self.guard(result)
     }
 
     /// The last entry, even if it is still in the buffer.
@@ -381,6 +404,11 @@ impl Log {
         self.guard(result)
     }
 
+    /// Notes that the entries up to `index` are committed. The next record carries that.
+    pub fn note_committed(&mut self, index: u64) {
+        self.hard.committed = self.hard.committed.max(index);
+    }
+
     /// Closes the log cleanly: syncs everything, writes a seal and unlocks the directory.
     ///
     /// # Errors
@@ -455,13 +483,16 @@ impl Log {
 
     /// Adds a record without payload.
     fn write_control(&mut self, record: RecordKind, index: u64) -> Result<()> {
-        // Discards an unfinished entry.
-        if let Some(at) = self.open_at.take() {
-            self.buffer.truncate(at);
-        }
+        self.discard_unfinished();
         let start = self.buffer.len();
         self.buffer.resize(start + HEADER_BYTES, 0);
         self.finish_record(start, record, EntryMeta { index, ..EntryMeta::default() })
+    }
+
+    fn discard_unfinished(&mut self) {
+        if let Some(at) = self.open_at.take() {
+            self.buffer.truncate(at);
+        }
     }
 
     fn write_buffer(&mut self) -> Result<()> {
@@ -491,6 +522,7 @@ impl Log {
             let segment = &self.current;
             segment.file.sync_data().map_err(|e| Error::io("sync", &segment.name, e))?;
             self.dirty = false;
+            self.growing_syncs = self.growing_syncs.map(|syncs| syncs + 1);
         }
         self.durable = self.sequence;
         self.durable_index = self.last.index;
@@ -577,12 +609,19 @@ impl Log {
             previous_term: previous.term,
         };
         let segment = Arc::new(activate(&self.storage, &self.spares, header)?);
+        self.growing_syncs = grows(&segment, &self.options)?.then_some(0);
         self.index.write().segments.push_back(Arc::clone(&segment));
         self.current = segment;
         self.written = SEGMENT_HEADER_BYTES as u64;
         self.sealed = false;
         Ok(())
     }
+}
+
+/// Whether the file of a segment was not filled in advance.
+fn grows(segment: &Segment, options: &LogOptions) -> Result<bool> {
+    let size = segment.file.size().map_err(|e| Error::io("measure", &segment.name, e))?;
+    Ok(size < options.segment_bytes)
 }
 
 /// Turns a spare into the live segment that `header` describes. The header is durable before the

@@ -94,6 +94,8 @@ struct Job<P> {
 
 struct Queue<P> {
     jobs: VecDeque<Job<P>>,
+    /// See [`LogWriter::note_committed`].
+    committed: u64,
     stopping: bool,
     failed: Option<Error>,
     /// The writer waits and must be woken.
@@ -151,6 +153,7 @@ impl<P: EncodeEntry> LogWriter<P> {
         let shared = Arc::new(Shared {
             queue: Mutex::new(Queue {
                 jobs: VecDeque::new(),
+                committed: 0,
                 stopping: false,
                 failed: None,
                 waiting: false,
@@ -192,6 +195,13 @@ impl<P: EncodeEntry> LogWriter<P> {
     /// Saves the hard state; see [`Log::save_hard_state`].
     pub fn save_hard_state(&self, hard: HardState, done: Completion) {
         self.submit(Work::SaveHardState(hard), done);
+    }
+
+    /// See [`Log::note_committed`]. The writer is not woken for it: it takes the index along with
+    /// its next jobs, or when it seals the log.
+    pub fn note_committed(&self, index: u64) {
+        let mut queue = self.shared.queue.lock();
+        queue.committed = queue.committed.max(index);
     }
 
     /// A reader for any thread. Entries in the writer's queue cannot be read yet.
@@ -248,6 +258,7 @@ impl<P: EncodeEntry> LogWriter<P> {
             None => Ok(()),
         };
         // After the writer, which may still request spares.
+        self.spares.stop();
         self.shared.spares.state.lock().stopping = true;
         self.shared.spares.wake.notify_one();
         if let Some(maker) = self.spare_maker.take()
@@ -332,30 +343,37 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
     fn work(&mut self) -> Result<()> {
         let mut sealed = false;
         loop {
-            match self.take(!sealed) {
+            let (taken, committed) = self.take(!sealed);
+            match taken {
                 Taken::Jobs(jobs) => {
                     self.write(jobs)?;
+                    // After the jobs: they may replace entries below this index.
+                    self.log.note_committed(committed);
                     sealed = false;
                 }
                 Taken::Idle => {
+                    self.log.note_committed(committed);
                     self.log.seal()?;
                     sealed = true;
                 }
-                Taken::Stop => return Ok(()),
+                Taken::Stop => {
+                    self.log.note_committed(committed);
+                    return Ok(());
+                }
             }
         }
     }
 
     /// Takes all queued jobs; waits if there are none. With `tell_idle` it returns when none came
-    /// for a while.
-    fn take(&self, tell_idle: bool) -> Taken<P> {
+    /// for a while. Also returns the committed index that was noted by then.
+    fn take(&self, tell_idle: bool) -> (Taken<P>, u64) {
         let mut queue = self.shared.queue.lock();
         loop {
             if !queue.jobs.is_empty() {
-                return Taken::Jobs(std::mem::take(&mut queue.jobs));
+                return (Taken::Jobs(std::mem::take(&mut queue.jobs)), queue.committed);
             }
             if queue.stopping {
-                return Taken::Stop;
+                return (Taken::Stop, queue.committed);
             }
             queue.waiting = true;
             if !tell_idle {
@@ -365,7 +383,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
                 && !queue.stopping
             {
                 queue.waiting = false;
-                return Taken::Idle;
+                return (Taken::Idle, queue.committed);
             }
             queue.waiting = false;
         }
@@ -427,6 +445,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
         for done in self.pending.drain(..) {
             done(Ok(durable));
         }
+        self.log.leave_growing_segment()?;
         if self.log.spares_wanted() {
             self.shared.spares.ask();
         }

@@ -53,20 +53,18 @@ fn lens() -> Vec<usize> {
 fn recycled(one_by_one: bool) -> (SimStorage, Log, String, Vec<u8>, u64) {
     let sim = SimStorage::new(5);
     let (mut log, _) = Log::open(shared(&sim), options()).unwrap();
-    log.prepare_spare().unwrap();
     let mut index = 0;
     let mut fill = |log: &mut Log, len: usize| {
         index += 1;
         append(log, id(index), &body(index, len)).unwrap();
         index
     };
-    // Fills the first segment and the prepared spare with short records, and continues in a third.
+    // Fills segments with short records, which the purge turns into spares.
     for _ in 0..400 {
         fill(&mut log, 40);
     }
     let last = log.last_log_id();
     log.purge_to(last).unwrap();
-    assert_eq!(log.spares().ready(), 1);
     let spare = sim.list().unwrap().into_iter().find(|name| name.starts_with("spare-")).unwrap();
     let stale = sim.contents(&spare).unwrap();
     // A purge beyond the end begins a new segment in the recycled file.

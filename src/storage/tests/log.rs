@@ -73,12 +73,54 @@ fn replaces_truncated_entries() {
     assert_eq!(contents(&log.reader()), before);
 }
 
+/// The sizes of the files whose names begin with `prefix`, in the order of their names.
+fn sizes(sim: &SimStorage, prefix: &str) -> Vec<usize> {
+    let names = sim.list().unwrap().into_iter().filter(|name| name.starts_with(prefix));
+    names.map(|name| sim.contents(&name).unwrap().len()).collect()
+}
+
+#[test]
+fn small_syncs_leave_a_growing_segment() {
+    const SEGMENT: usize = 16 << 20;
+    for (len, has_spare, leaves) in [(100, true, true), (100, false, false), (100_000, true, false)]
+    {
+        let sim = SimStorage::new(1);
+        let options = LogOptions { segment_bytes: SEGMENT as u64, ..tiny() };
+        let (mut log, _) = Log::open(shared(&sim), options.clone()).unwrap();
+        for index in 1..=150 {
+            if has_spare {
+                log.prepare_spare().unwrap();
+            }
+            fill(&mut log, 1, index..=index, len);
+            log.sync().unwrap();
+            log.leave_growing_segment().unwrap();
+        }
+        assert_eq!(sizes(&sim, "log-")[1..], *if leaves { &[SEGMENT][..] } else { &[] });
+        let (log, _) = Log::open(shared(&sim.crash(1)), options).unwrap();
+        assert_eq!(contents(&log.reader()).len(), 150);
+    }
+}
+
+#[test]
+fn grown_segments_are_reused_if_they_lack_little() {
+    for (len, spares) in [(300, &[8 << 10; 2][..]), (2_500, &[])] {
+        let sim = SimStorage::new(1);
+        let (mut log, _) = Log::open(shared(&sim), tiny()).unwrap();
+        let mut last = 0;
+        while sizes(&sim, "log-").len() < 3 {
+            last += 1;
+            fill(&mut log, 1, last..=last, len);
+        }
+        log.purge_to(id(1, last)).unwrap();
+        assert_eq!(sizes(&sim, "spare-"), spares, "entries of {len} bytes");
+    }
+}
+
 #[test]
 fn purge_recycles_segments() {
     let sim = SimStorage::new(1);
     let (mut log, _) = Log::open(shared(&sim), tiny()).unwrap();
     fill(&mut log, 1, 1..=100, 300);
-    // A purge removes segments that grew entry by entry, and recycles prepared ones as spares.
     assert!(log.prepare_spare().unwrap());
     assert!(!log.prepare_spare().unwrap(), "one spare is enough");
     fill(&mut log, 1, 101..=130, 300);
@@ -87,7 +129,7 @@ fn purge_recycles_segments() {
     let before = segments(&sim);
     log.purge_to(id(1, 125)).unwrap();
     assert!(segments(&sim) < before);
-    assert_eq!(log.spares().ready(), 1, "the prepared segment was recycled");
+    assert_eq!(log.spares().ready(), 3, "as many are kept as the options say");
     assert_eq!(log.reader().term_of(125), Some(1));
     assert_eq!(log.reader().term_of(124), None);
     assert!(matches!(log.reader().read(125, 126, 1), Err(Error::Purged { purged: 125, .. })));

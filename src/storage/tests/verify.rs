@@ -104,7 +104,7 @@ fn lists_a_clean_directory() {
     assert_eq!(found.bytes, sim.contents(CHECKPOINT).unwrap().len() as u64);
     let pages: Vec<_> = report.pages.iter().map(|file| (file.number, file.pages)).collect();
     assert_eq!(pages, [(3, 5), (4, 5)]);
-    assert_eq!(report.spares.len(), 1);
+    assert_eq!(report.spares.len(), 2);
     let listed =
         inspect(&sim, &VerifyOptions::default(), &mut |finding| panic!("{finding:?}")).unwrap();
     assert_eq!(listed, report);

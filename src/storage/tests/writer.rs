@@ -11,8 +11,8 @@ use std::{
 
 use crate::common::{contents, payload, shared, tiny};
 use isthmus_storage::{
-    EncodeEntry, EntryMeta, Error, HardState, Log, LogId, LogWriter, RealStorage, RecordingStorage,
-    SimStorage, Storage, WriterEvent, WriterOptions,
+    EncodeEntry, EntryMeta, Error, HardState, Log, LogId, LogOptions, LogWriter, RealStorage,
+    RecordingStorage, SimStorage, Storage, WriterEvent, WriterOptions,
     fs::{Fault, Op, Recording, Rng},
 };
 use isthmus_test_support::seeds::seeds;
@@ -89,6 +89,41 @@ fn an_idle_log_is_sealed() {
     }
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(sealed(), 1, "it was sealed more than once");
+}
+
+#[test]
+fn a_noted_commit_is_stored_without_a_job_of_its_own() {
+    let sim = SimStorage::new(1);
+    let groups = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&groups);
+    let writer = start(shared(&sim), move |_| {
+        counted.fetch_add(1, Ordering::SeqCst);
+    });
+    let (done, completed) = mpsc::channel();
+    let entries = (1..=3).map(|index| (meta(index), body(index))).collect();
+    writer.append(entries, Box::new(move |r| done.send(r.unwrap()).unwrap()));
+    completed.recv_timeout(Duration::from_secs(10)).unwrap();
+    writer.note_committed(2);
+    writer.note_committed(1);
+    writer.shutdown().unwrap();
+    assert_eq!(groups.load(Ordering::SeqCst), 1);
+    let (_, recovered) = Log::open(shared(&sim), tiny()).unwrap();
+    assert_eq!(recovered.hard_state.committed, 2);
+}
+
+#[test]
+fn shutdown_gives_up_an_unfinished_spare() {
+    let directory = tempfile::tempdir().unwrap();
+    let storage = Arc::new(RealStorage::open(directory.path()).unwrap());
+    let options = LogOptions { segment_bytes: 4 << 30, ..tiny() };
+    let (log, _) = Log::open(Arc::clone(&storage) as _, options).unwrap();
+    let writer = LogWriter::<Vec<u8>>::start(log, WriterOptions::default(), |_| {}).unwrap();
+    let has_spare = || storage.list().unwrap().iter().any(|name| name.starts_with("spare-"));
+    while !has_spare() {
+        std::thread::yield_now();
+    }
+    writer.shutdown().unwrap();
+    assert!(!has_spare());
 }
 
 #[test]

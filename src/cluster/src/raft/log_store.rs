@@ -334,17 +334,15 @@ impl RaftLogStorage<RaftTypes> for RaftLog {
         Ok(())
     }
 
-    /// Returns at once: the index is written in the header of the next record, at the latest in the
+    /// Returns at once: the index is written in the header of a later record, at the latest in the
     /// seal of an idle log.
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), io::Error> {
         let Some(committed) = committed.map(|id| id_to_log(&id).index) else { return Ok(()) };
-        let hard = {
+        {
             let mut state = self.reader.state.lock();
             state.hard.committed = state.hard.committed.max(committed);
-            state.hard
-        };
-        // A failure ends the log, and the next append returns the error.
-        self.writer.save_hard_state(hard, Box::new(drop));
+        }
+        self.writer.note_committed(committed);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::{io, sync::Arc};
 use parking_lot::RwLock;
 
 use super::{
-    ENTRY_BYTES_MAX, Log, LogId, LogOptions, activate,
+    ENTRY_BYTES_MAX, Log, LogId, LogOptions, activate, grows,
     index::{Index, Placed},
     record::{RecordHeader, RecordKind, record_bytes},
     scan::{ScanEnd, Whole, scan_segment},
@@ -383,6 +383,7 @@ fn go_on(
     for segment in unneeded.into_iter().rev() {
         index.segments.push_front(segment);
     }
+    let growing_syncs = grows(&current, &options)?.then_some(0);
     let mut log = Log {
         storage,
         options,
@@ -390,6 +391,7 @@ fn go_on(
         spares,
         state,
         written: end.offset,
+        growing_syncs,
         buffer: Vec::new(),
         open_at: None,
         placed: Vec::new(),

@@ -14,8 +14,22 @@ use crate::{
     threads::{Stopwatch, rest},
 };
 
-/// Zeros written between two rests, in bytes.
-const PIECE_BYTES: u64 = 1 << 20;
+/// How a spare is filled: a sync of the log waits for the piece that is being written.
+struct Filling {
+    /// Zeros written between two pauses, in bytes.
+    piece_bytes: u64,
+    /// How many times longer a pause is than writing the piece took.
+    pause: u32,
+}
+
+/// While the log has another spare.
+const SLOWLY: Filling = Filling { piece_bytes: 128 << 10, pause: 3 };
+/// While it has none.
+const QUICKLY: Filling = Filling { piece_bytes: 1 << 20, pause: 1 };
+
+/// A segment that grew with its records ends a little before its full size. It is filled up and
+/// reused if it lacks at most one part in this many.
+const LACKING_PARTS: u64 = 16;
 
 /// A file of a segment's size without live content.
 #[derive(Debug)]
@@ -30,6 +44,8 @@ struct Pool {
     /// Spares being made now, by other threads.
     coming: usize,
     next_number: u64,
+    /// The log is being closed.
+    is_stopped: bool,
 }
 
 /// Makes spare segments; a clone can be used on another thread while the log is written.
@@ -94,41 +110,54 @@ impl Spares {
         let made = self.make(&name);
         let mut pool = self.pool.lock();
         pool.coming -= 1;
-        pool.ready.push_back(Spare { name, file: made? });
+        let Some(file) = made? else { return Ok(false) };
+        pool.ready.push_back(Spare { name, file });
         Ok(true)
     }
 
-    fn make(&self, name: &str) -> Result<Arc<dyn File>> {
-        let temporary = format!("{name}.tmp");
-        let file = create_temporary(&*self.storage, &temporary)?;
-        let filled = self.fill(&*file, &temporary).and_then(|()| {
-            let renamed = self.storage.rename(&temporary, name);
-            renamed.map_err(|e| Error::io("rename", &temporary, e))
-        });
-        if let Err(e) = filled {
-            // Frees the space. If that fails too, the next start removes the file.
-            drop(self.storage.remove(&temporary));
-            return Err(e);
-        }
-        Ok(file)
+    /// Gives up the spare that is being made, so that a shutdown does not wait for it.
+    pub(crate) fn stop(&self) {
+        self.pool.lock().is_stopped = true;
     }
 
-    /// Fills a file with zeros piece by piece, and pauses after each for as long as it took. One
-    /// large write would delay the log's syncs by half a second.
+    /// `None` if it was stopped.
+    fn make(&self, name: &str) -> Result<Option<Arc<dyn File>>> {
+        let temporary = format!("{name}.tmp");
+        let file = create_temporary(&*self.storage, &temporary)?;
+        let made = self.fill(&*file, &temporary).and_then(|is_full| {
+            if is_full {
+                let renamed = self.storage.rename(&temporary, name);
+                renamed.map_err(|e| Error::io("rename", &temporary, e))?;
+            }
+            Ok(is_full.then_some(file))
+        });
+        if !matches!(made, Ok(Some(_))) {
+            // Frees the space. If that fails too, the next start removes the file.
+            drop(self.storage.remove(&temporary));
+        }
+        made
+    }
+
+    /// Fills a file with zeros piece by piece, with pauses. One large write would delay the log's
+    /// syncs by half a second. Returns false if it was stopped.
     ///
     /// Each piece is synced, so that the first sync of the segment has none of the zeros to write.
-    fn fill(&self, file: &dyn File, name: &str) -> Result<()> {
+    fn fill(&self, file: &dyn File, name: &str) -> Result<bool> {
         let mut filled = 0;
-        while filled < self.segment_bytes {
+        loop {
+            let Filling { piece_bytes, pause } = if self.ready() > 0 { SLOWLY } else { QUICKLY };
             let begun = Stopwatch::start();
-            filled = (filled + PIECE_BYTES).min(self.segment_bytes);
+            filled = (filled + piece_bytes).min(self.segment_bytes);
             file.preallocate(filled).map_err(|e| Error::io("preallocate", name, e))?;
             file.sync_data().map_err(|e| Error::io("sync", name, e))?;
-            if filled < self.segment_bytes {
-                rest(begun.elapsed());
+            if filled == self.segment_bytes {
+                return Ok(true);
             }
+            if self.pool.lock().is_stopped {
+                return Ok(false);
+            }
+            rest(begun.elapsed() * pause);
         }
-        Ok(())
     }
 
     /// Takes a spare for use, or creates an empty file if there is none.
@@ -174,7 +203,7 @@ impl Spares {
         let mut renamed = Vec::new();
         for (name, file, still_read) in retired {
             let room = self.pool.lock().ready.len() + renamed.len() < self.kept_max;
-            if still_read || !room || !self.is_full(&*file, &name)? {
+            if still_read || !room || !self.fill_up(&*file, &name)? {
                 self.remove(&name)?;
                 continue;
             }
@@ -190,6 +219,19 @@ impl Spares {
         crate::fs::sync_dir(&*self.storage)?;
         self.pool.lock().ready.extend(renamed);
         Ok(())
+    }
+
+    /// Brings a segment to its full size if it lacks little. Returns whether it has that size.
+    fn fill_up(&self, file: &dyn File, name: &str) -> Result<bool> {
+        let size = file.size().map_err(|e| Error::io("measure", name, e))?;
+        Ok(match self.segment_bytes.checked_sub(size) {
+            Some(0) => true,
+            // On a full disk this fails, and the file is removed.
+            Some(lacking) if lacking <= self.segment_bytes / LACKING_PARTS => {
+                file.preallocate(self.segment_bytes).is_ok()
+            }
+            _ => false,
+        })
     }
 
     fn keep_one_more(&self) -> bool {
