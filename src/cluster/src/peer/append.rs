@@ -35,6 +35,10 @@ const UNSENT_MAX: usize = 256 << 10;
 /// when all of it is durable, so it gets more time.
 const WRITTEN_EACH_MS: usize = 16 << 10;
 
+/// How long an append that only tells of a commit waits for one with entries, which tells the same.
+/// No client waits for it, and sending it at once would double the messages between the nodes.
+const NOTICE_DELAY: Duration = Duration::from_millis(2);
+
 struct InFlight {
     request: u64,
     /// The term that this node leads.
@@ -57,6 +61,9 @@ pub(super) struct Run<S> {
     /// Size of the appends in flight, in bytes.
     bytes: usize,
     begins: bool,
+    /// An append without entries that is held back, and until when.
+    notice: Option<Append>,
+    notice_due: Pin<Box<Sleep>>,
     /// When the connection counts as dead, and how many bytes it had transferred when that was set.
     deadline: Pin<Box<Sleep>>,
     moved: u64,
@@ -74,6 +81,8 @@ impl<S: Stream<Item = Append> + Unpin> Run<S> {
             in_flight: VecDeque::new(),
             bytes: 0,
             begins: true,
+            notice: None,
+            notice_due: Box::pin(tokio::time::sleep(NOTICE_DELAY)),
         }
     }
 
@@ -83,6 +92,34 @@ impl<S: Stream<Item = Append> + Unpin> Run<S> {
         self.deadline.as_mut().reset(Instant::now() + self.peer.options().stall + written);
     }
 
+    /// The next append to send, if there is one now.
+    ///
+    /// A notice that a later append replaces gets no answer. openraft finds the requests that an
+    /// answer covers by their log ids, and does not count them.
+    fn next_append(&mut self, cx: &mut Context<'_>) -> Option<Append> {
+        loop {
+            match self.input.as_mut()?.poll_next_unpin(cx) {
+                // The first one of a run may be a heartbeat or a probe.
+                Poll::Ready(Some(append)) if append.entries.is_empty() && !self.begins => {
+                    if self.notice.replace(append).is_none() {
+                        self.notice_due.as_mut().reset(Instant::now() + NOTICE_DELAY);
+                    }
+                }
+                Poll::Ready(Some(append)) => {
+                    self.notice = None;
+                    return Some(append);
+                }
+                Poll::Ready(None) => {
+                    self.input = None;
+                    return self.notice.take();
+                }
+                Poll::Pending => {
+                    return self.notice.take_if(|_| self.notice_due.as_mut().poll(cx).is_ready());
+                }
+            }
+        }
+    }
+
     /// Takes appends until the window is closed or openraft has none. Returns whether there may be
     /// more.
     fn take(&mut self, conn: &mut Conn, cx: &mut Context<'_>) -> io::Result<bool> {
@@ -90,18 +127,13 @@ impl<S: Stream<Item = Append> + Unpin> Run<S> {
             let options = self.peer.options();
             let open = self.in_flight.len() < options.window_requests
                 && (self.bytes < options.window_bytes || self.in_flight.is_empty());
-            let Some(input) = &mut self.input else { return Ok(false) };
+            if self.input.is_none() {
+                return Ok(false);
+            }
             if !open || conn.out.len() >= UNSENT_MAX {
                 return Ok(open);
             }
-            let append = match input.poll_next_unpin(cx) {
-                Poll::Pending => return Ok(false),
-                Poll::Ready(None) => {
-                    self.input = None;
-                    return Ok(false);
-                }
-                Poll::Ready(Some(append)) => append,
-            };
+            let Some(append) = self.next_append(cx) else { return Ok(false) };
             conn.request += 1;
             let put = rpc::put_append(&mut conn.out, conn.request, &append, self.begins);
             let bytes = put.map_err(|bytes| {
@@ -297,7 +329,33 @@ mod tests {
         let conflict = at(4).expect("given");
         answer(&mut far, 2, &Err(StreamAppendError::Conflict(conflict))).await;
         assert!(matches!(run.next().await, Some(Ok(Err(_)))));
-        assert_eq!(when(), Some(start + Duration::from_secs(1)));
+        assert_eq!(when(), Some(start + Duration::from_secs(1) + NOTICE_DELAY));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_notice_waits_for_entries() {
+        let (near, far) = duplex(1 << 16);
+        let mut far = Conn::new(Box::new(far));
+        let (send, mut appends) = mpsc::unbounded_channel();
+        let input = futures_util::stream::poll_fn(move |cx| appends.poll_recv(cx));
+        let run = Run::new(Conn::new(Box::new(near)), peer(), LastContact::default(), input);
+        tokio::spawn(run.count());
+        let start = Instant::now();
+        let mut received = async || {
+            let (append, _) = rpc::append(far.frame().await.expect("sent").body).expect("valid");
+            (append.entries.len(), append.leader_commit, start.elapsed())
+        };
+        let notice = |committed| Append { leader_commit: at(committed), ..append(5) };
+        send.send(notice(1)).expect("taken");
+        assert_eq!(received().await, (0, at(1), Duration::ZERO), "the first is sent at once");
+        send.send(notice(2)).expect("taken");
+        send.send(notice(3)).expect("taken");
+        assert_eq!(received().await, (0, at(3), NOTICE_DELAY), "only the last is sent");
+        send.send(notice(4)).expect("taken");
+        let entries = vec![RaftEntry::new_blank(at(6).expect("given"))];
+        send.send(Append { entries, ..notice(5) }).expect("taken");
+        assert_eq!(received().await, (1, at(5), NOTICE_DELAY), "entries do not wait");
+        assert!(tokio::time::timeout(NOTICE_DELAY * 5, received()).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]
