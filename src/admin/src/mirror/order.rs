@@ -1,7 +1,7 @@
 //! All queues in the order of lists, and which of their figures are not 0.
 //!
 //! Most queues of a large broker are empty and at rest. Each lies elsewhere in memory, so reading
-//! 100,000 of them takes 10 ms. Their [`Marks`] lie side by side and take a thirtieth of that.
+//! 100,000 of them takes 10 ms. Their [`Marks`] lie side by side, 8 bytes for each.
 
 use std::ops::BitOr;
 use std::sync::Arc;
@@ -46,22 +46,22 @@ impl BitOr for Marks {
     }
 }
 
-/// The marks of one queue.
+/// What is known of a queue without reading it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Marked {
+pub(super) struct QueueSummary {
     marks: Marks,
     /// Until when it has [`Marks::RATES`], in seconds since 1970.
     rates_until_s: u32,
 }
 
-impl Marked {
+impl QueueSummary {
     /// Of a queue whose figures last changed at `changed_ms`.
-    pub(super) fn new(marks: Marks, changed_ms: u64) -> Marked {
-        Marked { marks, rates_until_s: seconds(changed_ms + RATE_MS) }
+    pub(super) fn new(marks: Marks, changed_ms: u64) -> QueueSummary {
+        QueueSummary { marks, rates_until_s: seconds(changed_ms + RATE_MS) }
     }
 
-    fn with_dead_letters(self, is_so: bool) -> Marked {
-        Marked { marks: self.marks | Marks::DEAD_LETTERS.when(is_so), ..self }
+    fn with_dead_letters(self, is_so: bool) -> QueueSummary {
+        QueueSummary { marks: self.marks | Marks::DEAD_LETTERS.when(is_so), ..self }
     }
 
     fn has_any(self, wanted: Marks, at_s: u32) -> bool {
@@ -111,7 +111,7 @@ pub(super) struct Order {
     topology: Topology,
     queues: Slab<Placed>,
     /// By slot.
-    marked: Vec<Marked>,
+    marked: Vec<QueueSummary>,
     slots: IdMap<QueueId, u32>,
     /// The slots in the order of virtual hosts and names.
     sorted: Vec<u32>,
@@ -132,7 +132,7 @@ impl Order {
 
     /// Takes over the queues of `topology`. Only new ones are sorted: sorting 100,000 names takes
     /// longer than everything else that a list needs, and some clients make queues all the time.
-    pub(super) fn follow(&mut self, topology: &Topology, marked: impl Fn(QueueId) -> Marked) {
+    pub(super) fn follow(&mut self, topology: &Topology, marked: impl Fn(QueueId) -> QueueSummary) {
         if self.topology.revision() == topology.revision() {
             return;
         }
@@ -161,7 +161,11 @@ impl Order {
     }
 
     /// `new` is in order.
-    fn insert(&mut self, new: &[(&Arc<str>, &QueueEntry)], marked: impl Fn(QueueId) -> Marked) {
+    fn insert(
+        &mut self,
+        new: &[(&Arc<str>, &QueueEntry)],
+        marked: impl Fn(QueueId) -> QueueSummary,
+    ) {
         if new.is_empty() {
             return;
         }
@@ -173,7 +177,7 @@ impl Order {
             taken = position;
             let slot =
                 self.queues.insert(Placed { vhost: Arc::clone(vhost), entry: (*entry).clone() });
-            self.marked.resize(self.marked.len().max(slot + 1), Marked::default());
+            self.marked.resize(self.marked.len().max(slot + 1), QueueSummary::default());
             let has_dead_letters = entry.def.options.dead_letter_exchange.is_some();
             self.marked[slot] = marked(entry.id).with_dead_letters(has_dead_letters);
             let slot = u32::try_from(slot).expect("no memory holds 2^32 queues");
@@ -185,7 +189,7 @@ impl Order {
     }
 
     /// Notes the marks that the figures of a queue give it, if it is here.
-    pub(super) fn mark(&mut self, id: QueueId, marked: Marked) {
+    pub(super) fn mark(&mut self, id: QueueId, marked: QueueSummary) {
         if let Some(&slot) = self.slots.get(&id) {
             let kept = &mut self.marked[slot as usize];
             *kept = marked.with_dead_letters(kept.has_any(Marks::DEAD_LETTERS, 0));
@@ -274,7 +278,9 @@ mod tests {
             if id % 7 != 0 {
                 continue;
             }
-            order.follow(&topology, |id| Marked::new(Marks::CONSUMERS.when(has_consumers(id)), 0));
+            order.follow(&topology, |id| {
+                QueueSummary::new(Marks::CONSUMERS.when(has_consumers(id)), 0)
+            });
             let expected = ["a", "b"].into_iter().flat_map(|vhost| {
                 let queues = topology.queues(vhost).expect("a virtual host").into_iter();
                 queues.map(move |queue| (vhost, queue.id))
@@ -297,8 +303,8 @@ mod tests {
         for id in 1..=8 {
             declare(&mut topology, if id <= 5 { "a" } else { "b" }, &id.to_string(), id);
         }
-        order.follow(&topology, |_| Marked::default());
-        order.mark(QueueId(3), Marked::new(Marks::NONE, 60_000));
+        order.follow(&topology, |_| QueueSummary::default());
+        order.mark(QueueId(3), QueueSummary::new(Marks::NONE, 60_000));
         let select = |vhosts: &str, from_end, at_ms| {
             let wanted = Wanted { marks: Marks::RATES, others: 1, from_end };
             let (found, left_out) = order.select(|vhost| vhosts.contains(vhost), wanted, at_ms);

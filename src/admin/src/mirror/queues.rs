@@ -7,7 +7,7 @@ use std::time::Instant;
 use isthmus_broker::{Broker, QueueFigures, Topology, Watch};
 use isthmus_model::{IdMap, QueueId};
 
-use super::order::{Marked, Marks, Order, Placed, Wanted};
+use super::order::{Marks, Order, Placed, QueueSummary, Wanted};
 use super::{PERIOD, QUEUE_SERIES, QueuePoint, RATE_MS, is_count, now_ms, queue_point};
 use crate::pace;
 
@@ -51,11 +51,11 @@ impl Known {
         self.now.values[series]
     }
 
-    fn marked(&self) -> Marked {
+    fn marked(&self) -> QueueSummary {
         let values = self.now.values.iter().enumerate();
         let marks = values.map(|(series, value)| Marks::series(series).when(*value > 0));
         let consumers = Marks::CONSUMERS.when(self.figures.consumers > 0);
-        Marked::new(marks.fold(consumers, BitOr::bitor), self.now.at_ms)
+        QueueSummary::new(marks.fold(consumers, BitOr::bitor), self.now.at_ms)
     }
 }
 

@@ -58,14 +58,11 @@ impl Roster {
             member.vhost.is_some() && open.next_if_eq(&member.id).is_some()
         });
         unknown.extend(open);
-        let is_in_order = unknown.first() > self.0.last().map(|member| &member.id);
         if !unknown.is_empty() {
             let new = pace::each(unknown).filter_map(|id| broker.connection(id));
             self.0.extend(new.map(Member::new));
-            if !is_in_order {
-                // Two runs, which this sort merges.
-                self.0.sort_by_key(|member| member.id);
-            }
+            // Two runs, which this sort merges.
+            self.0.sort_by_key(|member| member.id);
         }
     }
 
