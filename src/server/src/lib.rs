@@ -40,6 +40,6 @@ use std::process::ExitCode;
 
 /// Runs the program with the arguments of the process.
 pub fn main() -> ExitCode {
-    memory::prefer_small_pages();
+    memory::configure();
     cli::main()
 }
