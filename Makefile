@@ -1,6 +1,8 @@
 # make test         all tests: Rust, and real clients against the release build
 # make check        read-only gate: format, clippy, dependency directions, licences
 # make fix          what of that can be repaired
+# make optimised    a faster broker in target/optimised, by profile-guided optimisation; needs
+#                   llvm-profdata and takes about 25 minutes on two cores
 # make deb          a Debian package of the release build
 # make test-peers   what needs Debian's packages: those AMQP tests that have changed against
 #                   rabbitmq-server, as reference; LDAP against slapd; pages in chromium; MQTT with
@@ -30,7 +32,7 @@ FUZZ_SECONDS ?= 60
 
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
 
-.PHONY: test test-rust test-doc test-clients test-peers tools check fix pictures bench soak sim fuzz build deb
+.PHONY: test test-rust test-doc test-clients test-peers tools check fix pictures bench soak sim fuzz build optimised deb
 
 test: test-rust test-doc test-clients
 
@@ -128,6 +130,9 @@ fix:
 pictures: build $(VENV)/requirements.txt $(NODE_MODULES)
 	tests/apt-install chromium
 	cd $(PYTHON_TESTS) && $(VENV)/bin/python console_pictures.py
+
+optimised: build $(VENV)/requirements.txt
+	$(VENV)/bin/python $(PYTHON_TESTS)/optimise.py $(TARGET)
 
 deb: build
 	cargo deb --version >/dev/null 2>&1 || cargo install --locked cargo-deb
