@@ -17,7 +17,7 @@ import tempfile
 from pathlib import Path
 
 from cluster import Cluster
-from load_peers import DURABLE, RATE, bench_binary
+from load_peers import DURABLE, RATE, bench_binary, stolen_s
 from with_rabbitmq import RabbitMqCluster
 
 # New nodes make their log segments, which is slower than reusing them as they do from then on.
@@ -48,13 +48,14 @@ def run(broker, port, pids, *flags):
 
     load(["--size", "1k", *DURABLE], WARM_UP_S)
     for name, scenario in SCENARIOS.items():
-        before = cpu_seconds(pids)
+        before, stolen_before_s = cpu_seconds(pids), stolen_s()
         result = load(scenario, 5)
         cpu = (cpu_seconds(pids) - before) / result["check"]["received"] * 1e6
         latency = result["latency_us"]
         print(f"{broker}, {name}: {result['measured']['received_per_second']:,.0f}/s, {cpu:.1f} "
               f"CPU-seconds per million, p50 {latency['p50'] / 1000:.1f} ms, "
-              f"p99 {latency['p99'] / 1000:.1f} ms", flush=True)
+              f"p99 {latency['p99'] / 1000:.1f} ms; "
+              f"the host held the processors for {stolen_s() - stolen_before_s:.2f} s", flush=True)
 
 
 def isthmus(directory):

@@ -65,6 +65,11 @@ def bench_binary():
     return path
 
 
+def stolen_s() -> float:
+    """For how long the host has kept this virtual machine's processors waiting, all summed."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
+
+
 def measure(peer, protocol, flags, options):
     """One run; its result, or None with the reason told."""
     scheme = protocol.removesuffix("5")

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from broker import Broker
-from load_peers import DURABLE, RATE, bench_binary
+from load_peers import DURABLE, RATE, bench_binary, stolen_s
 
 RECORD = bytes(1024)
 FILE_BYTES = 16 << 20
@@ -93,11 +93,13 @@ def main() -> None:
         for _ in range(runs):
             bare = syncs(path, 2_000, lambda at_s: at_s < seconds / 2)
             bare_ms = statistics.quantiles((sync.ms for sync in bare), n=100)[-1]
+            stolen_before_s = stolen_s()
             result, witnessed = messages(broker, seconds, path)
             p50, p99, longest = (result["latency_us"][name] / 1e3 for name in ("p50", "p99", "max"))
             print(f"bare syncs: p99 {bare_ms:.2f} ms; messages: p50 {p50:.2f} ms, "
                   f"p99 {p99:.2f} ms, longest {longest:.1f} ms; the longest sync beside them: "
-                  f"{max(sync.ms for sync in witnessed):.1f} ms", flush=True)
+                  f"{max(sync.ms for sync in witnessed):.1f} ms; "
+                  f"the host held the processors for {stolen_s() - stolen_before_s:.2f} s", flush=True)
             ratios.append(p99 / bare_ms)
             slow += unexplained(result, witnessed)
     ratio = statistics.median(ratios)
