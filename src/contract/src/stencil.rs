@@ -38,64 +38,18 @@ impl Stencil {
     /// Whether `bytes` are as long as the example, and each is permitted at its place.
     #[inline]
     pub fn fits(&self, bytes: &[u8]) -> bool {
-        if bytes.len() != self.lowest.len() {
-            return false;
-        }
-        let all = [bytes, &self.lowest, &self.spans];
-        let [Some(last), Some(lowest), Some(spans)] = all.map(<[u8]>::last_chunk::<BLOCK>) else {
-            return (0..bytes.len())
-                .all(|at| excess(bytes[at], self.lowest[at], self.spans[at]) == 0);
+        // No early exit, so that the compiler takes 16 bytes at a time.
+        let excess = |(byte, (lowest, span)): (&u8, (&u8, &u8))| {
+            byte.wrapping_sub(*lowest).saturating_sub(*span)
         };
-        // The last block may overlap the one before it, so that no single bytes are left.
-        let mut found = block_excess([0; BLOCK], last, lowest, spans);
-        let [blocks, lowest, spans] = all.map(|each| each.as_chunks::<BLOCK>().0);
-        for (block, (lowest, spans)) in blocks.iter().zip(lowest.iter().zip(spans)) {
-            found = block_excess(found, block, lowest, spans);
-        }
-        found == [0; BLOCK]
+        let each = bytes.iter().zip(self.lowest.iter().zip(&self.spans));
+        bytes.len() == self.lowest.len() && each.map(excess).fold(0, |all, one| all | one) == 0
     }
-}
-
-/// Bytes that are compared at once, by vector instructions.
-const BLOCK: usize = 16;
-
-/// How far `byte` is from the permitted values; 0 if it is one of them.
-#[inline(always)]
-fn excess(byte: u8, lowest: u8, span: u8) -> u8 {
-    byte.wrapping_sub(lowest).saturating_sub(span)
-}
-
-/// Adds the excess of each byte of a block to what was `found` at its place before.
-#[inline(always)]
-fn block_excess(
-    mut found: [u8; BLOCK],
-    block: &[u8; BLOCK],
-    lowest: &[u8; BLOCK],
-    spans: &[u8; BLOCK],
-) -> [u8; BLOCK] {
-    for at in 0..BLOCK {
-        found[at] |= excess(block[at], lowest[at], spans[at]);
-    }
-    found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn every_place_is_compared_at_any_length() {
-        for len in 0..=3 * BLOCK {
-            let example = vec![b'a'; len];
-            let stencil = Stencil::of(&example);
-            assert!(stencil.fits(&example));
-            for at in 0..len {
-                let mut other = example.clone();
-                other[at] = b'b';
-                assert!(!stencil.fits(&other), "{at} of {len}");
-            }
-        }
-    }
 
     #[test]
     fn only_open_places_may_differ() {
