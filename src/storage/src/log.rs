@@ -271,8 +271,8 @@ impl Log {
     /// Begins an entry and returns the buffer. Append the payload to it and change nothing else,
     /// then call [`Log::finish`]. Beginning another entry discards an unfinished one.
     pub fn begin(&mut self) -> &mut Vec<u8> {
-        let at = self.open_at.unwrap_or(self.buffer.len());
-        self.buffer.truncate(at);
+        self.discard_unfinished();
+        let at = self.buffer.len();
         self.open_at = Some(at);
         self.buffer.resize(at + HEADER_BYTES, 0);
         &mut self.buffer
@@ -379,8 +379,8 @@ impl Log {
         self.guard(result)
     }
 
-    /// Saves the hard state. Vote and term are durable when this returns. If only the committed
-    /// index is new, nothing is written now: the next record carries it.
+    /// Saves the hard state. Vote and term are durable when this returns. If they are not new, this
+    /// only does what [`Log::note_committed`] does.
     ///
     /// # Errors
     /// [`Error::Misuse`] for an earlier term or a second vote in the same term. Otherwise a write
@@ -404,7 +404,8 @@ impl Log {
         self.guard(result)
     }
 
-    /// Notes that the entries up to `index` are committed. The next record carries that.
+    /// Notes that the entries up to `index` are committed. The first record that is added after
+    /// they are durable carries that.
     pub fn note_committed(&mut self, index: u64) {
         self.hard.committed = self.hard.committed.max(index);
     }

@@ -111,7 +111,7 @@ pub(super) struct Order {
     topology: Topology,
     queues: Slab<Placed>,
     /// By slot.
-    marked: Vec<QueueSummary>,
+    summaries: Vec<QueueSummary>,
     slots: IdMap<QueueId, u32>,
     /// The slots in the order of virtual hosts and names.
     sorted: Vec<u32>,
@@ -132,7 +132,7 @@ impl Order {
 
     /// Takes over the queues of `topology`. Only new ones are sorted: sorting 100,000 names takes
     /// longer than everything else that a list needs, and some clients make queues all the time.
-    pub(super) fn follow(&mut self, topology: &Topology, marked: impl Fn(QueueId) -> QueueSummary) {
+    pub(super) fn follow(&mut self, topology: &Topology, summary_of: impl Fn(QueueId) -> QueueSummary) {
         if self.topology.revision() == topology.revision() {
             return;
         }
@@ -144,14 +144,14 @@ impl Order {
             pace::step();
             place(a.0, a.1).cmp(&place(b.0, b.1))
         });
-        self.insert(&new, marked);
+        self.insert(&new, summary_of);
     }
 
     fn remove(&mut self, gone: &[(&Arc<str>, &QueueEntry)]) {
         let slots = pace::each(gone).filter_map(|(_, entry)| self.slots.remove(&entry.id));
         let mut is_gone = Vec::new();
         for slot in slots {
-            is_gone.resize(self.marked.len(), false);
+            is_gone.resize(self.summaries.len(), false);
             is_gone[slot as usize] = true;
             self.queues.remove(slot as usize);
         }
@@ -164,7 +164,7 @@ impl Order {
     fn insert(
         &mut self,
         new: &[(&Arc<str>, &QueueEntry)],
-        marked: impl Fn(QueueId) -> QueueSummary,
+        summary_of: impl Fn(QueueId) -> QueueSummary,
     ) {
         if new.is_empty() {
             return;
@@ -177,9 +177,9 @@ impl Order {
             taken = position;
             let slot =
                 self.queues.insert(Placed { vhost: Arc::clone(vhost), entry: (*entry).clone() });
-            self.marked.resize(self.marked.len().max(slot + 1), QueueSummary::default());
+            self.summaries.resize(self.summaries.len().max(slot + 1), QueueSummary::default());
             let has_dead_letters = entry.def.options.dead_letter_exchange.is_some();
-            self.marked[slot] = marked(entry.id).with_dead_letters(has_dead_letters);
+            self.summaries[slot] = summary_of(entry.id).with_dead_letters(has_dead_letters);
             let slot = u32::try_from(slot).expect("no memory holds 2^32 queues");
             self.slots.insert(entry.id, slot);
             sorted.push(slot);
@@ -189,10 +189,10 @@ impl Order {
     }
 
     /// Notes the marks that the figures of a queue give it, if it is here.
-    pub(super) fn mark(&mut self, id: QueueId, marked: QueueSummary) {
+    pub(super) fn mark(&mut self, id: QueueId, summary: QueueSummary) {
         if let Some(&slot) = self.slots.get(&id) {
-            let kept = &mut self.marked[slot as usize];
-            *kept = marked.with_dead_letters(kept.has_any(Marks::DEAD_LETTERS, 0));
+            let kept = &mut self.summaries[slot as usize];
+            *kept = summary.with_dead_letters(kept.has_any(Marks::DEAD_LETTERS, 0));
         }
     }
 
@@ -220,7 +220,7 @@ impl Order {
             let (first, mut others) = (found.len(), wanted.others);
             for number in pace::each(0..slots.len()) {
                 let slot = slots[if wanted.from_end { slots.len() - 1 - number } else { number }];
-                if !self.marked[slot as usize].has_any(wanted.marks, at_s) {
+                if !self.summaries[slot as usize].has_any(wanted.marks, at_s) {
                     let Some(fewer) = others.checked_sub(1) else { continue };
                     others = fewer;
                 }
