@@ -14,7 +14,9 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use isthmus_contract::{CloseReason, Command, Event, Input as Bytes, Session, Shortage};
+use isthmus_contract::{
+    CloseReason, Command, Event, Input as Bytes, OUTBOX_BYTES_MAX, Session, Shortage,
+};
 use isthmus_model::{CommandError, Encodings, SessionId, Time, Token};
 use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
@@ -49,12 +51,12 @@ const READ_BYTES_MAX: u32 = 264 * 1024;
 /// configured (16 MiB): of a larger frame the rest would never be read.
 const INPUT_BYTES_MAX: usize = 17 * 1024 * 1024;
 
-/// Bytes that wait to be written at which nothing more is decoded: what a client asks for it must
-/// also read.
-const OUTBOX_BYTES_STOP: usize = 1024 * 1024;
-
 /// Rounds of reading and writing before other tasks get their turn.
 const ROUNDS_MAX: usize = 4;
+
+/// Bytes read at which they get it earlier. A publisher that read on would outrun the consumers that
+/// it has woken, which wait for the same thread.
+const POLL_READ_BYTES: u64 = 200 * 1024;
 
 /// Parts of one vectored write.
 const SLICES_MAX: usize = 64;
@@ -208,6 +210,11 @@ impl Connection {
         monotonic(self.common.start)
     }
 
+    /// Bytes read so far.
+    fn received(&self) -> u64 {
+        self.registered.connection.traffic.received.load(Ordering::Relaxed)
+    }
+
     /// Hands the session what is in the mailbox, and the result of a login.
     fn take_events(&mut self, cx: &mut Context<'_>) -> bool {
         if self.left {
@@ -334,7 +341,7 @@ impl Connection {
 
     /// Whether more may be taken from the client now.
     fn is_taking(&mut self) -> bool {
-        !self.waits_for_the_broker() && self.session.outbox().len() < OUTBOX_BYTES_STOP
+        !self.waits_for_the_broker() && self.session.outbox().len() < OUTBOX_BYTES_MAX
     }
 
     /// Tells the session how many messages it may publish, and sets a timer to tell it again if that
@@ -505,7 +512,7 @@ impl Connection {
                 if written == 0 {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
-                was_full = outbox.len() >= OUTBOX_BYTES_STOP;
+                was_full = outbox.len() >= OUTBOX_BYTES_MAX;
                 outbox.advance(written);
                 self.registered
                     .connection
@@ -540,7 +547,11 @@ impl Connection {
     }
 
     fn go_round(&mut self, cx: &mut Context<'_>) -> io::Result<Poll<()>> {
+        let read_until = self.received() + POLL_READ_BYTES;
         for _ in 0..ROUNDS_MAX {
+            if self.received() >= read_until {
+                break;
+            }
             if self.session.is_closed() {
                 if self.has_last_words(cx) {
                     return Ok(Poll::Pending);

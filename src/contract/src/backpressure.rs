@@ -3,8 +3,9 @@
 use crate::{Outbox, Shortage};
 
 /// Bytes that may wait to be written before a session stops taking input: a client that does not
-/// read its replies must not ask for more of them.
-pub const OUTBOX_BYTES_MAX: usize = 1024 * 1024;
+/// read its replies must not ask for more of them. Deliveries alone must stay below this, or a
+/// client that writes before it reads would wait for ever. By default they take up to 2 MiB.
+pub const OUTBOX_BYTES_MAX: usize = 3 * 1024 * 1024;
 
 /// Requests that may wait for the broker before a session stops taking input.
 pub const REQUESTS_MAX: usize = 1024;

@@ -1,11 +1,13 @@
-//! Writes the log on its own thread, with group commit and without timers.
+//! Writes the log on its own thread, with group commit.
 //!
 //! Jobs that are submitted during a sync form the next group. So groups grow under load, and a
-//! single entry is synced at once. Entries are encoded on this thread, directly into the log's
-//! buffer. Jobs are executed and completed in the order in which they were submitted; each
-//! completes after the sync that covers it.
+//! single entry is synced at once; `grouping` says when the writer waits for more. Entries are
+//! encoded on this thread, directly into the log's buffer. Jobs are executed and completed in the
+//! order in which they were submitted; each completes after the sync that covers it.
 //!
 //! The first failure ends the writer: all pending and all later jobs complete with that error.
+
+mod grouping;
 
 use std::{
     collections::VecDeque,
@@ -17,10 +19,11 @@ use std::{
 
 use parking_lot::Mutex;
 
+use self::grouping::{Group, Grouping};
 use crate::{
     error::{Error, Result},
     log::{EntryMeta, HardState, Log, LogId, LogReader, Spares},
-    threads::{Signal, Thread, Threads},
+    threads::{Signal, Stopwatch, Thread, Threads},
 };
 
 /// How long to wait before the next attempt to make a spare after one failed, as on a full disk.
@@ -98,8 +101,8 @@ struct Queue<P> {
     committed: u64,
     stopping: bool,
     failed: Option<Error>,
-    /// The writer waits and must be woken.
-    waiting: bool,
+    /// The writer waits, and must be woken when this many jobs are queued.
+    wake_at: Option<usize>,
 }
 
 struct Shared<P> {
@@ -156,7 +159,7 @@ impl<P: EncodeEntry> LogWriter<P> {
                 committed: 0,
                 stopping: false,
                 failed: None,
-                waiting: false,
+                wake_at: None,
             }),
             wake: threads.signal(),
             spares: SpareSignal { state: Mutex::default(), wake: threads.signal() },
@@ -172,7 +175,15 @@ impl<P: EncodeEntry> LogWriter<P> {
         let maker = Arc::clone(&shared);
         let make = move || maker.spares.make(&spares);
         writer.spare_maker = Some(threads.spawn("log-spares", make)?);
-        let worker = Worker { log, options, shared, pending: Vec::new(), on_event };
+        let worker = Worker {
+            log,
+            options,
+            shared,
+            pending: Vec::new(),
+            group: Group::default(),
+            grouping: Grouping::default(),
+            on_event,
+        };
         writer.writer = Some(threads.spawn("log-writer", move || worker.run())?);
         Ok(writer)
     }
@@ -244,7 +255,8 @@ impl<P: EncodeEntry> LogWriter<P> {
         }
         queue.jobs.push_back(Job { work, done });
         // Only if the writer waits: otherwise it looks into the queue by itself.
-        if std::mem::take(&mut queue.waiting) {
+        let queued = queue.jobs.len();
+        if queue.wake_at.take_if(|jobs| queued >= *jobs).is_some() {
             drop(queue);
             self.shared.wake.notify_one();
         }
@@ -317,6 +329,9 @@ struct Worker<P, F> {
     shared: Arc<Shared<P>>,
     /// Completions of the group being written.
     pending: Vec<Completion>,
+    /// That group, or the last one.
+    group: Group,
+    grouping: Grouping,
     on_event: F,
 }
 
@@ -350,6 +365,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
                     // After the jobs: they may replace entries below this index.
                     self.log.note_committed(committed);
                     sealed = false;
+                    self.wait_for_clients();
                 }
                 Taken::Idle => {
                     self.log.note_committed(committed);
@@ -375,21 +391,35 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
             if queue.stopping {
                 return (Taken::Stop, queue.committed);
             }
-            queue.waiting = true;
+            queue.wake_at = Some(1);
             if !tell_idle {
                 self.shared.wake.wait(&mut queue);
             } else if self.shared.wake.wait_for(&mut queue, self.options.idle_before_seal)
                 && queue.jobs.is_empty()
                 && !queue.stopping
             {
-                queue.waiting = false;
+                queue.wake_at = None;
                 return (Taken::Idle, queue.committed);
             }
-            queue.waiting = false;
+            queue.wake_at = None;
         }
     }
 
+    /// Waits a moment for the next jobs of those whom the last group has served, if that may pay.
+    fn wait_for_clients(&mut self) {
+        let Some(wait) = self.grouping.wait_after(&self.group) else { return };
+        let mut queue = self.shared.queue.lock();
+        if queue.jobs.len() < self.group.expected() && !queue.stopping {
+            queue.wake_at = Some(self.group.expected());
+            self.shared.wake.wait_for(&mut queue, wait);
+            queue.wake_at = None;
+        }
+        self.grouping.waited(&self.group, queue.jobs.len());
+    }
+
     fn write(&mut self, jobs: VecDeque<Job<P>>) -> Result<()> {
+        let begun = Stopwatch::start();
+        self.group = Group { jobs: jobs.len(), ..Group::default() };
         let mut bytes = 0;
         let mut jobs = jobs.into_iter();
         let mut result = Ok(());
@@ -415,7 +445,11 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
         // Jobs after a failure are not executed, but must complete.
         self.pending.extend(jobs.map(|job| job.done));
         result?;
-        if self.pending.is_empty() { Ok(()) } else { self.commit() }
+        if !self.pending.is_empty() {
+            self.commit()?;
+        }
+        self.group.took = begun.elapsed();
+        Ok(())
     }
 
     /// Executes one job without syncing; returns how many bytes it added to the log.
@@ -435,12 +469,15 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
             Work::Purge(id) => self.log.purge_to(id)?,
             Work::SaveHardState(hard) => self.log.save_hard_state(hard)?,
         }
+        self.group.bytes += bytes;
         Ok(bytes)
     }
 
     /// Syncs the group and reports it.
     fn commit(&mut self) -> Result<()> {
         let durable = Durable { index: self.log.sync()? };
+        // Before anybody is told, and can come back.
+        self.group.queued = self.shared.queue.lock().jobs.len();
         (self.on_event)(WriterEvent::Durable(durable));
         for done in self.pending.drain(..) {
             done(Ok(durable));

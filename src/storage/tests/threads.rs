@@ -8,7 +8,7 @@ use std::{
 
 use crate::common::{contents, payload, shared, tiny};
 use isthmus_storage::{
-    EntryMeta, Log, LogWriter, SimStorage, Threads, WriterEvent, WriterOptions,
+    EncodeEntry, EntryMeta, Log, LogWriter, SimStorage, Threads, WriterEvent, WriterOptions,
     threads::{Host, Next, Simulation, pause},
 };
 use parking_lot::Mutex;
@@ -166,4 +166,73 @@ fn log_writer_replays() {
         runs.insert(first.0);
     }
     assert!(runs.len() > 15, "only {} different runs", runs.len());
+}
+
+/// An entry on a disk that takes [`SYNC`] for each group.
+struct OnSlowDisk {
+    threads: Threads,
+    is_first_of_group: Arc<Mutex<bool>>,
+}
+
+const SYNC: Duration = Duration::from_millis(2);
+
+fn sleep(threads: &Threads, time: Duration) {
+    threads.signal().wait_for(&mut Mutex::new(()).lock(), time);
+}
+
+impl EncodeEntry for OnSlowDisk {
+    fn encode(&self, out: &mut Vec<u8>) {
+        if std::mem::take(&mut *self.is_first_of_group.lock()) {
+            sleep(&self.threads, SYNC);
+        }
+        out.push(1);
+    }
+}
+
+/// How long each of `clients` takes for an entry, if it sends the next one `pause` after a confirm.
+fn time_per_entry(clients: u32, pause: Duration) -> Duration {
+    const ENTRIES: u32 = 50;
+    let world = World::new(1);
+    let is_first_of_group = Arc::new(Mutex::new(true));
+    let next_is_first = Arc::clone(&is_first_of_group);
+    let (log, _) = Log::open(shared(&SimStorage::new(1)), tiny()).unwrap();
+    let options = WriterOptions { threads: world.threads.clone(), ..WriterOptions::default() };
+    let writer = LogWriter::start(log, options, move |_| *next_is_first.lock() = true).unwrap();
+    let (writer, last_index) = (Arc::new(writer), Arc::new(Mutex::new(0)));
+    let ended = Arc::new(Mutex::new(Duration::ZERO));
+    for number in 0..clients {
+        let (threads, clock, ended) = (world.threads.clone(), world.clock.clone(), ended.clone());
+        let (writer, last_index) = (writer.clone(), last_index.clone());
+        let is_first_of_group = is_first_of_group.clone();
+        let client = move || {
+            sleep(&threads, SYNC * number / clients);
+            for _ in 0..ENTRIES {
+                *last_index.lock() += 1;
+                let meta = EntryMeta { group: 0, term: 1, index: *last_index.lock(), kind: 0 };
+                let is_first_of_group = is_first_of_group.clone();
+                let entry = OnSlowDisk { threads: threads.clone(), is_first_of_group };
+                let (confirm, confirmed) = threads.channel();
+                writer
+                    .append(vec![(meta, entry)], Box::new(move |done| confirm.send(done).unwrap()));
+                confirmed.recv().unwrap().unwrap();
+                sleep(&threads, pause);
+            }
+            *ended.lock() = clock.now();
+        };
+        world.threads.spawn("client", client).unwrap();
+    }
+    drop(writer);
+    world.run_until(LONG);
+    assert_eq!(*last_index.lock(), u64::from(clients * ENTRIES));
+    *ended.lock() / ENTRIES
+}
+
+#[test]
+fn clients_that_wait_for_confirms_share_one_sync() {
+    let pause = SYNC / 10;
+    assert_eq!(time_per_entry(1, pause), SYNC + pause, "one client never waits");
+    for clients in [2, 8] {
+        let took = time_per_entry(clients, pause);
+        assert!(took < SYNC + 2 * pause, "{clients} clients: {took:?}");
+    }
 }

@@ -132,7 +132,11 @@ impl Order {
 
     /// Takes over the queues of `topology`. Only new ones are sorted: sorting 100,000 names takes
     /// longer than everything else that a list needs, and some clients make queues all the time.
-    pub(super) fn follow(&mut self, topology: &Topology, summary_of: impl Fn(QueueId) -> QueueSummary) {
+    pub(super) fn follow(
+        &mut self,
+        topology: &Topology,
+        summary_of: impl Fn(QueueId) -> QueueSummary,
+    ) {
         if self.topology.revision() == topology.revision() {
             return;
         }

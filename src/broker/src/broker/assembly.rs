@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use isthmus_core::filtering::Readers;
 use isthmus_core::paging::PageKey;
-use isthmus_core::{DispatcherOptions, Formats, Settings};
+use isthmus_core::{DispatcherOptions, Formats, SLOW_OUTBOX_BYTES, Settings};
 use isthmus_model::Time;
 use isthmus_storage::threads::Receiver;
 use isthmus_storage::{FORMAT_VERSION, SharedStorage};
@@ -219,7 +219,7 @@ impl Assembly {
             authenticate: options.authenticate,
             registry,
             publish_bytes_max: options.publish_bytes_max,
-            report_bytes: (options.outbox_bytes_max / 4).max(1),
+            report_bytes: (options.outbox_bytes_max.min(SLOW_OUTBOX_BYTES) / 4).max(1),
             start,
             threads: threads.clone(),
             pressure: Arc::clone(&pressure),

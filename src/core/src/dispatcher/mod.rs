@@ -57,6 +57,7 @@ mod keys;
 mod lease_changes;
 mod leased;
 mod moves;
+mod outbox;
 mod own;
 mod owners;
 mod pages;
@@ -128,6 +129,7 @@ pub use self::clients::ClientStatus;
 pub use self::definitions::{Definition, DefinitionChange};
 pub use self::exchange_figures::ExchangeCounters;
 pub use self::figures::{QueueChanges, QueueCounters, QueueFigures, Watch};
+pub use self::outbox::SLOW_OUTBOX_BYTES;
 pub use self::status::{ConsumerStatus, Counters, QueueStatus, QueueTotals};
 
 /// What a session is told.
@@ -187,7 +189,8 @@ pub struct DispatcherOptions {
     pub encodings: Encodings,
     /// How the filters of bindings are compiled.
     pub filters: BindingFilters,
-    /// Bytes that may wait in a session's outbox before its consumers get no more.
+    /// Bytes that may wait in a session's outbox before its consumers get no more. Unless its client
+    /// is fast, they are [`SLOW_OUTBOX_BYTES`] at the most.
     pub outbox_bytes_max: u64,
     /// Bytes of pages that are kept in memory.
     pub page_bytes_max: u64,

@@ -10,6 +10,7 @@ use super::clients::OpenClient;
 use super::commands::Requests;
 use super::consumer::CreditWindow;
 use super::keys::Keys;
+use super::outbox::Outbox;
 use super::transaction::Transaction;
 use crate::few::FewMap;
 
@@ -29,8 +30,7 @@ pub(super) struct Session {
     /// Keys in the table of consumers.
     pub(super) consumers: FewMap<ConsumerId, usize>,
     pub(super) windows: FewMap<WindowId, CreditWindow>,
-    /// Bytes handed to the session and not written to its client yet.
-    pub(super) outbox_bytes: u64,
+    pub(super) outbox: Outbox,
     /// Consumers that got nothing because the outbox was full.
     pub(super) paused: Keys,
     /// The number of the latest log entry that holds an effect of this session, or one that it has
@@ -83,7 +83,7 @@ impl Dispatcher {
             has_lost_vhost: false,
             consumers: FewMap::default(),
             windows: FewMap::default(),
-            outbox_bytes: 0,
+            outbox: Outbox::default(),
             paused: Keys::default(),
             last_entry: 0,
             waiting: None,
@@ -112,7 +112,7 @@ impl Dispatcher {
     /// `bytes` of the session's deliveries have been written to its client.
     pub fn written(&mut self, id: SessionId, bytes: u64) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
-        session.outbox_bytes = session.outbox_bytes.saturating_sub(bytes);
+        session.outbox.written(bytes, self.clock.monotonic);
         let paused = std::mem::take(&mut session.paused);
         self.wake_waiting(&paused, |consumer| consumer.waits_for_outbox = false);
     }

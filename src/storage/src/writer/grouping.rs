@@ -1,0 +1,113 @@
+//! Whether the writer waits for more jobs before its next sync.
+//!
+//! Many clients send one message and wait for its confirm. Without a wait they split into two groups
+//! that take turns: each comes back just after the other's sync has begun, so each message takes the
+//! time of two syncs. If the writer waits until they are back, one sync serves all.
+//!
+//! Clients that send at their own pace do not come back any sooner for a confirm. Waiting only delays
+//! them, so the writer tries it less and less often.
+
+use std::time::Duration;
+
+/// The longest wait. It is also at most half the time that the last group took.
+const WAIT_MAX: Duration = Duration::from_millis(1);
+
+/// A shorter wait is over before a client has read its confirm.
+const WAIT_MIN: Duration = Duration::from_micros(100);
+
+/// From this size on, in bytes, the time of a sync depends on its bytes: a larger group saves
+/// little.
+const LARGE_BYTES: usize = 128 << 10;
+
+/// The most groups that go without a wait after one that was in vain.
+const SKIPS_MAX: u32 = 255;
+
+/// A group that was synced.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Group {
+    pub(super) jobs: usize,
+    pub(super) bytes: usize,
+    /// How long writing and syncing took.
+    pub(super) took: Duration,
+    /// Jobs that were queued when the sync returned.
+    pub(super) queued: usize,
+}
+
+impl Group {
+    /// How many jobs are queued once all clients of this group are back.
+    pub(super) fn expected(&self) -> usize {
+        self.jobs + self.queued
+    }
+}
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub(super) struct Grouping {
+    /// How many groups go without a wait after one that was in vain.
+    backoff: u32,
+    /// How many of them are left.
+    skips: u32,
+}
+
+impl Grouping {
+    /// How long to wait after `group` for [`Group::expected`] jobs, if at all.
+    pub(super) fn wait_after(&mut self, group: &Group) -> Option<Duration> {
+        let wait = (group.took / 2).min(WAIT_MAX);
+        if group.expected() < 2 || group.bytes >= LARGE_BYTES || wait < WAIT_MIN {
+            return None;
+        }
+        if let Some(skips) = self.skips.checked_sub(1) {
+            self.skips = skips;
+            return None;
+        }
+        Some(wait)
+    }
+
+    /// Notes that `queued` jobs were there when the wait after `group` ended. It has paid if half of
+    /// the group is back; one job can hold the messages of several clients.
+    pub(super) fn waited(&mut self, group: &Group, queued: usize) {
+        if 2 * queued.saturating_sub(group.queued) >= group.jobs {
+            self.backoff /= 2;
+        } else {
+            self.skips = self.backoff;
+            self.backoff = (2 * self.backoff + 1).min(SKIPS_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: Group = Group { jobs: 4, bytes: 4_000, took: Duration::from_millis(1), queued: 3 };
+
+    /// After how many of 1,000 groups it waits, if `back` clients come back each time.
+    fn waits(grouping: &mut Grouping, back: usize) -> usize {
+        let mut waits = 0;
+        for _ in 0..1_000 {
+            if grouping.wait_after(&GROUP).is_some() {
+                grouping.waited(&GROUP, GROUP.queued + back);
+                waits += 1;
+            }
+        }
+        waits
+    }
+
+    #[test]
+    fn waits_are_short_and_only_after_small_shared_syncs() {
+        let wait = |group| Grouping::default().wait_after(&group);
+        assert_eq!(wait(GROUP), Some(GROUP.took / 2));
+        assert_eq!(wait(Group { took: Duration::from_secs(1), ..GROUP }), Some(WAIT_MAX));
+        assert_eq!(wait(Group { took: WAIT_MIN, ..GROUP }), None);
+        assert_eq!(wait(Group { bytes: LARGE_BYTES, ..GROUP }), None);
+        assert_eq!(wait(Group { jobs: 1, queued: 0, ..GROUP }), None);
+    }
+
+    #[test]
+    fn waits_become_rare_while_they_do_not_pay() {
+        let mut grouping = Grouping::default();
+        assert_eq!(waits(&mut grouping, 2), 1_000);
+        assert!(waits(&mut grouping, 1) <= 12);
+        assert!(waits(&mut grouping, 4) >= 1_000 - SKIPS_MAX as usize);
+    }
+}
