@@ -96,3 +96,8 @@ def test_idle_durable_queues(own_isthmus):
     print(f"{count} queues, {grown_kib * KIB // count} bytes each")
     assert grown_kib > 0, "something else was given back meanwhile: this measures nothing"
     assert grown_kib * KIB / count < QUEUE_BYTES_MAX
+
+
+def test_no_huge_pages_are_taken_before_main(own_isthmus):
+    with open(f"/proc/{own_isthmus.pid}/smaps_rollup") as lines:
+        assert ["AnonHugePages:", "0", "kB"] in [line.split() for line in lines]
