@@ -19,6 +19,10 @@ const WAIT_MIN: Duration = Duration::from_micros(100);
 /// little.
 const LARGE_BYTES: usize = 128 << 10;
 
+/// Groups that go without a wait from a large one on. A small group between large ones is the rest
+/// of a client's window, and the next large one may be queued already.
+const SKIPS_AFTER_LARGE: u32 = 16;
+
 /// The most groups that go without a wait after one that was in vain.
 const SKIPS_MAX: u32 = 255;
 
@@ -52,8 +56,11 @@ pub(super) struct Grouping {
 impl Grouping {
     /// How long to wait after `group` for [`Group::expected`] jobs, if at all.
     pub(super) fn wait_after(&mut self, group: &Group) -> Option<Duration> {
+        if group.bytes >= LARGE_BYTES {
+            self.skips = self.skips.max(SKIPS_AFTER_LARGE);
+        }
         let wait = (group.took / 2).min(WAIT_MAX);
-        if group.expected() < 2 || group.bytes >= LARGE_BYTES || wait < WAIT_MIN {
+        if group.expected() < 2 || wait < WAIT_MIN {
             return None;
         }
         if let Some(skips) = self.skips.checked_sub(1) {
@@ -101,6 +108,13 @@ mod tests {
         assert_eq!(wait(Group { took: WAIT_MIN, ..GROUP }), None);
         assert_eq!(wait(Group { bytes: LARGE_BYTES, ..GROUP }), None);
         assert_eq!(wait(Group { jobs: 1, queued: 0, ..GROUP }), None);
+    }
+
+    #[test]
+    fn small_groups_between_large_ones_are_not_followed_by_waits() {
+        let mut grouping = Grouping::default();
+        grouping.wait_after(&Group { bytes: LARGE_BYTES, ..GROUP });
+        assert_eq!(waits(&mut grouping, 4), 1_001 - SKIPS_AFTER_LARGE as usize);
     }
 
     #[test]
