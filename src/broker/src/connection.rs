@@ -54,10 +54,6 @@ const INPUT_BYTES_MAX: usize = 17 * 1024 * 1024;
 /// Rounds of reading and writing before other tasks get their turn.
 const ROUNDS_MAX: usize = 4;
 
-/// Bytes read at which they get it earlier. A publisher that read on would outrun the consumers that
-/// it has woken, which wait for the same thread.
-const POLL_READ_BYTES: u64 = 200 * 1024;
-
 /// Parts of one vectored write.
 const SLICES_MAX: usize = 64;
 
@@ -208,11 +204,6 @@ impl Connection {
 
     fn now(&self) -> Time {
         monotonic(self.common.start)
-    }
-
-    /// Bytes read so far.
-    fn received(&self) -> u64 {
-        self.registered.connection.traffic.received.load(Ordering::Relaxed)
     }
 
     /// Hands the session what is in the mailbox, and the result of a login.
@@ -547,11 +538,7 @@ impl Connection {
     }
 
     fn go_round(&mut self, cx: &mut Context<'_>) -> io::Result<Poll<()>> {
-        let read_until = self.received() + POLL_READ_BYTES;
         for _ in 0..ROUNDS_MAX {
-            if self.received() >= read_until {
-                break;
-            }
             if self.session.is_closed() {
                 if self.has_last_words(cx) {
                     return Ok(Poll::Pending);
