@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The longest wait. It is also at most half the time that the last group took.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// A shorter wait is over before a client has read its confirm.
-const WAIT_MIN: Duration = Duration::from_micros(100);
+/// With a disk that would allow only shorter waits, a second sync costs no more than the wait.
+const WAIT_MIN: Duration = Duration::from_micros(300);
 
 /// From this size on, in bytes, the time of a sync depends on its bytes: a larger group saves
 /// little.
