@@ -451,7 +451,7 @@ fn input_waits_while_the_outbox_is_full() {
     rig.send(&declare_queue(1, "q", FieldTable::default()));
     let flow = [0, 20, 0, 20, 1];
     let mut asked = Vec::new();
-    for _ in 0..200_000 {
+    for _ in 0..400_000 {
         asked.extend([1, 0, 1, 0, 0, 0, 5]);
         asked.extend(flow);
         asked.push(0xCE);
@@ -459,7 +459,7 @@ fn input_waits_while_the_outbox_is_full() {
     rig.take();
     rig.input.extend(&asked);
     rig.session.handle_bytes(rig.now, &mut rig.input);
-    assert!(rig.session.outbox().len() < 1024 * 1024 + 100);
+    assert!(rig.session.outbox().len() < isthmus_contract::OUTBOX_BYTES_MAX + 100);
     assert!(!rig.input.is_empty());
     // It stays connected however long that takes.
     rig.now = rig.now + Duration::from_secs(1000);
@@ -470,7 +470,7 @@ fn input_waits_while_the_outbox_is_full() {
         rig.session.handle_bytes(rig.now, &mut rig.input);
     }
     rig.write();
-    assert_eq!(rig.take().len(), 200_000);
+    assert_eq!(rig.take().len(), 400_000);
 }
 
 #[test]

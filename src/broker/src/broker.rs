@@ -87,6 +87,13 @@ pub struct BrokerOptions {
     pub threads: Threads,
 }
 
+impl BrokerOptions {
+    /// The limit for the outbox of a client that is not fast. More would only take memory.
+    fn slow_outbox_bytes_max(&self) -> u64 {
+        self.outbox_bytes_max.min(96 << 10)
+    }
+}
+
 /// Figures for operators.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {

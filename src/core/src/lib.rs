@@ -40,7 +40,7 @@ pub mod topology;
 pub use dispatcher::{
     ClientStatus, Clock, ConsumerStatus, Counters, Definition, DefinitionChange, Dispatcher,
     DispatcherOptions, ExchangeCounters, Output, QueueChanges, QueueCounters, QueueFigures,
-    QueueStatus, QueueTotals, SLOW_OUTBOX_BYTES, Warning, Watch,
+    QueueStatus, QueueTotals, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{

@@ -189,21 +189,25 @@ impl EncodeEntry for OnSlowDisk {
     }
 }
 
-/// How long each of `clients` takes for an entry, if it sends the next one `pause` after a confirm.
-fn time_per_entry(clients: u32, pause: Duration) -> Duration {
-    const ENTRIES: u32 = 50;
+/// Entries of each client.
+const ENTRIES: u32 = 50;
+
+/// How many groups `clients` need, if each sends its next entry `pause` after a confirm.
+fn groups(clients: u32, pause: Duration) -> u32 {
     let world = World::new(1);
-    let is_first_of_group = Arc::new(Mutex::new(true));
-    let next_is_first = Arc::clone(&is_first_of_group);
+    let (is_first_of_group, groups) = (Arc::new(Mutex::new(true)), Arc::new(Mutex::new(0)));
+    let (next_is_first, counted) = (is_first_of_group.clone(), groups.clone());
+    let on_event = move |_| {
+        *next_is_first.lock() = true;
+        *counted.lock() += 1;
+    };
     let (log, _) = Log::open(shared(&SimStorage::new(1)), tiny()).unwrap();
     let options = WriterOptions { threads: world.threads.clone(), ..WriterOptions::default() };
-    let writer = LogWriter::start(log, options, move |_| *next_is_first.lock() = true).unwrap();
-    let (writer, last_index) = (Arc::new(writer), Arc::new(Mutex::new(0)));
-    let ended = Arc::new(Mutex::new(Duration::ZERO));
+    let writer = Arc::new(LogWriter::start(log, options, on_event).unwrap());
+    let last_index = Arc::new(Mutex::new(0));
     for number in 0..clients {
-        let (threads, clock, ended) = (world.threads.clone(), world.clock.clone(), ended.clone());
-        let (writer, last_index) = (writer.clone(), last_index.clone());
-        let is_first_of_group = is_first_of_group.clone();
+        let (threads, writer) = (world.threads.clone(), writer.clone());
+        let (is_first_of_group, last_index) = (is_first_of_group.clone(), last_index.clone());
         let client = move || {
             sleep(&threads, SYNC * number / clients);
             for _ in 0..ENTRIES {
@@ -212,27 +216,26 @@ fn time_per_entry(clients: u32, pause: Duration) -> Duration {
                 let is_first_of_group = is_first_of_group.clone();
                 let entry = OnSlowDisk { threads: threads.clone(), is_first_of_group };
                 let (confirm, confirmed) = threads.channel();
-                writer
-                    .append(vec![(meta, entry)], Box::new(move |done| confirm.send(done).unwrap()));
+                let done = Box::new(move |result| confirm.send(result).unwrap());
+                writer.append(vec![(meta, entry)], done);
                 confirmed.recv().unwrap().unwrap();
                 sleep(&threads, pause);
             }
-            *ended.lock() = clock.now();
         };
         world.threads.spawn("client", client).unwrap();
     }
     drop(writer);
     world.run_until(LONG);
     assert_eq!(*last_index.lock(), u64::from(clients * ENTRIES));
-    *ended.lock() / ENTRIES
+    *groups.lock()
 }
 
 #[test]
 fn clients_that_wait_for_confirms_share_one_sync() {
-    let pause = SYNC / 10;
-    assert_eq!(time_per_entry(1, pause), SYNC + pause, "one client never waits");
     for clients in [2, 8] {
-        let took = time_per_entry(clients, pause);
-        assert!(took < SYNC + 2 * pause, "{clients} clients: {took:?}");
+        let shared = groups(clients, SYNC / 10);
+        assert!(shared <= ENTRIES + 2, "{clients} clients: {shared}");
+        let in_turns = groups(clients, SYNC * 3 / 4);
+        assert!(in_turns > ENTRIES * 3 / 2, "{clients} clients that come back late: {in_turns}");
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use isthmus_core::filtering::Readers;
 use isthmus_core::paging::PageKey;
-use isthmus_core::{DispatcherOptions, Formats, SLOW_OUTBOX_BYTES, Settings};
+use isthmus_core::{DispatcherOptions, Formats, Settings};
 use isthmus_model::Time;
 use isthmus_storage::threads::Receiver;
 use isthmus_storage::{FORMAT_VERSION, SharedStorage};
@@ -147,6 +147,7 @@ impl Assembly {
                 encodings: options.encodings,
                 filters: options.filters,
                 outbox_bytes_max: options.outbox_bytes_max,
+                slow_outbox_bytes_max: options.slow_outbox_bytes_max(),
                 page_bytes_max: options.page_bytes_max,
                 retained_bytes_max: options.retained_bytes_max,
                 name_seed: options.name_seed,
@@ -181,6 +182,7 @@ impl Assembly {
     ) -> Result<Broker, RecoveryError> {
         let Assembly { options, start, on_failure, log_syncs, registry, pressure, stop, .. } = self;
         let Services { pager, verified, asked, timer_set, leads, formats, .. } = services;
+        let report_bytes = (options.slow_outbox_bytes_max() / 4).max(1);
         let threads = options.threads;
         pager.serve(&threads, asked, Arc::downgrade(&driver), Arc::clone(&on_failure))?;
         tokio::spawn(tick(Arc::downgrade(&driver), timer_set, start));
@@ -219,7 +221,7 @@ impl Assembly {
             authenticate: options.authenticate,
             registry,
             publish_bytes_max: options.publish_bytes_max,
-            report_bytes: (options.outbox_bytes_max.min(SLOW_OUTBOX_BYTES) / 4).max(1),
+            report_bytes,
             start,
             threads: threads.clone(),
             pressure: Arc::clone(&pressure),

@@ -443,7 +443,7 @@ impl Dispatcher {
                 window.waiting.push_back(key);
             }
         }
-        let room = session.outbox.room(self.options.outbox_bytes_max, self.clock.monotonic);
+        let room = session.outbox.room(&self.options, self.clock.monotonic);
         let credit = own.min(shared);
         let is_paused = credit > 0 && room == 0;
         if is_paused && !std::mem::replace(&mut consumer.waits_for_outbox, true) {

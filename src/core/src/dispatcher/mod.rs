@@ -129,7 +129,6 @@ pub use self::clients::ClientStatus;
 pub use self::definitions::{Definition, DefinitionChange};
 pub use self::exchange_figures::ExchangeCounters;
 pub use self::figures::{QueueChanges, QueueCounters, QueueFigures, Watch};
-pub use self::outbox::SLOW_OUTBOX_BYTES;
 pub use self::status::{ConsumerStatus, Counters, QueueStatus, QueueTotals};
 
 /// What a session is told.
@@ -189,9 +188,10 @@ pub struct DispatcherOptions {
     pub encodings: Encodings,
     /// How the filters of bindings are compiled.
     pub filters: BindingFilters,
-    /// Bytes that may wait in a session's outbox before its consumers get no more. Unless its client
-    /// is fast, they are [`SLOW_OUTBOX_BYTES`] at the most.
+    /// Bytes that may wait in a session's outbox before its consumers get no more.
     pub outbox_bytes_max: u64,
+    /// The same for a client that is not fast.
+    pub slow_outbox_bytes_max: u64,
     /// Bytes of pages that are kept in memory.
     pub page_bytes_max: u64,
     /// Bytes that the exchanges of a virtual host may retain ([`RecordFlags::RETAIN`]), about.

@@ -2,14 +2,13 @@
 //!
 //! A large outbox means fewer turns and writes for a fast client. For a slow one it only takes
 //! memory, and there may be many thousands of those. So only a client that has just read a lot gets
-//! the whole limit.
+//! the larger limit.
 
 use std::time::Duration;
 
 use isthmus_model::Time;
 
-/// The limit for clients that are not fast, in bytes.
-pub const SLOW_OUTBOX_BYTES: u64 = 96 << 10;
+use super::DispatcherOptions;
 
 /// A client is fast if it reads a byte in less than this many nanoseconds: 16 MB a second.
 const NANOS_PER_BYTE: u64 = 60;
@@ -32,10 +31,17 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// How many more bytes it takes, if the limit for fast clients is `max`.
-    pub(super) fn room(&self, max: u64, now: Time) -> u64 {
-        let is_fast = { self.read_by }.since(now) > LEAD_MIN;
-        let limit = if is_fast { max } else { max.min(SLOW_OUTBOX_BYTES) };
+    fn is_fast(&self, now: Time) -> bool {
+        { self.read_by }.since(now) > LEAD_MIN
+    }
+
+    /// How many more bytes it takes.
+    pub(super) fn room(&self, options: &DispatcherOptions, now: Time) -> u64 {
+        let limit = if self.is_fast(now) {
+            options.outbox_bytes_max
+        } else {
+            options.slow_outbox_bytes_max
+        };
         limit.saturating_sub(self.bytes.into())
     }
 
@@ -56,34 +62,23 @@ impl Outbox {
 mod tests {
     use super::*;
 
-    const MAX: u64 = 512 << 10;
-
-    /// The room after a client has read `bytes` in each millisecond of `times`.
-    fn room_after(outbox: &mut Outbox, bytes: u64, times: std::ops::Range<u64>) -> u64 {
+    /// Whether a client is fast after it has read `bytes` in each millisecond of `times`.
+    fn is_fast_after(outbox: &mut Outbox, bytes: u64, times: std::ops::Range<u64>) -> bool {
         let end = Time::from_millis(times.end);
         for ms in times {
             outbox.add(bytes);
             outbox.written(bytes, Time::from_millis(ms));
         }
-        outbox.room(MAX, end)
+        outbox.is_fast(end)
     }
 
     #[test]
-    fn only_fast_clients_get_the_whole_limit() {
+    fn clients_are_fast_only_while_they_read_a_lot() {
         let mut outbox = Outbox::default();
-        assert_eq!(room_after(&mut outbox, 10 << 20, 0..1), SLOW_OUTBOX_BYTES, "sockets fill");
-        assert_eq!(room_after(&mut outbox, 15_000, 1..60_000), SLOW_OUTBOX_BYTES);
-        assert_eq!(room_after(&mut outbox, 500_000, 60_000..60_050), MAX);
-        assert_eq!(room_after(&mut outbox, 500_000, 60_050..90_000), MAX);
-        assert_eq!(room_after(&mut outbox, 0, 90_000..91_000), SLOW_OUTBOX_BYTES);
-    }
-
-    #[test]
-    fn a_small_limit_holds_for_all() {
-        let mut outbox = Outbox::default();
-        outbox.add(300);
-        assert_eq!(outbox.room(1_000, Time(0)), 700);
-        outbox.add(1_000);
-        assert_eq!(outbox.room(1_000, Time(0)), 0);
+        assert!(!is_fast_after(&mut outbox, 10 << 20, 0..1), "its sockets fill");
+        assert!(!is_fast_after(&mut outbox, 15_000, 1..60_000));
+        assert!(is_fast_after(&mut outbox, 500_000, 60_000..60_050));
+        assert!(is_fast_after(&mut outbox, 500_000, 60_050..90_000));
+        assert!(!is_fast_after(&mut outbox, 0, 90_000..91_000));
     }
 }

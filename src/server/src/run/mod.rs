@@ -39,8 +39,8 @@ use crate::users::UsersError;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Tasks polled between two checks of the sockets. One poll of a busy connection reads, decodes and
-/// writes up to half a megabyte; with tokio's default of 61, a new or quiet connection beside busy
-/// ones waits for tens of milliseconds each time it has something to say.
+/// writes megabytes; with tokio's default of 61, a new or quiet connection beside busy ones waits
+/// for tens of milliseconds each time it has something to say.
 const EVENT_INTERVAL: u32 = 8;
 
 /// How long blocked threads may take to end when everything has stopped.

@@ -287,6 +287,26 @@ fn large_bodies_count_in_part_against_the_outbox() {
 }
 
 #[test]
+fn fast_client_gets_the_larger_outbox() {
+    // Each message counts a little more than 256 KiB.
+    let mut rig = Rig::with_outboxes(256 << 10, 1 << 20);
+    let anna = rig.open("anna");
+    rig.declare("anna", queue("q"));
+    rig.attach("anna", taking(1, "q"));
+    rig.publish("anna", ["a"; 80].map(|body| transient("q", body.repeat(1 << 20))));
+    let read = |rig: &mut Rig| {
+        rig.dispatcher.written(anna, u64::MAX);
+        rig.run();
+        rig.got("anna").len()
+    };
+    let slow_reads = (0..70).take_while(|_| read(&mut rig) == 1).count();
+    assert_eq!(slow_reads, 63, "16 MB");
+    assert_eq!(read(&mut rig), 4);
+    rig.advance_ms(2_000);
+    assert_eq!(read(&mut rig), 1);
+}
+
+#[test]
 fn exclusive_consumer_keeps_others_out() {
     let mut rig = filled(0);
     rig.open("bert");
