@@ -215,10 +215,14 @@ fn groups(clients: u32, pause: Duration) -> u32 {
                 let meta = EntryMeta { group: 0, term: 1, index: *last_index.lock(), kind: 0 };
                 let is_first_of_group = is_first_of_group.clone();
                 let entry = OnSlowDisk { threads: threads.clone(), is_first_of_group };
-                let (confirm, confirmed) = threads.channel();
-                let done = Box::new(move |result| confirm.send(result).unwrap());
+                let is_confirmed = Arc::new(Mutex::new(false));
+                let confirm = is_confirmed.clone();
+                let done = Box::new(move |result: Result<_, _>| *confirm.lock() = result.is_ok());
                 writer.append(vec![(meta, entry)], done);
-                confirmed.recv().unwrap().unwrap();
+                // The simulation would wake a waiting thread up to 9 ms late.
+                while !*is_confirmed.lock() {
+                    sleep(&threads, SYNC / 10);
+                }
                 sleep(&threads, pause);
             }
         };
