@@ -291,6 +291,10 @@ impl RunMap {
         self.paged_len += paged_len(&part);
         self.unpaged_bytes += part.footprint();
         let key = part.first();
+        debug_assert!(
+            self.next_from(key).is_none_or(|next| next >= part.end()),
+            "the run from sequence {key} on overlaps another"
+        );
         let old = self.runs.insert(key, part);
         assert!(old.is_none(), "sequence {key} is in the queue already");
     }
@@ -423,7 +427,7 @@ impl RunMap {
     }
 
     /// Splits the run that reaches over `at`, if any does.
-    fn split_at(&mut self, at: Sequence) {
+    pub(crate) fn split_at(&mut self, at: Sequence) {
         let reaches_over = self.runs.range(..at).next_back().filter(|(_, part)| part.end() > at);
         let Some(key) = reaches_over.map(|(key, _)| *key) else { return };
         match self.runs.remove(&key) {
@@ -542,6 +546,9 @@ impl RunMap {
     /// `written` are the runs as they were when the page was written, in order, with no other messages
     /// of this queue between them. Changes since then are kept beside the page.
     pub(crate) fn page_out(&mut self, page: &Arc<Page>, written: &[WrittenRun]) {
+        // They may have joined their neighbours in an older page meanwhile. That run must not reach
+        // over the new one, or the messages behind it would not be found.
+        self.split_at(page.first);
         // Position, how many, and the delivery count if it differs from the page.
         let mut found: Vec<(u32, u32, Option<u32>)> = Vec::new();
         // Messages that were annotated while the page was written.

@@ -59,7 +59,11 @@ impl Ledger {
                     PagedRun::restored(*first, *len, page, *position, over, gone)
                 });
                 match run {
-                    Some(run) => self.change(*queue, |queue| queue.insert(Part::Paged(run))),
+                    Some(run) => self.change(*queue, |queue| {
+                        // Earlier releases could write a run that lies in a gap of the one before.
+                        queue.runs.split_at(run.first);
+                        queue.insert(Part::Paged(run));
+                    }),
                     None => {
                         let what = format!(
                             "queue {queue}, message {first}: page {} at {} does not hold it",

@@ -7,6 +7,8 @@
 
 mod column;
 mod page;
+#[cfg(test)]
+mod tests;
 mod write;
 
 pub use column::Column;
