@@ -37,7 +37,8 @@ const SUBSCRIPTIONS: [(&str, &str, &str); 5] = [
 /// About how long a new cluster needs until the client has its subscriptions.
 pub(crate) const SUBSCRIBING: Duration = Duration::from_secs(2);
 
-/// Above the lease of a delivery that a leader did not live to end.
+/// How long a queue may yield nothing new. A leader that ends in the middle of a delivery holds up a
+/// FIFO topic for the lease of 25 s, and the next leader may do so again.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// What the client was told.
@@ -200,11 +201,15 @@ impl Publisher {
         }
         let mut caller = Caller { context, rng };
         for (_, queue, _) in SUBSCRIPTIONS {
-            let (began, mut got) = (Instant::now(), BTreeMap::new());
+            let (mut progressed, mut got) = (Instant::now(), BTreeMap::new());
             loop {
+                let before = got.len();
                 let is_empty = caller.receive(queue, &mut got).await;
+                if got.len() > before {
+                    progressed = Instant::now();
+                }
                 let ids: Vec<u64> = got.values().copied().collect();
-                let is_over = began.elapsed() > PATIENCE;
+                let is_over = progressed.elapsed() > PATIENCE;
                 match self.missing(queue, &ids)? {
                     None if is_empty => break,
                     missing if is_over => {
