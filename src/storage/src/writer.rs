@@ -420,7 +420,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
     fn write(&mut self, jobs: VecDeque<Job<P>>) -> Result<()> {
         let begun = Stopwatch::start();
         self.group = Group { jobs: jobs.len(), ..Group::default() };
-        let mut bytes = 0;
+        let mut synced_bytes = 0;
         let mut jobs = jobs.into_iter();
         let mut result = Ok(());
         for Job { work, done } in jobs.by_ref() {
@@ -431,11 +431,11 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
             }
             self.pending.push(done);
             result = result.and_then(|()| {
-                bytes += self.execute(work)?;
-                if bytes < self.options.group_bytes_max {
+                self.execute(work)?;
+                if self.group.bytes - synced_bytes < self.options.group_bytes_max {
                     return Ok(());
                 }
-                bytes = 0;
+                synced_bytes = self.group.bytes;
                 self.commit()
             });
             if result.is_err() {
@@ -452,25 +452,20 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
         Ok(())
     }
 
-    /// Executes one job without syncing; returns how many bytes it added to the log.
-    fn execute(&mut self, work: Work<P>) -> Result<usize> {
-        let mut bytes = 0;
+    /// Executes one job without syncing.
+    fn execute(&mut self, work: Work<P>) -> Result<()> {
         match work {
-            Work::Append(entries) => {
-                for (meta, payload) in &entries {
-                    let buffer = self.log.begin();
-                    let before = buffer.len();
-                    payload.encode(buffer);
-                    bytes += buffer.len().saturating_sub(before);
-                    self.log.finish(*meta)?;
-                }
-            }
-            Work::Truncate(index) => self.log.truncate_from(index)?,
-            Work::Purge(id) => self.log.purge_to(id)?,
-            Work::SaveHardState(hard) => self.log.save_hard_state(hard)?,
+            Work::Append(entries) => entries.iter().try_for_each(|(meta, payload)| {
+                let buffer = self.log.begin();
+                let before = buffer.len();
+                payload.encode(buffer);
+                self.group.bytes += buffer.len().saturating_sub(before);
+                self.log.finish(*meta)
+            }),
+            Work::Truncate(index) => self.log.truncate_from(index),
+            Work::Purge(id) => self.log.purge_to(id),
+            Work::SaveHardState(hard) => self.log.save_hard_state(hard),
         }
-        self.group.bytes += bytes;
-        Ok(bytes)
     }
 
     /// Syncs the group and reports it.

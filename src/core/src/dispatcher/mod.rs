@@ -57,7 +57,6 @@ mod keys;
 mod lease_changes;
 mod leased;
 mod moves;
-mod outbox;
 mod own;
 mod owners;
 mod pages;
@@ -87,6 +86,7 @@ mod transaction;
 mod transfer;
 mod turns;
 mod two_phase;
+mod unread;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -10,8 +10,8 @@ use super::clients::OpenClient;
 use super::commands::Requests;
 use super::consumer::CreditWindow;
 use super::keys::Keys;
-use super::outbox::Outbox;
 use super::transaction::Transaction;
+use super::unread::Unread;
 use crate::few::FewMap;
 
 type Transactions = BTreeMap<TransactionId, Transaction>;
@@ -30,7 +30,7 @@ pub(super) struct Session {
     /// Keys in the table of consumers.
     pub(super) consumers: FewMap<ConsumerId, usize>,
     pub(super) windows: FewMap<WindowId, CreditWindow>,
-    pub(super) outbox: Outbox,
+    pub(super) unread: Unread,
     /// Consumers that got nothing because the outbox was full.
     pub(super) paused: Keys,
     /// The number of the latest log entry that holds an effect of this session, or one that it has
@@ -83,7 +83,7 @@ impl Dispatcher {
             has_lost_vhost: false,
             consumers: FewMap::default(),
             windows: FewMap::default(),
-            outbox: Outbox::default(),
+            unread: Unread::default(),
             paused: Keys::default(),
             last_entry: 0,
             waiting: None,
@@ -112,7 +112,7 @@ impl Dispatcher {
     /// `bytes` of the session's deliveries have been written to its client.
     pub fn written(&mut self, id: SessionId, bytes: u64) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
-        session.outbox.written(bytes, self.clock.monotonic);
+        session.unread.written(bytes, self.clock.monotonic);
         let paused = std::mem::take(&mut session.paused);
         self.wake_waiting(&paused, |consumer| consumer.waits_for_outbox = false);
     }

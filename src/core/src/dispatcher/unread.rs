@@ -23,14 +23,14 @@ const LEAD_MAX: Duration = Duration::from_secs(2);
 /// See the module's documentation. It is packed so that a session keeps its size.
 #[derive(Debug, Default)]
 #[repr(Rust, packed(4))]
-pub(super) struct Outbox {
+pub(super) struct Unread {
     /// Bytes handed to the session and not written to its client yet.
     bytes: u32,
     /// When a client that reads a byte in [`NANOS_PER_BYTE`] would have read all that was written.
     read_by: Time,
 }
 
-impl Outbox {
+impl Unread {
     fn is_fast(&self, now: Time) -> bool {
         { self.read_by }.since(now) > LEAD_MIN
     }
@@ -63,22 +63,22 @@ mod tests {
     use super::*;
 
     /// Whether a client is fast after it has read `bytes` in each millisecond of `times`.
-    fn is_fast_after(outbox: &mut Outbox, bytes: u64, times: std::ops::Range<u64>) -> bool {
+    fn is_fast_after(unread: &mut Unread, bytes: u64, times: std::ops::Range<u64>) -> bool {
         let end = Time::from_millis(times.end);
         for ms in times {
-            outbox.add(bytes);
-            outbox.written(bytes, Time::from_millis(ms));
+            unread.add(bytes);
+            unread.written(bytes, Time::from_millis(ms));
         }
-        outbox.is_fast(end)
+        unread.is_fast(end)
     }
 
     #[test]
     fn clients_are_fast_only_while_they_read_a_lot() {
-        let mut outbox = Outbox::default();
-        assert!(!is_fast_after(&mut outbox, 10 << 20, 0..1), "its sockets fill");
-        assert!(!is_fast_after(&mut outbox, 15_000, 1..60_000));
-        assert!(is_fast_after(&mut outbox, 500_000, 60_000..60_050));
-        assert!(is_fast_after(&mut outbox, 500_000, 60_050..90_000));
-        assert!(!is_fast_after(&mut outbox, 0, 90_000..91_000));
+        let mut unread = Unread::default();
+        assert!(!is_fast_after(&mut unread, 10 << 20, 0..1), "its sockets fill");
+        assert!(!is_fast_after(&mut unread, 15_000, 1..60_000));
+        assert!(is_fast_after(&mut unread, 500_000, 60_000..60_050));
+        assert!(is_fast_after(&mut unread, 500_000, 60_050..90_000));
+        assert!(!is_fast_after(&mut unread, 0, 90_000..91_000));
     }
 }
