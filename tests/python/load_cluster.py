@@ -17,7 +17,8 @@ import tempfile
 from pathlib import Path
 
 from cluster import Cluster
-from load_peers import DURABLE, RATE, bench_binary, stolen_s
+from host import stolen_s
+from load_peers import DURABLE, RATE, bench_binary
 from with_rabbitmq import RabbitMqCluster
 
 # New nodes make their log segments, which is slower than reusing them as they do from then on.

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from broker import Broker
+from host import least_disturbed
 from load_console import need_descriptors
 from load_import import QUEUES, definitions, import_definitions
 from load_peers import bench_binary
@@ -27,6 +28,7 @@ SIZES = ("16", "1k")
 DEVICES = 10_000
 PAIRS = 500
 RATIO_MAX = 1.2
+ATTEMPTS = 3
 
 # Prepares a broker for as long as the context lasts, and yields more flags for the load.
 Case = Callable[[Broker], contextlib.AbstractContextManager[list[str]]]
@@ -72,8 +74,8 @@ def cost(broker: Broker, flags: list[str]) -> float:
     host, port = broker.amqp
     command = [bench_binary(), "run", f"amqp://guest:guest@{host}:{port}", "--real", *flags,
                "--quiet", "--json", "-", "--broker-pid", str(broker.pid)]
-    result = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
-    return float(result["broker_process"]["cpu_seconds_per_million"])
+    output, _ = least_disturbed(lambda: subprocess.check_output(command), ATTEMPTS)
+    return float(json.loads(output)["broker_process"]["cpu_seconds_per_million"])
 
 
 def ratios(case: Case, runs: int, seconds: float) -> Iterator[tuple[str, float]]:

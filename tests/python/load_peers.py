@@ -3,10 +3,12 @@
     load_peers.py [--install] [--only REGEX] [--brokers a,b] [--repeats N] [--seconds S] [--write]
 
 Every broker that speaks a scenario's protocol has its turn before the next repeat begins, one
-running at a time. The table has medians.
+running at a time. A run that the host of a virtual machine has disturbed is repeated. The table has
+medians.
 """
 
 import argparse
+import functools
 import json
 import os
 import platform
@@ -20,6 +22,7 @@ import time
 from pathlib import Path
 
 from broker import binary
+from host import STOLEN_SHARE_MAX, least_disturbed
 from peers import PEERS
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -65,13 +68,8 @@ def bench_binary():
     return path
 
 
-def stolen_s() -> float:
-    """For how long the host has kept this virtual machine's processors waiting, all summed."""
-    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
-
-
 def measure(peer, protocol, flags, options):
-    """One run; its result, or None with the reason told."""
+    """The result of one run. Raises `CalledProcessError` if it fails."""
     scheme = protocol.removesuffix("5")
     url = f"{scheme}://guest:guest@127.0.0.1:{peer.ports[scheme]}"
     if scheme == "amqps":
@@ -80,10 +78,7 @@ def measure(peer, protocol, flags, options):
                "--warm-up", f"{options.warm_up}s", "--drain", "10s", "--quiet", "--json", "-",
                "--broker-pid", str(peer.pid())]
     limit_s = options.seconds + options.warm_up + 60
-    done = subprocess.run(command, capture_output=True, text=True, timeout=limit_s, check=False)
-    if done.returncode != 0:
-        print(f"  failed: {done.stderr.strip()}", file=sys.stderr)
-        return None
+    done = subprocess.run(command, capture_output=True, text=True, timeout=limit_s, check=True)
     return json.loads(done.stdout)
 
 
@@ -101,12 +96,15 @@ def run_all(options):
                         continue
                     peer.start()
                     try:
-                        result = measure(peer, protocol, flags, options)
+                        run = functools.partial(measure, peer, protocol, flags, options)
+                        result, stolen = least_disturbed(run, options.attempts)
+                    except subprocess.CalledProcessError as error:
+                        print(f"  failed: {error.stderr.strip()}", file=sys.stderr)
+                        failed.append(f"{name} with {broker}")
+                        continue
                     finally:
                         peer.stop()
-                if result is None:
-                    failed.append(f"{name} with {broker}")
-                    continue
+                result["is_disturbed"] = stolen > STOLEN_SHARE_MAX
                 results.setdefault((name, broker), []).append(result)
                 rate = result["measured"]["received_per_second"]
                 load = os.getloadavg()[0]
@@ -170,6 +168,10 @@ def table(results, options):
              f"{runs} of {options.seconds:g} s after "
              f"{options.warm_up:g} s: deliveries a second (or latency) · CPU-seconds of the broker "
              "per million · its peak resident memory.")
+    every = [result for each in results.values() for result in each]
+    if disturbed := sum(result["is_disturbed"] for result in every):
+        about += (f" In {disturbed} of {len(every)} runs the host held the processors for more than "
+                  f"{100 * STOLEN_SHARE_MAX:g} % of the time.")
     return about + "\n\n" + "\n".join(lines)
 
 
@@ -187,6 +189,7 @@ def main():
     parser.add_argument("--only", default="", metavar="REGEX", help="scenarios by their name")
     parser.add_argument("--brokers", default=",".join(PEERS), type=lambda text: text.split(","))
     parser.add_argument("--repeats", type=int, default=3)
+    parser.add_argument("--attempts", type=int, default=3, help="of a run that the host disturbs")
     parser.add_argument("--seconds", type=float, default=5)
     parser.add_argument("--warm-up", type=float, default=4)
     parser.add_argument("--write", action="store_true", help="into docs/performance.md")

@@ -1,12 +1,14 @@
 """How much longer a durable message takes than the disk.
 
-    load_syncs.py [runs] [seconds]
+    load_syncs.py [rounds] [seconds]
 
-2,000 durable messages of 1 KiB a second, in turns with bare writes and syncs of 1 KiB at that rate
-on the same disk. Beside the messages a witness syncs a hundred times a second. Exits with 1 if the
-median p99 of messages is above three times that of bare syncs, or if a message takes more than
-10 ms in a second in which the witness has seen no slow sync. Figures mean something on a quiet
-machine only.
+Each round has bare writes and syncs of 1 KiB, 2,000 a second, and then durable messages of that size
+and rate on the same disk. Beside the messages a witness syncs a hundred times a second. Exits with 1
+if the median p99 of messages is above three times that of bare syncs, or if a message takes more
+than 10 ms in a second in which the witness has seen no slow sync.
+
+All rounds are reported, but only quiet ones are judged: those in which the host of a virtual machine
+has not held the processors. A pause of 10 ms delays one bare sync, but twenty messages.
 """
 
 import json
@@ -21,7 +23,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from broker import Broker
-from load_peers import DURABLE, RATE, bench_binary, stolen_s
+from host import stolen_s
+from load_peers import DURABLE, RATE, bench_binary
 
 RECORD = bytes(1024)
 FILE_BYTES = 16 << 20
@@ -31,6 +34,9 @@ SLOW_MESSAGE_MS = 10
 SLOW_SYNC_MS = SLOW_MESSAGE_MS / 2
 # The generator's seconds begin a little after it was started.
 MARGIN_S = 0.5
+# One tick of the kernel's count, and room for rounding.
+QUIET_STOLEN_S = 0.015
+QUIET_ROUNDS_MIN = 5
 
 
 class Sync(NamedTuple):
@@ -38,6 +44,16 @@ class Sync(NamedTuple):
 
     at_s: float
     ms: float
+
+
+class Round(NamedTuple):
+    """What a round has found."""
+
+    # The p99 of messages over that of bare syncs.
+    ratio: float
+    # See `unexplained`.
+    slow_ms: list[float]
+    is_quiet: bool
 
 
 def syncs(path: Path, rate: int, goes_on: Callable[[float], bool]) -> list[Sync]:
@@ -58,7 +74,8 @@ def messages(broker: Broker, seconds: float, path: Path) -> tuple[dict[str, Any]
     """The generator's result, and the syncs of the witness."""
     host, port = broker.amqp
     command = [bench_binary(), "run", f"amqp://guest:guest@{host}:{port}", *RATE, *DURABLE,
-               "--size", "1k", "--duration", f"{seconds}s", "--quiet", "--json", "-"]
+               "--size", "1k", "--warm-up", "0.2s", "--duration", f"{seconds}s",
+               "--quiet", "--json", "-"]
     with tempfile.TemporaryFile() as output, subprocess.Popen(command, stdout=output) as load:
         witnessed = syncs(path, 100, lambda _: load.poll() is None)
         assert load.returncode == 0, "the load has failed"
@@ -79,10 +96,32 @@ def unexplained(result: dict[str, Any], witnessed: list[Sync]) -> list[float]:
     return [ms for ms in longest if ms > SLOW_MESSAGE_MS]
 
 
+def one_round(broker: Broker, seconds: float, path: Path) -> Round:
+    stolen_before_s = stolen_s()
+    bare = syncs(path, 2_000, lambda at_s: at_s < seconds)
+    bare_ms = statistics.quantiles((sync.ms for sync in bare), n=100)[-1]
+    result, witnessed = messages(broker, seconds, path)
+    held_s = stolen_s() - stolen_before_s
+    p50, p99, longest = (result["latency_us"][name] / 1e3 for name in ("p50", "p99", "max"))
+    print(f"bare syncs: p99 {bare_ms:.2f} ms; messages: p50 {p50:.2f} ms, "
+          f"p99 {p99:.2f} ms, longest {longest:.1f} ms; the longest sync beside them: "
+          f"{max(sync.ms for sync in witnessed):.1f} ms; "
+          f"the host held the processors for {held_s:.2f} s", flush=True)
+    return Round(p99 / bare_ms, unexplained(result, witnessed), held_s <= QUIET_STOLEN_S)
+
+
+def report(name: str, rounds: list[Round]) -> bool:
+    """Prints what these rounds have found; returns whether that meets the goal."""
+    ratio = statistics.median(one.ratio for one in rounds)
+    slow = [ms for one in rounds for ms in one.slow_ms]
+    print(f"{len(rounds)} {name}: p99 of messages {ratio:.1f} times that of bare syncs; "
+          f"slow messages without a slow sync: {slow or 'none'}")
+    return ratio <= RATIO_MAX and not slow
+
+
 def main() -> None:
-    runs = int(sys.argv[1]) if len(sys.argv) > 1 else 5
-    seconds = float(sys.argv[2]) if len(sys.argv) > 2 else 10
-    ratios, slow = [], []
+    count = int(sys.argv[1]) if len(sys.argv) > 1 else 20
+    seconds = float(sys.argv[2]) if len(sys.argv) > 2 else 2
     with (tempfile.TemporaryDirectory(prefix="isthmus-syncs-") as directory,
           Broker(Path(directory) / "data") as broker):
         path = Path(directory) / "bare"
@@ -90,22 +129,12 @@ def main() -> None:
             for _ in range(FILE_BYTES // len(RECORD)):
                 file.write(RECORD)
             os.fsync(file.fileno())
-        for _ in range(runs):
-            bare = syncs(path, 2_000, lambda at_s: at_s < seconds / 2)
-            bare_ms = statistics.quantiles((sync.ms for sync in bare), n=100)[-1]
-            stolen_before_s = stolen_s()
-            result, witnessed = messages(broker, seconds, path)
-            p50, p99, longest = (result["latency_us"][name] / 1e3 for name in ("p50", "p99", "max"))
-            print(f"bare syncs: p99 {bare_ms:.2f} ms; messages: p50 {p50:.2f} ms, "
-                  f"p99 {p99:.2f} ms, longest {longest:.1f} ms; the longest sync beside them: "
-                  f"{max(sync.ms for sync in witnessed):.1f} ms; "
-                  f"the host held the processors for {stolen_s() - stolen_before_s:.2f} s", flush=True)
-            ratios.append(p99 / bare_ms)
-            slow += unexplained(result, witnessed)
-    ratio = statistics.median(ratios)
-    print(f"p99 of messages: {ratio:.1f} times that of bare syncs; "
-          f"slow messages without a slow sync: {slow or 'none'}")
-    sys.exit("missed" if ratio > RATIO_MAX or slow else 0)
+        rounds = [one_round(broker, seconds, path) for _ in range(count)]
+    report("rounds", rounds)
+    quiet = [one for one in rounds if one.is_quiet]
+    if len(quiet) < QUIET_ROUNDS_MIN:
+        sys.exit(f"only {len(quiet)} rounds were quiet: run more, or when the host is less busy")
+    sys.exit(0 if report("quiet rounds", quiet) else "missed")
 
 
 if __name__ == "__main__":
