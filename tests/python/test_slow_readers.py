@@ -38,6 +38,9 @@ FLOOR_S = 0.02
 # A small window and small segments, by which the system sizes both sides' buffers: what is not read
 # is the broker's to keep.
 RECEIVE_BYTES, SEGMENT_BYTES = 4 * KIB, 1000
+# The kernel also sizes send buffers by what it remembers of earlier connections between two
+# addresses (`ip tcp_metrics`). After a load test, those to 127.0.0.1 hold all messages.
+SOURCE_ADDRESS = "127.0.0.77"
 
 
 def amqp(broker):
@@ -80,6 +83,7 @@ def small_buffers():
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BYTES)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES)
         stream.settimeout(timeout)
+        stream.bind((SOURCE_ADDRESS, 0))
         stream.connect(address)
         return stream
 
