@@ -1,7 +1,7 @@
 """Tells measurements that the host of a virtual machine has disturbed.
 
-A busy host keeps the processors waiting ("steal time"). Then rates fall to a third and tails grow
-twentyfold, for any program.
+A busy host keeps the processors waiting ("steal time"). Then rates can fall to a third, and the
+tails of latencies grow tenfold and more.
 """
 
 import os
