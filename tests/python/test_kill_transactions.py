@@ -212,6 +212,15 @@ def fill_token_queues(broker, numbers):
     return tokens
 
 
+def untested(context):
+    """What the kills have hit too rarely so far."""
+    in_doubt = [context[True, False, happened] for happened in (True, False)]
+    enough = {"commits under way": sum(in_doubt) > KILLS * CLIENTS,
+              "both sides of a commit": min(in_doubt) > KILLS // 5,
+              "open transactions": context[False, False, False] > KILLS // 2}
+    return [what for what, reached in enough.items() if not reached]
+
+
 @pytest.mark.heavy
 @pytest.mark.soak
 @pytest.mark.timeout(3600 if SOAK else 150)
@@ -221,15 +230,16 @@ def test_a_kill_leaves_each_transaction_whole_or_undone(own_isthmus):
     numbers = iter(range(1, 1 << 62))
     tokens = fill_token_queues(own_isthmus, numbers)
     context = Counter()
-    for kill in range(1, KILLS + 1):
+    # What a kill hits is chance, and a fast disk leaves it fewer commits: more kills make up for it.
+    for kill in range(1, 4 * KILLS + 1):
         violations = run_round(own_isthmus, tokens, numbers, rng, context)
         assert violations == [], f"kill {kill}, seed {seed}"
-    in_doubt = {happened: context[True, False, happened] for happened in (True, False)}
-    print(f"{KILLS} kills: {context[True, True, True]} transactions committed, {in_doubt[True]} in "
-          f"doubt happened and {in_doubt[False]} did not, {context[False, False, False]} were open")
-    assert sum(in_doubt.values()) > KILLS * CLIENTS, "too few commits were under way"
-    assert min(in_doubt.values()) > KILLS // 5, "all kills hit the same side of a commit"
-    assert context[False, False, False] > KILLS // 2, "too few transactions were open at a kill"
+        if kill >= KILLS and not untested(context):
+            break
+    print(f"{kill} kills: {context[True, True, True]} transactions committed, "
+          f"{context[True, False, True]} in doubt happened and {context[True, False, False]} did not, "
+          f"{context[False, False, False]} were open")
+    assert untested(context) == [], f"{kill} kills hit too few of these"
 
 
 def transaction(number, **state):
