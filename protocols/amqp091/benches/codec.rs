@@ -21,8 +21,8 @@ fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A message of three frames; with a headers table of three entries if `headers`.
-fn message(body: &[u8], headers: bool) -> Vec<u8> {
+/// A message of three frames; with headers whose values follow from `number` if it has one.
+fn message(body: &[u8], number: Option<u64>) -> Vec<u8> {
     let mut method = vec![0, 60, 0, 40, 0, 0];
     for name in [&b"amq.topic"[..], b"sensors.kitchen"] {
         method.push(name.len() as u8);
@@ -31,10 +31,17 @@ fn message(body: &[u8], headers: bool) -> Vec<u8> {
     method.push(0);
     let mut header = vec![0, 60, 0, 0];
     header.extend((body.len() as u64).to_be_bytes());
-    if headers {
+    if let Some(number) = number {
+        let id = number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         header.extend([0x30, 0]);
         let mut table = Vec::new();
-        for (name, value) in [("trace", "0af7651916cd43dd"), ("tenant", "blue"), ("kind", "t")] {
+        for (name, value) in [
+            ("traceparent", format!("00-{id:032x}-{id:016x}-01")),
+            ("event-id", format!("{id:032x}")),
+            ("event", "order.created".to_owned()),
+            ("tenant", format!("customer-{}", id % 977)),
+            ("attempt", (number % 3).to_string()),
+        ] {
             table.push(name.len() as u8);
             table.extend(name.bytes());
             table.push(b'S');
@@ -92,9 +99,9 @@ fn batch_of(bytes: &[u8]) -> Arc<Batch> {
 }
 
 fn messages(body: usize, headers: bool) -> (Vec<u8>, u64) {
-    let message = message(&vec![7; body], headers);
-    let count = 64 * 1024 / message.len();
-    (message.repeat(count), count as u64)
+    let message = |number| message(&vec![7; body], headers.then_some(number));
+    let count = 64 * 1024 / message(0).len() as u64;
+    ((0..count).flat_map(message).collect(), count)
 }
 
 fn decode(c: &mut Criterion) {
@@ -116,7 +123,8 @@ fn decode(c: &mut Criterion) {
                     session.handle_bytes(NOW, input);
                     black_box(session.poll_command())
                 },
-                BatchSize::SmallInput,
+                // Bytes that were just read are in the cache.
+                BatchSize::PerIteration,
             );
         });
     }

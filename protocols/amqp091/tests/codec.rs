@@ -6,7 +6,7 @@ use amq_protocol::protocol::basic::AMQPProperties;
 use amq_protocol::types::{AMQPValue, FieldTable};
 use isthmus_amqp091::Amqp091Encoding;
 use isthmus_amqp091::codec::head::Head;
-use isthmus_amqp091::codec::publish::{Limits, Peeked, peek, repeated};
+use isthmus_amqp091::codec::publish::{Limits, Peeked, peek};
 use isthmus_amqp091::codec::{frame, method, table};
 use isthmus_model::{Encoding, NO_TTL, RecordFlags, Table, TtlMs, Value};
 use proptest::prelude::*;
@@ -41,7 +41,7 @@ fn short() -> impl Strategy<Value = String> {
     "[a-zé.*#]{0,30}"
 }
 
-fn properties() -> impl Strategy<Value = AMQPProperties> {
+pub(crate) fn properties() -> impl Strategy<Value = AMQPProperties> {
     let headers = prop::collection::btree_map("[a-z]{1,9}", any::<i32>(), 0..4);
     (
         (prop::option::of(short()), prop::option::of(headers), prop::option::of(any::<u8>())),
@@ -149,41 +149,6 @@ proptest! {
         // Any cut of it is waited for.
         for cut in before + first.wire_len()..bytes.len() {
             prop_assert_eq!(peek(&bytes[..cut], before, &first, limits), Peeked::Short);
-        }
-    }
-
-    #[test]
-    fn repeated_publishes_read_the_same_as_single_ones(
-        keys in prop::collection::vec(prop::sample::select(vec!["k", "k", "l", "key"]), 2..6),
-        properties in properties(),
-        bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3), 6),
-        cut in 0usize..30,
-    ) {
-        let mut bytes = vec![0; 3];
-        let mut ends = vec![bytes.len()];
-        for (key, body) in keys.iter().zip(&bodies) {
-            let to = common::to("x", key);
-            bytes.extend(common::publish_with(9, to, properties.clone(), body, 1000));
-            ends.push(bytes.len());
-        }
-        let limits = Limits { payload_max: 131_072, body_max: 1000 };
-        let read = |at: usize| {
-            let first = frame::next(&bytes[at..], limits.payload_max).unwrap().unwrap();
-            match peek(&bytes, at, &first, limits) {
-                Peeked::Whole { record, end } => (record, end),
-                other => panic!("{other:?}"),
-            }
-        };
-        let is_alike = |one: usize, other: usize| {
-            (keys[one], bodies[one].len()) == (keys[other], bodies[other].len())
-        };
-        for number in 1..keys.len() {
-            let (last_at, at) = (ends[number - 1], ends[number]);
-            let (last, _) = read(last_at);
-            let expected = is_alike(number - 1, number).then(|| read(at));
-            prop_assert_eq!(repeated(&bytes, at, &last, last_at, at), expected);
-            let short = &bytes[..ends[number + 1] - 1 - cut.min(ends[number + 1] - 1 - at)];
-            prop_assert_eq!(repeated(short, at, &last, last_at, at), None);
         }
     }
 

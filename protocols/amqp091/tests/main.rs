@@ -7,3 +7,4 @@ mod conversation;
 mod errors;
 mod extensions;
 mod lifecycle;
+mod similar;

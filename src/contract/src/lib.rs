@@ -26,7 +26,7 @@
 //! - [`PublishGate`] and [`is_congested`]: when to stop taking publishes, or anything;
 //! - [`Unacked`]: deliveries by the tag that the client knows them by;
 //! - [`Confirms`]: publishes that the client waits for;
-//! - [`Stencil`]: headers of the same form as earlier ones;
+//! - [`Stencil`], [`Stencils`]: headers of the same form as earlier ones;
 //! - [`declare`]: what the arguments of declarations mean;
 //! - [`jms`]: destinations and subscriptions of JMS clients;
 //! - [`typed`]: values of any type as text.
@@ -62,6 +62,6 @@ pub use isthmus_model::{
 pub use keep_alive::{HeartbeatTimer, IdleTimer};
 pub use outbox::Outbox;
 pub use session::Session;
-pub use stencil::Stencil;
+pub use stencil::{Stencil, Stencils};
 pub use tokens::TokenCounter;
 pub use unacked::{Unacked, UnackedTag, push_merged};

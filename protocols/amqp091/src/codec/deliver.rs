@@ -48,7 +48,7 @@ pub enum Route<'a> {
 impl<'a> Route<'a> {
     /// The route that `record` of `chunk` was published with: one copy of what the publisher
     /// wrote, where the chunk still has it in one piece.
-    #[inline]
+    #[inline(always)]
     pub fn published(record: &Record, chunk: &'a [u8]) -> Route<'a> {
         let Record { exchange, routing_key, .. } = record;
         let between = exchange.end() as usize;
@@ -113,18 +113,16 @@ impl Content<'_> {
     /// Ends the method frame before it, and appends header and body frames.
     #[inline(always)]
     fn write(&self, out: &mut Outbox, channel: u16, payload_max: u32) {
-        let [c0, c1] = channel.to_be_bytes();
-        let [s0, s1, s2, s3] = (12 + self.head.len() as u32).to_be_bytes();
-        let [l0, l1, l2, l3] = self.body.len.to_be_bytes();
         let buf = out.buf();
-        buf.extend_from_slice(&[
-            END, HEADER, c0, c1, s0, s1, s2, s3, 0, 60, 0, 0, 0, 0, 0, 0, l0, l1, l2, l3,
-        ]);
+        buf.extend_from_slice(&frame::between(HEADER, channel, 12 + self.head.len() as u32));
+        // Class and weight.
+        buf.extend_from_slice(&[0, 60, 0, 0]);
+        buf.extend_from_slice(&u64::from(self.body.len).to_be_bytes());
         buf.extend_from_slice(self.head);
         if self.body.len == 0 {
             buf.push(END);
         } else if self.body.len <= INLINE_BODY_BYTES_MAX.min(payload_max) {
-            buf.extend_from_slice(&[END, BODY, c0, c1, l0, l1, l2, l3]);
+            buf.extend_from_slice(&frame::between(BODY, channel, self.body.len));
             buf.extend_from_slice(self.body.of(self.chunk));
             buf.push(END);
         } else {
@@ -148,7 +146,7 @@ impl Content<'_> {
 }
 
 /// Appends a `basic.deliver` with its content.
-#[inline]
+#[inline(always)]
 pub fn deliver(
     out: &mut Outbox,
     prefix: &DeliverPrefix,
@@ -164,10 +162,8 @@ pub fn deliver(
     let start = buf.len();
     buf.extend_from_slice(&prefix.bytes);
     buf[start + 3..start + PREFIX_BYTES].copy_from_slice(&(size as u32).to_be_bytes());
-    let mut fixed = [0; 9];
-    fixed[..8].copy_from_slice(&tag.to_be_bytes());
-    fixed[8] = u8::from(redelivered);
-    buf.extend_from_slice(&fixed);
+    buf.extend_from_slice(&tag.to_be_bytes());
+    buf.push(u8::from(redelivered));
     route.write(buf);
     content.write(out, prefix.channel, payload_max);
 }

@@ -67,6 +67,14 @@ impl Frame<'_> {
     }
 }
 
+/// The end of one frame, and the prefix of the next with a payload of `size` octets.
+#[inline]
+pub(super) fn between(kind: u8, channel: u16, size: u32) -> [u8; OVERHEAD_BYTES] {
+    // Made as one number: octets that are stored singly and loaded together stall the processor.
+    let start = u64::from(END) << 24 | u64::from(kind) << 16 | u64::from(channel);
+    (start << 32 | u64::from(size)).to_be_bytes()
+}
+
 /// A frame that cannot be read; the connection is beyond repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {

@@ -41,6 +41,15 @@ pub(super) mod flag {
         (APP_ID, "app_id"),
         (CLUSTER_ID, "cluster_id"),
     ];
+    /// Properties that make no difference to how a publish is taken.
+    pub(in crate::codec) const OPAQUE: u16 = CONTENT_TYPE
+        | CONTENT_ENCODING
+        | CORRELATION_ID
+        | MESSAGE_ID
+        | TIMESTAMP
+        | TYPE
+        | APP_ID
+        | CLUSTER_ID;
     /// Unassigned, and the announcement of further flags, of which class basic has none.
     pub(in crate::codec) const UNKNOWN: u16 = 0b11;
 }
@@ -116,6 +125,41 @@ impl Head {
             }
         }
         Ok(None)
+    }
+
+    /// Calls `see` with the place of each value in `head` that [`Head::read`] does not look at:
+    /// with other bytes there, it returns the same.
+    pub(super) fn for_opaque_values(
+        head: &[u8],
+        mut see: impl FnMut(Range<usize>),
+    ) -> Result<(), Malformed> {
+        let mut r = Reader::new(head);
+        let flags = r.u16()?;
+        for (bit, _) in flag::NAMES.into_iter().filter(|(bit, _)| flags & bit != 0) {
+            let value = match bit {
+                flag::HEADERS => r.long_string()?,
+                flag::DELIVERY_MODE | flag::PRIORITY => r.take(1)?,
+                flag::TIMESTAMP => r.take(8)?,
+                _ => r.short_string()?,
+            };
+            let end = head.len() - r.rest().len();
+            match bit {
+                flag::HEADERS => {
+                    let mut entry_end = end - value.len();
+                    for entry in table::Entries::new(value) {
+                        let entry = entry?;
+                        entry_end += entry.raw.len();
+                        // Tables and arrays have lengths and types inside.
+                        if !matches!(entry.kind, b'A' | b'F') {
+                            see(entry_end - entry.value.len()..entry_end);
+                        }
+                    }
+                }
+                _ if bit & flag::OPAQUE != 0 => see(end - value.len()..end),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     fn read_list(head: &[u8]) -> Result<Head, Malformed> {

@@ -10,6 +10,7 @@ pub mod head;
 pub mod method;
 pub mod publish;
 mod reader;
+pub mod similar;
 pub mod table;
 
 pub use reader::{Malformed, Reader};

@@ -179,35 +179,6 @@ pub fn peek(bytes: &[u8], at: usize, method: &Frame<'_>, limits: Limits) -> Peek
     Peeked::Whole { record, end }
 }
 
-/// The message that begins in `bytes` at `at`, if only the content of its body differs from the
-/// message `last`, which lies in `last_at..last_end`. Most publishers send such messages one after
-/// the other, and comparing their frames is cheaper than reading them. Also returns where the next
-/// frame begins.
-#[inline]
-pub fn repeated(
-    bytes: &[u8],
-    at: usize,
-    last: &Record,
-    last_at: usize,
-    last_end: usize,
-) -> Option<(Record, usize)> {
-    let before_body = last.body.start as usize - last_at;
-    let end = at + (last_end - last_at);
-    let frames = bytes.get(at..end)?;
-    let is_like = frames[..before_body] == bytes[last_at..][..before_body]
-        && frames.last() == Some(&frame::END);
-    is_like.then(|| {
-        // Copied as a whole, which is cheaper than field by field.
-        let mut record = *last;
-        let distance = (at - last_at) as u32;
-        record.exchange.start += distance;
-        record.routing_key.start += distance;
-        record.head.start += distance;
-        record.body.start += distance;
-        (record, end)
-    })
-}
-
 /// The record flags of a message.
 #[inline]
 pub(crate) fn flags(durable: bool, mandatory: bool) -> RecordFlags {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use amq_protocol::protocol::{AMQPClass, basic};
-use isthmus_contract::{Attach, AttachMode, Command, Credit, Delivery, Reply};
+use isthmus_contract::{Attach, AttachMode, Command, Credit, Delivery, Outbox, Reply};
 use isthmus_model::{
     Annotations, ConsumerId, EncodingId, Encodings, Outcome, Record, RecordFlags, Settlement,
     Token, WindowId,
@@ -352,25 +352,7 @@ impl Amqp091Session {
                     channel.unacked.delivered(&delivery)
                 };
                 let out = &mut self.out.outbox;
-                for (i, tag) in (first..).take(delivery.len as usize).enumerate() {
-                    let Some(record) = delivery.batch.records.get(delivery.record as usize + i)
-                    else {
-                        break;
-                    };
-                    let message = Message { delivery: &delivery, record };
-                    message.with_content(self.config.encodings, |route, content| {
-                        let redelivered = delivery.redelivered;
-                        deliver::deliver(
-                            out,
-                            prefix,
-                            tag,
-                            redelivered,
-                            route,
-                            content,
-                            payload_max,
-                        );
-                    });
-                }
+                write_run(out, prefix, first, &delivery, self.config.encodings, payload_max);
             }
             Role::Get(held) => *held = Some(Box::new(delivery)),
             Role::Gone if !settled => self.give_back(&delivery),
@@ -421,10 +403,38 @@ struct Message<'a> {
     record: &'a Record,
 }
 
+/// Appends a `basic.deliver` for each message of `delivery`, with the tags from `first` on.
+fn write_run(
+    out: &mut Outbox,
+    prefix: &DeliverPrefix,
+    first: u64,
+    delivery: &Delivery,
+    encodings: Encodings,
+    payload_max: u32,
+) {
+    let Delivery { batch, redelivered, .. } = delivery;
+    let chunk = &batch.chunk;
+    let is_as_published = batch.encoding == EncodingId::AMQP_0_9_1
+        && delivery.annotations.is_none()
+        && delivery.delivery_count == 0;
+    let records = batch.records.iter().skip(delivery.record as usize).take(delivery.len as usize);
+    for (record, tag) in records.zip(first..) {
+        // A shortcut for what `with_content` would leave as it is.
+        if is_as_published && !record.flags.has(RecordFlags::MORE_KEYS) {
+            let route = Route::published(record, chunk);
+            let content = Content { head: record.head.of(chunk), chunk, body: record.body };
+            deliver::deliver(out, prefix, tag, *redelivered, route, content, payload_max);
+        } else {
+            Message { delivery, record }.with_content(encodings, |route, content| {
+                deliver::deliver(out, prefix, tag, *redelivered, route, content, payload_max);
+            });
+        }
+    }
+}
+
 impl Message<'_> {
     /// Calls `encode` with the message as its receiver gets it: converted from other protocols, and
     /// with the headers that the broker adds.
-    #[inline]
     fn with_content(&self, encodings: Encodings, encode: impl FnOnce(Route<'_>, Content<'_>)) {
         let Message { delivery, record } = self;
         let chunk = &delivery.batch.chunk;

@@ -12,6 +12,7 @@ use crate::codec::deliver::{self, Content, Route};
 use crate::codec::frame::{self, Frame};
 use crate::codec::head::{BadExpiration, Head};
 use crate::codec::publish::{self as codec, BASIC_PUBLISH, Limits, Peeked};
+use crate::codec::similar::Forms;
 use crate::fault::{Fault, ReplyCode};
 
 use super::channel::{Channel, Mode, Publishing, Slot};
@@ -111,27 +112,28 @@ impl Amqp091Session {
         }
         let transaction = channel.transaction(number);
         let (mut at, mut method, begun) = (at, *first, at);
+        let mut forms = Forms::new(number, limits);
         loop {
-            let (record, end) = match codec::peek(bytes, at, &method, limits) {
+            let (mut record, mut end) = match codec::peek(bytes, at, &method, limits) {
                 Peeked::Whole { record, end } => (record, end),
                 Peeked::Short => return Some(at),
                 Peeked::Irregular => return (at > begun).then_some(at),
             };
-            let (mut last, mut last_at) = (record, at);
-            at = end;
-            // As many messages like this one as there are bytes for.
-            let room = ((bytes.len() - last_at) / (end - last_at)).min(BATCH_ROOM_MAX);
-            self.add_to_batch(number, transaction, record, room);
+            forms.missed(bytes, at, &record);
+            if self.out.open.as_ref().is_none_or(|batch| batch.channel != number) {
+                // As many messages like this one as there are bytes for.
+                self.open_batch(number, transaction, (bytes.len() - at) / (end - at));
+            }
+            let records = &mut self.out.open.as_mut()?.records;
             loop {
+                records.push(record);
+                at = end;
                 self.gate.count();
                 if !self.gate.has_allowance() || at >= super::CHUNK_BYTES_MAX {
                     return Some(at);
                 }
-                let Some((record, end)) = codec::repeated(bytes, at, &last, last_at, at) else {
-                    break;
-                };
-                self.add_to_batch(number, transaction, record, 1);
-                (last, last_at, at) = (record, at, end);
+                let Some(next) = forms.recognise(bytes, at) else { break };
+                (record, end) = next;
             }
             match frame::next(&bytes[at..], limits.payload_max) {
                 Ok(Some(next))
@@ -146,24 +148,12 @@ impl Amqp091Session {
         }
     }
 
-    #[inline]
-    fn add_to_batch(
-        &mut self,
-        number: u16,
-        transaction: Option<TransactionId>,
-        record: Record,
-        room: usize,
-    ) {
-        if let Some(batch) = &mut self.out.open
-            && batch.channel == number
-        {
-            batch.records.push(record);
-            return;
-        }
+    /// Begins a batch that is expected to get `len` records.
+    fn open_batch(&mut self, number: u16, transaction: Option<TransactionId>, len: usize) {
         self.close_batch();
         let token = self.out.publish_token(number);
-        let mut records = Vec::with_capacity(room.max(1));
-        records.push(record);
+        // A little more, since the first message may be longer than the others.
+        let records = Vec::with_capacity((len + len / 16).min(BATCH_ROOM_MAX));
         self.out.open = Some(OpenBatch { channel: number, token, transaction, records });
     }
 
