@@ -50,7 +50,24 @@ fn sends_of_one_length() -> impl Strategy<Value = Vec<String>> {
     ];
     let frame =
         |lines| format!("SEND\ndestination:/topic/a.b\n{lines}content-length:1\nk:v\n\na\0");
-    vec(lines.prop_map(frame), 8..24)
+    vec(lines.prop_map(frame), 8..60)
+}
+
+/// Each message that waits for the broker's answer.
+fn published(rig: &Rig) -> Vec<String> {
+    let mut messages = Vec::new();
+    for (_, batch) in &rig.published {
+        for record in &batch.records {
+            let head = batch.head(record).escape_ascii();
+            let (exchange, key) = (batch.exchange(record), batch.routing_key(record));
+            let body = batch.body(record).escape_ascii();
+            let (ttl_ms, priority, flags) = (record.ttl_ms, record.priority, record.flags);
+            messages.push(format!(
+                "{exchange} {key} '{head}' '{body}' {ttl_ms:?} {priority} {flags:?}"
+            ));
+        }
+    }
+    messages
 }
 
 /// Each message that was published, the receipts, and how the messages are delivered: each batch at
@@ -62,19 +79,8 @@ fn outcome(frames: &[String], at_once: bool) -> (Vec<String>, String, String) {
     } else {
         frames.iter().for_each(|frame| drop(rig.send(frame)));
     }
-    let mut messages = Vec::new();
+    let messages = published(&rig);
     let batches: Vec<_> = rig.published.iter().map(|(_, batch)| batch.clone()).collect();
-    for batch in &batches {
-        for record in &batch.records {
-            let head = batch.head(record).escape_ascii();
-            let (exchange, key) = (batch.exchange(record), batch.routing_key(record));
-            let body = batch.body(record).escape_ascii();
-            let (ttl_ms, priority, flags) = (record.ttl_ms, record.priority, record.flags);
-            messages.push(format!(
-                "{exchange} {key} '{head}' '{body}' {ttl_ms:?} {priority} {flags:?}"
-            ));
-        }
-    }
     let mut receipts = String::new();
     while !rig.published.is_empty() {
         receipts += &rig.confirm(&[]);
@@ -132,5 +138,41 @@ fn a_changed_value_is_checked() {
         let said = rig.send(&["1", "22", id].map(frame).concat()) + &rig.confirm(&[]);
         assert_eq!(rig.asked.len(), 2);
         assert!(said.contains(problem), "{said}");
+    }
+}
+
+/// Whether and as what a SEND is taken does not depend on those before it.
+#[test]
+fn every_changed_byte_is_checked_after_many_of_one_form() {
+    for (version, end) in [("1.2", "\n"), ("1.2", "\r\n"), ("1.1", "\n"), ("1.0", "\n")] {
+        let frame = |number: usize| {
+            let head = format!(
+                "SEND\ndestination:/topic/a\nid:{number}:n\nreceipt:r{number}\npriority:4\n\
+                 content-length:2\nreceipt:no\ncontent-length:3\n\n"
+            );
+            head.replace('\n', end) + "a\0\0"
+        };
+        let outcome = |last: &[u8], at_once: bool| {
+            let mut rig = Rig::accepted(version);
+            rig.input.extend((10..30).map(frame).collect::<String>().as_bytes());
+            let mut said = if at_once { String::new() } else { rig.pump() };
+            rig.input.extend(last);
+            said += &rig.pump();
+            let messages = published(&rig);
+            while !rig.published.is_empty() {
+                said += &rig.confirm(&[]);
+            }
+            (messages, said)
+        };
+        let last = frame(30).into_bytes();
+        assert_eq!(outcome(&last, true).0.len(), 21);
+        for at in 0..last.len() {
+            for byte in *b"\0\n\r 1:\\z\x7f\xc3" {
+                let mut changed = last.clone();
+                changed[at] = byte;
+                let at_once = outcome(&changed, true);
+                assert_eq!(at_once, outcome(&changed, false), "{version}: {byte} at {at}");
+            }
+        }
     }
 }

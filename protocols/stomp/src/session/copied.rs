@@ -11,14 +11,13 @@ use crate::convert::properties::OF_FRAME;
 
 /// Which lines of a stored head are passed on. It serves for all heads of the same form.
 pub(super) struct Layout {
-    stencil: Stencil,
     kept: Vec<Range<usize>>,
     content_length: bool,
 }
 
 impl Layout {
-    /// That of `head`; `None` as for [`copy`].
-    pub(super) fn of(version: Version, head: &[u8]) -> Option<Layout> {
+    /// That of `head`, and the stencil of its form; `None` as for [`copy`].
+    pub(super) fn of(version: Version, head: &[u8]) -> Option<(Stencil, Layout)> {
         let mut kept = Vec::new();
         let content_length = for_kept(version, head, |run| kept.push(run))?;
         let mut stencil = Stencil::of(head);
@@ -26,28 +25,24 @@ impl Layout {
             let colon = line.start + memchr(b':', &head[line.clone()])?;
             stencil.open(colon + 1..line.end, Stencil::PRINTABLE);
         }
-        Some(Layout { stencil, kept, content_length })
+        Some((stencil, Layout { kept, content_length }))
+    }
+
+    /// As [`copy`], for a head that fits the stencil.
+    #[inline]
+    pub(super) fn copy(&self, out: &mut Vec<u8>, head: &[u8]) -> bool {
+        for run in &self.kept {
+            out.extend_from_slice(&head[run.clone()]);
+        }
+        self.content_length
     }
 }
 
-/// Appends the headers of `head`, which may have the `known` layout of another, and returns whether
-/// it had a `content-length`. `None` if lines have to be written anew: those of another version,
-/// with carriage returns, or with the blanks of 1.0.
-#[inline]
-pub(super) fn copy(
-    out: &mut Vec<u8>,
-    version: Version,
-    head: &[u8],
-    known: Option<&Layout>,
-) -> Option<bool> {
-    let append = |run| out.extend_from_slice(&head[run]);
-    match known.filter(|layout| layout.stencil.fits(head)) {
-        Some(layout) => {
-            layout.kept.iter().cloned().for_each(append);
-            Some(layout.content_length)
-        }
-        None => for_kept(version, head, append),
-    }
+/// Appends the headers of `head`, and returns whether it had a `content-length`. `None` if lines
+/// have to be written anew: those of another version, with carriage returns, or with the blanks of
+/// 1.0.
+pub(super) fn copy(out: &mut Vec<u8>, version: Version, head: &[u8]) -> Option<bool> {
+    for_kept(version, head, |run| out.extend_from_slice(&head[run]))
 }
 
 /// Calls `keep` with each run of lines that is passed on; returns what [`copy`] does.

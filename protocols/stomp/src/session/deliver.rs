@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use isthmus_contract::{Command as Ask, Delivery, Stencil};
+use isthmus_contract::{Command as Ask, Delivery, Stencils};
 use isthmus_model::{
     Annotations, Batch, ConsumerId, EncodingId, Encodings, Outcome, Properties, Record, SessionId,
     Settlement, Token, Value,
@@ -41,7 +41,7 @@ impl StompSession {
             has_ack: self.peer.version == Version::V1_2 && !is_settled,
             delivery,
         };
-        before.begin(self.config.id, consumer);
+        before.begin(self.config.id, consumer, &shared);
         for offset in 0..delivery.len {
             let batch = &delivery.batch;
             let Some(record) = batch.records.get((delivery.record + offset) as usize) else {
@@ -93,37 +93,51 @@ struct Shared<'a> {
 struct Before<'a> {
     /// What the ids of the run's messages begin with.
     id: Vec<u8>,
+    /// What follows the id in all of them: whether and why they were delivered before.
+    history: Vec<u8>,
     /// The last exchange and routing key, and the line with the destination.
     place: Option<(&'a [u8], &'a [u8])>,
     destination: Vec<u8>,
-    /// The last head that came by STOMP, with the length of the body, and the lines behind the
-    /// id.
+    /// The frame up to the number in its id; empty if one of its parts has changed.
+    start: Vec<u8>,
+    /// The last head that came by STOMP and has no layout, with the length of the body, and its
+    /// lines.
     head: Option<(&'a [u8], u32)>,
     lines: Vec<u8>,
-    /// How many different heads there were, and the layout of one of them.
-    heads: usize,
-    layout: Option<Layout>,
+    layouts: Stencils<Layout>,
 }
 
 impl<'a> Before<'a> {
     /// Begins a run.
-    fn begin(&mut self, session: SessionId, consumer: ConsumerId) {
+    fn begin(&mut self, session: SessionId, consumer: ConsumerId, shared: &Shared<'_>) {
         self.id.clear();
         write_id_of(&mut self.id, session, consumer);
+        self.history.clear();
+        shared.write_history(&mut self.history);
+        self.start.clear();
         self.head = None;
     }
 
-    /// The line with the destination.
-    fn destination(&mut self, rules: Rules, exchange: &'a [u8], key: &'a [u8]) -> &[u8] {
-        if self.place != Some((exchange, key)) {
-            self.place = Some((exchange, key));
+    /// What a frame begins with, up to the number in its id.
+    #[inline]
+    fn start(&mut self, rules: Rules, prefix: &[u8], exchange: &'a [u8], key: &'a [u8]) -> &[u8] {
+        // The messages of a STOMP client mostly point to the same bytes.
+        let is_same = |a: &[u8], b: &[u8]| std::ptr::eq(a, b) || a == b;
+        if !self.place.is_some_and(|last| is_same(last.0, exchange) && is_same(last.1, key)) {
             self.destination.clear();
             // They were checked to be UTF-8 when their batch was made.
             let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
             let destination = written(text(exchange), text(key));
             header::write(&mut self.destination, rules, "destination", &destination);
+            self.start.clear();
         }
-        &self.destination
+        self.place = Some((exchange, key));
+        if self.start.is_empty() {
+            for part in [prefix, &self.destination, b"message-id:", &self.id] {
+                self.start.extend_from_slice(part);
+            }
+        }
+        &self.start
     }
 }
 
@@ -149,50 +163,65 @@ impl<'a> Shared<'a> {
     ) {
         let batch = &*self.delivery.batch;
         let out = outbox.buf();
-        out.extend_from_slice(prefix);
-        let (exchange, key) = address(batch, record, self.delivery.annotations.as_deref());
-        out.extend_from_slice(before.destination(Rules::of(self.version), exchange, key));
-        for name in [&b"message-id:"[..], b"\nack:"].iter().take(1 + usize::from(self.has_ack)) {
-            out.extend_from_slice(name);
+        let moved = self.delivery.annotations.as_deref();
+        let (exchange, key) = address(batch, record, moved);
+        out.extend_from_slice(before.start(Rules::of(self.version), prefix, exchange, key));
+        let mut digits = itoa::Buffer::new();
+        let number = digits.format(tag).as_bytes();
+        out.extend_from_slice(number);
+        if self.has_ack {
+            out.extend_from_slice(b"\nack:");
             out.extend_from_slice(&before.id);
-            write_number(out, tag);
+            out.extend_from_slice(number);
         }
-        let is_stomp = batch.encoding == EncodingId::STOMP;
-        let head = is_stomp.then(|| (batch.head(record), record.body.len));
-        if head.is_none() || before.head != head {
-            before.head = head;
-            before.heads += 1;
-            if before.heads == Stencil::MESSAGES_MIN {
-                before.layout = head.and_then(|(head, _)| Layout::of(self.version, head));
+        out.extend_from_slice(&before.history);
+        let head = (batch.encoding == EncodingId::STOMP).then(|| batch.head(record));
+        if let Some(head) = head.filter(|_| moved.is_none())
+            && let Some(layout) = before.layouts.find(head)
+        {
+            let content_length = layout.copy(out, head);
+            end_lines(out, content_length, record);
+        } else {
+            let sized = head.map(|head| (head, record.body.len));
+            if sized.is_none() || before.head != sized {
+                before.head = sized;
+                before.layouts.missed(|| Layout::of(self.version, head?));
+                before.lines.clear();
+                self.write_lines(&mut before.lines, record);
             }
-            before.lines.clear();
-            self.write_lines(&mut before.lines, record, before.layout.as_ref());
+            out.extend_from_slice(&before.lines);
         }
-        out.extend_from_slice(&before.lines);
         outbox.push_slice(&batch.chunk, record.body);
         outbox.buf().push(0);
     }
 
-    /// Writes what stands between the id and the body.
-    fn write_lines(&self, out: &mut Vec<u8>, record: &Record, layout: Option<&Layout>) {
-        let Shared { version, delivery, .. } = *self;
-        let (batch, rules) = (&*delivery.batch, Rules::of(version));
-        let moved = delivery.annotations.as_deref();
-        let redelivered = if delivery.redelivered { "true" } else { "false" };
-        header_end(out, redelivered);
+    /// Ends the line with the id, and writes the lines that tell of earlier deliveries.
+    fn write_history(&self, out: &mut Vec<u8>) {
+        let delivery = self.delivery;
+        out.extend_from_slice(match delivery.redelivered {
+            true => &b"\nredelivered:true\n"[..],
+            false => b"\nredelivered:false\n",
+        });
         if delivery.delivery_count > 0 {
             let count = delivery.delivery_count;
             // A vector takes everything.
             let _ = writeln!(out, "x-delivery-count:{count}");
         }
-        if let Some(moved) = moved {
-            write_deaths(out, rules, moved);
+        if let Some(moved) = delivery.annotations.as_deref() {
+            write_deaths(out, Rules::of(self.version), moved);
         }
+    }
+
+    /// Writes a message's own headers, up to the body.
+    fn write_lines(&self, out: &mut Vec<u8>, record: &Record) {
+        let Shared { version, delivery, .. } = *self;
+        let (batch, rules) = (&*delivery.batch, Rules::of(version));
+        let moved = delivery.annotations.as_deref();
         let is_as_sent =
             batch.encoding == EncodingId::STOMP && moved.is_none_or(|m| m.headers.is_empty());
         let head = is_as_sent.then(|| batch.head(record));
         let content_length = if let Some(head) = head.filter(|_| moved.is_none())
-            && let Some(content_length) = copied::copy(out, version, head, layout)
+            && let Some(content_length) = copied::copy(out, version, head)
         {
             content_length
         } else if let Some(headers) = head.and_then(read_head) {
@@ -208,18 +237,18 @@ impl<'a> Shared<'a> {
             }
             told.content_length
         };
-        if content_length {
-            out.extend_from_slice(b"content-length:");
-            write_number(out, u64::from(record.body.len));
-            out.push(b'\n');
-        }
-        out.push(b'\n');
+        end_lines(out, content_length, record);
     }
 }
 
-fn header_end(out: &mut Vec<u8>, redelivered: &str) {
-    out.extend_from_slice(b"\nredelivered:");
-    out.extend_from_slice(redelivered.as_bytes());
+/// Writes the length of the body if it is to be told, and the empty line.
+#[inline]
+fn end_lines(out: &mut Vec<u8>, content_length: bool, record: &Record) {
+    if content_length {
+        out.extend_from_slice(b"content-length:");
+        write_number(out, u64::from(record.body.len));
+        out.push(b'\n');
+    }
     out.push(b'\n');
 }
 

@@ -1,10 +1,12 @@
 //! Recognises a SEND with the same headers as an earlier one. Most publishers send many messages to
 //! the same destination, and only the body, the id of the receipt and the values of their own
-//! headers change. Comparing such headers is cheaper than reading them again.
+//! headers change. Comparing such headers is cheaper than reading them again, and cheapest with a
+//! stencil, for which the values must have the same lengths as before.
 
 use std::ops::Range;
 
-use memchr::{memchr, memchr2, memrchr};
+use isthmus_contract::{Stencil, Stencils};
+use memchr::{memchr, memchr_iter, memchr2, memrchr};
 
 use super::send::KnownHeaders;
 use crate::codec::{Frame, Limits};
@@ -19,6 +21,22 @@ pub(super) struct Template<'a> {
     content_length: Option<usize>,
     /// The values in `head` that later frames have changed, in order.
     fields: Vec<(Range<usize>, Field)>,
+    /// Of heads that were found to be like it.
+    stencils: Stencils<Places>,
+}
+
+/// Where the heads of one stencil have what is needed of them.
+struct Places {
+    receipt: Option<Range<usize>>,
+    content_length: Option<Range<usize>>,
+    body_at: usize,
+}
+
+/// What a head says that the template's does not.
+struct Head<'a> {
+    receipt: Option<&'a str>,
+    content_length: Option<usize>,
+    body_at: usize,
 }
 
 /// A header whose value may differ from the template's.
@@ -52,12 +70,52 @@ impl<'a> Template<'a> {
         }
         let content_length = frame.has_content_length.then_some(frame.body.len());
         let head = &bytes[..frame.body_at];
-        Some(Template { at, head, receipt: known.receipt, content_length, fields: Vec::new() })
+        let (fields, stencils) = (Vec::new(), Stencils::new());
+        Some(Template { at, head, receipt: known.receipt, content_length, fields, stencils })
     }
 
     /// The SEND that `bytes` begin with, if it has this head and is whole. What is `None` may be
     /// one nevertheless, and is to be read.
     pub(super) fn repeated(&mut self, bytes: &'a [u8], limits: &Limits) -> Option<Repeated<'a>> {
+        let Head { receipt, content_length, body_at } = match self.fitted(bytes) {
+            Some(head) => head,
+            None => {
+                let head = self.compared(bytes, limits)?;
+                // Until a value has changed, one comparison of the whole head is enough.
+                if !self.fields.is_empty() {
+                    self.stencils.missed(|| Some(stencil(&bytes[..head.body_at])));
+                }
+                head
+            }
+        };
+        let rest = &bytes[body_at..];
+        let len = content_length.or_else(|| memchr(0, rest))?;
+        let is_whole = len <= limits.body_bytes_max && rest.get(len) == Some(&0);
+        is_whole.then(|| Repeated { receipt, body: body_at..body_at + len })
+    }
+
+    /// The head that `bytes` begin with, if it fits a stencil. [`Template::compared`] gives the same.
+    #[inline]
+    fn fitted(&self, bytes: &'a [u8]) -> Option<Head<'a>> {
+        let places = self.stencils.find_at_start(bytes)?;
+        let head = &bytes[..places.body_at];
+        // A stencil cannot rule out the beginning of an escape sequence.
+        if memchr(b'\\', head).is_some() {
+            return None;
+        }
+        let receipt = match places.receipt.clone() {
+            Some(value) => Some(receipt_id(&head[value])?),
+            None => None,
+        };
+        let content_length = match places.content_length.clone() {
+            Some(value) => Some(decimal(&head[value])?),
+            None => None,
+        };
+        Some(Head { receipt, content_length, body_at: places.body_at })
+    }
+
+    /// The head that `bytes` begin with, if it is the template's but for values that may change.
+    fn compared(&mut self, bytes: &'a [u8], limits: &Limits) -> Option<Head<'a>> {
         // A head that ends within this breaks neither limit.
         let head = &bytes[..bytes.len().min(limits.line_bytes_max).min(limits.head_bytes_max)];
         let (mut receipt, mut content_length) = (self.receipt, self.content_length);
@@ -67,8 +125,8 @@ impl<'a> Template<'a> {
             let fixed = &self.head[own_at..field.map_or(self.head.len(), |(value, _)| value.start)];
             let Some(behind) = rest.strip_prefix(fixed) else {
                 let differs_at = own_at + fixed.iter().zip(rest).position(|(a, b)| a != b)?;
-                let field = self.field_at(differs_at).filter(|(value, _)| value.start > own_at)?;
-                self.fields.insert(next, field);
+                let field = field_at(self.head, differs_at)?;
+                self.fields.insert(next, Some(field).filter(|(value, _)| value.start > own_at)?);
                 continue;
             };
             rest = behind;
@@ -76,40 +134,57 @@ impl<'a> Template<'a> {
             let value;
             (value, rest) = rest.split_at(plain_len(rest));
             match field {
-                // STOMP 1.0 drops blanks before a value.
-                Field::Receipt if value.starts_with(b" ") => return None,
-                Field::Receipt => receipt = Some(std::str::from_utf8(value).ok()?),
+                Field::Receipt => receipt = Some(receipt_id(value)?),
                 Field::ContentLength => content_length = Some(decimal(value)?),
                 Field::Other => {}
             }
             (own_at, next) = (own.end, next + 1);
         }
-        let body_at = head.len() - rest.len();
-        let rest = &bytes[body_at..];
-        let len = content_length.or_else(|| memchr(0, rest))?;
-        let is_whole = len <= limits.body_bytes_max && rest.get(len) == Some(&0);
-        is_whole.then(|| Repeated { receipt, body: body_at..body_at + len })
+        Some(Head { receipt, content_length, body_at: head.len() - rest.len() })
     }
+}
 
-    /// The value in the template's head that has the byte `at` or ends there, if it may change.
-    fn field_at(&self, at: usize) -> Option<(Range<usize>, Field)> {
-        let line_at = memrchr(b'\n', &self.head[..at])? + 1;
-        let colon = line_at + memchr(b':', &self.head[line_at..at])?;
-        let end = at + memchr2(b'\r', b'\n', &self.head[at..])?;
-        // Of several headers with one name the first counts.
-        let is_first = || {
-            let mut before = self.head[..line_at].split(|byte| *byte == b'\n');
-            !before.any(|line| line.starts_with(&self.head[line_at..=colon]))
-        };
-        let is_whole = matches!(self.head[end..], [b'\n', ..] | [b'\r', b'\n', ..]);
-        let field = match std::str::from_utf8(&self.head[line_at..colon]).ok()? {
-            "receipt" => is_first().then_some(Field::Receipt)?,
-            "content-length" => is_first().then_some(Field::ContentLength)?,
-            name if KnownHeaders::has(name) => return None,
-            _ => Field::Other,
-        };
-        is_whole.then_some((colon + 1..end, field))
+/// The value in `head` that has the byte `at` or ends there, if it may change.
+fn field_at(head: &[u8], at: usize) -> Option<(Range<usize>, Field)> {
+    let line_at = memrchr(b'\n', &head[..at])? + 1;
+    let colon = line_at + memchr(b':', &head[line_at..at])?;
+    let end = at + memchr2(b'\r', b'\n', &head[at..])?;
+    // Of several headers with one name the first counts.
+    let is_first = || {
+        let mut before = head[..line_at].split(|byte| *byte == b'\n');
+        !before.any(|line| line.starts_with(&head[line_at..=colon]))
+    };
+    let is_whole = matches!(head[end..], [b'\n', ..] | [b'\r', b'\n', ..]);
+    let field = match std::str::from_utf8(&head[line_at..colon]).ok()? {
+        "receipt" => is_first().then_some(Field::Receipt)?,
+        "content-length" => is_first().then_some(Field::ContentLength)?,
+        name if KnownHeaders::has(name) => return None,
+        _ => Field::Other,
+    };
+    is_whole.then_some((colon + 1..end, field))
+}
+
+/// The stencil of `head`, in which all values are open that may change.
+fn stencil(head: &[u8]) -> (Stencil, Places) {
+    let mut stencil = Stencil::of(head);
+    let mut places = Places { receipt: None, content_length: None, body_at: head.len() };
+    for line_end in memchr_iter(b'\n', head) {
+        let end = line_end - usize::from(head[line_end - 1] == b'\r');
+        let Some((value, field)) = field_at(head, end) else { continue };
+        stencil.open(value.clone(), Stencil::PRINTABLE);
+        match field {
+            Field::Receipt => places.receipt = Some(value),
+            Field::ContentLength => places.content_length = Some(value),
+            Field::Other => {}
+        }
     }
+    (stencil, places)
+}
+
+#[inline]
+fn receipt_id(value: &[u8]) -> Option<&str> {
+    // STOMP 1.0 drops blanks before a value.
+    std::str::from_utf8(value).ok().filter(|id| !id.starts_with(' '))
 }
 
 /// How many bytes at the start are ASCII without control characters and escape sequences.
