@@ -35,7 +35,7 @@ fn similar() -> impl Strategy<Value = Vec<(u8, &'static str, &'static [u8], Vec<
         9 => select(vec![&b"\x07\x26\0\x01k\0\x01a"[..], b"\x07\x26\0\x01k\0\x01b"]),
         1 => select(vec![&b"\x07\x02\0\0\0\x09\x01\x01"[..], b"\x07\x26\0\0\0\x02ab"]),
     ];
-    (select(vec![0x30, 0x32]), vec((properties, vec(0..9_u8, 0..4)), 8..24)).prop_map(
+    (select(vec![0x30, 0x32]), vec((properties, vec(0..9_u8, 0..4)), 8..40)).prop_map(
         |(first, all)| {
             all.into_iter().map(|(properties, body)| (first, "a", properties, body)).collect()
         },
@@ -60,6 +60,16 @@ fn changed_properties_are_checked_after_many_of_one_form() {
             assert_eq!(outcome(12, &changed), outcome(1, &changed), "{byte} at {at}");
         }
     }
+}
+
+#[test]
+fn a_resent_message_does_not_pass_on_its_topic() {
+    let publish = |first, topic, id| p(first, &[&s(topic), &[0, id, 0], b"body"]);
+    let mut rig = Rig::accepted();
+    rig.send(&[publish(0x34, "a", 1), publish(0x3c, "b/c", 1), publish(0x34, "b/c", 2)].concat());
+    let batch = rig.batch.clone().unwrap();
+    let keys: Vec<_> = batch.records.iter().map(|record| batch.routing_key(record)).collect();
+    assert_eq!(keys, ["a", "b.c"]);
 }
 
 /// What a client is sent that gets `deliveries` of one message, all at once or one by one, and what
@@ -100,6 +110,9 @@ proptest! {
         rig.send(&bytes);
         let batch = rig.batch.clone().unwrap();
         prop_assert_eq!(batch.records.len(), publishes.len());
+        for (record, (_, topic, ..)) in batch.records.iter().zip(&publishes) {
+            prop_assert_eq!(batch.routing_key(record), if *topic == "a" { "a" } else { "b.c/d" });
+        }
         let login = [s("u"), s("p")];
         let client = match client {
             0 => connect4(0xC2, &[&login[0], &login[1]]),

@@ -123,10 +123,11 @@ impl Routed<'_> {
     pub fn alike(&self) -> u32 {
         let Filtered { batch, record: own, .. } = self.message;
         let chunk = &batch.chunk[..];
-        let address = (own.exchange.of(chunk), own.routing_key.of(chunk));
         let end = batch.records.len().min(self.alike_until as usize);
         let alike = batch.records[self.record as usize + 1..end].iter().take_while(|r| {
-            r.flags == own.flags && (r.exchange.of(chunk), r.routing_key.of(chunk)) == address
+            r.flags == own.flags
+                && r.exchange.has_same_bytes(own.exchange, chunk)
+                && r.routing_key.has_same_bytes(own.routing_key, chunk)
         });
         1 + alike.count() as u32
     }

@@ -37,6 +37,14 @@ impl Span {
         &chunk[self.start as usize..self.start as usize + self.len as usize]
     }
 
+    /// Whether `other` has the same bytes of `chunk`. Neighbours in a batch often share a span, and
+    /// then the chunk need not be in the cache.
+    #[inline]
+    pub fn has_same_bytes(self, other: Span, chunk: &[u8]) -> bool {
+        self.len == other.len
+            && (self.start == other.start || self.len == 0 || self.of(chunk) == other.of(chunk))
+    }
+
     /// The offset just past the last byte.
     #[inline]
     pub fn end(self) -> u32 {

@@ -24,7 +24,7 @@ pub use frame::{Frame, Kind};
 pub use packet::Packet;
 pub use property::{Properties, PropertiesBuf, Property};
 pub use publish::Publish;
-pub use shape::Shape;
+pub use shape::Shapes;
 pub use subscribe::{
     Filters, FiltersBuf, RetainHandling, SubAck, Subscribe, Subscription, Subscriptions,
     SubscriptionsBuf, UnsubAck, Unsubscribe,

@@ -6,7 +6,7 @@ use std::fmt;
 use super::Sender;
 use super::frame::{Kind, with_length, write_varint};
 use super::reader::{Reader, VARINT_MAX, write_binary};
-use super::shape::Shape;
+use super::shape::Shapes;
 use super::topic;
 use crate::fault::{Fault, Problem, TooLong};
 
@@ -349,24 +349,26 @@ impl<'a> Properties<'a> {
     /// Reads the length of the properties and them, of a packet of `owner`.
     #[inline]
     pub(super) fn read(r: &mut Reader<'a>, owner: Owner) -> Result<Properties<'a>, Fault> {
-        Properties::read_like(r, owner, None)
+        Properties::read_like(r, owner, &mut Shapes::default())
     }
 
-    /// As [`Properties::read`]. They may have the `known` shape of earlier ones of the same owner.
+    /// As [`Properties::read`]. They may have a `known` shape of earlier ones of the same owner.
     #[inline]
     pub(super) fn read_like(
         r: &mut Reader<'a>,
         owner: Owner,
-        known: Option<&Shape>,
+        known: &mut Shapes,
     ) -> Result<Properties<'a>, Fault> {
         const FIELD: &str = "Property Length";
         let len = r.varint(FIELD)?;
         let bytes = r.take(len as usize, FIELD)?;
-        if let Some(properties) = known.and_then(|shape| shape.read(bytes)) {
+        if let Some(properties) = known.read(bytes) {
             return Ok(properties);
         }
         let has_hop_by_hop = !bytes.is_empty() && validate(Reader::new(bytes, r.packet()), owner)?;
-        Ok(Properties { bytes, has_hop_by_hop })
+        let properties = Properties { bytes, has_hop_by_hop };
+        known.missed(properties);
+        Ok(properties)
     }
 
     /// Properties that were validated when they were stored.

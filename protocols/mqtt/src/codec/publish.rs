@@ -9,7 +9,7 @@ use super::property::{
     MESSAGE_EXPIRY_INTERVAL, Owner, Properties, SUBSCRIPTION_IDENTIFIER, TOPIC_ALIAS, is_hop_by_hop,
 };
 use super::reader::{Reader, VARINT_MAX, write_binary};
-use super::{Qos, Sender, Shape, Version, topic};
+use super::{Qos, Sender, Shapes, Version, topic};
 use crate::convert::topic::swap;
 use crate::fault::{Fault, Problem, TooLong};
 
@@ -57,11 +57,11 @@ impl<'a> Publish<'a> {
     /// alias is known and not too high is for the session to see.
     #[inline]
     pub fn read(frame: &Frame<'a>, version: Version, sender: Sender) -> Result<Publish<'a>, Fault> {
-        Publish::read_after(frame, version, sender, "", None)
+        Publish::read_after(frame, version, sender, "", &mut Shapes::default())
     }
 
-    /// As [`Publish::read`], for a PUBLISH that comes after one with the topic `known`, and one with
-    /// properties of this `shape`. Most have the same, which need not be checked again.
+    /// As [`Publish::read`], for a PUBLISH that comes after one with the topic `known`, and others
+    /// with properties of these `shapes`. Most have the same, which need not be checked again.
     ///
     /// # Errors
     /// As [`Publish::read`].
@@ -71,7 +71,7 @@ impl<'a> Publish<'a> {
         version: Version,
         sender: Sender,
         known: &'a str,
-        shape: Option<&Shape>,
+        shapes: &mut Shapes,
     ) -> Result<Publish<'a>, Fault> {
         let mut r = Reader::new(frame.body, Kind::Publish);
         let bits = frame.first >> QOS_SHIFT & 3;
@@ -90,7 +90,7 @@ impl<'a> Publish<'a> {
         let topic = if is_known { known } else { r.text(bytes, TOPIC)? };
         let packet_id = if qos == Qos::AtMostOnce { 0 } else { r.packet_id()? };
         let properties = match version.has_properties() {
-            true => Properties::read_like(&mut r, Owner::publish(sender), shape)?,
+            true => Properties::read_like(&mut r, Owner::publish(sender), shapes)?,
             false => Properties::NONE,
         };
         if topic.is_empty() && version == Version::V5 {

@@ -21,7 +21,7 @@ use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags, Span, TtlMs}
 use super::topic::swap;
 use crate::codec::frame::write_varint;
 use crate::codec::property::WILL_DELAY_INTERVAL;
-use crate::codec::{Frame, Properties, Publish, Qos, Shape, Will};
+use crate::codec::{Frame, Properties, Publish, Qos, Shapes, Will};
 
 /// The bits of the first byte of a PUBLISH that the head keeps.
 const KEPT: u8 = 0b0111;
@@ -42,12 +42,12 @@ impl<'a> Head<'a> {
     /// Reads the head of a record; `None` if it is not one that was stored by this module.
     #[inline]
     pub fn read(head: &'a [u8]) -> Option<Head<'a>> {
-        Head::read_like(head, None)
+        Head::read_like(head, &mut Shapes::default())
     }
 
-    /// As [`Head::read`]. Its properties may have the `known` shape of another's.
+    /// As [`Head::read`]. Its properties may have a `known` shape of others.
     #[inline]
-    pub fn read_like(head: &'a [u8], known: Option<&Shape>) -> Option<Head<'a>> {
+    pub fn read_like(head: &'a [u8], known: &mut Shapes) -> Option<Head<'a>> {
         let (&flags, rest) = head.split_first()?;
         let qos = Qos::from_bits(flags >> QOS_SHIFT)?;
         // The properties are all the rest: of their length, only its own length is of interest.
@@ -58,8 +58,11 @@ impl<'a> Head<'a> {
                 break;
             }
         }
-        let known = known.and_then(|shape| shape.read(properties));
-        let properties = known.unwrap_or_else(|| Properties::stored(properties));
+        let properties = known.read(properties).unwrap_or_else(|| {
+            let properties = Properties::stored(properties);
+            known.missed(properties);
+            properties
+        });
         Some(Head { qos, retain: flags & 1 != 0, properties })
     }
 }
@@ -69,6 +72,8 @@ impl<'a> Head<'a> {
 pub struct Draft {
     /// As it will be; its priority, which MQTT has none of, holds the first byte of the head.
     record: Record,
+    /// It gets the routing key of the draft before it, and its own topic stays as it came.
+    shares_key: bool,
 }
 
 impl Draft {
@@ -92,7 +97,13 @@ impl Draft {
             priority: publish.first_byte() & KEPT,
             flags: flags(publish.qos),
         };
-        Draft { record }
+        Draft { record, shares_key: false }
+    }
+
+    /// Says whether its topic is that of the draft before it.
+    #[must_use]
+    pub fn sharing_key(self, shares_key: bool) -> Draft {
+        Draft { shares_key, ..self }
     }
 }
 
@@ -103,17 +114,21 @@ pub fn seal(chunk: Bytes, exchange: &str, drafts: Vec<Draft>) -> Batch {
     let exchange_at = chunk.len();
     chunk.extend_from_slice(exchange.as_bytes());
     let exchange = Span::new(exchange_at, exchange.len());
+    let mut routing_key = Span::default();
     let records = drafts
         .into_iter()
-        .map(|Draft { mut record }| {
+        .map(|Draft { mut record, shares_key }| {
             let first = std::mem::take(&mut record.priority);
-            let key = record.routing_key.start as usize..record.routing_key.end() as usize;
-            if first >> QOS_SHIFT == 0 {
-                chunk.copy_within(key.start + 1..key.end + 1, key.start);
+            if !shares_key {
+                routing_key = record.routing_key;
+                let key = routing_key.start as usize..routing_key.end() as usize;
+                if first >> QOS_SHIFT == 0 {
+                    chunk.copy_within(key.start + 1..key.end + 1, key.start);
+                }
+                swap(&mut chunk[key]);
             }
-            swap(&mut chunk[key]);
             chunk[record.head.start as usize] = first;
-            Record { exchange, ..record }
+            Record { exchange, routing_key, ..record }
         })
         .collect();
     Batch::new(EncodingId::MQTT, chunk.freeze(), records)

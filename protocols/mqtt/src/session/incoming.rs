@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use isthmus_contract::{Input, Stencil};
+use isthmus_contract::Input;
 use isthmus_model::{Batch, RecordFlags};
 
 use super::MqttSession;
@@ -13,7 +13,7 @@ use super::in_use::InUse;
 use super::notes;
 use super::packet_ids::ById;
 use crate::ReasonCode;
-use crate::codec::{Ack, AckKind, Kind, Publish, Qos, Sender, Shape, Version, frame};
+use crate::codec::{Ack, AckKind, Kind, Publish, Qos, Sender, Shapes, Version, frame};
 use crate::convert::stored::{Draft, Message, seal, store};
 use crate::fault::{Fault, Problem};
 
@@ -95,7 +95,8 @@ impl MqttSession {
     /// `$`.
     pub(super) fn publish_run(&mut self, input: &mut Input) -> Result<bool, Fault> {
         let mut run = Run::default();
-        let (mut failed, mut topic, mut shape) = (Ok(()), "", None);
+        // The topic is that of the last draft.
+        let (mut failed, mut topic, mut shapes) = (Ok(()), "", Shapes::default());
         while run.len < CHUNK_BYTES_MAX {
             let bytes = &input.bytes()[run.len..];
             if bytes.first().is_none_or(|first| Kind::of(*first) != Kind::Publish) {
@@ -110,7 +111,7 @@ impl MqttSession {
                 break;
             };
             let read =
-                Publish::read_after(&frame, self.version(), Sender::Client, topic, shape.as_ref());
+                Publish::read_after(&frame, self.version(), Sender::Client, topic, &mut shapes);
             let publish = match read {
                 Ok(publish) if publish.topic.is_empty() || publish.topic.starts_with('$') => break,
                 Ok(publish) => publish,
@@ -123,16 +124,15 @@ impl MqttSession {
             if failed.is_err() {
                 break;
             }
-            topic = publish.topic;
-            if run.drafts.len() == Stencil::MESSAGES_MIN && shape.is_none() {
-                shape = Shape::of(publish.properties);
-            }
             let record = run.drafts.len() as u32;
             if self.is_new(&publish, record, &mut run.answers) {
                 if publish.retain {
                     run.retained.push(run.drafts.len());
                 }
-                run.drafts.push(Draft::new(&publish, &frame, run.len));
+                // A known topic is read as that very text.
+                let is_known = std::ptr::eq(topic, publish.topic);
+                run.drafts.push(Draft::new(&publish, &frame, run.len).sharing_key(is_known));
+                topic = publish.topic;
             }
             run.len += frame.wire_len();
         }

@@ -2,7 +2,7 @@
 //! passed on as they came. The beginning of the first PUBLISH is then copied for the others, and
 //! they are tracked as one run.
 
-use isthmus_contract::{Delivery, Stencil};
+use isthmus_contract::Delivery;
 use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags};
 
 use super::MqttSession;
@@ -10,7 +10,7 @@ use super::lanes::Lane;
 use super::outgoing::left_ms;
 use super::packet_ids::{Held, in_a_row, of_sequence};
 use crate::codec::publish::{Outgoing, Template, TopicName};
-use crate::codec::{Properties, Qos, Shape};
+use crate::codec::{Properties, Qos, Shapes};
 use crate::convert::stored::Head;
 use crate::convert::topic::is_topic_name;
 
@@ -92,13 +92,12 @@ impl MqttSession {
         if len_max == 0 || qos != Qos::AtMostOnce && !self.flights.are_free(id, len_max as u16) {
             return None;
         }
-        let is_long = len_max as usize >= Stencil::MESSAGES_MIN;
-        let shape = if is_mqtt && is_long { Shape::of(properties) } else { None };
+        let mut shapes = Shapes::default();
         let (max, mut len) = (self.peer.packet_max, 0);
         for record in &records[..len_max as usize] {
             let own = match is_mqtt {
                 true => {
-                    Head::read_like(batch.head(record), shape.as_ref()).map(|head| head.properties)
+                    Head::read_like(batch.head(record), &mut shapes).map(|head| head.properties)
                 }
                 false => Some(Properties::NONE),
             };
@@ -127,7 +126,7 @@ fn are_alike(batch: &Batch, one: &Record, other: &Record) -> bool {
     let (head, others) = (one.head.of(chunk), other.head.of(chunk));
     // The first byte of MQTT's head has QoS and RETAIN.
     let is_mqtt = batch.encoding == EncodingId::MQTT;
-    one.routing_key.of(chunk) == other.routing_key.of(chunk)
+    one.routing_key.has_same_bytes(other.routing_key, chunk)
         && if is_mqtt { head.first() == others.first() } else { head == others }
         && (one.flags, one.ttl_ms) == (other.flags, other.ttl_ms)
 }
