@@ -86,6 +86,8 @@ unsafe impl GlobalAlloc for Allocator {
 /// Gives memory that was just freed back to the system. The allocator does so by itself only when
 /// it is next asked for something, which an idle program may not do for hours.
 pub fn give_back() {
+    // mimalloc does nothing for a thread that has never allocated.
+    drop(std::hint::black_box(Box::new(0_u8)));
     // SAFETY: the function takes a flag and touches the allocator's own state only; it may be
     // called at any time from any thread.
     unsafe { mi::mi_collect(true) };

@@ -1,10 +1,26 @@
 //! The allocator and its settings.
 
-pub(crate) use isthmus_allocator::give_back;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-/// How long freed pages stay resident, in milliseconds. A broker that writes a backlog to disk
-/// frees 200 MB a second: with mimalloc's 1,000 ms, half of its memory was such pages.
-const FREED_PAGES_KEPT_MS: u16 = 200;
+pub(crate) use isthmus_allocator::give_back;
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::alarms::resident_bytes;
+
+/// How long freed pages stay resident. A broker that writes a backlog to disk frees 200 MB a second:
+/// if they stayed for a second, half of its memory was such pages.
+const KEPT: Duration = Duration::from_millis(200);
+
+/// The same in milliseconds while the process is busy and small. The next messages need the pages
+/// again, and each that was given back costs a fault: 8 % of the CPU with large messages or TLS.
+const KEPT_LONG_MS: u16 = 5000;
+
+/// Processor time within [`KEPT`] from which the process is busy.
+const BUSY_MIN: Duration = Duration::from_millis(40);
+
+/// Resident bytes up to which the process is small.
+static SMALL_BYTES_MAX: AtomicU64 = AtomicU64::new(96 << 20);
 
 /// Runs before `main` and before mimalloc's own start, whose first allocations would take two huge
 /// pages: 3 MB, or half of an idle broker's own memory.
@@ -22,5 +38,26 @@ extern "C" fn disable_huge_pages() {
 
 /// Keeps resident memory close to what is in use. Call it before other threads are started.
 pub(crate) fn configure() {
-    isthmus_allocator::keep_freed_pages_ms(FREED_PAGES_KEPT_MS);
+    isthmus_allocator::keep_freed_pages_ms(KEPT_LONG_MS);
+    // Without the thread, the allocator still gives pages back after the long time.
+    drop(std::thread::Builder::new().name("memory".to_owned()).spawn(give_back_regularly));
+}
+
+/// Keeps freed pages from setting the memory alarm, whose limit is `limit_bytes`.
+pub(crate) fn stay_below(limit_bytes: u64) {
+    SMALL_BYTES_MAX.fetch_min(limit_bytes / 2, Ordering::Relaxed);
+}
+
+fn give_back_regularly() {
+    let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+    let is_small =
+        || resident_bytes().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX.load(Ordering::Relaxed));
+    loop {
+        let before = used();
+        std::thread::sleep(KEPT);
+        let is_busy = used().saturating_sub(before) >= BUSY_MIN;
+        if !(is_busy && is_small()) {
+            give_back();
+        }
+    }
 }
