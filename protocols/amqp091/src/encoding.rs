@@ -1,6 +1,6 @@
 //! The heads of AMQP 0-9-1 messages, for whoever must see a property of one.
 
-use isthmus_model::{Encoding, Properties, Table, Value};
+use isthmus_model::{Encoding, Properties, Table, Value, may_name_group};
 
 use crate::codec::head::Head;
 use crate::codec::table;
@@ -21,8 +21,7 @@ impl Encoding for Amqp091Encoding {
     }
 
     fn may_have_group(&self, head: &[u8]) -> bool {
-        // What the names `isthmus-group-id` and `JMSXGroupID` have in common.
-        head.windows(4).any(|part| part == b"roup")
+        may_name_group(head)
     }
 
     fn more_routing_keys(&self, head: &[u8]) -> Vec<String> {

@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_contract::typed;
-use isthmus_model::{Encoding, Properties, Table, Value};
+use isthmus_model::{Encoding, Properties, Table, Value, may_name_group};
 
 use crate::attributes::{ATTRIBUTES_MAX, Attribute, TRACE_HEADER, is_legal, is_name};
 use crate::head::{Field, Head, uuid};
@@ -55,7 +55,7 @@ impl Encoding for AwsEncoding {
     fn may_have_group(&self, head: &[u8]) -> bool {
         // An attribute such as `JMSXGroupID` can name a group, too.
         Head::read(head).is_some_and(|head| head.text(Field::Group).is_some())
-            || head.windows(4).any(|part| part == b"roup")
+            || may_name_group(head)
     }
 
     fn more_routing_keys(&self, _head: &[u8]) -> Vec<String> {

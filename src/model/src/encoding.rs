@@ -88,6 +88,17 @@ pub trait Encoding: Send + Sync {
     }
 }
 
+/// Whether `head` has the letters that `isthmus-group-id` and `JMSXGroupID` have in common: for
+/// [`Encoding::may_have_group`] of a protocol that writes names as they are.
+pub fn may_name_group(head: &[u8]) -> bool {
+    // No early exit, so that the compiler takes 16 places at a time: 24 instead of 158 ns for 230 B.
+    let from = |at| head.get(at..).unwrap_or_default().iter();
+    let parts = from(0).zip(from(1)).zip(from(2).zip(from(3)));
+    parts.fold(false, |found, ((r, o), (u, p))| {
+        found | (*r == b'r') & (*o == b'o') & (*u == b'u') & (*p == b'p')
+    })
+}
+
 /// The encodings of all protocols, by id.
 #[derive(Clone, Copy)]
 pub struct Encodings(pub &'static [(EncodingId, &'static dyn Encoding)]);
@@ -102,5 +113,22 @@ impl Encodings {
     /// The encoding called `id`.
     pub fn get(&self, id: EncodingId) -> Option<&'static dyn Encoding> {
         self.0.iter().find(|(i, _)| *i == id).map(|(_, e)| *e)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_group_is_found_at_every_place() {
+        for len in 0..70 {
+            assert!(!may_name_group(&b"rou.oupr".repeat(9)[..len]));
+            for at in 0..len.saturating_sub(3) {
+                let mut head = vec![b'r'; len];
+                head[at..at + 4].copy_from_slice(b"roup");
+                assert!(may_name_group(&head), "at {at} of {len}");
+            }
+        }
     }
 }

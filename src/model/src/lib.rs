@@ -37,7 +37,7 @@ pub use client::{
 };
 pub use command::{Command, Credentials, ManageOp, Publish, Secret, TransactOp, Transfer};
 pub use delivery::Delivery;
-pub use encoding::{Encoding, EncodingId, Encodings};
+pub use encoding::{Encoding, EncodingId, Encodings, may_name_group};
 pub use event::{CloseReason, Event, Shortage};
 pub use filter::{Candidate, Filter, SharedFilter};
 pub use forms::{Form, Forms};

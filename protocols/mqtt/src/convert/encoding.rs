@@ -1,6 +1,6 @@
 //! The heads of MQTT messages, for whoever must see a property of one.
 
-use isthmus_model::{Encoding, Properties, Table};
+use isthmus_model::{Encoding, Properties, Table, may_name_group};
 
 use super::properties::{Carried, delivery_mode, reply_to};
 use super::stored::Head;
@@ -17,8 +17,7 @@ impl Encoding for MqttEncoding {
     }
 
     fn may_have_group(&self, head: &[u8]) -> bool {
-        // What the names `isthmus-group-id` and `JMSXGroupID` have in common.
-        head.windows(4).any(|part| part == b"roup")
+        may_name_group(head)
     }
 
     fn more_routing_keys(&self, _head: &[u8]) -> Vec<String> {
