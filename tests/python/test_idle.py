@@ -6,7 +6,7 @@ import ssl
 import pytest
 
 from broker import Broker
-from rawamqp import QUEUE_DECLARE_OK, Connection, queue_declare
+from rawamqp import QUEUE_DECLARE_OK, Connection, publish, queue_declare, short_string
 from rawmqtt import Mqtt
 from test_churn import settled
 from test_pressure import KIB, many_descriptors
@@ -96,6 +96,20 @@ def test_idle_durable_queues(own_isthmus):
     print(f"{count} queues, {grown_kib * KIB // count} bytes each")
     assert grown_kib > 0, "something else was given back meanwhile: this measures nothing"
     assert grown_kib * KIB / count < QUEUE_BYTES_MAX
+
+
+def test_an_idle_broker_gives_freed_memory_back(own_isthmus):
+    purge, purge_ok = (50, 30), (50, 31)
+    with Connection(own_isthmus.amqp).login().open_channel() as connection:
+        connection.send(queue_declare(1, "burst"))
+        connection.expect(QUEUE_DECLARE_OK)
+        settled(own_isthmus.rss_kib, within_s=20, still_s=STILL_S)
+        connection.send(publish(1, "", "burst", bytes(KIB)) * 40_000 + queue_declare(1, "burst"))
+        connection.expect(QUEUE_DECLARE_OK)
+        full_kib = own_isthmus.rss_kib()
+        connection.call(1, purge, purge_ok, b"\0\0" + short_string("burst") + b"\0")
+        # Half of the bodies. The allocator by itself would wait until it is next asked for memory.
+        assert full_kib - settled(own_isthmus.rss_kib, within_s=20, still_s=STILL_S) > 20_000
 
 
 def test_no_huge_pages_are_taken_before_main(own_isthmus):

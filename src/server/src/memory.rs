@@ -12,15 +12,21 @@ use crate::alarms::resident_bytes;
 /// if they stayed for a second, half of its memory was such pages.
 const KEPT: Duration = Duration::from_millis(200);
 
-/// The same in milliseconds while the process is busy and small. The next messages need the pages
-/// again, and each that was given back costs a fault: 8 % of the CPU with large messages or TLS.
+/// The same in milliseconds while the process is busy and has grown little. The next messages
+/// need the pages again, and each that was given back costs a fault.
 const KEPT_LONG_MS: u16 = 5000;
 
 /// Processor time within [`KEPT`] from which the process is busy.
 const BUSY_MIN: Duration = Duration::from_millis(40);
 
-/// Resident bytes up to which the process is small.
-static SMALL_BYTES_MAX: AtomicU64 = AtomicU64::new(96 << 20);
+/// After so many such times without being busy it is idle, and not just waiting for its disk.
+const IDLE_ROUNDS: u32 = 5;
+
+/// By how many bytes it may have grown since it was idle.
+const GROWTH_BYTES_MAX: u64 = 72 << 20;
+
+/// The resident bytes above which freed pages are given back after [`KEPT`] in any case.
+static RESIDENT_BYTES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Runs before `main` and before mimalloc's own start, whose first allocations would take two huge
 /// pages: 3 MB, or half of an idle broker's own memory.
@@ -45,19 +51,23 @@ pub(crate) fn configure() {
 
 /// Keeps freed pages from setting the memory alarm, whose limit is `limit_bytes`.
 pub(crate) fn stay_below(limit_bytes: u64) {
-    SMALL_BYTES_MAX.fetch_min(limit_bytes / 2, Ordering::Relaxed);
+    RESIDENT_BYTES_MAX.fetch_min(limit_bytes / 2, Ordering::Relaxed);
 }
 
 fn give_back_regularly() {
     let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
-    let is_small =
-        || resident_bytes().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX.load(Ordering::Relaxed));
+    let (mut idle_bytes, mut quiet_rounds) = (resident_bytes().unwrap_or_default(), 0_u32);
     loop {
         let before = used();
         std::thread::sleep(KEPT);
         let is_busy = used().saturating_sub(before) >= BUSY_MIN;
-        if !(is_busy && is_small()) {
+        let max = (idle_bytes + GROWTH_BYTES_MAX).min(RESIDENT_BYTES_MAX.load(Ordering::Relaxed));
+        if !is_busy || resident_bytes().is_none_or(|bytes| bytes > max) {
             give_back();
+        }
+        quiet_rounds = if is_busy { 0 } else { quiet_rounds.saturating_add(1) };
+        if quiet_rounds >= IDLE_ROUNDS {
+            idle_bytes = resident_bytes().unwrap_or_default();
         }
     }
 }
