@@ -5,7 +5,7 @@ use amq_protocol::protocol::basic::AMQPProperties;
 use amq_protocol::types::AMQPValue;
 use isthmus_amqp091::codec::frame;
 use isthmus_amqp091::codec::publish::{Limits, METHOD_PREFIX, Peeked, REPLY_TO, peek};
-use isthmus_amqp091::codec::similar::Forms;
+use isthmus_amqp091::codec::similar::Shapes;
 use isthmus_contract::Stencil;
 use isthmus_model::Record;
 use proptest::prelude::*;
@@ -35,13 +35,13 @@ fn read(bytes: &[u8], limits: Limits) -> Option<(Record, usize)> {
 }
 
 /// Knows the form of `example`, which it has seen at another offset.
-fn forms_of(example: &[u8], limits: Limits) -> Forms {
+fn shapes_of(example: &[u8], limits: Limits) -> Shapes {
     let bytes = &example[AT..];
     let method = frame::next(bytes, limits.payload_max).unwrap().unwrap();
     let Peeked::Whole { record, .. } = peek(bytes, 0, &method, limits) else { panic!("irregular") };
-    let mut forms = Forms::new(CHANNEL, limits);
-    (0..Stencil::MESSAGES_MIN).for_each(|_| forms.missed(bytes, 0, &record));
-    forms
+    let mut shapes = Shapes::new(CHANNEL, limits);
+    (0..Stencil::MESSAGES_MIN).for_each(|_| shapes.missed(bytes, 0, &record));
+    shapes
 }
 
 /// Properties of each kind. One changed byte makes several of them mean something else.
@@ -68,12 +68,12 @@ fn rich(id: &str, number: i32) -> AMQPProperties {
 
 #[test]
 fn ids_keys_and_bodies_may_differ() {
-    let forms = forms_of(&message("a.b", rich("one", 1), b"body"), LIMITS);
+    let shapes = shapes_of(&message("a.b", rich("one", 1), b"body"), LIMITS);
     for body in [&b""[..], b"b", &[frame::END; 40]] {
         let other = message("c.d", rich("two", -7), body);
-        assert_eq!(forms.recognise(&other, AT), Some(read(&other, LIMITS).unwrap()));
+        assert_eq!(shapes.recognise(&other, AT), Some(read(&other, LIMITS).unwrap()));
         for cut in AT..other.len() {
-            assert_eq!(forms.recognise(&other[..cut], AT), None, "cut at {cut}");
+            assert_eq!(shapes.recognise(&other[..cut], AT), None, "cut at {cut}");
         }
     }
 }
@@ -81,9 +81,9 @@ fn ids_keys_and_bodies_may_differ() {
 #[test]
 fn limits_of_bodies_and_frames_hold() {
     for (limits, len_max) in [(LIMITS, 40), (Limits { body_max: 9000, ..LIMITS }, 4088)] {
-        let forms = forms_of(&message("k", rich("one", 1), b"body"), limits);
+        let shapes = shapes_of(&message("k", rich("one", 1), b"body"), limits);
         let is_taken =
-            |len| forms.recognise(&message("k", rich("one", 1), &vec![7; len]), AT).is_some();
+            |len| shapes.recognise(&message("k", rich("one", 1), &vec![7; len]), AT).is_some();
         assert!(is_taken(len_max) && !is_taken(len_max + 1));
     }
 }
@@ -92,13 +92,13 @@ fn limits_of_bodies_and_frames_hold() {
 fn no_changed_byte_is_taken_differently() {
     for key in ["a.b", "é"] {
         let example = message(key, rich("one", 1), b"body");
-        let forms = forms_of(&example, LIMITS);
-        assert!(forms.recognise(&example, AT).is_some());
+        let shapes = shapes_of(&example, LIMITS);
+        assert!(shapes.recognise(&example, AT).is_some());
         for at in AT..example.len() {
             for byte in 0..=u8::MAX {
                 let mut changed = example.clone();
                 changed[at] = byte;
-                if let Some(found) = forms.recognise(&changed, AT) {
+                if let Some(found) = shapes.recognise(&changed, AT) {
                     assert_eq!(Some(found), read(&changed, LIMITS), "{byte} at {at}");
                 }
             }
@@ -133,8 +133,8 @@ fn long_runs_are_delivered_like_single_messages() {
 proptest! {
     #[test]
     fn any_properties_fit_their_own_form(properties in crate::codec::properties(), len in 0..40_usize) {
-        let forms = forms_of(&message("k", properties.clone(), b"body"), LIMITS);
+        let shapes = shapes_of(&message("k", properties.clone(), b"body"), LIMITS);
         let other = message("l", properties, &vec![7; len]);
-        prop_assert_eq!(forms.recognise(&other, AT), Some(read(&other, LIMITS).unwrap()));
+        prop_assert_eq!(shapes.recognise(&other, AT), Some(read(&other, LIMITS).unwrap()));
     }
 }

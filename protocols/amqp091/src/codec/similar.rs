@@ -16,7 +16,7 @@ const BODY_SIZE_BYTES: usize = 8;
 
 /// The forms that publishes of one channel had.
 #[derive(Debug)]
-pub struct Forms {
+pub struct Shapes {
     /// Of method frame and content header. Each has a record whose offsets count from the method
     /// frame, and whose body is left open.
     stencils: Stencils<Record>,
@@ -25,11 +25,11 @@ pub struct Forms {
     body_max: u32,
 }
 
-impl Forms {
+impl Shapes {
     /// None yet.
-    pub fn new(channel: u16, limits: Limits) -> Forms {
+    pub fn new(channel: u16, limits: Limits) -> Shapes {
         let body_max = limits.body_max.min(limits.payload_max.into()) as u32;
-        Forms { stencils: Stencils::new(), channel, body_max }
+        Shapes { stencils: Stencils::new(), channel, body_max }
     }
 
     /// The message that begins in `bytes` at `at`, if it has a known form and is whole; and where

@@ -396,13 +396,6 @@ impl Amqp091Session {
     }
 }
 
-/// One message of a run.
-#[derive(Clone, Copy)]
-struct Message<'a> {
-    delivery: &'a Delivery,
-    record: &'a Record,
-}
-
 /// Appends a `basic.deliver` for each message of `delivery`, with the tags from `first` on.
 fn write_run(
     out: &mut Outbox,
@@ -430,6 +423,13 @@ fn write_run(
             });
         }
     }
+}
+
+/// One message of a run.
+#[derive(Clone, Copy)]
+struct Message<'a> {
+    delivery: &'a Delivery,
+    record: &'a Record,
 }
 
 impl Message<'_> {

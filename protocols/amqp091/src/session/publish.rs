@@ -12,7 +12,7 @@ use crate::codec::deliver::{self, Content, Route};
 use crate::codec::frame::{self, Frame};
 use crate::codec::head::{BadExpiration, Head};
 use crate::codec::publish::{self as codec, BASIC_PUBLISH, Limits, Peeked};
-use crate::codec::similar::Forms;
+use crate::codec::similar::Shapes;
 use crate::fault::{Fault, ReplyCode};
 
 use super::channel::{Channel, Mode, Publishing, Slot};
@@ -112,14 +112,14 @@ impl Amqp091Session {
         }
         let transaction = channel.transaction(number);
         let (mut at, mut method, begun) = (at, *first, at);
-        let mut forms = Forms::new(number, limits);
+        let mut shapes = Shapes::new(number, limits);
         loop {
             let (mut record, mut end) = match codec::peek(bytes, at, &method, limits) {
                 Peeked::Whole { record, end } => (record, end),
                 Peeked::Short => return Some(at),
                 Peeked::Irregular => return (at > begun).then_some(at),
             };
-            forms.missed(bytes, at, &record);
+            shapes.missed(bytes, at, &record);
             if self.out.open.as_ref().is_none_or(|batch| batch.channel != number) {
                 // As many messages like this one as there are bytes for.
                 self.open_batch(number, transaction, (bytes.len() - at) / (end - at));
@@ -132,7 +132,7 @@ impl Amqp091Session {
                 if !self.gate.has_allowance() || at >= super::CHUNK_BYTES_MAX {
                     return Some(at);
                 }
-                let Some(next) = forms.recognise(bytes, at) else { break };
+                let Some(next) = shapes.recognise(bytes, at) else { break };
                 (record, end) = next;
             }
             match frame::next(&bytes[at..], limits.payload_max) {
