@@ -28,6 +28,8 @@ class Link:
         self.sockets: list[socket.socket] = []
         # "client", "server", or both.
         self.muted: set[str] = set()
+        # Small frames that are lost, one after the other, when the server sends them.
+        self.to_lose: list[bytes] = []
 
     def __enter__(self) -> Self:
         threading.Thread(target=self._accept, daemon=True).start()
@@ -56,6 +58,8 @@ class Link:
         muted = self.muted
         with suppress(OSError):
             while data := source.recv(65536):
+                if side == "server" and self.to_lose and self.to_lose[0] in data:
+                    data = data.replace(self.to_lose.pop(0), b"", 1)
                 if side not in muted:
                     target.sendall(data)
             target.shutdown(socket.SHUT_WR)

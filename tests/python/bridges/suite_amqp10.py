@@ -5,7 +5,7 @@ import uuid
 from proton import Message, byte, short, timestamp
 
 from proxies import Link
-from rawamqp10 import connect, plain
+from rawamqp10 import connect, frame, plain
 from sites import DUPLICATE, Client, Json, Site, assert_at_least_once, numbers, until
 
 
@@ -57,6 +57,19 @@ def test_amqp10_lost_settlements_repeat_nothing(near: Site, far: Client, name: s
         near.wait(name, deduplicated=50)
         until(lambda: near.notes(name) == 0)
     assert [body for body in near.bodies(name, 51) if body != b"first"] == numbers(50)
+
+
+def test_notes_go_although_the_server_loses_its_end(near: Site, far: Site, name: str) -> None:
+    """The bridge ends a session to confirm its settlements. RabbitMQ 3 does not always answer."""
+    far.fill(name, numbers(50), groups=1)
+    with Link(far.ports["amqp"]) as link:
+        link.to_lose = [frame(b"\0\x53\x17\xc0\1\0", channel) for channel in (1, 2)]
+        near.bridge(name, dest_queue=name, **end("src", f"amqp://{link.address}", name))
+        near.wait(name, forwarded=50)
+        until(lambda: near.notes(name) == 0)
+        assert not link.to_lose
+        assert len(link.sockets) == 2, "the bridge has reconnected"
+    assert near.bodies(name, 50) == numbers(50)
 
 
 def test_a_map_message_keeps_its_types(near: Site, far: Site, name: str) -> None:

@@ -11,7 +11,7 @@ use isthmus_amqp10::codec::{
     Malformed, Map, Open, RECEIVER, SaslInit, SaslOutcome, Source, Symbol, Symbols, Target,
     descriptor,
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::context::Context;
 use crate::definition::Uri;
@@ -24,6 +24,9 @@ const WINDOW: u32 = i32::MAX as u32;
 /// The highest durability of a terminus. It makes a subscription durable, and a queue that RabbitMQ 3
 /// declares for the link.
 const UNSETTLED_STATE: u32 = 2;
+
+/// How long a closing connection waits for the server's `end`, which RabbitMQ 3 may lose.
+const END_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The SASL outcome of wrong credentials.
 const SASL_AUTH: u8 = 1;
@@ -46,12 +49,15 @@ pub(super) fn failure(what: &str, error: Option<Error<'_>>) -> Failure {
     }
 }
 
-/// The body of a frame that has arrived.
-pub(super) struct Arrived(Bytes);
+/// A frame that has arrived.
+pub(super) struct Arrived {
+    pub(super) channel: u16,
+    body: Bytes,
+}
 
 impl Arrived {
     pub(super) fn performative(&self) -> Result<Performative<'_>, Malformed> {
-        Performative::read(&self.0)
+        Performative::read(&self.body)
     }
 }
 
@@ -59,6 +65,8 @@ pub(super) struct Connection {
     pub(super) wire: Wire,
     /// The largest frame that may be sent.
     pub(super) frame_bytes_max: usize,
+    /// The highest channel that the server accepts.
+    pub(super) channel_max: u16,
     /// Whether the server marks first deliveries. ActiveMQ and Artemis only count failed ones.
     pub(super) sets_first_acquirer: bool,
     /// How often the server needs to hear from the bridge, and when it does next.
@@ -83,6 +91,7 @@ impl Connection {
             let mut this = Connection {
                 wire,
                 frame_bytes_max: MIN_MAX_BYTES as usize,
+                channel_max: 0,
                 heartbeat: (unlimited, Instant::now() + unlimited),
                 sets_first_acquirer: false,
                 channel: 0,
@@ -154,6 +163,7 @@ impl Connection {
         let open = self.expect(descriptor::OPEN).await?;
         let open = Open::from_list(open.performative()?.fields)?;
         self.sets_first_acquirer = open.properties.get("product").is("RabbitMQ");
+        self.channel_max = open.channel_max.unwrap_or(u16::MAX);
         let frame_bytes_max = open.max_frame_size.unwrap_or(u32::MAX);
         self.frame_bytes_max = frame_bytes_max.clamp(MIN_MAX_BYTES, FRAME_BYTES_MAX) as usize;
         self.wire.keep_alive(HEARTBEAT, Duration::from_secs(uri.heartbeat_s().into()));
@@ -167,6 +177,10 @@ impl Connection {
     pub(super) fn send_begin(&mut self, channel: u16) {
         let begin = Begin { incoming_window: WINDOW, outgoing_window: WINDOW, ..Begin::default() };
         frame::write(&mut self.wire.output, channel, &begin, &[]);
+    }
+
+    pub(super) fn send_end(&mut self, channel: u16) {
+        frame::write(&mut self.wire.output, channel, &End::default(), &[]);
     }
 
     /// Attaches the link. Returns the server's initial delivery count and its largest message.
@@ -261,7 +275,7 @@ impl Connection {
     }
 
     fn poll_for(&mut self, wanted: Option<u64>) -> Result<Option<Arrived>, Failure> {
-        let (channel, arrived) = loop {
+        let arrived = loop {
             let frame = Frame::read(&self.wire.input, FRAME_BYTES_MAX);
             let frame =
                 frame.map_err(|error| Failure::passing(format!("invalid frame: {error}")))?;
@@ -269,7 +283,7 @@ impl Connection {
             let body_len = body.len();
             self.wire.input.advance(len - body_len);
             if body_len > 0 {
-                break (channel, Arrived(self.wire.input.split_to(body_len).freeze()));
+                break Arrived { channel, body: self.wire.input.split_to(body_len).freeze() };
             }
         };
         let Performative { descriptor, fields, .. } = arrived.performative()?;
@@ -283,9 +297,9 @@ impl Connection {
                 let begin = Begin::from_list(fields)?;
                 (self.next_incoming_id, self.window) =
                     (begin.next_outgoing_id, begin.incoming_window);
-                self.channel = channel;
+                self.channel = arrived.channel;
             }
-            _ if channel != self.channel => {}
+            _ if arrived.channel != self.channel => {}
             descriptor::END => ended("ended the session", End::from_list(fields)?.error)?,
             descriptor::DETACH => ended("closed the link", Detach::from_list(fields)?.error)?,
             descriptor::FLOW => {
@@ -300,8 +314,12 @@ impl Connection {
     /// The link is not closed, because that would end a durable subscription.
     pub(super) async fn close(mut self) -> Result<(), Failure> {
         // RabbitMQ may drop the frames of a session that are still queued when its connection closes.
-        self.send(&End::default());
-        self.expect(descriptor::END).await?;
+        self.send_end(0);
+        let ending = async {
+            while self.expect(descriptor::END).await?.channel != self.channel {}
+            Ok::<(), Failure>(())
+        };
+        timeout(END_TIMEOUT, ending).await.unwrap_or(Ok(()))?;
         self.send(&Close::default());
         self.expect(descriptor::CLOSE).await.map(drop)
     }

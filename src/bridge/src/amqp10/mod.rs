@@ -2,4 +2,5 @@
 
 mod connection;
 pub(crate) mod destination;
+mod probe;
 pub(crate) mod source;

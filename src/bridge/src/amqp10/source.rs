@@ -1,31 +1,23 @@
 //! Receives from an address of another broker.
-//!
-//! Few brokers confirm a settlement or answer `echo`. But all read frames in order, so the bridge
-//! begins and ends a second session: the answer shows that earlier settlements have arrived.
 
 use std::time::SystemTime;
 
 use isthmus_amqp10::Amqp10Encoding;
-use isthmus_amqp10::codec::frame::{self, Performative};
+use isthmus_amqp10::codec::frame::Performative;
 use isthmus_amqp10::codec::{
-    ACCEPTED, Detach, Disposition, End, RECEIVER, Sections, Transfer, descriptor,
+    ACCEPTED, Detach, Disposition, RECEIVER, Sections, Transfer, descriptor,
 };
 use isthmus_amqp10::convert::batch_of;
 use isthmus_contract::jms::Destination;
 use isthmus_model::{Encoding, EncodingId};
 
 use super::connection::Connection;
+use super::probe::Probe;
 use crate::context::Context;
 use crate::definition::Uri;
 use crate::end::{Failure, Received, Source, Work};
-use crate::message::{Id, Message, Receipt, Unread};
+use crate::message::{Message, Receipt, Unread};
 use crate::transform::unix_ms;
-
-/// The channel of the second session.
-const PROBE: u16 = 1;
-
-/// So many settlements are confirmed at once, without waiting for the next second.
-const UNCONFIRMED_MAX: usize = 2_000;
 
 struct Receiver {
     connection: Connection,
@@ -40,9 +32,7 @@ struct Receiver {
     /// The bytes of the last delivery, while it is incomplete.
     partial: Option<Vec<u8>>,
     unread: Unread,
-    /// Settled since the last probe, and before the probe that is under way.
-    settled: Vec<Id>,
-    confirming: Option<Vec<Id>>,
+    probe: Probe,
 }
 
 /// Whether the bridge gets copies from `address`, by a subscription of its own.
@@ -72,8 +62,7 @@ pub(crate) async fn open(
         last_tag: u32::MAX.into(),
         partial: None,
         unread: Unread::default(),
-        settled: Vec::new(),
-        confirming: None,
+        probe: Probe::default(),
     }))
 }
 
@@ -157,14 +146,6 @@ impl Receiver {
             self.connection.send_flow(self.delivery_count, wanted, false);
         }
     }
-
-    fn probe(&mut self) {
-        if self.confirming.is_none() && !self.settled.is_empty() {
-            self.confirming = Some(std::mem::take(&mut self.settled));
-            self.connection.send_begin(PROBE);
-            frame::write(&mut self.connection.wire.output, PROBE, &End::default(), &[]);
-        }
-    }
 }
 
 impl Source for Receiver {
@@ -181,7 +162,7 @@ impl Source for Receiver {
                     if descriptor == descriptor::TRANSFER {
                         self.transfer(&Transfer::from_list(fields)?, payload)?;
                     } else if let Some(ids) =
-                        self.confirming.take_if(|_| descriptor == descriptor::END)
+                        self.probe.follow(&mut self.connection, frame.channel, descriptor)
                     {
                         return Ok(Received::Confirmed(ids));
                     }
@@ -205,25 +186,17 @@ impl Source for Receiver {
                 state: ACCEPTED,
             });
         }
-        self.settled.extend(receipts.iter().filter_map(|receipt| receipt.id));
         self.unsettled = self.unsettled.saturating_sub(receipts.len() as u32);
         self.grant_credit();
-        if self.settled.len() >= UNCONFIRMED_MAX {
-            self.probe();
-        }
+        self.probe.add(&mut self.connection, receipts.iter().filter_map(|receipt| receipt.id));
     }
 
     fn tick(&mut self) -> Work<'_, Option<u64>> {
-        self.probe();
+        self.probe.tick(&mut self.connection);
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    fn close(mut self: Box<Self>) -> Work<'static> {
-        Box::pin(async move {
-            if self.confirming.is_some() {
-                self.connection.expect(descriptor::END).await?;
-            }
-            self.connection.close().await
-        })
+    fn close(self: Box<Self>) -> Work<'static> {
+        Box::pin(self.connection.close())
     }
 }
