@@ -3,7 +3,8 @@
 
 use crate::common::{Rig, delivery};
 use isthmus_contract::Event;
-use isthmus_model::Delivery;
+use isthmus_model::{Delivery, Encoding};
+use isthmus_stomp::StompEncoding;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -11,7 +12,8 @@ use proptest::sample::select;
 /// A SEND. There are few heads, so that neighbours often have the same.
 fn send() -> impl Strategy<Value = String> {
     let to = select(vec!["/topic/a.b", "/exchange/x/k", "/queue/a%2Fb", "/topic/a,/topic/b"]);
-    let headers = select(vec!["", "", "", "priority:4\n", "k:\\n\npersistent:true\n"]);
+    let headers =
+        select(vec!["", "", "", "priority:4\n", "JMSXGroupID:g\n", "k:\\n\npersistent:true\n"]);
     let receipt = prop_oneof![Just(String::new()), "receipt:[0-9]{1,2}\n", "receipt:\\\\c\n"];
     let reply_to = select(vec!["", "", "", "reply-to:/temp-queue/t\n"]);
     (to, headers, receipt, reply_to, "[a-c]{0,3}", any::<bool>()).prop_map(
@@ -57,6 +59,8 @@ fn sends_of_one_length() -> impl Strategy<Value = Vec<String>> {
 fn published(rig: &Rig) -> Vec<String> {
     let mut messages = Vec::new();
     for (_, batch) in &rig.published {
+        let has_group = |record| StompEncoding.properties(batch.head(record)).group_id.is_some();
+        assert_eq!(batch.lacks_groups, !batch.records.iter().any(has_group));
         for record in &batch.records {
             let head = batch.head(record).escape_ascii();
             let (exchange, key) = (batch.exchange(record), batch.routing_key(record));

@@ -102,6 +102,9 @@ impl Queue {
 impl Dispatcher {
     /// The groups of messages stay with the consumer that gets them, if its queue does that.
     pub(super) fn give_groups(&mut self, id: QueueId, key: usize, run: &MessageRun) {
+        if run.batch.lacks_groups {
+            return;
+        }
         let encodings = self.options.encodings;
         let consumer = &self.consumers[key];
         // Whoever fetches single messages does not stay.
