@@ -6,8 +6,6 @@ use std::time::Duration;
 pub(crate) use isthmus_allocator::give_back;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::alarms::resident_bytes;
-
 /// How long freed pages stay resident. A broker that writes a backlog to disk frees 200 MB a second:
 /// if they stayed for a second, half of its memory was such pages.
 const KEPT: Duration = Duration::from_millis(200);
@@ -52,6 +50,13 @@ pub(crate) fn configure() {
 /// Keeps freed pages from setting the memory alarm, whose limit is `limit_bytes`.
 pub(crate) fn stay_below(limit_bytes: u64) {
     RESIDENT_BYTES_MAX.fetch_min(limit_bytes / 2, Ordering::Relaxed);
+}
+
+/// Memory this process has resident, in bytes.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
 }
 
 fn give_back_regularly() {

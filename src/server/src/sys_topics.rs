@@ -12,9 +12,9 @@ use isthmus_contract::model::{Batch, EncodingId, TtlMs};
 use isthmus_mqtt::codec::{Properties, Qos};
 use isthmus_mqtt::convert::stored::{Message, store};
 
-use crate::alarms;
 use crate::broker::Broker;
 use crate::connections::Connections;
+use crate::memory;
 use crate::protocols::SYSTEM_EXCHANGE;
 
 /// The prefix of all topics.
@@ -51,7 +51,7 @@ pub(crate) async fn publish(
         let (received_bytes, sent_bytes) = broker.inner().traffic_bytes();
         let counts =
             Counts { received_bytes, sent_bytes, sockets: connections.opened_total(), ..counts };
-        let heap = alarms::resident_bytes().unwrap_or(0);
+        let heap = memory::resident_bytes().unwrap_or(0);
         let topics = statistics.update(&counts, heap, start.elapsed(), interval, version);
         broker.inner().announce(batch(&topics));
     }

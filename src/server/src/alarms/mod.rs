@@ -6,8 +6,6 @@
 
 mod system;
 
-pub(crate) use system::resident_bytes;
-
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -86,7 +84,7 @@ impl Alarms {
             let data_dir = self.data_dir.clone();
             // Blocking: a file system may be slow.
             let measured = tokio::task::spawn_blocking(move || Measured {
-                resident_bytes: system::resident_bytes(),
+                resident_bytes: memory::resident_bytes(),
                 disk_free_bytes: system::disk_free_bytes(&data_dir),
             });
             let Ok(measured) = measured.await else { continue };

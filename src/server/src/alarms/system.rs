@@ -16,21 +16,10 @@ pub(super) fn memory_allowed() -> Option<u64> {
     limits.chain(machine).min()
 }
 
-/// Memory this process has resident, in bytes.
-pub(crate) fn resident_bytes() -> Option<u64> {
-    let pages = resident_pages(&fs::read_to_string("/proc/self/statm").ok()?)?;
-    Some(pages * rustix::param::page_size() as u64)
-}
-
 /// Bytes that an ordinary process may still write to the file system of `directory`.
 pub(super) fn disk_free_bytes(directory: &Path) -> Option<u64> {
     let stat = rustix::fs::statvfs(directory).ok()?;
     stat.f_bavail.checked_mul(stat.f_frsize)
-}
-
-/// The second field of `/proc/self/statm`.
-fn resident_pages(statm: &str) -> Option<u64> {
-    statm.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
 fn memory_total(meminfo: &str) -> Option<u64> {
@@ -68,6 +57,7 @@ fn group_limit(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::memory::resident_bytes;
 
     #[test]
     fn system_figures_are_plausible() {
@@ -79,9 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn resident_size_is_parsed() {
-        assert_eq!(resident_pages("4000 1234 800 10 0 300 0\n"), Some(1234));
-        assert_eq!(resident_pages(""), None);
+    fn limits_are_parsed() {
         let meminfo = "MemTotal:       16384 kB\nMemFree:  1 kB\n";
         assert_eq!(memory_total(meminfo), Some(16_384 << 10));
         assert_eq!(memory_total("MemFree: 1 kB\n"), None);
