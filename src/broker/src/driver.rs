@@ -23,10 +23,17 @@ pub trait Driver: Send + Sync + 'static {
 /// consumer's mailbox on one thread without any wake in between, and under high load one thread
 /// does the work of many while the others go on reading and writing sockets.
 pub struct Combining {
-    inbox: Mutex<Vec<Input>>,
+    inbox: Mutex<Inbox>,
     shard: Mutex<Work>,
     /// Wakes the task that runs turns for those who will not.
     helper: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Inbox {
+    inputs: Vec<Input>,
+    /// Bytes of the messages among them.
+    bytes: usize,
 }
 
 struct Work {
@@ -42,12 +49,20 @@ const TURNS_MAX: usize = 16;
 /// waits for it: tokio lets no other thread take that one.
 const BUSY_MAX: Duration = Duration::from_micros(500);
 
+/// Bytes of messages in the inbox from which a publisher's thread waits for the turn that is running.
+/// Mostly the system has preempted that turn's thread. The others would use their time slices to read
+/// megabytes, which take fresh pages and have left the caches when they are delivered.
+const INBOX_BYTES_MAX: usize = 512 << 10;
+
+/// How long it waits at the most. Its other connections wait with it.
+const WAIT_MAX: Duration = Duration::from_millis(2);
+
 impl Combining {
     /// Drives `shard`; its helper runs on the current tokio runtime until the driver is dropped.
     pub fn start(shard: Shard) -> Arc<Combining> {
         let helper = Arc::new(Notify::new());
         let driver = Arc::new(Combining {
-            inbox: Mutex::new(Vec::new()),
+            inbox: Mutex::default(),
             shard: Mutex::new(Work { shard, inputs: Vec::new() }),
             helper: Arc::clone(&helper),
         });
@@ -68,11 +83,11 @@ impl Combining {
             {
                 let Some(mut work) = self.shard.try_lock() else { return false };
                 let Work { shard, inputs } = &mut *work;
-                std::mem::swap(&mut *self.inbox.lock(), inputs);
+                self.inbox.lock().take(inputs);
                 busy += abort_on_panic(|| shard.turn(inputs, &mut wakes));
             }
             wakes.wake();
-            if self.inbox.lock().is_empty() {
+            if self.inbox.lock().inputs.is_empty() {
                 return busy >= BUSY_MAX;
             }
             if busy >= BUSY_MAX {
@@ -84,16 +99,32 @@ impl Combining {
     }
 }
 
+impl Inbox {
+    /// Moves everything into `inputs`, which is empty.
+    fn take(&mut self, inputs: &mut Vec<Input>) {
+        std::mem::swap(&mut self.inputs, inputs);
+        self.bytes = 0;
+    }
+}
+
 impl Driver for Combining {
     fn submit(&self, input: Input) {
-        self.inbox.lock().push(input);
+        let bytes = input.published_bytes();
+        let mut inbox = self.inbox.lock();
+        inbox.inputs.push(input);
+        inbox.bytes += bytes;
+        let waits = bytes > 0 && inbox.bytes >= INBOX_BYTES_MAX;
+        drop(inbox);
+        if waits {
+            drop(self.shard.try_lock_for(WAIT_MAX));
+        }
         self.drain();
     }
 
     fn submit_elsewhere(&self, input: Input) {
         let mut inbox = self.inbox.lock();
-        inbox.push(input);
-        let first = inbox.len() == 1;
+        inbox.inputs.push(input);
+        let first = inbox.inputs.len() == 1;
         drop(inbox);
         // Behind others, it is taken with them: they are drained by whoever submitted them.
         if first {

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
 
 use crate::common::client::{Client, window};
 use crate::common::disk::Gate;
 use crate::common::{Setup, eventually};
 use isthmus_broker::storage::{SimStorage, Storage};
 use isthmus_broker::{Combining, Driver, Input};
-use isthmus_model::Outcome;
+use isthmus_model::{Batch, Command, EncodingId, Outcome, Publish, SessionId, Token};
 
 const THREADS: u64 = 8;
 const INPUTS: u64 = 2_000;
@@ -166,4 +167,25 @@ async fn other_tasks_run_between_long_turns() {
         let before = std::mem::replace(&mut seen, turns.load(Ordering::Relaxed));
         assert!(seen - before <= 8, "{} long turns in a row", seen - before);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn publishers_of_many_bytes_wait_for_a_turn_but_not_for_long() {
+    let node = setup().start(Arc::new(SimStorage::new(1))).unwrap();
+    let (driver, (end, ended), (began, has_begun)) = (node.driver(), channel::<()>(), channel());
+    let long_turn = Input::Inspect(Box::new(move |_| {
+        began.send(()).unwrap();
+        ended.recv().unwrap();
+    }));
+    let turning = std::thread::spawn(move || driver.submit(long_turn));
+    has_begun.recv().unwrap();
+    let batch = Arc::new(Batch::new(EncodingId::AMQP_0_9_1, vec![0; 1 << 20].into(), Vec::new()));
+    let publish = Publish { token: Token::SILENT, batch, transaction: None, apart: false };
+    let commands = vec![Command::Publish(publish)];
+    let start = Instant::now();
+    node.driver().submit(Input::Commands { session: SessionId(u64::MAX), commands });
+    assert!(start.elapsed() >= Duration::from_millis(2));
+    end.send(()).unwrap();
+    turning.join().unwrap();
+    node.stop().await.unwrap();
 }

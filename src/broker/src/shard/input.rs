@@ -79,6 +79,18 @@ pub enum Input {
     Inspect(Box<dyn FnOnce(&mut Shard) + Send>),
 }
 
+impl Input {
+    /// Bytes of the messages that it brings from a client.
+    pub(crate) fn published_bytes(&self) -> usize {
+        let Input::Commands { commands, .. } = self else { return 0 };
+        let bytes = |command: &Command| match command {
+            Command::Publish(publish) => publish.batch.chunk.len(),
+            _ => 0,
+        };
+        commands.iter().map(bytes).sum()
+    }
+}
+
 /// An election that the node has won.
 pub struct Election {
     /// The consensus term.
