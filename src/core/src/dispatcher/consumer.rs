@@ -443,7 +443,7 @@ impl Dispatcher {
                 window.waiting.push_back(key);
             }
         }
-        let room = session.unread.room(&self.options, self.clock.monotonic);
+        let room = session.unread.room(self.unread, &self.options, self.clock.monotonic);
         let credit = own.min(shared);
         let is_paused = credit > 0 && room == 0;
         if is_paused && !std::mem::replace(&mut consumer.waits_for_outbox, true) {
@@ -464,7 +464,7 @@ impl Dispatcher {
             *credit = credit.saturating_sub(len);
         }
         if let Some(session) = self.sessions.get_mut(&consumer.session) {
-            session.unread.add(bytes);
+            session.unread.add(&mut self.unread, bytes);
             if let Some(window) = window {
                 session.windows.get_or_default(window).used += len;
             }

@@ -148,6 +148,7 @@ impl Dispatcher {
             }
         }
         let Some(session) = self.sessions.remove(&id) else { return };
+        session.unread.end(&mut self.unread);
         match (&session.client, departure.ending) {
             (None, _) => {}
             (Some(client), Ending::Own) => self.client_disconnected(client, None, true),

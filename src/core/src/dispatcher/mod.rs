@@ -118,6 +118,7 @@ use self::session::Session;
 use self::takes::Takes;
 use self::timers::Timers;
 use self::two_phase::TwoPhase;
+use self::unread::AllUnread;
 use crate::dedup::DedupScope;
 use crate::groups::Groups;
 use crate::policy::Policies;
@@ -192,6 +193,8 @@ pub struct DispatcherOptions {
     pub outbox_bytes_max: u64,
     /// The same for a client that is not fast.
     pub slow_outbox_bytes_max: u64,
+    /// Bytes in all outboxes together up to which every client has the larger limit.
+    pub shared_outbox_bytes_max: u64,
     /// Bytes of pages that are kept in memory.
     pub page_bytes_max: u64,
     /// Bytes that the exchanges of a virtual host may retain ([`RecordFlags::RETAIN`]), about.
@@ -226,6 +229,7 @@ pub struct Dispatcher {
     announced: Retained,
     /// Boxed: the table is half empty at times.
     sessions: IdMap<SessionId, Box<Session>>,
+    unread: AllUnread,
     clients: OpenClients,
     two_phase: TwoPhase,
     annotating: Annotating,
@@ -281,6 +285,7 @@ impl Dispatcher {
             retained: RetainedView::recover(ledger),
             announced: Retained::default(),
             sessions: IdMap::default(),
+            unread: AllUnread::default(),
             clients: OpenClients::recovered(ledger.clients()),
             two_phase: TwoPhase::recover(ledger),
             annotating: Annotating::default(),

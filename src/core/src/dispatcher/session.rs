@@ -77,7 +77,8 @@ impl Dispatcher {
     /// Opens a session of `user` in `vhost`.
     pub fn open_session(&mut self, id: SessionId, vhost: &Arc<str>, user: &Arc<str>) {
         let session = Session {
-            vhost: Arc::clone(vhost),
+            // Every publish reads the name. One that all sessions share stays in the cache.
+            vhost: Arc::clone(self.topology.vhost_name(vhost).unwrap_or(vhost)),
             user: Arc::clone(user),
             client: None,
             has_lost_vhost: false,
@@ -112,7 +113,7 @@ impl Dispatcher {
     /// `bytes` of the session's deliveries have been written to its client.
     pub fn written(&mut self, id: SessionId, bytes: u64) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
-        session.unread.written(bytes, self.clock.monotonic);
+        session.unread.written(&mut self.unread, bytes, self.clock.monotonic);
         let paused = std::mem::take(&mut session.paused);
         self.wake_waiting(&paused, |consumer| consumer.waits_for_outbox = false);
     }

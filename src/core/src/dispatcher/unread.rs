@@ -1,8 +1,8 @@
 //! How much a session's client has yet to read, and how much more it may be given.
 //!
 //! A large outbox means fewer turns and writes for a fast client. For a slow one it only takes
-//! memory, and there may be many thousands of those. So only a client that has just read a lot gets
-//! the larger limit.
+//! memory, and there may be many thousands of those. So the larger limit is for a client that
+//! has just read a lot, and for the others only while all clients together have little to read.
 
 use std::time::Duration;
 
@@ -20,6 +20,10 @@ const LEAD_MIN: Duration = Duration::from_secs(1);
 /// No more lead is counted, so a client that slows down is soon taken for slow.
 const LEAD_MAX: Duration = Duration::from_secs(2);
 
+/// The unread bytes of all sessions.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct AllUnread(u64);
+
 /// See the module's documentation. It is packed so that a session keeps its size.
 #[derive(Debug, Default)]
 #[repr(Rust, packed(4))]
@@ -36,23 +40,32 @@ impl Unread {
     }
 
     /// How many more bytes it takes.
-    pub(super) fn room(&self, options: &DispatcherOptions, now: Time) -> u64 {
-        let limit = if self.is_fast(now) {
-            options.outbox_bytes_max
-        } else {
-            options.slow_outbox_bytes_max
-        };
-        limit.saturating_sub(self.bytes.into())
+    pub(super) fn room(&self, all: AllUnread, options: &DispatcherOptions, now: Time) -> u64 {
+        let below = |limit: u64| limit.saturating_sub(self.bytes.into());
+        let room = below(options.outbox_bytes_max);
+        if self.is_fast(now) {
+            return room;
+        }
+        let shared = options.shared_outbox_bytes_max.saturating_sub(all.0);
+        room.min(shared).max(below(options.slow_outbox_bytes_max))
     }
 
-    pub(super) fn add(&mut self, bytes: u64) {
-        self.bytes = self.bytes.saturating_add(bytes.try_into().unwrap_or(u32::MAX));
+    pub(super) fn add(&mut self, all: &mut AllUnread, bytes: u64) {
+        let bytes = bytes.try_into().unwrap_or(u32::MAX).min(u32::MAX - self.bytes);
+        self.bytes += bytes;
+        all.0 += u64::from(bytes);
+    }
+
+    /// The session has ended.
+    pub(super) fn end(&self, all: &mut AllUnread) {
+        all.0 -= u64::from(self.bytes);
     }
 
     /// `bytes` have been written to the client.
-    pub(super) fn written(&mut self, bytes: u64, now: Time) {
+    pub(super) fn written(&mut self, all: &mut AllUnread, bytes: u64, now: Time) {
         let bytes = self.bytes.min(bytes.try_into().unwrap_or(u32::MAX));
         self.bytes -= bytes;
+        all.0 -= u64::from(bytes);
         let reading = Duration::from_nanos(u64::from(bytes) * NANOS_PER_BYTE);
         self.read_by = (now.max(self.read_by) + reading).min(now + LEAD_MAX);
     }
@@ -65,9 +78,10 @@ mod tests {
     /// Whether a client is fast after it has read `bytes` in each millisecond of `times`.
     fn is_fast_after(unread: &mut Unread, bytes: u64, times: std::ops::Range<u64>) -> bool {
         let end = Time::from_millis(times.end);
+        let all = &mut AllUnread::default();
         for ms in times {
-            unread.add(bytes);
-            unread.written(bytes, Time::from_millis(ms));
+            unread.add(all, bytes);
+            unread.written(all, bytes, Time::from_millis(ms));
         }
         unread.is_fast(end)
     }

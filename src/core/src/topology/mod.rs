@@ -202,6 +202,11 @@ impl Topology {
         names
     }
 
+    /// The topology's own copy of the name of a virtual host, if there is such a one.
+    pub(crate) fn vhost_name(&self, name: &str) -> Option<&Arc<str>> {
+        self.vhosts.get_key_value(name).map(|(name, _)| name)
+    }
+
     fn vhost(&self, name: &str) -> Result<&VirtualHost, TopologyError> {
         self.vhosts.get(name).ok_or_else(|| no_vhost(name))
     }

@@ -289,7 +289,7 @@ fn large_bodies_count_in_part_against_the_outbox() {
 #[test]
 fn fast_client_gets_the_larger_outbox() {
     // Each message counts a little more than 256 KiB.
-    let mut rig = Rig::with_outboxes(256 << 10, 1 << 20);
+    let mut rig = Rig::with_outboxes(256 << 10, 1 << 20, 0);
     let anna = rig.open("anna");
     rig.declare("anna", queue("q"));
     rig.attach("anna", taking(1, "q"));
@@ -304,6 +304,30 @@ fn fast_client_gets_the_larger_outbox() {
     assert_eq!(read(&mut rig), 4);
     rig.advance_ms(2_000);
     assert_eq!(read(&mut rig), 1);
+}
+
+#[test]
+fn slow_clients_share_what_exceeds_their_limit() {
+    // Each message counts a little less than 4 KiB: limits of 1, 4 and 6 messages.
+    let counts = 4000 + 64;
+    let mut rig = Rig::with_outboxes(counts, 4 * counts, 6 * counts);
+    let consume = |rig: &mut Rig, name: &str| {
+        let session = rig.open(name);
+        rig.declare(name, queue(name));
+        rig.publish(name, ["a"; 10].map(|body| transient(name, body.repeat(4000))));
+        rig.attach(name, taking(1, name));
+        rig.run();
+        (session, rig.got(name).len())
+    };
+    let (anna, got) = consume(&mut rig, "anna");
+    assert_eq!((got, consume(&mut rig, "bert").1, consume(&mut rig, "cleo").1), (4, 2, 1));
+    rig.dispatcher.written(anna, u64::MAX);
+    rig.run();
+    assert_eq!(rig.got("anna").len(), 3, "the others hold three");
+    rig.close("anna");
+    rig.close("bert");
+    rig.run();
+    assert_eq!(consume(&mut rig, "dave").1, 4, "ended sessions hold none");
 }
 
 #[test]
