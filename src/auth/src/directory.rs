@@ -225,13 +225,18 @@ impl Directory {
 
     /// The limits of a user.
     pub fn user_limits(&self, user: &str) -> Limits {
-        self.user_limits.get(user).copied().unwrap_or_default()
+        limits_of(&self.user_limits, user)
     }
 
     /// The limits of a virtual host.
     pub fn vhost_limits(&self, vhost: &str) -> Limits {
-        self.vhost_limits.get(vhost).copied().unwrap_or_default()
+        limits_of(&self.vhost_limits, vhost)
     }
+}
+
+fn limits_of(all: &HashTrieMapSync<Arc<str>, Limits>, name: &str) -> Limits {
+    // Connections ask before each read, and this map would hash the name even if it is empty.
+    if all.is_empty() { Limits::default() } else { all.get(name).copied().unwrap_or_default() }
 }
 
 #[cfg(test)]

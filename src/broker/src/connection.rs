@@ -47,6 +47,9 @@ const STRANGER_READ_BYTES: u32 = 4 * 1024;
 /// 64 KiB with their frames, so that what each read costs beside the copying is shared.
 const READ_BYTES_MAX: u32 = 264 * 1024;
 
+/// Buffers up to this size are not worth asking the system how much has arrived.
+const FITTED_BYTES_MIN: usize = 32 * 1024;
+
 /// Undecoded bytes at which a connection is read no further. Above every frame size that can be
 /// configured (16 MiB): of a larger frame the rest would never be read.
 const INPUT_BYTES_MAX: usize = 17 * 1024 * 1024;
@@ -231,7 +234,11 @@ impl Connection {
             self.may_enter(result);
             moved = true;
         }
-        self.unreported += self.registered.connection.mailbox.take(&mut self.events);
+        let delivered = self.registered.connection.mailbox.take(&mut self.events);
+        if delivered > 0 {
+            self.unreported += delivered;
+            self.session.outbox().expect(delivered as usize);
+        }
         moved |= !self.events.is_empty();
         let mut events = std::mem::take(&mut self.events);
         for event in events.drain(..) {
@@ -362,6 +369,22 @@ impl Connection {
         (read_bytes_max(&limits), was_holding && !self.session.is_holding())
     }
 
+    /// How many bytes to read next. A large buffer is fitted to what has arrived: messages that fill
+    /// less than half of one are copied out of it.
+    fn read_room(&self) -> usize {
+        let mut room = self.read_bytes as usize;
+        // With much in the input, a large message is arriving in pieces and needs all the room.
+        if room > FITTED_BYTES_MIN
+            && self.input.len() < FITTED_BYTES_MIN / 4
+            && let Some(waiting) = self.stream.waiting_bytes()
+        {
+            while room / 2 > waiting.max(FITTED_BYTES_MIN / 2) {
+                room /= 2;
+            }
+        }
+        room
+    }
+
     /// Reads once, and lets the session decode what is there.
     fn read(&mut self, cx: &mut Context<'_>, news: bool) -> io::Result<bool> {
         if !self.is_taking() {
@@ -377,8 +400,10 @@ impl Connection {
             self.session.handle_bytes(now, &mut self.input);
         }
         let mut arrived = false;
-        if !self.eof && self.input.len() < limit && !self.session.is_holding() {
-            let room = (self.read_bytes as usize).min(room_max);
+        let has_room = !self.eof && self.input.len() < limit && !self.session.is_holding();
+        // Most rounds have nothing to read, and need no buffer.
+        if has_room && self.stream.may_read(cx) {
+            let room = self.read_room().min(room_max);
             let buffer = self.input.buffer(room);
             let before = buffer.len();
             let read = tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, buffer);

@@ -36,6 +36,17 @@ impl Stream {
         Stream(Kind::Boxed(Box::new(stream)))
     }
 
+    /// Whether a read may return something. If not, the task is woken when that changes.
+    pub(crate) fn may_read(&self, cx: &mut Context<'_>) -> bool {
+        !matches!(&self.0, Kind::Tcp(stream) if stream.poll_read_ready(cx).is_pending())
+    }
+
+    /// How many bytes have arrived and are not read yet, if the stream can tell.
+    pub(crate) fn waiting_bytes(&self) -> Option<usize> {
+        let Kind::Tcp(stream) = &self.0 else { return None };
+        rustix::io::ioctl_fionread(stream).ok()?.try_into().ok()
+    }
+
     /// Returns `bytes`, which were read before, once more.
     #[must_use]
     pub fn preceded_by(self, bytes: Bytes) -> Stream {
@@ -143,6 +154,7 @@ impl AsyncWrite for Stream {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -167,6 +179,26 @@ mod tests {
         let mut rest = Vec::new();
         stream.read_to_end(&mut rest).await.expect("connected");
         assert_eq!((&rest[..], matches!(stream.0, Kind::Tcp(_))), (&b"Prest"[..], true));
+    }
+
+    #[tokio::test]
+    async fn a_socket_tells_what_has_arrived() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let mut client =
+            TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        let mut stream = Stream::from(listener.accept().await.expect("accepted").0);
+        // tokio takes a new socket for readable until a read shows otherwise.
+        assert!(stream.read_u8().now_or_never().is_none());
+        let writing =
+            tokio::spawn(async move { client.write_all(b"hello").await.map(|()| client) });
+        let mut looks = 0;
+        std::future::poll_fn(|cx| {
+            looks += 1;
+            if stream.may_read(cx) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        assert_eq!((looks, stream.waiting_bytes()), (2, Some(5)));
+        writing.await.expect("no panic").expect("connected");
     }
 
     #[test]

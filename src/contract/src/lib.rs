@@ -42,6 +42,7 @@ pub mod jms;
 mod keep_alive;
 mod outbox;
 mod session;
+mod spare;
 mod stencil;
 mod tokens;
 pub mod typed;

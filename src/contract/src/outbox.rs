@@ -5,6 +5,8 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 
+use crate::spare::{self, BUFFER_BYTES};
+
 /// The write side of a connection: small things are encoded into buffers, large bodies are referred
 /// to where they lie, and both leave in one vectored write.
 ///
@@ -26,8 +28,6 @@ struct Before {
     full: VecDeque<Part>,
     /// Bytes that wait in the full ones.
     bytes: usize,
-    /// An empty buffer that was used before.
-    spare: Vec<u8>,
 }
 
 impl Outbox {
@@ -35,11 +35,8 @@ impl Outbox {
     /// about as much as copying a few KiB, and a reference pins the chunk until it is written.
     pub const COPY_MAX_BYTES: usize = 4 * 1024;
 
-    /// Bytes of a buffer.
-    const BUFFER_BYTES: usize = 32 * 1024;
-
     /// A buffer with as many bytes has no room for a body that is copied and what stands around it.
-    const FULL_BYTES: usize = Self::BUFFER_BYTES - Self::COPY_MAX_BYTES - 1024;
+    const FULL_BYTES: usize = BUFFER_BYTES - Self::COPY_MAX_BYTES - 1024;
 
     /// An empty outbox.
     pub fn new() -> Outbox {
@@ -55,11 +52,22 @@ impl Outbox {
         &mut self.last.buf
     }
 
+    /// Says that about `bytes` are to be appended, so that a new buffer need not grow step by step.
+    pub fn expect(&mut self, bytes: usize) {
+        if self.last.buf.capacity() == 0 {
+            let is_small = bytes <= BUFFER_BYTES / 2;
+            self.last.buf = if is_small {
+                Vec::with_capacity(bytes.next_power_of_two())
+            } else {
+                spare::take()
+            };
+        }
+    }
+
     #[cold]
     fn set_aside(&mut self) {
         let before = self.before.get_or_insert_default();
-        let mut buf = std::mem::take(&mut before.spare);
-        buf.reserve_exact(Self::BUFFER_BYTES);
+        let buf = spare::take();
         let full = std::mem::replace(&mut self.last, Part { buf, ..Part::default() });
         // What is written of it stays written.
         if full.len() > 0 {
@@ -128,9 +136,7 @@ impl Outbox {
     /// Gives the memory of an empty outbox back.
     pub fn release(&mut self) {
         if self.is_empty() {
-            *self = Outbox::default();
-        } else if let Some(before) = &mut self.before {
-            before.spare = Vec::new();
+            spare::keep(std::mem::take(self).last.buf);
         }
     }
 
@@ -152,10 +158,8 @@ impl Before {
             if part.len() > 0 {
                 return written;
             }
-            if let Some(part) = self.full.pop_front()
-                && self.spare.capacity() == 0
-            {
-                self.spare = part.buf;
+            if let Some(part) = self.full.pop_front() {
+                spare::keep(part.buf);
             }
         }
         written
@@ -283,11 +287,11 @@ mod tests {
             outbox.push_slice(&chunk, Span::new(0, 1_000));
         }
         let reserved: usize = outbox.parts().map(|p| p.buf.capacity()).sum();
-        assert!(reserved < outbox.len() * 5 / 4 + Outbox::BUFFER_BYTES, "{reserved}");
+        assert!(reserved < outbox.len() * 5 / 4 + BUFFER_BYTES, "{reserved}");
         // Half of it is written, and so half of the memory is free, but for one buffer.
         outbox.advance(outbox.len() / 2);
         let still: usize = outbox.parts().map(|p| p.buf.capacity()).sum();
-        assert!(still < reserved / 2 + 2 * Outbox::BUFFER_BYTES, "{still} of {reserved}");
+        assert!(still < reserved / 2 + 2 * BUFFER_BYTES, "{still} of {reserved}");
     }
 
     #[test]
