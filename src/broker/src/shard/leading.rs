@@ -1,7 +1,7 @@
 //! The leading node: its dispatcher, its sessions' mailboxes, and its entries on their way through the
 //! log.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,9 @@ use isthmus_cluster::member::{Encode, Lease, Proposer};
 use isthmus_core::{
     Dispatcher, DispatcherOptions, Fact, Ledger, LogEntry, LogPosition, Output, Warning, codec,
 };
-use isthmus_model::{CloseReason, Command, CommandError, Event, Publish, Reply, SessionId, Time};
+use isthmus_model::{
+    CloseReason, Command, CommandError, Event, IdMap, Publish, Reply, SessionId, Time,
+};
 use isthmus_storage::EncodeEntry;
 
 use super::{Input, Wakes};
@@ -101,7 +103,7 @@ pub(crate) struct Leading {
     pub(super) dispatcher: Dispatcher,
     pub(super) log: LogAccess,
     pub(super) in_flight: InFlight,
-    mailboxes: BTreeMap<SessionId, Arc<Mailbox>>,
+    mailboxes: IdMap<SessionId, Arc<Mailbox>>,
     clock: ClockSource,
     /// The term of its entries.
     term: u64,
@@ -129,7 +131,7 @@ impl Leading {
             dispatcher,
             log,
             in_flight: InFlight::new(),
-            mailboxes: BTreeMap::new(),
+            mailboxes: IdMap::default(),
             clock,
             term: ledger.term(),
             number: 0,
