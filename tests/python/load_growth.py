@@ -4,20 +4,26 @@
 
 Measures the processor time of a transient message with real headers, in turns with one publisher
 and one consumer at an otherwise empty broker, and in each of the cases below. Exits with 1 if the
-median of a case is a fifth higher or more. Figures mean something on a quiet machine only.
+median of a case is a fifth higher or more.
+
+A shared host can change its speed by half from one second to the next. So the two loads of a run
+take turns of 0.2 s, while the other and its broker are stopped by a signal.
 """
 
 import contextlib
+import itertools
 import json
+import os
+import signal
 import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from broker import Broker
-from host import least_disturbed
 from load_console import need_descriptors
 from load_import import QUEUES, definitions, import_definitions
 from load_peers import bench_binary
@@ -28,7 +34,8 @@ SIZES = ("16", "1k")
 DEVICES = 10_000
 PAIRS = 500
 RATIO_MAX = 1.2
-ATTEMPTS = 3
+TURN_S = 0.2
+WARM_UP_S = 1
 
 # Prepares a broker for as long as the context lasts, and yields more flags for the load.
 Case = Callable[[Broker], contextlib.AbstractContextManager[list[str]]]
@@ -69,25 +76,45 @@ CASES: dict[str, Case] = {
 }
 
 
-def cost(broker: Broker, flags: list[str]) -> float:
-    """The broker's CPU-seconds per million messages in one run."""
+def load(broker: Broker, flags: list[str]) -> subprocess.Popen[bytes]:
     host, port = broker.amqp
     command = [bench_binary(), "run", f"amqp://guest:guest@{host}:{port}", "--real", *flags,
                "--quiet", "--json", "-", "--broker-pid", str(broker.pid)]
-    output, _ = least_disturbed(lambda: subprocess.check_output(command), ATTEMPTS)
-    return float(json.loads(output)["broker_process"]["cpu_seconds_per_million"])
+    return subprocess.Popen(command, stdout=subprocess.PIPE)
 
 
-def ratios(case: Case, runs: int, seconds: float) -> Iterator[tuple[str, float]]:
-    """For each size, the cost in this case over the cost alone."""
+def costs(sides: list[tuple[Broker, list[str]]], seconds: float) -> list[float]:
+    """Each broker's CPU-seconds per million messages under a load with these flags."""
+    warm_up, duration = WARM_UP_S * len(sides), seconds * len(sides)
+    times = ["--warm-up", f"{warm_up}s", "--duration", f"{duration}s"]
+    loads = [load(broker, flags + times) for broker, flags in sides]
+    pids = [(broker.pid, each.pid) for (broker, _), each in zip(sides, loads, strict=True)]
+
+    def send(number: int, sides: list[tuple[int, int]]) -> None:
+        for pid in itertools.chain(*sides):
+            os.kill(pid, number)
+
+    try:
+        for turn in range(round((warm_up + duration) / TURN_S)):
+            send(signal.SIGSTOP, pids)
+            send(signal.SIGCONT, [pids[turn % len(pids)]])
+            time.sleep(TURN_S)
+    finally:
+        send(signal.SIGCONT, pids)
+    outputs = [each.communicate()[0] for each in loads]
+    assert all(each.returncode == 0 for each in loads), "a load has failed"
+    return [json.loads(output)["broker_process"]["cpu_seconds_per_million"] for output in outputs]
+
+
+def ratios(case: Case, runs: int, seconds: float) -> Iterator[tuple[str, list[float]]]:
+    """For each size, the cost in this case over the cost alone, run by run."""
     with (tempfile.TemporaryDirectory(prefix="isthmus-growth-") as directory,
           Broker(Path(directory) / "empty") as empty, Broker(Path(directory) / "full") as full,
           case(full) as more):
         for size in SIZES:
-            flags = ["--size", size, "--warm-up", "0.5s", "--duration", f"{seconds}s"]
-            # The machine's speed drifts, so each run is compared with its neighbour.
-            each = [cost(full, flags + more) / cost(empty, flags) for _ in range(runs)]
-            yield size, statistics.median(each)
+            sides = [(full, ["--size", size, *more]), (empty, ["--size", size])]
+            each = [costs(sides, seconds) for _ in range(runs)]
+            yield size, [in_case / alone for in_case, alone in each]
 
 
 def main() -> None:
@@ -96,8 +123,9 @@ def main() -> None:
     need_descriptors()
     missed = []
     for name, case in CASES.items():
-        for size, ratio in ratios(case, runs, seconds):
-            print(f"{name}, size {size}: {ratio:.2f} times the CPU", flush=True)
+        for size, each in ratios(case, runs, seconds):
+            ratio, spread = statistics.median(each), f"{min(each):.2f} to {max(each):.2f}"
+            print(f"{name}, size {size}: {ratio:.2f} times the CPU ({spread})", flush=True)
             if ratio >= RATIO_MAX:
                 missed.append(f"{name}, size {size}")
     sys.exit(f"missed: {'; '.join(missed)}" if missed else 0)
