@@ -1,8 +1,9 @@
 //! How much a session's client has yet to read, and how much more it may be given.
 //!
 //! A large outbox means fewer turns and writes for a fast client. For a slow one it only takes
-//! memory, and there may be many thousands of those. So the larger limit is for a client that
-//! has just read a lot, and for the others only while all clients together have little to read.
+//! memory, and there may be many thousands of those. It also delays their heartbeats. So the
+//! larger limit is for a client that has just read a lot. One that has caught up may exceed its limit
+//! by one run of messages, while all clients together have little to read.
 
 use std::time::Duration;
 
@@ -46,8 +47,12 @@ impl Unread {
         if self.is_fast(now) {
             return room;
         }
-        let shared = options.shared_outbox_bytes_max.saturating_sub(all.0);
-        room.min(shared).max(below(options.slow_outbox_bytes_max))
+        let slow_room = below(options.slow_outbox_bytes_max);
+        // A client with a backlog is served in the turn of its report, which moves `read_by` ahead.
+        if slow_room == 0 || now < { self.read_by } {
+            return slow_room;
+        }
+        room.min(options.shared_outbox_bytes_max.saturating_sub(all.0)).max(slow_room)
     }
 
     pub(super) fn add(&mut self, all: &mut AllUnread, bytes: u64) {

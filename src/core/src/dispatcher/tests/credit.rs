@@ -309,8 +309,7 @@ fn fast_client_gets_the_larger_outbox() {
 #[test]
 fn slow_clients_share_what_exceeds_their_limit() {
     // Each message counts a little less than 4 KiB: limits of 1, 4 and 6 messages.
-    let counts = 4000 + 64;
-    let mut rig = Rig::with_outboxes(counts, 4 * counts, 6 * counts);
+    let mut rig = Rig::with_outboxes(4000, 4 * 4096, 6 * 4096);
     let consume = |rig: &mut Rig, name: &str| {
         let session = rig.open(name);
         rig.declare(name, queue(name));
@@ -323,11 +322,20 @@ fn slow_clients_share_what_exceeds_their_limit() {
     assert_eq!((got, consume(&mut rig, "bert").1, consume(&mut rig, "cleo").1), (4, 2, 1));
     rig.dispatcher.written(anna, u64::MAX);
     rig.run();
-    assert_eq!(rig.got("anna").len(), 3, "the others hold three");
+    assert_eq!(rig.got("anna").len(), 1, "it has not caught up");
     rig.close("anna");
     rig.close("bert");
     rig.run();
     assert_eq!(consume(&mut rig, "dave").1, 4, "ended sessions hold none");
+    rig.close("dave");
+    rig.open("emil");
+    rig.declare("emil", queue("e"));
+    rig.attach("emil", taking(1, "e"));
+    for _ in 0..3 {
+        rig.publish("emil", [transient("e", "a".repeat(4000))]);
+        rig.run();
+    }
+    assert_eq!(rig.got("emil").len(), 1, "only the run that reaches the limit may exceed it");
 }
 
 #[test]
