@@ -19,6 +19,7 @@ mod ids;
 mod leased;
 mod message;
 mod outcome;
+mod prefetch;
 mod properties;
 mod reply;
 mod request;
@@ -53,6 +54,7 @@ pub use message::{
     Annotations, Batch, Death, DeathReason, NO_TTL, Record, RecordFlags, Span, TtlMs,
 };
 pub use outcome::{Outcome, Settlement};
+pub use prefetch::prefetch;
 pub use properties::Properties;
 pub use reply::{CommandError, DetachReason, NOT_YET, PublishException, PublishRefusal, Reply};
 pub use request::{Attach, AttachMode, Credit, Recall, TopologyChange};
