@@ -1,7 +1,6 @@
 //! The alert rules and the dashboard in `config/monitoring` ask for metrics and labels that exist.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use crate::program::{GUEST, Program, isthmus};
@@ -101,7 +100,12 @@ fn alerts_and_dashboards_find_their_metrics() {
     let out = dir.path().display().to_string();
     let made = isthmus().args(["certs", "dev", "--force", "--out", &out]).output().expect("runs");
     assert!(made.status.success(), "{made:?}");
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("free").port();
+    // While this socket is bound, the system gives its port to no other test. It does not listen, so
+    // the broker can bind the port, too.
+    let reserved = tokio::net::TcpSocket::new_v4().expect("a socket");
+    reserved.set_reuseaddr(true).expect("set");
+    reserved.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let port = reserved.local_addr().expect("bound").port();
     let settings = [
         format!("cluster.nodes=1@127.0.0.1:{port}"),
         "cluster.node=1".to_owned(),

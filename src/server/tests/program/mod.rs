@@ -97,22 +97,28 @@ impl Program {
         });
         let passed = RefCell::default();
         let mut program = Self { child, data_dir, log, passed, ready_line: String::new() };
-        program.ready_line = program.wait_for_line("ready");
+        // Not "Address already in use".
+        let has_word = |line: &str| line.split(|c: char| !c.is_alphabetic()).any(|w| w == "ready");
+        program.ready_line = program.wait_for("ready", has_word);
         program
     }
 
     /// The first line of the log that contains `text` and was not returned before. What is logged
     /// by different threads has no order: a line may have come while another was waited for.
     pub(crate) fn wait_for_line(&self, text: &str) -> String {
+        self.wait_for(text, |line| line.contains(text))
+    }
+
+    fn wait_for(&self, text: &str, is_it: impl Fn(&str) -> bool) -> String {
         let deadline = Instant::now() + PATIENCE;
         let mut passed = self.passed.borrow_mut();
-        if let Some(at) = passed.iter().position(|line| line.contains(text)) {
+        if let Some(at) = passed.iter().position(|line| is_it(line)) {
             return passed.remove(at);
         }
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             match self.log.recv_timeout(left) {
-                Ok(line) if line.contains(text) => return line,
+                Ok(line) if is_it(&line) => return line,
                 Ok(line) => passed.push(line),
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {
                     panic!("no line with `{text}` in {passed:#?}")
