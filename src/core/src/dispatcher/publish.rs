@@ -322,7 +322,6 @@ impl Dispatcher {
         routed: &mut RoutedBatch,
     ) {
         let Some(queue) = self.queues.get(&id) else { return };
-        queue.prefetch(&self.consumers);
         let Some(options) = queue.dedup.clone() else {
             return self.enqueue_within_limits(id, batch, record, len, routed);
         };

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use isthmus_model::{
     DeathReason, Encodings, Lifetime, NO_TTL, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
-    Table, Time, prefetch,
+    Table, Time,
 };
-use slab::Slab;
 
 use super::attributes::with_attributes;
 use super::checkouts::Checkouts;
-use super::consumer::{Consumer, Seniority};
+use super::consumer::Seniority;
 use super::delayed::Delays;
 use super::figures::Tally;
 use super::keys::Keys;
@@ -189,16 +188,6 @@ impl Queue {
             timer_at: Time::NEVER,
             dirty: false,
         }
-    }
-
-    /// Begins to load what enqueueing and delivering need.
-    pub(super) fn prefetch(&self, consumers: &Slab<Consumer>) {
-        prefetch(self);
-        prefetch(&*self.def);
-        self.volatile.as_deref().map(prefetch);
-        self.tally.as_deref().map(prefetch);
-        self.checkouts.as_deref().map(prefetch);
-        self.turns.first().and_then(|key| consumers.get(key)).map(prefetch);
     }
 
     /// Takes over what the ledger holds, at the beginning of a term.

@@ -36,11 +36,6 @@ impl Turns {
         self.usual.is_empty() && self.others.as_ref().is_none_or(|others| others.is_empty())
     }
 
-    /// The consumer that most likely comes next.
-    pub(super) fn first(&self) -> Option<usize> {
-        self.usual.iter().next()
-    }
-
     /// Takes out the next consumer.
     pub(super) fn pop(&mut self) -> Option<usize> {
         let first = self.others.as_mut().and_then(|others| others.first_entry());
