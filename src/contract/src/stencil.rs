@@ -74,14 +74,6 @@ impl<T> Stencils<T> {
         Stencils { forms: Vec::new(), misses: 0 }
     }
 
-    /// Says that about so many messages follow. If they are enough, the first gets a stencil at once.
-    #[inline]
-    pub fn expect(&mut self, messages: usize) {
-        if self.misses == 0 && messages >= 2 * Stencil::MESSAGES_MIN {
-            self.misses = Stencil::MESSAGES_MIN - 1;
-        }
-    }
-
     /// The form that `bytes` have.
     #[inline]
     pub fn find(&self, bytes: &[u8]) -> Option<&T> {
@@ -128,16 +120,6 @@ mod tests {
         let longer = [text(16), text(3)].concat();
         assert_eq!((stencils.find(&longer), stencils.find_at_start(&longer)), (None, Some(&16)));
         assert_eq!(stencils.find_at_start(&longer[..16]), None);
-    }
-
-    #[test]
-    fn only_a_long_run_gets_a_stencil_at_once() {
-        for (messages, form) in [(15, None), (16, Some(&()))] {
-            let mut stencils = Stencils::new();
-            stencils.expect(messages);
-            stencils.missed(|| Some((Stencil::of(b"a;"), ())));
-            assert_eq!(stencils.find(b"a;"), form);
-        }
     }
 
     #[test]

@@ -56,11 +56,6 @@ impl Shapes {
         Some((Record { body, ..moved(form, |start| start + at as u32) }, end))
     }
 
-    /// See [`Stencils::expect`].
-    pub fn expect(&mut self, messages: usize) {
-        self.stencils.expect(messages);
-    }
-
     /// Notes that `record`, which begins in `bytes` at `at`, had to be read.
     #[inline]
     pub fn missed(&mut self, bytes: &[u8], at: usize, record: &Record) {

@@ -119,13 +119,11 @@ impl Amqp091Session {
                 Peeked::Short => return Some(at),
                 Peeked::Irregular => return (at > begun).then_some(at),
             };
+            shapes.missed(bytes, at, &record);
             if self.out.open.as_ref().is_none_or(|batch| batch.channel != number) {
                 // As many messages like this one as there are bytes for.
-                let expected = (bytes.len() - at) / (end - at);
-                self.open_batch(number, transaction, expected);
-                shapes.expect(expected);
+                self.open_batch(number, transaction, (bytes.len() - at) / (end - at));
             }
-            shapes.missed(bytes, at, &record);
             let records = &mut self.out.open.as_mut()?.records;
             loop {
                 records.push(record);
