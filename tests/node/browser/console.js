@@ -43,10 +43,17 @@ export async function visit(browser, address, { width = 1280, colorScheme = 'lig
   return page
 }
 
-export async function logIn(page, password = 'guest') {
+/** Sends the login form as guest, and does not wait for the answer. */
+export async function submitLogin(page, password = 'guest') {
   await page.getByLabel('User', { exact: true }).fill('guest')
   await page.getByLabel('Password').fill(password)
   await page.keyboard.press('Enter')
+}
+
+/** Returns once the broker has accepted the login. A heading would not tell: the form has one too. */
+export async function logIn(page) {
+  await submitLogin(page)
+  await page.getByRole('button', { name: 'Log out' }).waitFor()
 }
 
 /** Opens a page of the console and returns once it has shown its first answers. */

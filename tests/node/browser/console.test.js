@@ -8,7 +8,7 @@ import { after, afterEach, before, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 
-import { MARKUP, api, launch, logIn, messages, open, visit } from './console.js'
+import { MARKUP, api, launch, logIn, messages, open, submitLogin, visit } from './console.js'
 
 const URL = process.env.ISTHMUS_TEST_CONSOLE
 const MARKED = encodeURIComponent(MARKUP)
@@ -45,7 +45,6 @@ for (const width of [1280, 390]) {
     test(`every page opens at ${width} px, ${colorScheme}`, async () => {
       const page = await visit(browser, URL, { width, colorScheme })
       await logIn(page)
-      await page.locator('main h1').waitFor()
       // Each width and each colour scheme once. The debugger runs it, which no
       // Content-Security-Policy holds back.
       const isChecked = (width === 1280) === (colorScheme === 'light')
@@ -101,12 +100,11 @@ async function checkKeyboard(page, address) {
 
 test('a wrong password is refused without a dialog of the browser', async () => {
   const page = await visit(browser, URL)
-  await logIn(page, 'wrong')
+  await submitLogin(page, 'wrong')
   await page.getByText('Unknown user or wrong password.').waitFor()
   // The browser itself reports the status of the answer.
   assert.match(messages.splice(0).join(), /^Failed to load resource: .* 401 \(Unauthorized\)$/)
   await logIn(page)
-  await page.locator('main h1').waitFor()
   await page.reload()
   await page.locator('main h1', { hasText: 'Start' }).waitFor()
   await page.context().close()
@@ -114,7 +112,7 @@ test('a wrong password is refused without a dialog of the browser', async () => 
 
 test('under a host name, guest is told how to log in', async () => {
   const page = await visit(browser, URL.replace('127.0.0.1', 'broker.test'))
-  await logIn(page)
+  await submitLogin(page)
   await page.getByText('may log in only on the broker’s own machine').waitFor()
   assert.match(messages.splice(0).join(), /401/)
   await page.context().close()
@@ -154,7 +152,6 @@ test('a queue is made, found, deleted and brought back', async () => {
 test('an access key is made, disabled and revoked', async () => {
   const page = await visit(browser, URL)
   await logIn(page)
-  await page.locator('main h1').waitFor()
   await open(page, 'users')
   await page.getByRole('button', { name: 'New access key' }).click()
   await page.locator('dialog').getByRole('button', { name: 'Make key' }).click()
@@ -179,7 +176,6 @@ test('an access key is made, disabled and revoked', async () => {
 test('IAM policies and roles are made and removed', async () => {
   const page = await visit(browser, URL)
   await logIn(page)
-  await page.locator('main h1').waitFor()
   await open(page, 'users')
   const dialog = page.locator('dialog')
   const act = async (button, fields, action, said) => {
@@ -203,7 +199,6 @@ test('IAM policies and roles are made and removed', async () => {
 test('topics are tried from the browser', async () => {
   const page = await visit(browser, URL)
   await logIn(page)
-  await page.locator('main h1').waitFor()
   await open(page, 'mqtt')
   await page.getByLabel('Password').fill('guest')
   await page.getByRole('button', { name: 'Connect' }).click()

@@ -18,7 +18,6 @@ for (const { name, page: hash, colorScheme, width = 1100, opens } of PICTURES) {
   const page = await visit(browser, address, { colorScheme, width })
   await page.setViewportSize({ width, height: 700 })
   await logIn(page)
-  await page.locator('main h1').waitFor()
   await open(page, hash)
   if (opens) await page.locator('.open').nth(1).click()
   // Charts have had some answers then.

@@ -10,7 +10,6 @@ test('transactions are committed, rolled back and forgotten', async (context) =>
   context.after(() => browser.close())
   const page = await visit(browser, process.env.ISTHMUS_TEST_CONSOLE)
   await logIn(page)
-  await page.locator('main h1').waitFor()
   await open(page, 'transactions')
   await page.getByText('2 prepared XA transactions').waitFor()
   for (const width of [1280, 390]) {
