@@ -149,6 +149,25 @@ test('a queue is made, found, deleted and brought back', async () => {
   await page.context().close()
 })
 
+test('a late answer to an earlier search does not stand for the later one', async () => {
+  const page = await visit(browser, URL)
+  await logIn(page)
+  await open(page, 'queues/%2F/seen/messages')
+  const search = async (text) => {
+    await page.getByLabel('Text in the body').fill(text)
+    await page.keyboard.press('Enter')
+  }
+  let hold
+  const held = new Promise((resolve) => { hold = resolve })
+  await page.route(/text=img/, hold)
+  await search('img')
+  const earlier = await held
+  await search('not there')
+  await earlier.continue()
+  await page.getByText('None of 1 matches.').waitFor()
+  await page.context().close()
+})
+
 test('an access key is made, disabled and revoked', async () => {
   const page = await visit(browser, URL)
   await logIn(page)

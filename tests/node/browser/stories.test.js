@@ -74,6 +74,7 @@ test('dead letters are understood and go back to where they died', async () => {
   await page.getByRole('cell', { name: 'rejected in orders' }).first().waitFor()
   await page.getByLabel('Text in the body').fill(':57}')
   await page.keyboard.press('Enter')
+  await page.getByRole('button', { name: '{"order":7}' }).waitFor({ state: 'detached' })
   await page.getByRole('button', { name: '{"order":57}' }).waitFor()
   await page.getByLabel('All on this page').check()
   await page.getByRole('button', { name: 'Send back' }).click()

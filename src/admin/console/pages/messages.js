@@ -23,22 +23,29 @@ export function messages({ names: [vhost, queue], query }) {
   let after = query.get('after')
   /** @type {Answer | null} what was asked for last; `null` if something else is wanted */
   let found = null
+  /** How often something else was wanted. An answer that is under way meanwhile is out of date. */
+  let changes = 0
 
   const about = el('p', { class: 'verdict' })
   const error = el('p', { class: 'error', role: 'alert' })
   const nothing = el('p', { class: 'empty' })
   const list = messageList(vhost, queue, () => choice.update())
-  const choice = selection(vhost, queue, list.chosen, search.conditions, () => { found = null })
+  const choice = selection(vhost, queue, list.chosen, search.conditions, forget)
   const next = el('button', { type: 'button', onclick: () => turn(found?.next ?? null) })
   const first = el('button', { type: 'button', onclick: () => turn(null) }, 'Back to the first')
   const pager = el('nav', { class: 'pager', 'aria-label': 'Pages of messages' }, first, next)
+
+  function forget() {
+    found = null
+    changes += 1
+  }
 
   /** Shows what comes behind a place. @param {string | null} place */
   function turn(place) {
     after = place
     const words = new URLSearchParams({ ...search.conditions(), ...place && { after: place } })
     history.replaceState(null, '', `${link('queues', vhost, queue, 'messages')}${words.size ? `?${words}` : ''}`)
-    found = null
+    forget()
     refreshNow()
   }
 
@@ -68,14 +75,18 @@ export function messages({ names: [vhost, queue], query }) {
     const words = new URLSearchParams({ ...search.conditions(), ...after && { after },
       limit: String(PAGE), truncate: String(GLANCE_BYTES) })
     fill(error)
-    found = await get(`${base}/messages?${words}`).catch((failure) => {
+    const asked = changes
+    /** @type {Answer} */
+    const answer = await get(`${base}/messages?${words}`).catch((failure) => {
       // It may go well the next time.
       if (![400, 403, 404].includes(failure.status)) throw failure
       // A selector that makes no sense is said at its field, not as a failure of the page.
       fill(error, failure.message)
       return { messages: [], looked_at: 0, next: null }
     })
-    if (found) show(found)
+    if (asked !== changes) return
+    found = answer
+    show(answer)
   }
   search.node.append(el('button', { type: 'button', onclick: () => turn(after) }, 'Look again'),
     button('Publish', () => publish(vhost, { routingKey: queue }, () => turn(null))))
