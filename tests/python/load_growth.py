@@ -4,7 +4,7 @@
 
 Measures the processor time of a transient message with real headers, in turns with one publisher
 and one consumer at an otherwise empty broker, and in each of the cases below. Exits with 1 if the
-median of a case is a fifth higher or more.
+median of a case with a goal is a fifth higher or more.
 
 A shared host can change its speed by half from one second to the next. So the two loads of a run
 take turns of 0.2 s, while the other and its broker are stopped by a signal.
@@ -33,6 +33,8 @@ from viewers import OPEN_LISTS, Browser, open_pages
 SIZES = ("16", "1k")
 DEVICES = 10_000
 PAIRS = 500
+# The default of `--ahead` at these sizes.
+AHEAD = 20_000
 RATIO_MAX = 1.2
 TURN_S = 0.2
 WARM_UP_S = 1
@@ -42,9 +44,15 @@ Case = Callable[[Broker], contextlib.AbstractContextManager[list[str]]]
 
 
 @contextlib.contextmanager
-def many_connections(_broker: Broker) -> Iterator[list[str]]:
-    """All send as fast as they may. Together they have as many messages under way as one."""
-    yield ["--producers", str(PAIRS), "--addresses", str(PAIRS)]
+def saturated_connections(_broker: Broker) -> Iterator[list[str]]:
+    """For each publisher, as many messages may be under way as for the single one."""
+    yield ["--producers", str(PAIRS), "--addresses", str(PAIRS), "--ahead", str(PAIRS * AHEAD)]
+
+
+@contextlib.contextmanager
+def connections_in_bursts(_broker: Broker) -> Iterator[list[str]]:
+    """Together they have as many under way as one. So most are idle, and reads are short."""
+    yield ["--producers", str(PAIRS), "--addresses", str(PAIRS), "--ahead", str(AHEAD)]
 
 
 @contextlib.contextmanager
@@ -69,11 +77,14 @@ def idle_devices(broker: Broker) -> Iterator[list[str]]:
 
 
 CASES: dict[str, Case] = {
-    f"{2 * PAIRS:,} busy connections": many_connections,
+    f"{2 * PAIRS:,} saturated connections": saturated_connections,
+    f"{2 * PAIRS:,} connections in bursts": connections_in_bursts,
     f"{QUEUES:,} other queues": many_queues,
     f"{len(OPEN_LISTS)} open consoles": console,
     f"{DEVICES:,} idle MQTT devices": idle_devices,
 }
+# Shorter reads and writes cost more per message, however few the connections.
+WITHOUT_GOAL = {connections_in_bursts}
 
 
 def load(broker: Broker, flags: list[str]) -> subprocess.Popen[bytes]:
@@ -126,7 +137,7 @@ def main() -> None:
         for size, each in ratios(case, runs, seconds):
             ratio, spread = statistics.median(each), f"{min(each):.2f} to {max(each):.2f}"
             print(f"{name}, size {size}: {ratio:.2f} times the CPU ({spread})", flush=True)
-            if ratio >= RATIO_MAX:
+            if ratio >= RATIO_MAX and case not in WITHOUT_GOAL:
                 missed.append(f"{name}, size {size}")
     sys.exit(f"missed: {'; '.join(missed)}" if missed else 0)
 

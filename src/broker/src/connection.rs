@@ -1,5 +1,6 @@
 //! A connection: a socket and a protocol's session, driven by one task.
 
+mod busy;
 mod ending;
 mod entry;
 mod rare;
@@ -22,6 +23,7 @@ use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
 use tokio::time::{Instant, Sleep};
 
+use self::busy::Demand;
 use self::ending::Goodbye;
 use self::rare::Rare;
 use crate::access::{Access, Asking, Authenticate, Refused, User, check};
@@ -35,6 +37,7 @@ use crate::peer::Peer;
 use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
 use crate::quota::{Share, read_bytes_max};
+use crate::read_line::ReadLine;
 use crate::refusals::{RefusalKind, RefusalLog};
 use crate::registry::{Registered, Registry};
 use crate::shard::Input;
@@ -69,6 +72,8 @@ pub(crate) struct Common {
     pub(crate) publish_bytes_max: u64,
     /// Bytes written are reported in steps of this.
     pub(crate) report_bytes: u64,
+    /// Where busy connections wait for their next read.
+    pub(crate) read_line: Arc<ReadLine>,
     /// The zero of monotonic time.
     pub(crate) start: Instant,
     /// For the wall clock.
@@ -132,6 +137,7 @@ pub(crate) struct Connection {
     input: Bytes,
     /// At most [`READ_BYTES_MAX`]; a `u32` for the space.
     read_bytes: u32,
+    demand: Demand,
     eof: bool,
     events: Vec<Event>,
     commands: Vec<Command>,
@@ -186,6 +192,7 @@ impl Connection {
             left: false,
             input: Bytes::new(),
             read_bytes: STRANGER_READ_BYTES,
+            demand: Demand::Quiet,
             eof: false,
             events: Vec::new(),
             commands: Vec::new(),
@@ -320,7 +327,7 @@ impl Connection {
         // The sleep has ended and must not be polled again before it is reset.
         self.timer_at = Time::NEVER;
         let now = self.now();
-        if self.waits_for_the_broker() {
+        if self.waits_for_the_broker() || self.demand == Demand::Waiting {
             self.session.reset_idle_timer(now);
         }
         self.session.handle_timeout(now);
@@ -402,14 +409,16 @@ impl Connection {
         let mut arrived = false;
         let has_room = !self.eof && self.input.len() < limit && !self.session.is_holding();
         // Most rounds have nothing to read, and need no buffer.
-        if has_room && self.stream.may_read(cx) {
+        if has_room && self.stream.may_read(cx) && self.has_turn(cx) {
             let room = self.read_room().min(room_max);
             let buffer = self.input.buffer(room);
             let before = buffer.len();
             let read = tokio_util::io::poll_read_buf(Pin::new(&mut self.stream), cx, buffer);
+            let taken = buffer.len() - before;
+            self.note_read(cx, taken);
             if let Poll::Ready(read) = read {
                 let read = read?;
-                debug_assert_eq!(buffer.len(), before + read);
+                debug_assert_eq!(taken, read);
                 self.registered
                     .connection
                     .traffic
@@ -596,6 +605,8 @@ impl Connection {
                 return Ok(Poll::Pending);
             }
         }
+        self.join_line(cx);
+        // There may be more to write, too.
         cx.waker().wake_by_ref();
         Ok(Poll::Pending)
     }
@@ -644,6 +655,7 @@ impl Future for Connection {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.prefetch();
+        this.answer_call();
         this.registered.connection.mailbox.register(cx.waker());
         this.registered.connection.forget_answer();
         let polled = this.work(cx);

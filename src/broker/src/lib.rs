@@ -39,6 +39,7 @@ pub mod planted;
 mod prefilter;
 mod pressure;
 mod quota;
+mod read_line;
 mod recovery;
 mod refusals;
 mod registry;

@@ -4,6 +4,7 @@
 
 mod backup;
 mod bit_flips;
+mod busy;
 mod clients;
 mod common;
 mod connections;

@@ -12,6 +12,7 @@ use isthmus_model::Time;
 use isthmus_storage::threads::Receiver;
 use isthmus_storage::{FORMAT_VERSION, SharedStorage};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc as async_mpsc, watch};
 use tokio::time::Instant;
 
@@ -29,6 +30,7 @@ use crate::numbers::PageNumbers;
 use crate::pager::Pager;
 use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
+use crate::read_line::ReadLine;
 use crate::recovery::{RecoveredLedger, RecoveryError};
 use crate::registry::Registry;
 use crate::rounds::{Latest, Rounds};
@@ -223,6 +225,7 @@ impl Assembly {
             registry,
             publish_bytes_max: options.publish_bytes_max,
             report_bytes,
+            read_line: Arc::new(ReadLine::new(Handle::current().metrics().num_workers())),
             start,
             threads: threads.clone(),
             pressure: Arc::clone(&pressure),

@@ -11,6 +11,7 @@ use super::Connection;
 use super::entry::LoggingIn;
 use super::refusal::Pending;
 use crate::access::Entering;
+use crate::read_line::Ticket;
 
 /// See the module's documentation. Few idle connections have any of it.
 #[derive(Default)]
@@ -23,6 +24,8 @@ pub(super) struct Rare {
     pub(super) refusal: Option<Box<Pending>>,
     /// Why the connection is broken.
     pub(super) broken: Option<io::Error>,
+    /// Its place among those who wait for their next read.
+    pub(super) ticket: Option<Ticket>,
 }
 
 impl Connection {
@@ -47,8 +50,14 @@ impl Connection {
     /// Frees the memory if there is nothing in it.
     pub(super) fn forget_rare(&mut self) {
         if let Some(rare) = &self.rare
-            && let Rare { login: None, entering: None, expiry: None, refusal: None, broken: None } =
-                **rare
+            && let Rare {
+                login: None,
+                entering: None,
+                expiry: None,
+                refusal: None,
+                broken: None,
+                ticket: None,
+            } = **rare
         {
             self.rare = None;
         }

@@ -23,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter, DuplexStream, R
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use super::flood::Flood;
 use super::{Patience, VHOST};
 
 /// Bytes that fit on the wire in either direction.
@@ -54,6 +55,8 @@ pub(crate) struct Manners {
     pub(crate) stays: bool,
     /// Why the session closes when something is refused, if it does.
     pub(crate) gives_up: Option<&'static str>,
+    /// The session ends if it has heard nothing for so long.
+    pub(crate) silence_max: Option<Duration>,
 }
 
 impl Default for Manners {
@@ -69,6 +72,7 @@ impl Default for Manners {
             breaks: false,
             stays: false,
             gives_up: None,
+            silence_max: None,
         }
     }
 }
@@ -84,6 +88,7 @@ struct Scripted {
     entered: bool,
     closed: bool,
     close_reason: Option<&'static str>,
+    silent_at: Time,
 }
 
 impl Scripted {
@@ -98,7 +103,8 @@ impl Scripted {
 }
 
 impl Session for Scripted {
-    fn handle_bytes(&mut self, _now: Time, input: &mut Input) {
+    fn handle_bytes(&mut self, now: Time, input: &mut Input) {
+        self.reset_idle_timer(now);
         let is_padded = self.entered && self.manners.pads_to_bytes > 0;
         let len = if is_padded { self.manners.pads_to_bytes } else { 1 };
         while input.len() >= len && self.outbox.len() < self.manners.stops_at_bytes {
@@ -138,7 +144,15 @@ impl Session for Scripted {
         drop(self.events.send(event));
     }
 
-    fn handle_timeout(&mut self, _now: Time) {}
+    fn handle_timeout(&mut self, now: Time) {
+        if now >= self.silent_at {
+            self.end();
+        }
+    }
+
+    fn reset_idle_timer(&mut self, now: Time) {
+        self.silent_at = self.manners.silence_max.map_or(Time::NEVER, |limit| now + limit);
+    }
 
     fn poll_command(&mut self) -> Option<Command> {
         self.commands.pop_front()
@@ -149,7 +163,7 @@ impl Session for Scripted {
     }
 
     fn poll_timeout(&self) -> Time {
-        Time::NEVER
+        self.silent_at
     }
 
     fn is_closed(&self) -> bool {
@@ -230,6 +244,7 @@ pub(crate) fn durable_queue(name: &str, options: QueueOptions) -> TopologyChange
 struct Wire {
     stream: BufWriter<DuplexStream>,
     breaks: bool,
+    flood: Arc<Flood>,
 }
 
 impl AsyncRead for Wire {
@@ -238,6 +253,9 @@ impl AsyncRead for Wire {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.flood.left() > 0 {
+            return self.flood.poll_read(cx, buf).map(Ok);
+        }
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         if self.breaks && read.is_ready() && buf.filled().len() == before {
@@ -268,6 +286,7 @@ impl AsyncWrite for Wire {
 /// The test's end of a connection.
 pub(crate) struct Client {
     pub(crate) wire: DuplexStream,
+    flood: Arc<Flood>,
     script: Script,
     events: mpsc::UnboundedReceiver<Event>,
     /// Deliveries that came before an answer that was waited for.
@@ -297,7 +316,8 @@ impl Client {
     pub(crate) fn unknown(broker: &Broker, manners: Manners) -> Client {
         let (wire, stream) = tokio::io::duplex(WIRE_BYTES);
         let stream = BufWriter::with_capacity(HELD_BYTES, stream);
-        let far = Wire { stream, breaks: manners.breaks };
+        let flood = Arc::<Flood>::default();
+        let far = Wire { stream, breaks: manners.breaks, flood: Arc::clone(&flood) };
         let script = Script::default();
         let (tell, events) = mpsc::unbounded_channel();
         let session = Scripted {
@@ -309,6 +329,7 @@ impl Client {
             entered: false,
             closed: false,
             close_reason: None,
+            silent_at: Time::NEVER,
         };
         let closing = Closing::default();
         let (broker, requested) = (broker.clone(), closing.clone().requested());
@@ -316,7 +337,7 @@ impl Client {
             let peer = Peer::plain(([127, 0, 0, 1], 1).into());
             broker.serve(Stream::new(far), peer, |_, _| Box::new(session), requested).await
         });
-        Client { wire, script, events, passed: VecDeque::new(), tokens: 0, closing, serving }
+        Client { wire, flood, script, events, passed: VecDeque::new(), tokens: 0, closing, serving }
     }
 
     /// A token that was not given before.
@@ -330,6 +351,18 @@ impl Client {
         self.script.lock().push_back(command);
         // A connection that has ended takes no more.
         drop(self.wire.write_all(b".").await);
+    }
+
+    /// Has `bytes` to send at once, which the broker reads in pieces of `piece_bytes`.
+    pub(crate) async fn flood(&mut self, bytes: usize, piece_bytes: usize) {
+        self.flood.begin(bytes, piece_bytes);
+        // Wakes the connection.
+        self.wire.write_all(b".").await.unwrap();
+    }
+
+    /// How many of them the broker has not read.
+    pub(crate) fn flood_left(&self) -> usize {
+        self.flood.left()
     }
 
     /// Sends a command with a token of its own.
