@@ -8,10 +8,12 @@ if the median p99 of messages is above three times that of bare syncs, or if a m
 than 10 ms in a second in which the witness has seen no slow sync.
 
 All rounds are reported, but only quiet ones are judged: those in which the host of a virtual machine
-has not held the processors. A pause of 10 ms delays one bare sync, but twenty messages.
+has not held the processors. A pause of 10 ms delays one bare sync, but twenty messages. So a second
+ratio, which has no goal, counts bare syncs as messages are counted: from the time they were due.
 """
 
 import json
+import math
 import os
 import statistics
 import subprocess
@@ -28,6 +30,7 @@ from load_peers import DURABLE, RATE, bench_binary
 
 RECORD = bytes(1024)
 FILE_BYTES = 16 << 20
+BARE_RATE = 2_000
 RATIO_MAX = 3
 SLOW_MESSAGE_MS = 10
 # A message waits for the sync that is under way, and then for its own.
@@ -51,6 +54,8 @@ class Round(NamedTuple):
 
     # The p99 of messages over that of bare syncs.
     ratio: float
+    # The same, with bare syncs counted from the time they were due.
+    ratio_from_due: float
     # See `unexplained`.
     slow_ms: list[float]
     is_quiet: bool
@@ -66,8 +71,22 @@ def syncs(path: Path, rate: int, goes_on: Callable[[float], bool]) -> list[Sync]
             os.fdatasync(file.fileno())
             ended_s = time.monotonic() - started
             done.append(Sync(at_s, (ended_s - at_s) * 1e3))
-            time.sleep(max(0, at_s + 1 / rate - ended_s))
+            time.sleep(max(0, due_by(at_s, rate) / rate - ended_s))
     return done
+
+
+def due_by(at_s: float, rate: int) -> int:
+    """How many records were due by that time; the first is due at 0."""
+    return math.floor(at_s * rate) + 1
+
+
+def from_due_ms(done: list[Sync], rate: int) -> list[float]:
+    """How long each record waited, if a sync covers all that were due when it began."""
+    waits: list[float] = []
+    for sync in done:
+        numbers = range(len(waits), due_by(sync.at_s, rate))
+        waits += [(sync.at_s - number / rate) * 1e3 + sync.ms for number in numbers]
+    return waits
 
 
 def messages(broker: Broker, seconds: float, path: Path) -> tuple[dict[str, Any], list[Sync]]:
@@ -98,23 +117,28 @@ def unexplained(result: dict[str, Any], witnessed: list[Sync]) -> list[float]:
 
 def one_round(broker: Broker, seconds: float, path: Path) -> Round:
     stolen_before_s = stolen_s()
-    bare = syncs(path, 2_000, lambda at_s: at_s < seconds)
+    bare = syncs(path, BARE_RATE, lambda at_s: at_s < seconds)
+    due_ms = statistics.quantiles(from_due_ms(bare, BARE_RATE), n=100)[-1]
     bare_ms = statistics.quantiles((sync.ms for sync in bare), n=100)[-1]
     result, witnessed = messages(broker, seconds, path)
     held_s = stolen_s() - stolen_before_s
     p50, p99, longest = (result["latency_us"][name] / 1e3 for name in ("p50", "p99", "max"))
-    print(f"bare syncs: p99 {bare_ms:.2f} ms; messages: p50 {p50:.2f} ms, "
+    print(f"bare syncs: p99 {bare_ms:.2f} ms, {due_ms:.2f} ms from their due times; "
+          f"messages: p50 {p50:.2f} ms, "
           f"p99 {p99:.2f} ms, longest {longest:.1f} ms; the longest sync beside them: "
           f"{max(sync.ms for sync in witnessed):.1f} ms; "
           f"the host held the processors for {held_s:.2f} s", flush=True)
-    return Round(p99 / bare_ms, unexplained(result, witnessed), held_s <= QUIET_STOLEN_S)
+    slow_ms = unexplained(result, witnessed)
+    return Round(p99 / bare_ms, p99 / due_ms, slow_ms, held_s <= QUIET_STOLEN_S)
 
 
 def report(name: str, rounds: list[Round]) -> bool:
     """Prints what these rounds have found; returns whether that meets the goal."""
     ratio = statistics.median(one.ratio for one in rounds)
+    from_due = statistics.median(one.ratio_from_due for one in rounds)
     slow = [ms for one in rounds for ms in one.slow_ms]
-    print(f"{len(rounds)} {name}: p99 of messages {ratio:.1f} times that of bare syncs; "
+    print(f"{len(rounds)} {name}: p99 of messages {ratio:.1f} times that of bare syncs, "
+          f"{from_due:.1f} times from their due times; "
           f"slow messages without a slow sync: {slow or 'none'}")
     return ratio <= RATIO_MAX and not slow
 
