@@ -71,7 +71,6 @@ def stomp(broker):
     return client.socket
 
 
-# Those that cost most come last, for the broker keeps some memory of those before.
 SUBSCRIBERS = {"amqp": amqp, "mqtt-qos-0": mqtt(0), "stomp": stomp, "mqtt-qos-1": mqtt(1)}
 
 
@@ -92,8 +91,8 @@ def small_buffers():
         yield
 
 
-class Shared:
-    """The broker of all tests here, with a client that measures its delay."""
+class Measured:
+    """A broker with a client that measures its delay."""
 
     def __init__(self, broker):
         self.broker = broker
@@ -113,23 +112,25 @@ class Shared:
         return [queue["messages"] for queue in listed if queue["messages"]]
 
 
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory):
-    with Broker(tmp_path_factory.mktemp("slow") / "data") as broker:
-        yield Shared(broker)
+@pytest.fixture
+def measured(tmp_path):
+    """A new broker: a busy one keeps up to 72 MiB that earlier subscribers have freed, which is as
+    much as the next ones take."""
+    with Broker(tmp_path / "data") as broker:
+        yield Measured(broker)
         assert broker.stop() == 0, broker.log()
 
 
-def publish_while_measured(shared, properties):
+def publish_while_measured(measured, properties):
     """Publishes all messages in between round trips; returns the p99 of these."""
     message = rawamqp.publish(1, "amq.topic", KEY, BODY, properties)
-    with Connection(shared.broker.amqp, timeout_s=20).login().open_channel() as publisher:
+    with Connection(measured.broker.amqp, timeout_s=20).login().open_channel() as publisher:
         for number in range(MESSAGES * TRIPS_A_MESSAGE):
             if number % TRIPS_A_MESSAGE == 0:
                 publisher.send(message)
-            shared.trips.once()
+            measured.trips.once()
             time.sleep(0.002)
-    return shared.trips.p99_s()
+    return measured.trips.p99_s()
 
 
 def none_is_closed(sockets):
@@ -142,27 +143,26 @@ def none_is_closed(sockets):
 
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("kind", SUBSCRIBERS)
-def test_500_subscribers_that_never_read_cost_little_and_delay_nobody(shared, kind):
+def test_500_subscribers_that_never_read_cost_little_and_delay_nobody(measured, kind):
     properties = rawamqp.PERSISTENT if kind == "mqtt-qos-1" else rawamqp.NO_PROPERTIES
-    with Client(shared.broker.ports["mqtt"], V5) as reader, contextlib.ExitStack() as slow:
+    with Client(measured.broker.ports["mqtt"], V5) as reader, contextlib.ExitStack() as slow:
         reader.subscribe(TOPIC, 1)
-        with PeakRss(shared.broker) as rss:
+        with PeakRss(measured.broker) as rss:
             with small_buffers():
-                sockets = [slow.enter_context(SUBSCRIBERS[kind](shared.broker))
+                sockets = [slow.enter_context(SUBSCRIBERS[kind](measured.broker))
                            for _ in range(COUNT)]
-            flooded_s = publish_while_measured(shared, properties)
+            flooded_s = publish_while_measured(measured, properties)
             for _ in range(MESSAGES):
                 assert reader.receive(20).payload == BODY, "a client that reads lacks a message"
             assert none_is_closed(sockets), "the broker has closed the connection of a subscriber"
-            waiting = shared.waiting()
-        # What the broker has kept of the memory of earlier subscribers counts as well.
-        grown_kib = rss.peak_kib - shared.fresh_kib
+            waiting = measured.waiting()
+        grown_kib = rss.peak_kib - measured.fresh_kib
         print(f"{kind}: {grown_kib / COUNT:.1f} KiB each, {grown_kib // KIB} MiB in all; "
-              f"{shared.why}, {flooded_s * 1e3:.2f} ms flooded; {len(waiting)} queues with "
+              f"{measured.why}, {flooded_s * 1e3:.2f} ms flooded; {len(waiting)} queues with "
               f"{max(waiting, default=0)} messages at most")
         # The broker drops messages of QoS 0 that a subscriber's buffer has no room for.
         assert len(waiting) >= COUNT or kind == "mqtt-qos-0", "buffers held all messages"
         assert grown_kib < COUNT * (EACH_KIB_MAX_QOS_1 if kind == "mqtt-qos-1" else EACH_KIB_MAX)
-        assert shared.is_allowed(flooded_s)
-    # The next test begins without them.
-    eventually(lambda: not shared.waiting())
+        assert measured.is_allowed(flooded_s)
+    # Their messages go with them.
+    eventually(lambda: not measured.waiting())
