@@ -26,6 +26,9 @@ EACH_KIB_MAX = 256
 # With QoS 1 a subscriber's durable queue also keeps track of every message. Runs vary from 215 to
 # 260 KiB; a copy of all bodies would add 350.
 EACH_KIB_MAX_QOS_1 = 320
+# The share of their memory that may stay resident when all have left. It grows with the workers:
+# with eight, a quarter has stayed.
+LEFT_SHARE_MAX = 1 / 3
 # What flows to each of them: far more than sockets and the broker's buffers for one hold.
 BODY = bytes(KIB)
 MESSAGES = 350
@@ -164,5 +167,6 @@ def test_500_subscribers_that_never_read_cost_little_and_delay_nobody(measured, 
         assert len(waiting) >= COUNT or kind == "mqtt-qos-0", "buffers held all messages"
         assert grown_kib < COUNT * (EACH_KIB_MAX_QOS_1 if kind == "mqtt-qos-1" else EACH_KIB_MAX)
         assert measured.is_allowed(flooded_s)
-    # Their messages go with them.
+    # Their messages go with them, and so does the memory.
     eventually(lambda: not measured.waiting())
+    eventually(lambda: measured.broker.rss_kib() - measured.fresh_kib < grown_kib * LEFT_SHARE_MAX)

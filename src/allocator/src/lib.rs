@@ -85,6 +85,9 @@ unsafe impl GlobalAlloc for Allocator {
 
 /// Gives memory that was just freed back to the system. The allocator does so by itself only when
 /// it is next asked for something, which an idle program may not do for hours.
+///
+/// Pages that belong to another thread stay, even if all their blocks are free: that thread has to
+/// call this itself.
 pub fn give_back() {
     // mimalloc does nothing for a thread that has never allocated.
     drop(std::hint::black_box(Box::new(0_u8)));

@@ -35,6 +35,7 @@ mod systemd;
 mod tls;
 mod traces;
 mod users;
+mod workers;
 
 use std::process::ExitCode;
 

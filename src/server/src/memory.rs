@@ -1,10 +1,12 @@
 //! The allocator and its settings.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub(crate) use isthmus_allocator::give_back;
 use rustix::time::{ClockId, clock_gettime};
+use tokio::runtime::Handle;
 
 /// How long freed pages stay resident. A broker that writes a backlog to disk frees 200 MB a second:
 /// if they stayed for a second, half of its memory was such pages.
@@ -20,11 +22,17 @@ const BUSY_MIN: Duration = Duration::from_millis(40);
 /// After so many such times without being busy it is idle, and not just waiting for its disk.
 const IDLE_ROUNDS: u32 = 5;
 
+/// While it is idle, the workers give back their memory once in so many of them: every 5 s.
+const RELEASE_ROUNDS: u32 = 25;
+
 /// By how many bytes it may have grown since it was idle.
 const GROWTH_BYTES_MAX: u64 = 72 << 20;
 
 /// The resident bytes above which freed pages are given back after [`KEPT`] in any case.
 static RESIDENT_BYTES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
+
+/// The runtime of the server's workers.
+static WORKERS: OnceLock<Handle> = OnceLock::new();
 
 /// Runs before `main` and before mimalloc's own start, whose first allocations would take two huge
 /// pages: 3 MB, or half of an idle broker's own memory.
@@ -52,6 +60,19 @@ pub(crate) fn stay_below(limit_bytes: u64) {
     RESIDENT_BYTES_MAX.fetch_min(limit_bytes / 2, Ordering::Relaxed);
 }
 
+/// Gives back the unused memory of these workers, too.
+pub(crate) fn look_after(workers: &Handle) {
+    WORKERS.get_or_init(|| workers.clone());
+}
+
+/// As [`give_back`], with the pages that belong to the workers. A worker that sleeps would keep
+/// its own for good.
+pub(crate) fn give_back_everywhere() {
+    if let Some(workers) = WORKERS.get() {
+        crate::workers::on_each(workers, give_back);
+    }
+}
+
 /// Memory this process has resident, in bytes.
 pub(crate) fn resident_bytes() -> Option<u64> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
@@ -71,6 +92,10 @@ fn give_back_regularly() {
             give_back();
         }
         quiet_rounds = if is_busy { 0 } else { quiet_rounds.saturating_add(1) };
+        // The first time just before the process counts as idle.
+        if quiet_rounds % RELEASE_ROUNDS == IDLE_ROUNDS - 1 {
+            give_back_everywhere();
+        }
         if quiet_rounds >= IDLE_ROUNDS {
             idle_bytes = resident_bytes().unwrap_or_default();
         }

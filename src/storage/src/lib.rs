@@ -38,4 +38,6 @@ pub use log::{
 };
 pub use spool::Spool;
 pub use threads::Threads;
-pub use writer::{Completion, Durable, EncodeEntry, LogWriter, WriterEvent, WriterOptions};
+pub use writer::{
+    Completion, Durable, EncodeEntry, LogWriter, Submitters, WriterEvent, WriterOptions,
+};

@@ -1,13 +1,14 @@
 //! Writes the log on its own thread, with group commit.
 //!
 //! Jobs that are submitted during a sync form the next group. So groups grow under load, and a
-//! single entry is synced at once; `grouping` says when the writer waits for more. Entries are
-//! encoded on this thread, directly into the log's buffer. Jobs are executed and completed in the
-//! order in which they were submitted; each completes after the sync that covers it.
+//! single entry is synced at once; `grouping` and `submitters` say when the writer waits for more.
+//! Entries are encoded on this thread, directly into the log's buffer. Jobs are executed and
+//! completed in the order in which they were submitted; each completes after the sync that covers it.
 //!
 //! The first failure ends the writer: all pending and all later jobs complete with that error.
 
 mod grouping;
+mod submitters;
 
 use std::{
     collections::VecDeque,
@@ -20,6 +21,7 @@ use std::{
 use parking_lot::Mutex;
 
 use self::grouping::{Group, Grouping};
+pub use self::submitters::Submitters;
 use crate::{
     error::{Error, Result},
     log::{EntryMeta, HardState, Log, LogId, LogReader, Spares},
@@ -28,6 +30,10 @@ use crate::{
 
 /// How long to wait before the next attempt to make a spare after one failed, as on a full disk.
 const SPARE_RETRY: Duration = Duration::from_secs(1);
+
+/// From this many jobs on, the writer does not wait for busy submitters. If it waited for all
+/// clients, the processors would have nothing to do during the sync.
+const JOBS_ENOUGH: usize = 8;
 
 /// The payload of an entry, encoded on the writer's thread.
 pub trait EncodeEntry: Send + 'static {
@@ -71,6 +77,10 @@ pub struct WriterOptions {
     pub idle_before_seal: Duration,
     /// How the writer starts its threads; real ones by default.
     pub threads: Threads,
+    /// The threads that submit jobs, if they tell when they are idle; none by default.
+    pub submitters: Option<Submitters>,
+    /// The longest wait for them after a sync; 1 ms by default.
+    pub busy_wait_max: Duration,
 }
 
 impl Default for WriterOptions {
@@ -79,6 +89,8 @@ impl Default for WriterOptions {
             group_bytes_max: 8 << 20,
             idle_before_seal: Duration::from_millis(100),
             threads: Threads::real(),
+            submitters: None,
+            busy_wait_max: Duration::from_millis(1),
         }
     }
 }
@@ -103,12 +115,27 @@ struct Queue<P> {
     failed: Option<Error>,
     /// The writer waits, and must be woken when this many jobs are queued.
     wake_at: Option<usize>,
+    /// It must also be woken when a submitter is idle.
+    wakes_at_idle: bool,
+    /// A submitter was idle while `jobs` had one.
+    was_idle: bool,
 }
 
 struct Shared<P> {
     queue: Mutex<Queue<P>>,
     wake: Signal,
     spares: SpareSignal,
+}
+
+impl<P: EncodeEntry> submitters::Writer for Shared<P> {
+    fn note_idle(&self) {
+        let mut queue = self.queue.lock();
+        queue.was_idle = !queue.jobs.is_empty();
+        if queue.was_idle && queue.wakes_at_idle && queue.wake_at.take().is_some() {
+            drop(queue);
+            self.wake.notify_one();
+        }
+    }
 }
 
 /// Wakes the thread that makes spares.
@@ -132,6 +159,7 @@ pub struct LogWriter<P: EncodeEntry> {
     shared: Arc<Shared<P>>,
     reader: LogReader,
     spares: Spares,
+    submitters: Option<Submitters>,
     writer: Option<Thread<Result<()>>>,
     spare_maker: Option<Thread<()>>,
 }
@@ -160,15 +188,21 @@ impl<P: EncodeEntry> LogWriter<P> {
                 stopping: false,
                 failed: None,
                 wake_at: None,
+                wakes_at_idle: false,
+                was_idle: false,
             }),
             wake: threads.signal(),
             spares: SpareSignal { state: Mutex::default(), wake: threads.signal() },
         });
+        if let Some(submitters) = &options.submitters {
+            submitters.set_writer(Arc::<Shared<P>>::downgrade(&shared));
+        }
         let (reader, spares) = (log.reader(), log.spares());
         let mut writer = Self {
             shared: Arc::clone(&shared),
             reader,
             spares: spares.clone(),
+            submitters: options.submitters.clone(),
             writer: None,
             spare_maker: None,
         };
@@ -254,8 +288,11 @@ impl<P: EncodeEntry> LogWriter<P> {
             return done(Err(error));
         }
         queue.jobs.push_back(Job { work, done });
-        // Only if the writer waits: otherwise it looks into the queue by itself.
         let queued = queue.jobs.len();
+        if let Some(submitters) = self.submitters.as_ref().filter(|_| queued == 1) {
+            submitters.note_first_job();
+        }
+        // Only if the writer waits: otherwise it looks into the queue by itself.
         if queue.wake_at.take_if(|jobs| queued >= *jobs).is_some() {
             drop(queue);
             self.shared.wake.notify_one();
@@ -366,6 +403,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
                     self.log.note_committed(committed);
                     sealed = false;
                     self.wait_for_clients();
+                    self.wait_for_submitters();
                 }
                 Taken::Idle => {
                     self.log.note_committed(committed);
@@ -386,6 +424,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
         let mut queue = self.shared.queue.lock();
         loop {
             if !queue.jobs.is_empty() {
+                queue.was_idle = false;
                 return (Taken::Jobs(std::mem::take(&mut queue.jobs)), queue.committed);
             }
             if queue.stopping {
@@ -415,6 +454,19 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
             queue.wake_at = None;
         }
         self.grouping.waited(&self.group, queue.jobs.len());
+    }
+
+    /// Waits for more jobs while no submitter is idle, if that may pay.
+    fn wait_for_submitters(&self) {
+        if self.options.submitters.is_none() || !self.group.is_small_and_shared() {
+            return;
+        }
+        let mut queue = self.shared.queue.lock();
+        if queue.jobs.len() < JOBS_ENOUGH && !queue.was_idle && !queue.stopping {
+            (queue.wake_at, queue.wakes_at_idle) = (Some(JOBS_ENOUGH), true);
+            self.shared.wake.wait_for(&mut queue, self.options.busy_wait_max);
+            (queue.wake_at, queue.wakes_at_idle) = (None, false);
+        }
     }
 
     fn write(&mut self, jobs: VecDeque<Job<P>>) -> Result<()> {

@@ -12,7 +12,7 @@ use std::{
 use crate::common::{contents, payload, shared, tiny};
 use isthmus_storage::{
     EncodeEntry, EntryMeta, Error, HardState, Log, LogId, LogOptions, LogWriter, RealStorage,
-    RecordingStorage, SimStorage, Storage, WriterEvent, WriterOptions,
+    RecordingStorage, SimStorage, Storage, Submitters, WriterEvent, WriterOptions,
     fs::{Fault, Op, Recording, Rng},
 };
 use isthmus_test_support::seeds::seeds;
@@ -241,4 +241,86 @@ fn recorded_operations_survive_power_cuts() {
             assert_eq!(bytes, body(id.index), "seed {seed}");
         }
     }
+}
+
+/// A writer with submitters, whose last group had two jobs.
+struct Busy {
+    /// The last index of each later group. It is dropped first, or the writer could wait for it.
+    groups: mpsc::Receiver<u64>,
+    writer: LogWriter<Vec<u8>>,
+    submitters: Submitters,
+}
+
+impl Busy {
+    /// Entries 1 to 3 are durable when it returns.
+    fn start(busy_wait_max: Duration) -> Busy {
+        let (log, _) = Log::open(shared(&SimStorage::new(1)), tiny()).unwrap();
+        let submitters = Submitters::default();
+        let options = WriterOptions {
+            submitters: Some(submitters.clone()),
+            busy_wait_max,
+            ..WriterOptions::default()
+        };
+        // Without a buffer: the writer stays in its first event until that is received.
+        let (tell, groups) = mpsc::sync_channel(0);
+        let (synced, first_sync) = mpsc::channel();
+        let on_event = move |event| match event {
+            WriterEvent::Durable(group) => {
+                let _ = synced.send(());
+                let _ = tell.send(group.index);
+            }
+            WriterEvent::Failed(error) => panic!("{error}"),
+        };
+        let writer = LogWriter::start(log, options, on_event).unwrap();
+        let busy = Busy { groups, writer, submitters };
+        busy.append(1..=1);
+        first_sync.recv().unwrap();
+        busy.append(2..=3);
+        // No wait after a single job, though no submitter was idle.
+        assert_eq!([busy.next_group(), busy.next_group()], [1, 3]);
+        busy
+    }
+
+    fn append(&self, indexes: std::ops::RangeInclusive<u64>) {
+        for index in indexes {
+            self.writer.append(vec![(meta(index), body(index))], Box::new(|_| {}));
+        }
+    }
+
+    fn next_group(&self) -> u64 {
+        self.groups.recv_timeout(Duration::from_secs(30)).unwrap()
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.groups.recv_timeout(Duration::from_millis(30)).is_err()
+    }
+}
+
+#[test]
+fn a_group_grows_until_a_submitter_is_idle_or_it_is_large_enough() {
+    let busy = Busy::start(Duration::from_secs(3600));
+    // Before there is a job, this means nothing.
+    busy.submitters.note_idle();
+    busy.append(4..=6);
+    assert!(busy.is_waiting());
+    busy.submitters.note_idle();
+    assert_eq!(busy.next_group(), 6);
+
+    busy.append(7..=13);
+    assert!(busy.is_waiting());
+    busy.append(14..=14);
+    assert_eq!(busy.next_group(), 14);
+
+    busy.append(15..=15);
+    assert!(busy.is_waiting());
+    let stopping = std::thread::spawn(move || busy.writer.shutdown());
+    assert_eq!(busy.groups.recv_timeout(Duration::from_secs(30)), Ok(15));
+    stopping.join().unwrap().unwrap();
+}
+
+#[test]
+fn submitters_that_are_never_idle_delay_a_job_for_a_limited_time() {
+    let busy = Busy::start(Duration::from_millis(50));
+    busy.append(4..=4);
+    assert_eq!(busy.next_group(), 4);
 }

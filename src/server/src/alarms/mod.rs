@@ -99,18 +99,9 @@ impl Alarms {
             }
             if figures.memory && given_back.elapsed() >= GIVE_BACK_INTERVAL {
                 given_back = Instant::now();
-                give_back_everywhere();
+                memory::give_back_everywhere();
             }
         }
-    }
-}
-
-/// Has every worker thread return its freed memory. Memory that one thread frees for another stays
-/// with that other until it allocates again, and an idle thread may not for a long time.
-fn give_back_everywhere() {
-    let workers = tokio::runtime::Handle::current().metrics().num_workers();
-    for _ in 0..workers * 2 {
-        tokio::spawn(async { memory::give_back() });
     }
 }
 

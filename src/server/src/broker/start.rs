@@ -101,7 +101,7 @@ pub(super) fn start(
     getrandom::fill(&mut name_seed)?;
     let options = BrokerOptions {
         storage,
-        node: SingleOptions { log: log.clone(), ..SingleOptions::default() },
+        node: SingleOptions { log: log.clone(), writer: crate::workers::writer_options() },
         encodings,
         filters: FILTERS,
         authenticate: users.logins.clone(),

@@ -38,11 +38,6 @@ use crate::users::UsersError;
 /// The version of this program.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Tasks polled between two checks of the sockets. One poll of a busy connection reads, decodes and
-/// writes megabytes; with tokio's default of 61, a new or quiet connection beside busy ones waits
-/// for tens of milliseconds each time it has something to say.
-const EVENT_INTERVAL: u32 = 8;
-
 /// How long blocked threads may take to end when everything has stopped.
 const RUNTIME_SHUTDOWN: Duration = Duration::from_secs(1);
 
@@ -92,12 +87,8 @@ pub(crate) enum RunError {
 ///
 /// If it cannot start, or stops by itself.
 pub(crate) fn run(config: Config) -> Result<(), RunError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .event_interval(EVENT_INTERVAL)
-        .thread_name("isthmus")
-        .build()
-        .map_err(system("starting threads"))?;
+    let runtime = crate::workers::start().map_err(system("starting threads"))?;
+    crate::memory::look_after(runtime.handle());
     let result = runtime.block_on(serve(Arc::new(config)));
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN);
     result

@@ -42,6 +42,11 @@ impl Group {
     pub(super) fn expected(&self) -> usize {
         self.jobs + self.queued
     }
+
+    /// Whether a larger group would have been cheaper, and several clients are there to make one.
+    pub(super) fn is_small_and_shared(&self) -> bool {
+        self.bytes < LARGE_BYTES && self.expected() >= 2
+    }
 }
 
 /// See the module's documentation.
