@@ -180,7 +180,7 @@ impl Answer {
         self.bare(name, if value { "true" } else { "false" });
     }
 
-    /// A text of the broker's own, with no character that must be escaped.
+    /// A text with no character that must be escaped.
     #[inline(always)]
     pub(crate) fn plain(&mut self, name: &'static str, value: &[u8]) {
         if self.protocol == Protocol::Query {
@@ -436,6 +436,10 @@ pub(crate) fn find_special(bytes: &[u8], is_special: impl Fn(u8) -> bool) -> Opt
     let is_clean =
         |block: &&[u8; 32]| !block.iter().fold(false, |any, byte| any | is_special(*byte));
     let clean = 32 * bytes.as_chunks::<32>().0.iter().take_while(is_clean).count();
+    // Less than a block is left: the last 32 bytes cover it.
+    if bytes.len() - clean < 32 && bytes.last_chunk().is_some_and(|last| is_clean(&last)) {
+        return None;
+    }
     bytes[clean..].iter().position(|byte| is_special(*byte)).map(|at| clean + at)
 }
 

@@ -52,7 +52,9 @@ pub(crate) fn identified<'v, 'a>(
                  underscores. It can be at most 80 letters long.",
             ));
         }
-        if read.iter().any(|(known, _)| *known == id) {
+        // Ids are mostly numbered, so their last bytes differ.
+        let last = id.as_bytes().last();
+        if read.iter().any(|(known, _)| known.as_bytes().last() == last && *known == id) {
             return Err(Error::new(Code::BatchEntryIdsNotDistinct, format!("Id {id} repeated.")));
         }
         read.push((id, entry));
@@ -69,7 +71,8 @@ pub(crate) fn write<T>(
 ) {
     let successful = results.iter().filter_map(|(id, result)| Some((id, result.as_ref().ok()?)));
     answer.objects(Names("Successful", name), successful, |answer, (id, result)| {
-        answer.text("Id", id);
+        // `identified` has checked its characters.
+        answer.plain("Id", id.as_bytes());
         each(answer, result);
     });
     let failed = results.iter().filter_map(|(id, result)| Some((id, result.as_ref().err()?)));

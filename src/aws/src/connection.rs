@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_lc_rs::{digest, hmac};
+use aws_lc_rs::hmac;
 use hyper::Uri;
 use isthmus_broker::{Client, Closing, Peer, Refusal, RefusalKind, User};
 use isthmus_front::origin;
@@ -13,13 +13,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::access::first_vhost;
-use crate::answer::hex;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::http::Headers;
 use crate::keys::AccessKey;
 use crate::session::{Assumed, Credentials, Session};
-use crate::signature::{Claim, Head, signing_key};
+use crate::signature::{Claim, Head, hash_of, signing_key};
 
 /// What operators see as the protocol of clients.
 pub(crate) const PROTOCOL: &str = "SQS";
@@ -169,9 +168,7 @@ impl Connection {
         head: &Head<'_>,
         body: &[u8],
     ) -> Result<bool, Error> {
-        let mut digits = [0; 64];
-        let hash = digest::digest(&digest::SHA256, body);
-        let hash = hex(hash.as_ref(), &mut digits);
+        let hash = &hash_of(body);
         let Some(key) = key else {
             // It takes as long as for a known key, so that nobody learns by the time which there
             // are.
@@ -187,8 +184,7 @@ impl Connection {
             || own_host
                 .is_some_and(|host| claim.is_made_by(&signer.signing, head, hash, Some(host)));
         // Services other than S3 have no use for unsigned bodies.
-        let is_whole =
-            head.headers.get("x-amz-content-sha256").is_none_or(|said| said == hash.as_bytes());
+        let is_whole = head.headers.get("x-amz-content-sha256").is_none_or(|said| said == hash);
         if !is_right || !is_whole {
             return Err(Error::new(
                 Code::SignatureDoesNotMatch,

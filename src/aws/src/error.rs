@@ -177,23 +177,28 @@ pub(crate) struct Error {
     pub(crate) message: Cow<'static, str>,
 }
 
+// `cold` makes the compiler move the code of refusals out of the way of requests that succeed.
 impl Error {
+    #[cold]
     pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Error {
         Error { code, message: message.into() }
     }
 
     /// A parameter whose value is wrong.
+    #[cold]
     pub(crate) fn value(value: &str, parameter: &str, reason: &str) -> Error {
         let text = format!("Value {value} for parameter {parameter} is invalid. Reason: {reason}");
         Error::new(Code::InvalidParameterValue, text)
     }
 
     /// A parameter that is not there.
+    #[cold]
     pub(crate) fn missing(parameter: &str) -> Error {
         let text = format!("The request must contain the parameter {parameter}.");
         Error::new(Code::MissingParameter, text)
     }
 
+    #[cold]
     pub(crate) fn no_queue() -> Error {
         Error::new(Code::QueueDoesNotExist, "The specified queue does not exist.")
     }
@@ -227,6 +232,7 @@ impl Error {
 }
 
 impl From<CommandError> for Error {
+    #[cold]
     fn from(error: CommandError) -> Error {
         match error {
             CommandError::NotFound(_) => Error::no_queue(),

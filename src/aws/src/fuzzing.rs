@@ -24,7 +24,7 @@ pub fn read_request(input: &[u8]) {
     let _ = (Address::of_url(head.path), Address::of_arn(head.query), head.session_token());
     if let Ok(claim) = Claim::read(&head) {
         let _ = (claim.key_id(), claim.check_time(0), claim.check_signed_headers(head.headers));
-        assert!(!claim.is_made_by(&signing_key("secret", claim.scope()), &head, "", None));
+        assert!(!claim.is_made_by(&signing_key("secret", claim.scope()), &head, b"", None));
     }
     for protocol in [Protocol::Json, Protocol::Query] {
         let Ok(request) = service::read(protocol, head.headers, head.query, &body) else {

@@ -120,6 +120,7 @@ async fn answer(connection: &Connection, head: &Head<'_>, wire: &mut Wire) -> (R
 }
 
 /// The response to a request that is refused.
+#[cold]
 fn refuse(headers: &Headers, protocol: Protocol, error: &Error, id: &str) -> Response {
     let row = error.code.row();
     let is_to_form =

@@ -291,7 +291,8 @@ struct Outgoing<'q> {
 impl<'q> Outgoing<'q> {
     /// For `count` messages of about `bytes` together.
     fn new(queue: &'q Queue, sender: &'q str, count: usize, bytes: usize) -> Outgoing<'q> {
-        let draft = Draft::new("", &queue.name, bytes);
+        let mut draft = Draft::new("", &queue.name, bytes);
+        draft.records.reserve_exact(count);
         let (each, receipts) = (Vec::with_capacity(count), Vec::with_capacity(count));
         Outgoing { queue, sender, draft, each, receipts }
     }
@@ -435,8 +436,8 @@ pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
     let ids = message_ids(messages.len());
     // Of those that are sent the receipt comes later.
     let mut results: batch::Results<'_, Option<Receipt>> = Vec::with_capacity(ids.len());
-    for ((id, message), message_id) in messages.into_iter().zip(ids) {
-        let result = message.and_then(|message| {
+    for ((id, message), message_id) in messages.iter_mut().zip(ids) {
+        let result = message.as_ref().map_err(Error::clone).and_then(|message| {
             let max = queue.message_bytes_max;
             if message.bytes() > max {
                 return Err(invalid(format!(
@@ -444,10 +445,10 @@ pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
                      than {max} bytes."
                 )));
             }
-            outgoing.add(&message, message_id);
+            outgoing.add(message, message_id);
             Ok(None)
         });
-        results.push((id, result));
+        results.push((std::mem::take(id), result));
     }
     if !outgoing.receipts.is_empty() {
         let mut receipts = outgoing.send(&account.client).await?.into_iter();

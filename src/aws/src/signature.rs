@@ -4,10 +4,11 @@
 //! the body. The server makes it again from what it has got, and compares.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use aws_lc_rs::{digest, hmac};
 
-use crate::answer::hex;
+use crate::answer::write_hex;
 use crate::error::{Code, Error};
 use crate::form::{Plus, decoded};
 use crate::http::{Headers, ascii};
@@ -38,6 +39,9 @@ pub(crate) struct Head<'r> {
 impl<'r> Head<'r> {
     /// A parameter of the URL, as it came.
     fn parameter(&self, name: &str) -> Option<&'r str> {
+        if self.query.is_empty() {
+            return None;
+        }
         let mut pairs =
             parts(self.query, b'&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
@@ -62,21 +66,34 @@ pub(crate) struct Claim<'r> {
     /// The same in seconds since 1970.
     signed_s: i64,
     signed_headers: Cow<'r, str>,
+    /// Where each name in `signed_headers` is.
+    signed_names: Vec<Range<usize>>,
     signature: [u8; 32],
     /// For how many seconds a URL is valid; `None` for a signature in a header.
     expires_s: Option<i64>,
 }
 
+#[cold]
 fn incomplete(why: &str) -> Error {
     Error::new(Code::IncompleteSignature, why.to_owned())
 }
 
-/// The parts of `text` between an ASCII `separator`. For parts this short it takes a third of the
-/// instructions of `str::split`.
-fn parts(text: &str, separator: u8) -> impl Iterator<Item = &str> {
+/// Where the parts of `text` between an ASCII `separator` are. For parts this short it takes a third
+/// of the instructions of `str::split`.
+fn places(text: &str, separator: u8) -> impl Iterator<Item = Range<usize>> {
     let mut start = 0;
     let ends = memchr::memchr_iter(separator, text.as_bytes()).chain([text.len()]);
-    ends.map(move |end| &text[std::mem::replace(&mut start, end + 1)..end])
+    ends.map(move |end| std::mem::replace(&mut start, end + 1)..end)
+}
+
+/// The parts themselves.
+fn parts(text: &str, separator: u8) -> impl Iterator<Item = &str> {
+    places(text, separator).map(|place| &text[place])
+}
+
+/// Like `Iterator::any`, but without a branch for each byte, so that it vectorises.
+fn has_any(bytes: &[u8], is_wanted: impl Fn(u8) -> bool) -> bool {
+    bytes.iter().fold(false, |any, byte| any | is_wanted(*byte))
 }
 
 /// The only value of a header.
@@ -132,17 +149,21 @@ impl<'r> Claim<'r> {
         let list = list.ok_or_else(|| {
             incomplete("The header Authorization must begin with AWS4-HMAC-SHA256.")
         })?;
-        let part = |name: &str| {
-            let value = |part: &'r str| part.trim_ascii().strip_prefix(name)?.strip_prefix('=');
-            parts(list, b',').find_map(value).ok_or_else(|| {
-                incomplete(&format!("Authorization header requires '{name}' parameter."))
-            })
-        };
+        let (mut credential, mut signed, mut signature) = (None, None, None);
+        for part in parts(list, b',').map(str::trim_ascii) {
+            credential = credential.or_else(|| part.strip_prefix("Credential="));
+            signed = signed.or_else(|| part.strip_prefix("SignedHeaders="));
+            signature = signature.or_else(|| part.strip_prefix("Signature="));
+        }
+        let missing =
+            |name: &str| incomplete(&format!("Authorization header requires '{name}' parameter."));
         let date = date.ok_or_else(|| {
             incomplete("Authorization header requires existence of a 'X-Amz-Date' header.")
         })?;
-        let (credential, signed) = (part("Credential")?.into(), part("SignedHeaders")?.into());
-        Claim::new(credential, signed, part("Signature")?, date.into(), None)
+        let credential = credential.ok_or_else(|| missing("Credential"))?;
+        let signed = signed.ok_or_else(|| missing("SignedHeaders"))?;
+        let signature = signature.ok_or_else(|| missing("Signature"))?;
+        Claim::new(credential.into(), signed.into(), signature, date.into(), None)
     }
 
     fn new(
@@ -174,13 +195,30 @@ impl<'r> Claim<'r> {
         }
         let signature = bytes_of(signature)
             .ok_or_else(|| incomplete("Signature must be 64 hexadecimal digits."))?;
-        let is_sorted = parts(&signed_headers, b';').is_sorted_by(|one, next| one < next);
-        if !is_sorted || signed_headers.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        let mut signed_names = Vec::with_capacity(8);
+        signed_names.extend(places(&signed_headers, b';'));
+        let claim = Claim {
+            credential,
+            slashes,
+            timestamp,
+            signed_s,
+            signed_headers,
+            signed_names,
+            signature,
+            expires_s,
+        };
+        let is_sorted = claim.signed_names().is_sorted_by(|one, next| one < next);
+        if !is_sorted || has_any(claim.signed_headers.as_bytes(), |byte| byte.is_ascii_uppercase())
+        {
             return Err(incomplete(
                 "SignedHeaders must be in lower case, in order, and each once.",
             ));
         }
-        Ok(Claim { credential, slashes, timestamp, signed_s, signed_headers, signature, expires_s })
+        Ok(claim)
+    }
+
+    fn signed_names(&self) -> impl Iterator<Item = &str> {
+        self.signed_names.iter().map(|name| &self.signed_headers[name.clone()])
     }
 
     /// The id of the access key.
@@ -236,8 +274,7 @@ impl<'r> Claim<'r> {
     /// # Errors
     /// If something is not.
     pub(crate) fn check_signed_headers(&self, headers: &Headers) -> Result<(), Error> {
-        let is_signed =
-            |name: &[u8]| parts(&self.signed_headers, b';').any(|each| each.as_bytes() == name);
+        let is_signed = |name: &[u8]| self.signed_names().any(|each| each.as_bytes() == name);
         let of_aws = headers.names().filter(|name| name.starts_with(b"x-amz-"));
         match of_aws.chain([&b"host"[..]]).find(|name| !is_signed(name)) {
             None => Ok(()),
@@ -254,40 +291,61 @@ impl<'r> Claim<'r> {
         &self,
         key: &hmac::Key,
         head: &Head<'_>,
-        body_hash: &str,
+        body_hash: &[u8],
         host: Option<&str>,
     ) -> bool {
-        let canonical = self.canonical_request(head, body_hash, host);
-        let mut digits = [0; 64];
-        let hash = digest::digest(&digest::SHA256, canonical.as_bytes());
-        let hash = hex(hash.as_ref(), &mut digits);
-        let text = [ALGORITHM, &self.timestamp, self.scope(), hash].join("\n");
-        hmac::verify(key, text.as_bytes(), &self.signature).is_ok()
+        let text = self.text_to_sign(head, body_hash, host);
+        hmac::verify(key, &text, &self.signature).is_ok()
     }
 
-    fn canonical_request(&self, head: &Head<'_>, body_hash: &str, host: Option<&str>) -> String {
-        let mut text = String::with_capacity(512);
-        text.push_str(head.method);
-        text.push('\n');
-        write_path(&mut text, head.path);
-        text.push('\n');
-        write_query(&mut text, head.query);
-        text.push('\n');
-        for name in parts(&self.signed_headers, b';') {
-            text.push_str(name);
-            text.push(':');
-            match host {
-                Some(host) if name == "host" => text.push_str(host),
-                _ => write_header(&mut text, head.headers, name),
-            }
-            text.push('\n');
+    fn text_to_sign(&self, head: &Head<'_>, body_hash: &[u8], host: Option<&str>) -> Vec<u8> {
+        let mut text = self.canonical_request(head, body_hash, host);
+        let hash = hash_of(&text);
+        text.clear();
+        for line in [ALGORITHM, &self.timestamp, self.scope()] {
+            write_line(&mut text, line.as_bytes());
         }
-        text.push('\n');
-        text.push_str(&self.signed_headers);
-        text.push('\n');
-        text.push_str(body_hash);
+        text.extend_from_slice(&hash);
         text
     }
+
+    fn canonical_request(&self, head: &Head<'_>, body_hash: &[u8], host: Option<&str>) -> Vec<u8> {
+        let mut text = Vec::with_capacity(512);
+        write_line(&mut text, head.method.as_bytes());
+        if head.path == "/" && head.query.is_empty() {
+            text.extend_from_slice(b"/\n\n");
+        } else {
+            write_line(&mut text, canonical_path(head.path).as_bytes());
+            write_line(&mut text, canonical_query(head.query).as_bytes());
+        }
+        for name in self.signed_names() {
+            text.extend_from_slice(name.as_bytes());
+            text.push(b':');
+            match host {
+                Some(host) if name == "host" => text.extend_from_slice(host.as_bytes()),
+                _ => write_header(&mut text, head.headers, name),
+            }
+            text.push(b'\n');
+        }
+        text.push(b'\n');
+        write_line(&mut text, self.signed_headers.as_bytes());
+        text.extend_from_slice(body_hash);
+        text
+    }
+}
+
+#[inline(never)]
+fn write_line(out: &mut Vec<u8>, line: &[u8]) {
+    out.extend_from_slice(line);
+    out.push(b'\n');
+}
+
+/// The SHA-256 of `bytes`, in hexadecimal digits.
+#[inline(never)]
+pub(crate) fn hash_of(bytes: &[u8]) -> [u8; 64] {
+    let mut digits = [0; 64];
+    write_hex(digest::digest(&digest::SHA256, bytes).as_ref(), &mut digits);
+    digits
 }
 
 /// The key that signs requests of a scope, made of an access key's secret.
@@ -302,10 +360,9 @@ pub(crate) fn signing_key(secret: &str, scope: &str) -> hmac::Key {
 
 /// The path without empty parts and dots, and with percent signs for what is not a plain character:
 /// also for the percent signs that it has.
-fn write_path(out: &mut String, path: &str) {
-    if path == "/" {
-        return out.push('/');
-    }
+#[inline(never)]
+fn canonical_path(path: &str) -> String {
+    let mut out = String::new();
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
@@ -316,18 +373,18 @@ fn write_path(out: &mut String, path: &str) {
     }
     for part in &parts {
         out.push('/');
-        encode(out, part.as_bytes());
+        encode(&mut out, part.as_bytes());
     }
     if parts.is_empty() || path.ends_with('/') {
         out.push('/');
     }
+    out
 }
 
 /// The parameters in order, without the signature.
-fn write_query(out: &mut String, query: &str) {
-    if query.is_empty() {
-        return;
-    }
+#[inline(never)]
+fn canonical_query(query: &str) -> String {
+    let mut out = String::new();
     let mut pairs: Vec<(String, String)> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -344,6 +401,7 @@ fn write_query(out: &mut String, query: &str) {
         out.push('=');
         out.push_str(value);
     }
+    out
 }
 
 /// What clients may write in several ways, as they sign it: valid escapes stay, in upper case.
@@ -382,37 +440,38 @@ pub(crate) fn encode(out: &mut String, bytes: &[u8]) {
 }
 
 /// The values of a header, joined by commas, with one space where there were several.
-fn write_header(out: &mut String, headers: &Headers, name: &str) {
+fn write_header(out: &mut Vec<u8>, headers: &Headers, name: &str) {
     for (at, value) in headers.all(name).enumerate() {
         if at > 0 {
-            out.push(',');
+            out.push(b',');
         }
-        if let Some(word) = ascii(value).filter(|_| memchr::memchr2(b' ', b'\t', value).is_none()) {
-            out.push_str(word);
-            continue;
-        }
-        let value = String::from_utf8_lossy(value);
-        let mut words = value.split_ascii_whitespace();
-        if let Some(first) = words.next() {
-            out.push_str(first);
-        }
-        for word in words {
-            out.push(' ');
-            out.push_str(word);
+        if has_any(value, |byte| !byte.is_ascii_graphic()) {
+            write_words(out, value);
+        } else {
+            out.extend_from_slice(value);
         }
     }
 }
 
+#[inline(never)]
+fn write_words(out: &mut Vec<u8>, value: &[u8]) {
+    for (at, word) in String::from_utf8_lossy(value).split_ascii_whitespace().enumerate() {
+        if at > 0 {
+            out.push(b' ');
+        }
+        out.extend_from_slice(word.as_bytes());
+    }
+}
+
+/// The bytes of 64 hexadecimal digits in lower case.
 fn bytes_of(digits: &str) -> Option<[u8; 32]> {
-    let digits = digits.as_bytes();
-    let mut bytes = [0; 32];
-    if digits.len() != 64 || digits.iter().any(u8::is_ascii_uppercase) {
+    let digits: &[u8; 64] = digits.as_bytes().try_into().ok()?;
+    if has_any(digits, |digit| !matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
         return None;
     }
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = crate::form::hex(pair[0])? << 4 | crate::form::hex(pair[1])?;
-    }
-    Some(bytes)
+    // '0' is 0x30 and 'a' is 0x61.
+    let value = |at: usize| (digits[at] & 15) + 9 * (digits[at] >> 6);
+    Some(std::array::from_fn(|at| value(2 * at) << 4 | value(2 * at + 1)))
 }
 
 /// Seconds since 1970 of a time like `20150830T123600Z`.

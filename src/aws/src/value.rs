@@ -295,6 +295,7 @@ impl<'v, 'a> Fields<'v, 'a> {
     }
 }
 
+#[cold]
 fn wrong_type(name: &str, expected: &str) -> Error {
     Error::new(Code::MalformedRequest, format!("{name} must be {expected}"))
 }

@@ -1,6 +1,7 @@
 //! The header fields of a request, read where they lie.
 
 use std::ops::Range;
+use std::slice::Iter;
 
 use bytes::Bytes;
 use isthmus_front::origin;
@@ -14,11 +15,18 @@ pub(super) type Field = (Range<u16>, Range<u16>);
 pub(crate) struct Headers {
     head: Bytes,
     fields: Vec<Field>,
+    /// The [`length_bit`] of each name. Most names that are asked for are not there.
+    lengths: u64,
+}
+
+fn length_bit(name_bytes: usize) -> u64 {
+    1 << (name_bytes % 64)
 }
 
 impl Headers {
     pub(super) fn new(head: Bytes, fields: Vec<Field>) -> Headers {
-        Headers { head, fields }
+        let lengths = fields.iter().fold(0, |bits, (name, _)| bits | length_bit(name.len()));
+        Headers { head, fields, lengths }
     }
 
     /// A part of the request's head.
@@ -35,10 +43,18 @@ impl Headers {
     /// Every value of the field `name`.
     #[inline]
     pub(crate) fn all<'h>(&'h self, name: &str) -> impl Iterator<Item = &'h [u8]> {
-        let is_named = move |(known, _): &&Field| {
-            known.len() == name.len() && self.bytes(known) == name.as_bytes()
-        };
-        self.fields.iter().filter(is_named).map(|(_, value)| self.bytes(value))
+        let mut rest = self.fields.iter();
+        let may_have = self.lengths & length_bit(name.len()) != 0;
+        std::iter::from_fn(move || if may_have { self.next_value(&mut rest, name) } else { None })
+    }
+
+    /// Not inlined: a request asks for some twenty names, and one copy of this loop stays in the
+    /// processor's cache.
+    #[inline(never)]
+    fn next_value(&self, rest: &mut Iter<'_, Field>, name: &str) -> Option<&[u8]> {
+        let is_named =
+            |(known, _): &&Field| known.len() == name.len() && self.bytes(known) == name.as_bytes();
+        rest.find(is_named).map(|(_, value)| self.bytes(value))
     }
 
     /// The first value of the field `name`.
@@ -67,7 +83,7 @@ impl Headers {
             start..head.len() as u16
         };
         let fields = pairs.iter().map(|(name, value)| (add(name), add(value))).collect();
-        Headers { head: head.into(), fields }
+        Headers::new(head.into(), fields)
     }
 }
 

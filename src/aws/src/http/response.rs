@@ -1,7 +1,7 @@
 //! An HTTP/1.1 response.
 
-use std::io::Write;
-use std::time::SystemTime;
+use std::cell::RefCell;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -15,13 +15,14 @@ pub(super) struct Response {
 impl Response {
     pub(super) fn new(status: u16, content_type: &str, body: Bytes) -> Response {
         let mut head = Vec::with_capacity(256);
-        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
-        let reason = status.canonical_reason().unwrap_or_default();
-        for part in ["HTTP/1.1 ", status.as_str(), " ", reason, "\r\n"] {
-            head.extend_from_slice(part.as_bytes());
+        if status == 200 {
+            head.extend_from_slice(b"HTTP/1.1 200 OK\r\n");
+        } else {
+            let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST);
+            let reason = status.canonical_reason().unwrap_or_default();
+            head.extend_from_slice(format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).as_bytes());
         }
-        // Clients correct their clocks by it. Writing to a vector does not fail.
-        let _ = write!(head, "date: {}\r\n", httpdate::HttpDate::from(SystemTime::now()));
+        write_date(&mut head, SystemTime::now());
         let len = body.len();
         let mut response = Response { head, body };
         response.add("content-type", content_type);
@@ -30,11 +31,12 @@ impl Response {
     }
 
     /// Adds a header field.
-    #[inline]
+    #[inline(always)]
     pub(super) fn add(&mut self, name: &str, value: &str) {
-        for part in [name, ": ", value, "\r\n"] {
-            self.head.extend_from_slice(part.as_bytes());
-        }
+        self.head.extend_from_slice(name.as_bytes());
+        self.head.extend_from_slice(b": ");
+        self.head.extend_from_slice(value.as_bytes());
+        self.head.extend_from_slice(b"\r\n");
     }
 
     /// Leaves the body out, as the method HEAD asks.
@@ -46,5 +48,36 @@ impl Response {
     pub(super) fn finish(mut self) -> (Vec<u8>, Bytes) {
         self.head.extend_from_slice(b"\r\n");
         (self.head, self.body)
+    }
+}
+
+/// Writes the field `date`, by which clients correct their clocks.
+fn write_date(head: &mut Vec<u8>, now: SystemTime) {
+    thread_local! {
+        /// The last field that this thread has written, and its second.
+        static LAST: RefCell<(Option<u64>, String)> = const { RefCell::new((None, String::new())) };
+    }
+    let now_s = Some(now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+    LAST.with_borrow_mut(|(second, field)| {
+        if *second != now_s {
+            (*second, *field) = (now_s, format!("date: {}\r\n", httpdate::HttpDate::from(now)));
+        }
+        head.extend_from_slice(field.as_bytes());
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_date_follows_the_clock_in_both_directions() {
+        for (ms, time) in [(0, "00:00"), (999, "00:00"), (61_000, "01:01"), (2_000, "00:02")] {
+            let mut head = Vec::new();
+            write_date(&mut head, UNIX_EPOCH + Duration::from_millis(ms));
+            assert_eq!(head, format!("date: Thu, 01 Jan 1970 00:{time} GMT\r\n").as_bytes());
+        }
     }
 }

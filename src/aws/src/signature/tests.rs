@@ -53,18 +53,12 @@ impl Request {
         let head =
             Head { method: &self.method, path: &self.path, query: &self.query, headers: &headers };
         let Ok(claim) = Claim::read(&head) else { return false };
-        let mut digits = [0; 64];
-        let hash = digest::digest(&digest::SHA256, &self.body);
+        let hash = hash_of(&self.body);
         claim.key_id() == "AKIDEXAMPLE"
             && claim.service() == "service"
             && claim.check_time(NOW_S).is_ok()
             && claim.check_signed_headers(&headers).is_ok()
-            && claim.is_made_by(
-                &signing_key(SECRET, claim.scope()),
-                &head,
-                hex(hash.as_ref(), &mut digits),
-                None,
-            )
+            && claim.is_made_by(&signing_key(SECRET, claim.scope()), &head, &hash, None)
     }
 }
 
@@ -197,12 +191,9 @@ fn sign(head: &Head<'_>, signed_headers: &str) -> String {
     let (signed_headers, blank) = (signed_headers.into(), "0".repeat(64));
     let claim = Claim::new(credential.into(), signed_headers, &blank, timestamp.into(), None);
     let claim = claim.expect("complete");
-    let canonical = claim.canonical_request(head, EMPTY, None);
-    let hash = digest::digest(&digest::SHA256, canonical.as_bytes());
-    let (mut one, mut two) = ([0; 64], [0; 64]);
-    let text = [ALGORITHM, &claim.timestamp, SCOPE, hex(hash.as_ref(), &mut one)].join("\n");
-    let tag = hmac::sign(&signing_key(SECRET, SCOPE), text.as_bytes());
-    hex(tag.as_ref(), &mut two).to_owned()
+    let text = claim.text_to_sign(head, EMPTY.as_bytes(), None);
+    let tag = hmac::sign(&signing_key(SECRET, SCOPE), &text);
+    crate::answer::hex(tag.as_ref(), &mut [0; 64]).to_owned()
 }
 
 /// A signed URL that receives messages.
