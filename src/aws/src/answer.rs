@@ -469,6 +469,17 @@ mod tests {
         String::from_utf8(answer.finish("id").to_vec()).expect("text")
     }
 
+    #[test]
+    fn a_special_byte_is_found_at_any_place() {
+        for len in 0..100 {
+            for at in 0..=len {
+                let bytes: Vec<u8> = (0..len).map(|each| u8::from(each == at)).collect();
+                let found = find_special(&bytes, |byte| byte == 1);
+                assert_eq!(found, (at < len).then_some(at), "{len}");
+            }
+        }
+    }
+
     fn write_all(answer: &mut Answer) {
         answer.text("T", "a\"<\r\u{1}é");
         answer.number("N", -5);

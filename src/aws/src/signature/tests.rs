@@ -310,6 +310,17 @@ fn headers_of_aws_must_be_signed() {
 }
 
 #[test]
+fn signatures_are_64_hexadecimal_digits_in_lower_case() {
+    for byte in 0..=u8::MAX {
+        assert_eq!(bytes_of(&format!("{byte:02x}").repeat(32)), Some([byte; 32]));
+    }
+    for other in (0..128).map(char::from).filter(|c| !"0123456789abcdef".contains(*c)) {
+        assert_eq!(bytes_of(&format!("{other:0>64}")), None, "{other:?}");
+    }
+    assert_eq!([63, 65].map(|len| bytes_of(&"0".repeat(len))), [None, None]);
+}
+
+#[test]
 fn times_are_read_and_written() {
     for (text, unix_s) in [
         ("19700101T000000Z", 0),
