@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use isthmus_broker::cluster::SingleOptions;
 use isthmus_broker::storage::{
-    Error as StorageError, LogOptions, SharedStorage, SimStorage, WriterOptions,
+    Error as StorageError, LogOptions, SharedStorage, SimStorage, Submitters, WriterOptions,
 };
 use isthmus_broker::{
     Access, Authenticate, Broker, BrokerOptions, Combining, Driver, Input, PagingOptions,
@@ -119,6 +119,8 @@ impl Setup {
                 log: self.log.clone(),
                 writer: WriterOptions {
                     idle_before_seal: Duration::from_millis(1),
+                    // Nobody reports being idle, so the log waits for larger groups wherever it may.
+                    submitters: Some(Submitters::default()),
                     ..WriterOptions::default()
                 },
             },
