@@ -50,6 +50,10 @@ const STRANGER_READ_BYTES: u32 = 4 * 1024;
 /// 64 KiB with their frames, so that what each read costs beside the copying is shared.
 const READ_BYTES_MAX: u32 = 264 * 1024;
 
+/// The same for large frames that have all arrived, while no other connection waits to read. They
+/// take little time to decode, so a read is still short.
+const LARGE_READ_BYTES_MAX: usize = 4 * READ_BYTES_MAX as usize;
+
 /// Buffers up to this size are not worth asking the system how much has arrived.
 const FITTED_BYTES_MIN: usize = 32 * 1024;
 
@@ -385,6 +389,9 @@ impl Connection {
             && self.input.len() < FITTED_BYTES_MIN / 4
             && let Some(waiting) = self.stream.waiting_bytes()
         {
+            if waiting > room && self.input.expects_large() && self.common.read_line.is_empty() {
+                return waiting.min(LARGE_READ_BYTES_MAX);
+            }
             while room / 2 > waiting.max(FITTED_BYTES_MIN / 2) {
                 room /= 2;
             }

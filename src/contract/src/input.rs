@@ -66,12 +66,17 @@ impl Input {
         self.expected = len;
     }
 
+    /// Whether the input begins with a large frame that is not whole yet.
+    pub fn expects_large(&self) -> bool {
+        self.expected >= Self::LARGE_MIN_BYTES && self.expected > self.len()
+    }
+
     /// The buffer with room for up to `room` bytes behind what it holds, to read into.
     ///
     /// The reader appends to the vector and must not change what is in it.
     pub fn buffer(&mut self, room: usize) -> &mut Vec<u8> {
-        let missing = self.expected.saturating_sub(self.len());
-        let room = if self.expected >= Self::LARGE_MIN_BYTES && missing > 0 {
+        let room = if self.expects_large() {
+            let missing = self.expected - self.len();
             let more = room.saturating_sub(missing) / self.expected;
             room.min(missing + more * self.expected + Self::AHEAD_BYTES)
         } else {
@@ -185,6 +190,7 @@ mod tests {
         let mut input = Input::new();
         input.extend(&[1; 600]);
         input.expect(70_000);
+        assert!(input.expects_large());
         // No more than is asked for, and no more than whole ones and a little.
         assert_eq!(input.buffer(4096).capacity(), 600 + 4096);
         assert_eq!(input.buffer(139_399).capacity(), 70_000 + Input::AHEAD_BYTES);
@@ -194,6 +200,7 @@ mod tests {
         assert_eq!(several.buffer(250_000).capacity(), 3 * 70_000 + Input::AHEAD_BYTES);
         input.extend(&[2; 69_400]);
         input.extend(&[3; 100]);
+        assert!(!input.expects_large(), "it is whole");
         let unit = input.take(70_000);
         assert_eq!((unit.len(), unit[599], unit[600]), (70_000, 1, 2));
         assert_eq!(input.bytes(), [3; 100], "what was read ahead");
