@@ -1,4 +1,4 @@
-//! Has the linker put the functions that messages pass side by side; see `hot-functions.ld`.
+//! Has the linker put the most used functions side by side; see `hot-functions.ld`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,7 +1,7 @@
 """Writes src/server/hot-functions.ld anew; `make hot-functions` runs this.
 
 Runs the release build under valgrind, puts light loads on it, and lists the functions that these
-call often. It takes about two minutes.
+call often and those that a start calls. It takes about two minutes.
 """
 
 import os
@@ -21,13 +21,13 @@ from test_sqs import ALONE
 SCRIPT = Path(__file__).resolve().parents[2] / "src" / "server" / "hot-functions.ld"
 
 HEAD = """\
-/* The functions that messages pass. `make hot-functions` writes this file.
+/* The functions that messages pass, and then those of a start. `make hot-functions` writes this file.
 
-   The linker puts them side by side, so that they lie in a third as many pages and the processor
-   looks up fewer addresses. ADR 11 has the figures. Functions that were added or renamed since are
-   linked as usual, and patterns that match nothing do no harm. */
+   The linker puts them side by side. In fewer pages the processor looks up fewer addresses, and less
+   code stays resident; ADR 11 has the figures. Functions that were added or renamed since are linked
+   as usual, and patterns that match nothing do no harm. */
 SECTIONS {
-  .text.messages : {
+  .text.ordered : {
 """
 TAIL = """\
   }
@@ -116,6 +116,9 @@ def main() -> None:
         for pair, count in (calls_of(load, program) - at_start).items():
             for function in sizes.keys() & pair if count >= CALLS_MIN else ():
                 users.setdefault(function, set()).add(number)
+    # Without a load, those of a start come last.
+    for function in sizes.keys() & {function for pair in at_start for function in pair}:
+        users.setdefault(function, set())
     cold_bytes = Counter[str]()
     for function in sizes.keys() - users.keys():
         cold_bytes[pattern_of(function)] += sizes[function]
