@@ -381,9 +381,7 @@ proptest! {
         };
         // Some changes mean the same: escapes in lower case, and empty parts of the path.
         let meaning = |request: &Request| {
-            let (mut path, mut query) = (String::new(), String::new());
-            write_path(&mut path, &request.path);
-            write_query(&mut query, &request.query);
+            let (path, query) = (canonical_path(&request.path), canonical_query(&request.query));
             let signature = request.query.split("X-Amz-Signature=").nth(1).map(str::to_owned);
             // Nor do more commas between the parts of the header mean anything.
             let parts = |value: &String| -> Vec<String> {
