@@ -8,18 +8,21 @@ const SCRIPT: &str = "hot-functions.ld";
 
 fn main() {
     println!("cargo::rerun-if-changed={SCRIPT}");
-    let Some(directory) = env::var_os("CARGO_MANIFEST_DIR") else { return };
-    let argument = format!("-T{}", Path::new(&directory).join(SCRIPT).display());
-    let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    if is_release && links_with(&argument) == Some(true) {
-        println!("cargo::rustc-link-arg-bins={argument}");
+    if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+        let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
+        // A copy: when the checkout is moved, Cargo corrects only paths within `OUT_DIR`.
+        let script = out.join(SCRIPT);
+        fs::write(&script, include_str!("hot-functions.ld")).expect("OUT_DIR is writable");
+        let argument = format!("-T{}", script.display());
+        if links_with(&argument, &out) == Some(true) {
+            println!("cargo::rustc-link-arg-bins={argument}");
+        }
     }
 }
 
-/// Whether an empty program can be linked with `argument`. LLD and GNU ld read the script; mold and
-/// gold do not, and link the broker without it.
-fn links_with(argument: &str) -> Option<bool> {
-    let out = PathBuf::from(env::var_os("OUT_DIR")?);
+/// Whether an empty program can be linked with `argument`, in the directory `out`. LLD and GNU ld
+/// read the script. Others, such as gold, link the broker without it.
+fn links_with(argument: &str, out: &Path) -> Option<bool> {
     let source = out.join("empty.rs");
     fs::write(&source, "fn main() {}").ok()?;
     let flags = env::var("CARGO_ENCODED_RUSTFLAGS").ok()?;
