@@ -100,8 +100,8 @@ impl Mailer {
 }
 
 fn tls(host: &str, pem: Option<&[u8]>) -> Result<TlsParameters, lettre::transport::smtp::Error> {
-    // lettre uses the provider of the process. An error means that there is one already.
-    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
+    // lettre uses the provider of the process, which this sets.
+    isthmus_ciphers::provider();
     let builder = TlsParameters::builder(host.to_owned());
     match pem {
         Some(pem) => builder.add_root_certificate(Certificate::from_pem(pem)?).build(),

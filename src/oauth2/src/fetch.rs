@@ -36,9 +36,7 @@ impl Fetcher {
         };
         let tls = TlsConfig::builder()
             .provider(TlsProvider::Rustls)
-            .unversioned_rustls_crypto_provider(Arc::new(
-                rustls::crypto::aws_lc_rs::default_provider(),
-            ))
+            .unversioned_rustls_crypto_provider(isthmus_ciphers::provider())
             .root_certs(RootCerts::Specific(Arc::new(roots)))
             .build();
         let agent = ureq::Agent::config_builder()

@@ -65,7 +65,7 @@ impl Tls {
 }
 
 fn trusting(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+    ClientConfig::builder_with_provider(isthmus_ciphers::provider())
         .with_safe_default_protocol_versions()
         .expect("the default provider supports the default versions")
         .with_root_certificates(roots)

@@ -210,7 +210,7 @@ fn agent(url: &str, ca: Option<&Path>) -> Result<ureq::Agent, ApiError> {
     let roots = ca.map(authorities).transpose()?.unwrap_or_default();
     let tls = TlsConfig::builder()
         .provider(TlsProvider::Rustls)
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .unversioned_rustls_crypto_provider(isthmus_ciphers::provider())
         .root_certs(RootCerts::Specific(Arc::new(roots)))
         .build();
     let config = ureq::Agent::config_builder()

@@ -5,7 +5,6 @@ use std::{fmt, io, sync::Arc};
 use arc_swap::ArcSwap;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
-    crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
     server::WebPkiClientVerifier,
     version::TLS13,
@@ -62,7 +61,7 @@ impl PeerTls {
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, TlsError> {
         let wrong = |e: &dyn fmt::Display| TlsError(e.to_string());
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let provider = isthmus_ciphers::provider();
         let mut roots = RootCertStore::empty();
         for authority in authorities {
             roots.add(authority.clone()).map_err(|e| wrong(&e))?;
@@ -104,7 +103,7 @@ impl PeerTls {
         for authority in authorities {
             roots.add(authority.clone()).map_err(|e| TlsError(e.to_string()))?;
         }
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let provider = isthmus_ciphers::provider();
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         let verifier = builder.build().map_err(|e| TlsError(e.to_string()))?;
         let (leaf, rest) = chain.split_first().ok_or_else(|| refused(&"there is none"))?;

@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -51,7 +50,7 @@ pub(super) struct Loaded {
 ///
 /// [`TlsError`] for the first file that cannot be used.
 pub(super) fn load(config: &TlsConfig) -> Result<Loaded, TlsError> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let provider = isthmus_ciphers::provider();
     let mut certificates = Vec::new();
     let mut dates = Vec::new();
     for (chain, key) in config.certificate.0.iter().zip(&config.key.0) {
