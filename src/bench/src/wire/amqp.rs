@@ -10,6 +10,8 @@ use crate::window::Settled;
 /// A connection.close with code 200.
 pub(super) const GOODBYE: &[u8] =
     &[1, 0, 0, 0, 0, 0, 11, 0, 10, 0, 50, 0, 200, 0, 0, 0, 0, 0, 0xce];
+/// A connection.close-ok.
+pub(super) const GOODBYE_ANSWER: &[u8] = &[1, 0, 0, 0, 0, 0, 4, 0, 10, 0, 51, 0xce];
 
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;

@@ -77,9 +77,12 @@ impl Link {
         }
         // Wait for the broker to close. If this side closed with unread input, the kernel would
         // reset the connection, and the broker could lose messages that it has not read yet.
+        // With AMQP the broker answers instead, and waits for the client to close.
+        let answer = amqp::GOODBYE_ANSWER;
         let gone = async {
-            while self.input.read().await.is_ok() {
-                let n = self.input.bytes().len();
+            while self.input.read().await.is_ok() && !self.input.bytes().ends_with(answer) {
+                // The rest may be the first part of the answer.
+                let n = self.input.bytes().len().saturating_sub(answer.len());
                 self.input.consume(n);
             }
         };
@@ -206,4 +209,27 @@ async fn within<T>(
     work: impl Future<Output = Result<T, Fault>>,
 ) -> Result<T, Fault> {
     tokio::time::timeout(timeout, work).await.unwrap_or(Err(Fault::Timeout(what)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_closes_once_amqp_has_answered_its_goodbye() {
+        let (ours, mut broker) = tokio::io::duplex(1024);
+        let (reader, writer) = tokio::io::split(ours);
+        let link = Link { input: Input::new(Box::new(reader)), writer: Box::new(writer) };
+        let (begun, pause) = (Instant::now(), GOODBYE_WITHIN / 10);
+        let closing = tokio::spawn(link.close(amqp::GOODBYE));
+        let (first, second) = amqp::GOODBYE_ANSWER.split_at(5);
+        for part in [b"the last deliveries", first, second] {
+            tokio::time::sleep(pause).await;
+            broker.write_all(part).await.expect("the link is open");
+        }
+        closing.await.expect("no panic");
+        assert_eq!(begun.elapsed(), 3 * pause);
+    }
 }
