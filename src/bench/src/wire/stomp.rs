@@ -17,6 +17,7 @@ struct Frame<'a> {
     command: &'a [u8],
     /// The header lines, the last line end included.
     headers: &'a [u8],
+    is_redelivered: bool,
     body: &'a [u8],
     /// Line ends before the frame included.
     len: usize,
@@ -61,13 +62,44 @@ fn number(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Where the headers end: the first empty line.
-fn blank(bytes: &[u8]) -> Option<(usize, usize)> {
-    memchr::memchr_iter(b'\n', bytes).find_map(|at| match bytes.get(at + 1..) {
-        Some([b'\n', ..]) => Some((at + 1, at + 2)),
-        Some([b'\r', b'\n', ..]) => Some((at + 1, at + 3)),
-        _ => None,
-    })
+/// What precedes a body, with the headers that are needed of every message.
+struct Head<'a> {
+    command: &'a [u8],
+    headers: &'a [u8],
+    content_length: Option<&'a [u8]>,
+    redelivered: Option<&'a [u8]>,
+    body_start: usize,
+}
+
+/// The head that `bytes` begin with, if it is whole. It is read in one pass, since the consumer
+/// would otherwise limit the rate of small messages.
+#[inline]
+fn head(bytes: &[u8]) -> Option<Head<'_>> {
+    let line = |start, end| {
+        let line: &[u8] = &bytes[start..end];
+        line.strip_suffix(b"\r").unwrap_or(line)
+    };
+    let mut ends = memchr::memchr_iter(b'\n', bytes);
+    let command_end = ends.next()?;
+    let (mut start, mut content_length, mut redelivered) = (command_end + 1, None, None);
+    for end in ends {
+        let header = line(start, end);
+        if header.is_empty() {
+            let (command, headers) = (line(0, command_end), &bytes[command_end + 1..start]);
+            return Some(Head {
+                command,
+                headers,
+                content_length,
+                redelivered,
+                body_start: end + 1,
+            });
+        }
+        // Of repeated headers the first counts.
+        content_length = content_length.or_else(|| header.strip_prefix(b"content-length:"));
+        redelivered = redelivered.or_else(|| header.strip_prefix(b"redelivered:"));
+        start = end + 1;
+    }
+    None
 }
 
 /// The first frame in `bytes`, if it is whole.
@@ -77,18 +109,15 @@ fn frame(bytes: &[u8]) -> Result<Option<Frame<'_>>, Fault> {
         return Ok(None);
     };
     let rest = &bytes[start..];
-    let Some((head_end, body_start)) = blank(rest) else {
+    let Some(head) = head(rest) else {
         return match rest.len() > HEAD_MAX {
             true => Err(Fault::protocol("no end of a frame's headers")),
             false => Ok(None),
         };
     };
-    let head = &rest[..head_end];
-    let line = memchr::memchr(b'\n', head).unwrap_or(head.len());
-    let command = head[..line].strip_suffix(b"\r").unwrap_or(&head[..line]);
-    let headers = head.get(line + 1..).unwrap_or_default();
+    let Head { command, headers, body_start, .. } = head;
     let after = &rest[body_start..];
-    let end = match header(headers, b"content-length").and_then(number) {
+    let end = match head.content_length.and_then(number) {
         Some(len) => {
             let len = usize::try_from(len).unwrap_or(usize::MAX);
             match after.get(len) {
@@ -105,7 +134,8 @@ fn frame(bytes: &[u8]) -> Result<Option<Frame<'_>>, Fault> {
         },
     };
     let len = start + body_start + end + 1;
-    Ok(Some(Frame { command, headers, body: &after[..end], len }))
+    let is_redelivered = head.redelivered == Some(b"true");
+    Ok(Some(Frame { command, headers, is_redelivered, body: &after[..end], len }))
 }
 
 /// Escapes a header for STOMP 1.2.
@@ -328,8 +358,7 @@ impl Receiver for Deliveries {
             used += frame.len;
             match frame.command {
                 b"MESSAGE" => {
-                    let redelivered = frame.header(b"redelivered") == Some(b"true");
-                    sink.message(frame.body, redelivered);
+                    sink.message(frame.body, frame.is_redelivered);
                     if self.ack_every > 0 {
                         self.count(&frame, reply)?;
                     }
