@@ -50,9 +50,11 @@ fn sends_of_one_length() -> impl Strategy<Value = Vec<String>> {
         6 => "id:[a-c:]{8}\n",
         1 => select(vec!["id:a\nack:bc\n", "ack:abcdefg\n", "id:abcdefg\r\n", "id:abcdefé\n"]).prop_map(String::from),
     ];
-    let frame =
-        |lines| format!("SEND\ndestination:/topic/a.b\n{lines}content-length:1\nk:v\n\na\0");
-    vec(lines.prop_map(frame), 8..60)
+    let length = select(vec!["content-length", "content-length", "another-header"]);
+    let frame = |(lines, length, body): (String, &str, String)| {
+        format!("SEND\ndestination:/topic/a.b\n{lines}{length}:{}\nk:v\n\n{body}\0", body.len())
+    };
+    vec((lines, length, "a{1,2}").prop_map(frame), 8..120)
 }
 
 /// Each message that waits for the broker's answer.

@@ -98,13 +98,20 @@ struct Before<'a> {
     /// The last exchange and routing key, and the line with the destination.
     place: Option<(&'a [u8], &'a [u8])>,
     destination: Vec<u8>,
-    /// The frame up to the number in its id; empty if one of its parts has changed.
+    /// The frame up to the message's own headers; empty if one of its parts has changed.
     start: Vec<u8>,
+    /// The number in its id, divided by ten: `start` serves all messages that have the same.
+    tens: u64,
+    /// Where it has the last digit of that number, in `message-id` and in `ack`.
+    last_digits: [usize; 2],
     /// The last head that came by STOMP and has no layout, with the length of the body, and its
     /// lines.
     head: Option<(&'a [u8], u32)>,
     lines: Vec<u8>,
     layouts: Stencils<Layout>,
+    /// What [`end_lines`] was last given for a head with a layout, and what it wrote.
+    ending: Option<(bool, u32)>,
+    end: Vec<u8>,
 }
 
 impl<'a> Before<'a> {
@@ -118,9 +125,9 @@ impl<'a> Before<'a> {
         self.head = None;
     }
 
-    /// What a frame begins with, up to the number in its id.
+    /// Notes the exchange and key of the next message.
     #[inline]
-    fn start(&mut self, rules: Rules, prefix: &[u8], exchange: &'a [u8], key: &'a [u8]) -> &[u8] {
+    fn move_to(&mut self, rules: Rules, exchange: &'a [u8], key: &'a [u8]) {
         // The messages of a STOMP client mostly point to the same bytes.
         let is_same = |a: &[u8], b: &[u8]| std::ptr::eq(a, b) || a == b;
         if !self.place.is_some_and(|last| is_same(last.0, exchange) && is_same(last.1, key)) {
@@ -132,12 +139,36 @@ impl<'a> Before<'a> {
             self.start.clear();
         }
         self.place = Some((exchange, key));
-        if self.start.is_empty() {
-            for part in [prefix, &self.destination, b"message-id:", &self.id] {
-                self.start.extend_from_slice(part);
-            }
+    }
+
+    /// Writes a frame up to the message's own headers.
+    #[inline]
+    fn write_start(&mut self, out: &mut Vec<u8>, prefix: &[u8], tag: u64, has_ack: bool) {
+        if self.start.is_empty() || self.tens != tag / 10 {
+            self.make_start(prefix, tag, has_ack);
         }
-        &self.start
+        let at = out.len();
+        out.extend_from_slice(&self.start);
+        for last_digit in self.last_digits {
+            out[at + last_digit] = b'0' + (tag % 10) as u8;
+        }
+    }
+
+    fn make_start(&mut self, prefix: &[u8], tag: u64, has_ack: bool) {
+        let start = &mut self.start;
+        start.clear();
+        for part in [prefix, &self.destination, b"message-id:", &self.id] {
+            start.extend_from_slice(part);
+        }
+        write_number(start, tag);
+        let in_message_id = start.len() - 1;
+        if has_ack {
+            start.extend_from_slice(b"\nack:");
+            start.extend_from_slice(&self.id);
+            write_number(start, tag);
+        }
+        (self.tens, self.last_digits) = (tag / 10, [in_message_id, start.len() - 1]);
+        start.extend_from_slice(&self.history);
     }
 }
 
@@ -165,22 +196,20 @@ impl<'a> Shared<'a> {
         let out = outbox.buf();
         let moved = self.delivery.annotations.as_deref();
         let (exchange, key) = address(batch, record, moved);
-        out.extend_from_slice(before.start(Rules::of(self.version), prefix, exchange, key));
-        let mut digits = itoa::Buffer::new();
-        let number = digits.format(tag).as_bytes();
-        out.extend_from_slice(number);
-        if self.has_ack {
-            out.extend_from_slice(b"\nack:");
-            out.extend_from_slice(&before.id);
-            out.extend_from_slice(number);
-        }
-        out.extend_from_slice(&before.history);
+        before.move_to(Rules::of(self.version), exchange, key);
+        before.write_start(out, prefix, tag, self.has_ack);
         let head = (batch.encoding == EncodingId::STOMP).then(|| batch.head(record));
         if let Some(head) = head.filter(|_| moved.is_none())
             && let Some(layout) = before.layouts.find(head)
         {
             let content_length = layout.copy(out, head);
-            end_lines(out, content_length, record);
+            let ending = Some((content_length, record.body.len));
+            if before.ending != ending {
+                before.ending = ending;
+                before.end.clear();
+                end_lines(&mut before.end, content_length, record);
+            }
+            out.extend_from_slice(&before.end);
         } else {
             let sized = head.map(|head| (head, record.body.len));
             if sized.is_none() || before.head != sized {
