@@ -29,6 +29,8 @@ fn config(certificates: &Certificates, has_identity: bool) -> OwnedTLSConfig {
 }
 
 async fn connect(broker: &Broker, config: OwnedTLSConfig) -> lapin::Result<Connection> {
+    // lapin takes the default provider of the process, and this installs one.
+    isthmus_ciphers::provider();
     let properties = ConnectionProperties::default();
     Connection::connect_with_config(&broker.tls_uri(), properties, config).await
 }
