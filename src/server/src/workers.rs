@@ -37,11 +37,14 @@ pub(crate) fn writer_options() -> WriterOptions {
 
 /// Has each worker call `act` once, also those that sleep. It may miss one that does not get a
 /// processor in time.
-///
+pub(crate) fn on_each(runtime: &Handle, act: fn()) {
+    on_each_until(Instant::now() + VISIT_MAX, runtime, act);
+}
+
 /// tokio cannot give a task to a certain worker. But while more tasks are ready than a worker can
 /// run, it wakes other workers, which take some. So these tasks stay ready until all have run one.
-pub(crate) fn on_each(runtime: &Handle, act: fn()) {
-    let (workers, end) = (runtime.metrics().num_workers(), Instant::now() + VISIT_MAX);
+fn on_each_until(end: Instant, runtime: &Handle, act: fn()) {
+    let workers = runtime.metrics().num_workers();
     let visited = Arc::new(Mutex::new(Vec::<ThreadId>::new()));
     for _ in 0..workers {
         let visited = Arc::clone(&visited);
@@ -63,23 +66,48 @@ pub(crate) fn on_each(runtime: &Handle, act: fn()) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use super::*;
+
+    fn wait_until_tasks_left(runtime: &Runtime, left: usize) {
+        while runtime.metrics().num_alive_tasks() > left {
+            std::thread::sleep(VISIT_MAX);
+        }
+    }
 
     #[test]
     fn sleeping_workers_are_reached_once_each() {
         const WORKERS: usize = 12;
         static CALLS: Mutex<Vec<ThreadId>> = Mutex::new(Vec::new());
         let runtime = Builder::new_multi_thread().worker_threads(WORKERS).build().expect("started");
-        // On a busy machine some attempts miss a worker.
-        let has_reached_all = |_| {
-            on_each(runtime.handle(), || CALLS.lock().push(std::thread::current().id()));
-            while runtime.metrics().num_alive_tasks() > 0 {
-                std::thread::sleep(VISIT_MAX);
-            }
-            let calls = std::mem::take(&mut *CALLS.lock());
-            assert_eq!(calls.iter().collect::<std::collections::HashSet<_>>().len(), calls.len());
-            calls.len() == WORKERS
-        };
-        assert!((0..1_000).any(has_reached_all));
+        // An odd count means that the worker is parked.
+        while (0..WORKERS).any(|worker| runtime.metrics().worker_park_unpark_count(worker) % 2 == 0)
+        {
+            std::thread::sleep(VISIT_MAX);
+        }
+        // A busy machine needs longer than `VISIT_MAX` to give each worker a processor.
+        let end = Instant::now() + Duration::from_secs(30);
+        on_each_until(end, runtime.handle(), || CALLS.lock().push(std::thread::current().id()));
+        wait_until_tasks_left(&runtime, 0);
+        let calls = CALLS.lock();
+        assert_eq!((calls.len(), calls.iter().collect::<HashSet<_>>().len()), (WORKERS, WORKERS));
+    }
+
+    #[test]
+    fn a_blocked_worker_is_not_waited_for() {
+        static CALLS: Mutex<usize> = Mutex::new(0);
+        let runtime = Builder::new_multi_thread().worker_threads(2).build().expect("started");
+        let (has_begun, begun) = std::sync::mpsc::channel();
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        runtime.spawn(async move {
+            has_begun.send(()).expect("the test waits");
+            released.recv().ok();
+        });
+        begun.recv().expect("the task runs");
+        on_each(runtime.handle(), || *CALLS.lock() += 1);
+        wait_until_tasks_left(&runtime, 1);
+        assert_eq!(*CALLS.lock(), 1);
+        drop(release);
     }
 }
