@@ -2,10 +2,8 @@
 
 mod server;
 
-use std::net::{Ipv4Addr, TcpListener};
-
 use isthmus_ldap::{Config, Directory, Error, Permission, Resource};
-use server::{Slapd, free_port};
+use server::{Slapd, free_port, listener};
 
 impl Slapd {
     /// A directory with these settings besides the server's address.
@@ -90,8 +88,7 @@ async fn tls_and_starttls_verify_the_certificate() {
 async fn servers_are_tried_in_order_with_a_timeout() {
     let slapd = Slapd::start();
     // Accepts connections and says nothing.
-    let mute = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
-    let mute_port = mute.local_addr().expect("its address").port();
+    let (_mute, mute_port) = listener();
     let servers = format!(
         "servers = ['ldap://127.0.0.1:{}', 'ldap://127.0.0.1:{mute_port}', 'ldap://127.0.0.1:{}']\n\
          timeout_ms = 300\n{PATTERN}",

@@ -1,8 +1,10 @@
 //! OpenLDAP's server (slapd) as Debian packages it, with a few entries.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -80,9 +82,21 @@ impl Drop for Slapd {
     }
 }
 
+/// A listener on a port that no other test has been given. Tests run in parallel, and the kernel
+/// would give out a port again before slapd has bound it, or while a test needs it to be closed.
+pub(crate) fn listener() -> (TcpListener, u16) {
+    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    loop {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        let port = listener.local_addr().expect("its address").port();
+        if GIVEN.lock().expect("no panic").insert(port) {
+            return (listener, port);
+        }
+    }
+}
+
 pub(crate) fn free_port() -> u16 {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    listener.local_addr().expect("its address").port()
+    listener().1
 }
 
 fn certificates(dir: &Path) {
