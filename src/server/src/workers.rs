@@ -82,8 +82,8 @@ mod tests {
         static CALLS: Mutex<Vec<ThreadId>> = Mutex::new(Vec::new());
         let runtime = Builder::new_multi_thread().worker_threads(WORKERS).build().expect("started");
         // An odd count means that the worker is parked.
-        while (0..WORKERS).any(|worker| runtime.metrics().worker_park_unpark_count(worker) % 2 == 0)
-        {
+        let is_parked = |worker| runtime.metrics().worker_park_unpark_count(worker) % 2 == 1;
+        while !(0..WORKERS).all(is_parked) {
             std::thread::sleep(VISIT_MAX);
         }
         // A busy machine needs longer than `VISIT_MAX` to give each worker a processor.
