@@ -14,6 +14,7 @@ from pika import spec
 from pika.exceptions import AMQPError
 
 import rawamqp
+from duplextls import DuplexTls
 
 FRAME_HEADER = struct.Struct(">BHI")
 PROTOCOL_HEADER_SIZE = 8
@@ -76,8 +77,6 @@ class Session:
             thread.start()
         for thread in threads:
             thread.join()
-        for each in self.sockets.values():
-            each.close()
 
     def send(self, to, data):
         """Sends bytes to one side."""
@@ -195,16 +194,15 @@ class FaultProxy:
 
     def _serve(self, client):
         server_context, client_context = self.contexts
-        try:
-            broker = socket.create_connection(self.broker_address)
-            for each in (client, broker):
+        with contextlib.suppress(OSError), client, \
+                socket.create_connection(self.broker_address) as broker:
+            ends = client, broker
+            for each in ends:
                 each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if server_context:
-                client = server_context.wrap_socket(client, server_side=True)
-                broker = client_context.wrap_socket(broker, server_hostname="localhost")
-            Session(client, broker, self).run()
-        except OSError:
-            client.close()
+                ends = (DuplexTls(client, server_context),
+                        DuplexTls(broker, client_context, "localhost"))
+            Session(*ends, self).run()
 
     def close(self):
         """Takes no more connections."""
