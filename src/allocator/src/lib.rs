@@ -119,6 +119,14 @@ mod tests {
         assert_eq!(found, [PURGE_DELAY]);
     }
 
+    #[test]
+    fn large_blocks_have_no_size_classes() {
+        let size = 264 * 1024;
+        // SAFETY: the function only calculates.
+        let rounded = unsafe { mi::mi_good_size(size) };
+        assert_eq!(rounded, size, "mimalloc was built without the flag in .cargo/config.toml");
+    }
+
     /// Blocks of these layouts, several at once, so that they are not all the first of a page.
     fn with_blocks(layout: Layout, look: impl Fn(*mut u8)) {
         let blocks: Vec<*mut u8> = (0..9)

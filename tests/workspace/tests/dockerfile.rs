@@ -46,7 +46,7 @@ fn build_context_matches_the_workspace() {
     }
     let has = |path: &str| context.iter().any(|each| PathBuf::from(path).starts_with(each));
     assert!(
-        has("Cargo.toml") && has("Cargo.lock"),
+        has("Cargo.toml") && has("Cargo.lock") && has(".cargo/config.toml"),
         "the build context lacks the workspace's own Cargo files"
     );
     let metadata = MetadataCommand::new().no_deps().exec().expect("cargo metadata answers");
