@@ -1636,7 +1636,7 @@ SECTIONS {
     *(.text._ZN12isthmus_core6ledger8Settings3set17h*)
     *(.text._ZN12isthmus_core6ledger8Settings7of_kind17h*)
     *(.text._ZN12isthmus_core6ledger9write_out46_$LT$impl$u20$isthmus_core..ledger..Ledger$GT$10page_files17h*)
-    *(.text._ZN12isthmus_core6policy8Policies2of17h*)
+    *(.text._ZN12isthmus_core6policy9effective8Policies2of17h*)
     *(.text._ZN12isthmus_core8retained15RetainedMessage3new17h*)
     *(.text._ZN12isthmus_core8retained8Retained3get17h*)
     *(.text._ZN12isthmus_core8retained8Retained4size17h*)

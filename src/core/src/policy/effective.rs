@@ -1,0 +1,286 @@
+//! Which policies apply to a queue or an exchange, and which options result.
+//!
+//! One policy applies to an object, the one of the highest priority and of these the first by
+//! name; and beside it one operator policy, picked in the same way. What they and the declaration
+//! say is merged as RabbitMQ does it (<https://www.rabbitmq.com/docs/policies>):
+//!
+//! | key | what holds |
+//! |---|---|
+//! | numbers | the smallest that is given |
+//! | `delivery-limit` | the same; a negative one is no limit. The default of quorum queues counts only where none is given |
+//! | `overflow` | of a quorum queue the operator policy's, else the policy's, else the declaration's; of others the declaration's comes first |
+//! | `consumer-timeout`, `delayed-retry-type`, `-min`, `-max` | the declaration's, else the operator policy's, else the policy's, each by itself |
+//! | the rest | the declaration's, else the policy's |
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use isthmus_model::{Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value};
+
+use super::{
+    CONSUMER_TIMEOUT, Definition, Policy, RETRY_MAX_MS, Retry, RetryType, UNLIMITED, is_quorum,
+    milliseconds,
+};
+use crate::Settings;
+
+/// A policy by its name.
+#[derive(Clone, Debug)]
+pub struct NamedPolicy {
+    /// Its name.
+    pub name: Arc<str>,
+    /// The policy.
+    pub policy: Policy,
+}
+
+impl NamedPolicy {
+    /// Smaller comes first.
+    fn rank(&self) -> (Reverse<i64>, &str) {
+        (Reverse(self.policy.priority), &self.name)
+    }
+}
+
+/// What applies to one queue or exchange.
+#[derive(Clone, Debug, Default)]
+pub struct Effective {
+    /// Its policy.
+    pub policy: Option<Arc<NamedPolicy>>,
+    /// Its operator policy.
+    pub operator: Option<Arc<NamedPolicy>>,
+}
+
+impl Effective {
+    /// None at all.
+    pub const NONE: Effective = Effective { policy: None, operator: None };
+
+    /// Whether there is one.
+    pub fn are_any(&self) -> bool {
+        self.policy.is_some() || self.operator.is_some()
+    }
+
+    /// The names of the policy and the operator policy.
+    pub fn names(&self) -> (Option<Arc<str>>, Option<Arc<str>>) {
+        let name = |named: &Option<Arc<NamedPolicy>>| named.as_ref().map(|n| Arc::clone(&n.name));
+        (name(&self.policy), name(&self.operator))
+    }
+
+    fn of(&self, kind: SettingKind) -> Option<&Arc<NamedPolicy>> {
+        if kind == SettingKind::OperatorPolicy { &self.operator } else { &self.policy }.as_ref()
+    }
+
+    /// What holds for a queue that was declared as `def`.
+    pub fn options(&self, def: &QueueDef) -> QueueOptions {
+        let declared = &def.options;
+        let of = |named: &'_ Option<Arc<NamedPolicy>>| {
+            named.as_ref().map(|n| n.policy.definition.clone()).unwrap_or_default()
+        };
+        let (policy, operator) = (of(&self.policy), of(&self.operator));
+        QueueOptions {
+            message_ttl_ms: least([
+                declared.message_ttl_ms,
+                policy.message_ttl_ms,
+                operator.message_ttl_ms,
+            ]),
+            expires_ms: least([declared.expires_ms, policy.expires_ms, operator.expires_ms]),
+            length_max: least([declared.length_max, policy.length_max, operator.length_max]),
+            bytes_max: least([declared.bytes_max, policy.bytes_max, operator.bytes_max]),
+            delivery_limit: match least([
+                declared_delivery_limit(def),
+                policy.delivery_limit,
+                operator.delivery_limit,
+            ]) {
+                None => declared.delivery_limit,
+                limit => limit.filter(|limit| *limit < UNLIMITED),
+            },
+            overflow: merged_overflow(def, operator.overflow.or(policy.overflow)),
+            dead_letter_exchange: declared
+                .dead_letter_exchange
+                .clone()
+                .or(policy.dead_letter_exchange),
+            dead_letter_routing_key: declared
+                .dead_letter_routing_key
+                .clone()
+                .or(policy.dead_letter_routing_key),
+            priority_max: declared.priority_max,
+            single_active_consumer: declared.single_active_consumer,
+        }
+    }
+
+    /// The definitions that hold, the operators' first.
+    fn definitions(&self) -> impl Iterator<Item = &Definition> {
+        let policies = [&self.operator, &self.policy].into_iter().flatten();
+        policies.map(|named| &named.policy.definition)
+    }
+
+    /// How long a consumer of a queue may hold a message, in milliseconds; `None` for as long as it likes.
+    pub(crate) fn consumer_timeout_ms(&self, def: &QueueDef) -> Option<u64> {
+        let declared = milliseconds(&def.arguments, CONSUMER_TIMEOUT);
+        declared.or_else(|| self.definitions().find_map(|d| d.consumer_timeout_ms))
+    }
+
+    /// When messages of a queue are tried again that come back; `None` for at once.
+    pub(crate) fn retry(&self, def: &QueueDef) -> Option<Retry> {
+        let definitions = || self.definitions();
+        let declared_ms = |name| milliseconds(&def.arguments, name);
+        let kind = def.arguments.get("x-delayed-retry-type").and_then(Value::as_str);
+        let kind = kind.and_then(RetryType::from_name);
+        let kind = kind.or_else(|| definitions().find_map(|d| d.retry_type))?;
+        let min_ms = declared_ms("x-delayed-retry-min");
+        let min_ms = min_ms.or_else(|| definitions().find_map(|d| d.retry_min_ms))?;
+        let max_ms = declared_ms("x-delayed-retry-max");
+        let max_ms = max_ms.or_else(|| definitions().find_map(|d| d.retry_max_ms));
+        let (failed, returned) = match kind {
+            RetryType::Disabled => return None,
+            RetryType::All => (true, true),
+            RetryType::Failed => (true, false),
+            RetryType::Returned => (false, true),
+        };
+        Some(Retry { failed, returned, min_ms, max_ms: max_ms.unwrap_or(RETRY_MAX_MS) })
+    }
+
+    /// Where messages go that follow no binding of an exchange that does not say so itself.
+    pub fn alternate_exchange(&self) -> Option<&Arc<str>> {
+        self.policy.as_ref().and_then(|n| n.policy.definition.alternate_exchange.as_ref())
+    }
+}
+
+fn least(values: [Option<u64>; 3]) -> Option<u64> {
+    values.into_iter().flatten().min()
+}
+
+/// The delivery limit that a queue was declared with; `None` if that says nothing of it. The
+/// default of quorum queues is among a queue's options as if it had been declared.
+fn declared_delivery_limit(def: &QueueDef) -> Option<u64> {
+    let limit = def.options.delivery_limit;
+    match def.arguments.get("x-delivery-limit") {
+        Some(_) => Some(limit.unwrap_or(UNLIMITED)),
+        None => limit.filter(|_| !is_quorum(def)),
+    }
+}
+
+/// What a full queue does, if its policies say `by_policy`.
+fn merged_overflow(def: &QueueDef, by_policy: Option<Overflow>) -> Overflow {
+    let declared = def.options.overflow;
+    // What is declared by default is not declared, except by other ways than an argument.
+    let is_declared = def.arguments.get("x-overflow").is_some() || declared != Overflow::default();
+    match by_policy {
+        Some(overflow) if is_quorum(def) || !is_declared => overflow,
+        _ => declared,
+    }
+}
+
+/// Every policy, by virtual host.
+#[derive(Clone, Debug, Default)]
+pub struct Policies {
+    vhosts: HashMap<Arc<str>, [Vec<Arc<NamedPolicy>>; 2]>,
+}
+
+impl Policies {
+    /// The policies among the settings. Those that make no sense to this version are left out.
+    pub fn of(settings: &Settings) -> Policies {
+        let mut policies = Policies::default();
+        for kind in [SettingKind::Policy, SettingKind::OperatorPolicy] {
+            for (key, value) in settings.of_kind(kind) {
+                policies.set(key, Some(value));
+            }
+        }
+        policies
+    }
+
+    /// Whether the virtual host has none.
+    pub fn is_empty(&self, vhost: &str) -> bool {
+        !self.vhosts.contains_key(vhost)
+    }
+
+    /// How many the virtual host has.
+    pub fn count(&self, vhost: &str) -> usize {
+        self.vhosts.get(vhost).map_or(0, |lists| lists.iter().map(Vec::len).sum())
+    }
+
+    /// Gives a policy a value or none. One that makes no sense counts as none.
+    pub fn set(&mut self, key: &SettingKey, value: Option<&Arc<Table>>) -> Changed {
+        let policy = value.and_then(|value| Policy::parse(key.kind, value).ok());
+        let lists = self.vhosts.entry(Arc::clone(&key.vhost)).or_default();
+        let list = &mut lists[usize::from(key.kind == SettingKind::OperatorPolicy)];
+        let (mut of_exchanges, mut names_alternate) = (false, false);
+        list.retain(|other| {
+            let same = other.name == key.name;
+            of_exchanges |= same && other.policy.apply_to.includes_exchanges();
+            names_alternate |= other.policy.definition.alternate_exchange.is_some();
+            !same
+        });
+        let named = policy.map(|policy| {
+            let named = Arc::new(NamedPolicy { name: Arc::clone(&key.name), policy });
+            of_exchanges |= named.policy.apply_to.includes_exchanges();
+            names_alternate |= named.policy.definition.alternate_exchange.is_some();
+            let at = list.partition_point(|other| other.rank() < named.rank());
+            list.insert(at, Arc::clone(&named));
+            named
+        });
+        if lists.iter().all(Vec::is_empty) {
+            self.vhosts.remove(&key.vhost);
+        }
+        Changed { key: key.clone(), now: named, redirects: of_exchanges && names_alternate }
+    }
+
+    /// Forgets the policies of a virtual host.
+    pub fn forget_vhost(&mut self, vhost: &str) {
+        self.vhosts.remove(vhost);
+    }
+
+    fn first(&self, vhost: &str, matches: impl Fn(&Policy) -> bool) -> Effective {
+        let Some([policies, operator]) = self.vhosts.get(vhost) else {
+            return Effective::default();
+        };
+        let first = |list: &[Arc<NamedPolicy>]| list.iter().find(|n| matches(&n.policy)).cloned();
+        Effective { policy: first(policies), operator: first(operator) }
+    }
+
+    /// How many policies of a virtual host have patterns that backtrack.
+    pub(crate) fn backtracking(&self, vhost: &str) -> usize {
+        let all = self.vhosts.get(vhost).into_iter().flatten().flatten();
+        all.filter(|named| named.policy.pattern.backtracks()).count()
+    }
+
+    /// What applies to a queue.
+    pub fn of_queue(&self, vhost: &str, def: &QueueDef) -> Effective {
+        self.first(vhost, |policy| policy.matches_queue(def))
+    }
+
+    /// What applies to an exchange.
+    pub fn of_exchange(&self, vhost: &str, name: &str) -> Effective {
+        self.first(vhost, |policy| policy.matches_exchange(name))
+    }
+}
+
+/// A policy that has changed.
+#[derive(Clone, Debug)]
+pub struct Changed {
+    key: SettingKey,
+    now: Option<Arc<NamedPolicy>>,
+    /// Whether exchanges may have another alternate exchange than before.
+    pub redirects: bool,
+}
+
+impl Changed {
+    /// The virtual host of the policy.
+    pub fn vhost(&self) -> &Arc<str> {
+        &self.key.vhost
+    }
+
+    /// Whether the policy has a pattern that backtracks.
+    pub(crate) fn backtracks(&self) -> bool {
+        self.now.as_ref().is_some_and(|now| now.policy.pattern.backtracks())
+    }
+
+    /// Whether something else may apply now to a queue than what applied to it before. It asks the
+    /// changed policy only, so that it is cheap however many others there are.
+    pub fn may_concern(&self, def: &QueueDef, before: &Effective) -> bool {
+        let current = before.of(self.key.kind);
+        if current.is_some_and(|current| current.name == self.key.name) {
+            return true;
+        }
+        let Some(now) = &self.now else { return false };
+        current.is_none_or(|current| now.rank() < current.rank()) && now.policy.matches_queue(def)
+    }
+}
