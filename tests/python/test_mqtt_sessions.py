@@ -11,7 +11,7 @@ import pytest
 import rawmqtt_async as rawmqtt
 from helpers import Consumer, eventually
 from mqttclient import V3, V5, Client, PacketTypes, properties
-from rawmqtt import Mqtt
+from rawmqtt import CONNACK, DISCONNECT, SUBACK, SUBSCRIBE, Mqtt, connect_packet, packet, text
 from rawmqtt_async import Raw
 from test_mqtt import api, queues
 
@@ -111,6 +111,19 @@ def test_another_connection_takes_a_session_over(port, name, version):
         second.publish(name, b"x")
         assert second.receive().payload == b"x"
     Client(port, version, client_id=name).connect().close()
+
+
+def test_a_client_that_is_back_at_once_can_subscribe_again(port, name):
+    """So many subscriptions take the broker several turns to remove."""
+    filters = b"".join(text(f"{name}/{number}") + b"\0" for number in range(9000))
+    for _ in range(10):
+        with Mqtt(port, 5, name) as first, Mqtt(port, connect=False) as second:
+            first.write(packet(SUBSCRIBE, 2, first.next_id() + b"\0" + filters))
+            first.answer(SUBACK)
+            first.write(packet(DISCONNECT, 0, b""))
+            second.write(connect_packet(5, name))
+            second.read(CONNACK)
+            assert second.subscribe(name, 0) == 0
 
 
 def test_a_session_ends_with_its_expiry(isthmus, port, name):

@@ -250,8 +250,12 @@ fn connection_closes_when_another_opens_its_session() {
                 break;
             }
         }
-        let goodbye =
-            |token| Command::CloseSession { token, expiry_ms: Some(0), publish_will: false };
+        let goodbye = |token| Command::CloseSession {
+            token,
+            expiry_ms: Some(0),
+            publish_will: false,
+            is_last: false,
+        };
         second.ask(goodbye).await.unwrap();
         node.look(|shard| {
             assert!(shard.ledger().clients().is_empty());

@@ -42,6 +42,10 @@ pub enum Command {
         expiry_ms: Option<u64>,
         /// Whether its will is published as if there had been no goodbye.
         publish_will: bool,
+        /// Whether the connection ends with this command. Then its consumers and exclusive queues
+        /// go first, so that the client's next connection finds none of them; the answer does not
+        /// wait for that.
+        is_last: bool,
     },
     /// Note something in the lasting session.
     Note {

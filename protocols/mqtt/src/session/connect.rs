@@ -394,6 +394,7 @@ impl MqttSession {
             expiry_ms: asked.map(|s| expiry_ms(s).min(self.config.session_expiry_ms_max)),
             // [MQTT-3.14.4-3].
             publish_will: disconnect.reason != ReasonCode::SUCCESS,
+            is_last: true,
         });
         self.end();
         Ok(())

@@ -261,7 +261,8 @@ impl Rig {
                 let notes = self.world.notes.iter().map(note).collect();
                 (open.token, what + &will, Reply::Session { present, notes }, false)
             }
-            Command::CloseSession { token, expiry_ms, publish_will } => {
+            Command::CloseSession { token, expiry_ms, publish_will, is_last } => {
+                assert!(is_last, "a DISCONNECT ends the connection");
                 (token, format!("close {expiry_ms:?} {publish_will}"), Reply::Ok, false)
             }
             Command::Topology { token, change } => {

@@ -296,6 +296,7 @@ impl OpenWireSession {
             token,
             expiry_ms: Some(0),
             publish_will: false,
+            is_last: false,
         });
         self.wait_for_broker(Wait::Respond(request));
     }

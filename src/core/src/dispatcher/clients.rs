@@ -105,11 +105,24 @@ pub struct ClientStatus {
     pub queues: Vec<Arc<str>>,
 }
 
+/// What a client asks for when its lasting session is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Goodbye {
+    /// Another expiry than the session was opened with.
+    pub(super) expiry_ms: Option<u64>,
+    pub(super) publish_will: bool,
+}
+
+impl Goodbye {
+    /// What applies to a connection that was lost.
+    pub(super) const UNSAID: Goodbye = Goodbye { expiry_ms: None, publish_will: true };
+}
+
 /// Why a session of the dispatcher ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     /// The connection has ended. Its lasting session is closed, unless that was done before.
-    Own,
+    Own(Goodbye),
     /// Another connection takes over its lasting session, or an operator ends that.
     TakenOver,
 }
@@ -241,15 +254,16 @@ impl Dispatcher {
         let key = ClientKey { vhost, client: open.client };
         // It may have expired without its timer having run yet.
         self.check_client(&key);
+        let was_leaving = self.finish_departure_of(ledger, &key);
         self.check_owner(&key, &user)?;
         let holder = self.clients.open.get(&key).copied();
         if let Some(holder) = holder {
-            self.check_takeover(&key, holder, &open.if_open)?;
+            self.check_takeover(&key, &open.if_open)?;
             self.tell(holder, Event::Closed(CloseReason::TakenOver));
             self.replace_session(ledger, holder);
         }
         let before = self.clients.lasting.get(&key).cloned();
-        let waits = holder.is_some() || before.is_some();
+        let waits = was_leaving || holder.is_some() || before.is_some();
         let notes = match before.filter(|client| !open.clean && client.expiry_ms > 0) {
             Some(client) => {
                 self.publish_overtaken_will(&key, &client);
@@ -282,20 +296,25 @@ impl Dispatcher {
         Ok((Reply::Session { present, notes }, waits))
     }
 
-    /// Refuses a client that may not take its session from the connection `holder`.
-    fn check_takeover(
-        &self,
-        key: &ClientKey,
-        holder: SessionId,
-        if_open: &IfOpen,
-    ) -> Result<(), CommandError> {
+    /// Clears away the client's last connection if that has ended: its exclusive queues and consumers
+    /// would be in the way of the next one. Returns whether there was one.
+    fn finish_departure_of(&mut self, ledger: &Ledger, key: &ClientKey) -> bool {
+        let has_left = |id: &SessionId| self.sessions.get(id).is_some_and(|s| s.has_left);
+        let Some(holder) = self.clients.open.get(key).copied().filter(has_left) else {
+            return false;
+        };
+        self.replace_session(ledger, holder);
+        true
+    }
+
+    /// Refuses a client that may not take its session from another connection.
+    fn check_takeover(&self, key: &ClientKey, if_open: &IfOpen) -> Result<(), CommandError> {
         let may = match if_open {
             IfOpen::TakeOver => true,
             IfOpen::Refuse => false,
             IfOpen::TakeOverSame(id) => self.clients.connection_ids.get(key) == Some(id),
         };
-        // A connection that has ended may not be cleared away yet.
-        if may || self.sessions.get(&holder).is_none_or(|session| session.has_left) {
+        if may {
             return Ok(());
         }
         let ClientKey { vhost, client } = key;
@@ -337,25 +356,29 @@ impl Dispatcher {
         self.end_client(key, !matches!(presence, Some(Presence::Lost(_))));
     }
 
-    /// Closes the lasting session of a client that says goodbye.
+    /// Closes the lasting session of a client that says goodbye. If the connection ends with that, the
+    /// session stays open until the connection is cleared away, so that the next one finds it.
     pub(super) fn close_client(
         &mut self,
         ledger: &Ledger,
         id: SessionId,
         token: Token,
-        expiry_ms: Option<u64>,
-        publish_will: bool,
+        goodbye: Goodbye,
+        is_last: bool,
     ) {
+        if let Err(error) = self.check_expiry(id, goodbye.expiry_ms) {
+            return self.answer(ledger, id, token, Err(error));
+        }
+        if is_last {
+            self.answer(ledger, id, token, Ok(Reply::Ok));
+            return self.leave(ledger, id, goodbye);
+        }
         let mark = self.proposals.mark();
-        let result = self.check_expiry(id, expiry_ms).map(|()| {
-            let client = self.sessions.get_mut(&id).and_then(|session| session.client.take());
-            if let Some(client) = client {
-                self.client_disconnected(&client, expiry_ms, publish_will);
-            }
-            Reply::Ok
-        });
+        if let Some(client) = self.sessions.get_mut(&id).and_then(|session| session.client.take()) {
+            self.client_disconnected(&client, goodbye);
+        }
         self.follow_facts_since(mark, id);
-        self.answer_since(ledger, mark, id, token, result);
+        self.answer_since(ledger, mark, id, token, Ok(Reply::Ok));
     }
 
     fn check_expiry(&self, id: SessionId, expiry_ms: Option<u64>) -> Result<(), CommandError> {
@@ -377,12 +400,8 @@ impl Dispatcher {
     }
 
     /// Closes or ends the lasting session of a connection that has ended.
-    pub(super) fn client_disconnected(
-        &mut self,
-        open: &OpenClient,
-        expiry_ms: Option<u64>,
-        publish_will: bool,
-    ) {
+    pub(super) fn client_disconnected(&mut self, open: &OpenClient, goodbye: Goodbye) {
+        let Goodbye { expiry_ms, publish_will } = goodbye;
         let key = &open.key;
         self.clients.close(key);
         let Some(client) = self.clients.lasting.get(key).cloned() else { return };

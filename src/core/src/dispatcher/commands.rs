@@ -11,6 +11,7 @@ use isthmus_model::{
 };
 
 use super::Dispatcher;
+use super::clients::Goodbye;
 use super::departures::Departure;
 use super::find::QueueSearch;
 use super::formats::storable;
@@ -234,8 +235,8 @@ impl Dispatcher {
                 });
                 self.open_client(ledger, id, open);
             }
-            Command::CloseSession { token, expiry_ms, publish_will } => {
-                self.close_client(ledger, id, token, expiry_ms, publish_will);
+            Command::CloseSession { token, expiry_ms, publish_will, is_last } => {
+                self.close_client(ledger, id, token, Goodbye { expiry_ms, publish_will }, is_last);
             }
             Command::Note { token, notes, of, transaction } => {
                 self.note(ledger, id, token, notes, of, transaction);

@@ -11,7 +11,7 @@ use isthmus_model::{DetachReason, QueueId, SessionId};
 
 use super::Dispatcher;
 use super::checkouts::Checkout;
-use super::clients::Ending;
+use super::clients::{Ending, Goodbye};
 use super::commands::{GoesOn, Request};
 use super::queue::Queue;
 use crate::{Ledger, RunMap};
@@ -71,7 +71,7 @@ impl Dispatcher {
     pub fn close_session(&mut self, ledger: &Ledger, id: SessionId) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         session.has_left = true;
-        let departure = Departure::new(Ending::Own);
+        let departure = Departure::new(Ending::Own(Goodbye::UNSAID));
         match &mut session.waiting {
             Some(waiting) if !waiting.is_empty() => {
                 waiting.push_back(Request::Leave(departure));
@@ -79,6 +79,13 @@ impl Dispatcher {
             }
             _ => self.go_on_leaving(ledger, id, departure),
         }
+    }
+
+    /// As [`Dispatcher::close_session`], for a client whose last command is its goodbye.
+    pub(super) fn leave(&mut self, ledger: &Ledger, id: SessionId, goodbye: Goodbye) {
+        let Some(session) = self.sessions.get_mut(&id) else { return };
+        session.has_left = true;
+        self.go_on_leaving(ledger, id, Departure::new(Ending::Own(goodbye)));
     }
 
     /// Ends the session of a connection at once, because another one takes its place.
@@ -151,7 +158,7 @@ impl Dispatcher {
         session.unread.end(&mut self.unread);
         match (&session.client, departure.ending) {
             (None, _) => {}
-            (Some(client), Ending::Own) => self.client_disconnected(client, None, true),
+            (Some(client), Ending::Own(goodbye)) => self.client_disconnected(client, goodbye),
             (Some(client), Ending::TakenOver) => self.client_taken_over(client),
         }
     }

@@ -63,7 +63,14 @@ impl Rig {
         expiry_ms: Option<u64>,
         publish_will: bool,
     ) -> Token {
-        self.ask(name, |token| Command::CloseSession { token, expiry_ms, publish_will })
+        let is_last = false;
+        self.ask(name, |token| Command::CloseSession { token, expiry_ms, publish_will, is_last })
+    }
+
+    /// A goodbye with which the connection ends.
+    pub(super) fn last_goodbye(&mut self, name: &str, expiry_ms: Option<u64>, publish_will: bool) {
+        let is_last = true;
+        self.ask(name, |token| Command::CloseSession { token, expiry_ms, publish_will, is_last });
     }
 
     pub(super) fn note(&mut self, name: &str, tx: Option<u32>, notes: &[Note]) -> Token {

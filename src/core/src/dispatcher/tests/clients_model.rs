@@ -17,7 +17,7 @@ enum Step {
     Note { client: u8, key: u8, remove: bool },
     Hold { client: u8, queue: u8, release: bool },
     Disconnect { client: u8 },
-    Goodbye { client: u8, expiry_ms: Option<u64>, publish_will: bool },
+    Goodbye { client: u8, expiry_ms: Option<u64>, publish_will: bool, is_last: bool },
     Pass { ms: u64 },
     Propose,
     Commit,
@@ -36,8 +36,10 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (client.clone(), 0..2u8, any::<bool>())
             .prop_map(|(client, queue, release)| Step::Hold { client, queue, release }),
         2 => client.clone().prop_map(|client| Step::Disconnect { client }),
-        1 => (client, option::of(ms()), any::<bool>()).prop_map(
-            |(client, expiry_ms, publish_will)| Step::Goodbye { client, expiry_ms, publish_will }
+        2 => (client, option::of(ms()), any::<bool>(), any::<bool>()).prop_map(
+            |(client, expiry_ms, publish_will, is_last)| {
+                Step::Goodbye { client, expiry_ms, publish_will, is_last }
+            }
         ),
         2 => prop::sample::select(vec![1, 5, 45, 6_000, 20_000]).prop_map(|ms| Step::Pass { ms }),
         2 => Just(Step::Propose),
@@ -76,8 +78,14 @@ impl Rig {
                 }
             }
             Step::Disconnect { client } if self.knows(&name(client)) => self.close(&name(client)),
-            Step::Goodbye { client, expiry_ms, publish_will } if self.knows(&name(client)) => {
-                self.goodbye(&name(client), *expiry_ms, *publish_will);
+            Step::Goodbye { client, expiry_ms, publish_will, is_last }
+                if self.knows(&name(client)) =>
+            {
+                if *is_last {
+                    self.last_goodbye(&name(client), *expiry_ms, *publish_will);
+                } else {
+                    self.goodbye(&name(client), *expiry_ms, *publish_will);
+                }
             }
             Step::Pass { ms } => self.advance_ms(*ms),
             Step::Propose => drop(self.propose()),

@@ -2,6 +2,7 @@
 
 use isthmus_model::{Attach, ExchangeKind, Lifetime, Outcome, QueueDef, TopologyChange};
 
+use super::clients::{lasting, passing, with_will};
 use super::rig::*;
 
 const MANY: u64 = 5000;
@@ -196,6 +197,54 @@ fn bindings_of_an_exclusive_queue_are_removed_in_several_turns() {
     assert_eq!(rig.dispatcher.topology().binding_count(VHOST, "e"), 0);
     assert!(rig.find_status("q").is_none());
     assert_eq!(rig.dispatcher.sessions.len(), 1);
+}
+
+#[test]
+fn client_that_is_back_at_once_finds_its_last_connection_cleared_away() {
+    for (open, expected) in [(passing("c"), "session is new:"), (lasting("c"), "session goes on:")]
+    {
+        let mut rig = super::clients::rig();
+        rig.declare_exchange("anna", exchange("e", ExchangeKind::Direct));
+        rig.connect("first", with_will(open.clone(), "lost", 0));
+        let def = exclusive(&rig, "first", "q");
+        rig.declare("first", def);
+        for n in 0..MANY {
+            rig.bind("first", "e", &n.to_string(), "q");
+        }
+        rig.run();
+        rig.last_goodbye("first", None, false);
+        rig.close("first");
+        rig.dispatch();
+        assert!(rig.exists("q"), "its bindings take several turns");
+        rig.open("second");
+        rig.open_client("second", open);
+        let def = exclusive(&rig, "second", "q");
+        rig.declare("second", def);
+        rig.run();
+        let heard = rig.heard("second");
+        assert_eq!(heard[0], expected);
+        assert!(heard.len() == 2 && !heard[1].starts_with("refused"), "{heard:?}");
+        assert_eq!(rig.dispatcher.topology().binding_count(VHOST, "e"), 0);
+        assert_eq!(rig.wills(), "", "it has said goodbye");
+    }
+}
+
+/// The end of a connection reaches the dispatcher after its last command, and others may come between.
+#[test]
+fn last_goodbye_frees_the_client_id_and_exclusive_queues() {
+    let mut rig = Rig::new();
+    rig.connect("first", passing("c"));
+    let def = exclusive(&rig, "first", "q");
+    rig.declare("first", def);
+    rig.run();
+    rig.last_goodbye("first", None, false);
+    assert!(!rig.exists("q"));
+    rig.connect("second", passing("c"));
+    let def = exclusive(&rig, "second", "q");
+    rig.declare("second", def);
+    rig.disconnect("first");
+    assert!(rig.exists("q"));
+    assert_eq!(rig.dispatcher.open_clients(), 1);
 }
 
 #[test]
