@@ -180,6 +180,17 @@ def test_an_exclusive_queue_goes_with_its_connection(amqp, connection, name):
     eventually(lambda: not queue_exists(connection, name))
 
 
+def test_an_exclusive_queue_can_be_declared_again_right_after_the_close(amqp, channel, name):
+    """So many bindings take the broker several turns to remove."""
+    owner = amqp.connect()
+    owners = owner.channel()
+    owners.queue_declare(name, exclusive=True)
+    for number in range(3000):
+        owners.queue_bind(name, "amq.direct", f"{name}.{number}")
+    owner.close()
+    assert channel.queue_declare(name, exclusive=True).method.queue == name
+
+
 @pytest.mark.parametrize("act", [
     lambda channel, queue: channel.queue_bind(queue, "", "key"),
     lambda channel, queue: channel.queue_unbind(queue, "", queue),

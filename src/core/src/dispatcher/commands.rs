@@ -200,6 +200,9 @@ impl Dispatcher {
     }
 
     fn carry_out(&mut self, ledger: &Ledger, id: SessionId, command: Command) {
+        if !self.departing.is_empty() && self.awaits_departure(id, &command) {
+            return self.go_on_later(id, Request::Command(command), GoesOn::NextTurn);
+        }
         self.ensure_policies_for(id, &command);
         match command {
             // Whoever accepts the connection answers these.

@@ -235,6 +235,8 @@ pub struct Dispatcher {
     annotating: Annotating,
     searches: Searches,
     consumers: Slab<Consumer>,
+    /// Connections that have ended, and that later turns go on clearing away.
+    departing: BTreeSet<SessionId>,
     remains: AllRemains,
     /// Queues that nobody needs any more, and whose bindings are removed one after the other.
     dying: BTreeSet<QueueId>,
@@ -291,6 +293,7 @@ impl Dispatcher {
             annotating: Annotating::default(),
             searches: Searches::default(),
             consumers: Slab::new(),
+            departing: BTreeSet::new(),
             remains: AllRemains::new(),
             dying: BTreeSet::new(),
             deleting: BTreeSet::new(),

@@ -229,6 +229,59 @@ fn client_that_is_back_at_once_finds_its_last_connection_cleared_away() {
     }
 }
 
+/// Makes "anna" consume from "q" and from many other queues, and ends her connection.
+fn leaving_with(def: impl Fn(&Rig) -> QueueDef) -> Rig {
+    let mut rig = with_bert();
+    rig.open("cleo");
+    let def = def(&rig);
+    rig.declare("anna", def);
+    rig.attach("anna", Attach { exclusive: true, ..consuming(MANY / 2, "q") });
+    for n in (0..MANY).filter(|n| *n != MANY / 2) {
+        let name = format!("e{n}");
+        rig.declare("anna", volatile_queue(&name));
+        rig.attach("anna", consuming(n, &name));
+    }
+    rig.run();
+    rig.close("anna");
+    rig
+}
+
+#[test]
+fn queues_of_an_ended_connection_can_be_used_in_any_turn_of_its_departure() {
+    let defs: [fn(&Rig, &str) -> QueueDef; 3] = [
+        |rig, owner| exclusive(rig, owner, "q"),
+        |_, _| volatile_queue("q"),
+        |_, _| QueueDef { auto_delete: true, ..volatile_queue("q") },
+    ];
+    for def in defs {
+        for turns in 0.. {
+            let mut rig = leaving_with(|rig| def(rig, "anna"));
+            (0..turns).for_each(|_| others_are_served(&mut rig));
+            if rig.dispatcher.departing.is_empty() {
+                assert!(turns > 2, "{turns} turns");
+                break;
+            }
+            let def = def(&rig, "cleo");
+            rig.declare("cleo", def);
+            rig.run();
+            rig.attach("cleo", Attach { exclusive: true, ..consuming(1, "q") });
+            rig.publish("bert", [transient("q", "news")]);
+            rig.run();
+            assert_eq!(bodies(&rig.got("cleo")), ["news"], "after {turns} turns");
+        }
+    }
+}
+
+#[test]
+fn consumer_waits_for_the_exclusive_consumer_of_an_ended_connection() {
+    let mut rig = leaving_with(|_| volatile_queue("q"));
+    rig.attach("cleo", consuming(1, "q"));
+    rig.publish("bert", [transient("q", "news")]);
+    others_are_served(&mut rig);
+    rig.run();
+    assert_eq!(bodies(&rig.got("cleo")), ["news"]);
+}
+
 /// The end of a connection reaches the dispatcher after its last command, and others may come between.
 #[test]
 fn last_goodbye_frees_the_client_id_and_exclusive_queues() {
