@@ -200,7 +200,7 @@ impl Dispatcher {
     }
 
     fn carry_out(&mut self, ledger: &Ledger, id: SessionId, command: Command) {
-        if !self.departing.is_empty() && self.awaits_departure(id, &command) {
+        if self.awaits_clearing_away(id, &command) {
             return self.go_on_later(id, Request::Command(command), GoesOn::NextTurn);
         }
         self.ensure_policies_for(id, &command);

@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use isthmus_model::{Command, DetachReason, Lifetime, QueueId, SessionId, TopologyChange};
+use isthmus_model::{DetachReason, QueueId, SessionId};
 
 use super::Dispatcher;
 use super::checkouts::Checkout;
@@ -165,29 +165,6 @@ impl Dispatcher {
         }
     }
 
-    /// Whether `command` has to wait because a connection that has ended still owns its queue or
-    /// consumes from it. The client was told that this connection is closed, and may be back already.
-    #[cold]
-    pub(super) fn awaits_departure(&mut self, id: SessionId, command: &Command) -> bool {
-        // A session that is closing has no later turn.
-        let session = self.sessions.get(&id).filter(|session| !session.closing);
-        let entry = session.zip(queue_named_by(command));
-        let entry =
-            entry.and_then(|(session, name)| self.topology.queue(&session.vhost, name).ok());
-        let Some(queue) = entry.and_then(|entry| self.queues.get(&entry.id)) else { return false };
-        // If the oldest consumer stays, the queue is in use with or without the others.
-        let user = match queue.def.lifetime {
-            Lifetime::Exclusive(owner) => Some(owner),
-            _ => queue.consumers.iter().next().map(|key| self.consumers[key].session),
-        };
-        if user.is_none() {
-            // A departure does this some turns after it has removed the last consumer. That would
-            // take the queue from a client that has just declared it.
-            self.delete_if_abandoned(queue.id);
-        }
-        user.is_some_and(|user| self.departing.contains(&user))
-    }
-
     /// A session is not cleared away yet, but has lost consumers. Whoever gets messages in order from
     /// their queues now ([`Queue::waits_for_returns`]) waits for what it had of them.
     fn await_returns(&mut self, id: SessionId, departure: &mut Departure) {
@@ -260,24 +237,6 @@ impl Dispatcher {
             return false;
         }
         true
-    }
-}
-
-/// The queue that `command` declares, looks up, deletes or consumes from.
-fn queue_named_by(command: &Command) -> Option<&str> {
-    match command {
-        Command::Attach(attach) => Some(&attach.queue),
-        Command::Topology { change, .. } => match change {
-            TopologyChange::DeclareQueue(def)
-            | TopologyChange::DeclareQueueFor { def, .. }
-            | TopologyChange::DeclareQueueWith { def, .. }
-            | TopologyChange::DeclareOwnQueue(def) => Some(&def.name),
-            TopologyChange::LookUpQueue { name } | TopologyChange::DeleteQueue { name, .. } => {
-                Some(name)
-            }
-            _ => None,
-        },
-        _ => None,
     }
 }
 

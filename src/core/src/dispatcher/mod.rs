@@ -36,6 +36,7 @@ mod checkouts;
 mod choose;
 mod client_state;
 mod clients;
+mod comebacks;
 mod commands;
 mod consumer;
 mod cursors;

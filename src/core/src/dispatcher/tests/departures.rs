@@ -1,6 +1,8 @@
 //! Connections that leave much behind, and queues that are deleted: others need not wait for them.
 
-use isthmus_model::{Attach, ExchangeKind, Lifetime, Outcome, QueueDef, TopologyChange};
+use isthmus_model::{
+    Attach, ExchangeDef, ExchangeKind, Lifetime, Outcome, QueueDef, TopologyChange,
+};
 
 use super::clients::{lasting, passing, with_will};
 use super::rig::*;
@@ -269,6 +271,34 @@ fn queues_of_an_ended_connection_can_be_used_in_any_turn_of_its_departure() {
             rig.run();
             assert_eq!(bodies(&rig.got("cleo")), ["news"], "after {turns} turns");
         }
+    }
+}
+
+#[test]
+fn auto_delete_exchange_that_is_declared_again_outlives_the_bindings_that_were_left() {
+    let def = ExchangeDef { auto_delete: true, ..exchange("e", ExchangeKind::Direct) };
+    for is_exclusive in [true, false] {
+        let mut rig = with_bert();
+        rig.declare_exchange("anna", def.clone());
+        let auto_delete = QueueDef { auto_delete: true, ..volatile_queue("q") };
+        let queue = if is_exclusive { exclusive(&rig, "anna", "q") } else { auto_delete };
+        rig.declare("anna", queue);
+        for n in 0..MANY {
+            rig.bind("anna", "e", &n.to_string(), "q");
+        }
+        rig.attach("anna", consuming(1, "q"));
+        rig.run();
+        if is_exclusive {
+            rig.close("anna");
+        } else {
+            rig.detach("anna", 1);
+        }
+        assert!(rig.dispatcher.topology().binding_count(VHOST, "e") > 0);
+        rig.declare_exchange("bert", def.clone());
+        rig.run();
+        rig.bind("bert", "e", "key", "own");
+        rig.run();
+        assert_eq!(rig.dispatcher.topology().binding_count(VHOST, "e"), 1);
     }
 }
 

@@ -1,0 +1,98 @@
+//! Requests that wait until what a client has left behind is cleared away.
+//!
+//! A client is told at once that its connection is closed or its consumer cancelled, though clearing
+//! away may take several turns ([`super::departures`]). If it comes back in the meantime, it must not
+//! find its queue locked, nor lose an auto-delete queue or exchange that it has just declared again.
+
+use isthmus_model::{Command, Destination, Lifetime, QueueId, SessionId, TopologyChange};
+
+use super::Dispatcher;
+
+/// What a command declares, looks up, deletes or consumes from.
+enum Subject<'c> {
+    Queue(&'c str),
+    /// An exchange, and whether the command depends on its having no bindings.
+    Exchange {
+        name: &'c str,
+        if_unused: bool,
+    },
+}
+
+impl Subject<'_> {
+    fn of(command: &Command) -> Option<Subject<'_>> {
+        let change = match command {
+            Command::Attach(attach) => return Some(Subject::Queue(&attach.queue)),
+            Command::Topology { change, .. } => change,
+            _ => return None,
+        };
+        match change {
+            TopologyChange::DeclareQueue(def)
+            | TopologyChange::DeclareQueueFor { def, .. }
+            | TopologyChange::DeclareQueueWith { def, .. }
+            | TopologyChange::DeclareOwnQueue(def) => Some(Subject::Queue(&def.name)),
+            TopologyChange::LookUpQueue { name } | TopologyChange::DeleteQueue { name, .. } => {
+                Some(Subject::Queue(name))
+            }
+            TopologyChange::DeclareExchange(def) => {
+                Some(Subject::Exchange { name: &def.name, if_unused: false })
+            }
+            TopologyChange::LookUpExchange { name } => {
+                Some(Subject::Exchange { name, if_unused: false })
+            }
+            TopologyChange::DeleteExchange { name, if_unused: true } => {
+                Some(Subject::Exchange { name, if_unused: true })
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Dispatcher {
+    /// Whether `command` has to wait for the next turn.
+    pub(super) fn awaits_clearing_away(&mut self, id: SessionId, command: &Command) -> bool {
+        let is_clearing = !self.departing.is_empty() || !self.dying.is_empty();
+        is_clearing && self.is_in_the_way(id, command).unwrap_or(false)
+    }
+
+    /// `None` if the command names nothing that exists.
+    #[cold]
+    fn is_in_the_way(&mut self, id: SessionId, command: &Command) -> Option<bool> {
+        // A session that is closing has no later turn.
+        let vhost = &self.sessions.get(&id).filter(|session| !session.closing)?.vhost;
+        match Subject::of(command)? {
+            Subject::Queue(name) => {
+                let queue = self.topology.queue(vhost, name).ok()?.id;
+                Some(self.is_being_left(queue))
+            }
+            Subject::Exchange { name, if_unused } => {
+                if !if_unused && !self.topology.exchange(vhost, name).ok()?.auto_delete {
+                    return Some(false);
+                }
+                // If its first binding stays, it is in use with or without the others.
+                let first = self.topology.bindings_from(vhost, name).ok()?.next()?;
+                let Destination::Queue(name) = &first.destination else { return Some(false) };
+                let queue = self.topology.queue(vhost, name).ok()?.id;
+                let is_left = self.is_being_left(queue);
+                // Whoever deletes a queue is answered only when it is gone.
+                let is_dying = self.dying.contains(&queue) && !self.deleting.contains(&queue);
+                Some(is_left || is_dying || !self.queues.contains_key(&queue))
+            }
+        }
+    }
+
+    /// Whether a connection that has ended still owns a queue or consumes from it. If such a connection
+    /// has abandoned the queue, it is deleted now instead of some turns later.
+    fn is_being_left(&mut self, id: QueueId) -> bool {
+        let queue = self.queues.get(&id).filter(|_| !self.dying.contains(&id));
+        let Some(queue) = queue else { return false };
+        // If the oldest consumer stays, the queue is in use with or without the others.
+        let user = match queue.def.lifetime {
+            Lifetime::Exclusive(owner) => Some(owner),
+            _ => queue.consumers.iter().next().map(|key| self.consumers[key].session),
+        };
+        if user.is_none() {
+            self.delete_if_abandoned(id);
+        }
+        user.is_some_and(|user| self.departing.contains(&user))
+    }
+}
