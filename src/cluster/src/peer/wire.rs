@@ -10,6 +10,10 @@ use crate::raft::{
     convert::{id_from_log, id_to_log},
 };
 
+/// The highest position that a peer may name. No log gets so far, and counting on from it cannot
+/// overflow.
+pub(super) const INDEX_MAX: u64 = u64::MAX / 2;
+
 /// Why bytes from a peer cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -115,6 +119,10 @@ impl Reader {
         let (term, index) = (self.u64()?, self.u64()?);
         if index == 0 && term != 0 {
             return Err(Malformed::Content(format!("position 0 with term {term}")));
+        }
+        if index > INDEX_MAX {
+            let text = format!("position {index}; the limit is {INDEX_MAX}");
+            return Err(Malformed::Content(text));
         }
         Ok(id_from_log(LogId { term, index }))
     }

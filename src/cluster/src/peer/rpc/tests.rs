@@ -9,6 +9,7 @@ use crate::{
     peer::{
         SnapshotMeta,
         frame::{Frame, HEADER, Inbox},
+        wire::INDEX_MAX,
     },
     raft::{Membership, Proposal, RaftLogId},
 };
@@ -25,7 +26,7 @@ fn position() -> impl Strategy<Value = Option<RaftLogId>> {
 }
 
 fn id() -> impl Strategy<Value = RaftLogId> {
-    (any::<u64>(), 0..u64::MAX - 1000)
+    (any::<u64>(), 0..INDEX_MAX)
         .prop_map(|(term, index)| RaftLogId::new(CommittedLeaderId::new(term), index))
 }
 
@@ -178,6 +179,16 @@ fn rejects_invalid_messages() {
     assert!(appended(vec![1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0].into()).is_err());
     assert!(matches!(appended(vec![3].into()), Err(Malformed::Unknown { value: 3, .. })));
     assert!(matches!(vote(vec![2; 17].into()), Err(Malformed::Unknown { value: 2, .. })));
+}
+
+#[test]
+fn rejects_a_position_that_could_overflow() {
+    let mut out = Outbox::default();
+    let prev_log_id = Some(RaftLogId::new(CommittedLeaderId::new(1), u64::MAX - 1));
+    let vote = Vote::new_committed(1, 1);
+    let request = Append { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+    put_append(&mut out, 1, &request, true).expect("short enough");
+    assert!(matches!(append(all(out).slice(HEADER..)), Err(Malformed::Content(_))));
 }
 
 #[test]
