@@ -133,7 +133,10 @@ class Churn:
 
 
 def descriptors(broker):
-    """What the descriptors of the process are: how many sockets, and how many others."""
+    """What the descriptors of the process are: how many sockets, and how many others.
+
+    The log keeps each of its segments open, so these are not counted. Deleted ones are: their names
+    end in " (deleted)"."""
     directory = f"/proc/{broker.pid}/fd"
     targets = []
     for descriptor in os.listdir(directory):
@@ -143,7 +146,8 @@ def descriptors(broker):
             # Closed since it was listed.
             pass
     sockets = sum(target.startswith("socket:") for target in targets)
-    return sockets, len(targets) - sockets
+    segments = len({target for target in targets if target.endswith(".seg")})
+    return sockets, len(targets) - sockets - segments
 
 
 def settled(read, within_s=5, still_s=0.5):
@@ -177,7 +181,7 @@ def test_coming_and_going_leaves_nothing_behind(own_isthmus):
     print(f"{churn}; descriptors {before} and {after}; resident "
           f"{[kib for _, kib in samples]} KiB, {slope:.0f} KiB a minute")
     assert min(churn.counts.values()) > 20, "too little came and went to show anything"
-    # The log may have got a spare segment, or be between two of them.
+    # The log may be making a spare segment or a checkpoint.
     assert after[1] <= before[1] + 2
     # The runtime's threads for what blocks come and go, within their bounds.
     assert len(os.listdir(f"/proc/{own_isthmus.pid}/task")) <= threads_before + 8
