@@ -888,7 +888,6 @@ SECTIONS {
     *(.text._ZN12isthmus_core10dispatcher8topology54_$LT$impl$u20$isthmus_core..dispatcher..Dispatcher$GT$12try_topology17h*)
     *(.text._ZN12isthmus_core10dispatcher8topology54_$LT$impl$u20$isthmus_core..dispatcher..Dispatcher$GT$12usable_queue17h*)
     *(.text._ZN12isthmus_core10dispatcher8topology54_$LT$impl$u20$isthmus_core..dispatcher..Dispatcher$GT$13awaits_budget17h*)
-    *(.text._ZN12isthmus_core10dispatcher8topology54_$LT$impl$u20$isthmus_core..dispatcher..Dispatcher$GT$15awaits_namesake17h*)
     *(.text._ZN12isthmus_core11by_sequence19BySequence$LT$T$GT$8split_at17h*)
     *(.text._ZN12isthmus_core11by_sequence19BySequence$LT$T$GT$9runs_from17h*)
     *(.text._ZN12isthmus_core7answers7Answers11some_end_by17h*)

@@ -33,7 +33,7 @@ pub enum Command {
     },
     /// Open the lasting session of a client, once in a connection and after [`Command::Enter`].
     OpenSession(OpenSession),
-    /// The client says goodbye: its lasting session is closed before its connection is.
+    /// The client says goodbye, which closes its lasting session.
     CloseSession {
         /// Names the answer.
         token: Token,

@@ -10,18 +10,18 @@ use super::Dispatcher;
 
 /// What a command declares, looks up, deletes or consumes from.
 enum Subject<'c> {
-    Queue(&'c str),
+    /// A queue, and whether the command declares it.
+    Queue { name: &'c str, is_declared: bool },
     /// An exchange, and whether the command depends on its having no bindings.
-    Exchange {
-        name: &'c str,
-        if_unused: bool,
-    },
+    Exchange { name: &'c str, if_unused: bool },
 }
 
 impl Subject<'_> {
     fn of(command: &Command) -> Option<Subject<'_>> {
         let change = match command {
-            Command::Attach(attach) => return Some(Subject::Queue(&attach.queue)),
+            Command::Attach(attach) => {
+                return Some(Subject::Queue { name: &attach.queue, is_declared: false });
+            }
             Command::Topology { change, .. } => change,
             _ => return None,
         };
@@ -29,9 +29,11 @@ impl Subject<'_> {
             TopologyChange::DeclareQueue(def)
             | TopologyChange::DeclareQueueFor { def, .. }
             | TopologyChange::DeclareQueueWith { def, .. }
-            | TopologyChange::DeclareOwnQueue(def) => Some(Subject::Queue(&def.name)),
+            | TopologyChange::DeclareOwnQueue(def) => {
+                Some(Subject::Queue { name: &def.name, is_declared: true })
+            }
             TopologyChange::LookUpQueue { name } | TopologyChange::DeleteQueue { name, .. } => {
-                Some(Subject::Queue(name))
+                Some(Subject::Queue { name, is_declared: false })
             }
             TopologyChange::DeclareExchange(def) => {
                 Some(Subject::Exchange { name: &def.name, if_unused: false })
@@ -60,9 +62,11 @@ impl Dispatcher {
         // A session that is closing has no later turn.
         let vhost = &self.sessions.get(&id).filter(|session| !session.closing)?.vhost;
         match Subject::of(command)? {
-            Subject::Queue(name) => {
+            Subject::Queue { name, is_declared } => {
                 let queue = self.topology.queue(vhost, name).ok()?.id;
-                Some(self.is_being_left(queue))
+                // A dying queue is not replaced at once: removing all of its bindings in one turn
+                // would hold up everybody.
+                Some(self.is_being_left(queue) || (is_declared && self.dying.contains(&queue)))
             }
             Subject::Exchange { name, if_unused } => {
                 if !if_unused && !self.topology.exchange(vhost, name).ok()?.auto_delete {

@@ -55,7 +55,7 @@ impl Dispatcher {
         if !self.sessions.contains_key(&id) {
             return;
         }
-        if self.awaits_namesake(id, &change) || self.awaits_budget(id, &change) {
+        if self.awaits_budget(id, &change) {
             let request = Request::Command(Command::Topology { token, change });
             return self.go_on_later(id, request, GoesOn::NextTurn);
         }
@@ -237,27 +237,6 @@ impl Dispatcher {
         let texts = def.arguments.0.iter().filter_map(|(_, value)| value.as_str());
         self.budget.add_steps((texts.map(str::len).sum::<usize>() / COMPILED_IN_A_STEP) as u64);
         false
-    }
-
-    /// Whether `change` declares a queue whose namesake is dying. It waits until that is gone:
-    /// removing all of its bindings at once would hold up everybody.
-    fn awaits_namesake(&self, id: SessionId, change: &TopologyChange) -> bool {
-        if self.dying.is_empty() {
-            return false;
-        }
-        let (TopologyChange::DeclareQueue(def)
-        | TopologyChange::DeclareQueueFor { def, .. }
-        | TopologyChange::DeclareQueueWith { def, .. }
-        | TopologyChange::DeclareOwnQueue(def)) = change
-        else {
-            return false;
-        };
-        // A session that is closing has no later turn.
-        let Some(session) = self.sessions.get(&id).filter(|session| !session.closing) else {
-            return false;
-        };
-        let namesake = self.topology.queue(&session.vhost, &def.name);
-        namesake.is_ok_and(|namesake| self.dying.contains(&namesake.id))
     }
 
     fn unbind(
