@@ -114,6 +114,8 @@ pub(crate) use self::{
 
 /// The buffer is written out when it reaches this, in bytes.
 const WRITE_BYTES: usize = 1 << 20;
+/// The block size of common file systems, in bytes.
+const BLOCK_BYTES: u64 = 4096;
 /// A buffer that grew beyond this for a large entry is freed afterwards, in bytes.
 const BUFFER_KEPT_BYTES: usize = 8 << 20;
 /// A growing segment is left for a spare after this many syncs, so that an idle log takes none.
@@ -501,20 +503,39 @@ impl Log {
         if end == 0 {
             return Ok(());
         }
-        let segment = &self.current;
-        fs::write_all_at(&*segment.file, &segment.name, &self.buffer[..end], self.written)?;
+        let padding = self.padding_bytes();
+        self.buffer.resize(self.buffer.len() + padding, 0);
+        let (segment, padded) = (&self.current, &self.buffer[..end + padding]);
+        fs::write_all_at(&*segment.file, &segment.name, padded, self.written)?;
         self.dirty = true;
         self.written += end as u64;
         // From here on readers see the entries, a whole buffer under one lock.
         self.index.write().publish(segment, &self.placed);
         self.placed.clear();
-        self.buffer.drain(..end);
+        self.buffer.drain(..end + padding);
         if self.open_at.is_some() {
             self.open_at = Some(0);
         } else if self.buffer.capacity() > BUFFER_KEPT_BYTES {
             self.buffer = Vec::new();
         }
         Ok(())
+    }
+
+    /// How many zeros follow the buffer, so that its write ends with a whole block. The next
+    /// records overwrite them.
+    ///
+    /// Before the kernel changes a part of a block that is not in the page cache, it reads that
+    /// block from the disk. Spares are not in the cache after a reboot, or if memory is short.
+    fn padding_bytes(&self) -> usize {
+        // A growing file has nothing to read after its end. An unfinished entry is in the place
+        // that the zeros would take.
+        if self.growing_syncs.is_some() || self.open_at.is_some() {
+            return 0;
+        }
+        let end = self.written + self.buffer.len() as u64;
+        // A file of another size would not be reused.
+        let padded = end.next_multiple_of(BLOCK_BYTES).min(self.options.segment_bytes);
+        usize::try_from(padded.saturating_sub(end)).expect("it is less than a block")
     }
 
     fn sync_all(&mut self) -> Result<()> {

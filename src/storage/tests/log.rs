@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use crate::common::{append, contents, payload, shared, tiny};
 use isthmus_storage::{
-    Error, FORMAT_VERSION, FORMAT_VERSION_OPENED, HardState, Log, LogId, LogOptions, RealStorage,
-    SimStorage, Storage, fs::Fault, state_format,
+    EntryMeta, Error, FORMAT_VERSION, FORMAT_VERSION_OPENED, HardState, Log, LogId, LogOptions,
+    RealStorage, SimStorage, Storage,
+    fs::{Fault, Op, RecordingStorage},
+    state_format,
 };
 
 fn id(term: u64, index: u64) -> LogId {
@@ -99,6 +101,56 @@ fn small_syncs_leave_a_growing_segment() {
         let (log, _) = Log::open(shared(&sim.crash(1)), options).unwrap();
         assert_eq!(contents(&log.reader()).len(), 150);
     }
+}
+
+/// Appends small entries until the log has left its first segment for a spare.
+fn enter_a_spare(log: &mut Log) {
+    assert!(log.prepare_spare().unwrap());
+    while log.spares().ready() > 0 {
+        let next = log.last_log_id().index + 1;
+        fill(log, 1, next..=next, 100);
+    }
+    log.sync().unwrap();
+}
+
+#[test]
+fn writes_to_a_filled_segment_end_with_a_whole_block() {
+    let sim = SimStorage::new(1);
+    let storage = RecordingStorage::new(sim.clone());
+    let recording = storage.recording();
+    let options = LogOptions { segment_bytes: 18_000, ..tiny() };
+    let (mut log, _) = Log::open(Arc::new(storage), options.clone()).unwrap();
+    enter_a_spare(&mut log);
+    let (before, first) = (recording.ops().len(), log.last_log_id().index + 1);
+    fill(&mut log, 1, first..=first + 3, 3_200);
+    log.sync().unwrap();
+    let ends = recording.ops().into_iter().skip(before).filter_map(|op| match op {
+        Op::Write { offset, bytes, .. } => Some(offset + bytes.len() as u64),
+        _ => None,
+    });
+    // The last block is incomplete, and the file must keep its size.
+    assert_eq!(ends.collect::<Vec<_>>(), [8_192, 12_288, 16_384, 18_000]);
+    let (again, _) = Log::open(shared(&sim.crash(1)), options).unwrap();
+    assert_eq!(again.last_log_id().index, first + 3);
+    assert_eq!(contents(&again.reader()), contents(&log.reader()));
+}
+
+#[test]
+fn a_sync_keeps_the_unfinished_entry() {
+    let sim = SimStorage::new(1);
+    let (mut log, _) = Log::open(shared(&sim), tiny()).unwrap();
+    enter_a_spare(&mut log);
+    let first = log.last_log_id().index + 1;
+    let meta = |index| EntryMeta { group: 0, term: 1, index, kind: 7 };
+    log.begin().extend_from_slice(b"finished");
+    log.finish(meta(first)).unwrap();
+    log.begin().extend_from_slice(b"unfinished");
+    assert_eq!(log.sync().unwrap(), first);
+    log.finish(meta(first + 1)).unwrap();
+    log.sync().unwrap();
+    let (again, _) = Log::open(shared(&sim.crash(1)), tiny()).unwrap();
+    let last = [(id(1, first), b"finished".to_vec()), (id(1, first + 1), b"unfinished".to_vec())];
+    assert!(contents(&again.reader()).ends_with(&last));
 }
 
 #[test]
