@@ -10,6 +10,9 @@ than 10 ms in a second in which the witness has seen no slow sync.
 All rounds are reported, but only quiet ones are judged: those in which the host of a virtual machine
 has not held the processors. A pause of 10 ms delays one bare sync, but twenty messages. So a second
 ratio, which has no goal, counts bare syncs as messages are counted: from the time they were due.
+
+A host with a CPU quota may hold the processors only during the messages, since they keep more than
+one busy. If too few rounds are quiet, run this under `taskset -c 0`.
 """
 
 import json
