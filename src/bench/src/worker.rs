@@ -1,5 +1,6 @@
 //! The tasks of producers and consumers.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +64,12 @@ impl Shared {
 const BATCH_BYTES: usize = 64 * 1024;
 const BATCH_MESSAGES: usize = 4096;
 
+thread_local! {
+    /// The buffer of the last batch that this thread has written. It is still in the processor's
+    /// cache, which a buffer for each of many producers would not be.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
 /// Sends until the run drains, the schedule ends or the producer has sent its share of messages;
 /// then waits for confirmations. `begin_us` is the start of the schedule.
 pub(crate) async fn produce(shared: Arc<Shared>, n: usize, outbound: Outbound, begin_us: u64) {
@@ -120,7 +127,7 @@ impl Producer<'_> {
     async fn run(mut self) -> Result<(), Fault> {
         let plan = &self.shared.plan;
         let mut timer = Timer::new()?;
-        let (mut out, mut stamps) = (Vec::with_capacity(2 * BATCH_BYTES), Vec::new());
+        let mut stamps = Vec::new();
         let limit = match plan.length {
             // The first producers send the remainder.
             Length::Messages(all) => {
@@ -136,8 +143,10 @@ impl Producer<'_> {
                 Next::Again => continue,
                 Next::Done => break,
             };
+            let mut out = SPARE.take();
             let due_in = self.encode(sent, room, &mut out, &mut stamps);
             if stamps.is_empty() {
+                SPARE.set(out);
                 let Some(due_in) = due_in else { break };
                 tokio::select! {
                     slept = timer.sleep(due_in) => slept?,
@@ -146,7 +155,12 @@ impl Producer<'_> {
                 continue;
             }
             sent += stamps.len() as u64;
-            self.write(&mut out, &mut stamps).await?;
+            self.write(&out, &stamps).await?;
+            stamps.clear();
+            out.clear();
+            SPARE.set(out);
+            // If the socket accepts everything at once, this task would never let others run.
+            tokio::task::yield_now().await;
         }
         self.leave().await
     }
@@ -211,7 +225,7 @@ impl Producer<'_> {
         Some(Duration::ZERO)
     }
 
-    async fn write(&self, out: &mut Vec<u8>, stamps: &mut Vec<u32>) -> Result<(), Fault> {
+    async fn write(&self, out: &[u8], stamps: &[u32]) -> Result<(), Fault> {
         let Shared { plan, record, gate, .. } = self.shared;
         if plan.window > 0 {
             self.window.push(stamps);
@@ -224,10 +238,6 @@ impl Producer<'_> {
         writer.flush().await?;
         drop(writer);
         record.sent(self.n, out.len() as u64, stamps, plan.schedule.is_some());
-        out.clear();
-        stamps.clear();
-        // If the socket accepts everything at once, this task would otherwise never let others run.
-        tokio::task::yield_now().await;
         Ok(())
     }
 
