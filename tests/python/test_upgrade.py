@@ -102,7 +102,7 @@ def test_cluster_is_upgraded_node_by_node(tmp_path: Path, old_binary: Path) -> N
         cluster.heal()
         publish(cluster.transfer(3), sent)
         upgrade(cluster, 3)
-        eventually(lambda: all(node.status()["format"] == 3 for node in cluster.running), 30)
+        eventually(lambda: all(node.status()["format"] == 4 for node in cluster.running), 30)
         bind_with_a_filter(cluster.leader())
         publish(cluster.leader(), sent)
         cluster.kill(1, 2, 3)

@@ -122,6 +122,7 @@ impl Rig {
             redelivered: false,
             delivery_count: 0,
             waited_ms: 0,
+            salt: isthmus_model::IdSalt::NONE,
             annotations: None,
         };
         self.sequence += u64::from(delivery.len);

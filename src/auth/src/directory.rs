@@ -104,6 +104,7 @@ impl Directory {
             | SettingKind::Topic
             | SettingKind::Subscription
             | SettingKind::Parameter
+            | SettingKind::Behaviour
             | SettingKind::VhostProperties
             | SettingKind::GlobalParameter
             | SettingKind::KeyRing
@@ -154,6 +155,7 @@ impl Directory {
             | SettingKind::Topic
             | SettingKind::Subscription
             | SettingKind::Parameter
+            | SettingKind::Behaviour
             | SettingKind::VhostProperties
             | SettingKind::GlobalParameter
             | SettingKind::KeyRing

@@ -9,17 +9,20 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use blake2::Blake2sVarCore;
 use blake2::digest::core_api::{Buffer, UpdateCore, VariableOutputCore};
-use isthmus_model::{LeaseEpoch, QueueId, Sequence};
+use isthmus_model::{IdSalt, LeaseEpoch, QueueId, Sequence};
 
 use crate::keys::HandleKeys;
 
-/// The first byte.
-const VERSION: u8 = 1;
+/// The first byte of a handle, and its length before the seal: version, number of the key, queue,
+/// sequence, epoch and time. Nodes that do not know format 4 read only this layout.
+const UNSALTED: (u8, usize) = (1, 2 + 3 * 8 + 4);
 
-/// Bytes before the seal: version, number of the key, queue, sequence, epoch, and the time.
-const SEALED: usize = 2 + 3 * 8 + 4;
+/// The same for a handle that ends with the message's salt.
+const SALTED: (u8, usize) = (2, SEALED);
 
-/// All bytes.
+const SEALED: usize = UNSALTED.1 + 8;
+
+/// The maximum length of a handle.
 const LEN: usize = SEALED + SEAL_BYTES;
 
 const SEAL_BYTES: usize = 8;
@@ -32,6 +35,7 @@ const TEXT_BYTES: usize = (LEN * 4).div_ceil(3);
 pub(crate) struct Handle {
     pub(crate) queue: QueueId,
     pub(crate) sequence: Sequence,
+    pub(crate) salt: IdSalt,
     pub(crate) epoch: LeaseEpoch,
     /// When the message was received, in seconds since 1970.
     pub(crate) received_s: u32,
@@ -49,20 +53,23 @@ impl Sealer {
         Sealer { number, mac: Mac::new(&key) }
     }
 
-    /// The text of a handle.
-    pub(crate) fn seal(&self, handle: &Handle) -> [u8; TEXT_BYTES] {
+    /// The text of a handle, written into `text`.
+    pub(crate) fn seal<'t>(&self, handle: &Handle, text: &'t mut [u8; TEXT_BYTES]) -> &'t [u8] {
+        let (version, sealed) = if handle.salt == IdSalt::NONE { UNSALTED } else { SALTED };
         let mut bytes = [0; LEN];
-        bytes[0] = VERSION;
+        bytes[0] = version;
         bytes[1] = self.number;
         bytes[2..10].copy_from_slice(&handle.queue.0.to_le_bytes());
         bytes[10..18].copy_from_slice(&handle.sequence.to_le_bytes());
         bytes[18..26].copy_from_slice(&handle.epoch.0.to_le_bytes());
         bytes[26..30].copy_from_slice(&handle.received_s.to_le_bytes());
-        let seal = self.mac.of(&bytes[..SEALED]);
-        bytes[SEALED..].copy_from_slice(&seal);
-        let mut text = [0; TEXT_BYTES];
-        URL_SAFE_NO_PAD.encode_slice(bytes, &mut text).expect("the text has room for all bytes");
-        text
+        bytes[30..38].copy_from_slice(&handle.salt.0.to_le_bytes());
+        let seal = self.mac.of(&bytes[..sealed]);
+        let bytes = &mut bytes[..sealed + SEAL_BYTES];
+        bytes[sealed..].copy_from_slice(&seal);
+        let len =
+            URL_SAFE_NO_PAD.encode_slice(bytes, text).expect("the text has room for all bytes");
+        &text[..len]
     }
 }
 
@@ -104,14 +111,15 @@ impl<'k> Opener<'k> {
         // The decoder wants room for whole groups.
         let mut bytes = [0; LEN + 4];
         let len = URL_SAFE_NO_PAD.decode_slice(text, &mut bytes).ok()?;
-        if len != LEN || bytes[0] != VERSION {
+        let sealed = len.checked_sub(SEAL_BYTES)?;
+        if ![UNSALTED, SALTED].contains(&(bytes[0], sealed)) {
             return None;
         }
         if self.last.as_ref().is_none_or(|(number, _)| *number != bytes[1]) {
             self.last = Some((bytes[1], Mac::new(&self.keys.get(bytes[1])?)));
         }
         let (_, mac) = self.last.as_ref()?;
-        verify_slices_are_equal(&mac.of(&bytes[..SEALED]), &bytes[SEALED..LEN]).ok()?;
+        verify_slices_are_equal(&mac.of(&bytes[..sealed]), &bytes[sealed..len]).ok()?;
         let number = |at: usize| {
             let mut number = [0; 8];
             number.copy_from_slice(&bytes[at..at + 8]);
@@ -120,6 +128,7 @@ impl<'k> Opener<'k> {
         Some(Handle {
             queue: QueueId(number(2)),
             sequence: number(10),
+            salt: if sealed == SEALED { IdSalt(number(30)) } else { IdSalt::NONE },
             epoch: LeaseEpoch(number(18)),
             received_s: u32::from_le_bytes([bytes[26], bytes[27], bytes[28], bytes[29]]),
         })
@@ -153,17 +162,25 @@ mod tests {
 
     #[test]
     fn only_handles_of_this_broker_are_read() {
+        check_handles(IdSalt::NONE, 51);
+        check_handles(IdSalt(u64::MAX), 62);
+    }
+
+    fn check_handles(salt: IdSalt, len: usize) {
         let mut opener = Opener::new(&Keys);
         let mut open = |text: &str| opener.open(text);
         let handle = Handle {
             queue: QueueId(3),
             sequence: 1 << 40,
+            salt,
             epoch: LeaseEpoch::new(5, 6),
             received_s: 1_700_000_000,
         };
-        let seal = |sealer: Sealer| String::from_utf8(sealer.seal(&handle).into()).expect("ASCII");
+        let seal = |sealer: Sealer| {
+            String::from_utf8(sealer.seal(&handle, &mut [0; _]).into()).expect("ASCII")
+        };
         let text = seal(Sealer::new(&Keys));
-        assert_eq!(text.len(), 51);
+        assert_eq!(text.len(), len);
         assert_eq!(open(&text), Some(handle));
         let earlier = seal(Sealer { number: 6, mac: Mac::new(&[6; 32]) });
         assert_eq!(open(&earlier), Some(handle));

@@ -7,9 +7,10 @@
 
 use std::borrow::Cow;
 
-use isthmus_model::{Batch, EncodingId, QueueId, Record, Sequence};
+use isthmus_model::{Batch, Delivery, EncodingId, IdSalt, Record, Sequence};
 
 use crate::attributes::Attribute;
+use crate::body_md5::md5_of;
 
 /// The first byte.
 const VERSION: u8 = 1;
@@ -174,9 +175,20 @@ impl<'h> Head<'h> {
     }
 }
 
-/// The id of a message of another protocol: its place in the broker, which no other message has.
-pub(crate) fn id_of_place(queue: QueueId, sequence: Sequence) -> [u8; 16] {
-    (u128::from(queue.0) << 64 | u128::from(sequence)).to_be_bytes()
+/// The id of the message `sequence` of a run that another protocol has sent.
+pub(crate) fn id_of_place(run: &Delivery, sequence: Sequence) -> [u8; 16] {
+    if run.salt == IdSalt::NONE {
+        return (u128::from(run.queue.0) << 64 | u128::from(sequence)).to_be_bytes();
+    }
+    let place = [run.salt.0, run.queue.0, sequence].map(u64::to_be_bytes);
+    as_uuid(md5_of(place.as_flattened()))
+}
+
+/// Sets the bits that make random bytes a version 4 UUID (RFC 9562).
+pub(crate) fn as_uuid(mut id: [u8; 16]) -> [u8; 16] {
+    id[6] = id[6] & 0x0f | 0x40;
+    id[8] = id[8] & 0x3f | 0x80;
+    id
 }
 
 /// The id of a message as SQS shows it.

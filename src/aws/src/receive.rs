@@ -266,10 +266,11 @@ impl<'w> Writer<'w> {
         let handle = Handle {
             queue: run.queue,
             sequence,
+            salt: run.salt,
             epoch: run.epoch,
             received_s: u32::try_from(self.now_ms / 1_000).unwrap_or(u32::MAX),
         };
-        answer.plain("ReceiptHandle", &self.sealer.seal(&handle));
+        answer.plain("ReceiptHandle", self.sealer.seal(&handle, &mut [0; _]));
         if let Some(annotations) = &run.annotations
             && let Some(mark) = &annotations.mark
         {
@@ -360,7 +361,7 @@ impl<'w> Writer<'w> {
         if let Some(url) = reply_to.filter(|_| properties.headers.get(REPLY_URL).is_none()) {
             properties.headers.0.insert(0, (REPLY_URL.to_owned(), Value::String(url)));
         }
-        let id = uuid(&id_of_place(run.queue, sequence));
+        let id = uuid(&id_of_place(run, sequence));
         answer.text("MessageId", &id);
         // The SQS JMS library decodes whatever has this header, also bytes that look like text.
         let jms_type = properties.headers.get(JMS_TYPE).and_then(Value::as_str);

@@ -377,9 +377,7 @@ pub(crate) fn message_ids(count: usize) -> Vec<[u8; 16]> {
         if let Some(number) = drawn() {
             *id = u128::from(number).to_le_bytes();
         }
-        // Version 4 of RFC 9562.
-        id[6] = id[6] & 0x0f | 0x40;
-        id[8] = id[8] & 0x3f | 0x80;
+        *id = crate::head::as_uuid(*id);
     }
     ids
 }

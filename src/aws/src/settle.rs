@@ -49,8 +49,8 @@ impl Doing {
             Doing::Delete => LeaseEnd::Delete,
             Doing::Change => LeaseEnd::VisibleAfter(visibility(fields, &opened)? * 1_000),
         };
-        let Handle { queue, sequence, epoch, .. } = opened;
-        Ok(Asked { handle, change: LeaseChange { queue, sequence, epoch, to } })
+        let Handle { queue, sequence, salt, epoch, .. } = opened;
+        Ok(Asked { handle, change: LeaseChange { queue, sequence, salt, epoch, to } })
     }
 
     /// What the client is told.

@@ -21,8 +21,9 @@ use crate::driver::Driver;
 use crate::member::Membership;
 use crate::shard::Input;
 
-/// How often the leader looks whether the members read a later format.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often the leader looks whether the members read a later format. A new cluster serves
+/// clients only after three such steps.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 // Facts and files count their formats together.
 const _: () = assert!(FORMAT_NEWEST == FORMAT_VERSION);

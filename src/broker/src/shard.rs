@@ -180,12 +180,12 @@ impl Shard {
         // The dispatcher needs a ledger that has this entry applied. That is safe before the commit:
         // clients are told nothing before later entries are committed, which follow it in the log.
         // Nobody else reads this log.
-        let mut entry = Leading::first_entry(node.term(), first);
-        entry.facts.extend(replica.ledger.newest_format());
-        let entry = Arc::new(entry);
+        let facts = replica.ledger.term_facts(node.term(), options.salt(node.term()), true);
+        let entry = Arc::new(Leading::first_entry(facts, first));
         let index = node.propose(Proposal::without_position(&entry));
         replica.apply(index, None, &entry);
         replica.applied_term = node.term();
+        replica.report_settings();
         replica.report_formats();
         let log = LogAccess::Single(Some(node));
         let leading = Leading::new(log, &replica.ledger, options, clock);
@@ -371,7 +371,8 @@ impl Shard {
         let ledger = &self.replica.ledger;
         let term = elected.election.term.max(ledger.term() + 1);
         elected.proposed = Some(term);
-        let entry = Arc::new(Leading::first_entry(term, clock));
+        let facts = ledger.term_facts(term, self.dispatcher.salt(term), false);
+        let entry = Arc::new(Leading::first_entry(facts, clock));
         let position = LogPosition { term, number: 0 };
         elected.election.proposer.propose(Proposal::with_position(position, &entry, 0));
         self.proposed_time = self.proposed_time.max(entry.time);

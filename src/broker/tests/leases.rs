@@ -35,7 +35,7 @@ fn deleted(taken: &Taken) -> Vec<LeaseChange> {
     let run = &taken.deliveries[0];
     let (queue, epoch, to) = (run.queue, run.epoch, LeaseEnd::Delete);
     let sequences = run.first..run.first + u64::from(run.len);
-    sequences.map(|sequence| LeaseChange { queue, sequence, epoch, to }).collect()
+    sequences.map(|sequence| LeaseChange { queue, sequence, salt: run.salt, epoch, to }).collect()
 }
 
 #[tokio::test]

@@ -112,7 +112,9 @@ async fn messages_that_are_taken_by_leases_are_followed_too() {
     let taken = anna.take(take).await.unwrap();
     let run = &taken.deliveries[0];
     let (queue, sequence, epoch, to) = (run.queue, run.first, run.epoch, LeaseEnd::Delete);
-    anna.change_leases("q", vec![LeaseChange { queue, sequence, epoch, to }]).await.unwrap();
+    anna.change_leases("q", vec![LeaseChange { queue, sequence, salt: run.salt, epoch, to }])
+        .await
+        .unwrap();
     assert_eq!(
         next(&mut trace, 4).await,
         ["anna: publish 1 q → q", "anna: answer", "anna: deliver 1 q/1", "anna: Accept 1 q/1"]
@@ -166,7 +168,7 @@ async fn messages_taken_by_a_lease_are_told_as_deliveries() {
     let taken = patiently(anna.take(take)).await.unwrap();
     let run = &taken.deliveries[0];
     let (queue, sequence, epoch) = (run.queue, run.first, run.epoch);
-    let change = |to| vec![LeaseChange { queue, sequence, epoch, to }];
+    let change = |to| vec![LeaseChange { queue, sequence, salt: run.salt, epoch, to }];
     for to in [LeaseEnd::VisibleAfter(30_000), LeaseEnd::Delete] {
         anna.change_leases("q", change(to)).await.unwrap();
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, BindingDef, BranchKey, ExchangeDef, QueueDef, QueueId, Sequence,
+    Annotations, Batch, BindingDef, BranchKey, ExchangeDef, IdSalt, QueueDef, QueueId, Sequence,
     SettingKey, Table, Time,
 };
 
@@ -53,6 +53,17 @@ pub struct Members {
 pub enum Fact {
     /// A leader's term begins: every unsettled message may have been delivered before.
     Term(u64),
+    /// Messages that enter a queue from now on have this salt.
+    Salt(IdSalt),
+    /// The salt of a queue's older messages, in a checkpoint, in ascending order of `end`.
+    EarlierSalt {
+        /// The queue.
+        queue: QueueId,
+        /// The first sequence that has a later salt.
+        end: Sequence,
+        /// The salt.
+        salt: IdSalt,
+    },
     /// A virtual host was declared.
     DeclareVhost(Arc<str>),
     /// A durable exchange was declared.

@@ -1,10 +1,12 @@
 //! The ledger: the state that every replica derives from the log.
 
+mod behaviours;
 mod clients;
 mod formats;
 mod invisible;
 mod restore;
 mod retained;
+mod salts;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -14,8 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, Destination, QueueDef, QueueId, Sequence, SettingKey, SettingKind, Table,
-    Time,
+    Annotations, Batch, Destination, IdSalt, QueueDef, QueueId, Sequence, SettingKey, SettingKind,
+    Table, Time,
 };
 use rpds::{ListSync, RedBlackTreeMapSync};
 
@@ -31,7 +33,7 @@ use crate::topology::{QueueEntry, Removed, Topology, TopologyError};
 use crate::{Fact, LogEntry, LogPosition, Members, MessageRun, Part, Placement, RunMap};
 
 pub(crate) use self::clients::client_bytes;
-pub use self::formats::{FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
+pub use self::formats::{FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
 use self::restore::Restoring;
 use self::table::QueueTable;
 pub use self::write_out::PagingScope;
@@ -56,6 +58,8 @@ pub struct Ledger {
     retained: Retained,
     next_queue: QueueId,
     term: u64,
+    /// The salt of new messages.
+    salt: IdSalt,
     /// The number of the term's latest entry.
     number: u64,
     /// The members of the cluster; none for a single node.
@@ -86,6 +90,8 @@ pub struct Settings {
     version: u64,
     /// What changed last, newest first.
     recent: ListSync<SettingKey>,
+    /// A bit for each enabled behaviour flag, so that a check per message is cheap.
+    behaviours: u64,
 }
 
 /// How many changes of settings are remembered, for those who follow them.
@@ -130,6 +136,7 @@ impl Settings {
 
     fn set(&mut self, key: &SettingKey, value: Option<&Arc<Table>>) {
         self.version += 1;
+        self.track_behaviour(key, value.is_some());
         if self.recent.len() >= RECENT_MAX {
             self.recent = ListSync::new_sync();
         }
@@ -167,6 +174,8 @@ pub struct QueueLedger {
     pub next: Sequence,
     /// Messages below may have been delivered in an earlier term.
     pub redelivered_below: Sequence,
+    /// The salts of messages of earlier terms, each with the sequence at which it ends.
+    earlier_salts: Vec<(Sequence, IdSalt)>,
     /// Those of its messages that are not visible.
     pub leases: Leases,
     /// When its messages were first taken ([`Fact::FirstTaken`]).
@@ -195,6 +204,7 @@ impl Ledger {
             retained: Retained::default(),
             next_queue: QueueId(1),
             term: 0,
+            salt: IdSalt::NONE,
             number: 0,
             members: None,
             formats: Formats::default(),
@@ -320,6 +330,10 @@ impl Ledger {
     fn apply_fact(&mut self, fact: &Fact) {
         match fact {
             Fact::Term(term) => self.begin_term(*term),
+            Fact::Salt(salt) => self.change_salt(*salt),
+            Fact::EarlierSalt { queue, end, salt } => {
+                self.change(*queue, |queue| queue.earlier_salts.push((*end, *salt)));
+            }
             Fact::DeclareVhost(_)
             | Fact::DeclareExchange { .. }
             | Fact::DeleteExchange { .. }
@@ -507,6 +521,7 @@ impl Ledger {
                     runs: RunMap::default(),
                     next: 1,
                     redelivered_below: 0,
+                    earlier_salts: Vec::new(),
                     leases: Leases::default(),
                     first_taken: BySequence::default(),
                     attributes: Arc::clone(&self.no_attributes),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Annotations, Batch, ConsumerId, LeaseEpoch, QueueId, Sequence, Time};
+use crate::{Annotations, Batch, ConsumerId, IdSalt, LeaseEpoch, QueueId, Sequence, Time};
 
 /// A run of messages for one consumer: consecutive sequences of one queue, consecutive records of
 /// one batch, one epoch. At speed a run is hundreds of messages long, and the broker's work is
@@ -13,6 +13,8 @@ pub struct Delivery {
     pub consumer: ConsumerId,
     /// From which queue.
     pub queue: QueueId,
+    /// Makes queue and sequence globally unique.
+    pub salt: IdSalt,
     /// The sequence of the first message.
     pub first: Sequence,
     /// How many messages.
@@ -35,4 +37,13 @@ pub struct Delivery {
     pub waited_ms: u64,
     /// What the broker wrote beside them.
     pub annotations: Option<Arc<Annotations>>,
+}
+
+impl Delivery {
+    /// A `JMSMessageID` for the message `sequence`, for when its sender has set none. `None` for a
+    /// message that was stored before format 4.
+    pub fn jms_message_id(&self, sequence: Sequence) -> Option<String> {
+        let Delivery { salt, queue, .. } = *self;
+        (salt != IdSalt::NONE).then(|| format!("ID:isthmus-{:x}:{queue}:1:{sequence}", salt.0))
+    }
 }

@@ -54,9 +54,22 @@ impl Token {
     pub const SILENT: Token = Token(0);
 }
 
-/// The position of a message in its queue, counted from 1. Assigned once, never reused, the same
-/// on every replica.
+/// The position of a message in its queue, counted from 1. It is the same on every replica, and
+/// unique together with the message's [`IdSalt`].
 pub type Sequence = u64;
+
+id! {
+    /// A random number of the term in which a message entered its queue.
+    ///
+    /// Queue ids and sequences repeat after a restore, on other brokers, and for transient messages
+    /// after a restart. So every id that leaves the broker includes the salt.
+    IdSalt(u64)
+}
+
+impl IdSalt {
+    /// The salt of messages that were stored before format 4. They keep the ids that they had.
+    pub const NONE: IdSalt = IdSalt(0);
+}
 
 /// Tells one checkout of a message from every other one: the leader's term above, a count below.
 ///

@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::{Batch, Delivery, LeaseEpoch, QueueId, Sequence, Table, Time, Token};
+use crate::{Batch, Delivery, IdSalt, LeaseEpoch, QueueId, Sequence, Table, Time, Token};
 
 /// Puts messages into one queue. Answer, once all are stored:
 /// [`Reply::Enqueued`](crate::Reply::Enqueued), with one result for each.
@@ -101,6 +101,8 @@ pub struct LeaseChange {
     pub queue: QueueId,
     /// Which message.
     pub sequence: Sequence,
+    /// Its salt. A message with this sequence and another salt is a different one.
+    pub salt: IdSalt,
     /// The lease under which it was taken.
     pub epoch: LeaseEpoch,
     /// What happens to it.

@@ -6,6 +6,7 @@
 //! never copied on its way from one connection to any number of others.
 
 mod access;
+mod behaviour;
 pub mod binding;
 mod client;
 mod command;
@@ -31,6 +32,7 @@ mod typed;
 mod value;
 
 pub use access::{Action, Resource, Use};
+pub use behaviour::Behaviour;
 pub use binding::{BindingFilter, BindingFilters, CompileFilter, Filtered};
 pub use client::{
     BRIDGE_CLIENT_PREFIX, IfOpen, NEVER_EXPIRES, NOTE_KEY_BYTES_MAX, NOTE_VALUE_BYTES_MAX, Note,
@@ -44,7 +46,7 @@ pub use filter::{Candidate, Filter, SharedFilter};
 pub use forms::{Form, Forms};
 pub use id_map::{IdMap, IdSet};
 pub use ids::{
-    ConsumerId, LeaseEpoch, QueueId, Sequence, SessionId, Token, TransactionId, WindowId,
+    ConsumerId, IdSalt, LeaseEpoch, QueueId, Sequence, SessionId, Token, TransactionId, WindowId,
 };
 pub use leased::{
     ChangeLeases, Enqueue, EnqueueOptions, Enqueued, Identity, LeaseAnswer, LeaseChange, LeaseEnd,

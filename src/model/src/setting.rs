@@ -44,6 +44,8 @@ pub enum SettingKind {
     IdentityPolicy = 16,
     /// An IAM role.
     Role = 17,
+    /// An enabled [behaviour flag](crate::Behaviour).
+    Behaviour = 18,
 }
 
 /// The field of [`SettingKind::VhostProperties`] that is true if the virtual host must not be deleted.
@@ -57,7 +59,7 @@ const COMPONENT_END: char = '\n';
 
 impl SettingKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [SettingKind; 17] = [
+    pub const ALL: [SettingKind; 18] = [
         SettingKind::User,
         SettingKind::Permission,
         SettingKind::TopicPermission,
@@ -75,6 +77,7 @@ impl SettingKind {
         SettingKind::Subscription,
         SettingKind::IdentityPolicy,
         SettingKind::Role,
+        SettingKind::Behaviour,
     ];
 
     /// The kind of a stored number.
@@ -93,6 +96,7 @@ impl SettingKind {
                 | SettingKind::KeyRing
                 | SettingKind::AccessKey
                 | SettingKind::IdentityPolicy
+                | SettingKind::Behaviour
         )
     }
 }

@@ -194,7 +194,7 @@ async fn receive(
                     let id = id_of(run.batch.body(record));
                     let sequence = run.first + u64::from(at);
                     let (queue, epoch, to) = (run.queue, run.epoch, LeaseEnd::Delete);
-                    held.push((id, LeaseChange { queue, sequence, epoch, to }));
+                    held.push((id, LeaseChange { queue, sequence, salt: run.salt, epoch, to }));
                     ids.push((id, run.delivery_count));
                 }
             }

@@ -232,6 +232,7 @@ impl Broker {
             redelivered: false,
             delivery_count: 0,
             waited_ms: 0,
+            salt: isthmus_model::IdSalt::NONE,
             annotations: None,
         }
     }

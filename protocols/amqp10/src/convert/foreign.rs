@@ -247,7 +247,9 @@ pub(super) fn head(audience: &Audience, delivery: &Delivery, n: u32) -> Vec<u8> 
     // JMS applications expect every message to have an id, and the same one when it comes again.
     if audience.is_jms && properties.message_id.is_none() {
         let (queue, sequence) = (delivery.queue, delivery.first + u64::from(n));
-        properties.message_id = Some(Value::String(format!("ID:isthmus-{queue}-{sequence}")));
+        let unsalted = || format!("ID:isthmus-{queue}-{sequence}");
+        let id = delivery.jms_message_id(sequence).unwrap_or_else(unsalted);
+        properties.message_id = Some(Value::String(id));
     }
     let mut message = Foreign::new(&properties, body).with_types(encoding, head);
     // Only AMQP verifies the name of a sender.

@@ -367,6 +367,7 @@ fn response(consumer: LinkId, message: Vec<u8>) -> Delivery {
         redelivered: false,
         delivery_count: 0,
         waited_ms: 0,
+        salt: isthmus_model::IdSalt::NONE,
         annotations: None,
     }
 }

@@ -89,7 +89,8 @@ pub(crate) fn converted(
             .message_id
             .as_ref()
             .and_then(id_text)
-            .or_else(|| neutral.durable.then(|| lasting_id(delivery, record, sequence))),
+            .or_else(|| delivery.jms_message_id(sequence))
+            .or_else(|| neutral.durable.then(|| unsalted_id(delivery, record, sequence))),
         neutral.correlation_id.as_ref().and_then(id_text),
         neutral.group_id,
         neutral.subject,
@@ -113,11 +114,12 @@ pub(crate) fn converted(
         timestamp: neutral.timestamp_ms.unwrap_or(0),
         subject,
     };
-    // Clients treat a message as poison if they have seen its producer and sequence. A new leader
-    // gives out the sequences of transient messages again, so the producer has the leader's term.
-    let term = (delivery.epoch.0 / LeaseEpoch::new(1, 0).0).cast_signed();
+    // Clients treat a message as poison if they have seen its producer and sequence. Sequences repeat
+    // under a new leader and after a restore, so the producer includes the term and the salt.
+    let term = delivery.epoch.0 / LeaseEpoch::new(1, 0).0;
+    let value = (term ^ (delivery.salt.0 >> 1)).cast_signed();
     let session = delivery.queue.0.cast_signed();
-    let producer = EndpointId { connection: Text(b"ID:isthmus"), session, value: term };
+    let producer = EndpointId { connection: Text(b"ID:isthmus"), session, value };
     let id = MessageId { text, producer, sequence: sequence.cast_signed(), tag: 0 };
     let content = match &original {
         Some(bytes) => Content::Original(bytes, Text::default()),
@@ -132,9 +134,8 @@ pub(super) fn id_text(id: &Value) -> Option<String> {
     id.as_str().map(str::to_owned).or_else(|| Some(as_text(id)?.0))
 }
 
-/// A `JMSMessageID` for a persistent message that has none, which is the same under every leader. The
-/// hash tells apart the messages of queues that are not durable, whose ids a new leader uses again.
-fn lasting_id(delivery: &Delivery, record: &Record, sequence: Sequence) -> String {
+/// The `JMSMessageID` of a persistent message that was stored without one before format 4.
+fn unsalted_id(delivery: &Delivery, record: &Record, sequence: Sequence) -> String {
     let hash = FxBuildHasher.hash_one((delivery.batch.head(record), delivery.batch.body(record)));
     format!("ID:isthmus-{hash:x}:{}:1:{sequence}", delivery.queue)
 }

@@ -35,6 +35,9 @@ pub struct SessionConfig {
     /// Queue names that nobody may guess are made from it. It must be unpredictable and unique to
     /// this session.
     pub name_secret: u128,
+    /// The first part of every `message-id`. It should be random: session ids repeat after a restart,
+    /// and a late ACK would then settle another message.
+    pub id_prefix: u64,
     /// Milliseconds from 1970 to the zero of the session's time, by which `expires` is understood.
     pub unix_ms_at_zero: i64,
     /// What messages of other protocols are read with.
@@ -56,6 +59,7 @@ impl SessionConfig {
             transactions_max: 100,
             has_certificate: false,
             name_secret: 0,
+            id_prefix: id.0,
             unix_ms_at_zero: 0,
             encodings: Encodings(&[]),
         }

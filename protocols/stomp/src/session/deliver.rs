@@ -4,8 +4,8 @@ use std::io::Write;
 
 use isthmus_contract::{Command as Ask, Delivery, Stencils};
 use isthmus_model::{
-    Annotations, Batch, ConsumerId, EncodingId, Encodings, Outcome, Properties, Record, SessionId,
-    Settlement, Token, Value,
+    Annotations, Batch, ConsumerId, EncodingId, Encodings, Outcome, Properties, Record, Settlement,
+    Token, Value,
 };
 
 use super::StompSession;
@@ -41,7 +41,7 @@ impl StompSession {
             has_ack: self.peer.version == Version::V1_2 && !is_settled,
             delivery,
         };
-        before.begin(self.config.id, consumer, &shared);
+        before.begin(self.config.id_prefix, consumer, &shared);
         for offset in 0..delivery.len {
             let batch = &delivery.batch;
             let Some(record) = batch.records.get((delivery.record + offset) as usize) else {
@@ -63,14 +63,14 @@ impl StompSession {
     /// Tells a client that it has browsed all messages: ActiveMQ's clients wait for a message that
     /// says so. Nothing more comes, and the client may UNSUBSCRIBE.
     pub(super) fn tell_end(&mut self, consumer: ConsumerId) {
-        let (rules, session) = (self.rules(), self.config.id);
+        let (rules, id_prefix) = (self.rules(), self.config.id_prefix);
         let Some(subscription) = self.subscriptions.get_mut(consumer) else { return };
         let Some(destination) = &subscription.browses else { return };
         let out = self.outbox.buf();
         out.extend_from_slice(&subscription.prefix);
         header::write(out, rules, "destination", destination);
         out.extend_from_slice(b"message-id:");
-        write_id_of(out, session, consumer);
+        write_id_of(out, id_prefix, consumer);
         write_number(out, subscription.unacked.skip(1));
         out.extend_from_slice(b"\nbrowser:end\ncontent-length:0\n\n\0");
         self.commands.push_back(Ask::Detach { token: Token::SILENT, consumer });
@@ -116,9 +116,9 @@ struct Before<'a> {
 
 impl<'a> Before<'a> {
     /// Begins a run.
-    fn begin(&mut self, session: SessionId, consumer: ConsumerId, shared: &Shared<'_>) {
+    fn begin(&mut self, id_prefix: u64, consumer: ConsumerId, shared: &Shared<'_>) {
         self.id.clear();
-        write_id_of(&mut self.id, session, consumer);
+        write_id_of(&mut self.id, id_prefix, consumer);
         self.history.clear();
         shared.write_history(&mut self.history);
         self.start.clear();

@@ -1,11 +1,11 @@
 //! Acknowledgements (1.2, "ACK", "NACK").
 //!
-//! The id of a message consists of the session, the consumer and a number. Acknowledgements of 1.0
+//! The id of a message consists of a prefix, the consumer and a number. Acknowledgements of 1.0
 //! and 1.1 call it `message-id`, those of 1.2 `id`. It is unique in the connection, so the header
 //! `subscription`, which 1.1 has beside it, is not looked at: some clients send none, or another.
 
 use isthmus_contract::{Command as Ask, push_merged};
-use isthmus_model::{ConsumerId, Outcome, SessionId, Settlement, Token};
+use isthmus_model::{ConsumerId, Outcome, Settlement, Token};
 
 use super::StompSession;
 use super::queues::switch;
@@ -15,8 +15,8 @@ use crate::codec::{Command, Frame, Version};
 use crate::fault::Fault;
 
 /// Appends what the ids of all messages of `consumer` begin with. Behind it stands the number.
-pub(super) fn write_id_of(out: &mut Vec<u8>, session: SessionId, consumer: ConsumerId) {
-    for number in [session.0, consumer.0] {
+pub(super) fn write_id_of(out: &mut Vec<u8>, prefix: u64, consumer: ConsumerId) {
+    for number in [prefix, consumer.0] {
         write_number(out, number);
         out.push(b'-');
     }
@@ -27,11 +27,11 @@ pub(super) fn write_number(out: &mut Vec<u8>, number: u64) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// The consumer and number of a message of `session`.
-fn read_id(text: &str, session: SessionId) -> Option<(ConsumerId, u64)> {
+/// The consumer and number of a message whose id begins with `prefix`.
+fn read_id(text: &str, prefix: u64) -> Option<(ConsumerId, u64)> {
     let mut numbers = text.split('-').map(|number| number.parse::<u64>().ok());
     let (own, consumer, tag) = (numbers.next()??, numbers.next()??, numbers.next()??);
-    (own == session.0 && numbers.next().is_none()).then_some((ConsumerId(consumer), tag))
+    (own == prefix && numbers.next().is_none()).then_some((ConsumerId(consumer), tag))
 }
 
 impl StompSession {
@@ -51,7 +51,7 @@ impl StompSession {
             );
             Fault::new("Unknown message", detail)
         };
-        let (consumer, tag) = read_id(&id, self.config.id).ok_or_else(unknown)?;
+        let (consumer, tag) = read_id(&id, self.config.id_prefix).ok_or_else(unknown)?;
         let known = self.subscriptions.get(consumer).ok_or_else(unknown)?;
         if known.browses.is_some() {
             // Browsing takes no messages, so there is nothing to settle. ActiveMQ's clients

@@ -135,7 +135,8 @@ impl Courier {
     async fn handle(self: Arc<Self>, run: Delivery, at: u32) {
         let to = self.attempt(&run, at).await;
         let sequence = run.first + u64::from(at);
-        let change = LeaseChange { queue: run.queue, sequence, epoch: run.epoch, to };
+        let change =
+            LeaseChange { queue: run.queue, sequence, salt: run.salt, epoch: run.epoch, to };
         // If this fails, the lease runs out and the message is delivered again.
         self.client.change_leases(&self.subscription.outbox(), vec![change]).await.ok();
     }

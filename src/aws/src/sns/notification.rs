@@ -53,7 +53,7 @@ impl<'n> Notification<'n> {
         }
         let properties = encodings.get(batch.encoding).map(|e| e.properties(batch.head(record)));
         Notification {
-            id: crate::head::id_of_place(run.queue, sequence),
+            id: crate::head::id_of_place(run, sequence),
             sent_ms: crate::now_ms().saturating_sub(run.waited_ms),
             sequence,
             body,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use isthmus_amqp091::codec::deaths;
 use isthmus_broker::{Answer, Client, Consume, Consumer, Message as Delivered, Receive, User};
 use isthmus_model::{
-    Action, AttachMode, BindingDef, CommandError, Destination, EncodingId, Encodings, Outcome,
-    RecordFlags, Resource, Settlement, SharedFilter, Span, Table, TopologyChange,
+    Action, AttachMode, BindingDef, CommandError, Destination, EncodingId, Encodings, IdSalt,
+    Outcome, RecordFlags, Resource, Settlement, SharedFilter, Span, Table, TopologyChange,
 };
 use isthmus_selector::Selected;
 
@@ -33,7 +33,7 @@ struct LocalSource {
     client: Client,
     consumer: Option<Consumer>,
     is_durable: bool,
-    /// Goes into the ids of transient messages: the log does not keep their sequences unique.
+    /// Goes into the ids of transient messages until the cluster has reached format 4.
     salt: [u8; 8],
     last_tag: u64,
     unsettled: BTreeMap<u64, Settlement>,
@@ -133,14 +133,18 @@ impl LocalSource {
     fn take(&mut self, delivered: &Delivered) -> Message {
         let mut message = convert(delivered, self.cx.shared.broker.encodings());
         let settlement = delivered.settled(Outcome::Accept);
-        let id = hash(&[
-            self.cx.vhost_mark.as_bytes(),
-            &settlement.queue.0.to_be_bytes(),
-            &settlement.first.to_be_bytes(),
-            // A broker that was restored from a backup gives sequences out again.
-            &crc32c::crc32c(&message.body).to_be_bytes(),
-            if self.is_durable && message.properties.durable { &[] } else { &self.salt },
-        ]);
+        let (queue, sequence) = (settlement.queue.0.to_be_bytes(), settlement.first.to_be_bytes());
+        let id = match delivered.delivery().salt {
+            // Stored before format 4: the destination may already know it by this id.
+            IdSalt::NONE => hash(&[
+                self.cx.vhost_mark.as_bytes(),
+                &queue,
+                &sequence,
+                &crc32c::crc32c(&message.body).to_be_bytes(),
+                if self.is_durable && message.properties.durable { &[] } else { &self.salt },
+            ]),
+            salt => hash(&[&salt.0.to_be_bytes(), &queue, &sequence]),
+        };
         self.last_tag += 1;
         self.unsettled.insert(self.last_tag, settlement);
         message.receipt = Receipt { tag: self.last_tag, id: Some(id) };

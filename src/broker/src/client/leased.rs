@@ -145,6 +145,7 @@ pub(super) fn give_back(queue: &Arc<str>, taken: &Taken) -> Option<Command> {
         changes.extend(sequences.map(|sequence| LeaseChange {
             queue: run.queue,
             sequence,
+            salt: run.salt,
             epoch: run.epoch,
             to: LeaseEnd::NotDelivered,
         }));

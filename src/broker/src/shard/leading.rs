@@ -143,8 +143,8 @@ impl Leading {
     }
 
     /// The entry that begins a term.
-    pub(super) fn first_entry(term: u64, mut clock: ClockSource) -> LogEntry {
-        LogEntry { time: clock.now().log, facts: vec![Fact::Term(term)] }
+    pub(super) fn first_entry(facts: Vec<Fact>, mut clock: ClockSource) -> LogEntry {
+        LogEntry { time: clock.now().log, facts }
     }
 
     /// Whether the lease does not hold: another node may lead, so nothing may be accepted, confirmed or

@@ -217,7 +217,7 @@ impl Notes {
 
 /// What the end of a lease means for its message; `None` if the lease goes on.
 fn settlement(change: &LeaseChange) -> Option<Settlement> {
-    let LeaseChange { queue, sequence: first, epoch, to } = *change;
+    let LeaseChange { queue, sequence: first, epoch, to, .. } = *change;
     let outcome = match to {
         LeaseEnd::Delete => Outcome::Accept,
         LeaseEnd::VisibleAfter(0) => Outcome::Requeue,

@@ -19,7 +19,7 @@ mod wire;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use isthmus_model::{Annotations, Batch, QueueId, Sequence, SettingKey, SettingKind, Time};
+use isthmus_model::{Annotations, Batch, IdSalt, QueueId, Sequence, SettingKey, SettingKind, Time};
 
 pub use value::LEVELS_MAX;
 pub use wire::DecodeError;
@@ -176,6 +176,11 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             out.push(12);
             put_move(out, *queue, *sequence, to, annotations);
         }
+        Fact::Salt(salt) => {
+            out.push(78);
+            put_uint(out, salt.0);
+        }
+        Fact::EarlierSalt { queue, end, salt } => put_range(out, 79, *queue, *end, salt.0),
         Fact::QueueState { id, next, redelivered_below } => {
             put_range(out, 13, *id, *next, *redelivered_below);
         }
@@ -390,6 +395,10 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             members: r.bytes()?.into(),
         })),
         24 => Fact::EntryNumber(r.uint()?),
+        78 => Fact::Salt(IdSalt(r.uint()?)),
+        79 => {
+            Fact::EarlierSalt { queue: QueueId(r.uint()?), end: r.uint()?, salt: IdSalt(r.uint()?) }
+        }
         50 => Fact::Format { format: r.u32()?, members_since: r.opt_uint()? },
         30 => {
             let (key, change) = clients::client(r)?;

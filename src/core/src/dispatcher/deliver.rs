@@ -255,6 +255,7 @@ impl Dispatcher {
         let delivery = Delivery {
             consumer: self.consumers[key].id,
             queue: id,
+            salt: ledger.salt_of(id, run.first),
             first: run.first,
             len: run.len,
             epoch,

@@ -10,7 +10,7 @@ use isthmus_pattern::Pattern;
 
 use super::Dispatcher;
 use crate::policy::Policy;
-use crate::{FormatsHeard, Ledger};
+use crate::{FORMAT_4, FormatsHeard, Ledger};
 
 /// About how many bytes a fact about formats has.
 const FACT_BYTES: u64 = 16;
@@ -24,7 +24,8 @@ const TTL_MS_MAX_BEFORE: u64 = u32::MAX as u64 - 1;
 impl Dispatcher {
     /// Writes what lets the log go over to a later format, after what was heard of the members.
     pub fn agree_on_format(&mut self, ledger: &Ledger, heard: &FormatsHeard) {
-        for fact in ledger.next_format(heard) {
+        let deferred = ledger.deferred_term_facts(self.options.salt(self.term));
+        for fact in ledger.next_format(heard).into_iter().chain(deferred) {
             self.proposals.add(fact, FACT_BYTES);
         }
     }
@@ -56,7 +57,12 @@ pub(super) fn check_leases(ledger: &Ledger) -> Result<(), CommandError> {
 
 /// Refuses `what` while some members of the cluster do not read it.
 pub(super) fn check_newest(ledger: &Ledger, what: &str) -> Result<(), CommandError> {
-    if ledger.format() >= FORMAT_3 {
+    check_format(ledger, FORMAT_3, what)
+}
+
+/// Refuses `what` until the log is in `format`.
+pub(super) fn check_format(ledger: &Ledger, format: u32, what: &str) -> Result<(), CommandError> {
+    if ledger.format() >= format {
         return Ok(());
     }
     Err(CommandError::NotImplemented(format!("{what} cannot be stored yet: {NOT_YET}")))
@@ -84,6 +90,7 @@ pub(super) fn has_attributes(ledger: &Ledger) -> bool {
 /// Refuses a setting of a kind that some members of the cluster do not read yet.
 pub(super) fn check_kind(ledger: &Ledger, kind: SettingKind) -> Result<(), CommandError> {
     let what = match kind {
+        SettingKind::Behaviour => return check_format(ledger, FORMAT_4, "behaviour flags"),
         SettingKind::VhostProperties => "properties of virtual hosts",
         SettingKind::GlobalParameter => "global parameters",
         SettingKind::ComponentParameter => "parameters",

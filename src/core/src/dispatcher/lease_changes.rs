@@ -166,13 +166,18 @@ impl Dispatcher {
         }
         let (id, _) = self.usable_queue(session, &change.queue)?;
         let mut answers = Vec::with_capacity(change.changes.len());
+        let is_current = |change: &LeaseChange| {
+            change.queue == id && change.salt == ledger.salt_of(id, change.sequence)
+        };
         let is_next = |one: &LeaseChange, next: &LeaseChange| {
-            (one.queue, one.epoch, one.to) == (next.queue, next.epoch, next.to)
+            (one.epoch, one.to) == (next.epoch, next.to)
+                && is_current(one)
+                && is_current(next)
                 && one.sequence.checked_add(1) == Some(next.sequence)
         };
         for run in change.changes.chunk_by(is_next) {
-            if run[0].queue != id {
-                // It was of a queue that is deleted.
+            if !is_current(&run[0]) {
+                // Its queue was deleted, or a restore gave its sequence to another message.
                 answers.extend(run.iter().map(|_| LeaseAnswer::Gone));
             } else if self.delete_run(&run[0], run.len() as u64) {
                 answers.extend(run.iter().map(|_| LeaseAnswer::Done));
@@ -191,7 +196,11 @@ impl Dispatcher {
         for run in &taken.deliveries {
             let (queue, epoch, to) = (run.queue, run.epoch, LeaseEnd::NotDelivered);
             for sequence in run.first..run.first + u64::from(run.len) {
-                self.change_lease(ledger, queue, &LeaseChange { queue, sequence, epoch, to });
+                self.change_lease(
+                    ledger,
+                    queue,
+                    &LeaseChange { queue, sequence, salt: run.salt, epoch, to },
+                );
             }
             self.mark_dirty(queue);
         }
@@ -201,7 +210,7 @@ impl Dispatcher {
     /// that it names. Most receivers delete what they got together; one by one that takes five times
     /// as long.
     fn delete_run(&mut self, first: &LeaseChange, len: u64) -> bool {
-        let LeaseChange { queue: id, sequence, epoch, to } = *first;
+        let LeaseChange { queue: id, sequence, epoch, to, .. } = *first;
         if to != LeaseEnd::Delete || is_lost(epoch, self.term) {
             return false;
         }

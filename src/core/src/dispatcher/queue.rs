@@ -594,7 +594,10 @@ impl Queue {
         {
             return Some(Part::Here(run));
         }
-        ledger.queue(self.id)?.runs.find(first, len)
+        let stored = ledger.queue(self.id)?;
+        // A page may join messages of two terms, but a delivery has one salt.
+        let len = stored.earlier_salt(first).map_or(len, |(end, _)| len.min(end - first));
+        stored.runs.find(first, len)
     }
 
     /// Messages below this sequence may have been delivered in an earlier term.

@@ -1,11 +1,23 @@
-//! Names for queues that clients declare without one.
+//! What is derived from the random seed: names for queues that are declared without one, and id salts.
 
 use std::fmt::Write;
 use std::sync::Arc;
 
 use blake2::Blake2sMac;
-use blake2::digest::consts::U16;
+use blake2::digest::consts::{U8, U16};
 use blake2::digest::{KeyInit, Mac};
+use isthmus_model::IdSalt;
+
+use super::DispatcherOptions;
+
+impl DispatcherOptions {
+    /// The salt of messages that arrive while this process leads `term`.
+    pub fn salt(&self, term: u64) -> IdSalt {
+        let mac = <Blake2sMac<U8> as KeyInit>::new((&self.name_seed).into());
+        let bytes = mac.chain_update(term.to_le_bytes()).finalize().into_bytes();
+        IdSalt(u64::from_le_bytes(bytes.into()).max(1))
+    }
+}
 
 /// Makes names that were not given out before, and that nobody can guess without knowing the key: a
 /// reply queue is open to whoever knows its name.

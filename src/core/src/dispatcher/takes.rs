@@ -419,6 +419,7 @@ impl Dispatcher {
             deliveries.push(Delivery {
                 consumer: ConsumerId(0),
                 queue: id,
+                salt: ledger.salt_of(id, first),
                 first,
                 len: run.len,
                 epoch,

@@ -11,14 +11,19 @@
 
 use std::collections::BTreeMap;
 
-use super::Ledger;
+use isthmus_model::IdSalt;
+
+use super::{Ledger, behaviours};
 use crate::Fact;
 
 /// The format that the log has before it says otherwise.
 pub const FORMAT_FIRST: u32 = 2;
 
+/// The format that introduced id salts and behaviour flags.
+pub const FORMAT_4: u32 = 4;
+
 /// The newest format that this release reads and writes.
-pub const FORMAT_NEWEST: u32 = 3;
+pub const FORMAT_NEWEST: u32 = FORMAT_4;
 
 /// The format of the log, and what is known of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,6 +147,27 @@ impl Ledger {
             .collect()
     }
 
+    /// The facts of the entry that begins a term. A single node also switches to the newest format.
+    pub fn term_facts(&self, term: u64, salt: IdSalt, is_single: bool) -> Vec<Fact> {
+        let is_new = self.term == 0 && self.topology.vhosts().is_empty();
+        let mut facts = vec![Fact::Term(term)];
+        facts.extend(self.newest_format().filter(|_| is_single));
+        if is_single || self.format() >= FORMAT_4 {
+            facts.extend(format_4_facts(salt, is_new || self.settings.is_initialising()));
+        } else if is_new {
+            facts.push(behaviours::mark_as_new());
+        }
+        facts
+    }
+
+    /// What [`Ledger::term_facts`] had to leave out, if format 4 has begun during the term.
+    pub(crate) fn deferred_term_facts(&self, salt: IdSalt) -> Vec<Fact> {
+        if self.format() < FORMAT_4 || self.salt != IdSalt::NONE {
+            return Vec::new();
+        }
+        format_4_facts(salt, self.settings.is_initialising())
+    }
+
     /// What lets the log of a node that is alone go over to the newest format, if it is not there.
     pub fn newest_format(&self) -> Option<Fact> {
         let begins = Fact::Format { format: FORMAT_NEWEST, members_since: None };
@@ -156,6 +182,14 @@ impl Ledger {
         }
         self.formats.read_by(member)
     }
+}
+
+fn format_4_facts(salt: IdSalt, is_new: bool) -> Vec<Fact> {
+    let mut facts = vec![Fact::Salt(salt)];
+    if is_new {
+        facts.extend(behaviours::enable_all());
+    }
+    facts
 }
 
 #[cfg(test)]

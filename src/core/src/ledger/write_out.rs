@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use isthmus_model::{QueueId, Sequence};
+use isthmus_model::{IdSalt, QueueId, Sequence};
 
 use super::{FORMAT_FIRST, Ledger, client_bytes};
 use crate::groups::Groups;
@@ -169,7 +169,8 @@ impl Ledger {
                 redelivered_below: queue.redelivered_below,
             };
             let parts = queue.runs.iter().map(move |part| Message::Part(id, part));
-            let beside = Ledger::invisible_facts(id, queue).map(Message::State);
+            let beside =
+                Ledger::invisible_facts(id, queue).chain(queue.salt_facts(id)).map(Message::State);
             parts.chain([Message::State(state)]).chain(beside)
         });
         let messages = messages.flat_map(move |message| -> Vec<Fact> {
@@ -235,6 +236,7 @@ impl Ledger {
         }
         facts.extend(self.members.iter().cloned().map(Fact::Members));
         facts.extend(self.formats.facts());
+        facts.extend((self.salt != IdSalt::NONE).then_some(Fact::Salt(self.salt)));
         let topology = &self.topology;
         for vhost in topology.vhosts() {
             facts.push(Fact::DeclareVhost(Arc::clone(vhost)));

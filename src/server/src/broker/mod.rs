@@ -102,8 +102,8 @@ impl Broker {
         client: Client,
     ) -> Next {
         let Client { stream, peer, elsewhere, closing, spent } = client;
-        let mut secret = [0; 16];
-        if let Err(error) = getrandom::fill(&mut secret) {
+        let mut random = [[0; 16]; 2];
+        if let Err(error) = getrandom::fill(random.as_flattened_mut()) {
             tracing::error!(%error, "closing a connection: the system gives no random numbers");
             return Next::END;
         }
@@ -112,7 +112,8 @@ impl Broker {
         let handshake_timeout = self.handshake_timeout.saturating_sub(spent);
         let new = move |id| NewClient {
             id,
-            name_secret: u128::from_le_bytes(secret),
+            name_secret: u128::from_le_bytes(random[0]),
+            nonce: u128::from_le_bytes(random[1]) as u64,
             is_tls,
             has_certificate,
             handshake_timeout,

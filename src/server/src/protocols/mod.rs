@@ -88,6 +88,8 @@ pub(crate) struct NewClient {
     pub(crate) id: SessionId,
     /// Random bits for names that nobody can guess, such as those of temporary queues.
     pub(crate) name_secret: u128,
+    /// A random number that is no secret, for ids that must not repeat after a restart.
+    pub(crate) nonce: u64,
     /// Whether it connected over TLS.
     pub(crate) is_tls: bool,
     /// Whether it has shown a client certificate, by which it may log in.

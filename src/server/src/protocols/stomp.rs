@@ -30,6 +30,7 @@ pub(super) const ROW: Protocol = Protocol {
             let config = SessionConfig {
                 id: client.id,
                 name_secret: client.name_secret,
+                id_prefix: client.nonce,
                 has_certificate: client.has_certificate,
                 connect_timeout: client.handshake_timeout,
                 unix_ms_at_zero: unix_ms_at_zero(now),

@@ -16,6 +16,9 @@ use crate::users::Users;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
+/// How long a new cluster waits for the newest format, which an absent or older member delays.
+const FORMAT_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// What a new cluster begins with, which its first leader makes.
 pub(super) struct Preparation {
     pub(super) broker: Broker,
@@ -28,6 +31,19 @@ pub(super) struct Preparation {
 impl Preparation {
     /// Makes the first user and imports the definitions, unless that was done before.
     async fn prepare(&self) -> Result<(), RunError> {
+        let mut settings = self.broker.inner().settings();
+        // The turn that began the term reports its settings only when it ends.
+        let is_new =
+            self.broker.inner().inspect(|leader| leader.ledger().settings().is_initialising());
+        if is_new.await == Some(true) {
+            let initialised = settings.wait_for(|settings| !settings.is_initialising());
+            if tokio::time::timeout(FORMAT_TIMEOUT, initialised).await.is_err() {
+                tracing::warn!(
+                    "serving clients in an older data format: a member is down or runs an older \
+                     release; see `isthmus cluster status`"
+                );
+            }
+        }
         self.users.make_first(self.broker.inner(), &self.config).await?;
         self.definitions.import(&self.api).await?;
         Ok(())

@@ -406,6 +406,7 @@ mod tests {
             redelivered: false,
             delivery_count: 0,
             waited_ms: 3000,
+            salt: isthmus_contract::model::IdSalt::NONE,
             annotations: None,
         };
         let deliver = TraceEvent::Delivered { queue: "q".into(), delivery };

@@ -91,6 +91,7 @@ fn changed(action: Action, definition: &Definition) -> Changed {
                 SettingKind::Subscription => "subscription",
                 SettingKind::IdentityPolicy => "identity_policy",
                 SettingKind::Role => "role",
+                SettingKind::Behaviour => "behaviour",
                 SettingKind::Parameter
                 | SettingKind::GlobalParameter
                 | SettingKind::ComponentParameter => "parameter",

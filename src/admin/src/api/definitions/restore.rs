@@ -176,6 +176,7 @@ fn named(definition: &Definition) -> (&'static str, Value) {
                 SettingKind::Subscription => ("subscriptions", object(&key.vhost, &key.name)),
                 SettingKind::IdentityPolicy => ("iam_users", json!({ "name": &*key.name })),
                 SettingKind::Role => ("iam_roles", object(&key.vhost, &key.name)),
+                SettingKind::Behaviour => ("behaviours", json!({ "name": &*key.name })),
                 SettingKind::KeyRing => ("key_ring", json!({})),
                 SettingKind::AccessKey => ("access_keys", json!({ "id": &*key.name })),
                 SettingKind::VhostProperties => ("vhosts", json!({ "name": &*key.vhost })),

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use isthmus_model::{
     Annotations, Batch, BindingDef, BranchKey, BranchState, Death, DeathReason, Destination,
-    EncodingId, ExchangeDef, ExchangeKind, LeaseEpoch, Lifetime, NO_TTL, Note, Outcome, Overflow,
-    QueueDef, QueueOptions, Record, RecordFlags, SettingKey, SettingKind, Span, Table, TtlMs,
-    Value, Will, Xid,
+    EncodingId, ExchangeDef, ExchangeKind, IdSalt, LeaseEpoch, Lifetime, NO_TTL, Note, Outcome,
+    Overflow, QueueDef, QueueOptions, Record, RecordFlags, SettingKey, SettingKind, Span, Table,
+    TtlMs, Value, Will, Xid,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -231,6 +231,9 @@ fn fact() -> impl Strategy<Value = Fact> {
     .boxed();
     let numbers = prop_oneof![
         number().prop_map(Fact::Term),
+        number().prop_map(|salt| Fact::Salt(IdSalt(salt))),
+        (id(), number(), number().prop_map(IdSalt))
+            .prop_map(|(queue, end, salt)| Fact::EarlierSalt { queue, end, salt }),
         id().prop_map(Fact::NextQueue),
         number().prop_map(Fact::EntryNumber),
         (number(), number(), proptest::collection::vec(any::<u8>(), 0..40)).prop_map(

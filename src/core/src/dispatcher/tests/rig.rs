@@ -172,6 +172,7 @@ impl Rig {
     fn begin_term(&mut self) {
         let mut facts = vec![Fact::Term(self.ledger.term() + 1)];
         facts.extend(self.ledger.newest_format());
+        facts.push(Fact::Salt(self.options.salt(self.ledger.term() + 1)));
         let payload = encoded(&LogEntry { time: self.clock.log, facts });
         self.apply(payload);
         self.dispatcher = Dispatcher::new(self.options, &self.ledger, self.clock);

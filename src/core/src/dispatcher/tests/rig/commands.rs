@@ -91,8 +91,8 @@ impl Rig {
     /// Changes the leases of messages that were taken.
     pub(crate) fn change(&mut self, name: &str, queue: &str, got: &[Got], to: LeaseEnd) -> Token {
         let change = |got: &Got| {
-            let Got { queue, sequence, epoch, .. } = *got;
-            LeaseChange { queue, sequence, epoch, to }
+            let Got { queue, sequence, salt, epoch, .. } = *got;
+            LeaseChange { queue, sequence, salt, epoch, to }
         };
         let (queue, changes) = (queue.into(), got.iter().map(change).collect());
         self.ask(name, |token| Command::ChangeLeases(ChangeLeases { token, queue, changes }))

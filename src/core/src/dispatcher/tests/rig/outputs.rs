@@ -13,6 +13,7 @@ pub(crate) struct Got {
     pub(crate) redelivered: bool,
     pub(crate) delivery_count: u32,
     pub(crate) waited_ms: u64,
+    pub(crate) salt: isthmus_model::IdSalt,
     pub(crate) annotations: Option<Arc<Annotations>>,
 }
 
@@ -36,6 +37,7 @@ impl Got {
                     redelivered: d.redelivered,
                     delivery_count: d.delivery_count,
                     waited_ms: d.waited_ms,
+                    salt: d.salt,
                     annotations: d.annotations.clone(),
                 }
             })

@@ -1,0 +1,44 @@
+//! Behaviour flags: new defaults that could hurt a working deployment.
+//!
+//! A new data directory starts with every flag enabled. An upgraded one keeps the old behaviour until
+//! an operator enables the flag. `docs/operations/upgrading.md` lists them.
+
+use crate::{SettingKey, SettingKind};
+
+/// A behaviour flag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Behaviour {
+    /// JMS queues dead-letter what ActiveMQ dead-letters.
+    JmsDeadLetters,
+}
+
+impl Behaviour {
+    /// Every flag.
+    pub const ALL: &[Behaviour] = &[Behaviour::JmsDeadLetters];
+
+    /// The name in the API, the CLI and the log. It never changes.
+    pub fn name(self) -> &'static str {
+        match self {
+            Behaviour::JmsDeadLetters => "jms-dead-letters",
+        }
+    }
+
+    /// What the flag does when enabled, for operators.
+    pub fn description(self) -> &'static str {
+        match self {
+            Behaviour::JmsDeadLetters => {
+                "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
+            }
+        }
+    }
+
+    /// The flag with this name.
+    pub fn named(name: &str) -> Option<Behaviour> {
+        Behaviour::ALL.iter().copied().find(|flag| flag.name() == name)
+    }
+
+    /// The setting that exists while the flag is enabled.
+    pub fn key(self) -> SettingKey {
+        SettingKey::global(SettingKind::Behaviour, self.name())
+    }
+}
