@@ -37,6 +37,7 @@ macro_rules! embedded {
 const FILES: &[(&str, &[u8])] = embedded![
     "accesskeys.js",
     "api.js",
+    "behaviours.js",
     "binding.js",
     "body.js",
     "bridgeform.js",

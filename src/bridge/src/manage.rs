@@ -83,6 +83,7 @@ fn plan_of(user: &dyn User, value: Value) -> Result<Plan, CommandError> {
         mode: Mode::Running,
         since_ms: Some(unix_ms(SystemTime::now())),
         remaining: None,
+        resumed_after: None,
     })
 }
 
@@ -147,8 +148,8 @@ impl Bridges {
                 let new = plan_of(user, value)?;
                 match old.filter(|old| old.owner != Owner::Nobody) {
                     Some(old) if old.value == new.value && old.owner == new.owner => old,
-                    Some(old) => Plan { mode: old.mode, ..new },
-                    None => new,
+                    Some(old) => Plan { mode: old.mode, resumed_after: old.resumed_after, ..new },
+                    None => Plan { resumed_after: self.shared.restore_pause(), ..new },
                 }
             }
             (_, None) | (Action::Delete, _) => return Err(not_found(key)),
@@ -156,6 +157,7 @@ impl Bridges {
             (Action::Pause, Some(old)) => return Ok(Some(Plan { mode: Mode::Paused, ..old })),
             (action @ (Action::Resume | Action::Drain), Some(old)) => Plan {
                 mode: if matches!(action, Action::Drain) { Mode::Draining } else { Mode::Running },
+                resumed_after: self.shared.restore_pause(),
                 ..if old.owner == Owner::Nobody { plan_of(user, old.value)? } else { old }
             },
         };

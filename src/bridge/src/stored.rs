@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_broker::Client;
+use isthmus_broker::{Client, RestorePause};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
@@ -23,6 +23,7 @@ const OWNER: &str = "owner";
 const EXTERNAL_OWNER: &str = "external-owner";
 const MODE: &str = "mode";
 const REMAINING: &str = "remaining";
+const RESUMED_AFTER: &str = "resumed-after";
 const SINCE_MS: &str = "since-ms";
 
 /// Names a bridge.
@@ -86,6 +87,8 @@ pub(crate) struct Plan {
     pub(crate) since_ms: Option<u64>,
     /// Messages to go until the bridge deletes itself.
     pub(crate) remaining: Option<u64>,
+    /// The pause that no longer applies, because the bridge was created or resumed during it.
+    pub(crate) resumed_after: Option<RestorePause>,
 }
 
 impl Plan {
@@ -109,6 +112,7 @@ impl Plan {
                 .map_or(usual, |(_, mode)| *mode),
             since_ms: number(SINCE_MS),
             remaining: number(REMAINING),
+            resumed_after: number(RESUMED_AFTER).map(|backup_ms| RestorePause { backup_ms }),
         }
     }
 
@@ -122,6 +126,7 @@ impl Plan {
             (MODE, MODES.iter().find(|(_, mode)| *mode == self.mode).map(|(name, _)| text(name))),
             (SINCE_MS, self.since_ms.map(Value::Uint)),
             (REMAINING, self.remaining.map(Value::Uint)),
+            (RESUMED_AFTER, self.resumed_after.map(|pause| Value::Uint(pause.backup_ms))),
         ];
         Table(
             fields
@@ -170,6 +175,10 @@ pub(crate) async fn store(
 impl Shared {
     fn setting(&self, key: &SettingKey) -> Option<Arc<Table>> {
         self.broker.settings().borrow().get(key).cloned()
+    }
+
+    pub(crate) fn restore_pause(&self) -> Option<RestorePause> {
+        RestorePause::of(&self.broker.settings().borrow())
     }
 
     /// Whether the parameter `key` exists.

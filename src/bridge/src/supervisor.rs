@@ -137,7 +137,11 @@ impl Bridges {
         if !serves || !*self.shared.broker.leads().borrow() {
             return;
         }
-        for (key, plan) in self.shared.plans() {
+        let pause = self.shared.restore_pause();
+        for (key, mut plan) in self.shared.plans() {
+            if pause.is_some() && plan.resumed_after != pause && plan.mode.moves_messages() {
+                plan.mode = Mode::Paused;
+            }
             let is_current = |slot: &Slot| {
                 slot.plan.as_ref().is_some_and(|old| old.is_same(&plan) && old.mode == plan.mode)
                     && slot.trust == self.shared.trust(&plan.owner)

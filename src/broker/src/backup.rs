@@ -29,6 +29,7 @@ use crate::blocking::blocking;
 use crate::checkpointer::{ENTRY_BYTES, write_entries};
 use crate::driver::Driver;
 use crate::pager::Pager;
+use crate::restore::pausing_entry;
 use crate::shard::{Input, Snapshot};
 
 /// Size of the copy's only segment, in bytes: it holds nothing, and the next one is as large as the
@@ -156,6 +157,7 @@ impl Source {
             entry.facts.retain(|fact| !matches!(fact, Fact::Members(_) | Fact::Reads { .. }));
             entry
         });
+        let entries = entries.chain([pausing_entry(ledger.time())]);
         let content = |out: &mut dyn Write| write_entries(entries, out, stop);
         let meta = checkpoint::write(&**target, *index, *term, content)?;
         log.purge_to(LogId { term: *term, index: *index })?;

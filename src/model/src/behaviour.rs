@@ -10,16 +10,19 @@ use crate::{SettingKey, SettingKind};
 pub enum Behaviour {
     /// JMS queues dead-letter what ActiveMQ dead-letters.
     JmsDeadLetters,
+    /// A listener that is configured at its default address must get its port.
+    StrictListeners,
 }
 
 impl Behaviour {
     /// Every flag.
-    pub const ALL: &[Behaviour] = &[Behaviour::JmsDeadLetters];
+    pub const ALL: &[Behaviour] = &[Behaviour::JmsDeadLetters, Behaviour::StrictListeners];
 
     /// The name in the API, the CLI and the log. It never changes.
     pub fn name(self) -> &'static str {
         match self {
             Behaviour::JmsDeadLetters => "jms-dead-letters",
+            Behaviour::StrictListeners => "strict-listeners",
         }
     }
 
@@ -28,6 +31,9 @@ impl Behaviour {
         match self {
             Behaviour::JmsDeadLetters => {
                 "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
+            }
+            Behaviour::StrictListeners => {
+                "The broker does not start if the port of a configured aws or awss listener is in use"
             }
         }
     }

@@ -202,7 +202,11 @@ fn refused(what: &'static str, status: u16, answer: &Value) -> ApiError {
     ApiError::Refused { what, status, reason }
 }
 
-fn agent(url: &str, ca: Option<&Path>) -> Result<ureq::Agent, ApiError> {
+/// An HTTP client for the broker at `url`.
+///
+/// # Errors
+/// If the URL or the CA file cannot be used.
+pub(crate) fn agent(url: &str, ca: Option<&Path>) -> Result<ureq::Agent, ApiError> {
     let is_https = url.starts_with("https://");
     if !(url.starts_with("http://") || is_https && ca.is_some()) {
         return Err(ApiError::Url(url.to_owned()));

@@ -9,21 +9,16 @@ use isthmus_aws::{AccessKey, AccessKeys, Endpoint, Figures, HandleKeys, Options,
 use isthmus_broker::{Broker, Peer, User};
 use isthmus_contract::Secret;
 
-use crate::config::{Config, ListenAddrs};
-use crate::protocols::{Listener, ListenerPair};
+use crate::config::Config;
+use crate::protocols::ListenerPair;
 use crate::users::Users;
 
 /// The listeners of AWS' SDKs.
-pub(crate) const AWS: ListenerPair = ListenerPair::new(("aws", 4566), ("awss", 4567));
+pub(crate) const AWS: ListenerPair = ListenerPair::new(("aws", 4566), ("awss", 4567)).optional();
 
 /// Whether `name` is one of them.
 pub(crate) fn is_listener(name: &str) -> bool {
     name == AWS.plain.name || name == AWS.tls.name
-}
-
-/// Whether `listener` is one of them, at the address that it has unless another is configured.
-pub(crate) fn is_by_default(listener: &Listener, addrs: &ListenAddrs) -> bool {
-    is_listener(listener.name) && *addrs == ListenAddrs::loopback(listener.default_port)
 }
 
 /// The access keys of the broker's users.

@@ -8,7 +8,6 @@ use std::process::ExitCode;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::backup_cli::{self, BackupArgs};
 use crate::certs_cli::{self, CertsCommand};
 use crate::check_cli;
 use crate::cluster_cli::{self, ClusterArgs};
@@ -24,8 +23,17 @@ use crate::{logging, run};
 struct Cli {
     #[command(flatten)]
     config: ConfigArgs,
+    #[command(flatten)]
+    serve: ServeArgs,
     #[command(subcommand)]
     command: Option<Command>,
+}
+
+#[derive(Debug, Default, Args)]
+struct ServeArgs {
+    /// On data that was restored from a backup: resume bridges and outgoing SNS deliveries
+    #[arg(long)]
+    resume_outgoing: bool,
 }
 
 /// Where the configuration comes from.
@@ -45,7 +53,7 @@ struct ConfigArgs {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the broker until SIGTERM or SIGINT
-    Serve,
+    Serve(ServeArgs),
     /// Check a configuration file, and the files and addresses that it names
     Check {
         /// The configuration file
@@ -59,8 +67,6 @@ enum Command {
         #[command(subcommand)]
         command: CertsCommand,
     },
-    /// Back up the data of a running broker
-    Backup(BackupArgs),
     /// Show the state of a cluster, and change its members and leader
     Cluster(ClusterArgs),
     /// Verify or list the data of a stopped broker
@@ -80,17 +86,22 @@ enum Command {
 
 /// Runs the command in the arguments of the process.
 pub(crate) fn main() -> ExitCode {
-    let Cli { config, command } = Cli::parse();
-    match command.unwrap_or(Command::Serve) {
-        Command::Serve => {
+    let Cli { config, serve, command } = Cli::parse();
+    match command.unwrap_or(Command::Serve(ServeArgs::default())) {
+        Command::Serve(args) => {
+            let resume_outgoing = serve.resume_outgoing || args.resume_outgoing;
             let sources = config.sources();
             with_config(&sources, |config| {
                 logging::init(&config.log).map_err(|error| error.to_string())?;
                 for ignored in Config::ignored(&sources, Protocols::default()) {
                     tracing::warn!("{ignored}");
                 }
-                run::run(config).map_err(|error| error.to_string())
+                run::run(Config { resume_outgoing, ..config }).map_err(|error| error.to_string())
             })
+        }
+        _ if serve.resume_outgoing => {
+            complain(&"isthmus: --resume-outgoing is an option of `serve`");
+            ExitCode::FAILURE
         }
         Command::Check { file, strict } => {
             let config = ConfigArgs { config: Some(file.clone()), ..config };
@@ -103,7 +114,6 @@ pub(crate) fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
-        Command::Backup(args) => backup_cli::run(&args),
         Command::Cluster(args) => with_config(&config.sources(), |config| {
             cluster_cli::run(&args, &config).map_err(|error| error.to_string())
         }),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::config::{Config, HTTP};
+use crate::api_client::{ApiError, agent};
+use crate::config::Config;
+use crate::manage_cli::Address;
 
 /// How often and at which intervals a node is asked who leads after a hand-over.
 const ATTEMPTS: u32 = 20;
@@ -17,9 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
-    /// The URL of the node's HTTP listener; by default the address in the configuration
-    #[arg(long, value_name = "URL", global = true)]
-    url: Option<String>,
+    #[command(flatten)]
+    address: Address,
     #[command(subcommand)]
     command: ClusterCommand,
 }
@@ -59,6 +60,9 @@ pub(crate) enum ClusterCliError {
     /// The node's address is not known.
     #[error("listeners.http is off: give the node's URL with --url")]
     NoUrl,
+    /// The URL or the CA file cannot be used.
+    #[error(transparent)]
+    Address(#[from] ApiError),
     /// The node cannot be reached, or did not answer.
     #[error("{url}: {what}")]
     Unreached {
@@ -88,18 +92,12 @@ pub(crate) enum ClusterCliError {
 /// # Errors
 /// [`ClusterCliError`]
 pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliError> {
-    let base = match &args.url {
-        Some(url) => url.trim_end_matches('/').to_owned(),
-        None => {
-            let addr = config
-                .listeners
-                .addrs(HTTP.plain.name)
-                .and_then(|addrs| addrs.0.first())
-                .ok_or(ClusterCliError::NoUrl)?;
-            format!("http://{addr}")
-        }
+    let url = args.address.url(config).ok_or(ClusterCliError::NoUrl)?;
+    let node = Node {
+        agent: agent(&url, args.address.ca.as_deref())?,
+        base: url.trim_end_matches('/').to_owned(),
+        token: config.cluster.token.0.reveal().to_owned(),
     };
-    let node = Node { base, token: config.cluster.token.0.reveal().to_owned() };
     match &args.command {
         ClusterCommand::Status { json } => {
             let status = node.status()?;
@@ -134,6 +132,7 @@ pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliE
 
 /// The node that is asked.
 struct Node {
+    agent: ureq::Agent,
     base: String,
     token: String,
 }
@@ -187,16 +186,22 @@ impl Node {
     fn ask(&self, path: &str, body: Option<Value>) -> Result<Value, ClusterCliError> {
         let url = format!("{}/api/cluster{path}", self.base);
         let unreached = |what: String| ClusterCliError::Unreached { url: self.base.clone(), what };
-        let agent: ureq::Agent = ureq::Agent::config_builder()
-            .timeout_global(Some(PATIENCE))
-            .http_status_as_error(false)
-            .build()
-            .into();
         let authorization = format!("Bearer {}", self.token);
         let answer = match body {
-            None => agent.get(&url).header("authorization", &authorization).call(),
-            Some(body) => agent
+            None => self
+                .agent
+                .get(&url)
+                .config()
+                .timeout_global(Some(PATIENCE))
+                .build()
+                .header("authorization", &authorization)
+                .call(),
+            Some(body) => self
+                .agent
                 .post(&url)
+                .config()
+                .timeout_global(Some(PATIENCE))
+                .build()
                 .header("authorization", &authorization)
                 .header("content-type", "application/json")
                 .send(body.to_string()),

@@ -7,7 +7,6 @@ mod alarms;
 mod any;
 mod api_client;
 mod aws;
-mod backup_cli;
 mod bridges;
 mod broker;
 mod certs_cli;

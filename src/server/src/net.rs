@@ -62,11 +62,6 @@ impl Reserved {
         Ok(Self { name, sockets })
     }
 
-    /// The listener's name in the configuration.
-    pub(crate) fn name(&self) -> &'static str {
-        self.name
-    }
-
     /// Listens on every bound address.
     ///
     /// # Errors

@@ -175,7 +175,7 @@ def test_the_broker_starts_beside_a_stand_in_for_aws(tmp_path):
     data = tmp_path / "data"
     with socket.create_server(("127.0.0.1", 4566)), Broker(data, {"listeners.aws": None}) as broker:
         assert "aws" not in broker.ports
-        assert "SQS is not served" in broker.log()
+        assert "starting without this listener" in broker.log()
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         with pytest.raises(DidNotStart, match="cannot listen on"):

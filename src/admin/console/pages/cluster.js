@@ -1,6 +1,7 @@
 // The node that serves this page, and the cluster as it sees it.
 
 import { alarms, get, health, metrics } from '../api.js'
+import { behaviours } from '../behaviours.js'
 import { gauge } from '../chart.js'
 import { el, setText } from '../dom.js'
 import { bytes, count, counted, duration } from '../format.js'
@@ -66,6 +67,7 @@ export function cluster() {
   })
 
   const nodes = nodeTable()
+  const flags = behaviours()
   const seesNodes = may('monitoring')
   nodes.node.hidden = true
 
@@ -96,11 +98,12 @@ export function cluster() {
     if (all) nodes.update(all)
     nodes.node.hidden = all === null
     followers.node.hidden = all !== null || members.length === 0
+    await flags.refresh()
   }
   const more = el('p', { class: 'muted' }, 'Adding and removing nodes and handing over leadership: ',
     el('code', {}, 'isthmus cluster --help'), ' on a node.')
   return { title: 'Cluster and health', refresh,
-    content: [verdict, memory.node, disk.node, facts, nodes.node, followers.node, more] }
+    content: [verdict, memory.node, disk.node, facts, nodes.node, followers.node, more, flags.node] }
 }
 
 /**

@@ -139,14 +139,24 @@ function place(about) {
 }
 
 /** @param {Finding} finding */
-function shown({ severity, title, reason, advice, about, since }) {
+function shown({ kind, severity, title, reason, advice, about, since }) {
   const href = place(about)
   const age = Math.max(0, (Date.now() - since) / 1_000)
   return el('li', { class: severity },
     el('span', { class: 'severity' }, SEVERITIES[severity]),
     el('div', {}, el('b', {}, title), el('p', {}, reason), el('p', { class: 'advice' }, advice)),
     el('div', { class: 'where' }, age >= 60 && el('small', {}, `for ${duration(age)}`),
-      href && el('a', { class: 'button', href, 'aria-label': `Show: ${title}` }, 'Show')))
+      kind === 'paused_after_restore' ? button('Resume', resumeOutgoing, { tag: 'administrator' })
+        : href && el('a', { class: 'button', href, 'aria-label': `Show: ${title}` }, 'Show')))
+}
+
+function resumeOutgoing() {
+  ask({
+    title: 'Resume bridges and outgoing deliveries?', action: 'Resume',
+    content: [el('p', {}, 'This broker will consume from and send to the same systems as the ' +
+      'original. Messages that the original sent after the backup are sent again.')],
+    requests: () => [{ method: 'POST', path: 'restore/resume' }], done: 'Resumed.',
+  })
 }
 
 /** What one does with a new broker. */

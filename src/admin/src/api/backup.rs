@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use isthmus_broker::storage::RealStorage;
-use isthmus_broker::{Backup, BackupError, Broker};
+use isthmus_broker::{Backup, BackupError, Broker, RestorePause};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -48,6 +48,16 @@ pub(super) async fn post(
         "page_files": backup.page_files,
         "bytes": backup.bytes,
     })))
+}
+
+/// Ends the pause after a restore.
+pub(super) async fn resume(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    let pause = api.inspect(|leader| RestorePause::of(leader.ledger().settings())).await?;
+    if let Some(pause) = pause {
+        pause.end(&api.operator().await?).await?;
+    }
+    Ok(Json(json!({ "resumed": pause.is_some() })))
 }
 
 /// Where a backup is written: under a temporary name until it is complete.

@@ -8,6 +8,7 @@ mod access_keys;
 mod act;
 mod activity;
 mod backup;
+mod behaviours;
 mod bindings;
 mod body;
 mod bridges;

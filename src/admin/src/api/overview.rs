@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use isthmus_broker::QueueFigures;
+use isthmus_broker::{QueueFigures, RestorePause};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -61,6 +61,7 @@ pub(super) async fn overview(
         "management_version": RABBITMQ_VERSION,
         "cluster_name": api.cluster_name(),
         "node": api.node_name(),
+        "paused_after_restore": RestorePause::of(&broker.settings().borrow()).is_some(),
         "rates_mode": "basic",
         "disable_stats": false,
         "enable_queue_totals": false,

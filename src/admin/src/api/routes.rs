@@ -15,11 +15,11 @@ use axum::routing::MethodRouter;
 
 use super::caller::{Caller, Tag};
 use super::{
-    Api, ApiError, access_keys, act, activity, backup, bindings, bridges, checks, columns,
-    connection_groups, connections, consumers, definitions, exchanges, fetch, findings, fixed, iam,
-    jobs, keys, limits, login, matches, may, messages, nodes, openapi, overview, parameters,
-    permissions, policies, publish, queues, retained, route, sessions, topics, trace, transactions,
-    users, vhosts,
+    Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, checks,
+    columns, connection_groups, connections, consumers, definitions, exchanges, fetch, findings,
+    fixed, iam, jobs, keys, limits, login, matches, may, messages, nodes, openapi, overview,
+    parameters, permissions, policies, publish, queues, retained, route, sessions, topics, trace,
+    transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -324,6 +324,9 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/keys/rotate" administrator keys::rotate "Give the key ring a new key; the one before still decrypts";
     get    "/api/trace/{vhost}" monitoring trace::follow "Follow messages: a line of JSON for whatever happens to them";
     post   "/api/backup" administrator backup::post "Write a consistent copy of the data to a directory of the node";
+    post   "/api/restore/resume" administrator backup::resume "Resume the bridges and outgoing SNS deliveries that a restore has paused";
+    get    "/api/behaviours" management behaviours::list "Behaviour flags: new defaults that are disabled after an upgrade";
+    put    "/api/behaviours/{name}" administrator behaviours::put "Enable or disable a behaviour flag";
 };
 
 /// The router of the whole table.

@@ -98,6 +98,8 @@ pub struct Snapshot {
     pub retained_messages: u64,
     /// Approximate memory used by them, in bytes.
     pub retained_bytes: u64,
+    /// Whether a restore has paused bridges and outgoing deliveries.
+    pub is_paused_after_restore: bool,
     /// Disk space used by the log, in bytes.
     pub log_bytes: u64,
     /// Entries appended to the log.

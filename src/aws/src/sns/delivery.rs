@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_broker::Client;
+use isthmus_broker::{Client, RestorePause};
 use isthmus_model::{
     CommandError, Delivery, EnqueueOptions, LeaseChange, LeaseEnd, SettingKey, Take,
 };
@@ -71,6 +71,11 @@ pub(super) async fn run(shared: Arc<Shared>, key: SettingKey) {
 async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), CommandError> {
     let client = service_client(&shared.broker, &key.vhost).await?;
     let current = || shared.sns.catalog().any_subscription(key);
+    if current().is_none_or(|(_, subscription)| subscription.protocol != Protocol::Sqs) {
+        let mut settings = shared.broker.settings();
+        let resumed = settings.wait_for(|settings| RestorePause::of(settings).is_none());
+        resumed.await.map(drop).map_err(|_| CommandError::NotLeader)?;
+    }
     let mut attempts = JoinSet::new();
     while let Some((topic, subscription)) = current() {
         let window: usize = match subscription.protocol {

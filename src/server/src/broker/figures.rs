@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use isthmus_admin::{Cluster, Histogram, Snapshot};
+use isthmus_broker::RestorePause;
 use isthmus_broker::cluster::member::{ClusterStatus, PeerStatus, Role};
 
 use super::Broker;
@@ -47,6 +48,7 @@ impl Broker {
             messages_unacked: figures.queues.unacked,
             retained_messages: figures.retained.messages,
             retained_bytes: figures.retained.bytes,
+            is_paused_after_restore: RestorePause::of(&self.broker.settings().borrow()).is_some(),
             log_bytes: bytes_of_files(&self.data_dir),
             log_appends_total: figures.log_entries,
             log_syncs_total: figures.log_syncs,

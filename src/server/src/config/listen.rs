@@ -17,7 +17,7 @@ pub(crate) const ANY: ListenerPair = ListenerPair::new(("any", 61616), ("anys", 
 pub(crate) const HTTP: ListenerPair = ListenerPair::new(("http", 15672), ("https", 15671));
 
 /// A listener with its configured addresses.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Configured {
     /// The listener.
     pub(crate) listener: Listener,
@@ -25,6 +25,25 @@ pub(crate) struct Configured {
     pub(crate) is_tls: bool,
     /// Where it listens.
     pub(crate) addrs: ListenAddrs,
+    /// Whether the configuration names the addresses.
+    is_explicit: bool,
+}
+
+/// Compares the settings, wherever they came from.
+impl PartialEq for Configured {
+    fn eq(&self, other: &Self) -> bool {
+        self.listener == other.listener && self.addrs == other.addrs
+    }
+}
+
+impl Configured {
+    /// Whether the broker starts without this listener if its port is in use. `is_strict` is the
+    /// behaviour flag `strict-listeners`.
+    pub(crate) fn may_be_skipped(&self, is_strict: bool) -> bool {
+        self.listener.is_optional
+            && self.addrs == ListenAddrs::loopback(self.listener.default_port)
+            && !(is_strict && self.is_explicit)
+    }
 }
 
 /// `[listeners]`
@@ -54,6 +73,7 @@ impl Listeners {
             listener,
             is_tls,
             addrs: ListenAddrs::loopback(listener.default_port),
+            is_explicit: false,
         };
         Self {
             all: all.map(configured).collect(),
@@ -81,6 +101,7 @@ impl Listeners {
     pub(crate) fn set(&mut self, name: &str, addrs: &ListenAddrs) {
         for each in self.all.iter_mut().filter(|each| each.listener.name == name) {
             each.addrs = addrs.clone();
+            each.is_explicit = true;
         }
     }
 }

@@ -37,7 +37,9 @@ pub(crate) use aws::Aws;
 pub(crate) use backends::{Backend, Backends, Ldap, OAuth2};
 pub(crate) use cluster::{Cluster, Nodes, PeerTls, StandbyClients};
 use keys::Keys;
-pub(crate) use listen::{ANY, HTTP, ListenAddr, ListenAddrs, Listeners, Networks, ServerNames};
+pub(crate) use listen::{
+    ANY, Configured, HTTP, ListenAddr, ListenAddrs, Listeners, Networks, ServerNames,
+};
 pub(crate) use mqtt::Mqtt;
 pub(crate) use sources::{Origin, Problem, Sources};
 pub(crate) use tls::{ClientAuth, ExpiredCrls, Tls, TlsVersion};
@@ -53,6 +55,8 @@ pub(crate) struct Config {
     /// The protocols that the server speaks. No setting changes them: the listeners follow from
     /// them.
     pub(crate) protocols: Protocols,
+    /// `--resume-outgoing`. It has no key, because a restore drill copies the configuration file.
+    pub(crate) resume_outgoing: bool,
     /// Where the broker keeps everything it stores.
     pub(crate) data_dir: DataDirPath,
     /// `[listeners]`

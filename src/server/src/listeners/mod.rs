@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use isthmus_admin::Router;
 use isthmus_broker::{Closing, Peer, Refusal, RefusalKind, RefusalLog, Stream};
+use isthmus_contract::model::Behaviour;
 use isthmus_front::first;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -22,24 +23,21 @@ use tokio_rustls::server::TlsStream;
 pub(crate) use http::{HTTP_CONNECTIONS_MAX, HttpServer};
 pub(crate) use proxies::Proxies;
 
+use crate::any;
 use crate::broker::Broker;
 use crate::cluster::{self, Clients, Serve, Taken};
-use crate::config::{ANY, Config, HTTP, ListenAddrs, ServerNames};
+use crate::config::{ANY, Config, Configured, HTTP, ListenAddrs, ServerNames};
 use crate::connections::{Connections, Next, NotAccepted};
 use crate::net::{ListenError, Reserved, accept_loop, local_addrs};
 use crate::protocols::Served;
 use crate::tls::{self, Failure, Tls};
-use crate::{any, aws};
 
 /// Bytes that are read of a client before it is known what it speaks. Most logins begin with fewer:
 /// then the socket is known to be empty, and the session's first read needs no system call.
 const FIRST_READ_BYTES: usize = 512;
 
 /// The listeners of broker clients, whose addresses are taken and which do not listen yet.
-pub(crate) struct ClientListeners(Vec<(Reserved, IsTls)>);
-
-/// Whether a listener speaks TLS.
-type IsTls = bool;
+pub(crate) struct ClientListeners(Vec<(Configured, Result<Reserved, ListenError>)>);
 
 impl ClientListeners {
     /// Takes every configured address; those of listeners with TLS only if there is a certificate.
@@ -53,20 +51,12 @@ impl ClientListeners {
         for each in config.listeners.iter().filter(|each| !is_http(each.listener.name)) {
             let off = ListenAddrs::default();
             let addrs = if each.is_tls && !config.tls.is_on() { &off } else { &each.addrs };
-            let reserved = match Reserved::bind(each.listener.name, addrs).await {
-                // Brokers that were there before this listener go on to start beside a stand-in for
-                // AWS, which has the same port.
-                Err(error) if error.is_in_use() && aws::is_by_default(&each.listener, addrs) => {
-                    tracing::warn!(
-                        %error,
-                        "SQS is not served; stop the other program, or give {} another address",
-                        each.listener.name
-                    );
-                    continue;
+            match Reserved::bind(each.listener.name, addrs).await {
+                Err(error) if !(error.is_in_use() && each.may_be_skipped(false)) => {
+                    return Err(error);
                 }
-                reserved => reserved?,
-            };
-            all.push((reserved, each.is_tls));
+                reserved => all.push((each.clone(), reserved)),
+            }
         }
         Ok(Self(all))
     }
@@ -82,11 +72,25 @@ impl ClientListeners {
         tls: Option<&Tls>,
     ) -> Result<Listening, ListenError> {
         let mut listening = Listening::default();
-        for (reserved, is_tls) in self.0 {
-            let name = reserved.name();
-            let listeners = reserved.listen()?;
+        let settings = accepting.broker.inner().settings();
+        let is_strict = settings.borrow().is_enabled(Behaviour::StrictListeners);
+        // Optional listeners come last, so a configured listener wins a port that both want.
+        for (each, reserved) in self.0 {
+            let name = each.listener.name;
+            // Processes that start together can all bind a port, but only one can listen on it.
+            let listeners = match reserved.and_then(Reserved::listen) {
+                Err(error) if error.is_in_use() && each.may_be_skipped(is_strict) => {
+                    tracing::warn!(
+                        %error,
+                        "starting without this listener; stop the other program, or set \
+                         listeners.{name} to another address or to \"off\""
+                    );
+                    continue;
+                }
+                listeners => listeners?,
+            };
             listening.add(name, &listeners);
-            match (is_tls, tls) {
+            match (each.is_tls, tls) {
                 (false, _) => accepting.plain(name, listeners),
                 (true, Some(tls)) => accepting.secure(name, listeners, tls),
                 // Without a certificate it has no address.

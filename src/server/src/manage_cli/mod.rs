@@ -2,6 +2,8 @@
 //! its management API.
 
 mod access;
+mod backup;
+mod behaviours;
 mod bridges;
 mod iam;
 mod keys;
@@ -26,32 +28,46 @@ use crate::config::{Config, HTTP};
 /// The user and password of a broker that is new. The broker accepts them from its own machine only.
 const GUEST: &str = "guest";
 
-/// The broker that is asked, and who asks.
+/// Selects the broker, for every command.
 #[derive(Debug, Args)]
-pub(crate) struct Target {
+pub(crate) struct Address {
     /// The URL of the broker's management API; by default the address in the configuration
     #[arg(long, value_name = "URL", env = "ISTHMUS_URL", global = true)]
     url: Option<String>,
-    /// The user; the password is in ISTHMUS_PASSWORD or --password-file, or is asked for
+    /// For https: the CA of the broker's certificate, in PEM
+    #[arg(long, value_name = "FILE", global = true)]
+    pub(crate) ca: Option<PathBuf>,
+}
+
+impl Address {
+    /// The URL of the management API; `None` if none is given and `listeners.http` is off.
+    pub(crate) fn url(&self, config: &Config) -> Option<String> {
+        self.url.clone().or_else(|| local_url(config))
+    }
+}
+
+/// The broker that is asked, and who asks.
+#[derive(Debug, Args)]
+pub(crate) struct Target {
+    #[command(flatten)]
+    address: Address,
+    /// The user, by default guest; the password is in ISTHMUS_PASSWORD or --password-file, or is
+    /// asked for
     // Not `user`: that is the argument of some commands.
-    #[arg(
-        id = "as",
-        long = "user",
-        value_name = "NAME",
-        env = "ISTHMUS_USER",
-        default_value = GUEST,
-        global = true
-    )]
-    user: String,
+    #[arg(id = "as", long = "user", value_name = "NAME", env = "ISTHMUS_USER", global = true)]
+    user: Option<String>,
     /// A file with the password, which only its owner may read
     #[arg(long, value_name = "FILE", global = true)]
     password_file: Option<PathBuf>,
-    /// For https: the authority of the broker's certificate, in PEM
-    #[arg(long, value_name = "FILE", global = true)]
-    ca: Option<PathBuf>,
     /// Print the broker's answer in JSON
     #[arg(long, global = true)]
     json: bool,
+}
+
+impl Target {
+    fn user(&self) -> &str {
+        self.user.as_deref().unwrap_or(GUEST)
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -85,6 +101,13 @@ pub(crate) enum ManageCommand {
     Definitions(access::DefinitionsArgs),
     /// Show the key ring, with which the broker encrypts logins and access keys, and change it
     Keys(keys::KeysArgs),
+    /// Back up the data of a running broker
+    Backup(backup::BackupArgs),
+    /// Resume the bridges and outgoing SNS deliveries that a restore has paused
+    ResumeOutgoing(Target),
+    /// List, enable and disable behaviour flags: new defaults that are off after an upgrade
+    #[command(alias = "behaviors")]
+    Behaviours(behaviours::BehavioursArgs),
     /// Publish a message
     Publish(messages::PublishArgs),
     /// Show messages of a queue; they stay in it unless --take is given
@@ -147,6 +170,9 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Policies(args) => access::policies(&to(&args.target)?, args),
         ManageCommand::Bridges(args) => bridges::bridges(&to(&args.target)?, args),
         ManageCommand::Definitions(args) => access::definitions(&to(&args.target)?, args),
+        ManageCommand::Backup(args) => backup::back_up(args, config),
+        ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
+        ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),
         ManageCommand::Publish(args) => messages::publish(&to(&args.target)?, args),
         ManageCommand::Get(args) => messages::get(&to(&args.target)?, args),
         ManageCommand::Trace(args) => trace::follow(&to(&args.target)?, args),
@@ -162,12 +188,16 @@ struct Broker {
 
 impl Broker {
     fn new(target: &Target, config: &Config) -> Result<Broker, ManageError> {
-        let url = match &target.url {
-            Some(url) => url.clone(),
-            None => local_url(config).ok_or(ManageError::NoUrl)?,
-        };
-        let password = password(target)?;
-        let api = ApiClient::new(&url, target.ca.as_deref(), &target.user, &password)?;
+        Broker::with_password(target, config, &password(target)?)
+    }
+
+    fn with_password(
+        target: &Target,
+        config: &Config,
+        password: &str,
+    ) -> Result<Broker, ManageError> {
+        let url = target.address.url(config).ok_or(ManageError::NoUrl)?;
+        let api = ApiClient::new(&url, target.address.ca.as_deref(), target.user(), password)?;
         Ok(Broker { api, json: target.json })
     }
 
@@ -217,12 +247,12 @@ fn password(target: &Target) -> Result<String, ManageError> {
     if let Ok(password) = std::env::var(PASSWORD_VARIABLE) {
         return Ok(password);
     }
-    if target.user == GUEST {
+    if target.user() == GUEST {
         return Ok(GUEST.to_owned());
     }
-    let prompt = format!("Password for {}", target.user);
+    let prompt = format!("Password for {}", target.user());
     password_from_terminal(&prompt)
-        .map_err(|source| ManageError::Password { user: target.user.clone(), source })
+        .map_err(|source| ManageError::Password { user: target.user().to_owned(), source })
 }
 
 fn say(text: &str) {

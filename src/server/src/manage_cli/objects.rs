@@ -114,6 +114,10 @@ pub(super) fn status(broker: &Broker) -> Result<(), ManageError> {
         ] {
             say(&format!("{what:<12} {value}"));
         }
+        if overview["paused_after_restore"] == true {
+            say("\nRESTORED FROM A BACKUP: bridges and outgoing SNS deliveries are paused.");
+            say("Once the original broker is stopped, run `isthmus resume-outgoing`.");
+        }
     }
     if is_well { Ok(()) } else { Err(ManageError::Unwell) }
 }

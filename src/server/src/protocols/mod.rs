@@ -66,15 +66,24 @@ pub(crate) struct Listener {
     pub(crate) name: &'static str,
     /// Its port on 127.0.0.1, unless it is configured.
     pub(crate) default_port: u16,
+    /// See [`ListenerPair::optional`].
+    pub(crate) is_optional: bool,
 }
 
 impl ListenerPair {
     /// Two listeners, each by its name and default port.
     pub(crate) const fn new(plain: (&'static str, u16), tls: (&'static str, u16)) -> ListenerPair {
         ListenerPair {
-            plain: Listener { name: plain.0, default_port: plain.1 },
-            tls: Listener { name: tls.0, default_port: tls.1 },
+            plain: Listener { name: plain.0, default_port: plain.1, is_optional: false },
+            tls: Listener { name: tls.0, default_port: tls.1, is_optional: false },
         }
+    }
+
+    /// Unless the listeners are configured, a port that is in use only causes a warning. Every new
+    /// listener must be optional, so that older configurations still start.
+    pub(crate) const fn optional(mut self) -> Self {
+        (self.plain.is_optional, self.tls.is_optional) = (true, true);
+        self
     }
 }
 

@@ -12,6 +12,7 @@ mod console;
 mod leading;
 mod management;
 mod resources;
+mod restored;
 mod server;
 
 use std::convert::Infallible;

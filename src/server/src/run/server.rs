@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::leading::Preparation;
 use super::management::{Management, Reported};
 use super::resources::Resources;
-use super::{RunError, VERSION};
+use super::{RunError, VERSION, restored};
 use crate::alarms::Alarms;
 use crate::broker::{Broker, open_storage};
 use crate::cluster::{self, Clients, Peers};
@@ -215,6 +215,8 @@ impl Server {
         let aws =
             crate::sns::run(&self.config, &self.broker, &self.listening, &self.management.api);
         self.background.spawn(aws);
+        self.background
+            .spawn(restored::watch(self.broker.inner().clone(), self.config.resume_outgoing));
         if let Some(interval) = self.config.mqtt.sys_interval.0 {
             let (broker, connections) = (self.broker.clone(), self.connections.clone());
             let exchange = self.config.mqtt.exchange.clone();

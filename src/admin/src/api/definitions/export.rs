@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::super::caller::{Caller, Tag};
 use super::super::view::{View, apart};
 use super::super::{
-    Api, ApiError, ApiState, bindings, exchanges, iam, json as convert, parameters, permissions,
-    policies, users, vhost_properties, vhosts,
+    Api, ApiError, ApiState, behaviours, bindings, exchanges, iam, json as convert, parameters,
+    permissions, policies, users, vhost_properties, vhosts,
 };
 use super::RESERVED_PREFIX;
 
@@ -41,6 +41,9 @@ pub(in crate::api) async fn export(
         if let all @ [_, ..] = &iam::all(&settings, kind)[..] {
             document[section] = all.into();
         }
+    }
+    if let disabled @ [_, ..] = &behaviours::disabled(&settings)[..] {
+        document["behaviours"] = disabled.into();
     }
     document["permissions"] = permissions::all(&api, |_| true).await?.into();
     document["topic_permissions"] = permissions::all_topics(&api, |_| true).await?.into();

@@ -8,10 +8,11 @@ use serde_json::{Map, Value};
 pub(super) const CORRECT: &str = "correct it in the definitions and import them again";
 
 /// The sections of a document, with the fields that identify an object in each.
-const IDENTIFIED_BY: [(&str, &[&str]); 13] = [
+const IDENTIFIED_BY: [(&str, &[&str]); 14] = [
     ("vhosts", &["name"]),
     ("users", &["name"]),
     ("access_keys", &["id"]),
+    ("behaviours", &["name"]),
     ("iam_users", &["name"]),
     ("iam_roles", &["vhost", "name"]),
     ("permissions", &["vhost", "user"]),

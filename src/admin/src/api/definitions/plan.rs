@@ -15,12 +15,12 @@ use super::super::exchanges::{self, ExchangeBody};
 use super::super::permissions::with_topic;
 use super::super::queues::{self, QueueBody};
 use super::super::users::{self, UserBody};
-use super::super::{json as convert, parameters, vhost_properties, vhosts};
+use super::super::{behaviours, json as convert, parameters, vhost_properties, vhosts};
 use super::left_out::{CORRECT, LeftOut, LeftOutCode};
 use super::{RESERVED_PREFIX, unsupported};
 
 /// Sections that do not belong to a virtual host.
-const OF_BROKER: [&str; 7] = [
+const OF_BROKER: [&str; 8] = [
     "vhosts",
     "users",
     "permissions",
@@ -28,6 +28,7 @@ const OF_BROKER: [&str; 7] = [
     "global_parameters",
     "iam_users",
     "iam_roles",
+    "behaviours",
 ];
 
 /// What a document is checked against.
@@ -180,6 +181,7 @@ impl Checker {
                 self.section(&mut document, "permissions", Checker::permission),
                 self.topic_permissions(&mut document),
                 self.section(&mut document, "global_parameters", Checker::global_parameter),
+                self.section(&mut document, "behaviours", Checker::behaviour),
             ];
         }
         plan.settings.extend([
@@ -232,7 +234,7 @@ impl Checker {
 
     /// Sees to it that an object names a virtual host that exists, if it belongs to one.
     fn settle_vhost(&self, section: &str, entry: &mut Value) -> Result<(), LeftOut> {
-        if ["vhosts", "users", "global_parameters", "iam_users"].contains(&section) {
+        if ["vhosts", "users", "global_parameters", "iam_users", "behaviours"].contains(&section) {
             return Ok(());
         }
         if let Value::Object(fields) = &mut *entry
@@ -434,6 +436,13 @@ impl Checker {
             Job { section: SECTION, entry, change }
         };
         merged.into_iter().map(job).collect()
+    }
+
+    fn behaviour(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
+        const SECTION: &str = "behaviours";
+        let (key, value) = behaviours::setting(name(SECTION, entry)?, entry)
+            .map_err(|why| LeftOut::refused(SECTION, entry, &CommandError::Invalid(why)))?;
+        Ok(Some(Change::Manage(ManageOp::Set { key, value: value.map(Arc::new) })))
     }
 
     fn global_parameter(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {

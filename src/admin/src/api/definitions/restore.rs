@@ -113,6 +113,10 @@ fn why_not(
     restored: &[(SettingKey, Arc<Table>)],
 ) -> Option<WhyNot> {
     const DELETE: &str = "delete the new one first";
+    if key.kind == SettingKind::Parameter {
+        let action = "pause the bridges one by one";
+        return Some((LeftOutCode::Invalid, "resuming after a restore cannot be undone", action));
+    }
     if settings.get(key).is_some() {
         return Some((LeftOutCode::Exists, "there is a new one", DELETE));
     }

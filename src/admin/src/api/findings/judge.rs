@@ -95,6 +95,7 @@ pub(super) struct Sample {
     /// Certificates by their files, and how many seconds each is still good.
     certificates: Vec<(String, i64)>,
     logins: Logins,
+    is_paused_after_restore: bool,
     /// Other nodes that are short of something, and of what.
     pub(super) short_nodes: Vec<(String, &'static str)>,
 }
@@ -176,6 +177,7 @@ impl Sample {
             queues,
             certificates: certificates(figures),
             logins,
+            is_paused_after_restore: figures.is_paused_after_restore,
             short_nodes: Vec::new(),
         }
     }
@@ -215,6 +217,14 @@ fn gets_dead_letters(queue: &Waiting, topology: &Topology, dead: &DeadLetters) -
 /// What is to be said of `now`, given what was seen before; the most urgent first.
 pub(super) fn judge(before: &VecDeque<Sample>, now: &Sample) -> Vec<Finding> {
     let mut findings = of_node(before, now);
+    findings.extend(now.is_paused_after_restore.then(|| Finding {
+        kind: "paused_after_restore",
+        severity: Severity::Urgent,
+        title: "Bridges and outgoing SNS deliveries are paused".to_owned(),
+        reason: "This broker was restored from a backup. Messages wait in their queues.".to_owned(),
+        advice: "Make sure that the original broker is stopped, then resume them here or with `isthmus resume-outgoing`.",
+        about: About::Node,
+    }));
     findings.extend(of_cluster(now));
     findings.extend(of_queues(before, now));
     findings.extend(of_clients(before, now));
@@ -553,6 +563,7 @@ mod tests {
             queues,
             certificates: Vec::new(),
             logins: Logins { guest_is_local: Some(true), ..Logins::default() },
+            is_paused_after_restore: false,
             short_nodes: Vec::new(),
         }
     }
