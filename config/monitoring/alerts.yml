@@ -77,3 +77,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "member {{ $labels.member }} is {{ $value }} log entries behind the leader"
+      - alert: IsthmusPausedAfterRestore
+        expr: isthmus_paused_after_restore == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "bridges and SNS deliveries of {{ $labels.instance }} are paused after a restore; run `isthmus resume-outgoing`"

@@ -15,7 +15,12 @@ SUITES = Path(__file__).resolve().parent / "bridges"
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     "suites",
-    ["amqp amqp10 mqtt manage", "aws moto credentials rights", pytest.param("kills", marks=pytest.mark.soak)],
+    [
+        "amqp amqp10 mqtt manage",
+        "aws moto credentials rights",
+        "restore compatibility format_3",
+        pytest.param("kills", marks=pytest.mark.soak),
+    ],
 )
 def test_bridges(suites: str) -> None:
     if subprocess.run([*ALONE, "true"], capture_output=True, check=False).returncode != 0:

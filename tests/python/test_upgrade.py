@@ -1,7 +1,7 @@
-"""Upgrades from the release that wrote data format 2, with its real binary.
+"""Upgrades from the releases that wrote data formats 2 and 3, with their real binaries.
 
-ISTHMUS_OLD_BIN names that binary. Without it the long form builds it from git, and the short form
-is skipped.
+ISTHMUS_OLD_BIN and ISTHMUS_OLD_BIN_3 name them. Otherwise the long form builds them from git, and the
+short form is skipped.
 """
 
 import os
@@ -16,7 +16,7 @@ from cluster import Cluster, Node
 from helpers import eventually, get_all
 from rawstomp import Stomp
 
-OLD_COMMIT = "6153206"
+RELEASES = {2: ("6153206", "ISTHMUS_OLD_BIN"), 3: ("dfe51ce2", "ISTHMUS_OLD_BIN_3")}
 ROOT = Path(__file__).resolve().parents[2]
 DURABLE = pika.BasicProperties(delivery_mode=2)
 
@@ -24,17 +24,23 @@ DURABLE = pika.BasicProperties(delivery_mode=2)
 pytestmark = [pytest.mark.heavy, pytest.mark.soak, pytest.mark.timeout(180, func_only=True)]
 
 
+@pytest.fixture(scope="module", params=RELEASES)
+def old_format(request: pytest.FixtureRequest) -> int:
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def old_binary(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    if named := os.environ.get("ISTHMUS_OLD_BIN"):
+def old_binary(tmp_path_factory: pytest.TempPathFactory, old_format: int) -> Path:
+    commit, variable = RELEASES[old_format]
+    if named := os.environ.get(variable):
         return Path(named)
     if not os.environ.get("ISTHMUS_SOAK"):
-        pytest.skip("needs ISTHMUS_OLD_BIN, or ISTHMUS_SOAK=1 to build the old release")
+        pytest.skip(f"needs {variable}, or ISTHMUS_SOAK=1 to build the old release")
     source = tmp_path_factory.mktemp("old")
-    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / OLD_COMMIT
+    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / commit
     built = target / "debug" / "isthmus"
     if not built.exists():
-        archive = subprocess.check_output(["git", "archive", OLD_COMMIT], cwd=ROOT)
+        archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
         subprocess.run(["tar", "-x"], input=archive, cwd=source, check=True)
         build = ["cargo", "build", "--locked", "--bin", "isthmus", "--target-dir", str(target)]
         subprocess.run(build, cwd=source, check=True)
@@ -77,7 +83,7 @@ def upgrade(cluster: Cluster, number: int) -> None:
     cluster.heal()
 
 
-def test_cluster_is_upgraded_node_by_node(tmp_path: Path, old_binary: Path) -> None:
+def test_cluster_is_upgraded_node_by_node(tmp_path: Path, old_binary: Path, old_format: int) -> None:
     cluster = Cluster(tmp_path)
     sent: list[bytes] = []
     try:
@@ -91,14 +97,15 @@ def test_cluster_is_upgraded_node_by_node(tmp_path: Path, old_binary: Path) -> N
             upgrade(cluster, number)
             new = cluster.transfer(number)
             publish(new, sent)
-            with pytest.raises(pika.exceptions.AMQPError, match="every node of the cluster"):
-                bind_with_a_filter(new)
+            if old_format == 2:
+                with pytest.raises(pika.exceptions.AMQPError, match="every node of the cluster"):
+                    bind_with_a_filter(new)
             # The old standby comes to lead, over a log that the new release has written.
             publish(cluster.transfer(3), sent)
         # A member that is away holds the new format up, too.
         cluster.kill(3)
         publish(cluster.leader(), sent)
-        assert cluster.leader().status()["format"] == 2
+        assert cluster.leader().status()["format"] == old_format
         cluster.heal()
         publish(cluster.transfer(3), sent)
         upgrade(cluster, 3)

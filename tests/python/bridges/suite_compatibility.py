@@ -1,0 +1,76 @@
+"""Behaviour flags, and configurations of earlier releases. Default ports are free in this namespace."""
+
+import os
+import socket
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from broker import Broker, DidNotStart, binary
+from cluster import Cluster
+from sites import Client, Site
+from suite_restore import cli
+
+
+def disabled(site):
+    return [flag["name"] for flag in site.api("GET", "behaviours") if not flag["enabled"]]
+
+
+def test_flags_are_stored_audited_and_exported(tmp_path):
+    with Site(tmp_path / "a") as site, Site(tmp_path / "b") as other:
+        assert disabled(site) == []
+        cli(site, "behaviours", "disable", "strict-listeners")
+        assert "strict-listeners" in str(site.api("GET", "activity"))
+        assert disabled(site.restart()) == ["strict-listeners"]
+        other.api("POST", "definitions", site.api("GET", "definitions"))
+        assert disabled(other) == ["strict-listeners"]
+
+        status, answer = site.ask("PUT", "behaviours/strict", {"enabled": True})
+        assert status == 400 and "strict-listeners" in answer["reason"]
+        assert site.ask("PUT", "behaviours/strict-listeners", {"enabled": "yes"})[0] == 400
+        site.api("PUT", "users/viewer", {"password": "viewer", "tags": "monitoring"})
+        assert site.ask("PUT", "behaviours/strict-listeners", {"enabled": True}, "viewer")[0] in (
+            401,
+            403,
+        )
+        cli(site, "behaviours", "enable", "strict-listeners")
+        assert disabled(site) == []
+
+
+def test_a_new_cluster_serves_in_the_newest_format(tmp_path):
+    cluster = Cluster(tmp_path)
+    try:
+        cluster.lay_out()
+        cluster.start_nodes(1, 2, 3)
+        cluster.wait_for_guest()
+        node = cluster.nodes[2]
+        assert disabled(Client(**node.ports)) == []
+        command = [binary(), "cluster", "status"]
+        assert b"leader" in subprocess.check_output(
+            command, env=os.environ | {"ISTHMUS_URL": node.url}
+        )
+    finally:
+        cluster.close()
+
+
+def test_brokers_that_race_for_an_unconfigured_port_all_start(tmp_path):
+    brokers = [Broker(tmp_path / name, {"listeners.aws": None}) for name in "abc"]
+    with ExitStack() as stack:
+        for broker in brokers:
+            stack.push(broker).begin_start()
+        assert sorted("aws" in broker.end_start().ports for broker in brokers) == [
+            False,
+            False,
+            True,
+        ]
+
+
+def test_a_configured_port_must_be_free(tmp_path):
+    with Site(tmp_path / "data") as site, socket.create_server(("127.0.0.1", 4566)):
+        configured = {"listeners.aws": "127.0.0.1:4566"}
+        with pytest.raises(DidNotStart, match="cannot listen on"):
+            Broker(tmp_path / "new", configured).start()
+        cli(site, "behaviours", "disable", "strict-listeners")
+        site.settings |= configured
+        assert "aws" not in site.restart().ports
