@@ -77,6 +77,14 @@ def test_a_message_may_be_larger_than_the_input_buffer(isthmus: Broker, name: st
         client.ack(got)
 
 
+@pytest.mark.parametrize("size", [0, 5, 1500, 2**21])
+def test_the_padding_of_compressed_bytes_is_removed(client: OpenWire, name: str, size: int) -> None:
+    body = b"x" * size
+    client.send(name, Message(i32(size) + zlib.compress(body + NULL * 1000), compressed=True))
+    client.consume(name)
+    assert client.receive().content == body
+
+
 def test_a_repeated_send_is_stored_once(tmp_path: Path) -> None:
     with Broker(tmp_path / "data") as broker:
         for bodies in ([b"one"], [b"one", b"two"]):
@@ -218,8 +226,10 @@ BAD_MESSAGES = {
     "a million nulls": Message(NULL * 1_000_000, wire.STREAM),
     "JSON beyond the limit": Message(b"\x0d" + sized(b"\1" * 400_000), wire.STREAM),
     "a huge text": Message(HUGE, wire.TEXT),
-    "inflates beyond the limit": Message(i32(1) + zlib.compress(NULL * 3_000_000), compressed=True),
-    "not zlib": Message(HUGE + b"junk", compressed=True),
+    "inflates beyond the limit": Message(zlib.compress(NULL * 2**22), wire.TEXT, compressed=True),
+    "longer than the limit": Message(i32(2**22) + zlib.compress(NULL * 2**22), compressed=True),
+    "shorter than announced": Message(i32(6) + zlib.compress(b"short"), compressed=True),
+    "not zlib": Message(i32(4) + b"junk", compressed=True),
     "just over the limit": Message(NULL * (2 * 2**20 + 1)),
     "far over the limit": Message(NULL * 4_000_000),
     "a blob": Message(None, wire.BLOB),

@@ -109,15 +109,30 @@ impl io::Write for Limited {
     }
 }
 
-fn inflate(kind: u8, content: &[u8], bytes_max: usize) -> Result<Vec<u8>, Fault> {
+/// The content of a bytes message begins with its length. The Java client deflates its whole buffer,
+/// so padding may follow the body.
+fn inflate_bytes(content: &[u8], bytes_max: usize) -> Result<Vec<u8>, Fault> {
     let mut r = Reader(content);
+    let len = r.i32()?.cast_unsigned() as usize;
+    if len > bytes_max {
+        return Err(too_large(bytes_max));
+    }
+    match decompress_to_vec_zlib_with_limit(r.0, len) {
+        Ok(body) if body.len() == len => Ok(body),
+        Err(padded) if padded.status == TINFLStatus::HasMoreOutput => Ok(padded.output),
+        _ => Err(Exception::MessageFormat
+            .with(format!("the compressed body is not valid zlib data of {len} bytes"))),
+    }
+}
+
+fn inflate(kind: u8, content: &[u8], bytes_max: usize) -> Result<Vec<u8>, Fault> {
     if kind == types::BYTES_MESSAGE {
-        r.i32()?; // its inflated length, which is not trusted
+        return inflate_bytes(content, bytes_max);
     }
     // A map or stream is kept twice.
     let is_structured = matches!(kind, types::MAP_MESSAGE | types::STREAM_MESSAGE);
     let limit = if is_structured { bytes_max / 2 } else { bytes_max };
-    decompress_to_vec_zlib_with_limit(r.0, limit).map_err(|error| match error.status {
+    decompress_to_vec_zlib_with_limit(content, limit).map_err(|error| match error.status {
         TINFLStatus::HasMoreOutput => too_large(bytes_max),
         _ => Exception::MessageFormat.with("the compressed body is not valid zlib data"),
     })
