@@ -49,6 +49,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "messages that were rejected, expired or over a limit were dropped on {{ $labels.instance }}, because their queues have no dead-letter exchange"
+      - alert: IsthmusDeadLettersDiscarded
+        expr: increase(isthmus_messages_discarded_total{reason=~"dead_letter_.*"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "dead letters reach no queue on {{ $labels.instance }}; the log names their source queue"
       - alert: IsthmusCertificateExpires
         expr: isthmus_expiry_timestamp_seconds{kind!="revocation_list"} - time() < 14 * 86400
         labels: {severity: warning}

@@ -125,7 +125,8 @@ def test_a_false_user_id_is_rejected(client: Client, name: str) -> None:
 def test_modified_with_every_flag(
     client: Client, name: str, failed: bool | None, undeliverable: bool | None
 ) -> None:
-    client.put(name, Message("m", durable=True, annotations={"x-why": "old", "x-kept": 1}))
+    annotations = {"x-why": "old", "x-kept": 1}
+    client.put(name, Message("m", subject=name, durable=True, annotations=annotations))
     link = client.receiver(name, 1)
     client.settle(
         client.receive(link),
@@ -137,10 +138,11 @@ def test_modified_with_every_flag(
     if undeliverable:
         client.sync()
         assert client.drain(link) == []
-        link = client.receiver(name)
+        link = client.receiver("ActiveMQ.DLQ", filter=selector(f"JMSType = '{name}'"))
     client.flow(link, 1)
     again = client.receive(link).message
-    assert (again.delivery_count, again.first_acquirer) == (int(bool(failed)), False)
+    history = (0, True) if undeliverable else (int(bool(failed)), False)
+    assert (again.delivery_count, again.first_acquirer) == history
     assert (again.annotations["x-why"], again.annotations["x-kept"]) == (["a", 1], 1)
 
 

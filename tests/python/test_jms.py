@@ -5,11 +5,13 @@ import re
 import subprocess
 import urllib.parse
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pika
 import pytest
 
+import jms_messages
 from broker import Broker
 from cluster import Cluster
 from ports import Ports
@@ -19,6 +21,7 @@ pytestmark = [pytest.mark.jms, pytest.mark.timeout(120)]
 
 SOURCES = Path(__file__).parents[1] / "java"
 JARS = [
+    "activemq-broker",
     "activemq-client",
     "activemq-openwire-legacy",
     "geronimo-jms_1.1_spec",
@@ -38,10 +41,11 @@ JARS = [
 QUICK_START = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 SCENARIOS = [
     f"{group} {method}"
-    for group in ("Messages", "Queues", "Topics", "Spring", "Xa")
+    for group in ("Messages", "Queues", "Topics", "DeadLetters", "Spring", "Xa")
     for method in re.findall(r"public void (\w+)\(\)", (SOURCES / f"{group}.java").read_text())
 ]
 KILLS = int(os.environ.get("ISTHMUS_TEST_KILLS", "20"))
+SEED = int(os.environ.get("ISTHMUS_SEED", "1"))
 
 
 class Java:
@@ -134,6 +138,59 @@ def actions(broker: Broker) -> dict[str, Callable[..., object]]:
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_scenario(java: Java, broker: Broker, scenario: str) -> None:
     java.run(scenario, f"tcp://127.0.0.1:{broker.ports['any']}", **actions(broker))
+
+
+@pytest.fixture(scope="module")
+def activemq(java: Java, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The URL of an ActiveMQ, which ends with the JVM."""
+    ports = Ports()
+    url = f"tcp://127.0.0.1:{ports.take(1)[0]}"
+    java.run("Reference start", url, directory=lambda: tmp_path_factory.mktemp("activemq"))
+    yield url
+    ports.release()
+
+
+@pytest.mark.parametrize("scenario", [each for each in SCENARIOS if each.startswith("DeadLetters")])
+def test_activemq_agrees(java: Java, activemq: str, scenario: str) -> None:
+    java.run(scenario, activemq)
+
+
+def run_generated(
+    java: Java, method: str, url: str, queue: str, samples: list[jms_messages.Sample], folder: Path
+) -> None:
+    file = folder / "messages"
+    file.write_text("".join(sample.line() for sample in samples))
+    java.run(f"Generated {method}", url, queue=lambda: queue, file=lambda: file)
+
+
+def test_generated_messages_reach_java_and_its_dead_letter_queue(
+    java: Java, broker: Broker, activemq: str, name: str, tmp_path: Path
+) -> None:
+    samples = jms_messages.generate(SEED, name)
+    samples[0].properties["half \ud83d"] = ("string", "a name that is not valid Unicode")
+    for url in (activemq, f"tcp://127.0.0.1:{broker.ports['any']}"):
+        for method in ("produce", "consume"):
+            run_generated(java, method, url, name, samples, tmp_path)
+
+
+@pytest.mark.parametrize("route", ["direct", "dead-lettered"])
+@pytest.mark.parametrize("protocol", ["AMQP 0-9-1", "AMQP 1.0", "MQTT 5.0", "STOMP 1.2", "SQS"])
+def test_generated_messages_reach_other_protocols(
+    java: Java, broker: Broker, protocol: str, route: str, name: str, tmp_path: Path
+) -> None:
+    dead = {"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic"}
+    dead["x-dead-letter-routing-key"] = name
+    api(broker, "PUT", f"queues/%2F/{name}.expiring", {"durable": True, "arguments": dead})
+    api(broker, "PUT", f"queues/%2F/{name}", {"durable": True})
+    api(broker, "POST", f"bindings/%2F/e/amq.topic/q/{name}", {"routing_key": name})
+    samples = jms_messages.generate(SEED, name)[:: 1 if route == "direct" else 3]
+    url = f"tcp://127.0.0.1:{broker.ports['any']}"
+    to = f"topic://{name}" if route == "direct" else f"{name}.expiring"
+    with closing(jms_messages.subscribe(broker, protocol, name)) as received:
+        run_generated(java, "produce", url, to, samples, tmp_path)
+        for sample in samples:
+            sample.check(*next(received))
+    api(broker, "DELETE", f"queues/%2F/{name}")
 
 
 def test_failover_over_tls(java: Java, broker: Broker, certificates: Path) -> None:

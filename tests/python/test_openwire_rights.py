@@ -139,16 +139,6 @@ def test_wildcards_and_virtual_topics_give_no_more_rights(stage: Stage) -> None:
         assert client.pull() is None
 
 
-def test_poison_that_may_not_be_moved_is_kept(stage: Stage) -> None:
-    before = stage.everything()
-    with connect(stage, "no-write") as client:
-        client.consume(stage.name, prefetch=0)
-        with pytest.raises(Refused, match="stays in queue"):
-            client.ack(client.pull(), wire.POISON)
-        assert client.pull().content == b"two"
-    assert stage.everything() == before
-
-
 def test_only_the_same_user_takes_a_connection_over(stage: Stage) -> None:
     with connect(stage, "all", id="ID:known") as first:
         first.create("temp-queue://ID:known:1")

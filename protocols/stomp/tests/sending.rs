@@ -80,7 +80,7 @@ fn headers_set_the_options_of_a_message() {
         ("persistent:false\nexpires:1002500", Some(500), 0, RecordFlags::default()),
         ("expires:0", None, 0, RecordFlags::default()),
         ("expires:5", Some(0), 0, RecordFlags::default()),
-        ("expires:1002500\nAMQ_SCHEDULED_DELAY:300", Some(200), 0, RecordFlags::DELAYED),
+        ("expires:1002500\nAMQ_SCHEDULED_DELAY:300", Some(500), 0, RecordFlags::DELAYED),
         ("expiration:500\nAMQ_SCHEDULED_DELAY:300", Some(500), 0, RecordFlags::DELAYED),
         ("expiration:99999999999", Some(99_999_999_999), 0, RecordFlags::default()),
         ("persistent:true\npersistent:false", None, 0, RecordFlags::DURABLE),

@@ -216,6 +216,7 @@ mod tests {
             consumers: 0,
             arguments: Table::default(),
             options: Box::new(options),
+            jms_dead_letters: true,
         };
         Queue::new(name, description)
     }

@@ -25,8 +25,7 @@ const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;
 
 /// Keys that say how RabbitMQ replicates and lays out queues, or what its streams do: accepted,
 /// so that definitions can be taken along, and without effect.
-const WITHOUT_EFFECT: [&str; 19] = [
-    "dead-letter-strategy",
+const WITHOUT_EFFECT: [&str; 18] = [
     "ha-mode",
     "ha-params",
     "ha-promote-on-failure",
@@ -148,6 +147,10 @@ impl ApplyTo {
     }
 }
 
+fn is_at_least_once(strategy: &Value) -> bool {
+    strategy.as_str() == Some("at-least-once")
+}
+
 /// The type that a queue was declared with.
 fn queue_type(def: &QueueDef) -> Option<&str> {
     def.arguments.get("x-queue-type").and_then(Value::as_str)
@@ -178,6 +181,8 @@ pub struct Definition {
     pub dead_letter_exchange: Option<Arc<str>>,
     /// `dead-letter-routing-key`.
     pub dead_letter_routing_key: Option<Arc<str>>,
+    /// Whether `dead-letter-strategy` is `at-least-once`.
+    pub at_least_once: Option<bool>,
     /// `alternate-exchange`.
     pub alternate_exchange: Option<Arc<str>>,
     /// `consumer-timeout`, in milliseconds.
@@ -319,6 +324,11 @@ impl Policy {
                 "overflow" => d.overflow = Some(overflow(key, value)?),
                 "dead-letter-exchange" => d.dead_letter_exchange = Some(text(key, value)?),
                 "dead-letter-routing-key" => d.dead_letter_routing_key = Some(text(key, value)?),
+                // Stored policies may have any value here, and must stay readable.
+                "dead-letter-strategy" => {
+                    d.at_least_once = Some(is_at_least_once(value));
+                    continue;
+                }
                 "alternate-exchange" => d.alternate_exchange = Some(text(key, value)?),
                 "consumer-timeout" => {
                     d.consumer_timeout_ms = Some(number(key, value, 1, MS_MAX)?);

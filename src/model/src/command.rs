@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::{
-    Attach, Batch, BranchKey, ChangeLeases, ConsumerId, Credit, Enqueue, Note, NotesOf,
-    OpenSession, Recall, Resolution, SettingKey, Settlement, Table, Take, Time, Token,
+    Attach, Batch, BranchKey, ChangeLeases, ConsumerId, Credit, DiscardReason, Enqueue, Note,
+    NotesOf, OpenSession, Recall, Resolution, SettingKey, Settlement, Table, Take, Time, Token,
     TopologyChange, TransactionId, TwoPhaseOp, WindowId,
 };
 
@@ -110,6 +110,13 @@ pub enum Command {
         deliveries: Vec<Settlement>,
         /// The headers; they replace earlier ones of the same name.
         headers: Table,
+    },
+    /// Count messages that the session has discarded. It is not answered.
+    Discarded {
+        /// Why.
+        reason: DiscardReason,
+        /// How many.
+        count: u32,
     },
     /// Move the deadline of deliveries to consumers. For messages that were taken, there is
     /// [`Command::ChangeLeases`].

@@ -80,6 +80,12 @@ pub trait Encoding: Send + Sync {
         true
     }
 
+    /// Whether the publisher follows ActiveMQ's conventions, and so expects an expired message in
+    /// [`DEAD_LETTER_QUEUE`](crate::jms::DEAD_LETTER_QUEUE).
+    fn is_jms(&self, _head: &[u8]) -> bool {
+        false
+    }
+
     /// A head with these properties, for messages that come from no client of the protocol; `None` if
     /// the protocol writes none.
     fn head_of(&self, properties: &Properties) -> Option<Vec<u8>> {

@@ -163,6 +163,8 @@ pub struct QueueDescription {
     pub arguments: Table,
     /// The options in effect.
     pub options: Box<crate::QueueOptions>,
+    /// Whether [`Behaviour::JmsDeadLetters`](crate::Behaviour) is enabled.
+    pub jms_dead_letters: bool,
 }
 
 /// Attributes of queues that the broker itself acts on. Endpoints may keep others beside them.

@@ -1,6 +1,6 @@
 //! What becomes of a delivered message: one model for every protocol.
 
-use crate::{LeaseEpoch, QueueId, Sequence};
+use crate::{LeaseEpoch, QueueId, Sequence, jms};
 
 /// The fate of a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -12,6 +12,8 @@ pub enum Outcome {
     Requeue,
     /// Refused: dead-lettered where the queue has a target, else dropped (basic.reject).
     Reject,
+    /// As [`Outcome::Reject`], with [`jms::DEAD_LETTER_QUEUE`] as the fallback target.
+    DeadLetter(jms::Failure),
     /// AMQP 1.0's modified: back to its place with the count raised only if the delivery failed;
     /// `undeliverable_here` keeps it from the consumer that said so.
     Modify {

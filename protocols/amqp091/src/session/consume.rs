@@ -6,8 +6,8 @@ use std::sync::Arc;
 use amq_protocol::protocol::{AMQPClass, basic};
 use isthmus_contract::{Attach, AttachMode, Command, Credit, Delivery, Outbox, Reply};
 use isthmus_model::{
-    Annotations, ConsumerId, EncodingId, Encodings, Outcome, Record, RecordFlags, Settlement,
-    Token, WindowId,
+    Annotations, ConsumerId, DiscardReason, EncodingId, Encodings, Outcome, Record, RecordFlags,
+    Settlement, Token, WindowId,
 };
 
 use crate::codec::deaths;
@@ -356,7 +356,10 @@ impl Amqp091Session {
             }
             Role::Get(held) => *held = Some(Box::new(delivery)),
             Role::Gone if !settled => self.give_back(&delivery),
-            Role::Gone => {}
+            Role::Gone => {
+                let (reason, count) = (DiscardReason::ConsumerClosed, delivery.len);
+                self.command(Command::Discarded { reason, count });
+            }
         }
     }
 

@@ -299,7 +299,7 @@ impl Broker {
                 done(token, Ok(Reply::Messages(n as u64)))
             }
             Command::Manage { op, .. } => panic!("AMQP 0-9-1 has nothing like {op:?}"),
-            Command::Credit { .. } | Command::Window { .. } => vec![],
+            Command::Credit { .. } | Command::Window { .. } | Command::Discarded { .. } => vec![],
             Command::Extend { .. }
             | Command::Enqueue(_)
             | Command::Take(_)

@@ -183,6 +183,11 @@ impl Encoding for Amqp10Encoding {
         Some(headers(&sections, &properties))
     }
 
+    fn is_jms(&self, head: &[u8]) -> bool {
+        let annotations = Sections::read(head).unwrap_or_default().annotations;
+        annotations.entries().any(|(key, _)| key.data.starts_with(b"x-opt-jms-"))
+    }
+
     fn may_have_group(&self, head: &[u8]) -> bool {
         /// The position of `group-id` among the properties.
         const GROUP_ID: usize = 10;

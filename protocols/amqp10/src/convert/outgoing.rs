@@ -1,5 +1,5 @@
 //! A stored message as a receiver gets it. The broker writes the header and adds annotations; it
-//! does not change properties or body (3.2).
+//! does not change the body, and changes properties only for JMS clients (3.2).
 
 use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Record, Span};
 
@@ -62,20 +62,44 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
     } else {
         write_section(out, descriptor::MESSAGE_ANNOTATIONS, sections.annotations);
     }
-    if is_dead
-        && to.is_jms
-        && let Ok(properties) = sections.properties()
-    {
-        // JMS clients discard what has expired, so they could never read this dead letter.
-        Properties { absolute_expiry_time: None, ..properties }.encode(out);
-    } else {
-        write_section(out, descriptor::PROPERTIES, sections.properties);
+    match added.filter(|_| to.is_jms) {
+        Some(added) => write_jms_properties(out, &sections, added),
+        None => {
+            write_section(out, descriptor::PROPERTIES, sections.properties);
+            write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
+        }
     }
-    write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
     out.extend_from_slice(sections.body.0);
     write_section(out, descriptor::FOOTER, sections.early_footer);
     let has_whole_body = { sections.body }.take().is_ok();
     if has_whole_body { Span::default() } else { record.body }
+}
+
+/// Writes both property sections of a delayed or dead-lettered message for a JMS client.
+fn write_jms_properties(out: &mut Vec<u8>, sections: &Sections<'_>, added: &Annotations) {
+    // JMS clients discard what has expired: a dead letter, or a delayed message that was released
+    // late. Without this field they go by `ttl`.
+    let has_ttl = sections.header.ttl.is_some_and(|ms| ms > 0);
+    match sections.properties() {
+        Ok(properties) if added.expiry_spent() || added.delay_spent && has_ttl => {
+            Properties { absolute_expiry_time: None, ..properties }.encode(out);
+        }
+        _ => write_section(out, descriptor::PROPERTIES, sections.properties),
+    }
+    // Applications cannot read annotations, and look for `originalExpiration` among the properties.
+    let more = || added.headers.0.iter().filter(|(name, _)| !name.starts_with("x-"));
+    if more().next().is_none() {
+        return write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
+    }
+    Described(descriptor::APPLICATION_PROPERTIES, ()).encode(out);
+    let mut map = Compound::map(out);
+    for (key, value) in sections.application.entries() {
+        if more().all(|(name, _)| name.as_bytes() != key.data) {
+            map.insert(&key, &value);
+        }
+    }
+    more().for_each(|(name, value)| map.insert(&name.as_str(), value));
+    map.end();
 }
 
 /// Writes the heads of one delivery, in order, as [`write_head`] does. It copies the head of a message

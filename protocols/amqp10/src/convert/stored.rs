@@ -7,7 +7,9 @@ use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags, Span, TtlMs,
 use super::DELAY;
 use super::outgoing::write_section;
 use super::value::{Tree, count, to_value};
-use crate::codec::{Body, Described, Encode, Map, Properties, Sections, Symbol, code, descriptor};
+use crate::codec::{
+    Body, Described, Encode, Map, Properties, Sections, Symbol, Timestamp, code, descriptor,
+};
 use crate::fault::{Fault, INVALID_FIELD, MESSAGE_TOO_LARGE};
 
 /// The most bytes before the body. Routing and selectors decode them while other clients wait.
@@ -62,11 +64,18 @@ impl<'a> Draft<'a> {
             return Ok(());
         }
         self.delay_ms = delay_ms(&self.sections, unix_ms)?;
-        // The broker counts the time to live from the end of the delay.
-        if let Some(ms) = self.ttl_ms.get() {
+        // The core counts the time to live from the end of the delay.
+        if let Some(ms) = self.ttl_ms.get().filter(|_| !self.has_lifetime()) {
             self.ttl_ms = TtlMs::new(ms.saturating_sub(self.delay_ms.into()));
         }
         Ok(())
+    }
+
+    /// Whether its expiry is a duration, which begins when it is due as in ActiveMQ. An absolute expiry
+    /// time alone is a deadline.
+    fn has_lifetime(&self) -> bool {
+        self.sections.header.ttl.is_some_and(|ms| ms > 0)
+            || self.properties.creation_time.is_some_and(|at| at.0 > 0)
     }
 
     /// The bytes that it takes in a queue.
@@ -90,7 +99,13 @@ impl<'a> Draft<'a> {
         let ms = i64::from(self.delay_ms);
         Described(descriptor::DELIVERY_ANNOTATIONS, Map(&[(Symbol(DELAY), &ms)])).encode(out);
         write_section(out, descriptor::MESSAGE_ANNOTATIONS, sections.annotations);
-        write_section(out, descriptor::PROPERTIES, sections.properties);
+        match self.properties.absolute_expiry_time.filter(|at| at.0 > 0 && self.has_lifetime()) {
+            Some(at) => {
+                let absolute_expiry_time = Some(Timestamp(at.0.saturating_add(ms)));
+                Properties { absolute_expiry_time, ..self.properties }.encode(out);
+            }
+            None => write_section(out, descriptor::PROPERTIES, sections.properties),
+        }
         write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
         write_section(out, descriptor::FOOTER, sections.early_footer);
         out.extend_from_slice(&self.bytes[self.bytes.len() - sections.body.0.len()..self.head_len]);

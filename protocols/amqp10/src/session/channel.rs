@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use isthmus_contract::ChannelPermit;
 
 use super::deliver::Remainder;
+use super::detach::Ending;
 use super::operation::{Goal, Task};
 use super::unsettled::Unsettled;
 use super::{Amqp10Session, LinkId, Place};
@@ -97,9 +98,9 @@ impl Amqp10Session {
     }
 
     /// The client ends a channel. No answer for it may arrive after its number is free again.
-    pub(super) fn end(&mut self, number: u16) -> Result<(), Fault> {
+    pub(super) fn end(&mut self, number: u16, ending: Ending) -> Result<(), Fault> {
         self.channel(number)?;
-        self.remove_links(number);
+        self.remove_links(number, ending);
         self.start([Task::barrier()], Goal::End(number));
         Ok(())
     }
@@ -116,7 +117,7 @@ impl Amqp10Session {
     pub(super) fn fail_channel(&mut self, number: u16, fault: &Fault) {
         let Some(channel) = self.channels.get_mut(&number) else { return };
         channel.is_ending = true;
-        self.remove_links(number);
+        self.remove_links(number, Ending::Failed);
         self.send(number, &End { error: Some(fault.error()) });
     }
 

@@ -10,6 +10,7 @@ use isthmus_contract::{
 use isthmus_model::{IfOpen, Time};
 
 use super::Amqp10Session;
+use super::detach::Ending;
 use super::operation::{Goal, Task};
 use crate::codec::frame::{self, AMQP_HEADER, HEARTBEAT, MIN_MAX_BYTES, SASL_HEADER};
 use crate::codec::{
@@ -268,9 +269,9 @@ impl Amqp10Session {
     }
 
     /// The client closes. It first gets the outcomes of what it has sent.
-    pub(super) fn close(&mut self) {
+    pub(super) fn close(&mut self, ending: Ending) {
         for channel in self.channels.keys().copied().collect::<Vec<_>>() {
-            self.remove_links(channel);
+            self.remove_links(channel, ending);
         }
         self.start([Task::barrier()], Goal::Close);
     }

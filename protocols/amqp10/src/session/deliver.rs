@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use isthmus_contract::jms::Destination;
 use isthmus_contract::{Command, Credit, Delivery, Outbox, Session};
-use isthmus_model::{Outcome, Span};
+use isthmus_model::{AttachMode, DiscardReason, Outcome, Span};
 
 use super::channel::Channel;
 use super::settle::RELEASE;
@@ -33,9 +33,11 @@ pub(super) struct Consumer {
     pub(super) audience: Audience,
     /// Whether transfers are sent settled.
     is_settled: bool,
-    /// Whether the queue waits for the outcomes of its messages.
-    pub(super) checks_out: bool,
+    /// How it takes messages from its queue.
+    pub(super) mode: AttachMode,
     pub(super) default_outcome: Outcome,
+    /// Whether ActiveMQ's rules apply to the messages that it gives up on.
+    pub(super) has_jms_dead_letters: bool,
     message_bytes_max: u64,
     delivery_count: u32,
     credit: u32,
@@ -99,8 +101,9 @@ impl Consumer {
             place,
             audience,
             is_settled,
-            checks_out: false,
+            mode: AttachMode::Browse,
             default_outcome: RELEASE,
+            has_jms_dead_letters: false,
             message_bytes_max: message_bytes_max.filter(|max| *max > 0).unwrap_or(u64::MAX),
             delivery_count: 0,
             credit: 0,
@@ -160,7 +163,7 @@ impl Consumer {
             transfer.delivery_id = transfer.delivery_id.wrapping_add(1);
             sent += 1;
         }
-        channel.unsettled.add(delivery, sent, self.checks_out);
+        channel.unsettled.add(delivery, sent, self.mode == AttachMode::Consume);
         self.credit -= sent;
         self.delivery_count = self.delivery_count.wrapping_add(sent);
         self.handled += u64::from(sent);
@@ -201,8 +204,20 @@ impl Amqp10Session {
         if let Some(consumer) = self.consumers.get_mut(&id) {
             consumer.waiting.push_back(delivery);
             self.serve(id);
-        } else if self.leaving.contains(&id) {
-            self.release(&delivery);
+        } else if let Some(&mode) = self.leaving.get(&id) {
+            self.drop_unsent(mode, &delivery);
+        }
+    }
+
+    /// Disposes of messages whose link has ended before they were sent.
+    pub(super) fn drop_unsent(&mut self, mode: AttachMode, delivery: &Delivery) {
+        match mode {
+            AttachMode::Consume => self.release(delivery),
+            AttachMode::ConsumeSettled => {
+                let (reason, count) = (DiscardReason::ConsumerClosed, delivery.len);
+                self.commands.push_back(Command::Discarded { reason, count });
+            }
+            AttachMode::Browse => {}
         }
     }
 
@@ -229,7 +244,10 @@ impl Amqp10Session {
         }
         // The client has taken credit back while messages were on their way: others may have them.
         let mut surplus = VecDeque::new();
-        if consumer.credit == 0 && consumer.checks_out && !consumer.waiting.is_empty() {
+        if consumer.credit == 0
+            && consumer.mode == AttachMode::Consume
+            && !consumer.waiting.is_empty()
+        {
             surplus = std::mem::take(&mut consumer.waiting);
             consumer.handled += surplus.iter().map(|delivery| u64::from(delivery.len)).sum::<u64>();
         }

@@ -11,6 +11,20 @@ use super::{Amqp10Session, LinkId, Place};
 use crate::codec::Detach;
 use crate::fault::{DETACH_FORCED, Fault, RESOURCE_DELETED};
 
+/// How a link ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// The client closes it, or its channel or connection, without an error.
+    Orderly,
+    Failed,
+}
+
+impl Ending {
+    pub(super) fn of<E>(error: Option<&E>) -> Ending {
+        error.map_or(Ending::Orderly, |_| Ending::Failed)
+    }
+}
+
 impl Amqp10Session {
     /// The client detaches. It first gets the outcomes of what it has sent on the link.
     pub(super) fn detach(&mut self, channel: u16, detach: &Detach<'_>) {
@@ -23,7 +37,7 @@ impl Amqp10Session {
             Some(unsubscribe) => (unsubscribe.setup.into(), unsubscribe.may_fail),
             None => (Task::barrier(), false),
         };
-        self.remove(channel, &[place.id]);
+        self.remove(channel, &[place.id], Ending::of(detach.error.as_ref()));
         self.start([task], Goal::Detach { place, closed: detach.closed, may_fail });
     }
 
@@ -53,7 +67,7 @@ impl Amqp10Session {
         if !self.is_attached(place) {
             return;
         }
-        self.remove(place.channel, &[place.id]);
+        self.remove(place.channel, &[place.id], Ending::Failed);
         if let Some(channel) = self.channels.get_mut(&place.channel) {
             channel.handles.insert(place.handle, None);
         }
@@ -75,31 +89,29 @@ impl Amqp10Session {
     }
 
     /// Ends all links of a channel, without frames.
-    pub(super) fn remove_links(&mut self, number: u16) {
+    pub(super) fn remove_links(&mut self, number: u16, ending: Ending) {
         let Some(channel) = self.channels.get(&number) else { return };
         let mut links: Vec<LinkId> = channel.links().collect();
         links.sort_unstable();
-        self.remove(number, &links);
+        self.remove(number, &links, ending);
     }
 
     /// Ends links of one channel, given in ascending order.
-    fn remove(&mut self, channel: u16, links: &[LinkId]) {
+    fn remove(&mut self, channel: u16, links: &[LinkId], ending: Ending) {
         // Consumers stop first, or they would be sent what they give back.
         let mut has_consumers = false;
         for &id in links {
             let Some(consumer) = self.consumers.get(&id) else { continue };
             has_consumers = true;
-            self.leaving.extend(consumer.checks_out.then_some(id));
+            self.leaving.insert(id, consumer.mode);
             self.ask(Pending::Left(id), |token| Command::Detach { token, consumer: id });
         }
         if has_consumers {
-            self.give_back(channel, |id| links.binary_search(&id).is_ok());
+            self.give_back(channel, ending, |id| links.binary_search(&id).is_ok());
         }
         for id in links {
             if let Some(consumer) = self.consumers.remove(id) {
-                if consumer.checks_out {
-                    consumer.waiting.iter().for_each(|delivery| self.release(delivery));
-                }
+                consumer.waiting.iter().for_each(|unsent| self.drop_unsent(consumer.mode, unsent));
                 self.delete_temporary(consumer.temporary);
                 // The queue goes with its consumer; this makes the connection forget its name.
                 if let Some(name) = consumer.own_queue {
@@ -120,7 +132,9 @@ impl Amqp10Session {
     }
 
     /// Requeues the unsettled deliveries of links that end.
-    fn give_back(&mut self, number: u16, is_ending: impl Fn(LinkId) -> bool) {
+    fn give_back(&mut self, number: u16, ending: Ending, is_ending: impl Fn(LinkId) -> bool) {
+        // Before it closes, a JMS client settles what its application has seen.
+        let were_prefetched = self.peer.is_jms && ending == Ending::Orderly;
         let Some(channel) = self.channels.get_mut(&number) else { return };
         channel.remainder.take_if(|remainder| is_ending(remainder.link));
         channel.stalled.retain(|id| !is_ending(*id));
@@ -131,7 +145,9 @@ impl Amqp10Session {
             }
             // A message that was never settled is not dropped, whatever the default outcome is.
             let outcome = match self.consumers.get(&run.link).map(|link| link.default_outcome) {
-                Some(Outcome::Modify { delivery_failed: true, .. }) => Outcome::Requeue,
+                Some(Outcome::Modify { delivery_failed: true, .. }) if !were_prefetched => {
+                    Outcome::Requeue
+                }
                 _ => RELEASE,
             };
             self.settle(run.settlement(outcome), None);

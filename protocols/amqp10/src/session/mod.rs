@@ -32,10 +32,10 @@ use isthmus_contract::{
     ChannelDescription, ChannelQuota, CloseReason, Command, CommandError, Description, Event,
     Input, Outbox, PublishGate, Reply, Session, TokenCounter, is_congested,
 };
-use isthmus_model::{ConsumerId, IdMap, IdSet, Time, Token};
+use isthmus_model::{AttachMode, ConsumerId, IdMap, Time, Token};
 
 use crate::codec::frame::{self, Frame, Performative};
-use crate::codec::{Begin, Detach, Disposition, Encode, Flow, descriptor};
+use crate::codec::{Begin, Close, Detach, Disposition, Encode, End, Flow, descriptor};
 use crate::fault::{DECODE_ERROR, FRAME_TOO_SMALL, FRAMING_ERROR, Fault, ILLEGAL_STATE};
 
 use channel::Channel;
@@ -43,6 +43,7 @@ pub use config::SessionConfig;
 use confirm::Pending;
 use connect::{Peer, Phase};
 use deliver::Consumer;
+use detach::Ending;
 use operation::Operation;
 use publish::Publisher;
 use routes::KnownQueues;
@@ -77,7 +78,7 @@ pub struct Amqp10Session {
     publishers: IdMap<LinkId, Publisher>,
     consumers: IdMap<LinkId, Consumer>,
     /// Detached consumers for which the broker may still check messages out.
-    leaving: IdSet<LinkId>,
+    leaving: IdMap<LinkId, AttachMode>,
     links_made: u64,
     /// Handles in use on all channels.
     handles: usize,
@@ -107,7 +108,7 @@ impl Amqp10Session {
             quota: None,
             publishers: IdMap::default(),
             consumers: IdMap::default(),
-            leaving: IdSet::default(),
+            leaving: IdMap::default(),
             links_made: 0,
             handles: 0,
             partial_bytes: 0,
@@ -205,9 +206,11 @@ impl Amqp10Session {
         let channel = frame.channel;
         match descriptor {
             descriptor::OPEN => return Err(Fault::new(ILLEGAL_STATE, "a second open")),
-            descriptor::CLOSE => self.close(),
+            descriptor::CLOSE => self.close(Ending::of(Close::from_list(fields)?.error.as_ref())),
             descriptor::BEGIN => self.begin(channel, &Begin::from_list(fields)?)?,
-            descriptor::END => self.end(channel)?,
+            descriptor::END => {
+                self.end(channel, Ending::of(End::from_list(fields)?.error.as_ref()))?
+            }
             descriptor::ATTACH..=descriptor::DETACH if self.channel(channel)?.is_ending => {}
             descriptor::ATTACH => self.attach(channel, fields)?,
             descriptor::FLOW => self.flow(channel, &Flow::from_list(fields)?)?,

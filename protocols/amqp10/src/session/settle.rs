@@ -1,5 +1,6 @@
 //! Dispositions of the client (2.6.12, 3.4).
 
+use isthmus_contract::jms::Failure;
 use isthmus_contract::{Command, Delivery, Token};
 use isthmus_model::{Outcome, Settlement, Table, TransactionId};
 
@@ -104,7 +105,12 @@ impl Amqp10Session {
     #[inline]
     fn effective_outcome(&self, run: &Run, given: Option<Outcome>) -> Outcome {
         let consumer = || self.consumers.get(&run.link);
+        let is_jms = || consumer().is_some_and(|link| link.has_jms_dead_letters);
         match given.or_else(|| consumer().map(|link| link.default_outcome)).unwrap_or(RELEASE) {
+            Outcome::Reject if is_jms() => Outcome::DeadLetter(Failure::Poison),
+            Outcome::Modify { delivery_failed, undeliverable_here: true } if is_jms() => {
+                Outcome::DeadLetter(Failure::Undeliverable { delivery_failed })
+            }
             // That is how RabbitMQ's clients discard a message with annotations.
             Outcome::Modify { undeliverable_here: true, .. }
                 if consumer()

@@ -41,7 +41,7 @@ struct Plan<'t> {
 
 impl Plan<'_> {
     fn finish(mut self, terminus: Encoded) -> (Link, Encoded) {
-        self.consumer.checks_out = self.consume.mode == AttachMode::Consume;
+        self.consumer.mode = self.consume.mode;
         self.tasks.push(Task::Consume(Box::new(self.consume)));
         (Link::Consumer(self.consumer), terminus)
     }
@@ -206,6 +206,8 @@ impl Amqp10Session {
             plan.consumer.default_outcome = outcome;
         }
         let is_queue = address.nodes.iter().any(Destination::is_queue);
+        plan.consumer.has_jms_dead_letters = (address.rules == Rules::Jms || self.peer.is_jms)
+            && (is_queue || source.durable.is_some_and(|durability| durability > 0));
         let filters = Filters::read(source.filter, is_queue, self.config.encodings)?;
         plan.consume.filter = filters.of_queue.clone();
         match &address.nodes[..] {

@@ -101,33 +101,30 @@ impl MqttSession {
             if key.starts_with('$') {
                 return None;
             }
-            // What is no topic's name goes to nobody, and is settled where somebody could.
-            let is_name = is_topic_name(key);
-            if !is_name && qos != Qos::AtMostOnce {
+            // Each subscriber discards and counts these.
+            if !is_topic_name(key) {
                 return None;
             }
-            if is_name {
-                let attributes = self.attributes(delivery, record);
-                let properties = attributes.properties();
-                // What is left of its life depends on how long it has waited where.
-                if attributes.qos() < qos || left_ms(record, properties, 0).is_some() {
-                    return None;
-                }
-                let outgoing = Outgoing {
-                    version: self.peer.version,
-                    dup: false,
-                    qos,
-                    retain: false,
-                    topic: TopicName::RoutingKey(key.as_bytes()),
-                    packet_id: 0,
-                    expiry_left_s: None,
-                    subscription_ids: &[],
-                    properties,
-                    chunk: &batch.chunk,
-                    payload: record.body,
-                };
-                outgoing.write_whole(&mut bytes);
+            let attributes = self.attributes(delivery, record);
+            let properties = attributes.properties();
+            // What is left of its life depends on how long it has waited where.
+            if attributes.qos() < qos || left_ms(record, properties, 0).is_some() {
+                return None;
             }
+            let outgoing = Outgoing {
+                version: self.peer.version,
+                dup: false,
+                qos,
+                retain: false,
+                topic: TopicName::RoutingKey(key.as_bytes()),
+                packet_id: 0,
+                expiry_left_s: None,
+                subscription_ids: &[],
+                properties,
+                chunk: &batch.chunk,
+                payload: record.body,
+            };
+            outgoing.write_whole(&mut bytes);
             ends.push(u32::try_from(bytes.len()).ok()?);
         }
         Some(Form::new(bytes.into(), ends))

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use isthmus_contract::Input;
-use isthmus_model::{Batch, RecordFlags};
+use isthmus_model::{Batch, DiscardReason, RecordFlags};
 
 use super::MqttSession;
 use super::aliases::ClientAliases;
@@ -260,6 +260,7 @@ impl MqttSession {
     /// [MQTT-3.3.5-2 of 3.1.1]. It is acknowledged, as by other brokers: otherwise a client would
     /// reconnect and repeat it for ever.
     fn deny(&mut self, publish: &Publish<'_>) {
+        self.report_discard(DiscardReason::Refused);
         let kind = match publish.qos {
             Qos::AtMostOnce => return,
             Qos::AtLeastOnce => AckKind::PubAck,

@@ -2,7 +2,7 @@
 
 use isthmus_contract::{Command, Delivery, Input};
 use isthmus_model::{
-    ConsumerId, EncodingId, Outcome, Record, RecordFlags, Settlement, Time, Token,
+    ConsumerId, DiscardReason, EncodingId, Outcome, Record, RecordFlags, Settlement, Time, Token,
 };
 
 use super::MqttSession;
@@ -148,6 +148,7 @@ impl MqttSession {
             .filter(|_| annotations.is_none_or(|a| !a.expiry_spent()));
         // It has expired while it waited here [MQTT-3.3.2-5], unless its delivery was begun before.
         if here_ms > 0 && left_ms == Some(0) && !delivery.redelivered {
+            self.report_discard(DiscardReason::Expired);
             if is_held {
                 self.settle(held, 1, Outcome::Accept);
             }
@@ -202,6 +203,7 @@ impl MqttSession {
         is_recalled: bool,
     ) -> Result<Granted, Outcome> {
         if !is_topic_name(key) {
+            self.report_discard(DiscardReason::InvalidTopic);
             return Err(Outcome::Accept);
         }
         let granted = match Lane::from_number(consumer.0) {
@@ -242,9 +244,20 @@ impl MqttSession {
         // An alias may be what is too much.
         if let TopicName::NewAlias(..) = outgoing.topic {
             outgoing.topic = TopicName::RoutingKey(key.as_bytes());
-            return outgoing.write(&mut self.outbox, max);
+            if outgoing.write(&mut self.outbox, max) {
+                return true;
+            }
         }
+        self.report_discard(DiscardReason::TooLarge);
         false
+    }
+
+    /// Has the broker count a message that this session discards.
+    pub(super) fn report_discard(&mut self, why: DiscardReason) {
+        match self.commands.back_mut() {
+            Some(Command::Discarded { reason, count }) if *reason == why => *count += 1,
+            _ => self.commands.push_back(Command::Discarded { reason: why, count: 1 }),
+        }
     }
 
     /// The attributes with which a message is delivered.

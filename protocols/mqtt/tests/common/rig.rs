@@ -210,6 +210,9 @@ impl Rig {
     }
 
     fn take(&mut self, command: Command) {
+        if matches!(command, Command::Discarded { .. }) {
+            return;
+        }
         let is_topology = matches!(command, Command::Topology { .. } | Command::Recall(_));
         let (token, what, reply, waits) = self.describe(command);
         let refusal = self.refused.iter().find(|(start, _)| what.starts_with(start));

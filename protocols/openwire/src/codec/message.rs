@@ -28,6 +28,15 @@ pub struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
+    /// The fields of a delayed message. As in ActiveMQ, its time to live begins when it is due.
+    pub(crate) fn postponed(mut self, delay_ms: u32) -> Fields<'a> {
+        if self.timestamp > 0 && self.expiration > 0 {
+            self.timestamp = self.timestamp.saturating_add(delay_ms.into());
+            self.expiration = self.expiration.saturating_add(delay_ms.into());
+        }
+        self
+    }
+
     #[inline]
     pub(crate) fn read(r: &mut Reader<'a>) -> Result<Fields<'a>, Malformed> {
         Ok(Fields {

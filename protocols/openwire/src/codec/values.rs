@@ -133,6 +133,28 @@ pub(crate) fn write_map(out: &mut Vec<u8>, entries: &[(impl AsRef<str>, Typed)])
     }
 }
 
+/// A checked map with `added`, and with those of its own entries that it `keeps`. These are copied:
+/// decoding would change text that is not valid Unicode.
+pub(crate) fn edited_map(
+    map: &[u8],
+    keeps: impl Fn(&str) -> bool,
+    added: &[(String, Typed)],
+) -> Vec<u8> {
+    let (mut out, mut count) = (Vec::with_capacity(map.len()), added.len() as i32);
+    write_map(&mut out, added);
+    let visited = visit_map::<Malformed>(map, |name, value| {
+        if keeps(&name.decode()) {
+            out.put_utf(name);
+            out.extend_from_slice(value.0);
+            count += 1;
+        }
+        Ok(())
+    });
+    debug_assert!(visited.is_ok(), "properties are checked when they are sent");
+    out[..4].copy_from_slice(&count.to_be_bytes());
+    out
+}
+
 pub(crate) fn write(out: &mut Vec<u8>, value: &Typed) {
     let mut fixed = |kind, bytes: &[u8]| {
         out.push(kind);

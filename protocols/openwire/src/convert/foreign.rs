@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use isthmus_contract::jms::{Destination, SCHEDULED_PREFIX};
+use isthmus_contract::jms::{Destination, ORIGINAL_EXPIRATION, SCHEDULED_PREFIX};
 use isthmus_contract::typed::as_text;
 use isthmus_model::{
     Annotations, Delivery, Encodings, LeaseEpoch, Properties, Record, Sequence, Typed, Value,
@@ -26,29 +26,50 @@ pub(crate) const FAILURE_CAUSE: &str = "dlqDeliveryFailureCause";
 const DEFAULT_PRIORITY: u8 = 4;
 const PRIORITY_MAX: u8 = 9;
 
-/// The head of an OpenWire message with what the broker has written beside it.
-pub(crate) fn annotated(mut head: Head<'_>, annotations: &Annotations) -> Vec<u8> {
-    let mut entries = values::read_map(head.properties.unwrap_or_default()).unwrap_or_default();
-    annotate(&mut entries, annotations);
-    if annotations.expiry_spent() {
-        head.fields.expiration = 0;
-    }
-    with_properties(head, &entries)
+/// A delayed message that is released more than this many milliseconds late gets a new expiration.
+const LATE_MS: i64 = 500;
+
+/// When a message expires by its own time to live; 0 for never.
+pub(crate) fn expiration(delivery: &Delivery, record: &Record, unix_ms: i64) -> i64 {
+    let is_spent = delivery.annotations.as_deref().is_some_and(Annotations::expiry_spent);
+    let ttl_ms = record.ttl_ms.get().filter(|_| !is_spent);
+    ttl_ms.map_or(0, |ms| unix_ms.saturating_add_unsigned(ms.saturating_sub(delivery.waited_ms)))
 }
 
-fn annotate(entries: &mut Vec<(String, Typed)>, annotations: &Annotations) {
+/// The head of an OpenWire message with what the broker has written beside it.
+pub(crate) fn annotated(mut head: Head<'_>, annotations: &Annotations, expiration: i64) -> Vec<u8> {
+    let mut added = added_properties(annotations);
+    let sent = &mut head.fields.expiration;
+    if annotations.expiry_spent() {
+        // The sender's value is exact; the core's is in log time.
+        added.retain(|(name, _)| name != ORIGINAL_EXPIRATION);
+        added.push((ORIGINAL_EXPIRATION.to_owned(), Typed::Long(std::mem::take(sent))));
+    } else if annotations.delay_spent && expiration > sent.saturating_add(LATE_MS) {
+        // The broker was down when it was due. The client would discard it as expired.
+        *sent = expiration;
+    }
+    let keeps = |name: &str| !is_replaced(name, &added, annotations);
+    let properties = values::edited_map(head.properties.unwrap_or_default(), keeps, &added);
+    let mut out = Vec::with_capacity(256);
+    Head { properties: Some(&properties), ..head }.write(&mut out);
+    out
+}
+
+fn added_properties(annotations: &Annotations) -> Vec<(String, Typed)> {
     let mut added = annotations.headers.clone();
     added.0.retain(|(name, _)| name != "JMSXUserID");
     if let (None, Some(death)) = (added.get(FAILURE_CAUSE), annotations.deaths.first()) {
         let cause = format!("dead-lettered from queue '{}': {}", death.queue, death.reason.name());
         added.0.push((FAILURE_CAUSE.to_owned(), Value::String(cause)));
     }
+    added.0.into_iter().map(|(name, value)| (name, from_value(value))).collect()
+}
+
+/// Whether the sender's property of this name is left out.
+fn is_replaced(name: &str, added: &[(String, Typed)], annotations: &Annotations) -> bool {
     // A message that is sent on must not be delayed again.
-    let is_spent = |name: &str| {
-        annotations.delay_spent && (name == DELAY || name.starts_with(SCHEDULED_PREFIX))
-    };
-    entries.retain(|(name, _)| !is_spent(name) && added.get(name).is_none());
-    entries.extend(added.0.into_iter().map(|(name, value)| (name, from_value(value))));
+    annotations.delay_spent && (name == DELAY || name.starts_with(SCHEDULED_PREFIX))
+        || added.iter().any(|(other, _)| other == name)
 }
 
 fn with_properties(head: Head<'_>, entries: &[(String, Typed)]) -> Vec<u8> {
@@ -78,10 +99,10 @@ pub(crate) fn converted(
     let group_sequence = neutral.headers.get(GROUP_SEQUENCE).and_then(number).unwrap_or(0);
     let mut entries = properties_of(&mut neutral, encoding.and_then(|e| e.typed_headers(stored)));
     if let Some(annotations) = annotations {
-        annotate(&mut entries, annotations);
+        let added = added_properties(annotations);
+        entries.retain(|(name, _)| !is_replaced(name, &added, annotations));
+        entries.extend(added);
     }
-    let ttl_ms =
-        record.ttl_ms.get().filter(|_| !annotations.is_some_and(Annotations::expiry_spent));
     let reply_to = neutral.reply_to.as_deref().filter(|to| !to.is_empty());
     let reply_to = reply_to.map(Destination::from_reply_to);
     let texts = [
@@ -105,8 +126,7 @@ pub(crate) fn converted(
         group_sequence: group_sequence as i32,
         correlation_id,
         persistent: neutral.durable,
-        expiration: ttl_ms
-            .map_or(0, |ms| unix_ms.saturating_add_unsigned(ms.saturating_sub(delivery.waited_ms))),
+        expiration: expiration(delivery, record, unix_ms),
         priority: neutral.priority.map_or(DEFAULT_PRIORITY, |priority| priority.min(PRIORITY_MAX)),
         reply_to: reply_to
             .zip(reply_name)

@@ -71,6 +71,10 @@ impl Encoding for OpenWireEncoding {
         Some(split(&Head::read(head).ok()?).1)
     }
 
+    fn is_jms(&self, _head: &[u8]) -> bool {
+        true
+    }
+
     fn may_have_group(&self, head: &[u8]) -> bool {
         Head::group(head).is_some()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use isthmus_contract::jms::Failure;
 use isthmus_contract::{Command as Ask, push_merged};
 use isthmus_model::{Outcome, Settlement, Token};
 
@@ -45,7 +46,10 @@ impl OpenWireSession {
             return self.respond(request);
         };
         let consumer = &mut self.consumers.all[key];
-        let outcome = if ack.kind == AckKind::Expired { Outcome::Reject } else { Outcome::Accept };
+        let outcome = match ack.kind {
+            AckKind::Expired => Outcome::DeadLetter(Failure::Expired),
+            _ => Outcome::Accept,
+        };
         match (ack.kind, transaction) {
             _ if consumer.browses() => drop(consumer.unacked.drain(covered)),
             (AckKind::Redelivered, _) => {}

@@ -11,7 +11,7 @@ use super::OpenWireSession;
 use super::consumer::{BROWSER_BIT, Consumer, Entry, returned};
 use super::destinations::Named;
 use crate::codec::{Fields, Message, MessageId, Put, Request, Text, WireDestination, types};
-use crate::convert::foreign::{annotated, converted};
+use crate::convert::foreign::{annotated, converted, expiration};
 use crate::convert::stored::{Content, Head};
 
 /// The most groups that a consumer remembers. After that, each is its first again.
@@ -146,7 +146,9 @@ impl OpenWireSession {
             (batch.encoding == EncodingId::OPENWIRE).then(|| Head::read(batch.head(record)).ok());
         let made = match (own.flatten(), &delivery.annotations) {
             (Some(head), None) => return self.dispatch(delivery, record, sequence, target, &head),
-            (Some(head), Some(annotations)) => annotated(head, annotations),
+            (Some(head), Some(annotations)) => {
+                annotated(head, annotations, expiration(delivery, record, self.unix_ms()))
+            }
             (None, _) => {
                 converted(self.config.encodings, delivery, record, sequence, self.unix_ms())
             }

@@ -1,13 +1,15 @@
 //! Messages that a client gives up on, because its redelivery policy is exhausted.
 //!
-//! They go to their queue's dead-letter exchange, or to `ActiveMQ.DLQ` if it has none. If they cannot be
-//! moved there, they stay in their queue for other consumers. Those of temporary queues, and of
-//! subscriptions that are not durable, are dropped as in ActiveMQ.
+//! The core moves them to their queue's dead-letter exchange, or to `ActiveMQ.DLQ`. ActiveMQ does not
+//! keep those of non-durable subscriptions there.
+//!
+//! Without `Behaviour::JmsDeadLetters` the session moves them to `ActiveMQ.DLQ` itself, with its user's
+//! permissions. If that fails, they stay in their queue for other consumers.
 
 use std::sync::Arc;
 
 use isthmus_contract::Command as Ask;
-use isthmus_contract::jms::{DEAD_LETTER_QUEUE, Destination, Setup};
+use isthmus_contract::jms::{DEAD_LETTER_QUEUE, Destination, Failure, Setup};
 use isthmus_model::{
     CommandError, ManageOp, Outcome, Reply, Table, TopologyChange, Transfer, Value,
 };
@@ -21,6 +23,8 @@ use crate::fault::Fault;
 
 /// The longest cause that is kept, in characters.
 const CAUSE_CHARS_MAX: usize = 1000;
+
+const POISON: Outcome = Outcome::DeadLetter(Failure::Poison);
 
 /// The messages of one poison acknowledgement, which are moved queue by queue.
 #[derive(Default)]
@@ -48,7 +52,10 @@ impl OpenWireSession {
         while let Some(id) = poisoned.rest.first().map(|entry| entry.source) {
             poisoned.current = poisoned.rest.extract_if(.., |entry| entry.source == id).collect();
             match self.consumers.sources.get(&id).map(|source| (source.origin, &source.queue)) {
-                Some((Origin::TemporaryQueue | Origin::Subscription, _)) => {
+                Some((Origin::TemporaryQueue, _)) => {
+                    self.settle(Request::default(), in_runs(&poisoned.current, POISON));
+                }
+                Some((Origin::Subscription, _)) => {
                     self.settle(Request::default(), in_runs(&poisoned.current, Outcome::Reject));
                 }
                 Some((_, queue)) => {
@@ -73,12 +80,14 @@ impl OpenWireSession {
 
     pub(super) fn go_on_with_poison(&mut self, mut poisoned: Box<Poisoned>, answer: Answer) {
         match answer {
-            Ok(Reply::QueueDescription(queue)) if queue.options.dead_letter_exchange.is_none() => {
+            Ok(Reply::QueueDescription(queue))
+                if !queue.jms_dead_letters && queue.options.dead_letter_exchange.is_none() =>
+            {
                 let setup = Setup::producer(&Destination::queue(DEAD_LETTER_QUEUE));
                 return self.set_up(setup, AfterSetup::Poisoned(poisoned));
             }
             Ok(Reply::QueueDescription(_)) => {
-                self.settle(Request::default(), in_runs(&poisoned.current, Outcome::Reject));
+                self.settle(Request::default(), in_runs(&poisoned.current, POISON));
             }
             Ok(_) => {}
             Err(error) => {

@@ -241,8 +241,13 @@ impl OpenWireSession {
             return Ok(());
         }
         let delay_ms = message.properties.map_or(Ok(0), check_properties)?;
+        let (mut message, mut postponed) = (message, None);
+        if delay_ms > 0 {
+            let fields = fields.postponed(delay_ms);
+            message = postponed.insert(Message { fields, ..message.clone() });
+        }
         let (head, body) = self.store(kind, message, run)?;
-        let ttl_ms = match fields.expiration {
+        let ttl_ms = match message.fields.expiration {
             ..=0 => NO_TTL,
             at => TtlMs::new(at.saturating_sub(self.unix_ms() + i64::from(delay_ms)).max(0) as u64),
         };

@@ -2,7 +2,7 @@
 
 use isthmus_model::{Encoding, Properties, Table};
 
-use super::properties::{GROUP_ID, header_of, timestamp_ms, to_neutral, user_headers};
+use super::properties::{DELAY, GROUP_ID, header_of, timestamp_ms, to_neutral, user_headers};
 use super::stored::read_head;
 use crate::codec::truth;
 use crate::destination::address_of;
@@ -36,6 +36,12 @@ impl Encoding for StompEncoding {
             "reply_to" => Some(address_of(&headers.get("reply-to")?).into_owned()),
             name => Some(headers.get(header_of(name)?)?.into_owned()),
         }
+    }
+
+    fn is_jms(&self, head: &[u8]) -> bool {
+        // RabbitMQ's clients use neither header.
+        read_head(head)
+            .is_some_and(|headers| headers.get("expires").or(headers.get(DELAY)).is_some())
     }
 
     fn may_have_group(&self, head: &[u8]) -> bool {

@@ -326,6 +326,12 @@ fn write_stored(
             && let Some(ms) = Value::String(raw.value.to_owned()).held_for_ms()
         {
             header::write(out, rules, X_DELAY, &format!("-{ms}"));
+        } else if delay_spent
+            && raw.name == "expires"
+            && let Some(at) = raw.value.parse::<i64>().ok().filter(|at| *at > 0)
+            && let Some(ms) = headers.get(DELAY).and_then(|ms| ms.trim().parse::<u32>().ok())
+        {
+            header::write(out, rules, "expires", &at.saturating_add(ms.into()).to_string());
         } else if as_they_are {
             out.extend_from_slice(raw.name.as_bytes());
             out.push(b':');

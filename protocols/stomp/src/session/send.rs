@@ -237,7 +237,7 @@ impl StompSession {
         };
         let text = headers.unescaped(destination);
         let delay_ms = delay_ms(headers, known.scheduled)?;
-        let ttl_ms = self.ttl_ms(headers, known.expires, delay_ms)?;
+        let ttl_ms = self.ttl_ms(headers, known.expires)?;
         let priority = match known.has_priority {
             true => number(headers, "priority")?.unwrap_or_default(),
             false => 0,
@@ -357,8 +357,8 @@ impl StompSession {
     }
 
     /// Milliseconds that a message lives once it is in its queue: RabbitMQ's `expiration` says so,
-    /// ActiveMQ's `expires` when it ends, also of one that is held back for `delay_ms` before.
-    fn ttl_ms(&self, headers: Headers<'_>, is_said: bool, delay_ms: u32) -> Result<TtlMs, Fault> {
+    /// ActiveMQ's `expires` when it ends. A delay uses up neither.
+    fn ttl_ms(&self, headers: Headers<'_>, is_said: bool) -> Result<TtlMs, Fault> {
         if !is_said {
             return Ok(NO_TTL);
         }
@@ -370,7 +370,7 @@ impl StompSession {
             return Ok(NO_TTL);
         }
         let now = self.config.unix_ms_at_zero.saturating_add_unsigned(self.now.as_millis());
-        let left = expires.saturating_sub(now).saturating_sub(i64::from(delay_ms)).max(0);
+        let left = expires.saturating_sub(now).max(0);
         Ok(TtlMs::new(left.unsigned_abs()))
     }
 }

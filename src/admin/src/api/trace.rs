@@ -313,7 +313,7 @@ impl Following {
                 let event = match settlement.outcome {
                     Outcome::Accept => "ack",
                     Outcome::Requeue | Outcome::Modify { .. } => "requeue",
-                    Outcome::Reject => "reject",
+                    Outcome::Reject | Outcome::DeadLetter(_) => "reject",
                 };
                 let mut shown = self.show(traced, event, None, false);
                 shown["queue"] = (&**queue).into();

@@ -90,6 +90,8 @@ pub struct Snapshot {
     /// Messages rejected, expired or over a limit, and dropped because there was no dead-letter
     /// exchange.
     pub messages_dropped_total: u64,
+    /// All messages that were neither delivered nor dead-lettered, by reason.
+    pub messages_discarded_total: isthmus_model::Discards,
     /// Messages in queues that wait for a consumer.
     pub messages_ready: u64,
     /// Messages delivered and not yet acknowledged.

@@ -70,6 +70,11 @@ fn messages(page: &mut Page, now: &Snapshot) {
     ] {
         page.counter(&format!("isthmus_messages_{name}_total"), help, total);
     }
+    let name = "isthmus_messages_discarded_total";
+    page.family(name, Type::Counter, "Messages neither delivered nor dead-lettered, by reason");
+    for (reason, total) in now.messages_discarded_total.by_label() {
+        page.sample(name, &[("reason", reason)], total);
+    }
     let help = "Messages waiting for a consumer";
     page.gauge("isthmus_messages_ready", help, now.messages_ready);
     let help = "Messages delivered and not yet acknowledged";

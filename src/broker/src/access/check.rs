@@ -165,6 +165,7 @@ fn look_at(
         | Command::Extend { .. }
         | Command::GiveUp { .. }
         | Command::Annotate { .. }
+        | Command::Discarded { .. }
         | Command::TwoPhase { .. }
         | Command::Transact { .. } => return Checked::allowed(command),
     };

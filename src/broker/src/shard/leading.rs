@@ -329,6 +329,13 @@ impl Leading {
                          limits.retained_bytes"
                     );
                 }
+                Warning::NoDeadLetterTarget { vhost, queue, total } => {
+                    tracing::warn!(
+                        %vhost, %queue, total,
+                        "dead letter discarded; the queue's dead-letter exchange is missing, \
+                         matches no queue, or forms a cycle"
+                    );
+                }
                 Warning::Undeliverable { .. } | Warning::NotRetained { .. } => {}
             }
         }

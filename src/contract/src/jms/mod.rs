@@ -16,9 +16,10 @@ mod tests;
 use isthmus_model::{CommandError, Value};
 
 pub use destination::{Destination, Kind};
+pub use isthmus_model::jms::{DEAD_LETTER_QUEUE, Failure, ORIGINAL_EXPIRATION};
 pub use names::{
-    DEAD_LETTER_QUEUE, NAME_BYTES_MAX, TOPIC_EXCHANGE, binding_key, is_pattern, percent_decoded,
-    percent_encoded, session_name, virtual_topic,
+    NAME_BYTES_MAX, TOPIC_EXCHANGE, binding_key, is_pattern, percent_decoded, percent_encoded,
+    session_name, virtual_topic,
 };
 pub use setup::{Setup, Step};
 pub use subscription::{Subscription, SubscriptionName};

@@ -9,10 +9,6 @@ pub const TOPIC_EXCHANGE: &str = "amq.topic";
 /// Bytes of a name of a queue or exchange at the most (AMQP 0-9-1's short strings).
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// The queue for messages that a JMS client gives up on, if their own queue has no dead-letter
-/// exchange.
-pub const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
-
 /// The name of a JMS client's lasting session. The prefix keeps it from ending the session of an
 /// MQTT client with the same id.
 pub fn session_name(client_id: &str) -> Arc<str> {

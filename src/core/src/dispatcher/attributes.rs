@@ -194,6 +194,7 @@ impl Dispatcher {
             consumers: queue.consumers.len() as u32,
             arguments: queue.def.arguments.clone(),
             options: Box::new(queue.options().clone()),
+            jms_dead_letters: self.jms_dead_letters,
         })))
     }
 }

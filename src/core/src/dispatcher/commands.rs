@@ -253,6 +253,7 @@ impl Dispatcher {
             Command::Annotate { deliveries, headers } => {
                 self.annotate(ledger, id, deliveries, headers);
             }
+            Command::Discarded { reason, count } => self.count_discards(reason, count.into()),
             Command::Manage { token, op } => self.manage(ledger, id, token, op),
         }
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Death, DeathReason, QueueId, RecordFlags, Sequence, Table, Time, Value, attributes,
+    Annotations, Death, DeathReason, DiscardReason, QueueId, RecordFlags, Sequence, Table, Time,
+    Value, attributes,
 };
 
 use super::Dispatcher;
@@ -25,6 +26,32 @@ pub(super) enum Origin {
     Publisher,
 }
 
+/// Why a message leaves its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Plain(DeathReason),
+    /// A JMS consumer has rejected it.
+    Poison,
+    /// Its delay has ended, and its queue is full.
+    FullWhenDue,
+}
+
+impl From<DeathReason> for Cause {
+    fn from(reason: DeathReason) -> Cause {
+        Cause::Plain(reason)
+    }
+}
+
+impl Cause {
+    pub(super) fn reason(self) -> DeathReason {
+        match self {
+            Cause::Plain(reason) => reason,
+            Cause::Poison => DeathReason::Rejected,
+            Cause::FullWhenDue => DeathReason::MaxLength,
+        }
+    }
+}
+
 /// The queues that a message is moved to.
 #[derive(Default)]
 pub(super) struct Targets {
@@ -36,8 +63,8 @@ pub(super) struct Targets {
 const MOVES_MAX: u64 = 64;
 
 /// When the next log entry has this many bytes, dead letters that would have to be copied into it
-/// are dropped: those that a full queue refused, and transient ones. The log takes entries of up to
-/// 1 GiB, and a larger one would end the process.
+/// wait, or are dropped if a full queue has refused them. The log takes entries of up to 1 GiB, and a
+/// larger one would end the process.
 const COPIED_BYTES_MAX: u64 = 512 << 20;
 
 /// Bytes of an entry for each queue that a message is moved to, about.
@@ -46,7 +73,7 @@ const TARGET_BYTES: u64 = 16;
 impl Dispatcher {
     /// Drops or dead-letters up to `len` messages from the head of the queue: of the highest
     /// priority that is not above `priority`. Returns how many it took, which may be fewer; `None` if
-    /// a page must be read first.
+    /// a page must be read first. `moves` says whether any of them is dead-lettered.
     pub(super) fn drop_from_front(
         &mut self,
         ledger: &Ledger,
@@ -54,10 +81,10 @@ impl Dispatcher {
         priority: u8,
         len: u64,
         reason: DeathReason,
+        moves: bool,
     ) -> Option<u64> {
         let queue = self.queues.get(&id)?;
         let range = queue.ready.peek_up_to(priority)?;
-        let moves = queue.options().dead_letter_exchange.is_some();
         let len = if moves { len.min(MOVES_MAX) } else { len };
         let Some(mut part) = queue.find(ledger, range.first, range.len.min(len)) else {
             panic!("queue {id}: message {} is ready and nowhere", range.first);
@@ -73,26 +100,29 @@ impl Dispatcher {
         queue.ready.take(range.priority, part.len());
         queue.ready_bytes -= part.body_bytes();
         match &part {
-            Part::Here(run) => self.discard(id, run, reason),
-            Part::Paged(run) => self.drop_range(id, run.first, part.len()),
+            Part::Here(run) if moves => self.discard(id, run, reason),
+            _ => self.drop_range(id, part.first(), part.len(), reason),
         }
         Some(part.len())
     }
 
     /// Drops messages that are neither ready nor checked out.
-    pub(super) fn drop_range(&mut self, id: QueueId, first: Sequence, len: u64) {
-        self.counters.dropped += len;
-        if let Some(queue) = self.queues.get_mut(&id) {
-            queue.counters_mut().dropped += len;
-        }
+    pub(super) fn drop_range(&mut self, id: QueueId, first: Sequence, len: u64, why: DeathReason) {
+        self.count_dropped(id, why.into(), len);
         self.remove_messages(id, first, len);
     }
 
+    /// Whether any message of `run` is dead-lettered when it leaves its queue for this cause.
+    pub(super) fn dead_letters_any(&self, id: QueueId, run: &MessageRun, cause: Cause) -> bool {
+        self.queues.get(&id).is_some_and(|queue| queue.options().dead_letter_exchange.is_some())
+            || self.fallback_takes(id, run, cause)
+    }
+
     /// Drops or dead-letters messages that are neither ready nor checked out.
-    pub(super) fn discard(&mut self, id: QueueId, run: &MessageRun, reason: DeathReason) {
-        let Some(queue) = self.queues.get(&id) else { return };
-        if queue.options().dead_letter_exchange.is_none() {
-            return self.drop_range(id, run.first, u64::from(run.len));
+    pub(super) fn discard(&mut self, id: QueueId, run: &MessageRun, cause: impl Into<Cause>) {
+        let cause = cause.into();
+        if !self.dead_letters_any(id, run, cause) {
+            return self.drop_range(id, run.first, u64::from(run.len), cause.reason());
         }
         for i in 0..run.len {
             let one = MessageRun {
@@ -105,45 +135,60 @@ impl Dispatcher {
                 Some(queue) if queue.volatile().run(one.first).is_some() => Origin::Memory,
                 _ => Origin::Log,
             };
-            self.dead_letter(id, &one, from, reason);
+            self.dead_letter(id, &one, from, cause);
         }
     }
 
-    /// Publishes one message to the dead-letter exchange of its queue.
+    /// Publishes one message to the dead-letter exchange of its queue, or to the fallback for JMS.
     pub(super) fn dead_letter(
         &mut self,
         id: QueueId,
         run: &MessageRun,
         from: Origin,
-        reason: DeathReason,
+        cause: Cause,
     ) {
+        let reason = cause.reason();
+        if from != Origin::Log
+            && self.proposals.bytes() + run.payload_bytes() > COPIED_BYTES_MAX
+            && self.proposals.has_facts()
+        {
+            return match from {
+                Origin::Memory => self.hold_dead_letter(id, run, cause),
+                _ => self.count_dropped(id, reason.into(), 1),
+            };
+        }
         let Some(queue) = self.queues.get(&id) else { return };
-        let annotations = self.with_death(run, queue, reason);
+        let may_hold = from != Origin::Publisher && queue.holds_unroutable(cause);
+        let mut annotations = self.with_death(run, queue, reason);
         let vhost = Arc::clone(&queue.vhost);
         // CC and BCC keys count unless the queue replaces the routing key.
         let record = &run.batch.records[run.record as usize];
         let keeps_keys = queue.options().dead_letter_routing_key.is_none()
             && annotations.routing_key.as_deref() == Some(run.batch.routing_key(record));
-        let is_copied = from != Origin::Log;
         let keeps = self.keeps_history(id, run, reason);
         // Each round takes a consumer then that has failed: nobody expects the message to be
         // dropped.
         let may_return = keeps.is_some() && reason == DeathReason::DeliveryLimit;
-        let targets =
-            if is_copied && self.proposals.bytes() + run.payload_bytes() > COPIED_BYTES_MAX {
-                Targets::default()
-            } else {
-                self.dead_letter_targets(&vhost, run, &annotations, keeps_keys, may_return)
-            };
-        if let Some(queue) = self.queues.get_mut(&id) {
-            let (counters, totals) = (queue.counters_mut(), &mut self.counters);
-            let (count, total) = match targets.queues.is_empty() {
-                true => (&mut counters.dropped, &mut totals.dropped),
-                false => (&mut counters.dead_lettered, &mut totals.dead_lettered),
-            };
-            *count += 1;
-            *total += 1;
+        let mut routed = match annotations.exchange {
+            Some(_) => self.dead_letter_targets(&vhost, run, &annotations, keeps_keys, may_return),
+            None => Err(reason.into()),
+        };
+        if may_hold && matches!(routed, Err(DiscardReason::DeadLetterUnroutable)) {
+            return self.hold_dead_letter(id, run, cause);
         }
+        if routed.is_err()
+            && self.fallback_takes(id, run, cause)
+            && let Some(fallback) = self.route_to_fallback(&vhost, run, &mut annotations)
+        {
+            routed = Ok(Targets { queues: vec![fallback], ..Targets::default() });
+        }
+        if let Err(why) = routed {
+            self.count_dropped(id, why, 1);
+        } else if let Some(queue) = self.queues.get_mut(&id) {
+            queue.counters_mut().dead_lettered += 1;
+            self.counters.dead_lettered += 1;
+        }
+        let targets = routed.unwrap_or_default();
         let annotations = Arc::new(annotations);
         let is_delayed = self.is_holding_queue(&targets.queues);
         self.move_message(id, run, from, targets, &annotations, keeps);
@@ -283,9 +328,9 @@ impl Dispatcher {
         annotations: &Annotations,
         keeps_keys: bool,
         may_return: bool,
-    ) -> Targets {
+    ) -> Result<Targets, DiscardReason> {
         let (Some(exchange), Some(key)) = (&annotations.exchange, &annotations.routing_key) else {
-            return Targets::default();
+            return Err(DiscardReason::DeadLetterUnroutable);
         };
         let mut head = self.routed(&run.batch, run.record);
         let more = if keeps_keys { head.more_keys() } else { Vec::new() };
@@ -296,16 +341,20 @@ impl Dispatcher {
         } else {
             self.topology.route(vhost, exchange, &keys, &mut head, &mut targets)
         };
-        if routed.is_err() {
-            return Targets::default();
-        }
+        let mut why = DiscardReason::DeadLetterUnroutable;
+        routed.map_err(|_| why)?;
         targets.retain(|id| {
             let Some(name) = self.queues.get(id).map(|queue| &queue.def.name) else { return false };
             // A dead letter keeps its subscription's mark, so SNS would take it for a new notification.
             let is_forbidden = exchange.is_empty() && name.starts_with(SERVICE_QUEUE_PREFIX);
-            !is_forbidden && (may_return || !is_cycle(name, &annotations.deaths))
+            if !may_return && is_cycle(name, &annotations.deaths) {
+                why = DiscardReason::DeadLetterCycle;
+                return false;
+            }
+            !is_forbidden && !self.dying.contains(id)
         });
-        Targets { marks: self.end_routing(head, &targets), queues: targets }
+        let marks = self.end_routing(head, &targets);
+        if targets.is_empty() { Err(why) } else { Ok(Targets { marks, queues: targets }) }
     }
 
     /// The annotations of a message, with its death in `queue` added. Deaths in the same queue for the

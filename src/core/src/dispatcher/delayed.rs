@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::{
-    Annotations, Encodings, QueueDef, QueueId, Record, RecordFlags, Sequence, Time,
+    Annotations, DiscardReason, Encodings, QueueDef, QueueId, Record, RecordFlags, Sequence, Time,
 };
 
 use super::Dispatcher;
-use super::deadletter::{Origin, Targets};
+use super::deadletter::{Cause, Origin, Targets};
 use super::route::headers_of;
 use crate::dedup::DedupScope;
 use crate::filtering::Routed;
@@ -72,6 +72,11 @@ impl Delays {
             let ms = delay_ms(&headers_of(self.encodings, &run.batch, record)).unwrap_or(0);
             self.due.push(Reverse((run.enqueued_at + Duration::from_millis(ms), sequence)));
         }
+    }
+
+    /// How many messages wait.
+    pub(super) fn count(&self) -> u64 {
+        self.due.len() as u64 + self.unread.iter().map(|(_, len)| len).sum::<u64>()
     }
 
     fn first(&self) -> Option<(Time, Sequence)> {
@@ -153,10 +158,15 @@ impl Dispatcher {
         let marks = self.end_routing(head, &routes);
         if routes.is_empty() {
             self.counters.unroutable += 1;
+            self.count_discards(DiscardReason::Unroutable, 1);
         }
         let from = if is_volatile { Origin::Memory } else { Origin::Log };
         let annotations = Arc::new(Annotations { delay_spent: true, ..old.clone() });
-        let late = MessageRun { annotations: Some(Arc::clone(&annotations)), ..run.clone() };
+        let late = MessageRun {
+            annotations: Some(Arc::clone(&annotations)),
+            enqueued_at: self.clock.log,
+            ..run.clone()
+        };
         routes.retain(|target| self.admits(*target, &late));
         self.move_message(id, run, from, Targets { queues: routes, marks }, &annotations, None);
         self.retain_moved(&vhost, exchange, key, run, &annotations);
@@ -179,7 +189,7 @@ impl Dispatcher {
     }
 
     /// Whether a queue takes a due message: a full one does not, nor one that has seen it before. Its
-    /// publisher was answered long ago.
+    /// publisher cannot be told any more, so a full queue dead-letters it.
     fn admits(&mut self, id: QueueId, run: &MessageRun) -> bool {
         let Some(queue) = self.queues.get(&id) else { return false };
         let (window, durable) = (DedupScope::Queue(id), queue.is_durable());
@@ -188,11 +198,12 @@ impl Dispatcher {
         let has_room = queue.room_for(&run.batch, run.record, 1) > 0;
         let key = dedup.as_ref().and_then(|options| self.dedup_key(options, &run.batch, record));
         if key.is_some_and(|(key, _)| self.has_seen(&window, &key)) {
-            self.counters.deduplicated += 1;
+            self.count_duplicate();
             return false;
         }
         if !has_room {
-            self.dead_letter_refused(id, run);
+            self.dead_letter(id, run, Origin::Publisher, Cause::FullWhenDue);
+            self.note_figures(id);
             return false;
         }
         if let (Some(key), Some(options)) = (key, dedup) {

@@ -75,6 +75,7 @@ impl Dispatcher {
             return self.release_due(ledger, id);
         }
         let rare = self.queues.get(&id).and_then(|queue| queue.rare());
+        let holds_dead_letters = rare.is_some_and(|rare| rare.held_dead_letters.is_some());
         if rare.is_some_and(|rare| rare.leased.is_some() || rare.retention.is_some()) {
             self.serve_leases(ledger, id);
         }
@@ -92,6 +93,9 @@ impl Dispatcher {
             }
             (Served::InPart, _) => self.postpone_queue(id),
             (Served::Fully, _) => {}
+        }
+        if holds_dead_letters {
+            self.retry_dead_letters(ledger, id);
         }
         self.expire_front(ledger, id);
         self.drop_overflow(ledger, id);
@@ -341,13 +345,15 @@ impl Dispatcher {
             if self.has_gathered_enough() {
                 return self.postpone_queue(id);
             }
+            let moves = options.dead_letter_exchange.is_some();
             let excess = options.length_max.map_or(0, |max| queue.ready.len().saturating_sub(max));
             let bytes_over = options.bytes_max.is_some_and(|max| queue.ready_bytes > max);
             let excess = excess.max(u64::from(bytes_over && !queue.ready.is_empty()));
             if excess == 0 || !self.may_discard(id) {
                 return;
             }
-            if self.drop_from_front(ledger, id, u8::MAX, excess, DeathReason::MaxLength).is_none() {
+            let reason = DeathReason::MaxLength;
+            if self.drop_from_front(ledger, id, u8::MAX, excess, reason, moves).is_none() {
                 return;
             }
         }

@@ -138,6 +138,7 @@ impl Dispatcher {
                 } else if departure.awaited.remove(&queue) {
                     if let Some(q) = self.queues.get_mut(&queue) {
                         q.rare_mut().returning -= 1;
+                        q.rare_mut().departing -= 1;
                     }
                     self.mark_dirty(queue);
                 }
@@ -178,6 +179,7 @@ impl Dispatcher {
                 && departure.awaited.insert(*queue)
             {
                 q.rare_mut().returning += 1;
+                q.rare_mut().departing += 1;
             }
         }
         departure.looked_at = departure.consumed.len();
@@ -186,6 +188,7 @@ impl Dispatcher {
     /// Ends the consumers of a queue that was deleted, and forgets what was in it.
     pub(super) fn clear_away(&mut self, mut queue: Box<Queue>) {
         self.budget.add_steps(DELETION_STEPS);
+        self.count_deleted(&queue);
         let (id, consumers) = (queue.id, queue.receivers().into_iter());
         let checkouts = queue.checkouts.take().map(|checkouts| checkouts.into_runs());
         let checkouts = Box::new(checkouts.into_iter().flatten());

@@ -91,7 +91,7 @@ impl Dispatcher {
         let message = &batch.records[record as usize];
         let key = options.identity.as_ref().map(|identity| DedupKey::of_bytes(&identity.key));
         if let Some(known) = key.and_then(|key| self.known_answer(ledger, id, &key)) {
-            self.counters.deduplicated += 1;
+            self.count_duplicate();
             let duplicate_of = Some(known.message_id);
             return Ok(Enqueued { sequence: known.sequence, duplicate_of });
         }
@@ -100,7 +100,7 @@ impl Dispatcher {
         let by_header = dedup.as_ref().and_then(|options| self.dedup_key(options, batch, message));
         let window = DedupScope::Queue(id);
         if by_header.is_some_and(|(key, _)| self.has_seen(&window, &key)) {
-            self.counters.deduplicated += 1;
+            self.count_duplicate();
             return Ok(Enqueued { sequence: 0, duplicate_of: None });
         }
         let Some(queue) = self.queues.get(&id) else { return Err(PublishRefusal::NoExchange) };

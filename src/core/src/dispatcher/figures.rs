@@ -59,7 +59,7 @@ pub struct QueueFigures {
     pub ready_bytes: u64,
     /// Messages that are delivered and not settled.
     pub unacked: u64,
-    /// Messages that are not visible yet, and that nobody has taken.
+    /// Messages that are not visible yet, and that nobody has taken; also held dead letters.
     pub delayed: u64,
     /// Its consumers.
     pub consumers: u32,
@@ -162,7 +162,8 @@ impl Queue {
             ready: self.ready.len(),
             ready_bytes: self.ready_bytes,
             unacked: self.unacked(),
-            delayed: self.leased().map_or(0, |leased| leased.hidden.delayed()),
+            delayed: self.leased().map_or(0, |leased| leased.hidden.delayed())
+                + self.held_dead_letters().0,
             consumers: self.consumers.len() as u32,
         }
     }

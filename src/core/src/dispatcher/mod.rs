@@ -46,6 +46,7 @@ mod definitions;
 mod delayed;
 mod deliver;
 mod departures;
+mod discards;
 mod enqueue;
 mod exchange_figures;
 mod fair;
@@ -53,7 +54,9 @@ mod figures;
 mod find;
 mod formats;
 mod group_line;
+mod held_dead_letters;
 mod hidden;
+mod jms_dead_letters;
 mod keys;
 mod lease_changes;
 mod leased;
@@ -161,6 +164,15 @@ pub enum Warning {
         /// Messages of this queue that were dropped so since the term began.
         total: u64,
     },
+    /// A dead letter was discarded because it reached no queue. Reported each time `total` doubles.
+    NoDeadLetterTarget {
+        /// The virtual host of the queue that it left.
+        vhost: Arc<str>,
+        /// That queue's name.
+        queue: Arc<str>,
+        /// Dead letters of this queue that were discarded since the term began.
+        total: u64,
+    },
     /// A dead letter or delayed message asks its exchange to retain it, and was not retained: the
     /// virtual host has reached its limit.
     NotRetained {
@@ -245,6 +257,8 @@ pub struct Dispatcher {
     deleting: BTreeSet<QueueId>,
     /// Whether the log may hold attributes of queues, and marks and added headers of messages.
     logs_attributes: bool,
+    /// Whether [`Behaviour::JmsDeadLetters`](isthmus_model::Behaviour) is enabled.
+    jms_dead_letters: bool,
     next_consumer_number: u64,
     next_epoch: u64,
     proposals: Proposals,
@@ -299,6 +313,7 @@ impl Dispatcher {
             dying: BTreeSet::new(),
             deleting: BTreeSet::new(),
             logs_attributes: formats::has_attributes(ledger),
+            jms_dead_letters: jms_dead_letters::is_enabled(ledger),
             next_consumer_number: 1,
             next_epoch: 1,
             proposals: Proposals::default(),
@@ -396,6 +411,7 @@ impl Dispatcher {
     /// If none was taken.
     pub fn committed(&mut self, ledger: &Ledger) {
         self.logs_attributes = formats::has_attributes(ledger);
+        self.jms_dead_letters = jms_dead_letters::is_enabled(ledger);
         for effect in self.proposals.commit() {
             self.take_effect(ledger, effect);
         }

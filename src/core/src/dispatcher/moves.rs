@@ -73,10 +73,14 @@ impl Dispatcher {
         !self.moves.is_held && self.proposals.moves() < UNCOMMITTED_MAX
     }
 
-    /// Whether messages may leave a queue now other than by being accepted. Where they are not moved but
-    /// dropped, they take no memory and need not wait.
-    pub(super) fn may_move_from(&self, id: QueueId) -> bool {
-        !self.moves_from(id) || self.may_move()
+    /// Whether a settlement may dead-letter its messages. Dropping them takes no memory, and need not
+    /// wait.
+    pub(super) fn is_move(&self, settlement: &Settlement) -> bool {
+        match self.effective_outcome(settlement.queue, settlement.outcome) {
+            Outcome::Reject => self.moves_from(settlement.queue),
+            Outcome::DeadLetter(_) => self.jms_dead_letters || self.moves_from(settlement.queue),
+            _ => false,
+        }
     }
 
     /// Whether messages that leave a queue without being accepted are moved.
@@ -86,9 +90,15 @@ impl Dispatcher {
         })
     }
 
-    /// As [`Dispatcher::may_move_from`]; if not, the queue is served again when they may.
+    /// Whether messages may leave a queue now other than by being accepted. If not, the queue is served
+    /// again when they may.
     pub(super) fn may_discard(&mut self, id: QueueId) -> bool {
-        let may_move = self.may_move_from(id);
+        !self.moves_from(id) || self.may_move_from(id)
+    }
+
+    /// As [`Dispatcher::may_discard`], for messages that are known to be moved.
+    pub(super) fn may_move_from(&mut self, id: QueueId) -> bool {
+        let may_move = self.may_move();
         if !may_move {
             self.moves.queues.insert(id);
         }
@@ -172,9 +182,9 @@ impl Dispatcher {
 
     /// Whether deliveries may be settled before what stays.
     fn may_settle(&self, settlement: &Settlement, staying: &Staying) -> bool {
-        match settlement.outcome {
+        match self.effective_outcome(settlement.queue, settlement.outcome) {
             Outcome::Accept => true,
-            Outcome::Reject => !self.moves_from(settlement.queue),
+            Outcome::Reject | Outcome::DeadLetter(_) => !self.is_move(settlement),
             Outcome::Requeue | Outcome::Modify { .. } => !staying.keeps_returns,
         }
     }

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry as MapEntry;
 
-use isthmus_model::{DeathReason, IdMap, IdSet, Outcome, QueueId, Sequence, Settlement};
+use isthmus_model::{IdMap, IdSet, Outcome, QueueId, Sequence, Settlement};
 
 use super::Dispatcher;
+use super::deadletter::Cause;
 use crate::paging::{PageContent, PageKey};
 use crate::{Ledger, MessageRun, Part};
 
@@ -249,13 +250,14 @@ impl Dispatcher {
         id: QueueId,
         first: Sequence,
         len: u64,
-        reason: DeathReason,
+        cause: impl Into<Cause>,
     ) {
+        let cause = cause.into();
         let (mut at, end) = (first, first + len);
         while at < end {
             let Some(queue) = self.queues.get(&id) else { return };
-            if queue.options().dead_letter_exchange.is_none() {
-                return self.drop_range(id, at, end - at);
+            if queue.options().dead_letter_exchange.is_none() && !self.has_fallback(queue, cause) {
+                return self.drop_range(id, at, end - at, cause.reason());
             }
             let Some(part) = queue.find(ledger, at, end - at) else {
                 panic!("queue {id}: message {at} is to leave and nowhere");
@@ -264,12 +266,12 @@ impl Dispatcher {
             match self.fetch(id, part) {
                 Some(run) => {
                     at = run.end();
-                    self.discard(id, &run, reason);
+                    self.discard(id, &run, cause);
                 }
                 None => {
                     at = to;
                     if let Some(queue) = self.queues.get_mut(&id) {
-                        queue.rare_mut().awaiting_pages.push_back((from, to - from, reason));
+                        queue.rare_mut().awaiting_pages.push_back((from, to - from, cause));
                     }
                 }
             }
@@ -282,8 +284,8 @@ impl Dispatcher {
         if queue.rare().is_none_or(|rare| rare.awaiting_pages.is_empty()) {
             return;
         }
-        for (first, len, reason) in std::mem::take(&mut queue.rare_mut().awaiting_pages) {
-            self.discard_range(ledger, id, first, len, reason);
+        for (first, len, cause) in std::mem::take(&mut queue.rare_mut().awaiting_pages) {
+            self.discard_range(ledger, id, first, len, cause);
         }
     }
 
@@ -293,14 +295,16 @@ impl Dispatcher {
         let mut needed: IdSet<PageKey> = IdSet::default();
         for s in settlements {
             let Some(queue) = self.queues.get(&s.queue) else { continue };
-            let may_move = match s.outcome {
-                Outcome::Reject => true,
+            let has_exchange = queue.options().dead_letter_exchange.is_some();
+            let may_move = match self.effective_outcome(s.queue, s.outcome) {
+                Outcome::Reject => has_exchange,
+                Outcome::DeadLetter(_) => has_exchange || self.jms_dead_letters,
                 Outcome::Requeue | Outcome::Modify { delivery_failed: true, .. } => {
-                    queue.options().delivery_limit.is_some()
+                    has_exchange && queue.options().delivery_limit.is_some()
                 }
                 Outcome::Accept | Outcome::Modify { .. } => false,
             };
-            if !may_move || queue.options().dead_letter_exchange.is_none() {
+            if !may_move {
                 continue;
             }
             let Some(checkouts) = &queue.checkouts else { continue };

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, CommandError, DeathReason, Overflow, PublishException, PublishRefusal,
-    QueueId, RecordFlags, Reply, Sequence, SessionId, Token, TransactionId,
+    Annotations, Batch, CommandError, DeathReason, DiscardReason, Overflow, PublishException,
+    PublishRefusal, QueueId, RecordFlags, Reply, Sequence, SessionId, Token, TransactionId,
 };
 
 use super::Dispatcher;
@@ -247,6 +247,8 @@ impl Dispatcher {
         }
         routed.exceptions.sort_by_key(|e| e.record);
         routed.exceptions.dedup_by_key(|e| e.record);
+        let refused = routed.exceptions.iter().filter(|e| e.refusal != PublishRefusal::Unroutable);
+        self.count_discards(DiscardReason::Refused, refused.count() as u64);
     }
 
     /// Enqueues `len` records from `record` on in the queues that they were routed to.
@@ -273,6 +275,10 @@ impl Dispatcher {
         }
         if queues.is_empty() {
             self.counters.unroutable += u64::from(len);
+            if target.is_none() && matches!(route.refusal, None | Some(PublishRefusal::Unroutable))
+            {
+                self.count_discards(DiscardReason::Unroutable, len.into());
+            }
             if matches!(route.refusal, Some(PublishRefusal::Unroutable)) {
                 self.counters.returned += u64::from(len);
             }
@@ -307,7 +313,7 @@ impl Dispatcher {
     }
 
     fn drop_duplicate(&mut self, routed: &mut RoutedBatch) {
-        self.counters.deduplicated += 1;
+        self.count_duplicate();
         routed.has_duplicates = true;
     }
 
@@ -378,7 +384,7 @@ impl Dispatcher {
         if options.is_some_and(|o| {
             o.overflow == Overflow::RejectPublishDlx && o.dead_letter_exchange.is_some()
         }) {
-            self.dead_letter(id, run, Origin::Publisher, DeathReason::MaxLength);
+            self.dead_letter(id, run, Origin::Publisher, DeathReason::MaxLength.into());
         }
     }
 
@@ -490,11 +496,12 @@ impl Queue {
         if options.overflow == Overflow::DropHead {
             return len;
         }
-        let held = self.ready.len() + self.pending;
+        let (dead_letters, dead_letter_bytes) = self.held_dead_letters();
+        let held = self.ready.len() + self.pending + dead_letters;
         let by_length = options.length_max.map_or(u64::from(len), |max| max.saturating_sub(held));
         let mut fitting = len.min(u32::try_from(by_length).unwrap_or(u32::MAX));
         if let Some(max) = options.bytes_max {
-            let mut bytes = self.ready_bytes + self.pending_bytes;
+            let mut bytes = self.ready_bytes + self.pending_bytes + dead_letter_bytes;
             let records = &batch.records[record as usize..(record + fitting) as usize];
             fitting = records
                 .iter()

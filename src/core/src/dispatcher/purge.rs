@@ -1,6 +1,6 @@
 //! Purging queues, over several turns if there is much to drop.
 
-use isthmus_model::{QueueId, Reply, Sequence, SessionId, Token};
+use isthmus_model::{DiscardReason, QueueId, Reply, Sequence, SessionId, Token};
 
 use super::Dispatcher;
 use super::commands::{GoesOn, Request};
@@ -59,23 +59,32 @@ impl Dispatcher {
         }
         let (id, mark) = (purge.queue, self.proposals.mark());
         let all_at_once = self.sessions.get(&session).is_none_or(|s| s.closing);
-        while let Some(range) =
-            self.queues.get(&id).and_then(|queue| queue.ready.peek_below(purge.end))
-        {
+        while let Some(queue) = self.queues.get(&id) {
+            let range = queue.ready.peek_below(purge.end);
+            if range.is_none() && queue.held_dead_letters().0 == 0 {
+                break;
+            }
             if self.has_gathered_enough() && !all_at_once {
                 self.follow_facts_since(mark, session);
                 self.note_figures(id);
                 return self.go_on_later(session, Request::Purge(purge), GoesOn::NextTurn);
             }
             let Some(queue) = self.queues.get_mut(&id) else { break };
-            let Some(part) = queue.find(ledger, range.first, range.len) else {
-                panic!("queue {id}: message {} is ready and nowhere", range.first);
+            let (first, len) = if let Some(range) = range {
+                let Some(part) = queue.find(ledger, range.first, range.len) else {
+                    panic!("queue {id}: message {} is ready and nowhere", range.first);
+                };
+                queue.ready.take(range.priority, part.len());
+                queue.ready_bytes -= part.body_bytes();
+                (range.first, part.len())
+            } else {
+                let Some(sequence) = queue.pop_held_dead_letter(Sequence::MAX) else { break };
+                (sequence, 1)
             };
-            queue.ready.take(range.priority, part.len());
-            queue.ready_bytes -= part.body_bytes();
             self.budget.add_steps(1);
-            purge.count += part.len();
-            self.remove_messages(id, range.first, part.len());
+            purge.count += len;
+            self.count_discards(DiscardReason::Purged, len);
+            self.remove_messages(id, first, len);
         }
         self.follow_facts_since(mark, session);
         self.note_figures(id);
@@ -95,6 +104,7 @@ impl Dispatcher {
         let all_at_once = self.sessions.get(&session).is_none_or(|s| s.closing);
         let (count, is_all) = self.drop_some_below(ledger, id, purge.end, all_at_once);
         purge.count += count;
+        self.count_discards(DiscardReason::Purged, count);
         self.follow_facts_since(mark, session);
         self.note_figures(id);
         let queue = self.queues.get(&id);

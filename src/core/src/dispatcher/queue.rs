@@ -4,15 +4,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use isthmus_model::{
-    DeathReason, Encodings, Lifetime, NO_TTL, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
+    Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
     Table, Time,
 };
 
 use super::attributes::with_attributes;
 use super::checkouts::Checkouts;
 use super::consumer::Seniority;
+use super::deadletter::Cause;
 use super::delayed::Delays;
 use super::figures::Tally;
+use super::held_dead_letters::HeldDeadLetters;
 use super::keys::Keys;
 use super::leased::{Attempt, Leased};
 use super::owners::Owners;
@@ -118,7 +120,12 @@ pub(super) struct RareState {
     pub(super) looks: Vec<usize>,
     /// Messages to be dropped or dead-lettered once their page is read: the first sequence, how many
     /// sequences, and why.
-    pub(super) awaiting_pages: VecDeque<(Sequence, u64, DeathReason)>,
+    pub(super) awaiting_pages: VecDeque<(Sequence, u64, Cause)>,
+    /// Whether dead letters that reach no queue are held instead of discarded.
+    pub(super) at_least_once: bool,
+    pub(super) held_dead_letters: Option<Box<HeldDeadLetters>>,
+    /// Dead letters that were discarded because they reached no queue.
+    pub(super) lost_dead_letters: u64,
     /// Messages dropped because they reached the delivery limit.
     pub(super) undeliverable: u64,
     /// The consumer that gets messages, if the queue has a single active consumer.
@@ -131,6 +138,10 @@ pub(super) struct RareState {
     /// Messages that are requeued once their failed delivery is committed; and one for each connection
     /// that has ended and has not given all of its deliveries back.
     pub(super) returning: u64,
+    /// How many of those are connections.
+    pub(super) departing: u64,
+    /// Whether the queue is being deleted because it was unused.
+    pub(super) has_expired: bool,
     /// If the queue itself expires when it is unused.
     pub(super) expiry: Option<Expiry>,
     /// Recalls of retained messages that wait for room, with their sessions, in order.
@@ -273,8 +284,13 @@ impl Queue {
         let options = policies.options(with_attributes.as_ref().unwrap_or(&self.def));
         let retry = policies.retry(&self.def);
         let consumer_timeout_ms = policies.consumer_timeout_ms(&self.def);
-        if retry.is_some() || consumer_timeout_ms.is_some() || self.rare.is_some() {
+        // As in RabbitMQ: with `drop-head`, held dead letters would defeat the length limit.
+        let at_least_once =
+            options.overflow != Overflow::DropHead && policies.is_at_least_once(&self.def);
+        if retry.is_some() || consumer_timeout_ms.is_some() || at_least_once || self.rare.is_some()
+        {
             let rare = self.rare_mut();
+            rare.at_least_once = at_least_once;
             (rare.retry, rare.consumer_timeout_ms) = (retry, consumer_timeout_ms);
         }
         let options = (options != *self.def.options).then_some(options);

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, EncodingId, Overflow, PublishException, PublishRefusal, QueueId, SessionId,
+    Batch, DiscardReason, EncodingId, Overflow, PublishException, PublishRefusal, QueueId,
+    SessionId,
 };
 
 use super::Dispatcher;
@@ -64,6 +65,7 @@ impl Dispatcher {
         if exceptions.is_empty() {
             return self.publish_batch(ledger, session, batch);
         }
+        self.count_discards(DiscardReason::Refused, exceptions.len() as u64);
         let end = batch.records.len() as u32;
         let mut first = 0;
         for next in exceptions.iter().map(|e| e.record).chain([end]).collect::<Vec<u32>>() {

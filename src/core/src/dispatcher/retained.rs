@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, CommandError, ExchangeDef, ExchangeKind, QueueId, Recall, RecordFlags,
-    Reply, SessionId, Time, Token, TtlMs,
+    Annotations, Batch, CommandError, DiscardReason, ExchangeDef, ExchangeKind, QueueId, Recall,
+    RecordFlags, Reply, SessionId, Time, Token, TtlMs,
 };
 
 use super::commands::{GoesOn, Request};
@@ -261,6 +261,7 @@ impl Dispatcher {
         let Some(target) = RetainTarget::of(vhost, def, key, flags) else { return };
         if !self.has_room_to_retain(&target, &run.batch, run.record) {
             self.retained.refused += 1;
+            self.count_discards(DiscardReason::RetainedLimit, 1);
             let (vhost, exchange) = (Arc::clone(vhost), Arc::clone(&target.exchange.name));
             return self.warnings.push(Warning::NotRetained {
                 vhost,
@@ -280,6 +281,7 @@ impl Dispatcher {
             let Some(timer) = self.retained.expiry.pop_first() else { return };
             let Timer { vhost, exchange, key, .. } = timer;
             self.budget.add_steps(1);
+            self.count_discards(DiscardReason::Expired, 1);
             self.retained.remove(&vhost, &exchange, &key);
             if self.topology.exchange(&vhost, &exchange).is_ok_and(|def| def.durable) {
                 self.log_retained(Fact::RemoveRetained { vhost, exchange, key });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use isthmus_model::{QueueId, Sequence, Time};
+use isthmus_model::{DiscardReason, QueueId, Sequence, Time};
 
 use super::Dispatcher;
 use super::two_phase::IN_DOUBT;
@@ -70,6 +70,7 @@ impl Dispatcher {
         let Some(old) = self.find_old(ledger, id, looked_upto, until) else { return };
         let (count, is_all) = self.drop_some_below(ledger, id, old.end, false);
         self.counters.expired += count;
+        self.count_discards(DiscardReason::Retention, count);
         if let Some(queue) = self.queues.get_mut(&id).filter(|_| count > 0) {
             queue.counters_mut().expired += count;
         }
@@ -177,6 +178,11 @@ impl Dispatcher {
                 queue.ready_bytes -= part.body_bytes();
                 count += part.len();
                 self.remove_messages(id, range.first, part.len());
+                continue;
+            }
+            if let Some(sequence) = queue.pop_held_dead_letter(end) {
+                count += 1;
+                self.remove_messages(id, sequence, 1);
                 continue;
             }
             let leased = queue.leased_if_any();

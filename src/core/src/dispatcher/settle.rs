@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::jms::Failure;
 use isthmus_model::{
     Command, DeathReason, DetachReason, Outcome, QueueId, Reply, Sequence, SessionId, Settlement,
     Time, Token, TransactionId, Value, attributes,
@@ -9,6 +10,7 @@ use isthmus_model::{
 
 use super::checkouts::{Checkout, Holder};
 use super::commands::{GoesOn, Request};
+use super::deadletter::Cause;
 use super::formats::check_leases;
 use super::pages::Need;
 use super::proposals::Effect;
@@ -82,10 +84,7 @@ impl Dispatcher {
                 let slice = [Settlement { len, ..next }];
                 let when = if self.has_gathered_enough() {
                     Some(GoesOn::NextTurn)
-                } else if next.outcome == Outcome::Reject
-                    && !has_left
-                    && !self.may_move_from(next.queue)
-                {
+                } else if !has_left && !self.may_move() && self.is_move(&next) {
                     held.push(next);
                     break;
                 } else {
@@ -176,6 +175,7 @@ impl Dispatcher {
     }
 
     fn settle_checkout(&mut self, ledger: &Ledger, id: QueueId, c: &Checkout, outcome: Outcome) {
+        let outcome = self.effective_outcome(id, outcome);
         if matches!(outcome, Outcome::Modify { undeliverable_here: true, .. }) {
             self.decline(c);
         }
@@ -217,6 +217,14 @@ impl Dispatcher {
             Outcome::Reject => {
                 self.discard_range(ledger, id, first, len, DeathReason::Rejected);
             }
+            Outcome::DeadLetter(Failure::Expired) => {
+                self.counters.expired += len;
+                if let Some(queue) = self.queues.get_mut(&id) {
+                    queue.counters_mut().expired += len;
+                }
+                self.discard_range(ledger, id, first, len, DeathReason::Expired);
+            }
+            Outcome::DeadLetter(_) => self.discard_range(ledger, id, first, len, Cause::Poison),
         }
     }
 
@@ -257,7 +265,6 @@ impl Dispatcher {
                 let undeliverable = &mut queue.rare_mut().undeliverable;
                 *undeliverable += alike;
                 let total = *undeliverable;
-                self.counters.dropped_undeliverable += alike;
                 self.warnings.push(Warning::Undeliverable {
                     vhost: Arc::clone(&queue.vhost),
                     queue: Arc::clone(&queue.def.name),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{AttachMode, ConsumerId, Credit, QueueDef, QueueId, SessionId};
+use isthmus_model::{AttachMode, ConsumerId, Credit, Discards, QueueDef, QueueId, SessionId};
 
 use super::Dispatcher;
 use super::figures::QueueFigures;
@@ -40,8 +40,8 @@ pub struct Counters {
     pub dead_lettered: u64,
     /// Messages dropped: rejected, expired or over a limit, with no dead-letter target.
     pub dropped: u64,
-    /// Those of the dropped that were delivered as often as their queue allows.
-    pub dropped_undeliverable: u64,
+    /// All messages that were neither delivered nor dead-lettered, the dropped ones included.
+    pub discarded: Discards,
     /// Bytes of the bodies of messages published.
     pub published_bytes: u64,
     /// Bytes of the bodies of messages delivered.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use isthmus_model::{DeathReason, QueueId, Time};
 
 use super::Dispatcher;
-use crate::{Ledger, Part};
+use crate::{Ledger, MessageRun, Part};
 
 /// When which queue is to be served. An outdated timer does no harm: the queue is served and nothing
 /// is due.
@@ -117,7 +117,7 @@ impl Dispatcher {
             // A delivery needs the page, too.
             let Some((at, expired)) = self.expired(id, part, ttl_ms, now) else { return true };
             let Some(queue) = self.queues.get_mut(&id) else { return true };
-            if is_new || expired == 0 {
+            let Some(expired) = expired.filter(|_| !is_new) else {
                 if !is_new && at < queue.timer_at {
                     queue.timer_at = at;
                     self.timers.expiry_at(at, id);
@@ -125,13 +125,15 @@ impl Dispatcher {
                 let Some(lower) = range.priority.checked_sub(1) else { return true };
                 priority = lower;
                 continue;
-            }
-            if !self.may_discard(id) {
+            };
+            let reason = DeathReason::Expired;
+            let moves = self.dead_letters_any(id, &expired, reason.into());
+            if moves && !self.may_move_from(id) {
                 let front = self.queues.get(&id).and_then(|queue| queue.ready.peek());
                 return front.is_some_and(|front| front.priority != range.priority);
             }
-            let reason = DeathReason::Expired;
-            let taken = self.drop_from_front(ledger, id, priority, u64::from(expired), reason);
+            let taken =
+                self.drop_from_front(ledger, id, priority, expired.len.into(), reason, moves);
             let Some(taken) = taken else { return true };
             self.counters.expired += taken;
             if let Some(queue) = self.queues.get_mut(&id) {
@@ -140,7 +142,7 @@ impl Dispatcher {
         }
     }
 
-    /// When the first message of a part expires (or a time before), and how many messages from there
+    /// When the first message of a part expires (or a time before), and which messages from there
     /// on have expired by `now`. A page is read only once something in it may have expired; `None` if
     /// it must be read first.
     fn expired(
@@ -149,16 +151,19 @@ impl Dispatcher {
         part: Part,
         ttl_ms: Option<u64>,
         now: Time,
-    ) -> Option<(Time, u32)> {
+    ) -> Option<(Time, Option<MessageRun>)> {
         if let Part::Paged(paged) = &part {
             let from = paged.expires_from(ttl_ms);
             if from > now {
-                return Some((from, 0));
+                return Some((from, None));
             }
         }
         let run = self.fetch(id, part)?;
         let expired = (0..run.len).take_while(|i| run.expires_at(*i, ttl_ms) <= now).count();
-        Some((run.expires_at(0, ttl_ms), expired as u32))
+        Some((
+            run.expires_at(0, ttl_ms),
+            (expired > 0).then_some(MessageRun { len: expired as u32, ..run }),
+        ))
     }
 
     /// A queue is used: if it expires when unused, its time begins anew.
@@ -187,6 +192,7 @@ impl Dispatcher {
         let Some(expiry) = expiry.filter(|e| e.timer_at <= now) else { return };
         let due = expiry.used_at + Duration::from_millis(expires_ms);
         if !is_used && due <= now {
+            queue.rare_mut().has_expired = true;
             self.let_die(id);
             return;
         }

@@ -477,6 +477,28 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// The queue of this name, which the broker creates if it is missing. The limit on queues does not
+    /// apply: messages would be lost.
+    pub(super) fn ensure_durable_queue(&mut self, vhost: &Arc<str>, name: &str) -> Option<QueueId> {
+        match self.topology.queue(vhost, name).map(|entry| entry.id) {
+            Ok(id) if self.dying.contains(&id) => self.remove_queue(id),
+            Ok(id) => return Some(id),
+            Err(_) => {}
+        }
+        let id = self.next_queue;
+        let def = Arc::new(QueueDef {
+            name: name.into(),
+            lifetime: Lifetime::Durable,
+            auto_delete: false,
+            options: SharedOptions::default(),
+            arguments: Table::default(),
+        });
+        self.topology.declare_queue(vhost, Arc::clone(&def), id).ok()?;
+        self.add_queue(vhost, def);
+        self.make_sticky(id);
+        Some(id)
+    }
+
     /// Refuses another queue if the virtual host has reached its limit.
     fn check_queue_limit(
         &self,

@@ -118,6 +118,12 @@ impl Effective {
         declared.or_else(|| self.definitions().find_map(|d| d.consumer_timeout_ms))
     }
 
+    /// Whether a queue's dead-letter strategy is `at-least-once`.
+    pub(crate) fn is_at_least_once(&self, def: &QueueDef) -> bool {
+        let declared = def.arguments.get("x-dead-letter-strategy").map(super::is_at_least_once);
+        declared.or_else(|| self.definitions().find_map(|d| d.at_least_once)).unwrap_or(false)
+    }
+
     /// When messages of a queue are tried again that come back; `None` for at once.
     pub(crate) fn retry(&self, def: &QueueDef) -> Option<Retry> {
         let definitions = || self.definitions();

@@ -44,6 +44,7 @@ impl Broker {
             messages_expired_total: counters.expired,
             messages_dead_lettered_total: counters.dead_lettered,
             messages_dropped_total: counters.dropped,
+            messages_discarded_total: counters.discarded,
             messages_ready: figures.queues.ready,
             messages_unacked: figures.queues.unacked,
             retained_messages: figures.retained.messages,

@@ -219,7 +219,7 @@ impl Spans {
         let name = match outcome {
             Outcome::Accept => "ack",
             Outcome::Requeue | Outcome::Modify { .. } => "requeue",
-            Outcome::Reject => "reject",
+            Outcome::Reject | Outcome::DeadLetter(_) => "reject",
         };
         let range = (id, first, LeaseEpoch(0))..(id, first + u64::from(len), LeaseEpoch(0));
         for held in self.held.take_range(range, |(_, _, of)| *of == epoch) {

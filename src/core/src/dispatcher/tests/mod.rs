@@ -11,6 +11,7 @@ mod dedup;
 mod definitions;
 mod delayed;
 mod departures;
+mod discards;
 mod figures;
 mod filters;
 mod groups;

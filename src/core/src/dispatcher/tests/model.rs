@@ -474,7 +474,7 @@ impl Model {
                 copy.place = Place::Gone;
                 return copy.logged.then_some(Change::Settle(index));
             }
-            Outcome::Reject => {
+            Outcome::Reject | Outcome::DeadLetter(_) => {
                 copy.place = Place::Gone;
                 let (queue, logged, body) = (copy.queue, copy.logged, copy.body.clone());
                 if queue != B {

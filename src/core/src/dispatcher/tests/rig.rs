@@ -65,6 +65,10 @@ impl Encoding for TestEncoding {
         Table(headers.map(|(name, text)| (name.into(), value(name, text))).collect())
     }
 
+    fn is_jms(&self, head: &[u8]) -> bool {
+        TestEncoding::fields(head).any(|field| field == "jms")
+    }
+
     fn more_routing_keys(&self, head: &[u8]) -> Vec<String> {
         TestEncoding::fields(head)
             .filter_map(|field| field.strip_prefix('+').map(str::to_owned))
@@ -502,6 +506,11 @@ impl Rig {
         self.close("the drain");
         self.run();
         bodies
+    }
+
+    /// The reasons for which messages were discarded in this term, with their counts.
+    pub(super) fn discarded(&self) -> Vec<(&'static str, u64)> {
+        self.dispatcher.counters().discarded.by_label().filter(|(_, count)| *count > 0).collect()
     }
 }
 

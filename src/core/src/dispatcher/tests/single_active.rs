@@ -140,7 +140,7 @@ fn message_at_its_delivery_limit_is_dropped_and_reported() {
     rig.publish("anna", numbered("q", 2));
     assert_eq!(fail_all(&mut rig).len(), 2);
     assert_eq!(rig.counts("q"), (0, 0));
-    assert_eq!(rig.dispatcher.counters().dropped_undeliverable, 2);
+    assert_eq!(rig.discarded(), [("delivery_limit", 2)]);
     let warnings = rig.dispatcher.take_warnings();
     let last = Warning::Undeliverable { vhost: VHOST.into(), queue: "q".into(), total: 2 };
     assert_eq!(warnings.last(), Some(&last));
