@@ -403,7 +403,7 @@ fn shared_encoding_matches_single_encoding_with_qos_1() {
 #[test]
 fn shared_encoding_matches_single_encoding() {
     let flags = RecordFlags::default().with(RecordFlags::RETAIN);
-    let batch = || for_many(flags, &[((6, 3), (4, 2)), ((9, 2), (4, 2)), ((6, 3), (11, 13))]);
+    let batch = || for_many(flags, &[((6, 3), (4, 2)), ((6, 1), (4, 2)), ((6, 3), (11, 13))]);
     let config = config_for_many;
     let name = [&s("u")[..], &s("p")];
     let v5 = connect5(0xC2, &[], &name);
@@ -431,6 +431,11 @@ fn shared_encoding_matches_single_encoding() {
     shared = batch();
     got(&mut subscribed(config(), 5, &v5, 0), &shared, 0, 0, 1);
     assert!((0..2).all(|form| shared.forms.get(form).is_none()));
+    // Each subscriber counts an invalid topic as a discard, so such a batch is not shared.
+    shared = for_many(flags, &[((6, 3), (4, 2)), ((9, 2), (4, 2))]);
+    let sent = |batch, len| got(&mut subscribed(config(), 5, &v5, 0), batch, MANY, 0, len);
+    assert_eq!(sent(&shared, 2), sent(&shared, 1));
+    assert!(matches!(shared.forms.get(1), Some(None)));
 }
 
 #[test]

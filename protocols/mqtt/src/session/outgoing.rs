@@ -254,10 +254,13 @@ impl MqttSession {
 
     /// Has the broker count a message that this session discards.
     pub(super) fn report_discard(&mut self, why: DiscardReason) {
+        // A settlement stays last, so that the next one can join it.
+        let settle = self.commands.pop_back_if(|last| matches!(last, Command::Settle { .. }));
         match self.commands.back_mut() {
             Some(Command::Discarded { reason, count }) if *reason == why => *count += 1,
             _ => self.commands.push_back(Command::Discarded { reason: why, count: 1 }),
         }
+        self.commands.extend(settle);
     }
 
     /// The attributes with which a message is delivered.
