@@ -125,7 +125,8 @@ fn proxy(data: &[u8], piece: usize) -> Option<(Option<Source>, usize)> {
 fn websocket(data: &[u8], piece: usize) -> Option<(Agreed, Vec<u8>, bool)> {
     let client = Client { data, piece, heard: Vec::new() };
     let accepted = Accepted { subprotocols: SUBPROTOCOLS.to_vec(), origins: Vec::new() };
-    let (mut frames, subprotocol) = run(accept(client, &accepted)).ok()?;
+    let upgraded = run(accept(client, &accepted)).ok()?;
+    let (mut frames, subprotocol) = (upgraded.frames, upgraded.agreed);
     let (bytes, is_well) = read_all(&mut frames);
     Some((subprotocol, bytes, is_well))
 }

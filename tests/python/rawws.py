@@ -5,7 +5,7 @@ import socket
 import struct
 import threading
 
-UPGRADE = ("GET /ws HTTP/1.1\r\nHost: broker.example\r\nUpgrade: websocket\r\n"
+UPGRADE = ("GET /ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\n"
            "Connection: Upgrade\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
            "Sec-WebSocket-Version: 13\r\n")
 TEXT, BINARY, CLOSE, PING = 1, 2, 8, 9

@@ -18,7 +18,7 @@ SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 AMQP = b"AMQP\0\0\x09\x01"
 LISTENERS = ["amqp", "mqtt", "stomp", "any", "http"]
 STOMP_CONNECT = b"CONNECT\naccept-version:1.2\nlogin:guest\npasscode:guest\n\n\0"
-HTTP_REQUEST = (b"GET /api/whoami HTTP/1.1\r\nHost: a\r\nConnection: close\r\n"
+HTTP_REQUEST = (b"GET /api/whoami HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n"
                 b"Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n\r\n")
 
 

@@ -191,7 +191,7 @@ pub async fn serve_connection(
     // `Router::layer` copies and wraps every route, and this runs for each connection.
     let router = Router::new()
         .fallback_service(router)
-        .layer(middleware::from_fn(origin::distrust_host_names))
+        .layer(middleware::from_fn(origin::mark_remote))
         .layer(Extension(peer))
         .layer(middleware::from_fn(origin::refuse_cross_site))
         .layer(middleware::from_fn(report));

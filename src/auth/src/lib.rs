@@ -50,7 +50,10 @@ pub enum AuthError {
     #[error("the name or the password is wrong")]
     Refused,
     /// The password is right, but the user may only log in from the broker's machine.
-    #[error("this user may log in only from the broker's own machine (loopback)")]
+    #[error(
+        "this user may log in only from the broker's own machine (loopback); over HTTP, only at \
+         localhost or a loopback address, and not through a proxy"
+    )]
     LoopbackOnly,
     /// The verification itself failed, for want of memory or because the broker is stopping.
     #[error("the password could not be verified")]

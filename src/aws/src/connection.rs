@@ -1,13 +1,11 @@
 //! A client's connection: who signs its requests, and his way to the broker.
 
-use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
-use hyper::Uri;
 use isthmus_broker::{Client, Closing, Peer, Refusal, RefusalKind, User};
-use isthmus_front::origin;
+use isthmus_front::origin::{self, is_loopback_host};
 use isthmus_iam::Role;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -195,7 +193,7 @@ impl Connection {
         }
         self.known.lock().signer = Some(signer);
         let is_sent_to = |url: &str| !is_of_head || head.headers.text("host") == Some(url);
-        Ok(own_host.is_some_and(|url| is_sent_to(url) && !is_loopback(url)))
+        Ok(own_host.is_some_and(|url| is_sent_to(url) && !is_loopback_host(url)))
     }
 
     fn signer(&self, claim: &Claim<'_>, key: &AccessKey) -> Arc<Signer> {
@@ -256,7 +254,7 @@ impl Connection {
     /// The caller of a request without a signature; `None` if such requests are not served.
     pub(crate) fn anonymous(&self, head: &Head<'_>) -> Option<Arc<Caller>> {
         // Only a signature shows whether a request has passed the proxy.
-        let is_by_proxy = self.shared.options.host().is_some_and(|host| !is_loopback(host));
+        let is_by_proxy = self.shared.options.host().is_some_and(|host| !is_loopback_host(host));
         let peer = self.believed_peer(head, is_by_proxy);
         let user = self.shared.keys.anonymous(&peer)?;
         let known = self.known.lock().caller.clone();
@@ -275,20 +273,15 @@ impl Connection {
         Arc::clone(known.caller.insert(Arc::new(caller)))
     }
 
-    /// Where the client is. A browser on this machine may act for a page of anybody, who knows the
-    /// keys that everybody knows: if it names this node by a host name, or cannot say whose page it
-    /// is, it does not count as local. Nor does anybody behind a proxy on this machine.
+    /// The client's address by [`origin::is_local`]. A GET can change state here, so one from a
+    /// browser that does not name its page is not local either.
     fn believed_peer(&self, head: &Head<'_>, is_by_proxy: bool) -> Peer {
         let mut peer = self.peer.clone();
         let is_silent_browser = head.method == "GET"
             && head.headers.has("accept-language")
             && !head.headers.has(origin::SITE);
-        let is_elsewhere = is_by_proxy
-            || is_passed_on(head.headers)
-            || is_silent_browser
-            || origin::may_be_rebound(head.headers);
-        if is_elsewhere && peer.address.ip().to_canonical().is_loopback() {
-            peer.address.set_ip(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+        if is_by_proxy || is_silent_browser || !origin::is_local(head.headers) {
+            peer.address = origin::remote_address(peer.address);
         }
         peer
     }
@@ -355,38 +348,6 @@ pub(crate) fn is_of_other_site(headers: &Headers) -> bool {
     origin::is_cross_site(headers)
 }
 
-/// Whether a proxy says that it has passed a request on.
-fn is_passed_on(headers: &Headers) -> bool {
-    ["forwarded", "via", "x-forwarded-for"].into_iter().any(|name| headers.has(name))
-}
-
-/// Whether `host`, which may have a port, is this machine for whoever names it.
-fn is_loopback(host: &str) -> bool {
-    let uri = host.parse::<Uri>().ok();
-    let name = uri.as_ref().and_then(Uri::host).unwrap_or_default();
-    let address = name.trim_start_matches('[').trim_end_matches(']');
-    name.eq_ignore_ascii_case("localhost")
-        || address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
 fn unknown_key() -> Error {
     Error::new(Code::InvalidClientTokenId, "The security token included in the request is invalid.")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn proxies_are_recognised() {
-        let with = |name: &'static str| is_passed_on(&Headers::of(&[(name, "x")]));
-        assert!(with("x-forwarded-for") && with("forwarded") && with("via"));
-        assert!(!with("user-agent"));
-        for own in ["localhost", "localhost:4566", "127.0.0.1:4566", "[::1]:4566"] {
-            assert!(is_loopback(own), "{own}");
-        }
-        for other in ["queues.example", "queues.example:4566", "10.0.0.1", ""] {
-            assert!(!is_loopback(other), "{other}");
-        }
-    }
 }

@@ -71,7 +71,8 @@ async fn serve_requests(connection: &Connection, wire: &mut Wire) -> io::Result<
         let head = request.head();
         let (mut response, must_close) = answer(connection, &head, wire).await;
         is_known = is_known || connection.has_caller();
-        let is_kept = wire.discard_body().await
+        // A refusal does not wait for a large body: that is discarded after the response.
+        let is_kept = wire.discard_body(UNKNOWN_BODY_BYTES_MAX).await
             && request.keeps_alive
             && !must_close
             && !connection.closing.is_requested();
@@ -151,7 +152,12 @@ async fn carry_out(
     }
     let claim = match claim_of(head) {
         Err(error) if error.code == Code::MissingAuthenticationToken => {
-            return Box::pin(carry_out_unsigned(connection, head, wire, protocol)).await;
+            return match Box::pin(carry_out_unsigned(connection, head, wire, protocol)).await {
+                Err(_) if wire.announces_more_than(BODY_BYTES_MAX) => {
+                    Err(too_large(BODY_BYTES_MAX))
+                }
+                result => result,
+            };
         }
         claim => claim?,
     };
@@ -288,13 +294,14 @@ async fn place(shared: &Shared) -> Result<Option<SemaphorePermit<'_>>, Error> {
 /// Reads a body of `max` bytes at the most.
 async fn read_body(wire: &mut Wire, max: usize) -> Result<BytesMut, Error> {
     wire.read_body(max).await.map_err(|error| match error {
-        BodyError::TooLarge => {
-            let text = format!("The request must be shorter than {max} bytes.");
-            Error::new(Code::RequestTooLarge, text)
-        }
+        BodyError::TooLarge => too_large(max),
         BodyError::TimedOut => Error::new(Code::MalformedRequest, "The body did not come in time."),
         BodyError::Broken => Error::new(Code::MalformedRequest, "The body is not whole."),
     })
+}
+
+fn too_large(max: usize) -> Error {
+    Error::new(Code::RequestTooLarge, format!("The request must be shorter than {max} bytes."))
 }
 
 #[cfg(test)]

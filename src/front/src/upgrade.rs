@@ -19,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::accept_key::derive_accept_key;
 use crate::frames::{Frames, Payload};
+use crate::origin;
 
 /// The largest header of a request, in bytes; hyper's minimum is 8 KiB.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
@@ -120,11 +121,21 @@ fn refuse((status, why): Refusal, accepted: &Accepted) -> Response<String> {
     response
 }
 
+/// A WebSocket after its handshake.
+pub struct Upgraded<S> {
+    /// The connection.
+    pub frames: Frames<S>,
+    /// The negotiated subprotocol.
+    pub agreed: Agreed,
+    /// [`origin::is_local`] for the handshake request.
+    pub is_local: bool,
+}
+
 /// Does the handshake of a WebSocket on `stream`.
 ///
 /// # Errors
 /// If it is refused, with [`io::ErrorKind::InvalidData`]: the client has been told why.
-pub async fn accept<S>(stream: S, accepted: &Accepted) -> io::Result<(Frames<S>, Agreed)>
+pub async fn accept<S>(stream: S, accepted: &Accepted) -> io::Result<Upgraded<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -132,7 +143,7 @@ where
     let service = service_fn(|request| {
         let (response, agreed) = answer(&request, accepted);
         let why = || format!("{} {}", response.status(), response.body().trim_end());
-        let told = agreed.ok_or_else(why);
+        let told = agreed.map(|agreed| (agreed, origin::is_local(&request))).ok_or_else(why);
         *outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(told);
         ready(Ok::<_, Infallible>(response))
     });
@@ -146,10 +157,10 @@ where
     let parts = connection.into_parts();
     let told = outcome.lock().unwrap_or_else(PoisonError::into_inner).take();
     match told {
-        Some(Ok(agreed)) => {
+        Some(Ok((agreed, is_local))) => {
             let input = BytesMut::from(parts.read_buf);
             let frames = Frames::new(parts.io.into_inner(), input, agreed.payload());
-            Ok((frames, agreed))
+            Ok(Upgraded { frames, agreed, is_local })
         }
         Some(Err(why)) => {
             let mut stream = parts.io.into_inner();
@@ -358,7 +369,8 @@ mod tests {
         );
         let frame = b"\x82\x84\0\0\0\0AMQP";
         client.write_all(&[request.as_bytes(), frame].concat()).await.expect("room");
-        let (mut frames, agreed) = accept(server, &accepted(&[])).await.expect("let in");
+        let Upgraded { mut frames, agreed, .. } =
+            accept(server, &accepted(&[])).await.expect("let in");
         assert!(matches!(agreed, Agreed::On(Subprotocol { name: "amqp", .. })), "{agreed:?}");
         let mut read = [0; 4];
         frames.read_exact(&mut read).await.expect("read");

@@ -19,7 +19,7 @@ fn knows(program: &Program, user: &str) -> bool {
 
 fn delete(program: &Program, path: &str) {
     let mut stream = TcpStream::connect(("127.0.0.1", program.port("http"))).expect("connected");
-    write!(stream, "DELETE {path} HTTP/1.1\r\nhost: x\r\n{GUEST}connection: close\r\n\r\n")
+    write!(stream, "DELETE {path} HTTP/1.1\r\nhost: localhost\r\n{GUEST}connection: close\r\n\r\n")
         .expect("sent");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("answered");

@@ -62,6 +62,14 @@ impl Body {
         }
     }
 
+    /// The number of bytes that the client has announced and not sent yet.
+    pub(crate) fn announced(self) -> u64 {
+        match self {
+            Body::Rest(left) | Body::Chunk(left) => left,
+            Body::Size | Body::Trailers(_) | Body::Ended => 0,
+        }
+    }
+
     /// What follows a line.
     fn after(self, line: &[u8]) -> Result<Body, BadChunk> {
         match self {

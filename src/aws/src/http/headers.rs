@@ -17,6 +17,7 @@ pub(crate) struct Headers {
     fields: Vec<Field>,
     /// The [`length_bit`] of each name. Most names that are asked for are not there.
     lengths: u64,
+    is_http_10: bool,
 }
 
 fn length_bit(name_bytes: usize) -> u64 {
@@ -24,9 +25,9 @@ fn length_bit(name_bytes: usize) -> u64 {
 }
 
 impl Headers {
-    pub(super) fn new(head: Bytes, fields: Vec<Field>) -> Headers {
+    pub(super) fn new(head: Bytes, fields: Vec<Field>, is_http_10: bool) -> Headers {
         let lengths = fields.iter().fold(0, |bits, (name, _)| bits | length_bit(name.len()));
-        Headers { head, fields, lengths }
+        Headers { head, fields, lengths, is_http_10 }
     }
 
     /// A part of the request's head.
@@ -83,7 +84,7 @@ impl Headers {
             start..head.len() as u16
         };
         let fields = pairs.iter().map(|(name, value)| (add(name), add(value))).collect();
-        Headers::new(head.into(), fields)
+        Headers::new(head.into(), fields, false)
     }
 }
 
@@ -95,5 +96,9 @@ pub(crate) fn ascii(value: &[u8]) -> Option<&str> {
 impl origin::Headers for Headers {
     fn values_of(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
         self.all(name)
+    }
+
+    fn is_http_10(&self) -> bool {
+        self.is_http_10
     }
 }

@@ -100,7 +100,7 @@ impl Request {
         for (name, _) in &fields {
             head[name.start.into()..name.end.into()].make_ascii_lowercase();
         }
-        let headers = Headers::new(head.freeze(), fields);
+        let headers = Headers::new(head.freeze(), fields, is_http_10);
         let says = |name, word| has_word(&headers, name, word);
         Ok(Some(Request {
             framing: framing(&headers, is_http_10)?,

@@ -114,14 +114,19 @@ impl Wire {
         }
     }
 
+    /// Whether the client has announced more than `bytes` that are not read yet.
+    pub(super) fn announces_more_than(&self, bytes: usize) -> bool {
+        self.body.is_some_and(|body| body.announced() > bytes as u64)
+    }
+
     /// Reads a body of `max` bytes at the most. Memory is taken for what has come, not for what was
     /// announced.
     pub(super) async fn read_body(&mut self, max: usize) -> Result<BytesMut, BodyError> {
-        if matches!(self.body, Some(Body::Rest(left)) if left > max as u64) {
+        if self.announces_more_than(max) {
             return Err(BodyError::TooLarge);
         }
         let (mut all, mut deadline) = (BytesMut::new(), Deadline::after(BODY_TIMEOUT));
-        while let Some(piece) = self.next_piece(&mut deadline).await? {
+        while let Some(piece) = self.next_piece(max - all.len(), &mut deadline).await? {
             if all.len() + piece.len() > max {
                 return Err(BodyError::TooLarge);
             }
@@ -131,20 +136,24 @@ impl Wire {
         Ok(all)
     }
 
-    /// Reads what is left of the body. Returns whether it has ended, so that another request can
-    /// follow.
-    pub(super) async fn discard_body(&mut self) -> bool {
+    /// Reads the rest of the body, unless it exceeds `max` bytes. Returns whether it has ended, so
+    /// that another request can follow.
+    pub(super) async fn discard_body(&mut self, max: usize) -> bool {
         let (mut bytes, mut deadline) = (0, Deadline::after(BODY_TIMEOUT));
-        while bytes <= DISCARDED_BYTES_MAX
-            && let Ok(Some(piece)) = self.next_piece(&mut deadline).await
+        while bytes <= max
+            && let Ok(Some(piece)) = self.next_piece(max - bytes, &mut deadline).await
         {
             bytes += piece.len();
         }
         self.body == Some(Body::Ended)
     }
 
-    /// The next piece of the body; `None` at its end.
-    async fn next_piece(&mut self, deadline: &mut Deadline) -> Result<Option<BytesMut>, BodyError> {
+    /// The next piece of the body; `None` at its end. Does not wait for more than `room` bytes.
+    async fn next_piece(
+        &mut self,
+        room: usize,
+        deadline: &mut Deadline,
+    ) -> Result<Option<BytesMut>, BodyError> {
         // It is put back only if all goes well.
         let mut body = self.body.take().ok_or(BodyError::Broken)?;
         loop {
@@ -152,6 +161,10 @@ impl Wire {
             if piece.is_some() || body == Body::Ended {
                 self.body = Some(body);
                 return Ok(piece);
+            }
+            if body.announced() > room as u64 {
+                self.body = Some(body);
+                return Err(BodyError::TooLarge);
             }
             if std::mem::take(&mut self.expects_continue) {
                 self.write(b"HTTP/1.1 100 Continue\r\n\r\n", &[]).await?;
@@ -188,6 +201,8 @@ impl Wire {
     /// the response (RFC 9112, section 9.6).
     pub(super) async fn close_after_response(&mut self) -> io::Result<()> {
         self.close().await?;
+        self.expects_continue = false;
+        self.discard_body(DISCARDED_BYTES_MAX).await;
         let (mut bytes, mut deadline) = (0, Deadline::after(LINGER));
         while bytes <= DISCARDED_BYTES_MAX && self.fill(&mut deadline).await.is_ok() {
             bytes += std::mem::take(&mut self.input).len();
@@ -314,7 +329,7 @@ mod tests {
             while let Ok(request) = wire.next(true).await {
                 let path = request.expect("valid").head().path.to_owned();
                 read.push(format!("{path} {:?}", wire.read_body(3).await));
-                assert!(wire.discard_body().await);
+                assert!(wire.discard_body(100).await);
             }
             let expected =
                 r#"/1 Ok(b"abc") /2 Ok(b"def") /3 Err(TooLarge) /4 Err(TooLarge) /5 Ok(b"")"#;
@@ -333,7 +348,7 @@ mod tests {
             client.write_all(text.as_bytes()).await.expect("written");
             wire.next(false).await.expect("read").expect("valid");
             assert_eq!(wire.read_body(100).await, Err(error));
-            assert!(!wire.discard_body().await);
+            assert!(!wire.discard_body(100).await);
         }
     }
 

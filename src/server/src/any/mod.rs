@@ -11,7 +11,8 @@ use bytes::Bytes;
 use isthmus_broker::{Closing, Peer, Refusal, RefusalKind, Stream};
 use isthmus_front::first::{FIRST_BYTES_MAX, First, tell};
 use isthmus_front::frames::Frames;
-use isthmus_front::upgrade::{self, Accepted, Agreed};
+use isthmus_front::origin::remote_address;
+use isthmus_front::upgrade::{self, Accepted, Agreed, Upgraded};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::aws;
@@ -121,7 +122,7 @@ impl From<io::Error> for Undetected {
 }
 
 async fn detect(broker: &Broker, name: &str, client: Client) -> Next {
-    let Client { mut stream, peer, elsewhere, closing, spent } = client;
+    let Client { mut stream, mut peer, elsewhere, closing, spent } = client;
     let Detection { timeout, websockets } = broker.detection();
     let address = peer.address;
     let detecting = async {
@@ -135,15 +136,17 @@ async fn detect(broker: &Broker, name: &str, client: Client) -> Next {
         Ok::<_, Undetected>(match first {
             First::Protocol(protocol) => Detected { protocol, name: "", stream },
             First::Http => {
-                let (frames, agreed) =
-                    upgrade::accept(stream, websockets).await.map_err(|error| {
-                        match error.kind() {
-                            io::ErrorKind::InvalidData => {
-                                Undetected::Refused(RefusalKind::Connection, error.to_string())
-                            }
-                            _ => Undetected::Disconnected(error),
+                let Upgraded { frames, agreed, is_local } = upgrade::accept(stream, websockets)
+                    .await
+                    .map_err(|error| match error.kind() {
+                        io::ErrorKind::InvalidData => {
+                            Undetected::Refused(RefusalKind::Connection, error.to_string())
                         }
+                        _ => Undetected::Disconnected(error),
                     })?;
+                if !is_local {
+                    peer.address = remote_address(address);
+                }
                 in_websocket(frames, agreed, broker.protocols()).await?
             }
         })
