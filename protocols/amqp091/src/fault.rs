@@ -125,7 +125,7 @@ impl Fault {
             CommandError::Refused(text) => (ReplyCode::AccessRefused, text),
             CommandError::NotImplemented(text) => (ReplyCode::NotImplemented, text),
             // Clients reconnect after this code, and find whoever leads then.
-            CommandError::NotLeader => {
+            CommandError::NotLeader | CommandError::Unavailable(_) => {
                 return Fault::new(ReplyCode::ConnectionForced, error.to_string());
             }
         };

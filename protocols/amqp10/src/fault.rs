@@ -95,7 +95,7 @@ impl From<CommandError> for Fault {
             CommandError::Invalid(_) => INVALID_FIELD,
             CommandError::NotImplemented(_) => NOT_IMPLEMENTED,
             CommandError::Limit(_) => LIMIT_EXCEEDED,
-            CommandError::NotLeader => FORCED,
+            CommandError::NotLeader | CommandError::Unavailable(_) => FORCED,
         };
         Fault::new(condition, error.to_string())
     }

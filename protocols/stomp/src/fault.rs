@@ -47,7 +47,7 @@ impl Fault {
             CommandError::Invalid(_) => "Invalid request",
             CommandError::NotImplemented(_) => "Not implemented",
             CommandError::Limit(_) => "Limit reached",
-            CommandError::NotLeader => "Try again",
+            CommandError::NotLeader | CommandError::Unavailable(_) => "Try again",
         };
         Fault::new(message, error.to_string())
     }

@@ -1,4 +1,4 @@
-//! Verifies passwords for async code: two at a time, with successful logins cached.
+//! Verifies passwords for async code: at most two at a time, with successful logins cached.
 
 use std::collections::HashMap;
 use std::io;
@@ -9,14 +9,16 @@ use std::time::{Duration, Instant};
 use blake2::Blake2sMac256;
 use blake2::digest::{KeyInit, Mac};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
+use crate::admission::{Admission, LoginClass};
 use crate::hashers::Hashers;
 use crate::{AuthError, Hashing, SharedDirectory, User};
 
-/// Concurrent verifications. Each takes a core and the hash's memory, and a flood of logins must
+/// Concurrent verifications. Each takes a CPU and the hash's memory, and a flood of logins must
 /// leave enough of both for messaging.
-const VERIFICATIONS_MAX: usize = 2;
+fn concurrency() -> usize {
+    std::thread::available_parallelism().map_or(1, |cpus| (cpus.get() - 1).clamp(1, 2))
+}
 
 /// Successful logins in the cache; when it is full, the oldest is removed.
 const CACHE_ENTRIES_MAX: usize = 4096;
@@ -39,9 +41,9 @@ pub enum StartError {
 pub struct Authenticator {
     directory: SharedDirectory,
     hashing: Hashing,
-    cache: Mutex<Cache>,
+    cache: Arc<Mutex<Cache>>,
     hashers: Hashers,
-    permits: Arc<Semaphore>,
+    admission: Admission,
 }
 
 impl Authenticator {
@@ -53,15 +55,15 @@ impl Authenticator {
         Ok(Authenticator {
             directory,
             hashing,
-            cache: Mutex::new(Cache::new()?),
-            hashers: Hashers::start(VERIFICATIONS_MAX)?,
-            permits: Arc::new(Semaphore::new(VERIFICATIONS_MAX)),
+            cache: Arc::new(Mutex::new(Cache::new()?)),
+            hashers: Hashers::start(concurrency())?,
+            admission: Admission::new(concurrency()),
         })
     }
 
     /// The user called `name`, if the password is right and the user may log in from `peer`. A
     /// login that succeeded within the last five minutes is answered from the cache unless the
-    /// password has changed since. Others wait until one of two verifications is free; dropping the
+    /// password has changed since. Others wait in the queue of their `class`; dropping the
     /// future stops waiting.
     ///
     /// # Errors
@@ -71,6 +73,7 @@ impl Authenticator {
         name: &str,
         password: &[u8],
         peer: IpAddr,
+        class: LoginClass,
     ) -> Result<Arc<User>, AuthError> {
         if !self.hashing.accepts(password) {
             return Err(AuthError::Refused);
@@ -79,8 +82,7 @@ impl Authenticator {
         if let Some(user) = self.remembered(name, &key) {
             return allowed(user, peer);
         }
-        let permit = Arc::clone(&self.permits).acquire_owned().await;
-        let permit = permit.map_err(|_| AuthError::Unavailable)?;
+        let permit = self.admission.acquire(class).await;
         // When a thousand clients of one user reconnect together, one verification answers them
         // all.
         if let Some(user) = self.remembered(name, &key) {
@@ -88,21 +90,18 @@ impl Authenticator {
         }
         let user = self.directory.load().user(name).cloned();
         let (hashing, password) = (self.hashing.clone(), password.to_owned());
-        let permit = Mutex::new(Some(permit));
+        let cache = Arc::clone(&self.cache);
         let verification = self.hashers.run(move |memory| {
-            let hash = user.as_ref().map(|user| &user.password_hash);
-            let verified = hashing.verify(&password, hash, memory);
             // The permit lives as long as the work: dropping the future does not stop a thread.
-            (verified.and_then(|()| user.clone().ok_or(AuthError::Refused)), permit.lock().take())
+            let _permit = permit;
+            hashing.verify(&password, user.as_ref().map(|user| &user.password_hash), memory)?;
+            let user = user.ok_or(AuthError::Refused)?;
+            // Cached even if the client has timed out, so that its retry succeeds at once. Failures
+            // are not cached: guesses would evict successful logins.
+            cache.lock().insert(key, Arc::clone(&user), Instant::now());
+            Ok(user)
         });
-        let (user, permit) = verification.await.ok_or(AuthError::Unavailable)?;
-        let user = user?;
-        // Not on the verifying thread: with its low priority it could be suspended while it holds
-        // the lock. Failures are not cached: guesses would push successful logins out.
-        self.cache.lock().insert(key, Arc::clone(&user), Instant::now());
-        // Only now: the next login to run finds this one in the cache.
-        drop(permit);
-        allowed(user, peer)
+        allowed(verification.await.unwrap_or(Err(AuthError::Unavailable))?, peer)
     }
 
     /// The user called `name`, who was already authenticated by a client certificate.
@@ -187,6 +186,7 @@ mod tests {
 
     use super::*;
     use crate::Directory;
+    use crate::LoginClass::Messaging;
     use crate::password::test_hashing;
 
     const LOCAL: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
@@ -208,27 +208,47 @@ mod tests {
         Authenticator::new(directory, test_hashing()).expect("random")
     }
 
+    async fn take_all_permits(authenticator: &Authenticator) -> Vec<crate::admission::Permit> {
+        let mut permits = Vec::new();
+        for _ in 0..concurrency() {
+            permits.push(authenticator.admission.acquire(Messaging).await);
+        }
+        permits
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_verification_is_cached_for_the_retry() {
+        let authenticator = authenticator("one", false);
+        tokio::select! {
+            biased;
+            _ = authenticator.log_in("alice", b"one", REMOTE, Messaging) => {}
+            () = std::future::ready(()) => {}
+        }
+        let _permits = take_all_permits(&authenticator).await;
+        assert_eq!(authenticator.cache.lock().entries.len(), 1);
+    }
+
     #[tokio::test]
     async fn successful_logins_are_cached_until_the_password_changes() {
         let authenticator = authenticator("one", false);
-        assert!(authenticator.log_in("alice", b"one", REMOTE).await.is_ok());
+        assert!(authenticator.log_in("alice", b"one", REMOTE, Messaging).await.is_ok());
         assert_eq!(authenticator.cache.lock().entries.len(), 1);
-        // While both verifications are taken, only a cached login is answered.
-        let permits = authenticator.permits.acquire_many(2).await.expect("open");
-        assert!(authenticator.log_in("alice", b"one", REMOTE).await.is_ok());
+        // While all permits are taken, only a cached login is answered.
+        let permits = take_all_permits(&authenticator).await;
+        assert!(authenticator.log_in("alice", b"one", REMOTE, Messaging).await.is_ok());
         drop(permits);
         authenticator.directory.store(directory("two", false));
-        let refused = authenticator.log_in("alice", b"one", REMOTE).await;
+        let refused = authenticator.log_in("alice", b"one", REMOTE, Messaging).await;
         assert_eq!(refused, Err(AuthError::Refused));
         authenticator.directory.store(Arc::default());
-        let gone = authenticator.log_in("alice", b"two", REMOTE).await;
+        let gone = authenticator.log_in("alice", b"two", REMOTE, Messaging).await;
         assert_eq!(gone, Err(AuthError::Refused));
     }
 
     #[tokio::test]
     async fn loopback_users_log_in_only_from_loopback_addresses() {
         let authenticator = authenticator("one", true);
-        let remote = authenticator.log_in("alice", b"one", REMOTE).await;
+        let remote = authenticator.log_in("alice", b"one", REMOTE, Messaging).await;
         assert_eq!(remote, Err(AuthError::LoopbackOnly));
         for (address, allowed) in [
             ("127.0.0.1", true),
@@ -240,11 +260,14 @@ mod tests {
             ("fe80::1", false),
         ] {
             let peer = address.parse().expect("address");
-            assert_eq!(authenticator.log_in("alice", b"one", peer).await.is_ok(), allowed);
+            assert_eq!(
+                authenticator.log_in("alice", b"one", peer, Messaging).await.is_ok(),
+                allowed
+            );
             assert_eq!(authenticator.trust("alice", peer).is_ok(), allowed, "{address}");
         }
         // A wrong password learns nothing about the user.
-        let wrong = authenticator.log_in("alice", b"two", REMOTE).await;
+        let wrong = authenticator.log_in("alice", b"two", REMOTE, Messaging).await;
         assert_eq!(wrong, Err(AuthError::Refused));
     }
 
@@ -252,10 +275,10 @@ mod tests {
     async fn unknown_users_and_long_passwords_are_refused() {
         let authenticator = authenticator("one", false);
         for (name, password) in [("bob", "one"), ("", "one"), ("alice", ""), ("bob", "nobody")] {
-            let refused = authenticator.log_in(name, password.as_bytes(), LOCAL).await;
+            let refused = authenticator.log_in(name, password.as_bytes(), LOCAL, Messaging).await;
             assert_eq!(refused, Err(AuthError::Refused));
         }
-        let long = authenticator.log_in("alice", &[b'x'; 257], LOCAL).await;
+        let long = authenticator.log_in("alice", &[b'x'; 257], LOCAL, Messaging).await;
         assert_eq!(long, Err(AuthError::Refused));
         assert_eq!(authenticator.trust("bob", LOCAL), Err(AuthError::Refused));
     }
@@ -263,18 +286,18 @@ mod tests {
     #[tokio::test]
     async fn concurrent_logins_of_one_user_are_verified_once() {
         let authenticator = Arc::new(authenticator("one", false));
-        let permits = authenticator.permits.acquire_many(1).await.expect("open");
         let logins: Vec<_> = (0..100)
             .map(|_| {
                 let authenticator = Arc::clone(&authenticator);
-                tokio::spawn(async move { authenticator.log_in("alice", b"one", LOCAL).await })
+                tokio::spawn(async move {
+                    authenticator.log_in("alice", b"one", LOCAL, Messaging).await
+                })
             })
             .collect();
         for login in logins {
             assert!(login.await.expect("no panic").is_ok());
         }
-        drop(permits);
-        assert_eq!(authenticator.permits.available_permits(), VERIFICATIONS_MAX);
+        assert_eq!(take_all_permits(&authenticator).await.len(), concurrency());
     }
 
     #[test]

@@ -9,7 +9,7 @@ use isthmus_broker::{Limits, Peer, Rates, User};
 use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
 
-use crate::SharedDirectory;
+use crate::{LoginClass, SharedDirectory};
 
 /// A login in progress: resolves to the user, or to why the backend refused.
 pub type Attempt = Pin<Box<dyn Future<Output = Result<Arc<dyn User>, Refusal>> + Send>>;
@@ -20,7 +20,7 @@ pub trait Backend: Send + Sync + 'static {
     fn name(&self) -> &'static str;
 
     /// Verifies `credentials` of the client at `peer`. Dropping the attempt cancels it.
-    fn log_in(&self, credentials: &Credentials, peer: &Peer) -> Attempt;
+    fn log_in(&self, credentials: &Credentials, peer: &Peer, class: LoginClass) -> Attempt;
 }
 
 /// Why a backend refused a client. Goes to the log, so it contains no secrets.
@@ -39,8 +39,8 @@ pub enum RefusalKind {
     Unknown,
     /// The user is known and must not log in: no other backend is asked.
     Forbidden,
-    /// The backend cannot answer now: the next one is asked, and the refusal is logged as a
-    /// warning.
+    /// The backend cannot answer now: the next one is asked, and if none accepts, the client is
+    /// told to retry.
     Unavailable,
 }
 
@@ -48,11 +48,21 @@ impl Refusal {
     pub(crate) fn unknown(why: impl fmt::Display) -> Refusal {
         Refusal { why: why.to_string(), kind: RefusalKind::Unknown }
     }
+
+    /// What the client is told.
+    pub(crate) fn error(&self) -> CommandError {
+        if self.kind == RefusalKind::Unavailable { unavailable() } else { refused() }
+    }
 }
 
 /// What the client is told. It does not say why: that would help an attacker who guesses.
 pub(crate) fn refused() -> CommandError {
     CommandError::Refused("login refused".to_owned())
+}
+
+/// What the client is told if a backend cannot answer.
+pub(crate) fn unavailable() -> CommandError {
+    CommandError::Unavailable("an authentication backend is unavailable: try again".to_owned())
 }
 
 /// `user` has no permissions in `vhost`, in RabbitMQ's words.

@@ -9,7 +9,7 @@ use isthmus_contract::Credentials;
 use parking_lot::Mutex;
 
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
-use crate::{Access, AuthError, Authenticator, SharedDirectory};
+use crate::{Access, AuthError, Authenticator, LoginClass, SharedDirectory};
 
 /// Which part of a client's certificate names the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -169,7 +169,7 @@ impl Backend for Internal {
         "internal"
     }
 
-    fn log_in(&self, credentials: &Credentials, peer: &Peer) -> Attempt {
+    fn log_in(&self, credentials: &Credentials, peer: &Peer, class: LoginClass) -> Attempt {
         let Credentials::Password { user: name, password } = credentials else {
             return Box::pin(ready(self.by_certificate(peer)));
         };
@@ -177,7 +177,7 @@ impl Backend for Internal {
         let (name, password) = (name.clone(), password.clone());
         let (peer, user) = (peer.address.ip(), self.user(&name));
         Box::pin(async move {
-            let verified = authenticator.log_in(&name, password.0.as_bytes(), peer).await;
+            let verified = authenticator.log_in(&name, password.0.as_bytes(), peer, class).await;
             verified.map(|_| user).map_err(refusal)
         })
     }

@@ -5,15 +5,15 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use isthmus_broker::{Access, Asking, Denied, Entering, Limits, Login, Peer, User};
+use isthmus_broker::{Access, Denied, Entering, Limits, Login, Peer, User};
 use isthmus_contract::Credentials;
 use isthmus_ldap::{Directory, Error, Identity, Permission, Resource as Kind};
 use isthmus_model::{Action, Resource};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use crate::SharedDirectory;
 use crate::access::refused_action;
+use crate::admission::{Admission, LoginClass};
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
 
 /// Concurrent logins. Each opens a connection to the LDAP server, which a flood of logins must not
@@ -31,14 +31,14 @@ pub struct Ldap {
 struct Shared {
     ldap: Directory,
     directory: SharedDirectory,
-    places: Semaphore,
+    admission: Admission,
 }
 
 impl Ldap {
     /// Users of `ldap`; limits are those of `directory`.
     pub fn new(ldap: Directory, directory: SharedDirectory) -> Ldap {
-        let places = Semaphore::new(LOGINS_MAX);
-        Ldap { shared: Arc::new(Shared { ldap, directory, places }) }
+        let admission = Admission::new(LOGINS_MAX);
+        Ldap { shared: Arc::new(Shared { ldap, directory, admission }) }
     }
 }
 
@@ -47,26 +47,31 @@ impl Backend for Ldap {
         "ldap"
     }
 
-    fn log_in(&self, credentials: &Credentials, _: &Peer) -> Attempt {
+    fn log_in(&self, credentials: &Credentials, _: &Peer, class: LoginClass) -> Attempt {
         let Credentials::Password { user, password } = credentials else {
             let why = "client certificates are not supported by this backend";
             return Box::pin(ready(Err(Refusal::unknown(why))));
         };
         let (shared, user, password) = (Arc::clone(&self.shared), user.clone(), password.clone());
         Box::pin(async move {
-            let user = log_in(shared, &user, &password.0).await;
-            user.map(|user| Arc::new(user) as Arc<dyn User>).map_err(|error| {
-                let refused = error.is_refusal();
-                let kind = if refused { RefusalKind::Unknown } else { RefusalKind::Unavailable };
-                Refusal { why: error.to_string(), kind }
-            })
+            let user = log_in(shared, &user, &password.0, class).await;
+            user.map(|user| Arc::new(user) as Arc<dyn User>).map_err(|error| refusal(&error))
         })
     }
 }
 
-async fn log_in(shared: Arc<Shared>, user: &str, password: &str) -> Result<LdapUser, Error> {
-    // The semaphore is never closed.
-    let _place = shared.places.acquire().await;
+fn refusal(error: &Error) -> Refusal {
+    let kind = if error.is_refusal() { RefusalKind::Unknown } else { RefusalKind::Unavailable };
+    Refusal { why: error.to_string(), kind }
+}
+
+async fn log_in(
+    shared: Arc<Shared>,
+    user: &str,
+    password: &str,
+    class: LoginClass,
+) -> Result<LdapUser, Error> {
+    let _permit = shared.admission.acquire(class).await;
     let identity = Arc::new(shared.ldap.login(user, password).await?);
     Ok(LdapUser { name: identity.user.as_str().into(), identity, shared: Arc::clone(&shared) })
 }
@@ -91,11 +96,11 @@ impl User for LdapUser {
         let (shared, name) = (Arc::clone(&self.shared), Arc::clone(&self.name));
         let password = secret.to_owned();
         Some(Box::pin(async move {
-            match log_in(shared, &name, &password).await {
+            match log_in(shared, &name, &password, LoginClass::Messaging).await {
                 Ok(user) => Ok(Arc::new(user) as Arc<dyn User>),
                 Err(error) => {
                     tracing::info!(user = %name.escape_debug(), %error, "new password refused");
-                    Err(backend::refused())
+                    Err(refusal(&error).error())
                 }
             }
         }))
@@ -109,6 +114,9 @@ impl User for LdapUser {
                 Ok(answer) => answer,
                 Err(error) => {
                     tracing::warn!(user = %name.escape_debug(), %vhost, %error, "LDAP query failed; access refused");
+                    if error.is_outage() {
+                        return Err(backend::unavailable());
+                    }
                     false
                 }
             };
@@ -135,7 +143,8 @@ enum Question {
 
 #[derive(Clone, Copy)]
 struct Answer {
-    allowed: bool,
+    /// `None` if the directory is unavailable.
+    allowed: Option<bool>,
     /// `None` if the query failed: the next command asks again.
     at: Option<Instant>,
 }
@@ -170,26 +179,26 @@ impl LdapAccess {
     }
 
     /// The cached answer, or the query that will add it to the cache.
-    fn ask(&mut self, question: Question) -> Result<bool, Asking> {
+    fn ask(&mut self, question: Question) -> Result<bool, Denied> {
         let known = self.answers.lock().get(&question).copied();
         if let Some(answer) = known
             && (self.is_asking || answer.at.is_some_and(|at| at.elapsed() < self.lifetime))
         {
-            return Ok(answer.allowed);
+            return answer.allowed.ok_or_else(|| backend::unavailable().into());
         }
         self.is_asking = true;
         let (identity, answers) = (Arc::clone(&self.identity), Arc::clone(&self.answers));
         let (user, vhost) = (Arc::clone(&self.user), Arc::clone(&self.vhost));
-        Err(Box::pin(async move {
+        Err(Denied::Asking(Box::pin(async move {
             let answer = match put(&identity, &vhost, &question).await {
-                Ok(allowed) => Answer { allowed, at: Some(Instant::now()) },
+                Ok(allowed) => Answer { allowed: Some(allowed), at: Some(Instant::now()) },
                 Err(error) => {
                     tracing::warn!(user = %user.escape_debug(), %vhost, %error, "LDAP query failed; access refused");
-                    Answer { allowed: false, at: None }
+                    Answer { allowed: (!error.is_outage()).then_some(false), at: None }
                 }
             };
             answers.lock().insert(question, answer);
-        }))
+        })))
     }
 
     fn refused(&self, action: Action, what: &str) -> Denied {
@@ -231,7 +240,7 @@ impl Access for LdapAccess {
         match answer {
             Ok(true) => Ok(()),
             Ok(false) => Err(self.refused(action, &format!("{} '{name}'", resource.kind()))),
-            Err(asking) => Err(Denied::Asking(asking)),
+            Err(denied) => Err(denied),
         }
     }
 
@@ -249,7 +258,7 @@ impl Access for LdapAccess {
             Ok(false) => {
                 Err(self.refused(action, &format!("topic '{key}' in exchange '{exchange}'")))
             }
-            Err(asking) => Err(Denied::Asking(asking)),
+            Err(denied) => Err(denied),
         }
     }
 

@@ -4,7 +4,7 @@
 //!   form as settings of the broker ([`isthmus_model::SettingKey`]).
 //! - [`Hashing`], [`PasswordHash`]: how passwords are kept.
 //! - [`Directory`]: a snapshot of all of these, indexed for look-ups.
-//! - [`Authenticator`]: verifies passwords, two at a time, on threads of low priority.
+//! - [`Authenticator`]: verifies passwords, on one or two dedicated threads.
 //! - [`Logins`]: authenticates a client by asking one [`Backend`] after the other: [`Internal`]
 //!   (the users above, by password or certificate), [`OAuth2`] (access tokens), [`Ldap`].
 //! - [`KeyRing`]: the keys that all nodes share; [`AccessKeys`]: the users' keys for signed requests.
@@ -13,6 +13,7 @@
 
 mod access;
 mod access_key;
+mod admission;
 mod authenticator;
 mod backend;
 mod cipher;
@@ -26,11 +27,11 @@ mod logins;
 mod may;
 mod oauth2;
 mod password;
-mod scheduling;
 mod user;
 
 pub use access::Access;
 pub use access_key::{AccessKey, AccessKeys, DEFAULT_ACCESS_KEY, StoredAccessKey};
+pub use admission::LoginClass;
 pub use authenticator::{Authenticator, StartError};
 pub use backend::{Attempt, Backend, Refusal, RefusalKind};
 pub use directory::{Directory, SharedDirectory};

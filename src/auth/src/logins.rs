@@ -8,7 +8,8 @@ use isthmus_broker::{Authenticate, Login, Peer, User};
 use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
 
-use crate::backend::{Backend, Refusal, RefusalKind, refused};
+use crate::LoginClass;
+use crate::backend::{Backend, Refusal, RefusalKind, refused, unavailable};
 
 /// Authenticates clients: asks each backend in order until one accepts. That backend also decides
 /// what the user may do.
@@ -16,26 +17,32 @@ pub struct Logins {
     backends: Arc<[Box<dyn Backend>]>,
     /// The time limit of a login, over all backends.
     timeout: Duration,
+    class: LoginClass,
 }
 
 impl Logins {
-    /// Asks `backends` in this order; a login fails after `timeout`.
+    /// Asks `backends` in this order; after `timeout` the client is told to retry.
     pub fn new(backends: Vec<Box<dyn Backend>>, timeout: Duration) -> Logins {
-        Logins { backends: backends.into(), timeout }
+        Logins { backends: backends.into(), timeout, class: LoginClass::Messaging }
+    }
+
+    /// The same backends, with the login queue of the management API.
+    #[must_use]
+    pub fn for_management(&self) -> Logins {
+        Logins { backends: Arc::clone(&self.backends), class: LoginClass::Management, ..*self }
     }
 }
 
 impl Authenticate for Logins {
     fn login(&self, credentials: Credentials, peer: &Peer) -> Login {
         let (backends, timeout, peer) = (Arc::clone(&self.backends), self.timeout, peer.clone());
+        let class = self.class;
         Box::pin(async move {
-            let asked = ask_all(&backends, &credentials, &peer);
-            if let Ok(result) = tokio::time::timeout(timeout, asked).await {
-                return result;
-            }
-            let user = shown(&credentials);
-            tracing::warn!(%user, peer = %peer.address.ip(), ?timeout, "login timed out");
-            Err(refused())
+            let asked = ask_all(&backends, &credentials, &peer, class);
+            tokio::time::timeout(timeout, asked).await.unwrap_or_else(|_| {
+                let text = format!("the login could not be verified within {timeout:?}: try again");
+                Err(CommandError::Unavailable(text))
+            })
         })
     }
 }
@@ -44,11 +51,12 @@ async fn ask_all(
     backends: &[Box<dyn Backend>],
     credentials: &Credentials,
     peer: &Peer,
+    class: LoginClass,
 ) -> Result<Arc<dyn User>, CommandError> {
     let mut reasons = String::new();
-    let mut is_warning = false;
+    let mut is_unavailable = false;
     for backend in backends {
-        let Refusal { why, kind } = match backend.log_in(credentials, peer).await {
+        let Refusal { why, kind } = match backend.log_in(credentials, peer, class).await {
             Ok(user) => return Ok(user),
             Err(refusal) => refusal,
         };
@@ -56,17 +64,18 @@ async fn ask_all(
             reasons.push_str("; ");
         }
         reasons.extend([backend.name(), ": ", &why]);
-        is_warning |= kind == RefusalKind::Unavailable;
+        is_unavailable |= kind == RefusalKind::Unavailable;
         if kind == RefusalKind::Forbidden {
             break;
         }
     }
     let (user, peer): (_, IpAddr) = (shown(credentials), peer.address.ip());
-    if is_warning {
-        tracing::warn!(%user, %peer, error = %reasons, "login refused");
-    } else {
-        tracing::info!(%user, %peer, error = %reasons, "login refused");
+    if is_unavailable {
+        // The backend that did not answer might have accepted the credentials.
+        tracing::warn!(%user, %peer, error = %reasons, "login could not be verified");
+        return Err(unavailable());
     }
+    tracing::info!(%user, %peer, error = %reasons, "login refused");
     Err(refused())
 }
 
@@ -118,7 +127,7 @@ mod tests {
             self.name
         }
 
-        fn log_in(&self, _: &Credentials, _: &Peer) -> Attempt {
+        fn log_in(&self, _: &Credentials, _: &Peer, _: LoginClass) -> Attempt {
             self.asked.lock().push(self.name);
             let result: Result<Arc<dyn User>, Refusal> = match self.answer {
                 None => Ok(Arc::new(Known(self.name.into()))),
@@ -141,7 +150,8 @@ mod tests {
         let peer = Peer::plain(([127, 0, 0, 1], 1).into());
         let user = logins.login(credentials, &peer).await;
         if let Err(error) = &user {
-            assert_eq!(error, &refused(), "one message, whatever the reason");
+            let is_down = answers.contains(&Some(RefusalKind::Unavailable));
+            assert_eq!(*error, if is_down { unavailable() } else { refused() });
         }
         let order = asked.lock().clone();
         (order, user.ok().map(|user| user.name().to_string()))

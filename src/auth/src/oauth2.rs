@@ -10,9 +10,9 @@ use isthmus_contract::Credentials;
 use isthmus_model::{Action, CommandError, Resource};
 use isthmus_oauth2::{Error, Grant, Permission, Verifier};
 
-use crate::SharedDirectory;
 use crate::access::refused_action;
 use crate::backend::{self, Attempt, Backend, Refusal, RefusalKind};
+use crate::{LoginClass, SharedDirectory};
 
 /// Permission checks cached per session. When the cache is full, it is cleared.
 const REMEMBERED_MAX: usize = 64;
@@ -35,7 +35,7 @@ impl Backend for OAuth2 {
         "oauth2"
     }
 
-    fn log_in(&self, credentials: &Credentials, _: &Peer) -> Attempt {
+    fn log_in(&self, credentials: &Credentials, _: &Peer, _: LoginClass) -> Attempt {
         let Credentials::Password { password, .. } = credentials else {
             return Box::pin(ready(Err(Refusal::unknown(
                 "client certificates are not supported by this backend",
@@ -45,15 +45,17 @@ impl Backend for OAuth2 {
         let token = password.clone();
         Box::pin(async move {
             let user = verify(verifier, directory, &token.0).await;
-            user.map(|user| Arc::new(user) as Arc<dyn User>).map_err(|error| {
-                let kind = match error {
-                    Error::NoKeys(_) => RefusalKind::Unavailable,
-                    _ => RefusalKind::Unknown,
-                };
-                Refusal { why: error.to_string(), kind }
-            })
+            user.map(|user| Arc::new(user) as Arc<dyn User>).map_err(|error| refusal(&error))
         })
     }
+}
+
+fn refusal(error: &Error) -> Refusal {
+    let kind = match error {
+        Error::NoKeys(_) => RefusalKind::Unavailable,
+        _ => RefusalKind::Unknown,
+    };
+    Refusal { why: error.to_string(), kind }
 }
 
 async fn verify(
@@ -90,7 +92,7 @@ impl User for TokenUser {
                 Ok(user) => Ok(Arc::new(user) as Arc<dyn User>),
                 Err(error) => {
                     tracing::info!(user = %name.escape_debug(), %error, "new access token refused");
-                    Err(backend::refused())
+                    Err(refusal(&error).error())
                 }
             }
         }))

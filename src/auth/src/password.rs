@@ -124,7 +124,6 @@ pub struct HashMemory {
 
 impl HashMemory {
     /// Whether nothing is allocated.
-    #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.blocks.is_empty()
     }

@@ -249,6 +249,7 @@ impl From<CommandError> for Error {
             }
             CommandError::NotImplemented(why) => Error::new(Code::UnsupportedOperation, why),
             CommandError::Limit(why) => Error::new(Code::RequestThrottled, why),
+            CommandError::Unavailable(why) => Error::new(Code::ServiceUnavailable, why),
             CommandError::NotLeader => {
                 Error::new(Code::ServiceUnavailable, CommandError::NotLeader.to_string())
             }

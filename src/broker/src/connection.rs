@@ -21,6 +21,7 @@ use isthmus_contract::{
 use isthmus_model::{CommandError, Encodings, SessionId, Time, Token, prefetch};
 use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
+use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use self::busy::Demand;
@@ -94,6 +95,8 @@ pub(crate) struct Common {
     pub(crate) changes: Arc<Changes>,
     /// How many logins succeed and fail.
     pub(crate) logins: LoginCounts,
+    /// Whether this node is the leader.
+    pub(crate) leads: watch::Receiver<bool>,
 }
 
 /// Publishes without an answer.
@@ -318,7 +321,8 @@ impl Connection {
     }
 
     fn check_timer(&mut self, cx: &mut Context<'_>) -> bool {
-        let wanted = self.session.poll_timeout();
+        // A login has its own timeout, after which the client is told to retry.
+        let wanted = if self.awaits_login() { Time::NEVER } else { self.session.poll_timeout() };
         if wanted != self.timer_at {
             self.timer_at = wanted;
             if wanted != Time::NEVER {
@@ -519,7 +523,7 @@ impl Connection {
             }
         }
         if let Some(Refused { token, error, transaction }) = checked.refused {
-            self.request_refused(token, RefusalKind::Permission, &error);
+            self.request_refused(token, RefusalKind::Permission.or_limit(&error), &error);
             // Submitted in order, so that earlier requests are answered first.
             self.submit_commands();
             self.common.driver.submit(Input::Refuse {

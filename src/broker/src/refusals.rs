@@ -46,10 +46,12 @@ pub enum RefusalKind {
     Protocol,
     /// The broker ended the connection, through no fault of the client.
     Disconnected,
+    /// An authentication backend is overloaded or unreachable.
+    Unavailable,
 }
 
 impl RefusalKind {
-    const ALL: [RefusalKind; 9] = [
+    const ALL: [RefusalKind; 10] = [
         RefusalKind::Connection,
         RefusalKind::Tls,
         RefusalKind::UnknownProtocol,
@@ -59,6 +61,7 @@ impl RefusalKind {
         RefusalKind::Limit,
         RefusalKind::Protocol,
         RefusalKind::Disconnected,
+        RefusalKind::Unavailable,
     ];
 
     /// The kind of a refusal with this error, where it would be `self` otherwise.
@@ -66,6 +69,7 @@ impl RefusalKind {
         match error {
             CommandError::Limit(_) => RefusalKind::Limit,
             CommandError::NotLeader => RefusalKind::Disconnected,
+            CommandError::Unavailable(_) => RefusalKind::Unavailable,
             _ => self,
         }
     }
@@ -82,6 +86,7 @@ impl RefusalKind {
             RefusalKind::Limit => "limit reached",
             RefusalKind::Protocol => "client disconnected",
             RefusalKind::Disconnected => "connection closed by the broker",
+            RefusalKind::Unavailable => "authentication unavailable",
         }
     }
 
@@ -96,6 +101,9 @@ impl RefusalKind {
                 Some("give the user this permission, or correct what the client asks for")
             }
             RefusalKind::Limit => Some("raise the limit, or find out who uses it up"),
+            RefusalKind::Unavailable => {
+                Some("if it persists, check the CPU load and the authentication backends")
+            }
             RefusalKind::UnknownProtocol => Some(
                 "check which protocol and port the client is set up for, and whether it uses TLS",
             ),

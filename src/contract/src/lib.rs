@@ -62,7 +62,7 @@ pub use isthmus_model::{
 };
 pub use keep_alive::{HeartbeatTimer, IdleTimer};
 pub use outbox::Outbox;
-pub use session::Session;
+pub use session::{HANDSHAKE_GRACE, Session};
 pub use stencil::{Stencil, Stencils};
 pub use tokens::TokenCounter;
 pub use unacked::{Unacked, UnackedTag, push_merged};

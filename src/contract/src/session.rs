@@ -2,10 +2,15 @@
 
 use std::sync::Arc;
 use std::task::Context;
+use std::time::Duration;
 
 use isthmus_model::Time;
 
 use crate::{ChannelQuota, Command, Description, Event, Input, Outbox};
+
+/// The least time that a client has to finish its handshake after a successful login. The driver
+/// suspends a session's timer during the login, which may outlast the handshake timeout.
+pub const HANDSHAKE_GRACE: Duration = Duration::from_secs(5);
 
 /// One client's connection, without its socket.
 ///

@@ -101,6 +101,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the directory could not be queried, so that a retry may succeed.
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Self::Unavailable(_) | Self::ServiceAccount(_) | Self::Search { .. })
+    }
+
     /// Whether the user was refused, and not the directory failed.
     #[must_use]
     pub fn is_refusal(&self) -> bool {

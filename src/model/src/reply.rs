@@ -132,7 +132,17 @@ pub enum CommandError {
     /// A limit of the broker is reached.
     #[error("{0}")]
     Limit(String),
+    /// An authentication backend is overloaded or unreachable. The client should retry.
+    #[error("{0}")]
+    Unavailable(String),
     /// No node leads, or another one does: nothing was done, and it may be asked for again.
     #[error("no node of the cluster leads at the moment: try again")]
     NotLeader,
+}
+
+impl CommandError {
+    /// Whether the request itself was not at fault, and may succeed on a new connection.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, CommandError::Unavailable(_) | CommandError::NotLeader)
+    }
 }

@@ -202,6 +202,11 @@ impl Keys {
         self.known()
     }
 
+    /// Why the last refresh failed, if it did.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.current.read().last_error.clone()
+    }
+
     fn known(&self) -> Result<Arc<KeySet>, Error> {
         let current = self.current.read();
         current.keys.clone().ok_or_else(|| {

@@ -60,7 +60,11 @@ impl Verifier {
         let claims = match self.signed(token, &header, &keys) {
             Err(Error::UnknownKey(_) | Error::NoKeyId) => {
                 let keys = self.keys.renewed().await?;
-                self.signed(token, &header, &keys)?
+                match (self.signed(token, &header, &keys), self.keys.last_error()) {
+                    // The provider may have rotated its keys since they were last loaded.
+                    (Err(Error::UnknownKey(_)), Some(reason)) => return Err(Error::NoKeys(reason)),
+                    (signed, _) => signed?,
+                }
             }
             other => other?,
         };

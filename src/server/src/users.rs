@@ -1,6 +1,7 @@
 //! The users of this node: a copy of the broker's settings that logins read, and the first user.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use isthmus_auth::{
@@ -18,6 +19,9 @@ use crate::ring_secret::{self, SecretError};
 
 /// The global parameter that says that the first user was created once.
 const BEGUN: &str = "auth.guest";
+
+/// A short `limits.handshake_timeout` is meant for slow clients, not for a busy broker.
+const LOGIN_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// What logins need.
 #[derive(Clone)]
@@ -97,7 +101,8 @@ impl Users {
         let hashing = Hashing::new(cost)?;
         let directory = SharedDirectory::new(ArcSwap::default());
         let backends = backends(auth, &directory, &hashing)?;
-        let logins = Logins::new(backends, config.limits.handshake_timeout.0);
+        let logins =
+            Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
         let key_ring = ring_secret::key_ring(config)?;
         // Who may not log in with his password may not with a key.
         let signing = match auth.backends.0.contains(&Backend::Internal) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, connection as class};
 use isthmus_contract::{
-    CloseReason, Command, CommandError, Credentials, Input, Reply, Secret, Session,
+    CloseReason, Command, CommandError, Credentials, HANDSHAKE_GRACE, Input, Reply, Secret, Session,
 };
 use isthmus_model::{Table, Time, Token, Value};
 
@@ -290,16 +290,19 @@ impl Amqp091Session {
             (&Phase::Authenticating { token, deadline }, result) if token == done => match result {
                 Ok(reply) => {
                     self.peer.identify(reply);
-                    self.send_tune(deadline);
+                    self.send_tune(deadline.max(self.now + HANDSHAKE_GRACE));
                 }
+                Err(error) if error.is_temporary() => self.fail(0, &Fault::from_refusal(error)),
                 Err(error) => self.refuse_login(error),
             },
             (&Phase::Entering { token, .. }, Ok(_)) if token == done => {
                 self.phase = Phase::Running;
                 self.say_connection(class::AMQPMethod::OpenOk(class::OpenOk {}));
             }
-            (&Phase::Entering { token, .. }, Err(CommandError::NotLeader)) if token == done => {
-                let fault = Fault::from_refusal(&CommandError::NotLeader);
+            (&Phase::Entering { token, .. }, Err(error))
+                if token == done && error.is_temporary() =>
+            {
+                let fault = Fault::from_refusal(error);
                 self.fail(0, &fault.of((10, 40)));
             }
             (&Phase::Entering { token, .. }, Err(error)) if token == done => {
@@ -319,6 +322,9 @@ impl Amqp091Session {
                             let ok = class::AMQPMethod::UpdateSecretOk(class::UpdateSecretOk {});
                             self.say_connection(ok);
                         }
+                    }
+                    Err(error) if error.is_temporary() => {
+                        self.fail(0, &Fault::from_refusal(error).of((10, 70)))
                     }
                     Err(_) => {
                         let text = "New secret was refused by one of the backends";

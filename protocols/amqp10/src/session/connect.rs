@@ -174,7 +174,9 @@ impl Amqp10Session {
     pub(super) fn logged_in(&mut self, error: Option<CommandError>) {
         let code = match error {
             None => SASL_OK,
-            Some(CommandError::Limit(_) | CommandError::NotLeader) => SASL_SYS_TEMP,
+            Some(
+                CommandError::Limit(_) | CommandError::NotLeader | CommandError::Unavailable(_),
+            ) => SASL_SYS_TEMP,
             Some(_) => SASL_AUTH,
         };
         frame::write_sasl(self.outbox.buf(), &SaslOutcome { code });

@@ -187,7 +187,7 @@ fn status_of(error: &CommandError) -> u16 {
         CommandError::Refused(_) | CommandError::Limit(_) => 403,
         CommandError::NotFound(_) => 404,
         CommandError::Precondition(_) => 409,
-        CommandError::NotLeader => 503,
+        CommandError::NotLeader | CommandError::Unavailable(_) => 503,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use isthmus_contract::jms::{Setup, Step};
-use isthmus_contract::{Attach, Command, CommandError, Reply, TopologyChange};
+use isthmus_contract::{Attach, Command, CommandError, HANDSHAKE_GRACE, Reply, TopologyChange};
 use isthmus_model::{ConsumerId, Token};
 
 use super::attach::{Attaching, Link};
@@ -152,6 +152,8 @@ impl Amqp10Session {
     ) {
         if let Ok(Reply::Authenticated { user, impersonates }) = &result {
             (self.peer.user, self.peer.impersonates) = (Arc::clone(user), *impersonates);
+            self.peer.handshake_deadline =
+                self.peer.handshake_deadline.max(self.now + HANDSHAKE_GRACE);
         }
         operation.token = self.tokens.make();
         let result = match operation.next(result) {

@@ -159,6 +159,7 @@ impl MqttSession {
             (Err(error), _) => {
                 let reason = match error {
                     CommandError::NotLeader => reason_of(error),
+                    CommandError::Unavailable(_) => ReasonCode::SERVER_BUSY,
                     _ => ReasonCode::NOT_AUTHORIZED,
                 };
                 self.send_disconnect(reason, None);

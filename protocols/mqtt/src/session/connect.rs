@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_contract::{
-    CloseReason, Command, CommandError, IdleTimer, OpenSession, Reply, Session,
+    CloseReason, Command, CommandError, HANDSHAKE_GRACE, IdleTimer, OpenSession, Reply, Session,
 };
 use isthmus_model::{IfOpen, NEVER_EXPIRES, Time, Token, Will};
 
@@ -467,9 +467,13 @@ impl MqttSession {
             Phase::Authenticating { token: asked, deadline } if asked == token => match result {
                 Ok(_) => {
                     let token = self.tokens.make();
+                    let deadline = deadline.max(self.now + HANDSHAKE_GRACE);
                     self.phase = Phase::Entering { token, deadline };
                     let vhost = self.config.vhost.clone();
                     self.commands.push_back(Command::Enter { token, vhost });
+                }
+                Err(error) if error.is_temporary() => {
+                    self.refuse(ReasonCode::SERVER_UNAVAILABLE, &error.to_string())
                 }
                 Err(error) => {
                     self.refuse(ReasonCode::BAD_USER_NAME_OR_PASSWORD, &error.to_string());
@@ -477,6 +481,10 @@ impl MqttSession {
             },
             Phase::Entering { token: asked, deadline } if asked == token => match result {
                 Ok(_) => self.open(deadline),
+                Err(error) if error.is_temporary() => {
+                    self.refuse(ReasonCode::SERVER_UNAVAILABLE, &error.to_string())
+                }
+                Err(error @ CommandError::Limit(_)) => self.refuse_session(&error),
                 Err(error) => self.refuse(ReasonCode::NOT_AUTHORIZED, &error.to_string()),
             },
             Phase::Opening { token: asked, .. } if asked == token => match result {
@@ -531,6 +539,9 @@ impl MqttSession {
             Phase::Running if self.gate.is_holding() => self.peer.idle.reset(self.now),
             // [MQTT-3.1.2-22].
             Phase::Running => self.disconnect(ReasonCode::KEEP_ALIVE_TIMEOUT, None),
+            Phase::Entering { .. } | Phase::Opening { .. } => {
+                self.refuse(ReasonCode::SERVER_UNAVAILABLE, "the session was not opened in time")
+            }
             _ => {
                 self.phase = Phase::Closed(Some("handshake not completed in time".into()));
             }

@@ -74,7 +74,7 @@ impl OpenWireSession {
     }
 
     pub(super) fn done(&mut self, token: Token, answer: Answer) {
-        if matches!(answer, Err(CommandError::NotLeader)) {
+        if answer.as_ref().is_err_and(CommandError::is_temporary) {
             // A failover client tries again after a disconnect, but not after an exception.
             self.phase = Phase::Closed;
             return;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_contract::jms::{self, NAME_BYTES_MAX};
-use isthmus_contract::{Command as Ask, Description, HeartbeatTimer, IdleTimer};
+use isthmus_contract::{Command as Ask, Description, HANDSHAKE_GRACE, HeartbeatTimer, IdleTimer};
 use isthmus_model::{
     CloseReason, CommandError, Credentials, IfOpen, OpenSession, Reply, Secret, Time, Typed, Value,
 };
@@ -226,6 +226,7 @@ impl OpenWireSession {
             {
                 self.destinations.set_user(&user);
                 self.peer.user = user;
+                self.peer.deadline = self.peer.deadline.max(self.now + HANDSHAKE_GRACE);
                 let vhost = Arc::clone(&self.config.vhost);
                 self.ask_first(Wait::Login(request, Login::Enter), |token| Ask::Enter {
                     token,

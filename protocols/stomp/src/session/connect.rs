@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_contract::{
-    CloseReason, Command as Ask, CommandError, Credentials, HeartbeatTimer, IdleTimer, Reply,
-    Secret,
+    CloseReason, Command as Ask, CommandError, Credentials, HANDSHAKE_GRACE, HeartbeatTimer,
+    IdleTimer, Reply, Secret,
 };
 use isthmus_model::{Time, Token, TopologyChange};
 
@@ -152,10 +152,12 @@ impl StompSession {
             Phase::Authenticating { token: asked, deadline } if asked == token => match result {
                 Ok(_) => {
                     let token = self.tokens.make();
+                    let deadline = deadline.max(self.now + HANDSHAKE_GRACE);
                     self.phase = Phase::Entering { token, deadline };
                     let vhost = self.config.vhost.clone();
                     self.commands.push_back(Ask::Enter { token, vhost });
                 }
+                Err(error) if error.is_temporary() => self.fail(&Fault::refused(error)),
                 Err(error) => {
                     let detail = format!("login of user '{}' failed: {error}", self.peer.user);
                     self.fail(&Fault::new("Access refused", detail));

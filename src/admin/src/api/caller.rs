@@ -85,12 +85,13 @@ impl Caller {
             Ok(user) if name.is_empty() || **user.name() == *name => {
                 api.failures.forgive(address, &tried, Instant::now());
             }
-            Err(ApiError::Unauthorized) => {
+            // While one backend is down, guessing the passwords of another must stay rate-limited.
+            Err(ApiError::Unauthorized | ApiError::Broker(_)) => {
                 api.failures.add(address, &tried, cost, Instant::now());
             }
             _ => {}
         }
-        if !matches!(result, Err(ApiError::Crowded)) {
+        if matches!(result, Ok(_) | Err(ApiError::Unauthorized)) {
             broker.logins().count("HTTP", address, &name, result.is_ok());
         }
         Caller::new(result?, peer)
@@ -202,7 +203,9 @@ impl Logins {
                 login.await
             }
         };
-        known.map_err(|_| ApiError::Unauthorized)
+        known.map_err(
+            |error| if error.is_temporary() { error.into() } else { ApiError::Unauthorized },
+        )
     }
 }
 

@@ -76,7 +76,7 @@ impl IntoResponse for ApiError {
             ApiError::Unavailable
             | ApiError::HeldBack(_)
             | ApiError::Crowded
-            | ApiError::Broker(CommandError::NotLeader) => {
+            | ApiError::Broker(CommandError::NotLeader | CommandError::Unavailable(_)) => {
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
             }
             ApiError::Invalid(_) | ApiError::Broker(_) => (StatusCode::BAD_REQUEST, "bad_request"),
@@ -89,7 +89,7 @@ impl IntoResponse for ApiError {
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
         }
         let retry_after = match self {
-            ApiError::Crowded => Some(1),
+            ApiError::Crowded | ApiError::Broker(CommandError::Unavailable(_)) => Some(1),
             ApiError::TooManyFailures(wait) => Some(wait.as_secs() + 1),
             _ => None,
         };

@@ -234,6 +234,7 @@ impl Assembly {
             refusals: Arc::default(),
             changes: self.changes,
             logins: LoginCounts::default(),
+            leads: leads.clone(),
         });
         Ok(Broker(Arc::new(Inner {
             driver,

@@ -44,7 +44,13 @@ impl Connection {
         let Some(LoggingIn { token, claimed_name, .. }) = login.map(|login| *login) else { return };
         let address = self.registered.connection.peer.address.ip();
         let name = claimed_name.as_deref().unwrap_or_default();
-        self.common.logins.count(self.session.protocol(), address, name, result.is_ok());
+        // Only the leader is sure to know the current users and passwords.
+        let result = result.map_err(|error| {
+            if *self.common.leads.borrow() { error } else { CommandError::NotLeader }
+        });
+        if !result.as_ref().is_err_and(CommandError::is_temporary) {
+            self.common.logins.count(self.session.protocol(), address, name, result.is_ok());
+        }
         let result = result.and_then(|user| self.logged_in(user));
         if let Err(error) = &result {
             self.login_refused(error, claimed_name);

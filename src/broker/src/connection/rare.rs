@@ -34,6 +34,11 @@ impl Connection {
         self.rare.get_or_insert_default()
     }
 
+    /// Whether the client's first login is being verified.
+    pub(super) fn awaits_login(&self) -> bool {
+        self.user.is_none() && self.rare.as_ref().is_some_and(|rare| rare.login.is_some())
+    }
+
     pub(super) fn is_entering(&self) -> bool {
         self.rare.as_ref().is_some_and(|rare| rare.entering.is_some())
     }

@@ -57,7 +57,8 @@ impl Management {
         };
         let figures = Arc::new(figures);
         let admin = Admin::new(Arc::clone(&status), figures.clone());
-        let (logins, directory) = (users.logins.clone(), Arc::clone(&users.directory));
+        let (logins, directory) =
+            (Arc::new(users.logins.for_management()), Arc::clone(&users.directory));
         let (hashing, access_keys) = (users.hashing.clone(), users.access_keys.clone());
         let api = Arc::new(Api::new(logins, directory, hashing, access_keys, status));
         api.set_metrics(figures.clone());

@@ -124,9 +124,10 @@ impl LeftOut {
             CommandError::Limit(_) => {
                 (LeftOutCode::Limit, "raise the limit and import the definitions again")
             }
-            CommandError::Precondition(_) | CommandError::Invalid(_) | CommandError::NotLeader => {
-                (LeftOutCode::Invalid, CORRECT)
-            }
+            CommandError::Precondition(_)
+            | CommandError::Invalid(_)
+            | CommandError::NotLeader
+            | CommandError::Unavailable(_) => (LeftOutCode::Invalid, CORRECT),
         };
         LeftOut::new(section, entry, code, reason, action)
     }
