@@ -116,6 +116,7 @@ impl From<CloseReason> for Fault {
             }
             CloseReason::Expired => (UNAUTHORIZED, "the credentials have expired"),
             CloseReason::Revoked => (UNAUTHORIZED, "the certificate has been revoked"),
+            CloseReason::PermissionRevoked => (UNAUTHORIZED, "a permission has been revoked"),
             CloseReason::VhostDeleted => (RESOURCE_DELETED, "the virtual host was deleted"),
         };
         Fault::new(condition, text)

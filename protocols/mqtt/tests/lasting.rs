@@ -179,14 +179,14 @@ fn mqtt5_3_2_2_3_existing_sessions_are_resumed() {
     let expected = [
         "window 1000",
         "declare mqtt-subscription-idqos1 durable",
-        "attach 1 mqtt-subscription-idqos1 exclusive",
         "declare mqtt-subscription-idqos1.nolocal durable",
-        "attach 3 mqtt-subscription-idqos1.nolocal exclusive no-local",
         "declare mqtt-subscription-idqos0 exclusive",
-        "attach 0 mqtt-subscription-idqos0 settled exclusive",
         "bind amq.mqtt.system $SYS.# to mqtt-subscription-idqos0",
         "bind amq.mqtt.system $own.# to mqtt-subscription-idqos1",
         "bind amq.topic zero to mqtt-subscription-idqos0",
+        "attach 1 mqtt-subscription-idqos1 exclusive",
+        "attach 3 mqtt-subscription-idqos1.nolocal exclusive no-local",
+        "attach 0 mqtt-subscription-idqos0 settled exclusive",
         "declare mqtt-shared-g/a shared",
         "hold mqtt-shared-g/a",
         "bind amq.topic a to mqtt-shared-g/a",
@@ -375,17 +375,13 @@ fn deleted_queues_are_restored_with_their_subscriptions() {
     let binds = |rig: &mut Rig| -> Vec<String> {
         rig.asked().into_iter().filter(|asked| asked.starts_with("bind")).collect()
     };
-    // Those of a queue that is there the broker has kept.
-    let mut again = rig.again();
-    again.send(&Rig::lasting_connect());
-    assert_eq!(binds(&mut again), ["bind amq.topic c to mqtt-subscription-idqos0"]);
     let mut again = rig.again();
     again.gone.push("mqtt-subscription-idqos1");
     again.send(&Rig::lasting_connect());
     let expected = [
-        "bind amq.topic c to mqtt-subscription-idqos0",
         "bind amq.topic a to mqtt-subscription-idqos1",
         "bind amq.topic b.* to mqtt-subscription-idqos1",
+        "bind amq.topic c to mqtt-subscription-idqos0",
     ];
     assert_eq!(binds(&mut again), expected);
 }

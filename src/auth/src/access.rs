@@ -131,17 +131,17 @@ impl isthmus_broker::Access for Access {
         Ok(())
     }
 
+    fn check_direct_send(&mut self, queue: &str) -> Result<(), Denied> {
+        self.check_topic(Action::Write, "", queue)
+    }
+
     fn check_topic(&mut self, action: Action, exchange: &str, key: &str) -> Result<(), Denied> {
         self.refresh();
-        let patterns = self.topics.as_ref().and_then(|topics| topics.of(exchange));
-        let allowed = patterns.is_none_or(|patterns| match action {
-            Action::Write => patterns.write.matches(key),
-            Action::Read => patterns.read.matches(key),
-            Action::Configure => true,
-        });
-        if allowed {
+        let mut patterns = self.topics.iter().flat_map(|topics| topics.of(action, exchange));
+        if patterns.all(|pattern| pattern.matches(key)) {
             return Ok(());
         }
+        let exchange = Resource::Exchange(exchange).name();
         Err(self.refused(action, &format!("topic '{key}' in exchange '{exchange}'")).into())
     }
 }

@@ -23,6 +23,9 @@ const LOGINS_MAX: usize = 16;
 /// Cached answers per session, not counting those that the current command still needs.
 const ANSWERS_MAX: usize = 1024;
 
+/// The shortest interval at which open consumers are checked again, however short the cache is.
+const RECHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
 /// Authenticates clients by asking an LDAP directory.
 pub struct Ldap {
     shared: Arc<Shared>,
@@ -135,6 +138,8 @@ impl User for LdapUser {
 /// A permission check in a virtual host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Question {
+    /// For the virtual host itself.
+    Vhost,
     /// For a queue (`true`) or an exchange (`false`).
     Resource(Action, bool, Box<str>),
     /// For an exchange, a routing key and the client's identifier.
@@ -162,6 +167,8 @@ struct LdapAccess {
     /// A command waits for answers. Until it is decided, none expires: a command that needs several
     /// would otherwise ask for ever.
     is_asking: bool,
+    /// When open consumers were last checked.
+    checked_at: Instant,
 }
 
 impl LdapAccess {
@@ -175,6 +182,7 @@ impl LdapAccess {
             answers: Arc::default(),
             lifetime,
             is_asking: false,
+            checked_at: Instant::now(),
         }
     }
 
@@ -217,6 +225,7 @@ fn permission(action: Action) -> Permission {
 /// Asks the directory.
 async fn put(identity: &Identity, vhost: &str, question: &Question) -> Result<bool, Error> {
     match question {
+        Question::Vhost => identity.may_enter(vhost).await,
         Question::Resource(action, is_queue, name) => {
             let kind = if *is_queue { Kind::Queue } else { Kind::Exchange };
             identity.allows(permission(*action), kind, vhost, name).await
@@ -229,6 +238,10 @@ async fn put(identity: &Identity, vhost: &str, question: &Question) -> Result<bo
 
 impl Access for LdapAccess {
     fn check(&mut self, action: Action, resource: Resource<'_>) -> Result<(), Denied> {
+        // So that consumers end when their user loses the whole virtual host.
+        if action == Action::Read && !self.ask(Question::Vhost)? {
+            return Err(backend::vhost_refused(&self.user, &self.vhost).into());
+        }
         let name = resource.name();
         let answer = self.identity.allows_always().map_or_else(
             || {
@@ -260,6 +273,14 @@ impl Access for LdapAccess {
             }
             Err(denied) => Err(denied),
         }
+    }
+
+    fn take_recheck_due(&mut self) -> bool {
+        let is_due = self.checked_at.elapsed() >= self.lifetime.max(RECHECK_INTERVAL_MIN);
+        if is_due {
+            self.checked_at = Instant::now();
+        }
+        is_due
     }
 
     fn writes_everything(&mut self) -> bool {

@@ -62,12 +62,10 @@ impl Directory {
         let topics = self.topics(user, vhost);
         let of_client = topics.and_then(|topics| topics.of_client(question.client?));
         let topics = of_client.as_ref().or(topics.map(|topics| &**topics));
-        let patterns =
-            topics.and_then(|topics| topics.of(exchange)).and_then(|topic| match action {
-                Action::Write => Some(&topic.write),
-                Action::Read => Some(&topic.read),
-                Action::Configure => None,
-            });
+        // A pattern that refuses decides before one that allows.
+        let patterns = topics.and_then(|topics| {
+            topics.of(action, exchange).min_by_key(|pattern| pattern.matches(key))
+        });
         match patterns {
             Some(patterns) => {
                 let is_allowed = patterns.matches(key);

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use isthmus_model::{Table, Value};
+use isthmus_model::{Action, Resource, Table, Value};
 use isthmus_pattern::{Pattern, PatternError};
 use thiserror::Error;
 
@@ -311,8 +311,17 @@ impl TopicPermission {
         Some(TopicPermission(self.0.iter().map(own).collect()))
     }
 
-    pub(crate) fn of(&self, exchange: &str) -> Option<&TopicPatterns> {
-        self.0.iter().find(|(name, _)| name == exchange).map(|(_, patterns)| patterns)
+    /// The patterns that a routing key must match. The default exchange can have two entries,
+    /// as `amq.default` and with an empty name.
+    pub(crate) fn of(&self, action: Action, exchange: &str) -> impl Iterator<Item = &Patterns> {
+        let exchange = Resource::Exchange(exchange).name();
+        let entries =
+            self.0.iter().filter(move |(name, _)| Resource::Exchange(name).name() == exchange);
+        entries.filter_map(move |(_, patterns)| match action {
+            Action::Write => Some(&patterns.write),
+            Action::Read => Some(&patterns.read),
+            Action::Configure => None,
+        })
     }
 
     /// One exchange's part of the setting.

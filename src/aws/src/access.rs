@@ -1,6 +1,7 @@
 //! Applies IAM policies to requests. The broker checks its own permissions afterwards, so a policy
 //! never gives more than those.
 
+mod revocation;
 mod subscriber;
 
 use std::borrow::Cow;
@@ -11,6 +12,7 @@ use isthmus_broker::User;
 use isthmus_iam::{Decision, Identity, Key, Policies, Policy, Principal, Request, Role};
 use isthmus_model::CommandError;
 
+pub(crate) use self::revocation::AccessChanges;
 pub(crate) use self::subscriber::{Route, Subscriber};
 use crate::call::{Account, Call};
 use crate::endpoint::Shared;

@@ -197,7 +197,11 @@ impl Call<'_> {
 /// Whether a user may do `action` to a queue.
 pub(crate) async fn may(access: &mut dyn Access, action: Action, queue: &str) -> bool {
     let is_allowed = loop {
-        let asking = match access.check(action, Resource::Queue(queue)) {
+        let checked = access.check(action, Resource::Queue(queue)).and_then(|()| match action {
+            Action::Write => access.check_direct_send(queue),
+            Action::Read | Action::Configure => Ok(()),
+        });
+        let asking = match checked {
             Ok(()) => break true,
             Err(Denied::Refused(_)) => break false,
             Err(Denied::Asking(asking)) => asking,

@@ -10,7 +10,7 @@ use isthmus_iam::Role;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::access::first_vhost;
+use crate::access::{AccessChanges, first_vhost};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::http::Headers;
@@ -86,13 +86,15 @@ struct Known {
 pub(crate) struct Connection {
     pub(crate) shared: Arc<Shared>,
     pub(crate) closing: Closing,
+    pub(crate) access_changes: tokio::sync::Mutex<AccessChanges>,
     peer: Peer,
     known: Mutex<Known>,
 }
 
 impl Connection {
     pub(crate) fn new(shared: Arc<Shared>, peer: Peer, closing: Closing) -> Connection {
-        Connection { shared, closing, peer, known: Mutex::default() }
+        let access_changes = AccessChanges::new(&shared).into();
+        Connection { shared, closing, access_changes, peer, known: Mutex::default() }
     }
 
     /// Whether it is encrypted.
@@ -348,6 +350,6 @@ pub(crate) fn is_of_other_site(headers: &Headers) -> bool {
     origin::is_cross_site(headers)
 }
 
-fn unknown_key() -> Error {
+pub(crate) fn unknown_key() -> Error {
     Error::new(Code::InvalidClientTokenId, "The security token included in the request is invalid.")
 }

@@ -184,9 +184,13 @@ pub(crate) async fn set(
     attributes: Table,
 ) -> Result<(), Error> {
     call.forget(account, name);
+    let has_policy = attributes.get(POLICY).is_some();
     let set = TopologyChange::SetQueueAttributes { name: name.into(), attributes };
     let result = change(account, set).await;
     call.forget(account, name);
+    if has_policy {
+        call.connection.shared.queues.policy_changes.send_replace(());
+    }
     result?;
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use isthmus_broker::{Broker, Client, QueueEntry};
 use isthmus_model::{Lifetime, Table};
 use parking_lot::Mutex;
-use tokio::sync::MutexGuard;
+use tokio::sync::{MutexGuard, watch};
 use tokio::time::Instant;
 
 use crate::error::Error;
@@ -28,6 +28,8 @@ pub(crate) struct Queues {
     known: Mutex<Known>,
     /// See [`Queues::edit`]. Queues share these locks by their ids.
     editing: [tokio::sync::Mutex<()>; 32],
+    /// Notified when the access policy of a queue has changed.
+    pub(crate) policy_changes: watch::Sender<()>,
 }
 
 /// Queues by name, and when each was asked for.

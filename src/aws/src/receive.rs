@@ -195,9 +195,10 @@ async fn take(
     let taken = if request.wait_s == 0 {
         taking.await
     } else {
+        let taking = std::pin::pin!(taking);
         tokio::select! {
             biased;
-            taken = taking => taken,
+            taken = call.while_authorized(account, &queue.name, taking) => taken?,
             // The server stops: the client asks again, somewhere else.
             () = call.connection.closing.clone().requested() => Ok(Taken::default()),
         }

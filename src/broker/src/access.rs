@@ -2,6 +2,7 @@
 
 mod check;
 mod needs;
+mod revocation;
 
 use std::fmt;
 use std::future::Future;
@@ -13,6 +14,8 @@ use isthmus_contract::Credentials;
 use isthmus_model::{Action, CommandError, Resource};
 
 pub(crate) use self::check::{Checked, Refused, check};
+pub(crate) use self::needs::check_later;
+pub(crate) use self::revocation::watch_permissions;
 use crate::peer::Peer;
 
 /// A login under way: who the client is, or why he may not come in.
@@ -124,6 +127,22 @@ pub trait Access: Send {
     /// # Errors
     /// [`Denied`]
     fn check_topic(&mut self, action: Action, exchange: &str, key: &str) -> Result<(), Denied>;
+
+    /// Applies a topic permission on the default exchange to a send that reaches `queue` by its
+    /// name without a publish, such as SQS's.
+    ///
+    /// # Errors
+    /// [`Denied`]
+    fn check_direct_send(&mut self, queue: &str) -> Result<(), Denied> {
+        let _ = queue;
+        Ok(())
+    }
+
+    /// Whether it is time to check open consumers again; called when they get messages. For backends
+    /// whose changes the broker is not notified of.
+    fn take_recheck_due(&mut self) -> bool {
+        false
+    }
 
     /// Whether every publish would be allowed, so that none need be looked at.
     fn writes_everything(&mut self) -> bool;

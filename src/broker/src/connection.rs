@@ -4,6 +4,7 @@ mod busy;
 mod ending;
 mod entry;
 mod rare;
+mod recheck;
 mod refusal;
 
 use std::collections::VecDeque;
@@ -27,6 +28,7 @@ use tokio::time::{Instant, Sleep};
 use self::busy::Demand;
 use self::ending::Goodbye;
 use self::rare::Rare;
+use self::recheck::RECHECK;
 use crate::access::{Access, Asking, Authenticate, Refused, User, check};
 use crate::changes::Changes;
 use crate::clock::monotonic;
@@ -256,6 +258,10 @@ impl Connection {
         moved |= !self.events.is_empty();
         let mut events = std::mem::take(&mut self.events);
         for event in events.drain(..) {
+            if let Event::Done { token: RECHECK, result } = event {
+                self.uses_listed(result);
+                continue;
+            }
             match &event {
                 Event::Done { token, result } => {
                     if self.entry == *token && *token != Token::SILENT {
@@ -279,6 +285,7 @@ impl Connection {
             }
         }
         self.events = events;
+        moved |= self.poll_recheck(cx, delivered > 0);
         if let Some(rare) = &mut self.rare
             && let Some(expiry) = &mut rare.expiry
             && expiry.as_mut().poll(cx).is_ready()

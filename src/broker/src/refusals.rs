@@ -168,6 +168,7 @@ pub(crate) fn why_closed(reason: CloseReason) -> &'static str {
         CloseReason::Forced => "an operator closed the connection",
         CloseReason::Expired => "the client's credentials have expired",
         CloseReason::Revoked => "the certificate of the client has been revoked",
+        CloseReason::PermissionRevoked => "a permission has been revoked",
         CloseReason::TakenOver => "another connection has opened the client's session",
         CloseReason::VhostDeleted => "the virtual host was deleted",
     }

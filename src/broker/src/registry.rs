@@ -1,6 +1,6 @@
 //! The open connections, for operators and for limits.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -173,7 +173,7 @@ pub(crate) struct OpenConnection {
     questions: Questions,
 }
 
-/// Requests to describe the session, which only the connection's task has.
+/// Requests to describe or recheck the session, which only the connection's task has.
 #[derive(Debug, Default)]
 struct Questions {
     /// Whether there are any: read whenever the task runs, so it must cost nothing.
@@ -184,6 +184,8 @@ struct Questions {
     answer: Mutex<Option<Arc<Description>>>,
     /// Whether there is one: read whenever the task runs.
     has_answer: AtomicBool,
+    /// Whether the user's permissions have changed: read whenever the task runs.
+    must_recheck: AtomicBool,
 }
 
 /// What a client has told of itself so far.
@@ -330,6 +332,20 @@ impl Registry {
         self.all().iter().for_each(|connection| connection.mailbox.wake());
     }
 
+    /// Has the connections of `users` check their consumers against the current permissions.
+    pub(crate) fn request_recheck(&self, users: &HashSet<&str>) {
+        // Provisioning new users must not cost a pass over all connections for each.
+        if users.iter().all(|user| self.entered.lock().of_users.connections(user) == 0) {
+            return;
+        }
+        for connection in self.all() {
+            if connection.said.lock().user.as_deref().is_some_and(|user| users.contains(user)) {
+                connection.questions.must_recheck.store(true, Ordering::Release);
+                connection.mailbox.wake();
+            }
+        }
+    }
+
     /// Lets a connection close in its protocol's way; `false` if it is not there.
     pub(crate) fn close(&self, id: SessionId, reason: CloseReason) -> bool {
         let connection = self.open.lock().connections.get(&id).cloned();
@@ -356,6 +372,12 @@ impl OpenConnection {
         self.questions.are_any.store(true, Ordering::Release);
         self.mailbox.wake();
         Some(answer)
+    }
+
+    /// Whether [`Registry::request_recheck`] has named it since the last call.
+    pub(crate) fn take_recheck_request(&self) -> bool {
+        let flag = &self.questions.must_recheck;
+        flag.load(Ordering::Relaxed) && flag.swap(false, Ordering::Acquire)
     }
 
     /// The task begins to run, and may change its session.

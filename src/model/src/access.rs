@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+/// The prefix of the queues of all JMS subscriptions.
+pub const JMS_SUBSCRIPTION_PREFIX: &str = "jms-subscription-";
+
+/// The queue argument with the user who owns a JMS subscription that has a client id.
+pub const JMS_SUBSCRIPTION_OWNER: &str = "x-jms-user";
+
 /// What is to be done to a resource (<https://www.rabbitmq.com/docs/access-control>).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {

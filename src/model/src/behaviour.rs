@@ -10,18 +10,22 @@ use crate::{SettingKey, SettingKind};
 pub enum Behaviour {
     /// JMS queues dead-letter what ActiveMQ dead-letters.
     JmsDeadLetters,
+    /// Only its owner may use the queue of a JMS subscription with a client id.
+    PrivateSubscriptions,
     /// A listener that is configured at its default address must get its port.
     StrictListeners,
 }
 
 impl Behaviour {
     /// Every flag.
-    pub const ALL: &[Behaviour] = &[Behaviour::JmsDeadLetters, Behaviour::StrictListeners];
+    pub const ALL: &[Behaviour] =
+        &[Behaviour::JmsDeadLetters, Behaviour::PrivateSubscriptions, Behaviour::StrictListeners];
 
     /// The name in the API, the CLI and the log. It never changes.
     pub fn name(self) -> &'static str {
         match self {
             Behaviour::JmsDeadLetters => "jms-dead-letters",
+            Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::StrictListeners => "strict-listeners",
         }
     }
@@ -31,6 +35,9 @@ impl Behaviour {
         match self {
             Behaviour::JmsDeadLetters => {
                 "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
+            }
+            Behaviour::PrivateSubscriptions => {
+                "Other users cannot consume from, purge or delete a JMS subscription with a client id"
             }
             Behaviour::StrictListeners => {
                 "The broker does not start if the port of a configured aws or awss listener is in use"

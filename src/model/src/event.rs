@@ -93,6 +93,8 @@ pub enum CloseReason {
     Expired,
     /// The client's certificate has been revoked since it connected.
     Revoked,
+    /// Its user has lost a permission that one of its consumers, or its will, needs.
+    PermissionRevoked,
     /// The lasting session that it had open was opened by another connection.
     TakenOver,
     /// Its virtual host was deleted.

@@ -33,7 +33,7 @@ mod two_phase;
 mod typed;
 mod value;
 
-pub use access::{Action, Resource, Use};
+pub use access::{Action, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, Resource, Use};
 pub use behaviour::Behaviour;
 pub use binding::{BindingFilter, BindingFilters, CompileFilter, Filtered};
 pub use client::{

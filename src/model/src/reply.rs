@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::{Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Table, Taken, Xid};
+use crate::{
+    Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Table, Taken, Use, Xid,
+};
 
 /// The good outcome of a command.
 #[derive(Clone, Debug)]
@@ -57,6 +59,8 @@ pub enum Reply {
     Bindings(Vec<Table>),
     /// The names of the queues that were found, in order.
     Names(Vec<Arc<str>>),
+    /// The permissions that a session is using.
+    Uses(Vec<Use>),
     /// The state of a branch of a two-phase transaction.
     Branch(BranchState),
     /// Branches that wait for their coordinator.

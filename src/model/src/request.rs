@@ -59,6 +59,14 @@ pub enum TopologyChange {
     },
     /// Ask whether the user may do these things. Nothing changes.
     Check(Vec<Use>),
+    /// List the permissions that the session keeps using without further commands: to read the
+    /// queues that it consumes from and the topics of its subscriptions, and, last, to publish
+    /// its will.
+    /// Answer: [`Reply::Uses`](crate::Reply::Uses).
+    ListUses {
+        /// Queues with these prefixes are subscriptions, as are exclusive queues.
+        subscription_prefixes: &'static [&'static str],
+    },
     /// Declare a queue under a name that the broker makes: the prefix, and after it what nobody
     /// can guess. Answer: [`Reply::Queue`](crate::Reply::Queue).
     MakeQueue {

@@ -493,6 +493,7 @@ impl Amqp091Session {
             CloseReason::VhostDeleted => "vhost is gone",
             CloseReason::Expired => "credentials have expired",
             CloseReason::Revoked => "certificate has been revoked",
+            CloseReason::PermissionRevoked => "a permission has been revoked",
         };
         if matches!(self.phase, Phase::Header { .. }) {
             self.phase = Phase::Closed;

@@ -451,7 +451,9 @@ impl MqttSession {
             CloseReason::Shutdown => ReasonCode::SERVER_SHUTTING_DOWN,
             CloseReason::NotLeader => ReasonCode::USE_ANOTHER_SERVER,
             CloseReason::Forced | CloseReason::VhostDeleted => ReasonCode::ADMINISTRATIVE_ACTION,
-            CloseReason::Expired | CloseReason::Revoked => ReasonCode::NOT_AUTHORIZED,
+            CloseReason::Expired | CloseReason::Revoked | CloseReason::PermissionRevoked => {
+                ReasonCode::NOT_AUTHORIZED
+            }
             CloseReason::TakenOver => ReasonCode::SESSION_TAKEN_OVER,
         };
         self.send_disconnect(reason, None);

@@ -74,6 +74,8 @@ pub(super) struct Filters {
     asked_bytes: u32,
     /// Active ones with a Subscription Identifier.
     with_id: u32,
+    /// Whether a stored subscription has lost its permission. Its lane may still hold its messages.
+    pub(super) has_revoked: bool,
     /// How many are active of each class, in the order of the classes; none that has none.
     classes: Vec<(Class, u32)>,
     /// `None` until something is looked for.
@@ -188,15 +190,6 @@ impl Filters {
         self.all.get(filter).and_then(|entry| entry.active)
     }
 
-    /// The filters of `lane` that the broker has made, save for those of its own topics.
-    pub(super) fn of_lane(&self, lane: Lane) -> Vec<Box<str>> {
-        let is_of = |filter: &str, entry: &Entry| {
-            entry.active.is_some_and(|options| options.lane() == lane) && !filter.starts_with('$')
-        };
-        let those = self.all.iter().filter(|(filter, entry)| is_of(filter, entry));
-        those.map(|(filter, _)| filter.into()).collect()
-    }
-
     /// The QoS that all messages of a lane are granted, if they tell nothing of the filters that
     /// they are for: neither Subscription Identifiers nor whether they were published as retained.
     pub(super) fn tell_only(&self, lane: Lane) -> Option<Qos> {
@@ -206,7 +199,7 @@ impl Filters {
 
     /// What every message of `lane` is for, if that is the same for all of them.
     fn same_for_all(&self, lane: Lane) -> Option<Granted> {
-        if self.with_id > 0 || lane == Lane::Qos0 && self.has_any(Lane::Qos1) {
+        if self.with_id > 0 || self.has_revoked || lane == Lane::Qos0 && self.has_any(Lane::Qos1) {
             return None;
         }
         let mut classes = self.classes_of(lane);
@@ -249,7 +242,7 @@ impl Filters {
         }
         match matched.of(lane) {
             Some(granted) => Some(granted.clone()),
-            None if is_system => None,
+            None if is_system || self.has_revoked => None,
             None => Some(self.unmatched(lane)),
         }
     }

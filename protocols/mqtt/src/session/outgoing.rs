@@ -214,7 +214,9 @@ impl MqttSession {
                 granted.map_err(|_| Outcome::Requeue)?
             }
         };
-        granted.ok_or(Outcome::Accept)
+        // Rejecting dead-letters or counts the messages of a revoked subscription.
+        let has_revoked = self.subscriptions.filters.has_revoked;
+        granted.ok_or(if has_revoked { Outcome::Reject } else { Outcome::Accept })
     }
 
     /// The packet identifier of a delivery; `None` if it must wait.

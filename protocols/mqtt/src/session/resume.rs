@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use isthmus_contract::{Command, CommandError, Reply, Token, TopologyChange};
+use isthmus_contract::{Attach, Command, CommandError, Reply, Token, TopologyChange};
 use isthmus_model::Note;
 
 use super::MqttSession;
@@ -21,23 +21,15 @@ use crate::codec::topic::Filter;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Resuming {
     /// A lane.
-    Lane(Lane),
-    /// A filter of the broker's own topics.
-    System,
-    /// Another filter.
-    Filter,
+    Lane,
+    /// A filter, and the lane that it is bound to.
+    Filter(Box<str>, Lane),
     /// A shared subscription: its filter, share name included.
     Group(Box<str>),
 }
 
 /// What was asked for, by the tokens of the commands.
 pub(super) type ByToken = BTreeMap<Token, Resuming>;
-
-impl Resuming {
-    fn of(filter: &str) -> Resuming {
-        if filter.starts_with('$') { Resuming::System } else { Resuming::Filter }
-    }
-}
 
 impl MqttSession {
     /// The session is open: the client is told, and what was noted in it holds again.
@@ -77,20 +69,25 @@ impl MqttSession {
             self.subscriptions.filters.activate(filter, Some(*options));
             lanes.push(options.lane());
         }
-        for lane in lanes {
-            if !std::mem::replace(&mut self.subscriptions.lanes[lane as usize], true) {
-                self.make_lane(lane, |session, command| {
-                    session.ask_again(Resuming::Lane(lane), command);
-                });
+        lanes
+            .retain(|lane| !std::mem::replace(&mut self.subscriptions.lanes[*lane as usize], true));
+        for lane in &lanes {
+            if lane.is_acknowledged() {
+                self.open_window();
             }
+            let change = TopologyChange::DeclareOwnQueue(self.lane_def(*lane));
+            self.ask_again(Resuming::Lane, |token| Command::Topology { token, change });
         }
-        // Bindings of lanes that are durable are there, save for those of the broker's own topics,
-        // whose exchange a restart makes anew.
+        // Durable bindings too: that checks their permissions before anything is delivered.
         for (filter, options) in own {
             let lane = options.lane();
-            if !lane.is_acknowledged() || filter.starts_with('$') {
-                self.bind_again(filter, lane);
-            }
+            let change = TopologyChange::Bind(self.binding(filter, self.lane_queue(lane)));
+            let what = Resuming::Filter(filter.into(), lane);
+            self.ask_again(what, |token| Command::Topology { token, change });
+        }
+        for lane in lanes {
+            let attach = self.lane_attach(lane, Token::SILENT);
+            self.ask_again(Resuming::Lane, |token| Command::Attach(Attach { token, ..attach }));
         }
         for (text, options) in shared {
             let Ok(filter) = Filter::parse(text) else { continue };
@@ -100,9 +97,14 @@ impl MqttSession {
         }
     }
 
-    fn bind_again(&mut self, filter: &str, lane: Lane) {
-        let change = TopologyChange::Bind(self.binding(filter, self.lane_queue(lane)));
-        self.ask_again(Resuming::of(filter), |token| Command::Topology { token, change });
+    /// Stops a subscription that its user may no longer have.
+    fn suspend(&mut self, filter: &str, lane: Lane) {
+        self.subscriptions.filters.activate(filter, None);
+        if lane.is_acknowledged() {
+            self.subscriptions.filters.has_revoked = true;
+            let change = TopologyChange::Unbind(self.binding(filter, self.lane_queue(lane)));
+            self.commands.push_back(Command::Topology { token: Token::SILENT, change });
+        }
     }
 
     /// Queues a command that the session needs to be restored.
@@ -120,25 +122,19 @@ impl MqttSession {
     ) -> bool {
         let what = self.resuming.as_mut().and_then(|resuming| resuming.remove(&token));
         let Some(what) = what else { return false };
-        // Somebody has deleted the queue and with it the bindings, which are restored now.
-        if let (&Resuming::Lane(lane), Ok(Reply::Queue { is_new: true, .. })) = (&what, result)
-            && lane.is_acknowledged()
-        {
-            for filter in self.subscriptions.filters.of_lane(lane) {
-                self.bind_again(&filter, lane);
-            }
-        }
         let Err(error) = result else { return true };
         let is_system = match &what {
-            Resuming::System => true,
+            Resuming::Filter(filter, _) => filter.starts_with('$'),
             Resuming::Group(text) => Filter::parse(text).is_ok_and(|f| f.filter.starts_with('$')),
-            Resuming::Lane(_) | Resuming::Filter => false,
+            Resuming::Lane => false,
         };
         match (&what, error) {
             _ if is_system && is_without_system("$", error) => {}
             // Its user may not receive this any more. The rest of the session is worth having, and
             // the filter stays noted: the next connection tries again.
-            (Resuming::Filter | Resuming::System, CommandError::Refused(_)) => {}
+            (Resuming::Filter(filter, lane), CommandError::Refused(_)) => {
+                self.suspend(filter, *lane)
+            }
             (Resuming::Group(text), CommandError::Refused(_)) => {
                 self.leave_refused(text);
             }

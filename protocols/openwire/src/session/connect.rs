@@ -310,6 +310,7 @@ impl OpenWireSession {
             CloseReason::Forced => Some("an operator has closed the connection"),
             CloseReason::Expired => Some("the credentials have expired: log in again"),
             CloseReason::Revoked => Some("the certificate has been revoked"),
+            CloseReason::PermissionRevoked => Some("a permission has been revoked"),
             CloseReason::VhostDeleted => Some("the virtual host was deleted"),
         };
         if let Some(text) = text.filter(|_| self.phase != Phase::Negotiating) {

@@ -237,6 +237,7 @@ impl StompSession {
                 ("Access refused", "the credentials have expired: log in again")
             }
             CloseReason::Revoked => ("Access refused", "the certificate has been revoked"),
+            CloseReason::PermissionRevoked => ("Access refused", "a permission has been revoked"),
             CloseReason::VhostDeleted => ("Not found", "the virtual host was deleted"),
         };
         self.send_error(&Fault::new(message, detail));

@@ -111,12 +111,18 @@ pub(super) async fn put(
     body: Body<UserBody>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let body = body.0?;
+    let mut body = body.0?;
     let key = SettingKey::global(SettingKind::User, &name);
+    let limits_key = SettingKey::global(SettingKind::UserLimit, &name);
+    let limits = convert::table(std::mem::take(&mut body.limits));
     let (hashing, before) = (api.hashing.clone(), api.directory.load().user(&name).cloned());
     let is_new = before.is_none();
     let making = move || user(&hashing, before.as_deref(), &name, body);
     let user = tokio::task::spawn_blocking(making).await.map_err(|_| ApiError::Unavailable)??;
+    // First, so that invalid limits do not leave a user without any.
+    if !limits.is_empty() {
+        api.set(limits_key, Some(limits)).await?;
+    }
     api.set(key, Some(user.table())).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }

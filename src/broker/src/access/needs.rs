@@ -57,7 +57,8 @@ pub(super) fn check_write(
     owned: &mut Owned,
     queue: &str,
 ) -> Result<(), Denied> {
-    check_use(access, owned, Action::Write, queue)
+    check_use(access, owned, Action::Write, queue)?;
+    access.check_direct_send(queue)
 }
 
 /// Whether `action` may be done to a queue that is not the session's own.
@@ -100,6 +101,7 @@ pub(super) fn check_change(
         | TopologyChange::LookUpQueue { .. }
         | TopologyChange::DescribeQueue { .. }
         | TopologyChange::FindQueues { .. }
+        | TopologyChange::ListUses { .. }
         | TopologyChange::DeclareOwnQueue(_)
         | TopologyChange::ReleaseQueue { .. } => Ok(()),
         // It is the session's own from then on.
@@ -137,6 +139,12 @@ pub(super) fn check_change(
         // A reply queue is exclusive, so the core refuses every session but its own.
         TopologyChange::DeleteQueue { name, .. } if name.starts_with(REPLY_QUEUE_PREFIX) => Ok(()),
         TopologyChange::DeleteQueue { name, .. } => check_named(access, Action::Configure, name),
+        // A client may end its own subscription after it has lost the right to the topic.
+        TopologyChange::Unbind(BindingDef {
+            destination: Destination::Queue(name),
+            arguments,
+            ..
+        }) if owned.has(name) && arguments.get(MARK).is_none() => Ok(()),
         TopologyChange::Bind(binding)
         | TopologyChange::Unbind(binding)
         | TopologyChange::LookUpBindings(binding) => check_binding(access, owned, binding),
@@ -157,6 +165,7 @@ fn check_attributes(access: &mut dyn Access, name: &str, attributes: &Table) -> 
         {
             check_named(access, Action::Read, name)?;
             check_named(access, Action::Write, dead_letters)?;
+            access.check_direct_send(dead_letters)?;
         }
     }
     Ok(())
@@ -168,12 +177,19 @@ fn check_queue(access: &mut dyn Access, name: &str, def: &QueueDef) -> Result<()
     if let Some(exchange) = &def.options.dead_letter_exchange {
         access.check(Action::Read, queue)?;
         access.check(Action::Write, Resource::Exchange(exchange))?;
+        if let ("", Some(target)) = (&**exchange, &def.options.dead_letter_routing_key) {
+            access.check_direct_send(target)?;
+        }
     }
     Ok(())
 }
 
 /// Whether what is asked for later will be allowed.
-fn check_later(access: &mut dyn Access, owned: &mut Owned, what: &Use) -> Result<(), Denied> {
+pub(crate) fn check_later(
+    access: &mut dyn Access,
+    owned: &mut Owned,
+    what: &Use,
+) -> Result<(), Denied> {
     match what {
         Use::Queue(Action::Read, name) => check_read(access, owned, name),
         Use::Queue(action, name) => check_use(access, owned, *action, name),

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc as async_mpsc, watch};
 use tokio::time::Instant;
 
 use super::{Broker, BrokerOptions, Inner, OnFailure};
+use crate::access::watch_permissions;
 use crate::backup::Backups;
 use crate::changes::Changes;
 use crate::checkpointer::Checkpointer;
@@ -219,6 +220,7 @@ impl Assembly {
             threads: threads.clone(),
         };
         tokio::spawn(checkpointer.run());
+        watch_permissions(self.settings.subscribe(), Arc::clone(&registry));
         let connections = Arc::new(Common {
             driver: Arc::clone(&driver),
             authenticate: options.authenticate,

@@ -112,6 +112,7 @@ impl Connection {
                         access.identify(client);
                     }
                     self.access = Some(access);
+                    self.begin_recheck();
                 }
                 Err(error) => {
                     self.disconnected(error.to_string());

@@ -9,6 +9,7 @@ use tokio::time::Sleep;
 
 use super::Connection;
 use super::entry::LoggingIn;
+use super::recheck::Recheck;
 use super::refusal::Pending;
 use crate::access::Entering;
 use crate::read_line::Ticket;
@@ -18,6 +19,7 @@ use crate::read_line::Ticket;
 pub(super) struct Rare {
     pub(super) login: Option<Box<LoggingIn>>,
     pub(super) entering: Option<Box<(Token, Arc<str>, Entering)>>,
+    pub(super) recheck: Option<Box<Recheck>>,
     /// When what the client has logged in with runs out.
     pub(super) expiry: Option<Pin<Box<Sleep>>>,
     /// What the client was refused and is not logged yet.
@@ -58,6 +60,7 @@ impl Connection {
             && let Rare {
                 login: None,
                 entering: None,
+                recheck: None,
                 expiry: None,
                 refusal: None,
                 broken: None,

@@ -11,13 +11,13 @@ use isthmus_model::{BindingDef, CommandError, Destination as BoundTo, Table, Val
 use super::{Destination, NAME_BYTES_MAX, TOPIC_EXCHANGE, binding_key};
 
 /// The prefix of the queues of all subscriptions.
-pub(super) const QUEUE_PREFIX: &str = "jms-subscription-";
+pub(super) const QUEUE_PREFIX: &str = isthmus_model::JMS_SUBSCRIPTION_PREFIX;
 
 const TOPICS: &str = "x-jms-topics";
 const NO_LOCAL: &str = "x-jms-no-local";
 const SHARED: &str = "x-jms-shared";
 /// The user whom a subscription with a client id belongs to.
-pub(super) const OWNER: &str = "x-jms-user";
+pub(super) const OWNER: &str = isthmus_model::JMS_SUBSCRIPTION_OWNER;
 
 /// What a subscriber asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

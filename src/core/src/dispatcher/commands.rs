@@ -200,6 +200,9 @@ impl Dispatcher {
     }
 
     fn carry_out(&mut self, ledger: &Ledger, id: SessionId, command: Command) {
+        if let Some((token, error)) = self.refuse_foreign_subscription(ledger, id, &command) {
+            return self.answer(ledger, id, token, Err(error));
+        }
         if self.awaits_clearing_away(id, &command) {
             return self.go_on_later(id, Request::Command(command), GoesOn::NextTurn);
         }

@@ -140,6 +140,7 @@ pub(super) fn is_of_definitions(change: &TopologyChange) -> bool {
         | TopologyChange::LookUpQueue { .. }
         | TopologyChange::DescribeQueue { .. }
         | TopologyChange::Check(_)
+        | TopologyChange::ListUses { .. }
         | TopologyChange::FindQueues { .. }
         | TopologyChange::LookUpBindings(_)
         | TopologyChange::SetQueueAttributes { .. }

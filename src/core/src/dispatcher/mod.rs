@@ -27,6 +27,7 @@
 //!    [`take_wanted_pages`](Dispatcher::take_wanted_pages), to read them;
 //!    [`take_outputs`](Dispatcher::take_outputs), to pass them on to the sessions.
 
+mod access;
 mod agenda;
 mod annotate;
 mod answers;

@@ -190,6 +190,9 @@ impl Dispatcher {
             }
             // Permissions are checked before a command comes here.
             TopologyChange::Check(_) => Ok(Reply::Ok),
+            TopologyChange::ListUses { subscription_prefixes } => {
+                Ok(Reply::Uses(self.uses_of(id, subscription_prefixes)))
+            }
             TopologyChange::FindQueues { .. } => unreachable!("a search is a request of its own"),
             TopologyChange::LookUpBindings(def) => {
                 self.check_destination(id, &def)?;

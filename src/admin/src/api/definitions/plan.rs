@@ -416,8 +416,19 @@ impl Checker {
             let TopicEntry { user, vhost, exchange, write, read } = fields(SECTION, entry)?;
             checker.must_exist(SECTION, entry, user)?;
             let key = SettingKey::of_vhost(SettingKind::TopicPermission, vhost, user);
-            let table = Table(vec![TopicPermission::entry(exchange, write, read)]);
-            Checker::setting(SECTION, entry, key, table).map(Some)
+            let setting = |write, read| {
+                let table = Table(vec![TopicPermission::entry(exchange, write, read)]);
+                Checker::setting(SECTION, entry, key.clone(), table).map(Some)
+            };
+            let stored = checker.known.topic_permissions.get(&key);
+            match setting(write, read) {
+                // A mistake in a pattern must not leave the exchange unrestricted.
+                Err(left_out) if stored.is_none_or(|table| table.get(exchange).is_none()) => {
+                    checker.left_out.push(left_out.field("write, read"));
+                    setting("", "")
+                }
+                result => result,
+            }
         });
         let mut merged: BTreeMap<SettingKey, (Value, Table)> = BTreeMap::new();
         for Job { entry, change, .. } in stage {

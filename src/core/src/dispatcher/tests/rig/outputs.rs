@@ -102,6 +102,7 @@ fn reply_in_words(token: Token, reply: &Reply) -> String {
         }
         Reply::Branch(state) => format!("done {token}: {state:?}"),
         Reply::Names(names) => format!("done {token}: {}", names.join(" ")),
+        Reply::Uses(uses) => format!("{uses:?}"),
         Reply::Xids(xids) => {
             let xids: Vec<String> = xids.iter().map(ToString::to_string).collect();
             format!("done {token}: [{}]", xids.join(" "))

@@ -1,0 +1,92 @@
+//! Ends long polls whose caller has lost the right to receive.
+
+use std::pin::Pin;
+
+use isthmus_broker::Settings;
+use isthmus_model::Action;
+use tokio::sync::watch;
+
+use super::{Target, Who, not_public};
+use crate::call::{Account, Call, may};
+use crate::connection::unknown_key;
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+
+/// Changes of keys, permissions and policies. It lives as long as a connection, so a change between
+/// the authentication of a request and its wait is not missed.
+pub(crate) struct AccessChanges {
+    settings: watch::Receiver<Settings>,
+    queue_policies: watch::Receiver<()>,
+}
+
+impl AccessChanges {
+    pub(crate) fn new(shared: &Shared) -> AccessChanges {
+        let mut settings = shared.broker.settings();
+        settings.mark_unchanged();
+        AccessChanges { settings, queue_policies: shared.queues.policy_changes.subscribe() }
+    }
+
+    async fn next(&mut self) {
+        tokio::select! {
+            biased;
+            Ok(()) = self.settings.changed() => {}
+            Ok(()) = self.queue_policies.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+}
+
+impl Call<'_> {
+    /// Waits for `receiving`, for as long as the caller may receive from `queue`.
+    ///
+    /// # Errors
+    /// What a new request would be refused with.
+    pub(crate) async fn while_authorized<T>(
+        &self,
+        account: &Account,
+        queue: &str,
+        mut receiving: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<T, Error> {
+        let mut changes = self.connection.access_changes.lock().await;
+        loop {
+            tokio::select! {
+                // A change comes before the messages that were sent after it.
+                biased;
+                () = changes.next() => {}
+                received = &mut receiving => return Ok(received),
+            }
+            Box::pin(self.reauthorize(account, queue)).await?;
+        }
+    }
+
+    async fn reauthorize(&self, account: &Account, queue: &str) -> Result<(), Error> {
+        let (caller, shared) = (self.caller, &self.connection.shared);
+        let (keys, denied) = (&*shared.keys, |why| Error::new(Code::AccessDenied, why));
+        let mut user = if caller.is_anonymous() {
+            keys.anonymous(&caller.peer).ok_or_else(not_public)?
+        } else {
+            let (id, revision) = caller.permanent_key();
+            keys.find(id).filter(|key| key.revision == revision).ok_or_else(unknown_key)?;
+            keys.user(id, &caller.peer).map_err(denied)?
+        };
+        let mut actor = self.actor().await?;
+        if let Who::Role(assumed, role) = &mut actor.who {
+            *role = assumed.current(keys).ok_or_else(unknown_key)?;
+            user = keys.user_named(assumed.user(role), &caller.peer).map_err(denied)?;
+        }
+        let mut access = user.enter(&account.vhost).await?;
+        if !may(&mut *access, Action::Read, queue).await {
+            let user = user.name();
+            return Err(denied(format!(
+                "read access to queue '{queue}' refused for user '{user}'"
+            )));
+        }
+        let current = shared.queues.get(&account.client, &account.vhost, queue).await?;
+        let policy = current.policy.as_deref();
+        if policy.is_none() && self.has_no_policies() {
+            return Ok(());
+        }
+        let target = Target { account: &account.id, name: queue, policy, keys: &[] };
+        actor.check("sqs", self.operation, self.region, &target)
+    }
+}

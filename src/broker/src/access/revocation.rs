@@ -1,0 +1,32 @@
+//! Tells connections when the permissions of their user have changed.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use isthmus_core::Settings;
+use isthmus_model::{SettingKey, SettingKind};
+use tokio::sync::watch;
+
+use crate::registry::Registry;
+
+const KINDS: [SettingKind; 2] = [SettingKind::Permission, SettingKind::TopicPermission];
+
+/// Runs until the broker stops. It is a task, so that no turn iterates over the connections.
+pub(crate) fn watch_permissions(mut settings: watch::Receiver<Settings>, registry: Arc<Registry>) {
+    let mut before = settings.borrow_and_update().clone();
+    tokio::spawn(async move {
+        while settings.changed().await.is_ok() {
+            let now = settings.borrow_and_update().clone();
+            registry.request_recheck(&changed_users(&before, &now));
+            before = now;
+        }
+    });
+}
+
+fn changed_users<'s>(before: &'s Settings, now: &'s Settings) -> HashSet<&'s str> {
+    let keys: Vec<&SettingKey> = now.changed_since(before).unwrap_or_else(|| {
+        let all = KINDS.into_iter().flat_map(|kind| before.of_kind(kind).chain(now.of_kind(kind)));
+        all.map(|(key, _)| key).filter(|key| before.get(key) != now.get(key)).collect()
+    });
+    keys.into_iter().filter(|key| KINDS.contains(&key.kind)).map(|key| &*key.name).collect()
+}
