@@ -39,7 +39,7 @@ pub enum Definition {
         vhost: Arc<str>,
         /// The queue.
         def: Arc<QueueDef>,
-        /// What was set on a queue that was removed.
+        /// What is set on it.
         attributes: Option<Arc<Table>>,
     },
     /// A binding.
@@ -65,8 +65,8 @@ pub struct DefinitionChange {
     pub session: SessionId,
     /// What is defined since.
     pub added: Vec<Definition>,
-    /// What was defined before, in the order in which it can be defined again. A setting that was
-    /// changed is in both lists.
+    /// What was defined before, in the order in which it can be defined again. A setting or queue
+    /// that was changed is in both lists.
     pub removed: Vec<Definition>,
     /// Whether everything that was removed is in the list.
     pub is_complete: bool,
@@ -99,6 +99,11 @@ impl DefinitionChange {
 
     /// Adds what `fact` defines.
     fn add_declared(&mut self, fact: &Fact) {
+        if let Fact::QueueAttributes { attributes: set, .. } = fact
+            && let Some(Definition::Queue { attributes, .. }) = self.added.last_mut()
+        {
+            *attributes = Some(Arc::clone(set));
+        }
         self.added.push(match fact {
             Fact::DeclareVhost(name) => Definition::Vhost(Arc::clone(name)),
             Fact::DeclareExchange { vhost, def } => {
@@ -176,6 +181,38 @@ impl Dispatcher {
         if !facts.is_empty() {
             facts.iter().for_each(|fact| change.add_declared(fact));
             self.report_with_next(change);
+        }
+    }
+
+    /// A queue with its current attributes.
+    pub(super) fn queue_definition(&self, vhost: &Arc<str>, name: &str) -> Option<Definition> {
+        let entry = self.topology.queue(vhost, name).ok()?;
+        let attributes = self.queues.get(&entry.id)?.attributes().cloned();
+        Some(Definition::Queue {
+            vhost: Arc::clone(vhost),
+            def: Arc::clone(&entry.def),
+            attributes,
+        })
+    }
+
+    /// Reports a change of attributes. They include the access policy, so transient queues count too.
+    pub(super) fn report_attributes(
+        &mut self,
+        session: SessionId,
+        before: Option<Definition>,
+        after: Option<Definition>,
+    ) {
+        let is_durable = match &after {
+            Some(Definition::Queue { def, .. }) if before != after => {
+                def.lifetime == Lifetime::Durable
+            }
+            _ => return,
+        };
+        let (added, removed) = (Vec::from_iter(after), Vec::from_iter(before));
+        let change = DefinitionChange { session, added, removed, is_complete: true };
+        match is_durable {
+            true => self.report_with_next(Box::new(change)),
+            false => self.changes.push(change),
         }
     }
 

@@ -148,7 +148,10 @@ impl Dispatcher {
                 Ok(reply)
             }
             TopologyChange::SetQueueAttributes { name, attributes } => {
-                self.change_attributes(ledger, id, &name, attributes)
+                let before = self.queue_definition(vhost, &name);
+                let reply = self.change_attributes(ledger, id, &name, attributes)?;
+                self.report_attributes(id, before, self.queue_definition(vhost, &name));
+                Ok(reply)
             }
             TopologyChange::DescribeQueue { name } => self.describe_queue(id, &name),
             TopologyChange::DeclareOwnQueue(def) => {

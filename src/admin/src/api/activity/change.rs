@@ -1,8 +1,11 @@
 //! Changes of definitions, as operators see them.
 
 use isthmus_broker::{Author, Definition};
-use isthmus_model::{Destination, SettingKind};
+use isthmus_model::{Destination, SettingKind, Value as Stored};
 use serde_json::{Value, json};
+
+const QUEUE_POLICY: &str = "queue_access_policy";
+const TOPIC_POLICY: &str = "topic_access_policy";
 
 /// What has happened to a definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +25,7 @@ impl Action {
     }
 }
 
-/// A changed definition. It has names and nothing else: users have password hashes.
+/// A changed definition. It has no values except access policies: users have password hashes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Changed {
     pub(super) action: Action,
@@ -30,6 +33,8 @@ pub(super) struct Changed {
     /// Empty for what belongs to none.
     vhost: Box<str>,
     name: Box<str>,
+    /// The new access policy of a queue or topic, until it is logged.
+    policy: Option<Box<str>>,
 }
 
 /// What is different between `removed` and `added`. Bindings that went with what they led to are not
@@ -42,21 +47,48 @@ pub(super) fn compare(added: &[Definition], removed: &[Definition]) -> Vec<Chang
         .filter(|definition| !added.iter().any(|new| is_same(new, definition)))
         .filter(|definition| are_all_bindings || !is_binding(definition))
         .map(|definition| changed(Action::Deleted, definition));
-    let new = added.iter().filter_map(|definition| {
-        match removed.iter().find(|old| is_same(old, definition)) {
-            None => Some(changed(Action::Created, definition)),
-            Some(old) if old == definition => None,
-            Some(_) => Some(changed(Action::Changed, definition)),
-        }
+    let new = added.iter().flat_map(|definition| {
+        let old = removed.iter().find(|old| is_same(old, definition));
+        let action = if old.is_some() { Action::Changed } else { Action::Created };
+        let own = (old != Some(definition)).then(|| changed(action, definition));
+        own.into_iter().chain(changed_policy(old, definition))
     });
     deleted.chain(new).collect()
 }
 
-/// Whether two definitions are of the same setting.
+/// The change of the access policy of a queue or topic, if there is one.
+fn changed_policy(old: Option<&Definition>, new: &Definition) -> Option<Changed> {
+    let policy = policy_of(new);
+    let action = match (old.and_then(policy_of), policy) {
+        (before, after) if before == after => return None,
+        (None, _) => Action::Created,
+        (_, None) => Action::Deleted,
+        _ => Action::Changed,
+    };
+    let kind = if matches!(new, Definition::Queue { .. }) { QUEUE_POLICY } else { TOPIC_POLICY };
+    Some(Changed { kind, policy: policy.map(Into::into), ..changed(action, new) })
+}
+
+fn policy_of(definition: &Definition) -> Option<&str> {
+    let attributes = match definition {
+        Definition::Queue { attributes, .. } => attributes.as_deref()?,
+        Definition::Setting { key, value } if key.kind == SettingKind::Topic => {
+            let Stored::Map(attributes) = value.get("attributes")? else { return None };
+            attributes
+        }
+        _ => return None,
+    };
+    attributes.get("Policy")?.as_str().filter(|policy| !policy.is_empty())
+}
+
+/// Whether two definitions of one change are of the same setting or queue.
 fn is_same(one: &Definition, other: &Definition) -> bool {
     match (one, other) {
         (Definition::Setting { key: one, .. }, Definition::Setting { key: other, .. }) => {
             one == other
+        }
+        (Definition::Queue { def: one, .. }, Definition::Queue { def: other, .. }) => {
+            one.name == other.name
         }
         _ => false,
     }
@@ -65,7 +97,7 @@ fn is_same(one: &Definition, other: &Definition) -> bool {
 fn changed(action: Action, definition: &Definition) -> Changed {
     let changed = |kind, vhost: &str, name: &str| {
         let (vhost, name) = (vhost.into(), name.into());
-        Changed { action, kind, vhost, name }
+        Changed { action, kind, vhost, name, policy: None }
     };
     match definition {
         Definition::Vhost(name) => changed("vhost", name, name),
@@ -112,13 +144,18 @@ impl Changed {
         (self.action == Action::Deleted && self.kind == "user").then_some(&*self.name)
     }
 
-    pub(super) fn log(&self, author: &Author) {
+    pub(super) fn is_access_policy(&self) -> bool {
+        matches!(self.kind, QUEUE_POLICY | TOPIC_POLICY | "identity_policy" | "role")
+    }
+
+    pub(super) fn log(&mut self, author: &Author) {
+        let policy = self.policy.take();
         let Author { user, address, protocol, .. } = author;
         let (action, kind) = (self.action.name(), self.kind);
         let vhost = (!self.vhost.is_empty()).then_some(&*self.vhost);
         tracing::info!(
             %user, %address, protocol, action, kind, vhost, name = &*self.name,
-            "definition changed"
+            policy = policy.as_deref(), "definition changed"
         );
     }
 

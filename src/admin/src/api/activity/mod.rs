@@ -197,11 +197,13 @@ impl Activity {
             Some(_) => self.deleted = Vec::new(),
             None => self.deleted.extend(removed),
         }
-        for change in changes {
+        for mut change in changes {
             self.count += 1;
             if self.changes.len() < SHOWN_MAX {
                 change.log(&self.author);
                 self.changes.push(change);
+            } else if change.is_access_policy() {
+                change.log(&self.author);
             } else if self.count == SHOWN_MAX + 1 || self.count.is_power_of_two() {
                 let Author { user, address, protocol, .. } = &self.author;
                 tracing::info!(
