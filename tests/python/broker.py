@@ -14,8 +14,7 @@ LISTENERS = ("amqp", "http", "mqtt", "stomp", "any", "aws")
 READY_WITHIN_S = 30
 # The broker gives clients ten seconds to answer its connection.close; a busy machine adds some.
 STOPPED_WITHIN_S = 25
-# Passwords are verified by threads that yield to everybody. With the default cost a login takes
-# seconds while tests keep all processors busy.
+# Cheap hashes save CPU time in tests that create many users.
 QUICK_PASSWORDS = {"auth.argon2_memory_bytes": "8 MiB", "auth.argon2_iterations": 1}
 # For tests that measure the broker with its defaults.
 DEFAULT_PASSWORDS = dict.fromkeys(QUICK_PASSWORDS)

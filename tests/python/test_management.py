@@ -74,7 +74,8 @@ def test_pages_of_other_sites_change_nothing(isthmus):
     # Those of this node may, and all may ask for what they cannot read.
     own = {"origin": f"http://127.0.0.1:{isthmus.ports['http']}"}
     assert ask(isthmus, "POST", "definitions", b"{}", **own).status == 204
-    assert ask(isthmus, "GET", "whoami", **form).status == 200
+    assert ask(isthmus, "GET", "whoami", origin="http://localhost:8080").status == 200
+    assert ask(isthmus, "GET", "whoami", **form).status == 401, "guest must be local"
 
 
 def test_a_body_is_json_whatever_it_is_called(isthmus, name):

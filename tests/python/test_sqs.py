@@ -49,7 +49,7 @@ def test_query():
 
 
 def test_policies():
-    run(["iam", "rights"])
+    run(["iam", "rights", "revocation", "audit"])
 
 
 @pytest.mark.soak
@@ -63,4 +63,4 @@ def test_clients():
 
 
 def test_cluster():
-    run(["cluster"])
+    run(["cluster", "local"])

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn browsers_that_use_a_host_name_are_remote() {
+    async fn requests_for_a_foreign_host_are_remote() {
         let who = async |Extension(peer): Extension<Peer>| peer.address.ip().to_string();
         let router = Router::new()
             .route("/", get(who))
@@ -300,11 +300,10 @@ mod tests {
             answer.rsplit("\r\n").next().unwrap_or_default().to_owned()
         };
         const PAGE: &str = "host: evil.example:15672\r\naccept-language: en\r\n";
-        for path in ["/", "/api/who", "/metrics/per-object"] {
+        for path in ["/", "/api/who", "/metrics/per-object", "/ws"] {
             assert_eq!(ask(path, PAGE).await, "0.0.0.0", "{path}");
         }
-        assert_eq!(ask("/ws", PAGE).await, "127.0.0.1", "origins are looked at there");
-        assert_eq!(ask("/api/who", "host: broker.example\r\n").await, "127.0.0.1", "no browser");
+        assert_eq!(ask("/api/who", "host: broker.example\r\n").await, "0.0.0.0", "no browser");
         let own = "host: localhost:15672\r\naccept-language: en\r\n";
         assert_eq!(ask("/api/who", own).await, "127.0.0.1");
     }

@@ -75,3 +75,25 @@ fn ldap_user_has_the_permissions_of_the_directory() {
     assert!(log.contains("ldap: the directory refused"), "{log}");
     assert!(!log.contains("-secret"), "no password is in the log: {log}");
 }
+
+#[test]
+#[ignore = "needs slapd"]
+fn consumers_survive_an_outage_and_end_with_their_group() {
+    let mut slapd = Slapd::start();
+    let program = broker(&slapd);
+    let port = program.port("amqp");
+    let mut guest = Client::connect(port).expect("in");
+    let mut bob = Client::connect_as(port, "bob, the builder", "bob-secret").expect("in");
+    bob.declare("bob-1").expect("allowed");
+    bob.consume("bob-1").expect("allowed");
+    let mut deliver = || {
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        guest.send(&publish("bob-1", b"message")).expect("sent");
+        bob.wait_for((60, 60))
+    };
+    slapd.stop();
+    assert!((0..4).all(|_| deliver().is_ok()));
+    slapd.restart_with("dn: cn=all,ou=groups,dc=example,dc=org\nchangetype: delete\n");
+    let error = (0..40).find_map(|_| deliver().err()).expect("closed").to_string();
+    assert!(error.contains("a permission has been revoked"), "{error}");
+}

@@ -121,6 +121,19 @@ fn connection_closes_when_its_token_expires() {
 }
 
 #[test]
+fn a_refreshed_token_without_read_scope_ends_consumers() {
+    let provider = Provider::new();
+    let program = provider.broker("oauth2");
+    let token = provider.token("ann", ALL, 60);
+    let mut client = Client::connect_as(program.port("amqp"), "", &token).expect("in");
+    client.declare("q").expect("allowed");
+    client.consume("q").expect("allowed");
+    client.update_secret(&provider.token("ann", "isthmus.write:*/*", 60)).expect("accepted");
+    let reason = client.wait_for(CONNECTION_CLOSE).expect("closed").reason();
+    assert!(reason.contains("a permission has been revoked"), "{reason}");
+}
+
+#[test]
 fn management_api_accepts_tokens() {
     let provider = Provider::new();
     let program = provider.broker("oauth2");

@@ -29,7 +29,7 @@ impl<V> Default for ByFilter<V> {
 impl<V> ByFilter<V> {
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.iter().next().is_none()
+        self.from("").next().is_none()
     }
 
     pub(super) fn contains(&self, filter: &str) -> bool {
@@ -85,11 +85,6 @@ impl<V> ByFilter<V> {
         }
     }
 
-    /// All of them, in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &V)> {
-        self.from("")
-    }
-
     /// Those from `first` on, in order.
     pub(super) fn from(&self, first: &str) -> impl Iterator<Item = (&str, &V)> {
         let (few, many) = match self {
@@ -138,7 +133,7 @@ mod tests {
                 let expected = model.range(filter..).map(|(f, v)| (f.clone(), *v));
                 prop_assert_eq!(from, expected.collect::<Vec<_>>());
             }
-            let all = by_filter.iter().map(|(f, v)| (f.to_owned(), *v));
+            let all = by_filter.from("").map(|(f, v)| (f.to_owned(), *v));
             prop_assert_eq!(all.collect::<BTreeMap<_, _>>(), model);
         }
     }

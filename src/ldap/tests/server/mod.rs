@@ -77,8 +77,7 @@ pub(crate) struct Slapd {
 
 impl Drop for Slapd {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.stop();
     }
 }
 
@@ -115,6 +114,15 @@ fn certificates(dir: &Path) {
     std::fs::write(dir.join("server.key"), key.serialize_pem()).expect("written");
 }
 
+fn spawn(config_file: &Path, port: u16, tls_port: u16) -> Child {
+    Command::new("/usr/sbin/slapd")
+        .args(["-d", "0", "-f"])
+        .arg(config_file)
+        .args(["-h", &format!("ldap://127.0.0.1:{port} ldaps://127.0.0.1:{tls_port}")])
+        .spawn()
+        .expect("slapd runs")
+}
+
 impl Slapd {
     /// Starts it; blocks until it listens.
     pub(crate) fn start() -> Self {
@@ -149,12 +157,7 @@ impl Slapd {
         // Somebody else may take a port in between.
         for _ in 0..5 {
             let (port, tls_port) = (free_port(), free_port());
-            let child = Command::new("/usr/sbin/slapd")
-                .args(["-d", "0", "-f"])
-                .arg(&config_file)
-                .args(["-h", &format!("ldap://127.0.0.1:{port} ldaps://127.0.0.1:{tls_port}")])
-                .spawn()
-                .expect("slapd runs");
+            let child = spawn(&config_file, port, tls_port);
             let mut this = Self { child, port, tls_port, dir };
             if this.is_up() {
                 return this;
@@ -163,6 +166,25 @@ impl Slapd {
             dir = std::mem::replace(&mut this.dir, tempfile::tempdir().expect("a directory"));
         }
         panic!("slapd does not start");
+    }
+
+    pub(crate) fn stop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    /// Applies `changes`, in LDIF, to a stopped server and starts it again.
+    #[allow(dead_code)] // only the broker's tests use it
+    pub(crate) fn restart_with(&mut self, changes: &str) {
+        let dir = self.dir.path();
+        std::fs::write(dir.join("changes.ldif"), changes).expect("written");
+        let status = Command::new("/usr/sbin/slapd")
+            .args(["-T", "modify", "-f", "slapd.conf", "-l", "changes.ldif"])
+            .current_dir(dir)
+            .status();
+        assert!(status.expect("slapd runs").success());
+        self.child = spawn(&dir.join("slapd.conf"), self.port, self.tls_port);
+        assert!(self.is_up());
     }
 
     fn is_up(&mut self) -> bool {
