@@ -180,3 +180,15 @@ def test_deleted_dead_letters_stay_away_after_a_restart(tmp_path):
         sqs = connect(f"http://127.0.0.1:{broker.start().ports['aws']}")
         left = [sqs.receive_message(QueueUrl=each, MaxNumberOfMessages=10) for each in ("a", "dead")]
         assert [bodies(answer) for answer in left] == [[], ["kept"]]
+
+
+def test_a_late_delete_leaves_no_dead_letter(sqs, source, dead):
+    for body in ("finished", "failed"):
+        sqs.send_message(QueueUrl=source, MessageBody=body)
+    finished_late, _ = sqs.receive_message(QueueUrl=source, MaxNumberOfMessages=2,
+                                           VisibilityTimeout=1)["Messages"]
+    assert bodies(sqs.receive_message(QueueUrl=dead, WaitTimeSeconds=2)) == []
+    sqs.delete_message(QueueUrl=source, ReceiptHandle=finished_late["ReceiptHandle"])
+    assert bodies(sqs.receive_message(QueueUrl=source)) == []
+    letters = sqs.receive_message(QueueUrl=dead, WaitTimeSeconds=20, MaxNumberOfMessages=2)
+    assert bodies(letters) == ["failed"]

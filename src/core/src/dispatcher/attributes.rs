@@ -182,10 +182,12 @@ impl Dispatcher {
         let Some(queue) = self.queues.get(&id) else {
             return Err(CommandError::NotFound(format!("no queue '{name}'")));
         };
+        // Amazon SQS counts these as visible.
+        let lapsed = queue.leased().map_or(0, |leased| leased.hidden.lapsed());
         Ok(Reply::QueueDescription(Box::new(QueueDescription {
             id,
-            ready: queue.ready.len(),
-            taken: queue.unacked(),
+            ready: queue.ready.len() + lapsed,
+            taken: queue.unacked() - lapsed,
             delayed: queue.leased().map_or(0, |leased| leased.hidden.delayed()),
             attributes: queue.attributes().cloned().unwrap_or_default(),
             is_durable: queue.is_durable(),

@@ -7,6 +7,9 @@ use isthmus_model::{Sequence, Time};
 
 use crate::leases::{Lease, LeasedRun};
 
+/// The end of a lease that has [lapsed](super::lapsed). Only the dispatcher has this value.
+pub(super) const LAPSED: Time = Time(Time::NEVER.0 - 1);
+
 /// What the dispatcher has beside the ledger's [`Leases`](crate::leases::Leases): their order in time, so
 /// that nobody looks through them for those that end.
 #[derive(Debug, Default)]
@@ -17,6 +20,8 @@ pub(super) struct Hidden {
     ends: BTreeSet<(Time, Sequence)>,
     /// Messages that somebody has taken.
     taken: u64,
+    /// Messages whose last lease has lapsed.
+    lapsed: u64,
     /// The others.
     delayed: u64,
 }
@@ -24,7 +29,18 @@ pub(super) struct Hidden {
 impl Hidden {
     /// Messages that somebody has taken.
     pub(super) fn taken(&self) -> u64 {
-        self.taken
+        self.taken + self.lapsed
+    }
+
+    /// Those of them whose lease has lapsed.
+    pub(super) fn lapsed(&self) -> u64 {
+        self.lapsed
+    }
+
+    /// Takes out the first run whose lease has lapsed.
+    pub(super) fn take_lapsed(&mut self) -> Option<LeasedRun> {
+        let (_, first) = *self.ends.range((LAPSED, 0)..(Time::NEVER, 0)).next()?;
+        self.pull(first)
     }
 
     /// Messages that wait, and that nobody has taken.
@@ -34,7 +50,11 @@ impl Hidden {
 
     /// When the next lease ends; [`Time::NEVER`] if there is none.
     pub(super) fn next_end(&self) -> Time {
-        self.ends.first().map_or(Time::NEVER, |(until, _)| *until)
+        self.ends
+            .first()
+            .map(|(until, _)| *until)
+            .filter(|end| *end < LAPSED)
+            .unwrap_or(Time::NEVER)
     }
 
     /// The lease of a message, if it has one.
@@ -83,7 +103,11 @@ impl Hidden {
     }
 
     fn count(&mut self, lease: &Lease) -> &mut u64 {
-        if lease.epoch == Lease::NOBODY { &mut self.delayed } else { &mut self.taken }
+        match lease {
+            Lease { epoch: Lease::NOBODY, .. } => &mut self.delayed,
+            Lease { until: LAPSED, .. } => &mut self.lapsed,
+            _ => &mut self.taken,
+        }
     }
 
     /// Takes out what of `first..first + len` is hidden, in order.

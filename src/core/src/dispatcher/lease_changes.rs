@@ -9,6 +9,7 @@ use isthmus_model::{
 
 use super::Dispatcher;
 use super::formats::check_leases;
+use super::hidden::LAPSED;
 use super::takes::is_lost;
 use super::two_phase::IN_DOUBT;
 use crate::leases::{Lease, LeasedRun};
@@ -88,6 +89,7 @@ impl Dispatcher {
         // Old messages go before their lease ends: on their way back they cannot be deleted.
         self.delete_old(ledger, id);
         self.end_leases(ledger, id);
+        self.end_lapsed(ledger, id);
         self.forget_answers(ledger, id);
         self.serve_takes(ledger, id);
     }
@@ -110,6 +112,7 @@ impl Dispatcher {
             };
             let due = leased.hidden.take_due(self.clock.log, ENDS_AT_ONCE);
             self.budget.add_steps(due.len() as u64);
+            let due = self.lapse_last_receives(ledger, id, due);
             // What ends together is written together.
             let kind = |lease: &Lease| {
                 let is_taken = lease.epoch != Lease::NOBODY;
@@ -126,7 +129,7 @@ impl Dispatcher {
     }
 
     /// Messages that were hidden are visible again. If somebody had taken them, the delivery has failed.
-    fn end_lease(&mut self, ledger: &Ledger, id: QueueId, run: LeasedRun) {
+    pub(super) fn end_lease(&mut self, ledger: &Ledger, id: QueueId, run: LeasedRun) {
         let LeasedRun { first, len, lease } = run;
         self.log_lease_end(id, first, len);
         if lease.epoch != Lease::NOBODY {
@@ -220,7 +223,9 @@ impl Dispatcher {
             .hidden
             .next_from(sequence)
             .filter(|run| run.first == sequence && run.len >= len && run.lease.epoch == epoch);
-        let Some(run) = run.filter(|run| run.lease != IN_DOUBT) else { return false };
+        let Some(run) = run.filter(|run| run.lease != IN_DOUBT && run.lease.until != LAPSED) else {
+            return false;
+        };
         leased.hidden.take_out(sequence, len);
         leased.attempts.forget(run.lease.attempt, epoch);
         self.budget.add_steps(len);
@@ -240,6 +245,7 @@ impl Dispatcher {
         };
         let place = match queue.leased().and_then(|leased| leased.hidden.get(change.sequence)) {
             Some(IN_DOUBT) => return LeaseAnswer::TakenSince,
+            Some(Lease { until: LAPSED, .. }) if is_strict => return LeaseAnswer::Ended,
             Some(lease) if may_change(&lease) => {
                 return self.change_lasting(ledger, id, change, lease);
             }

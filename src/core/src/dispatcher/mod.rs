@@ -59,6 +59,7 @@ mod held_dead_letters;
 mod hidden;
 mod jms_dead_letters;
 mod keys;
+mod lapsed;
 mod lease_changes;
 mod leased;
 mod moves;

@@ -428,6 +428,34 @@ fn messages_taken_too_often_go_to_the_queue_that_is_set() {
 }
 
 #[test]
+fn a_last_receive_that_timed_out_is_dead_lettered_by_the_next_receive() {
+    let mut rig = with_messages(3);
+    rig.declare("anna", queue("dead"));
+    let to = (attributes::DEAD_LETTER_QUEUE, Value::String("dead".into()));
+    set(&mut rig, "q", &[to, (attributes::DELIVERY_LIMIT, Value::Int(1))]);
+    let mut got = Vec::new();
+    for max in [2, 3] {
+        got = rig.taken_now("anna", Take { max, ..ten("q") });
+        rig.advance_ms(10_000);
+        rig.run();
+    }
+    rig.page_out(1000, 0, |_, _| false);
+    rig.crash();
+    rig.open("anna");
+    rig.run();
+    assert_eq!((described(&mut rig, "q"), rig.counts("dead")), ((3, 0, 0), (0, 0)));
+    rig.change("anna", "q", &got[..1], LeaseEnd::Delete);
+    rig.run();
+    assert_eq!(described(&mut rig, "q"), (2, 0, 0));
+    assert_eq!(bodies(&rig.taken_now("anna", ten("q"))), ["3"]);
+    assert_eq!(rig.drain("dead"), ["2"]);
+    rig.advance_ms(10_000);
+    rig.run();
+    assert_eq!(rig.drain("q"), Vec::<String>::new(), "a consumer counts as a receive");
+    assert_eq!(rig.drain("dead"), ["3"]);
+}
+
+#[test]
 fn queues_may_be_each_others_for_dead_letters() {
     let mut rig = with_messages(1);
     rig.declare("anna", queue("dead"));
