@@ -20,7 +20,7 @@ use crate::policy;
 use crate::protocol::Names;
 use crate::queue::Queue;
 use crate::queues::{all, all_with_attributes};
-use crate::settings::{Given, POLICY, is_fifo, is_name};
+use crate::settings::{Given, POLICY, is_fifo, is_name, warn_not_encrypted};
 use crate::value::Fields;
 
 /// Queues in a list at the most.
@@ -135,6 +135,8 @@ pub(crate) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
         if !matches!(made?, Reply::Queue { is_new: true, .. }) {
             let queue = queues.look(&account.client, &account.vhost, &name).await?;
             check_same(call, &account, &queue, &given)?;
+        } else if given.requests_encryption() {
+            warn_not_encrypted(&call.naming(&account).arn(&name));
         }
     }
     let mut answer = call.answer(128);
@@ -173,6 +175,9 @@ pub(crate) async fn set_attributes(
     let attributes = given.changes(crate::now_s().unsigned_abs())?;
     let _editing = call.connection.shared.queues.edit(&queue).await;
     set(call, &account, &queue.name, attributes).await?;
+    if given.requests_encryption() {
+        warn_not_encrypted(&call.naming(&account).arn(&queue.name));
+    }
     Ok(call.answer(0))
 }
 

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::redrive::RedriveAllow;
 use crate::settings::{
     BY_GROUP, CREATED, Given, KMS_KEY, KMS_REUSE, MODIFIED, POLICY, REDRIVE, REDRIVE_ALLOW,
-    default_of, settable, unknown,
+    SQS_SSE, default_of, settable, unknown,
 };
 
 /// Attributes that are computed.
@@ -166,6 +166,8 @@ impl Given {
                     let set = queue.attributes().get(KMS_REUSE).and_then(Value::as_str);
                     set.unwrap_or("300").to_owned()
                 }
+                // Programs may spell out Amazon's default, which is true.
+                SQS_SSE if queue.attributes().get(SQS_SSE).is_none() => return false,
                 name => queue.shown(name, names).unwrap_or_default(),
             };
             *value != holds && !is_same_json(value, &holds)
@@ -239,7 +241,7 @@ mod tests {
             ("MessageRetentionPeriod", "345600"),
             ("MaximumMessageSize", "1048576"),
             ("VisibilityTimeout", "30"),
-            ("SqsManagedSseEnabled", "true"),
+            ("SqsManagedSseEnabled", "false"),
         ] {
             assert!(standard.contains(&(name, value.to_owned())), "{name}: {standard:?}");
         }
@@ -360,7 +362,7 @@ mod tests {
         assert_eq!(shown.len(), 3);
         let reuse = [("KmsDataKeyReusePeriodSeconds", "300")];
         let shown = queue("a", &reuse).shown_all(&names, &NAMES).expect("known");
-        assert_eq!(shown, [("SqsManagedSseEnabled", "true".to_owned())]);
+        assert_eq!(shown, [("SqsManagedSseEnabled", "false".to_owned())]);
         // Whoever makes the queue again finds it as he has described it.
         let again = |period| {
             let given = read(false, &[("KmsDataKeyReusePeriodSeconds", period)]).expect("valid");

@@ -22,7 +22,7 @@ pub(crate) const REDRIVE: &str = "RedrivePolicy";
 pub(crate) const REDRIVE_ALLOW: &str = "RedriveAllowPolicy";
 pub(crate) const KMS_KEY: &str = "KmsMasterKeyId";
 pub(crate) const KMS_REUSE: &str = "KmsDataKeyReusePeriodSeconds";
-const SQS_SSE: &str = "SqsManagedSseEnabled";
+pub(crate) const SQS_SSE: &str = "SqsManagedSseEnabled";
 
 /// Whether equal messages are looked for in their group alone. That is decided when a queue is
 /// made: `DeduplicationScope` may be changed later, and changes nothing.
@@ -72,7 +72,8 @@ static SETTINGS: [Setting; 15] = [
     setting("MessageRetentionPeriod", Kind::Number(60, 1_209_600), Some("1209600")),
     setting("ReceiveMessageWaitTimeSeconds", Kind::Number(0, 20), Some("0")),
     setting("VisibilityTimeout", Kind::Number(0, 43_200), Some("30")),
-    setting(SQS_SSE, Kind::Flag, Some("true")),
+    // Amazon's default is true, but nothing is encrypted here.
+    setting(SQS_SSE, Kind::Flag, Some("false")),
     setting(KMS_KEY, Kind::Text, None),
     setting(KMS_REUSE, Kind::Number(60, 86_400), None),
     setting(POLICY, Kind::Text, None),
@@ -154,6 +155,11 @@ impl Given {
     /// What is given under a name.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Whether encryption at rest is requested.
+    pub(crate) fn requests_encryption(&self) -> bool {
+        self.get(SQS_SSE) == Some("true") || self.get(KMS_KEY).is_some_and(|key| !key.is_empty())
     }
 
     /// The redrive policy, if one is given: `Some(None)` removes it.
@@ -267,6 +273,16 @@ impl Setting {
             },
         }
     }
+}
+
+/// Warns that a queue or topic requests encryption. The attribute is still stored and returned,
+/// because tools like Terraform wait until they read it back.
+pub(crate) fn warn_not_encrypted(arn: &str) {
+    tracing::warn!(
+        arn,
+        "server-side encryption was requested, but messages are stored unencrypted; encrypt the \
+         volume of the data directory"
+    );
 }
 
 /// The value of an attribute that was not set.

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from helpers import eventually
 from wire import REGION, bodies, connect, refused
 
 STANDARD = {
@@ -213,3 +214,14 @@ def test_who_am_i(url):
     identity = sts.get_caller_identity()
     assert (identity["Account"], identity["UserId"]) == ("000000000000", "guest")
     assert identity["Arn"] == "arn:aws:iam::000000000000:user/guest"
+
+
+def test_encryption_is_not_claimed_by_default(broker, sqs, name, queue):
+    def warnings():
+        return [line for line in broker.log().splitlines() if name in line and "unencrypted" in line]
+
+    assert attributes(sqs, queue)["SqsManagedSseEnabled"] == "false"
+    requested = {"SqsManagedSseEnabled": "true"}
+    assert sqs.create_queue(QueueName=name, Attributes=requested)["QueueUrl"] == queue
+    sqs.set_queue_attributes(QueueUrl=queue, Attributes=requested)
+    eventually(warnings)

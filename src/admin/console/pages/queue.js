@@ -35,6 +35,8 @@ export function queue({ names: [vhost, name] }) {
   const history = new History(`${path`queues/${vhost}/${name}`}/history`,
     ['publish', 'deliver_get', 'ack'], ['messages_ready', 'messages_unacknowledged'])
   const verdict = el('p', { class: 'verdict' })
+  const unencrypted = el('p', { class: 'error', hidden: true },
+    'This queue requests server-side encryption, but the broker stores messages unencrypted.')
   const labels = ['Unacknowledged', 'Delayed', 'Size of ready', 'Kind', 'Policy']
   const figures = labels.map(() => el('dd', {}, '–'))
   const totals = el('dl', { class: 'totals' },
@@ -56,7 +58,7 @@ export function queue({ names: [vhost, name] }) {
     button('Bind', () => bindQueue(vhost, name)),
     button('Purge', () => { if (latest) purge(latest) }),
     button('Delete', () => { if (latest) remove(latest) }, { kind: 'danger' }))
-  const details = el('div', {}, actions, neighbours.node, totals,
+  const details = el('div', {}, unencrypted, actions, neighbours.node, totals,
     el('div', { class: 'charts' }, backlog.node, rates.node), consumers.node, settings.node, bindings.node)
 
   async function refresh() {
@@ -72,6 +74,7 @@ export function queue({ names: [vhost, name] }) {
       return
     }
     latest = now
+    unencrypted.hidden = now.attributes?.SqsManagedSseEnabled !== 'true' && !now.attributes?.KmsMasterKeyId
     await history.refresh()
     setText(verdict, sentence(now, history.amounts.growth(0, TREND_S)))
     const words = [count(now.messages_unacknowledged), count(now.messages_delayed ?? 0),

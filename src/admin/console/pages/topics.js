@@ -107,6 +107,8 @@ export function topic({ names: [vhost, name] }) {
   /** @type {Topic} */
   let now
   const rows = subscriptionsTable(vhost, () => now)
+  const unencrypted = el('p', { class: 'error', hidden: true },
+    'This topic requests server-side encryption, but the broker stores messages unencrypted.')
 
   async function refresh() {
     now = await get(path`topics/${vhost}/${name}`)
@@ -116,6 +118,7 @@ export function topic({ names: [vhost, name] }) {
       : confirmed ? `Messages go to ${counted(confirmed, 'subscription')}.`
         : 'No confirmed subscription gets its messages.')
     setText(arn, now.arn)
+    unencrypted.hidden = !now.attributes.KmsMasterKeyId
     rows.update(now.subscriptions)
     if (actions.hasChildNodes()) return
     fill(actions, button('Publish', () => publish(vhost, { exchange: 'amq.topic', routingKey: name })),
@@ -127,7 +130,7 @@ export function topic({ names: [vhost, name] }) {
     el('p', {}, 'SNS ', arn, ' · AMQP key ', el('code', {}, name), ' at ',
       el('a', { href: link('exchanges', vhost, 'amq.topic') }, 'amq.topic'), ' · MQTT ',
       el('code', {}, name.replace('.', '/')), ' · STOMP ', el('code', {}, `/topic/${name}`)),
-    actions, rows.node,
+    unencrypted, actions, rows.node,
     el('section', {}, el('h2', {}, 'Who would get a message?'), ...filterTest(vhost, name))] }
 }
 

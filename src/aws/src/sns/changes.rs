@@ -16,7 +16,7 @@ use super::topic::{Topic, no_topic};
 use super::{Changed, delivery, invalid, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::settings::{POLICY, is_fifo};
+use crate::settings::{KMS_KEY, POLICY, is_fifo, warn_not_encrypted};
 
 /// Topics of a broker, and as many subscriptions.
 const OBJECTS_MAX: usize = 100_000;
@@ -78,6 +78,13 @@ impl<'c> Change<'c> {
         let (shared, last) = (self.shared, settings.last().map(|(key, _)| key.clone()));
         self.write(settings).await?;
         shared.sns.reconciler.catch_up(last.map_or(Changed::Settings, Changed::Setting)).await
+    }
+
+    async fn store_topic(self, topic: &Topic) -> Result<(), Error> {
+        if topic.get(KMS_KEY).is_some() {
+            warn_not_encrypted(&topic.arn);
+        }
+        self.commit(vec![(topic.key.clone(), Some(topic.table()))]).await
     }
 
     /// Stores a subscription. Unless it is active, its endpoint is sent a link that makes it so.
@@ -145,7 +152,7 @@ impl Actor<'_> {
         self.may(Need::Configure, name).await?;
         let count = self.shared.sns.catalog().topics.len() + 1;
         check_count(count, OBJECTS_MAX, Code::TOPIC_LIMIT_EXCEEDED, "topics")?;
-        change.commit(vec![(topic.key.clone(), Some(topic.table()))]).await?;
+        change.store_topic(&topic).await?;
         Ok(topic.arn)
     }
 
@@ -156,7 +163,7 @@ impl Actor<'_> {
     ) -> Result<(), Error> {
         let change = self.begin().await;
         let topic = edit(&*self.topic(Need::Configure, name).await?)?;
-        change.commit(vec![(topic.key.clone(), Some(topic.table()))]).await
+        change.store_topic(&topic).await
     }
 
     pub(super) async fn set_topic_attributes(
