@@ -1,11 +1,16 @@
 //! Subscriptions of Lambda functions, at the one endpoint that the operator has configured.
 
-use hyper::Request;
+use bytes::Bytes;
 use hyper::header::CONTENT_TYPE;
+use hyper::{Request, Response, StatusCode};
 use isthmus_outbound::aws::Signer;
 use isthmus_outbound::{Connector, HttpClient};
 
-use crate::{ATTEMPT_TIMEOUT, Envelope, Failure, RESPONSE_BYTES_MAX, outcome};
+use crate::{ATTEMPT_TIMEOUT, Envelope, Failure, RESPONSE_BYTES_MAX};
+
+/// The codes of status 400 that concern the event. Others, like a bad signature, do not.
+const INVALID_EVENT: [&str; 2] =
+    ["InvalidRequestContentException", "InvalidParameterValueException"];
 
 /// The name in `arn:aws:lambda:REGION:ACCOUNT:function:NAME[:QUALIFIER]`.
 pub fn function_name(arn: &str) -> Option<&str> {
@@ -61,13 +66,67 @@ impl Lambda {
         if let Some(signer) = &self.signer {
             request = signer.sign("lambda", request).await?;
         }
-        outcome(&self.client.send(request, ATTEMPT_TIMEOUT).await?)
+        let response = self.client.send(request, ATTEMPT_TIMEOUT).await?;
+        if response.status().is_success() {
+            return Ok(());
+        }
+        if let Some(signer) = &self.signer {
+            signer.correct_clock(&response);
+        }
+        Err(failure(&response))
     }
+}
+
+/// Only an invalid event or a missing function is final. The operator can fix the rest, such as the
+/// broker's credentials, or it passes, such as an update of the function.
+fn failure(response: &Response<Bytes>) -> Failure {
+    let (status, code) = (response.status(), error_code(response));
+    let is_final = match status {
+        StatusCode::NOT_FOUND
+        | StatusCode::PAYLOAD_TOO_LARGE
+        | StatusCode::UNSUPPORTED_MEDIA_TYPE => true,
+        StatusCode::BAD_REQUEST => code.as_deref().is_none_or(|code| INVALID_EVENT.contains(&code)),
+        _ => false,
+    };
+    let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
+    let why = format!("the endpoint answered {status}{code}");
+    if is_final { Failure::Permanent(why) } else { Failure::Temporary(why) }
+}
+
+/// AWS's error code. Its message is left out: it may quote the request with its session token.
+fn error_code(response: &Response<Bytes>) -> Option<String> {
+    let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    let header = response.headers().get("x-amzn-errortype").and_then(|value| value.to_str().ok());
+    let code = header.or(body["__type"].as_str())?.split(':').next()?.rsplit('#').next()?;
+    let is_plain = code.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    (is_plain && (1..=64).contains(&code.len())).then(|| code.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_errors_about_the_event_or_the_function_are_final() {
+        for (status, code, is_final) in [
+            (403, "ExpiredTokenException", false),
+            (403, "AccessDeniedException", false),
+            (400, "IncompleteSignature", false),
+            (409, "ResourceConflictException", false),
+            (400, "InvalidRequestContentException", true),
+            (404, "ResourceNotFoundException", true),
+            (413, "RequestTooLargeException", true),
+        ] {
+            let response = || Response::builder().status(status);
+            let in_header = response().header("x-amzn-ErrorType", format!("{code}:namespace"));
+            let in_body = response().body(format!(r#"{{"__type":"aws#{code}"}}"#).into());
+            for response in [in_header.body(Bytes::new()), in_body] {
+                let failure = failure(&response.expect("a response"));
+                assert_eq!(matches!(failure, Failure::Permanent(_)), is_final, "{failure}");
+                assert!(failure.to_string().ends_with(&format!("({code})")), "{failure}");
+            }
+        }
+    }
 
     #[test]
     fn an_arn_cannot_choose_another_path() {

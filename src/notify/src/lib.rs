@@ -10,12 +10,10 @@ mod guard;
 mod lambda;
 mod mail;
 mod signer;
+mod smtp;
 mod web_hook;
 
 use std::time::Duration;
-
-use bytes::Bytes;
-use hyper::{Response, StatusCode};
 
 pub use delivery_policy::{DeliveryPolicy, RetryPolicy};
 pub use envelope::{Confirmation, Envelope, EnvelopeAttribute};
@@ -56,16 +54,4 @@ impl From<hyper::http::Error> for Failure {
     fn from(error: hyper::http::Error) -> Failure {
         Failure::Permanent(format!("the request is not valid HTTP: {error}"))
     }
-}
-
-/// Like SNS, this retries server errors and 429 only.
-fn outcome(response: &Response<Bytes>) -> Result<(), Failure> {
-    let status = response.status();
-    if status.is_success() {
-        return Ok(());
-    }
-    let note = if status.is_redirection() { "; redirects are not followed" } else { "" };
-    let why = format!("the endpoint answered {status}{note}");
-    let is_temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-    Err(if is_temporary { Failure::Temporary(why) } else { Failure::Permanent(why) })
 }

@@ -7,9 +7,10 @@ use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
-use lettre::{Address, Message, SmtpTransport, Transport};
+use lettre::{Address, Message};
 
-use crate::{ATTEMPT_TIMEOUT, Envelope, Failure};
+use crate::smtp::Smtp;
+use crate::{Envelope, Failure};
 
 /// Whether `text` is one e-mail address.
 pub fn is_mail_address(text: &str) -> bool {
@@ -30,7 +31,7 @@ pub struct Relay<'r> {
 
 /// Sends mail.
 pub struct Mailer {
-    transport: Arc<SmtpTransport>,
+    transport: Arc<Smtp>,
     from: Mailbox,
 }
 
@@ -52,15 +53,12 @@ impl Mailer {
             Some("smtp") => return Err("a login needs TLS: use smtps or smtp+starttls".into()),
             _ => return Err(FORMS.into()),
         };
-        let mut transport = SmtpTransport::builder_dangerous(host)
-            .tls(tls)
-            .port(url.port_u16().unwrap_or(port))
-            .timeout(Some(ATTEMPT_TIMEOUT));
-        if let Some((user, password)) = relay.login {
-            transport = transport.credentials(Credentials::new(user.into(), password.into()));
-        }
+        let login =
+            relay.login.map(|(user, password)| Credentials::new(user.into(), password.into()));
+        let transport =
+            Smtp { host: host.to_owned(), port: url.port_u16().unwrap_or(port), tls, login };
         let from = relay.from.parse().map_err(|_| "set `from` to the sender's e-mail address")?;
-        Ok(Mailer { transport: Arc::new(transport.build()), from })
+        Ok(Mailer { transport: Arc::new(transport), from })
     }
 
     /// Makes one attempt to send an envelope, as text or as JSON. `display_name` is the topic's.
@@ -76,11 +74,12 @@ impl Mailer {
     ) -> Result<(), Failure> {
         let (subject, text) = wording(envelope);
         let name = display_name.map(one_line).or_else(|| self.from.name.clone());
-        let to = to.parse().map_err(|_| Failure::Permanent(format!("{to} is not an address")))?;
+        let to: Address =
+            to.parse().map_err(|_| Failure::Permanent(format!("{to} is not an address")))?;
         let id = envelope.get("MessageId").map(|id| format!("<{id}@{}>", self.from.email.domain()));
         let message = Message::builder()
             .from(Mailbox::new(name, self.from.email.clone()))
-            .to(Mailbox::new(None, to))
+            .to(Mailbox::new(None, to.clone()))
             .subject(one_line(subject))
             .message_id(id)
             .header(ContentType::TEXT_PLAIN)
@@ -88,14 +87,8 @@ impl Mailer {
             .body(if as_json { envelope.to_json() } else { text })
             .map_err(|error| Failure::Permanent(format!("the mail is not valid: {error}")))?;
         let transport = Arc::clone(&self.transport);
-        let sent = tokio::task::spawn_blocking(move || transport.send(&message)).await;
-        let Err(error) = sent.map_err(|error| Failure::Temporary(error.to_string()))? else {
-            return Ok(());
-        };
-        let why = format!("the mail relay did not take the message: {error}");
-        // 55x concerns this mail or its recipient. The operator can mend the rest, like a login.
-        let is_final = error.status().is_some_and(|code| u16::from(code) >= 550);
-        Err(if is_final { Failure::Permanent(why) } else { Failure::Temporary(why) })
+        let sent = tokio::task::spawn_blocking(move || transport.send(to, &message)).await;
+        sent.map_err(|error| Failure::Temporary(error.to_string()))?
     }
 }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, USER_AGENT};
-use hyper::{Request, Uri};
+use hyper::{Request, Response, StatusCode, Uri};
 use isthmus_outbound::{Connector, HttpClient};
 
-use crate::{ATTEMPT_TIMEOUT, Envelope, Failure, Guard, RESPONSE_BYTES_MAX, outcome};
+use crate::{ATTEMPT_TIMEOUT, Envelope, Failure, Guard, RESPONSE_BYTES_MAX};
 
 const URL_BYTES_MAX: usize = 2_048;
 
@@ -97,4 +97,16 @@ impl WebHooks {
         };
         outcome(&self.client.send(request?.map(Bytes::from), ATTEMPT_TIMEOUT).await?)
     }
+}
+
+/// Like SNS, this retries server errors and 429 only.
+fn outcome(response: &Response<Bytes>) -> Result<(), Failure> {
+    let status = response.status();
+    if status.is_success() {
+        return Ok(());
+    }
+    let note = if status.is_redirection() { "; redirects are not followed" } else { "" };
+    let why = format!("the endpoint answered {status}{note}");
+    let is_temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+    Err(if is_temporary { Failure::Temporary(why) } else { Failure::Permanent(why) })
 }

@@ -88,10 +88,12 @@ class RelayHandler(socketserver.StreamRequestHandler):
     server: "Relay"
 
     def handle(self) -> None:
-        self.wfile.write(b"220 ready\r\n")
+        self.wfile.write(self.server.refusals.get(b"", b"220 ready") + b"\r\n")
         while line := self.rfile.readline():
             reply = b"250 ok"
-            if line.startswith(b"EHLO"):
+            if line[:4] in self.server.refusals:
+                reply = self.server.refusals[line[:4]]
+            elif line.startswith(b"EHLO"):
                 reply = b"250-hello\r\n250-STARTTLS\r\n250 AUTH PLAIN"
             elif line.startswith(b"STARTTLS"):
                 self.wfile.write(b"220 go on\r\n")
@@ -120,3 +122,5 @@ class Relay(Server):
         super().__init__(RelayHandler)
         self.tls = tls
         self.login = b""
+        # Replies by command; the greeting has the empty key.
+        self.refusals: dict[bytes, bytes] = {}

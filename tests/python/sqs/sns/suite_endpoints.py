@@ -192,3 +192,30 @@ def test_lambda(topic: Topic, functions: Hook) -> None:
     assert (record["EventSource"], record["EventSubscriptionArn"]) == ("aws:sns", arn)
     assert (record["Sns"]["Message"], record["Sns"]["Subject"]) == ("a", None)
     assert record["Sns"]["MessageAttributes"] == {"n": {"Type": "String", "Value": "1"}}
+
+
+def test_lambda_is_retried_while_credentials_are_refused(broker, topic, functions):
+    topic.subscribe("arn:aws:lambda:eu-west-1:000000000000:function:resize", "lambda")
+    statuses = [202, 409, 403]
+    functions.answer = lambda _: statuses.pop()
+    topic.publish("a")
+    assert len({functions.next().body for _ in range(3)}) == 1
+    eventually(lambda: topic.status(broker)["delivered"] == 1)
+
+
+def test_mail_is_retried_while_the_relay_refuses_the_broker(broker, topic, relay, monkeypatch):
+    topic.subscribe("ops@example.com", "email")
+    fetch(relay.next().get_content().split()[-1])
+    for command, reply in [
+        (b"", "554 no service"),
+        (b"MAIL", "550 unknown sender"),
+        (b"RCPT", "554 5.7.1 Relay access denied"),
+        (b"RCPT", "550 5.1.1 mailbox closed"),
+    ]:
+        assert topic.status(broker)["dropped"] == 0
+        monkeypatch.setattr(relay, "refusals", {command: reply.encode()})
+        topic.publish(reply[:3])
+        eventually(lambda reply=reply: reply[4:] in str(topic.status(broker)["problem"]))
+    relay.refusals = {}
+    assert sorted(relay.next().get_content()[:3] for _ in range(3)) == ["550", "554", "554"]
+    assert topic.status(broker)["dropped"] == 1
