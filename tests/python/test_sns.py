@@ -10,7 +10,8 @@ from test_sqs import ALONE, HERE, WITHIN_S
 pytestmark = [pytest.mark.timeout(WITHIN_S + 10), pytest.mark.heavy]
 
 
-@pytest.mark.parametrize("suites", ["topics queues access interop", "endpoints", "cluster"])
+@pytest.mark.parametrize("suites", ["topics queues access interop", "endpoints", "cluster",
+                                    "routes unsubscribe definitions"])
 def test_sns(suites: str) -> None:
     if subprocess.run([*ALONE, "true"], capture_output=True, check=False).returncode != 0:
         pytest.skip("this system forbids network namespaces")

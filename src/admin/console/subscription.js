@@ -125,7 +125,8 @@ export function changeSubscription(topic, { id, queue, endpoint, attributes }) {
 export function unsubscribe(topic, { id, queue, endpoint }) {
   ask({
     title: `Unsubscribe ${queue ?? endpoint}?`, action: 'Unsubscribe', isDangerous: true,
-    content: [el('p', {}, `It gets no more messages of ${topic.name}, nor those that wait for a retry.`)],
+    content: [el('p', {}, `It gets no new messages from ${topic.name}. A queue still gets its backlog. `,
+      'That of other endpoints is dead-lettered, or discarded if there is no dead-letter queue.')],
     requests: () => [{ method: 'DELETE', path: pathOf(topic, id) }], done: 'Subscription removed.',
   })
 }

@@ -13,7 +13,7 @@ use isthmus_iam::{Decision, Identity, Key, Policies, Policy, Principal, Request,
 use isthmus_model::CommandError;
 
 pub(crate) use self::revocation::AccessChanges;
-pub(crate) use self::subscriber::{Route, Subscriber};
+pub(crate) use self::subscriber::{Route, Subscriber, SubscriberDefinition};
 use crate::call::{Account, Call};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};

@@ -41,7 +41,7 @@ const EXPIRATION: &str = "Isthmus.Expiration";
 const TIMESTAMP: &str = "Isthmus.Timestamp";
 
 /// The header that has a message's deduplication id.
-const DEDUPLICATION_ID: &str = "MessageDeduplicationId";
+pub(crate) const DEDUPLICATION_ID: &str = "MessageDeduplicationId";
 
 /// Reads heads of stored SQS messages ([`EncodingId::AWS`](isthmus_model::EncodingId::AWS)).
 #[derive(Clone, Copy, Debug, Default)]

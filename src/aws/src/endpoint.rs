@@ -16,7 +16,7 @@ use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
 use crate::moves::{self, Moves};
 use crate::queues::Queues;
-use crate::sns::{self, Changed, Sns, SnsOptions};
+use crate::sns::{self, Changed, Forwarder, ImportErrors, Sns, SnsOptions};
 
 /// Large requests that are read at a time on connections where nobody has signed anything yet. They
 /// take 200 MB at the most; without a limit anybody could use up the memory.
@@ -125,8 +125,41 @@ impl Endpoint {
     pub fn run(self, listener_url: String) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         self.0.sns.base_url.get_or_init(|| self.0.options.url.clone().unwrap_or(listener_url));
         Box::pin(async move {
-            tokio::join!(moves::run(&self.0), sns::run(&self.0));
+            self.0.sns.is_serving.send_replace(true);
+            moves::run(&self.0).await;
         })
+    }
+
+    /// Keeps the bindings of subscriptions up to date, for as long as the broker runs. It starts before
+    /// [`Endpoint::run`], so that imported subscriptions get the first publish.
+    #[inline(never)]
+    pub fn route_topics(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(async move { sns::run(&self.0).await })
+    }
+
+    /// What a bridge forwards notifications with, or why their envelopes cannot be signed.
+    #[inline(never)]
+    pub fn forwarder(
+        &self,
+    ) -> Pin<Box<dyn Future<Output = Result<Forwarder, String>> + Send + '_>> {
+        Box::pin(async {
+            Forwarder::new(Arc::clone(&self.0)).await.map_err(|error| error.message.into_owned())
+        })
+    }
+
+    /// The definitions of topics and of subscriptions, of one virtual host or of all.
+    pub fn export_topics(&self, vhost: Option<&str>) -> [Vec<Value>; 2] {
+        sns::export(&self.0, vhost)
+    }
+
+    /// Imports such definitions for an administrator.
+    #[inline(never)]
+    pub fn import_topics<'a>(
+        &'a self,
+        author: Option<Author>,
+        sections: &'a [Vec<Value>; 2],
+    ) -> Pin<Box<dyn Future<Output = Result<ImportErrors, CommandError>> + Send + 'a>> {
+        Box::pin(sns::import(&self.0, author, sections))
     }
 
     /// Carries out a request of the management API about topics.

@@ -7,6 +7,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use isthmus_model::{QueueId, Sequence};
 use parking_lot::Mutex;
 
+/// Why SNS has discarded a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Discard {
+    /// The endpoint has refused it for good.
+    Rejected,
+    RetriesExhausted,
+    /// Its subscription or its topic has ended.
+    Unsubscribed,
+    /// A queue that another protocol has bound to a FIFO topic was full.
+    QueueFull,
+    /// It was put into an internal queue, and not published to the topic.
+    NotPublished,
+}
+
+/// The labels of [`Discard`], in its order.
+const DISCARDS: [&str; 5] =
+    ["rejected", "retries_exhausted", "unsubscribed", "queue_full", "not_published"];
+
 /// Counts since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
@@ -34,8 +52,8 @@ pub struct Figures {
     pub sns_failed_attempts: u64,
     /// Notifications moved to the dead-letter queue of their subscription.
     pub sns_dead_lettered: u64,
-    /// Notifications that were given up.
-    pub sns_dropped: u64,
+    /// Notifications that were given up, by reason.
+    pub sns_discarded: [(&'static str, u64); DISCARDS.len()],
 }
 
 /// The same, while it is counted.
@@ -53,7 +71,7 @@ pub(crate) struct Counts {
     pub(crate) sns_delivered: AtomicU64,
     pub(crate) sns_failed_attempts: AtomicU64,
     pub(crate) sns_dead_lettered: AtomicU64,
-    pub(crate) sns_dropped: AtomicU64,
+    sns_discarded: [AtomicU64; DISCARDS.len()],
 }
 
 /// Adds to a count.
@@ -62,6 +80,10 @@ pub(crate) fn add(count: &AtomicU64, more: u64) {
 }
 
 impl Counts {
+    pub(crate) fn discard(&self, reason: Discard, count: u64) {
+        add(&self.sns_discarded[reason as usize], count);
+    }
+
     pub(crate) fn figures(&self) -> Figures {
         let now = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Figures {
@@ -77,7 +99,7 @@ impl Counts {
             sns_delivered: now(&self.sns_delivered),
             sns_failed_attempts: now(&self.sns_failed_attempts),
             sns_dead_lettered: now(&self.sns_dead_lettered),
-            sns_dropped: now(&self.sns_dropped),
+            sns_discarded: std::array::from_fn(|at| (DISCARDS[at], now(&self.sns_discarded[at]))),
         }
     }
 }

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use isthmus_model::{Batch, Delivery, EncodingId, IdSalt, Record, Sequence};
+use isthmus_model::{Batch, Delivery, EncodingId, IdSalt, Record, Sequence, Stamp};
 
 use crate::attributes::Attribute;
 use crate::body_md5::md5_of;
@@ -184,6 +184,11 @@ pub(crate) fn id_of_place(run: &Delivery, sequence: Sequence) -> [u8; 16] {
     as_uuid(md5_of(place.as_flattened()))
 }
 
+/// The id of a notification that another protocol has published.
+pub(crate) fn id_of_stamp(stamp: Stamp) -> [u8; 16] {
+    as_uuid(md5_of([stamp.salt.0, stamp.at.0].map(u64::to_be_bytes).as_flattened()))
+}
+
 /// Sets the bits that make random bytes a version 4 UUID (RFC 9562).
 pub(crate) fn as_uuid(mut id: [u8; 16]) -> [u8; 16] {
     id[6] = id[6] & 0x0f | 0x40;
@@ -196,7 +201,14 @@ pub(crate) fn uuid(id: &[u8; 16]) -> String {
     String::from_utf8(uuid_digits(id).into()).unwrap_or_default()
 }
 
-/// The same as ASCII bytes.
+/// Reads what [`uuid`] writes.
+pub(crate) fn parse_uuid(text: &str) -> Option<[u8; 16]> {
+    let digits = text.chars().filter_map(|digit| digit.to_digit(16));
+    let id = digits.fold(0_u128, |id, digit| id << 4 | u128::from(digit)).to_be_bytes();
+    (uuid_digits(&id) == *text.as_bytes()).then_some(id)
+}
+
+/// As [`uuid`], in ASCII bytes.
 pub(crate) fn uuid_digits(id: &[u8; 16]) -> [u8; 36] {
     let (mut digits, mut out) = ([0; 32], [b'-'; 36]);
     crate::answer::write_hex(id, &mut digits);

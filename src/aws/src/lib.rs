@@ -58,11 +58,12 @@ pub use endpoint::{Endpoint, Options};
 pub use figures::Figures;
 pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
-pub use sns::{SnsOptions, compile_filter_policy};
+pub use sns::{Forwarder, ImportErrors, SnsOptions, compile_filter_policy, preview_definitions};
 
 /// Converts between properties and message attributes, for clients of SQS and SNS.
 pub mod mapping {
     pub use crate::answer::json_text;
     pub use crate::attributes::{Attribute, is_legal};
     pub use crate::convert::{BASE64, ENCODING, MORE, attributes, take};
+    pub use crate::sns::sqs_body;
 }

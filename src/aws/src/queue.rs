@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use isthmus_iam::{Kind, Policy};
-use isthmus_model::{QueueDescription, QueueId, Table, Value, attributes};
+use isthmus_model::{Overflow, QueueDescription, QueueId, Table, Value, attributes};
 use serde_json::json;
 
 use crate::address::arn;
@@ -88,6 +88,10 @@ impl Queue {
     /// Messages that wait for a consumer.
     pub(crate) fn ready(&self) -> u64 {
         self.description.ready
+    }
+
+    pub(crate) fn refuses_when_full(&self) -> bool {
+        self.description.options.overflow != Overflow::DropHead
     }
 
     /// The queue that gets its dead letters, with the number of receives before.

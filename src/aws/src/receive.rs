@@ -22,7 +22,7 @@ use crate::head::{Field, Head, id_of_place, uuid};
 use crate::protocol::{Names, Protocol};
 use crate::queue::{Naming, Queue};
 use crate::send::{JMS_BYTES, JMS_TYPE, Message, sequence_number};
-use crate::sns::notification::{Notification, Reader};
+use crate::sns::{Notification, Reader};
 use crate::value::Fields;
 
 /// The attribute that clients of the SQS JMS library want beside the name of a queue for answers.
@@ -147,7 +147,12 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
     let url = |name: &str| call.url(&account.id, name);
     let writer = Writer {
         url: &url,
-        notifications: Reader::new(shared, &account.vhost, call.naming(&account), signer),
+        notifications: Reader {
+            shared,
+            vhost: &account.vhost,
+            queue: &queue.name,
+            signer: signer.as_deref(),
+        },
         queue: &queue,
         shown: &request.shown,
         naming: call.naming(&account),
@@ -219,15 +224,6 @@ async fn take(
     Ok(taken)
 }
 
-/// The id of a notification's copy in `queue`. Copies can meet in a dead-letter queue, and clients
-/// tell them apart by their ids.
-fn id_of_copy(id: [u8; 16], queue: &str) -> [u8; 16] {
-    /// The bits of a UUID's version and variant.
-    const KEPT: u128 = 0xf000_c000 << 48;
-    let hash = u128::from_be_bytes(md5_of(queue.as_bytes()));
-    (u128::from_be_bytes(id) ^ (hash & !KEPT)).to_be_bytes()
-}
-
 /// A system attribute that the head of a message has.
 fn of_head<'h>(
     name: &str,
@@ -273,15 +269,13 @@ impl<'w> Writer<'w> {
         };
         answer.plain("ReceiptHandle", self.sealer.seal(&handle, &mut [0; _]));
         if let Some(annotations) = &run.annotations
-            && let Some(mark) = &annotations.mark
+            && annotations.mark.is_some()
         {
-            let subscribed =
-                annotations.first_death().map_or(&*self.queue.name, |death| &death.queue);
             let notification = Notification::of(run, at, self.encodings);
-            let message = self.notifications.read(&notification, mark, subscribed);
-            let message =
-                message.map_err(|why| Error::new(Code::InternalFailure, why.to_string()))?;
-            answer.id("MessageId", &id_of_copy(notification.id, subscribed));
+            let read = self.notifications.read(&notification, annotations);
+            let (id, message) =
+                read.map_err(|why| Error::new(Code::InternalFailure, why.to_string()))?;
+            answer.id("MessageId", &id);
             self.write_notification(answer, run, sequence, &notification, &message);
             return Ok(());
         }

@@ -27,7 +27,7 @@ use crate::queue::Queue;
 use crate::value::Fields;
 
 /// How long equal messages are noticed, in milliseconds.
-const REMEMBERED_MS: u32 = 300_000;
+pub(crate) const REMEMBERED_MS: u32 = 300_000;
 
 /// The largest batch, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -298,10 +298,7 @@ impl<'q> Outgoing<'q> {
     }
 
     fn add(&mut self, message: &Message<'_>, message_id: [u8; 16]) {
-        self.add_as(message, message_id, message.identity(self.queue.by_group, message_id));
-    }
-
-    fn add_as(&mut self, message: &Message<'_>, message_id: [u8; 16], identity: Option<Identity>) {
+        let identity = message.identity(self.queue.by_group, message_id);
         self.each.push(EnqueueOptions { delay_ms: message.delay_s * 1_000, identity });
         self.receipts.push(self.draft.add(message, message_id, self.sender, |_| {}));
     }
@@ -335,22 +332,6 @@ pub(crate) fn refusal(why: PublishRefusal) -> Error {
         | PublishRefusal::NoExchange
         | PublishRefusal::InternalExchange => Error::no_queue(),
     }
-}
-
-/// Stores a notification of SNS. A FIFO queue drops a repetition with the same `key`.
-pub(crate) async fn deliver(
-    client: &Client,
-    queue: &Queue,
-    message: &Message<'_>,
-    sender: &str,
-    key: &[u8],
-) -> Result<(), Error> {
-    let mut outgoing = Outgoing::new(queue, sender, 1, message.bytes());
-    for message_id in message_ids(1) {
-        let identity = || Identity { key: key.to_vec(), remembered_ms: REMEMBERED_MS, message_id };
-        outgoing.add_as(message, message_id, queue.is_fifo.then(identity));
-    }
-    outgoing.send(client).await?.into_iter().try_for_each(|receipt| receipt.map(drop))
 }
 
 /// Holds the sender for a moment while the broker takes no messages.

@@ -47,6 +47,8 @@ pub(crate) struct Message {
     /// The size of the properties, if there is no `head`.
     pub(crate) property_bytes: usize,
     pub(crate) body: Bytes,
+    /// Holds the envelope of an SNS notification, which only SQS receivers get.
+    pub(crate) notification: Option<std::sync::Arc<isthmus_model::Annotations>>,
     pub(crate) retain: bool,
     pub(crate) redelivered: bool,
     /// How long it has waited at the source.

@@ -29,6 +29,8 @@ pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) users: Users,
     pub(crate) message_bytes_max: u64,
+    /// Knows the envelopes of SNS notifications.
+    pub(crate) endpoint: OnceLock<isthmus_aws::Endpoint>,
     /// Held while a bridge's setting is read, changed and written back.
     pub(crate) changing: tokio::sync::Mutex<()>,
 }
@@ -80,6 +82,7 @@ impl Bridges {
             config,
             users,
             message_bytes_max,
+            endpoint: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),
         };
         Bridges {
@@ -87,6 +90,11 @@ impl Bridges {
             serves: OnceLock::new(),
             slots: Mutex::new(Some(BTreeMap::new())),
         }
+    }
+
+    /// Says who serves SNS. Only the first call has an effect.
+    pub fn set_endpoint(&self, endpoint: isthmus_aws::Endpoint) {
+        self.shared.endpoint.set(endpoint).ok();
     }
 
     /// Runs the bridges whenever this node leads and `serves` clients. Before that, a bridge could

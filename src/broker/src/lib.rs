@@ -74,7 +74,7 @@ pub use closing::{Closing, Requested};
 pub use driver::{Combining, Driver, abort_on_panic};
 pub use formats::FormatStatus;
 pub use isthmus_core::policy::Policy;
-pub use isthmus_core::{Definition, Settings};
+pub use isthmus_core::{Definition, FORMAT_4, Settings};
 pub use logins::{LoginCount, LoginCounts, LoginSource};
 pub use member::{ClusterOptions, HandOverError, Membership};
 pub use peer::{CertificateIdentity, Peer, TlsPeer};

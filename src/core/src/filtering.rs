@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use isthmus_model::binding::Verdicts;
 use isthmus_model::{
-    Annotations, Batch, BindingFilter, BindingFilters, Encoding, Encodings, Filtered, QueueId,
-    RecordFlags, Table,
+    Annotations, Batch, BindingFilter, BindingFilters, Encoding, EncodingId, Encodings, Filtered,
+    QueueId, RecordFlags, Stamp, Table,
 };
 
 use crate::topology::{Properties, Rule, Topology};
@@ -160,6 +160,11 @@ impl Routed<'_> {
         }
     }
 
+    /// Whether it is marked and has no id of its own for its copies to share.
+    pub(crate) fn needs_stamp(&self) -> bool {
+        !self.marks.is_empty() && self.message.batch.encoding != EncodingId::AWS
+    }
+
     /// The marks of the bindings that it has followed.
     pub(crate) fn into_marks(mut self) -> Marks {
         // A queue gets one copy, with the mark of the first of its bindings.
@@ -221,8 +226,11 @@ impl Marks {
         self.0.binary_search_by_key(&queue, |(queue, _)| *queue).ok().map(|at| &self.0[at].1)
     }
 
-    /// The same for a message that has annotations already.
-    pub(crate) fn added_to(&self, old: &Annotations, queue: QueueId) -> Option<Arc<Annotations>> {
-        Some(Arc::new(Annotations { mark: self.of(queue)?.mark.clone(), ..old.clone() }))
+    /// Stamps every copy. Neighbours with the same mark share their annotations.
+    pub(crate) fn stamp(&mut self, stamp: Stamp) {
+        for alike in self.0.chunk_by_mut(|(_, one), (_, next)| one.mark == next.mark) {
+            let stamped = Arc::new(Annotations { stamp: Some(stamp), ..(*alike[0].1).clone() });
+            alike.iter_mut().for_each(|(_, marked)| *marked = Arc::clone(&stamped));
+        }
     }
 }

@@ -79,7 +79,13 @@ impl MessageRun {
 
     /// About what it takes in memory, in bytes.
     pub fn footprint(&self) -> u64 {
-        self.payload_bytes() + u64::from(self.len) * RECORD_BYTES + RUN_BYTES
+        self.payload_bytes() + u64::from(self.len) * RECORD_BYTES + RUN_BYTES + self.mark_bytes()
+    }
+
+    /// A mark can hold an SNS envelope. It counts per message, so that splitting a run changes nothing.
+    fn mark_bytes(&self) -> u64 {
+        let mark = self.annotations.as_ref().and_then(|annotations| annotations.mark.as_ref());
+        mark.map_or(0, |mark| u64::from(self.len) * mark.len() as u64)
     }
 
     /// Bytes of bodies alone, which is what the limits of queues count.
@@ -489,7 +495,11 @@ impl RunMap {
         let mut paged = Vec::new();
         for (key, part) in self.runs.range_mut(first..end) {
             match part {
-                Part::Here(run) => run.annotations = Some(Arc::clone(annotations)),
+                Part::Here(run) => {
+                    self.unpaged_bytes -= run.mark_bytes();
+                    run.annotations = Some(Arc::clone(annotations));
+                    self.unpaged_bytes += run.mark_bytes();
+                }
                 Part::Paged(_) => paged.push(*key),
             }
         }

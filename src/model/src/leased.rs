@@ -15,7 +15,7 @@ pub struct Enqueue {
     pub token: Token,
     /// The queue's name.
     pub queue: Arc<str>,
-    /// The messages. Their exchange is the default exchange, their routing key the queue's name.
+    /// The messages. Their exchange and routing key are only shown to consumers.
     pub batch: Arc<Batch>,
     /// What is asked for each record of the batch, in their order.
     pub each: Vec<EnqueueOptions>,

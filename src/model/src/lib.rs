@@ -20,6 +20,7 @@ mod id_map;
 mod ids;
 pub mod jms;
 mod leased;
+mod marks;
 mod message;
 mod outcome;
 mod prefetch;
@@ -55,6 +56,7 @@ pub use leased::{
     ChangeLeases, Enqueue, EnqueueOptions, Enqueued, Identity, LeaseAnswer, LeaseChange, LeaseEnd,
     QueueDescription, Take, Taken, attributes,
 };
+pub use marks::{BatchMarks, Stamp};
 pub use message::{
     Annotations, Batch, Death, DeathReason, NO_TTL, Record, RecordFlags, Span, TtlMs,
 };

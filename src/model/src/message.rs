@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::binding::BatchVerdicts;
-use crate::{EncodingId, Forms, Table, Time};
+use crate::{BatchMarks, EncodingId, Forms, Stamp, Table, Time};
 
 /// A range of bytes of a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -187,6 +187,8 @@ pub struct Batch {
     pub forms: Forms,
     /// What the filters of bindings decided about it, until it is routed.
     pub verdicts: BatchVerdicts,
+    /// The marks of forwarded messages.
+    pub marks: BatchMarks,
 }
 
 impl Batch {
@@ -199,6 +201,7 @@ impl Batch {
             lacks_groups: false,
             forms: Forms::default(),
             verdicts: BatchVerdicts::default(),
+            marks: BatchMarks::default(),
         }
     }
 
@@ -345,6 +348,10 @@ pub struct Annotations {
     pub recalled: bool,
     /// The mark of the binding that it followed ([`binding::MARK`](crate::binding::MARK)).
     pub mark: Option<Arc<str>>,
+    /// The queue that it was marked for, if neither its place nor its first death tells.
+    pub marked_for: Option<Arc<str>>,
+    /// Identifies the publish of a marked message.
+    pub stamp: Option<Stamp>,
     /// Headers that consumers added when they gave it back.
     pub headers: Table,
 }

@@ -124,11 +124,32 @@ impl<'e> Envelope<'e> {
 
     /// The document that queues, web hooks and `email-json` get.
     pub fn to_json(&self) -> String {
+        self.write(None)
+    }
+
+    /// The same with `placeholder` for the message. No control character but a line feed occurs
+    /// elsewhere in it.
+    pub fn to_template(&self, placeholder: char) -> String {
+        self.write(Some(placeholder))
+    }
+
+    /// The document, from the parts of its template around the placeholder.
+    pub fn from_template((before, after): (&str, &str), message: &str) -> String {
+        let mut out = String::with_capacity(before.len() + message.len() + after.len() + 2);
+        out.push_str(before);
+        quote(&mut out, message);
+        out + after
+    }
+
+    fn write(&self, placeholder: Option<char>) -> String {
         let bytes: usize = self.fields.iter().map(|(_, value)| value.len() + 32).sum();
         let mut out = String::with_capacity(bytes + bytes / 8 + 96 * self.attributes.len());
         for (at, (name, value)) in self.fields.iter().enumerate() {
             out.extend([if at == 0 { "{" } else { "," }, "\n  \"", name, "\" : "]);
-            quote(&mut out, value);
+            match placeholder {
+                Some(placeholder) if *name == "Message" => out.push(placeholder),
+                _ => quote(&mut out, value),
+            }
         }
         for (at, attribute) in self.attributes.iter().enumerate() {
             out.push_str(if at == 0 { ",\n  \"MessageAttributes\" : {\n    " } else { ",\n    " });

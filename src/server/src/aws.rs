@@ -87,6 +87,16 @@ impl HandleKeys for Handles {
     }
 }
 
+/// The endpoint's settings.
+pub(crate) fn options(config: &Config) -> Options {
+    let accounts = config.aws.accounts.0.iter();
+    Options {
+        default_vhost: config.amqp.default_vhost.as_str().into(),
+        url: Some(config.aws.url.0.clone()).filter(|url| !url.is_empty()),
+        accounts: accounts.map(|(id, vhost)| (id.clone(), vhost.as_str().into())).collect(),
+    }
+}
+
 /// The endpoint as configured.
 ///
 /// # Errors
@@ -98,19 +108,13 @@ pub(crate) fn endpoint(
     users: &Users,
     sns: SnsOptions,
 ) -> Result<Endpoint, getrandom::Error> {
-    let accounts = config.aws.accounts.0.iter();
-    let options = Options {
-        default_vhost: config.amqp.default_vhost.as_str().into(),
-        url: Some(config.aws.url.0.clone()).filter(|url| !url.is_empty()),
-        accounts: accounts.map(|(id, vhost)| (id.clone(), vhost.as_str().into())).collect(),
-    };
     let anonymous_user = config.aws.anonymous_user.clone();
     let keys = Arc::new(Keys { keys: users.access_keys.clone(), anonymous_user });
     Endpoint::new(
         broker.clone(),
         keys,
         Arc::new(Handles(users.access_keys.ring().clone())),
-        options,
+        options(config),
         sns,
     )
 }
@@ -165,8 +169,15 @@ pub(crate) fn counts(figures: &Figures) -> Vec<Count> {
         (
             "isthmus_sns_notifications_dropped_total",
             "Notifications that were given up",
-            figures.sns_dropped,
+            figures.sns_discarded.iter().map(|(_, count)| count).sum(),
         ),
     ];
-    counts.into_iter().map(|(name, help, total)| Count { name, help, total }).collect()
+    let by_reason = figures.sns_discarded.map(|(reason, total)| Count {
+        name: "isthmus_sns_notifications_discarded_total",
+        help: "Notifications that were given up, by reason",
+        reason: Some(reason),
+        total,
+    });
+    let counts = counts.map(|(name, help, total)| Count { name, help, reason: None, total });
+    counts.into_iter().chain(by_reason).collect()
 }

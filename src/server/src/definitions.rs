@@ -66,7 +66,10 @@ impl Definitions {
     pub(crate) fn log_preview(&self, config: &Config) {
         let Some(json) = &self.json else { return };
         // It was read before: there is nothing wrong with the file itself.
-        let left_out = Api::preview(json, &config.amqp.default_vhost).unwrap_or_default();
+        let left_out = Api::preview(json, &config.amqp.default_vhost, &|sections| {
+            crate::sns::preview(config, sections)
+        })
+        .unwrap_or_default();
         for one in left_out.iter().take(LOGGED_MAX) {
             let (object, reason, action) = (one.described(), &one.reason, &one.action);
             tracing::warn!(

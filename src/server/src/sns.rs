@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_admin::{Api, Topics};
+use isthmus_admin::{Api, TopicErrors, TopicSections, Topics};
 use isthmus_aws::notify::outbound::aws::Signer;
 use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
@@ -68,15 +68,25 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
     })
 }
 
+/// What a new broker would not import of topics and subscriptions. Wrong settings are reported elsewhere.
+pub(crate) fn preview(config: &Config, sections: &TopicSections) -> TopicErrors {
+    let Ok(sns) = options(config) else { return TopicErrors::default() };
+    isthmus_aws::preview_definitions(crate::aws::options(config), &sns, sections)
+}
+
+/// Lets `api` manage topics, and returns the task that routes them.
+pub(crate) fn prepare(broker: &Broker, api: &Api) -> BoxFuture<'static, ()> {
+    api.set_topics(Box::new(Managed(broker.aws().clone())));
+    broker.aws().clone().route_topics()
+}
+
 /// Runs what the endpoint does without a request. Deliveries begin once the guard knows the
 /// broker's own addresses.
 pub(crate) fn run(
     config: &Config,
     broker: &Broker,
     listening: &Listening,
-    api: &Api,
 ) -> impl Future<Output = ()> + use<> {
-    api.set_topics(Box::new(Managed(broker.aws().clone())));
     let of_clients = addresses(listening).map(|(_, address)| address.port());
     let ports = of_clients.chain(config.cluster.listened().0.into_iter().map(|addr| addr.port));
     let listeners: Vec<_> = ports.map(|port| (Ipv4Addr::UNSPECIFIED, port).into()).collect();
@@ -156,6 +166,18 @@ impl Topics for Managed {
         request: Value,
     ) -> BoxFuture<'_, Result<Value, CommandError>> {
         self.0.manage_topics(user, author, request)
+    }
+
+    fn export(&self, vhost: Option<&str>) -> TopicSections {
+        self.0.export_topics(vhost)
+    }
+
+    fn import<'a>(
+        &'a self,
+        author: Option<Author>,
+        sections: &'a TopicSections,
+    ) -> BoxFuture<'a, Result<TopicErrors, CommandError>> {
+        self.0.import_topics(author, sections)
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {

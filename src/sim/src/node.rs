@@ -276,6 +276,7 @@ impl Node {
         let aws = (setup.serves_aws && !incarnation.is_old).then(|| crate::aws::endpoint(&broker));
         let this = Node { broker, aws, driver, serving, directory, listening, clients };
         if let Some(endpoint) = this.aws.clone() {
+            this.serves(tokio::spawn(endpoint.clone().route_topics()).abort_handle());
             this.serves(tokio::spawn(endpoint.run(String::new())).abort_handle());
         }
         if setup.bridges && !incarnation.is_old {

@@ -21,7 +21,8 @@ import { button } from '../user.js'
 const SECTIONS = [['vhosts', 'virtual host', 'virtual hosts'], ['users', 'user', 'users'],
   ['permissions', 'permission', 'permissions'], ['policies', 'policy', 'policies'],
   ['exchanges', 'exchange', 'exchanges'], ['queues', 'queue', 'queues'],
-  ['bindings', 'binding', 'bindings']]
+  ['bindings', 'binding', 'bindings'], ['topics', 'SNS topic', 'SNS topics'],
+  ['subscriptions', 'SNS subscription', 'SNS subscriptions']]
 
 /** @returns {import('../main.js').Page} */
 export function definitions() {
@@ -56,7 +57,8 @@ export function definitions() {
   }
   return { title: 'Definitions', content: [
     el('p', {}, 'Virtual hosts, users with the hashes of their passwords, permissions, policies, ',
-      'exchanges, queues and bindings, in RabbitMQ’s format. Messages are not among them.'),
+      'exchanges, queues, bindings, SNS topics and subscriptions, in RabbitMQ’s format. ',
+      'Messages and access keys are not included.'),
     field('What', scope),
     el('h2', {}, 'Export'),
     el('div', { class: 'actions' }, button('Download', exportAll, { tag: 'administrator' })),
@@ -89,8 +91,8 @@ function confirm(document, name, target, result) {
     content: [
       found.length ? el('ul', {}, ...found.map((words) => el('li', {}, words)))
         : el('p', {}, 'It contains nothing that can be imported.'),
-      el('p', {}, 'Users, permissions, policies and limits with the same names are replaced. Queues ',
-        'and exchanges that exist stay as they are.')],
+      el('p', {}, 'Users, permissions, policies, limits, topics and subscriptions that exist are replaced. ',
+        'Queues and exchanges that exist stay as they are.')],
     requests: () => [{ method: 'POST', path: target, body: document, file: name }],
     done: 'Definitions imported.',
     then: ([answer]) => showLeftOut(answer?.left_out ?? [], result),

@@ -155,8 +155,9 @@ function settings({ vhost, name, fifo, attributes }) {
 function remove({ vhost, name, subscriptions_confirmed: confirmed, subscriptions_pending: pending }) {
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name,
-    content: [el('p', {}, `The topic and ${counted(confirmed + pending, 'subscription')} will be deleted, `,
-      'with the messages that wait for delivery. Subscribed queues keep what they have.')],
+    content: [el('p', {}, `The topic and ${counted(confirmed + pending, 'subscription')} will be deleted. `,
+      'Queues still get what was already published. The backlog of other endpoints is dead-lettered, ',
+      'or discarded if there is no dead-letter queue.')],
     requests: () => [{ method: 'DELETE', path: path`topics/${vhost}/${name}` }],
     done: 'Topic deleted.', then: () => { location.hash = link('topics') },
   })

@@ -81,7 +81,7 @@ pub use self::definitions::{LeftOut, LeftOutCode};
 pub use self::error::ApiError;
 use self::login::{Cookies, Failures};
 pub use self::nodes::OtherNodes;
-pub use self::topics::Topics;
+pub use self::topics::{TopicErrors, TopicSections, Topics};
 use crate::mirror::Mirror;
 use crate::{Metrics, Status};
 
@@ -171,11 +171,16 @@ impl Api {
     }
 
     /// What an import of `file` would leave out on a new broker with the virtual host `vhost`.
+    /// `check_topics` says that for SNS.
     ///
     /// # Errors
     /// As [`Api::check`].
-    pub fn preview(file: &[u8], vhost: &str) -> Result<Vec<LeftOut>, ApiError> {
-        definitions::preview(file, vhost)
+    pub fn preview(
+        file: &[u8],
+        vhost: &str,
+        check_topics: &dyn Fn(&TopicSections) -> TopicErrors,
+    ) -> Result<Vec<LeftOut>, ApiError> {
+        definitions::preview(file, vhost, check_topics)
     }
 
     /// The name of an administrator whom the definitions in `file` bring, if they do.

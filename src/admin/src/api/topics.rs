@@ -20,6 +20,12 @@ use super::caller::Caller;
 use super::pages::{Part, Row};
 use super::{Api, ApiError, ApiState, request, vhosts};
 
+/// The sections `topics` and `subscriptions` of definitions.
+pub type TopicSections = [Vec<Value>; 2];
+
+/// For both sections: the index of each entry that cannot be imported, and why.
+pub type TopicErrors = [Vec<(usize, CommandError)>; 2];
+
 /// Serves SNS.
 pub trait Topics: Send + Sync {
     /// Carries out `{"vhost": …, "name": …, "id": …, "request": {OPERATION: BODY}}`. The answer is
@@ -30,6 +36,16 @@ pub trait Topics: Send + Sync {
         author: Option<Author>,
         request: Value,
     ) -> BoxFuture<'_, Result<Value, CommandError>>;
+
+    /// The definitions of one virtual host, or of all.
+    fn export(&self, vhost: Option<&str>) -> TopicSections;
+
+    /// Imports definitions whose virtual hosts and users exist.
+    fn import<'a>(
+        &'a self,
+        author: Option<Author>,
+        sections: &'a TopicSections,
+    ) -> BoxFuture<'a, Result<TopicErrors, CommandError>>;
 
     /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
     /// ceased to lead before they did.

@@ -142,6 +142,8 @@ pub struct Count {
     pub name: &'static str,
     /// What is counted.
     pub help: &'static str,
+    /// The label `reason`. Counts with the same name must be neighbours.
+    pub reason: Option<&'static str>,
     /// How many there were.
     pub total: u64,
 }

@@ -19,8 +19,11 @@ pub(super) fn write(page: &mut Page, now: &Snapshot, usage: &ProcessUsage, statu
     if let Some(traces) = &now.traces {
         write_traces(page, traces);
     }
-    for Count { name, help, total } in &now.counts {
-        page.counter(name, help, *total);
+    for family in now.counts.chunk_by(|one, next| one.name == next.name) {
+        page.family(family[0].name, Type::Counter, family[0].help);
+        for Count { name, reason, total, .. } in family {
+            page.sample(name, reason.map(|reason| ("reason", reason)).as_slice(), total);
+        }
     }
     process(page, usage);
     page.gauge("isthmus_ready", "Whether clients are served", u64::from(status.is_ready()));

@@ -1,7 +1,7 @@
 //! Who made a subscription, and whether its messages may still go to its queue.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use isthmus_broker::{Access, Peer, Unrestricted, User};
 use isthmus_iam::{Decision, Key, Policies, Policy, Principal, Request};
@@ -31,6 +31,29 @@ pub(crate) struct Subscriber {
     /// `None` in the management API, to which identity policies do not apply.
     address: Option<IpAddr>,
     is_secure: bool,
+}
+
+/// A subscriber in definitions.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct SubscriberDefinition {
+    user: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    role: Option<RoleDefinition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address: Option<IpAddr>,
+    tls: bool,
+}
+
+/// An assumed role without its creation time, which an import does not keep.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RoleDefinition {
+    vhost: String,
+    name: String,
+    session: String,
+    assumed_by: String,
+    policy: Option<String>,
 }
 
 fn denied(text: String) -> Error {
@@ -72,6 +95,41 @@ impl Subscriber {
 
     pub(crate) fn read(text: &str) -> Option<Subscriber> {
         serde_json::from_str(text).ok()
+    }
+
+    /// `None` if its role was deleted: an import must not give it a later role of that name.
+    pub(crate) fn export(self, shared: &Shared) -> Option<SubscriberDefinition> {
+        if let Some(assumed) = &self.assumed {
+            assumed.current(&*shared.keys)?;
+        }
+        let role = self.assumed.map(|Assumed { vhost, role, session, by, policy, .. }| {
+            RoleDefinition { vhost, name: role, session, assumed_by: by, policy }
+        });
+        Some(SubscriberDefinition {
+            user: self.user,
+            role,
+            address: self.address,
+            tls: self.is_secure,
+        })
+    }
+
+    /// `created_ms` looks up when a role of a virtual host was created.
+    ///
+    /// # Errors
+    /// If its role does not exist.
+    pub(crate) fn import(
+        definition: SubscriberDefinition,
+        created_ms: impl Fn(&str, &str) -> Option<i64>,
+    ) -> Result<Subscriber, Error> {
+        let SubscriberDefinition { user, role, address, tls } = definition;
+        let mut assumed = None;
+        if let Some(RoleDefinition { vhost, name, session, assumed_by: by, policy }) = role {
+            let missing = || Error::new(Code::NOT_FOUND, format!("there is no role '{name}'"));
+            let created_ms = created_ms(&vhost, &name).ok_or_else(missing)?;
+            let parsed = OnceLock::new();
+            assumed = Some(Assumed { vhost, role: name, created_ms, session, by, policy, parsed });
+        }
+        Ok(Subscriber { user, assumed, address, is_secure: tls })
     }
 
     pub(crate) fn user(&self) -> &str {

@@ -8,9 +8,13 @@ use isthmus_broker::Settings;
 use isthmus_model::{SettingKey, SettingKind, Table};
 use tokio::sync::watch;
 
+use super::ended;
+use super::mark::mix;
 use super::subscription::{Protocol, State, Subscription, no_subscription, queue_of};
 use super::topic::{Topic, no_topic};
 use crate::error::Error;
+use crate::head::uuid;
+use crate::send::message_ids;
 
 /// A topic has one subscription for each endpoint: virtual host, topic, protocol, endpoint.
 type EndpointKey = (Arc<str>, String, Protocol, String);
@@ -28,6 +32,10 @@ pub(super) struct Catalog {
     pub(super) topics: BTreeMap<SettingKey, Arc<Topic>>,
     pub(super) subscriptions: BTreeMap<SettingKey, Arc<Subscription>>,
     by_endpoint: HashMap<EndpointKey, SettingKey>,
+    /// Deleted subscriptions whose outbox is being drained.
+    pub(super) ended: BTreeMap<SettingKey, (Arc<Topic>, Arc<Subscription>)>,
+    /// By topic: what the ids of new subscriptions of queues are derived from.
+    seeds: HashMap<SettingKey, [u8; 16]>,
 }
 
 impl Catalog {
@@ -39,6 +47,8 @@ impl Catalog {
             topics: BTreeMap::new(),
             subscriptions: BTreeMap::new(),
             by_endpoint: HashMap::new(),
+            ended: BTreeMap::new(),
+            seeds: HashMap::new(),
         }
     }
 
@@ -54,13 +64,17 @@ impl Catalog {
             match key.kind {
                 SettingKind::Topic => self.set_topic(key, table),
                 SettingKind::Subscription => self.set_subscription(key, table),
+                SettingKind::Parameter => self.set_ended(key, table),
                 _ => {}
             }
         }
     }
 
-    fn set_topic(&mut self, key: &SettingKey, table: Option<&Table>) {
+    pub(super) fn set_topic(&mut self, key: &SettingKey, table: Option<&Table>) {
         let old = self.topics.remove(key);
+        if table.is_none() {
+            self.seeds.remove(key);
+        }
         let Some(mut topic) = table.and_then(|table| Topic::read(key, table)) else { return };
         if let Some(old) = old.filter(|old| old.id == topic.id) {
             topic.intake = Arc::clone(&old.intake);
@@ -68,9 +82,13 @@ impl Catalog {
         self.topics.insert(key.clone(), Arc::new(topic));
     }
 
-    fn set_subscription(&mut self, key: &SettingKey, table: Option<&Table>) {
+    pub(super) fn set_subscription(&mut self, key: &SettingKey, table: Option<&Table>) {
         let index = |s: &Subscription| endpoint_key(&key.vhost, s.topic(), s.protocol, &s.endpoint);
         let old = self.subscriptions.remove(key);
+        if let Some(old) = old.as_ref().filter(|_| table.is_none()) {
+            // The queue's next subscription must get another id.
+            self.seeds.remove(&Topic::key(&key.vhost, old.topic()));
+        }
         // A successor with the same endpoint may have been read first.
         if let Some(old) =
             old.as_deref().filter(|old| self.by_endpoint.get(&index(old)) == Some(key))
@@ -81,6 +99,36 @@ impl Catalog {
         new.status = old.map(|old| Arc::clone(&old.status)).unwrap_or_default();
         self.by_endpoint.insert(index(&new), key.clone());
         self.subscriptions.insert(key.clone(), Arc::new(new));
+    }
+
+    fn set_ended(&mut self, record: &SettingKey, table: Option<&Table>) {
+        let Some(key) = ended::subscription_key(record) else { return };
+        self.ended.remove(&key);
+        let Some((topic, mut subscription)) = table.and_then(|table| ended::read(&key, table))
+        else {
+            return;
+        };
+        if let Some(live) = self.subscriptions.get(&key) {
+            subscription.status = Arc::clone(&live.status);
+        }
+        self.ended.insert(key, (Arc::new(topic), Arc::new(subscription)));
+    }
+
+    /// An id for a new subscription. Those of the topic's own queues let them
+    /// [share a mark](super::mark::Mark::Subscription).
+    pub(super) fn new_subscription_id(&mut self, topic: &Topic, endpoint: &str) -> String {
+        let random = message_ids(1)[0];
+        match queue_of(endpoint).filter(|(account, _)| *account == topic.account()) {
+            Some((_, queue)) => {
+                uuid(&mix(*self.seeds.entry(topic.key.clone()).or_insert(random), queue))
+            }
+            None => uuid(&random),
+        }
+    }
+
+    /// The subscription that an outbox delivers for, even if it was deleted.
+    pub(super) fn of_outbox(&self, key: &SettingKey) -> Option<(Arc<Topic>, Arc<Subscription>)> {
+        self.any_subscription(key).or_else(|| self.ended.get(key).cloned())
     }
 
     pub(super) fn topic(&self, vhost: &str, name: &str) -> Result<Arc<Topic>, Error> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::Author;
+use isthmus_broker::{Author, Client};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_iam::Key;
 use isthmus_model::{CommandError, SettingKey, Table};
@@ -13,16 +13,16 @@ use super::actor::{Actor, Need, stored_subscriber};
 use super::attributes::{Attributes, among_attributes, are_same};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
-use super::{Changed, delivery, invalid, routing};
+use super::{Changed, SnsOptions, delivery, ended, invalid, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::settings::{KMS_KEY, POLICY, is_fifo, warn_not_encrypted};
 
 /// Topics of a broker, and as many subscriptions.
-const OBJECTS_MAX: usize = 100_000;
+pub(super) const OBJECTS_MAX: usize = 100_000;
 
 /// Filter policies of one topic. Its publishers evaluate them all.
-const FILTERS_MAX: usize = 200;
+pub(super) const FILTERS_MAX: usize = 200;
 
 const TAGS_MAX: usize = 50;
 
@@ -53,22 +53,11 @@ impl<'c> Change<'c> {
         if let Some(author) = self.author {
             operator.act_for(author);
         }
-        let commands = settings.into_iter().map(|(key, value)| {
-            |token| Command::Manage { token, op: ManageOp::Set { key, value: value.map(Arc::new) } }
-        });
-        let (mut commands, guard) = (commands.collect::<Vec<_>>().into_iter(), self.guard);
+        let guard = self.guard;
         // In its own task: if the client disconnects, the lock must still be held until the commit.
         let writing = tokio::spawn(async move {
             let _guard = guard;
-            while commands.len() > 0 {
-                let slice: Vec<_> = commands.by_ref().take(SLICE).collect();
-                operator
-                    .ask_all(slice)
-                    .await?
-                    .into_iter()
-                    .try_for_each(|answer| answer.map(drop))?;
-            }
-            Ok(())
+            set_all(&operator, settings).await
         });
         Ok(writing.await.unwrap_or(Err(CommandError::NotLeader))?)
     }
@@ -78,6 +67,18 @@ impl<'c> Change<'c> {
         let (shared, last) = (self.shared, settings.last().map(|(key, _)| key.clone()));
         self.write(settings).await?;
         shared.sns.reconciler.catch_up(last.map_or(Changed::Settings, Changed::Setting)).await
+    }
+
+    /// Lets the outboxes of subscriptions outlive them. This is no change for the audit log.
+    async fn keep_outboxes(&self, topic: &Topic, of: &[Arc<Subscription>]) -> Result<(), Error> {
+        let with_outbox = of.iter().filter(|one| !one.status.lock().lacks_outbox);
+        let records: Vec<_> = with_outbox
+            .map(|one| (ended::record_key(&one.key), Some(ended::record(topic, one))))
+            .collect();
+        set_all(&self.shared.broker.operator().await?, records).await?;
+        // The records take over the status of subscriptions that the catalog still has.
+        self.shared.sns.catalog().refresh();
+        Ok(())
     }
 
     async fn store_topic(self, topic: &Topic) -> Result<(), Error> {
@@ -96,6 +97,21 @@ impl<'c> Change<'c> {
         }
         delivery::send_confirmation(shared, subscription).await
     }
+}
+
+async fn set_all(
+    operator: &Client,
+    settings: Vec<(SettingKey, Option<Table>)>,
+) -> Result<(), CommandError> {
+    let commands = settings.into_iter().map(|(key, value)| {
+        |token| Command::Manage { token, op: ManageOp::Set { key, value: value.map(Arc::new) } }
+    });
+    let mut commands = commands.collect::<Vec<_>>().into_iter();
+    while commands.len() > 0 {
+        let slice: Vec<_> = commands.by_ref().take(SLICE).collect();
+        operator.ask_all(slice).await?.into_iter().try_for_each(|answer| answer.map(drop))?;
+    }
+    Ok(())
 }
 
 fn check_count(count: usize, max: usize, code: Code, what: &str) -> Result<(), Error> {
@@ -117,6 +133,49 @@ pub(super) fn tagged(topic: &Topic, tags: Attributes) -> Result<Topic, Error> {
     topic.tags.extend(tags);
     check_count(topic.tags.len(), TAGS_MAX, Code::TAG_LIMIT_EXCEEDED, "tags for a topic")?;
     Ok(topic)
+}
+
+/// Whether this broker can deliver a topic's messages to an endpoint, whoever subscribes it.
+pub(super) fn validate_endpoint(
+    options: &SnsOptions,
+    topic: &Topic,
+    protocol: Protocol,
+    endpoint: &str,
+) -> Result<(), Error> {
+    let name = protocol.name();
+    let missing = |key: &str| invalid(format!("Protocol Reason: {name} needs the setting {key}"));
+    match protocol {
+        Protocol::Sqs if is_fifo(endpoint) && !topic.is_fifo() && queue_of(endpoint).is_some() => {
+            Err(invalid(
+                "Endpoint Reason: FIFO SQS Queues can not be subscribed to standard SNS topics",
+            ))
+        }
+        Protocol::Sqs => routing::route(topic.account(), &topic.key.name, endpoint).map(drop),
+        _ if topic.is_fifo() => Err(invalid(format!("Invalid protocol type: {name}"))),
+        Protocol::Http | Protocol::Https if !endpoint.starts_with(&format!("{name}://")) => {
+            Err(invalid("Endpoint must match the specified protocol"))
+        }
+        Protocol::Http | Protocol::Https => {
+            let checked = options.web_hooks.check_url(endpoint);
+            checked.map_err(|why| invalid(format!("Endpoint Reason: {why}")))
+        }
+        Protocol::Email | Protocol::EmailJson => {
+            options.mailer.as_ref().ok_or_else(|| missing("aws.sns.mail.relay"))?;
+            if is_mail_address(endpoint) { Ok(()) } else { Err(invalid("Email address")) }
+        }
+        Protocol::Lambda => {
+            options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
+            function_name(endpoint).map(drop).ok_or_else(|| invalid("Lambda endpoint ARN"))
+        }
+    }
+}
+
+/// Whether a dead-letter queue can take a topic's messages.
+pub(super) fn validate_dead_letter_queue(topic: &Topic, arn: &str) -> Result<(), Error> {
+    if is_fifo(arn) && !topic.is_fifo() {
+        return Err(invalid("RedrivePolicy: a standard topic needs a standard dead-letter queue"));
+    }
+    Ok(())
 }
 
 impl Actor<'_> {
@@ -180,11 +239,22 @@ impl Actor<'_> {
         self.change_topic(name, |topic| topic.with(attributes)).await
     }
 
+    /// Lets what a FIFO topic has accepted reach its subscriptions, before any of them ends.
+    async fn flush(&self, name: &str) {
+        let topic = self.shared.sns.catalog().topic(&self.vhost, name);
+        if let Ok(topic) = topic {
+            topic.intake.flush().await;
+        }
+    }
+
     pub(super) async fn delete_topic(&self, name: &str) -> Result<(), Error> {
+        self.flush(name).await;
         let change = self.begin().await;
         let topic = self.topic(Need::Configure, name).await?;
-        let mut gone: Vec<_> =
-            self.shared.sns.catalog().of_topic(&topic.key).map(|s| (s.key.clone(), None)).collect();
+        let subscriptions: Vec<_> =
+            self.shared.sns.catalog().of_topic(&topic.key).cloned().collect();
+        change.keep_outboxes(&topic, &subscriptions).await?;
+        let mut gone: Vec<_> = subscriptions.iter().map(|one| (one.key.clone(), None)).collect();
         // The topic goes last: after a crash, a namesake must not inherit subscriptions.
         gone.push((topic.key.clone(), None));
         change.commit(gone).await
@@ -202,7 +272,9 @@ impl Actor<'_> {
         let keys = [(Key::SnsProtocol, protocol.name()), (Key::SnsEndpoint, endpoint)];
         let topic = self.look_up(Need::Read, name, &keys).await?.ok_or_else(no_topic)?;
         self.check_endpoint(&topic, protocol, endpoint).await?;
-        let new = Subscription::new(&topic, protocol, endpoint, self.subscriber().await?.text())?;
+        let id = self.shared.sns.catalog().new_subscription_id(&topic, endpoint);
+        let new =
+            Subscription::new(&topic, &id, protocol, endpoint, self.subscriber().await?.text())?;
         let existing = self.shared.sns.catalog().of_endpoint(&topic, protocol, endpoint);
         let subscription = match existing {
             Some(old) if old.state != State::Unsubscribed => {
@@ -256,35 +328,11 @@ impl Actor<'_> {
         protocol: Protocol,
         endpoint: &str,
     ) -> Result<(), Error> {
-        let (options, name) = (&self.shared.sns.options, protocol.name());
-        let missing =
-            |key: &str| invalid(format!("Protocol Reason: {name} needs the setting {key}"));
+        validate_endpoint(&self.shared.sns.options, topic, protocol, endpoint)?;
         match protocol {
-            Protocol::Sqs
-                if is_fifo(endpoint) && !topic.is_fifo() && queue_of(endpoint).is_some() =>
-            {
-                Err(invalid(
-                    "Endpoint Reason: FIFO SQS Queues can not be subscribed to standard SNS topics",
-                ))
-            }
             Protocol::Sqs => self.check_queue(topic, endpoint).await,
-            _ if topic.is_fifo() => Err(invalid(format!("Invalid protocol type: {name}"))),
-            Protocol::Http | Protocol::Https if !endpoint.starts_with(&format!("{name}://")) => {
-                Err(invalid("Endpoint must match the specified protocol"))
-            }
-            Protocol::Http | Protocol::Https => {
-                let checked = options.web_hooks.check_url(endpoint);
-                checked.map_err(|why| invalid(format!("Endpoint Reason: {why}")))
-            }
-            Protocol::Email | Protocol::EmailJson => {
-                options.mailer.as_ref().ok_or_else(|| missing("aws.sns.mail.relay"))?;
-                if is_mail_address(endpoint) { Ok(()) } else { Err(invalid("Email address")) }
-            }
-            Protocol::Lambda => {
-                options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
-                function_name(endpoint).ok_or_else(|| invalid("Lambda endpoint ARN"))?;
-                routing::check_function(&mut *self.access().await?, endpoint).await
-            }
+            Protocol::Lambda => routing::check_function(&mut *self.access().await?, endpoint).await,
+            Protocol::Http | Protocol::Https | Protocol::Email | Protocol::EmailJson => Ok(()),
         }
     }
 
@@ -309,10 +357,8 @@ impl Actor<'_> {
             check_count(count, FILTERS_MAX, code, "filter policies for a topic")?;
         }
         match subscription.dead_letter_queue().filter(|_| given.contains_key(REDRIVE)) {
-            Some(arn) if is_fifo(&arn) && !topic.is_fifo() => {
-                Err(invalid("RedrivePolicy: a standard topic needs a standard dead-letter queue"))
-            }
             Some(arn) => {
+                validate_dead_letter_queue(topic, &arn)?;
                 // Dead letters are the topic's messages.
                 self.may(Need::Read, &topic.key.name).await?;
                 self.check_queue(topic, &arn).await?;
@@ -359,8 +405,10 @@ impl Actor<'_> {
     }
 
     pub(super) async fn unsubscribe(&self, name: &str, id: &str) -> Result<(), Error> {
+        self.flush(name).await;
         let change = self.begin().await;
-        let (_, subscription) = self.own_subscription(name, id).await?;
+        let (topic, subscription) = self.own_subscription(name, id).await?;
+        change.keep_outboxes(&topic, std::slice::from_ref(&subscription)).await?;
         change.commit(vec![(subscription.key.clone(), None)]).await
     }
 }

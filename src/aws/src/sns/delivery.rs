@@ -4,6 +4,8 @@
 //! retry is the end of a lease. Leases and delivery counts are in the log, so the next leader goes on
 //! with the retry policy where this one stopped.
 
+mod queue;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,15 +17,15 @@ use isthmus_notify::{
     ATTEMPT_TIMEOUT, Confirmation, DeliveryPolicy, Envelope, Failure, Post, RetryPolicy, Signer,
 };
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::notification::{Addressing, Notification};
-use super::subscription::{Protocol, State, Subscription, queue_of};
+use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
 use super::{links, routing, service_client};
 use crate::endpoint::Shared;
 use crate::error::Error;
-use crate::figures::add;
+use crate::figures::{Discard, add};
 use crate::head::{Field, uuid, write_field};
 use crate::send::{self, Draft, Message, message_ids};
 
@@ -38,6 +40,19 @@ const HELD_MS: u64 = 20_000;
 
 /// A subscription logs one failure in this many seconds.
 const LOG_EVERY_S: i64 = 60;
+
+/// For this many seconds after a subscription of another server is deleted, its messages still get a
+/// first attempt. So a publish just before arrives, and Unsubscribe still stops a flood.
+const GRACE_S: i64 = 3;
+
+/// Messages of a FIFO topic that are delivered together.
+const ORDERED_MAX: u32 = 100;
+
+/// Retries that a subscription remembers: as many as a queue can hide.
+const RETRIES_MAX: usize = 120_000;
+
+/// The most leases that one request can change.
+const CHANGES_MAX: usize = 1_000;
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
@@ -61,8 +76,22 @@ pub(super) async fn send_confirmation(shared: &Shared, to: &Subscription) -> Res
     stored.into_iter().try_for_each(|result| result.map(drop).map_err(send::refusal))
 }
 
+/// Makes the messages of a deleted subscription visible that wait for a retry, to give them up now.
+pub(super) async fn end_retries(client: &Client, of: &Subscription) -> Result<(), CommandError> {
+    let retries = std::mem::take(&mut of.status.lock().retries).into_values();
+    let changes: Vec<_> =
+        retries.map(|retry| LeaseChange { to: LeaseEnd::VisibleAfter(0), ..retry }).collect();
+    let outbox = of.outbox();
+    let requests: Vec<_> = changes
+        .chunks(CHANGES_MAX)
+        .map(|slice| client.change_leases(&outbox, slice.to_vec()))
+        .collect();
+    futures_util::future::try_join_all(requests).await.map(drop)
+}
+
 /// Delivers until the subscription, its outbox or this node's leadership ends.
 pub(super) async fn run(shared: Arc<Shared>, key: SettingKey) {
+    shared.sns.wait_until_serving().await;
     if let Err(error) = empty_outbox(&shared, &key).await {
         tracing::debug!(%key, %error, "SNS delivery task ended");
     }
@@ -70,7 +99,7 @@ pub(super) async fn run(shared: Arc<Shared>, key: SettingKey) {
 
 async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), CommandError> {
     let client = service_client(&shared.broker, &key.vhost).await?;
-    let current = || shared.sns.catalog().any_subscription(key);
+    let current = || shared.sns.catalog().of_outbox(key);
     if current().is_none_or(|(_, subscription)| subscription.protocol != Protocol::Sqs) {
         let mut settings = shared.broker.settings();
         let resumed = settings.wait_for(|settings| RestorePause::of(settings).is_none());
@@ -79,7 +108,9 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
     let mut attempts = JoinSet::new();
     while let Some((topic, subscription)) = current() {
         let window: usize = match subscription.protocol {
+            Protocol::Sqs if topic.is_fifo() => 4,
             Protocol::Sqs => 64,
+            _ if subscription.ended_s.is_some() && !is_in_grace(&subscription, &topic) => 64,
             Protocol::Email | Protocol::EmailJson => 1,
             // Endpoints that hang must not hold all of the node's requests.
             _ if subscription.status.lock().last_error.is_some() => 2,
@@ -90,8 +121,8 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
             attempts.join_next().await;
         }
         let rate = subscription.delivery(&topic).and_then(|policy| policy.rate_max());
-        // One take could have several messages of a group, which must not race each other.
-        let max = if topic.is_fifo() { 1 } else { (window - attempts.len()) as u32 };
+        let rate = rate.filter(|_| subscription.ended_s.is_none());
+        let max = if topic.is_fifo() { ORDERED_MAX } else { (window - attempts.len()) as u32 };
         let take = |token| Take {
             token,
             queue: subscription.outbox().into(),
@@ -113,17 +144,48 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
         let (shared, client) = (Arc::clone(shared), client.clone());
         let policy = subscription.delivery(&topic);
         let courier = Arc::new(Courier { shared, client, topic, subscription, policy });
-        for run in &runs {
-            for at in 0..run.len {
-                attempts.spawn(Arc::clone(&courier).handle(run.clone(), at));
+        let entries: Vec<_> = runs.iter().flat_map(Entry::each).collect();
+        let count = entries.len() as u64;
+        if !courier.topic.is_fifo() {
+            for entry in entries {
+                attempts.spawn(Arc::clone(&courier).handle(entry));
             }
+        } else if count > 0 {
+            attempts.spawn(courier.handle_in_order(entries));
         }
         if let Some(rate) = rate {
-            let count: u32 = runs.iter().map(|run| run.len).sum();
-            sleep(Duration::from_secs(count.into()) / rate.get()).await;
+            sleep(Duration::from_secs(count) / rate.get()).await;
         }
     }
     Ok(())
+}
+
+/// See [`GRACE_S`]. A throttled endpoint gets none, since its outbox is drained at full speed.
+fn is_in_grace(subscription: &Subscription, topic: &Topic) -> bool {
+    subscription.ended_s.is_some_and(|ended_s| crate::now_s() - ended_s <= GRACE_S)
+        && subscription.delivery(topic).is_none_or(|policy| policy.rate_max().is_none())
+}
+
+/// One message that is taken from an outbox.
+struct Entry(Delivery);
+
+impl Entry {
+    fn each(run: &Delivery) -> impl Iterator<Item = Entry> {
+        (0..run.len).map(|at| {
+            let (first, record) = (run.first + u64::from(at), run.record + at);
+            Entry(Delivery { first, record, len: 1, ..run.clone() })
+        })
+    }
+
+    fn change(&self, to: LeaseEnd) -> LeaseChange {
+        let Delivery { queue, first, salt, epoch, .. } = self.0;
+        LeaseChange { queue, sequence: first, salt, epoch, to }
+    }
+
+    /// Only the binding marks messages so. Anybody may have put others into the outbox.
+    fn is_from(&self, topic: &Topic) -> bool {
+        self.0.annotations.as_ref().and_then(|known| known.mark.as_deref()) == Some(&topic.arn)
+    }
 }
 
 /// Delivers messages for a subscription as it was when they were taken.
@@ -137,30 +199,91 @@ struct Courier {
 }
 
 impl Courier {
-    async fn handle(self: Arc<Self>, run: Delivery, at: u32) {
-        let to = self.attempt(&run, at).await;
-        let sequence = run.first + u64::from(at);
-        let change =
-            LeaseChange { queue: run.queue, sequence, salt: run.salt, epoch: run.epoch, to };
-        // If this fails, the lease runs out and the message is delivered again.
-        self.client.change_leases(&self.subscription.outbox(), vec![change]).await.ok();
+    async fn handle(self: Arc<Self>, entry: Entry) {
+        let Subscription { status, protocol, ended_s, .. } = &*self.subscription;
+        status.lock().retries.remove(&entry.0.first);
+        let change = entry.change(self.attempt(&entry).await);
+        self.settle(vec![change]).await;
+        if matches!(change.to, LeaseEnd::VisibleAfter(1_000..))
+            && *protocol != Protocol::Sqs
+            && ended_s.is_none()
+        {
+            let retries = &mut status.lock().retries;
+            retries.insert(change.sequence, change);
+            // Messages that expire in the outbox leave their entries behind.
+            if retries.len() > RETRIES_MAX {
+                retries.pop_first();
+            }
+        }
+    }
+
+    /// Delivers messages of a FIFO topic: together if that works, and else one by one until one must wait.
+    async fn handle_in_order(self: Arc<Self>, entries: Vec<Entry>) {
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+        if entries.len() > 1
+            && entries.iter().all(|entry| entry.is_from(&self.topic))
+            && routing::check_topic(&self.shared, &self.subscription).await.is_ok()
+            && self.enqueue(&entries, &self.subscription.endpoint).await.is_ok()
+        {
+            self.count_delivered(entries.len() as u64);
+            return self
+                .settle(entries.iter().map(|entry| entry.change(LeaseEnd::Delete)).collect())
+                .await;
+        }
+        let mut changes: Vec<_> =
+            entries.iter().map(|entry| entry.change(LeaseEnd::NotDelivered)).collect();
+        for (entry, change) in entries.iter().zip(&mut changes) {
+            change.to = self.attempt(entry).await;
+            if change.to != LeaseEnd::Delete || Instant::now() > deadline {
+                break;
+            }
+        }
+        self.settle(changes).await;
+    }
+
+    async fn settle(&self, changes: Vec<LeaseChange>) {
+        // If this fails, the leases run out and the messages are delivered again.
+        self.client.change_leases(&self.subscription.outbox(), changes).await.ok();
+    }
+
+    /// What becomes of a message that gets no attempt.
+    async fn withhold(&self, entry: &Entry, message: &Notification<'_>) -> Option<LeaseEnd> {
+        let subscription = &*self.subscription;
+        let (has_ended, is_notification) =
+            (subscription.ended_s.is_some(), entry.is_from(&self.topic));
+        if !is_notification {
+            let Some(state) = message.text(Field::Confirmation) else {
+                self.shared.counts.discard(Discard::NotPublished, 1);
+                return Some(LeaseEnd::Delete);
+            };
+            if has_ended || state != subscription.state.name() {
+                return Some(LeaseEnd::Delete);
+            }
+        }
+        match routing::check_topic(&self.shared, subscription).await {
+            // Nobody can take the subscription over any more.
+            Err(error) if has_ended && error.is_of_sender() => {
+                return Some(self.discard(Discard::Unsubscribed, error.message.into_owned()));
+            }
+            Err(_) => return Some(LeaseEnd::VisibleAfter(HELD_MS)),
+            Ok(()) => {}
+        }
+        let is_wanted = !has_ended
+            || subscription.protocol == Protocol::Sqs
+            || (entry.0.delivery_count == 0 && is_in_grace(subscription, &self.topic));
+        if !is_notification || (is_wanted && subscription.state.is_active()) {
+            return None;
+        }
+        let failure = Failure::Permanent("the subscription has ended".into());
+        Some(self.give_up(entry, &failure, Discard::Unsubscribed).await)
     }
 
     /// Tries a message once, and returns what becomes of it.
-    async fn attempt(&self, run: &Delivery, at: u32) -> LeaseEnd {
-        let (subscription, counts) = (&self.subscription, &self.shared.counts);
-        let message = Notification::of(run, at, self.shared.broker.encodings());
-        let mark = run.annotations.as_ref().and_then(|annotations| annotations.mark.as_deref());
-        let is_due = match subscription.state {
-            // Only the binding marks messages. Anybody may have put others into the outbox.
-            state if state.is_active() => mark == Some(&self.topic.arn),
-            state => message.text(Field::Confirmation) == Some(state.name()),
-        };
-        if !is_due {
-            return LeaseEnd::Delete;
-        }
-        if routing::check_topic(&self.shared, subscription).await.is_err() {
-            return LeaseEnd::VisibleAfter(HELD_MS);
+    async fn attempt(&self, entry: &Entry) -> LeaseEnd {
+        let subscription = &self.subscription;
+        let message = Notification::of(&entry.0, 0, self.shared.broker.encodings());
+        if let Some(end) = self.withhold(entry, &message).await {
+            return end;
         }
         let places = if subscription.protocol.is_mail() {
             &self.shared.sns.mails
@@ -168,33 +291,41 @@ impl Courier {
             &self.shared.sns.requests
         };
         let result = if subscription.protocol == Protocol::Sqs {
-            self.enqueue(&message, &subscription.endpoint).await
+            self.enqueue(std::slice::from_ref(entry), &subscription.endpoint).await
         } else if let Ok(_place) = timeout(PLACE_TIMEOUT, places.acquire()).await {
             self.send(&message).await
         } else {
             return LeaseEnd::NotDelivered;
         };
         let Err(failure) = result else {
-            let notifications = u64::from(subscription.state.is_active());
-            add(&counts.sns_delivered, notifications);
-            let mut status = subscription.status.lock();
-            status.delivered += notifications;
-            status.last_error = None;
+            self.count_delivered(u64::from(subscription.state.is_active()));
             return LeaseEnd::Delete;
         };
-        add(&counts.sns_failed_attempts, 1);
+        add(&self.shared.counts.sns_failed_attempts, 1);
         subscription.status.lock().failed_attempts += 1;
-        match (&failure, self.retries().delay(run.delivery_count)) {
-            (Failure::Temporary(_), Some(delay)) => {
+        let reason = match (&failure, self.retries().delay(entry.0.delivery_count)) {
+            (Failure::Permanent(_), _) => Discard::Rejected,
+            (_, None) => Discard::RetriesExhausted,
+            _ if subscription.ended_s.is_some() && subscription.protocol != Protocol::Sqs => {
+                Discard::Unsubscribed
+            }
+            (_, Some(delay)) => {
                 self.report(failure.to_string(), "retrying");
-                LeaseEnd::VisibleAfter(delay.as_millis() as u64)
+                return LeaseEnd::VisibleAfter(delay.as_millis() as u64);
             }
-            _ if subscription.state.is_active() => self.give_up(&message, &failure).await,
-            _ => {
-                self.report(failure.to_string(), "subscribe again to resend the confirmation");
-                LeaseEnd::Delete
-            }
+        };
+        if subscription.state.is_active() {
+            return self.give_up(entry, &failure, reason).await;
         }
+        self.report(failure.to_string(), "subscribe again to resend the confirmation");
+        LeaseEnd::Delete
+    }
+
+    fn count_delivered(&self, notifications: u64) {
+        add(&self.shared.counts.sns_delivered, notifications);
+        let mut status = self.subscription.status.lock();
+        status.delivered += notifications;
+        status.last_error = None;
     }
 
     fn retries(&self) -> RetryPolicy {
@@ -205,9 +336,9 @@ impl Courier {
         }
     }
 
-    async fn give_up(&self, message: &Notification<'_>, failure: &Failure) -> LeaseEnd {
+    async fn give_up(&self, entry: &Entry, failure: &Failure, kind: Discard) -> LeaseEnd {
         let stored = match self.subscription.dead_letter_queue() {
-            Some(arn) => self.enqueue(message, &arn).await,
+            Some(arn) => self.enqueue(std::slice::from_ref(entry), &arn).await,
             None => Err(Failure::Permanent("none is set".into())),
         };
         let Err(why) = stored else {
@@ -221,7 +352,11 @@ impl Courier {
             self.report(reason, "retrying");
             return LeaseEnd::VisibleAfter(HELD_MS);
         }
-        add(&self.shared.counts.sns_dropped, 1);
+        self.discard(kind, reason)
+    }
+
+    fn discard(&self, kind: Discard, reason: String) -> LeaseEnd {
+        self.shared.counts.discard(kind, 1);
         self.subscription.status.lock().dropped += 1;
         self.report(reason, "dropped the message");
         LeaseEnd::Delete
@@ -238,37 +373,15 @@ impl Courier {
     }
 
     fn addressing<'a>(&'a self, signer: Option<&'a Signer>, has_token: bool) -> Addressing<'a> {
-        let known = Some((&*self.topic, &*self.subscription));
-        Addressing { sns: &self.shared.sns, topic_arn: &self.topic.arn, known, signer, has_token }
-    }
-
-    /// Stores what the endpoint is to get in a queue: the subscribed one, or that for dead letters.
-    async fn enqueue(&self, notification: &Notification<'_>, arn: &str) -> Result<(), Failure> {
-        let (shared, subscription) = (&*self.shared, &*self.subscription);
-        routing::check_queue(shared, subscription, arn).await?;
-        let (account, name) = queue_of(arn).ok_or_else(Error::no_queue)?;
-        let vhost = shared.accounts.vhost(&shared.broker, account).await?;
-        let client = match vhost == subscription.key.vhost {
-            true => self.client.clone(),
-            false => service_client(&shared.broker, &vhost).await.map_err(Error::from)?,
-        };
-        let queue = shared.queues.get(&client, &vhost, name).await?;
-        let signer = match subscription.protocol {
-            Protocol::Sqs => shared.sns.signing.for_queues(shared).await?,
-            _ => Some(shared.sns.signing.signer(shared).await?),
-        };
-        let addressing =
-            (!subscription.is_raw()).then(|| self.addressing(signer.as_deref(), false));
-        let mut message = notification.for_queue(subscription.protocol, addressing.as_ref())?;
-        if notification.body.len() > queue.message_bytes_max {
-            let why = format!("the message exceeds the MaximumMessageSize of the queue {name}");
-            return Err(Failure::Permanent(why));
+        let has_token = has_token && self.subscription.state == State::Confirmed;
+        Addressing {
+            sns: &self.shared.sns,
+            topic_arn: &self.topic.arn,
+            subscription_id: self.subscription.id().to_owned(),
+            signer,
+            version: self.topic.signature_version(),
+            token: has_token.then(|| links::token(&self.subscription)),
         }
-        message.delay_s = queue.delay_s;
-        // The topic has dropped duplicates. This key drops only a repetition of this delivery.
-        let key = [subscription.id().as_bytes(), &notification.id].concat();
-        let sender = notification.text(Field::Sender).unwrap_or("sns");
-        Ok(send::deliver(&client, &queue, &message, sender, &key).await?)
     }
 
     /// Sends a notification, or the confirmation that is due, to another server.

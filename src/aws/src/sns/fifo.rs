@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use isthmus_broker::{Client, Consume, Consumer, Message};
@@ -22,7 +23,7 @@ use super::topic::Topic;
 use super::{Changed, EXCHANGE, QUEUE_PREFIX, service_client};
 use crate::endpoint::Shared;
 use crate::error::Error;
-use crate::figures::add;
+use crate::figures::Discard;
 use crate::head::{Field, Head, write_field};
 use crate::send::{self, Draft};
 
@@ -32,6 +33,9 @@ const BATCH_MAX: usize = 200;
 /// How long a publisher waits for its stored messages to be passed on.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// How long the end of a subscription waits for that.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
+
 const TRANSACTION: TransactionId = TransactionId(1);
 
 /// The publishers' session, and the last sequence that was passed on.
@@ -39,13 +43,24 @@ type Open = (Client, watch::Receiver<Sequence>);
 
 /// The way into a topic's intake.
 #[derive(Default)]
-pub(super) struct Intake(Mutex<Option<Open>>);
+pub(super) struct Intake {
+    open: Mutex<Option<Open>>,
+    /// The last sequence that is known to be stored.
+    stored: AtomicU64,
+}
 
 impl Intake {
     /// `None` unless its task runs.
     fn open(&self) -> Option<Open> {
-        let open = self.0.lock().clone();
+        let open = self.open.lock().clone();
         open.filter(|(_, passed)| passed.has_changed().is_ok())
+    }
+
+    /// Waits until what is stored has been passed on.
+    pub(super) async fn flush(&self) {
+        let Some((_, mut passed)) = self.open() else { return };
+        let last = self.stored.load(Ordering::Relaxed);
+        drop(tokio::time::timeout(FLUSH_TIMEOUT, passed.wait_for(|passed| *passed >= last)).await);
     }
 }
 
@@ -67,6 +82,7 @@ pub(super) async fn publish(
     let results = client.enqueue(&queue_name(topic), batch, each).await?;
     let new = results.iter().flatten().filter(|stored| stored.duplicate_of.is_none());
     let last = new.map(|stored| stored.sequence).max().unwrap_or_default();
+    topic.intake.stored.fetch_max(last, Ordering::Relaxed);
     // They are safe already. The wait lets the publisher's next request find them in their queues.
     drop(tokio::time::timeout(PATIENCE, passed.wait_for(|passed| *passed >= last)).await);
     Ok(results.into_iter().map(|result| result.map_err(send::refusal)).collect())
@@ -84,7 +100,12 @@ pub(super) async fn start(
     client.ask(|token| Command::Transact { token, transaction: TRANSACTION, op }).await?;
     let (passed, watched) = watch::channel(0);
     let of_publishers = service_client(&shared.broker, &topic.key.vhost).await?;
-    *topic.intake.0.lock() = Some((of_publishers, watched));
+    let id = client.describe_queue(&queue_name(&topic)).await?.id;
+    let backlog = shared.broker.inspect(move |leader| {
+        leader.ledger().queue(id).filter(|queue| !queue.runs.is_empty()).map(|queue| queue.next - 1)
+    });
+    topic.intake.stored.store(backlog.await.flatten().unwrap_or(0), Ordering::Relaxed);
+    *topic.intake.open.lock() = Some((of_publishers, watched));
     let shared = Arc::clone(shared);
     Ok(tokio::spawn(async move {
         let Err(error) = pass_on(&shared, &topic, &client, consumer, &passed).await;
@@ -102,6 +123,7 @@ async fn pass_on(
     loop {
         let messages = consumer.next_up_to(BATCH_MAX).await?;
         let batch = numbered(topic, &messages);
+        shared.counts.discard(Discard::NotPublished, (messages.len() - batch.records.len()) as u64);
         let settled: Vec<_> = messages.iter().map(|one| one.settled(Outcome::Accept)).collect();
         let (transaction, settlements) = (Some(TRANSACTION), settled.clone());
         let publish =
@@ -114,7 +136,7 @@ async fn pass_on(
         if matches!(reply, Reply::Published { exceptions } if !exceptions.is_empty()) {
             // A full queue that another protocol has bound undoes the whole transaction. It must
             // not stop the topic for everybody else.
-            add(&shared.counts.sns_dropped, client.publish(batch).await?.len() as u64);
+            shared.counts.discard(Discard::QueueFull, client.publish(batch).await?.len() as u64);
             client.settle(settled).await?;
         }
         if let Some(last) = messages.last() {

@@ -28,12 +28,10 @@ pub(super) fn token(subscription: &Subscription) -> String {
 }
 
 pub(super) fn unsubscribe_url(to: &Addressing<'_>) -> String {
-    let (base, of) = (to.sns.base_url(), to.known.map(|(_, subscription)| subscription));
-    // Consumers expect the field, also where the subscription is gone.
-    let id = of.map_or("00000000-0000-0000-0000-000000000000", Subscription::id);
+    let (base, id) = (to.sns.base_url(), &*to.subscription_id);
     let mut url = [base, "/?Action=Unsubscribe&SubscriptionArn=", to.topic_arn, ":", id].concat();
-    if let Some(subscription) = of.filter(|of| to.has_token && of.state == State::Confirmed) {
-        url.extend(["&Token=", &token(subscription)]);
+    if let Some(token) = &to.token {
+        url.extend(["&Token=", token]);
     }
     url
 }

@@ -13,7 +13,7 @@ use super::attributes::Attributes;
 use super::catalog::after;
 use super::changes::tagged;
 use super::subscription::{Protocol, Subscription};
-use super::topic::Topic;
+use super::topic::{DEFAULT_REGION, Topic};
 use super::{INVALID, invalid, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
@@ -79,7 +79,7 @@ fn text(value: Value) -> String {
     }
 }
 
-fn texts(attributes: Map<String, Value>) -> Attributes {
+pub(super) fn texts(attributes: Map<String, Value>) -> Attributes {
     attributes.into_iter().map(|(name, value)| (name, text(value))).collect()
 }
 
@@ -94,19 +94,21 @@ pub(crate) async fn manage(
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
     let (account, vhost) = (shared.accounts.of(&vhost).into_owned(), vhost.into());
     let actor = Actor { shared: &shared, user: &user, vhost, account, call: None, author };
-    carry_out(&actor, &name, &id, request).await.map_err(|error| {
-        let why =
-            error.message.trim_start_matches(INVALID).trim_start_matches("Attributes Reason: ");
-        let why = why.replacen(" Reason:", ":", 1);
-        match error.for_sns().code {
-            Code::NOT_FOUND => CommandError::NotFound(why),
-            Code::AUTHORIZATION_ERROR => CommandError::Refused(why),
-            Code::ServiceUnavailable if !why.ends_with(isthmus_model::NOT_YET) => {
-                CommandError::NotLeader
-            }
-            _ => CommandError::Invalid(why),
+    carry_out(&actor, &name, &id, request).await.map_err(command_error)
+}
+
+/// An error of SNS in the terms of the management API.
+pub(super) fn command_error(error: Error) -> CommandError {
+    let why = error.message.trim_start_matches(INVALID).trim_start_matches("Attributes Reason: ");
+    let why = why.replacen(" Reason:", ":", 1);
+    match error.for_sns().code {
+        Code::NOT_FOUND => CommandError::NotFound(why),
+        Code::AUTHORIZATION_ERROR => CommandError::Refused(why),
+        Code::ServiceUnavailable if !why.ends_with(isthmus_model::NOT_YET) => {
+            CommandError::NotLeader
         }
-    })
+        _ => CommandError::Invalid(why),
+    }
 }
 
 async fn carry_out(
@@ -126,7 +128,7 @@ async fn carry_out(
                 .await?;
         }
         Operation::Put { region, attributes, tags } => {
-            let region = region.as_deref().unwrap_or("us-east-1");
+            let region = region.as_deref().unwrap_or(DEFAULT_REGION);
             let arn = actor.create_topic(name, region, &texts(attributes), tags).await?;
             return Ok(json!({ "arn": arn }));
         }
@@ -149,7 +151,7 @@ async fn carry_out(
 
 /// The ARN of a queue beside the topic, without its name.
 fn queue_arn_prefix(actor: &Actor<'_>, topic: &Topic) -> String {
-    crate::address::arn(topic.arn.split(':').nth(3).unwrap_or_default(), &actor.account, "")
+    crate::address::arn(topic.region(), &actor.account, "")
 }
 
 fn list(actor: &Actor<'_>) -> Value {

@@ -1,26 +1,31 @@
 //! Amazon SNS. Topic NAME is the routing key NAME at `amq.topic`.
 //!
 //! - **What is stored**: each `topic` and `subscription` is a setting, and the `catalog` has them
-//!   parsed.
+//!   parsed. `definitions` exports and imports them.
 //! - **Requests** come from SDKs (`operations`, `publish`), from the management API (`management`)
 //!   and from `links`. They make their `changes` as an `actor`, whose permissions are checked.
 //! - **Routing**: on the leader, the `reconciler` gives each subscription one binding, with its
 //!   `filter`. The binding leads straight to the subscribed queue where that is possible, and
 //!   otherwise to an outbox that `delivery` empties. `fifo` topics have a queue before the exchange.
-//! - **Receiving**: the binding marks its copy, which then is read as a `notification`.
+//!   An outbox outlives a subscription that has `ended` until it is empty.
+//! - **Receiving**: each copy has a `mark`, by which the `reader` makes a `notification` of it.
 
 mod actor;
 mod attributes;
 mod catalog;
 mod changes;
+mod definitions;
 mod delivery;
+mod ended;
 mod fifo;
 mod filter;
 pub(crate) mod links;
 mod management;
-pub(crate) mod notification;
+mod mark;
+mod notification;
 mod operations;
 mod publish;
+mod reader;
 mod reconciler;
 mod routing;
 mod signing;
@@ -35,12 +40,18 @@ use isthmus_contract::Command;
 use isthmus_model::{CommandError, Lifetime, QueueDef, SharedOptions, Table, TopologyChange};
 use isthmus_notify::{Lambda, Mailer, WebHooks};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use self::catalog::Catalog;
+pub use self::definitions::{ImportErrors, preview_definitions};
+pub(crate) use self::definitions::{export, import};
 pub use self::filter::compile_filter_policy;
 pub(crate) use self::management::manage;
+pub use self::mark::sqs_body;
+pub(crate) use self::notification::Notification;
 pub(crate) use self::operations::{carry_out, operation};
+pub use self::reader::Forwarder;
+pub(crate) use self::reader::Reader;
 pub(crate) use self::reconciler::{Changed, run};
 use crate::error::{Code, Error};
 
@@ -77,6 +88,8 @@ pub(crate) struct Sns {
     /// What links begin with. It never comes from a request: a subscriber could have the broker
     /// mail out links to any host.
     pub(crate) base_url: OnceLock<String>,
+    /// Whether the listeners are open. Links and the guard of web hooks need their addresses.
+    pub(crate) is_serving: watch::Sender<bool>,
     catalog: Mutex<Catalog>,
     /// Held from reading a setting until its new value is committed.
     changing: Arc<tokio::sync::Mutex<()>>,
@@ -91,6 +104,7 @@ impl Sns {
         Sns {
             options,
             base_url: OnceLock::new(),
+            is_serving: watch::Sender::new(false),
             catalog: Mutex::new(Catalog::new(broker.settings())),
             changing: Arc::default(),
             reconciler: reconciler::Handle::default(),
@@ -117,6 +131,11 @@ impl Sns {
             return Ok(());
         }
         self.reconciler.catch_up(changed).await
+    }
+
+    async fn wait_until_serving(&self) {
+        // The sender is ours, so this cannot fail.
+        drop(self.is_serving.subscribe().wait_for(|is_serving| *is_serving).await);
     }
 
     fn base_url(&self) -> &str {

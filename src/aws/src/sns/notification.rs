@@ -1,27 +1,21 @@
 //! A stored message as a subscriber gets it, whichever protocol has published it.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_model::{Delivery, Encodings, Properties};
-use isthmus_notify::{Envelope, EnvelopeAttribute, Failure, Signer};
+use isthmus_notify::{Envelope, EnvelopeAttribute, Failure, SignatureVersion, Signer};
 
-use super::subscription::{Protocol, Subscription};
-use super::topic::Topic;
+use super::mark::{self, Body, Mark};
+use super::subscription::Protocol;
 use super::{Sns, links};
-use crate::attributes::{Attribute, is_legal};
+use crate::attributes::{Attribute, TRACE_HEADER, is_legal};
 use crate::convert::{self, BASE64, ENCODING};
-use crate::endpoint::Shared;
-use crate::head::{Field, Head, uuid};
-use crate::queue::Naming;
-use crate::send::{Message, sequence_number};
+use crate::head::{Field, Head, id_of_place, id_of_stamp, uuid};
+use crate::send::{Message, message_ids, sequence_number};
 use crate::settings::is_fifo;
-
-/// The mark of copies that are delivered raw. All others are marked with their topic's ARN.
-pub(super) const RAW_MARK: &str = "raw";
 
 pub(crate) struct Notification<'n> {
     pub(crate) id: [u8; 16],
@@ -52,9 +46,17 @@ impl<'n> Notification<'n> {
             return Notification { id, sent_ms, sequence, body, source: Source::Aws(head) };
         }
         let properties = encodings.get(batch.encoding).map(|e| e.properties(batch.head(record)));
+        let (id, sent_ms, sequence) = match run.annotations.as_ref().and_then(|known| known.stamp) {
+            Some(stamp) => (id_of_stamp(stamp), stamp.at.as_millis(), stamp.at.0),
+            None => (
+                id_of_place(run, sequence),
+                crate::now_ms().saturating_sub(run.waited_ms),
+                sequence,
+            ),
+        };
         Notification {
-            id: crate::head::id_of_place(run, sequence),
-            sent_ms: crate::now_ms().saturating_sub(run.waited_ms),
+            id,
+            sent_ms,
             sequence,
             body,
             source: Source::Other(Box::new(properties.unwrap_or_default())),
@@ -66,6 +68,12 @@ impl<'n> Notification<'n> {
             (Source::Aws(head), _) => head.text(field),
             (Source::Other(properties), Field::Subject) => properties.subject.as_deref(),
             (Source::Other(properties), Field::Group) => convert::group_of(properties),
+            (Source::Other(properties), Field::DeduplicationId) => {
+                properties.headers.get(convert::DEDUPLICATION_ID)?.as_str()
+            }
+            (Source::Other(properties), Field::TraceHeader) => {
+                properties.headers.get(TRACE_HEADER)?.as_str()
+            }
             (Source::Other(_), _) => None,
         }
     }
@@ -102,8 +110,7 @@ impl<'n> Notification<'n> {
         if is_fifo(to.topic_arn) {
             envelope.add("SequenceNumber", sequence_number(self.sequence));
         } else if let Some(signer) = to.signer {
-            let version = to.known.map(|(topic, _)| topic.signature_version());
-            envelope.sign(signer, version.unwrap_or_default(), base_url)?;
+            envelope.sign(signer, to.version, base_url)?;
         }
         envelope.add("UnsubscribeURL", links::unsubscribe_url(to));
         Ok(envelope)
@@ -116,24 +123,66 @@ impl<'n> Notification<'n> {
         addressing: Option<&Addressing<'_>>,
     ) -> Result<Message<'_>, Failure> {
         let content = self.content(protocol);
-        let (body, attributes) = match (addressing, content) {
-            (Some(to), content) => (self.envelope(&content, to)?.to_json().into(), Vec::new()),
-            (None, (text, attributes)) if is_legal(&text) => (text, attributes),
-            (None, (text, mut attributes)) => {
-                attributes.insert(0, Attribute::of_text(ENCODING, "String", BASE64));
-                (STANDARD.encode(&*text).into(), attributes)
+        Ok(match addressing {
+            Some(to) => self.message((self.envelope(&content, to)?.to_json().into(), Vec::new())),
+            None => self.raw_message(content),
+        })
+    }
+
+    /// What a queue gets by the mark of a forwarded copy.
+    pub(super) fn forwarded<'m>(&'m self, body: Body<'m>) -> Message<'m> {
+        match body {
+            Body::Raw => self.raw_message(self.content(Protocol::Sqs)),
+            Body::Variant(text) => self.raw_message((text.into(), self.content(Protocol::Sqs).1)),
+            Body::Envelope(template) => {
+                self.message((mark::fill(template, self.body).into(), Vec::new()))
             }
+        }
+    }
+
+    /// The mark by which a forwarded copy reads as [`Notification::for_queue`] returns it now.
+    pub(super) fn forwarding_mark(
+        &self,
+        protocol: Protocol,
+        addressing: Option<&Addressing<'_>>,
+    ) -> Result<Arc<str>, Failure> {
+        let content = self.content(protocol);
+        let template;
+        let body = match addressing {
+            Some(to) => {
+                template = mark::template(&self.envelope(&content, to)?, &content.0, self.body);
+                Body::Envelope(&template)
+            }
+            None if self.has_variants() => Body::Variant(&content.0),
+            None => Body::Raw,
         };
+        Ok(Mark::Forwarded { id: message_ids(1)[0], body }.to_string().into())
+    }
+
+    /// Whether it was published as a JSON structure with texts for single protocols.
+    pub(super) fn has_variants(&self) -> bool {
+        self.text(Field::Variant).is_some()
+    }
+
+    fn raw_message<'m>(&'m self, (mut text, mut attributes): Content<'m>) -> Message<'m> {
+        if !is_legal(&text) {
+            attributes.insert(0, Attribute::of_text(ENCODING, "String", BASE64));
+            text = STANDARD.encode(&*text).into();
+        }
+        self.message((text, attributes))
+    }
+
+    fn message<'m>(&'m self, (body, attributes): Content<'m>) -> Message<'m> {
         let trace = self.text(Field::TraceHeader);
-        Ok(Message {
+        Message {
             body,
             body_md5: None,
             attributes: convert::within_limit(attributes),
-            trace_header: trace.map(|text| Attribute::of_text("AWSTraceHeader", "String", text)),
+            trace_header: trace.map(|text| Attribute::of_text(TRACE_HEADER, "String", text)),
             delay_s: 0,
             group: self.text(Field::Group).map(Cow::Borrowed),
             deduplication_id: self.text(Field::DeduplicationId).map(Cow::Borrowed),
-        })
+        }
     }
 }
 
@@ -141,60 +190,10 @@ impl<'n> Notification<'n> {
 pub(super) struct Addressing<'a> {
     pub(super) sns: &'a Sns,
     pub(super) topic_arn: &'a str,
-    /// `None` if the subscription has ended since the message was published.
-    pub(super) known: Option<(&'a Topic, &'a Subscription)>,
+    pub(super) subscription_id: String,
     pub(super) signer: Option<&'a Signer>,
-    /// Whether the link works without a signature. Not in a dead letter: its reader could confirm
-    /// in the endpoint's name.
-    pub(super) has_token: bool,
-}
-
-type Known = Option<(Arc<Topic>, Arc<Subscription>)>;
-
-/// Turns the marked messages of one ReceiveMessage into what their subscriptions ask for.
-pub(crate) struct Reader<'r> {
-    shared: &'r Shared,
-    vhost: &'r str,
-    naming: Naming<'r>,
-    signer: Option<Arc<Signer>>,
-    /// The last mark and queue with their subscription: neighbours mostly have the same.
-    last: RefCell<(&'r str, &'r str, Known)>,
-}
-
-impl<'r> Reader<'r> {
-    pub(crate) fn new(
-        shared: &'r Shared,
-        vhost: &'r str,
-        naming: Naming<'r>,
-        signer: Option<Arc<Signer>>,
-    ) -> Reader<'r> {
-        Reader { shared, vhost, naming, signer, last: RefCell::default() }
-    }
-
-    /// The message that SNS has delivered to `queue` with `mark`.
-    pub(crate) fn read<'n>(
-        &self,
-        notification: &'n Notification<'_>,
-        mark: &'r str,
-        queue: &'r str,
-    ) -> Result<Message<'n>, Failure> {
-        if mark == RAW_MARK {
-            return notification.for_queue(Protocol::Sqs, None);
-        }
-        let mut last = self.last.borrow_mut();
-        if (last.0, last.1) != (mark, queue) {
-            *last = (mark, queue, self.look_up(mark, queue));
-        }
-        let known = last.2.as_ref().map(|(topic, subscription)| (&**topic, &**subscription));
-        let (sns, signer) = (&self.shared.sns, self.signer.as_deref());
-        let addressing = Addressing { sns, topic_arn: mark, known, signer, has_token: false };
-        notification.for_queue(Protocol::Sqs, Some(&addressing))
-    }
-
-    fn look_up(&self, topic_arn: &str, queue: &str) -> Known {
-        let catalog = self.shared.sns.catalog();
-        let topic = catalog.topic(self.vhost, topic_arn.rsplit(':').next()?).ok()?;
-        let subscription = catalog.of_endpoint(&topic, Protocol::Sqs, &self.naming.arn(queue))?;
-        Some((topic, subscription))
-    }
+    pub(super) version: SignatureVersion,
+    /// Makes the link work without a signature. Never in a queue: its reader could confirm in the
+    /// endpoint's name.
+    pub(super) token: Option<String>,
 }

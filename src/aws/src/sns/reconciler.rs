@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use isthmus_broker::{Client, Leader, Settings, Topology};
+use isthmus_broker::{Client, FORMAT_4, Leader, Settings, Topology};
 use isthmus_model::{
     BindingDef, CommandError, QueueId, SettingKey, SettingKind, Table, TopologyChange, Value,
     attributes, binding,
@@ -25,9 +25,10 @@ use super::changes::Change;
 use super::routing::{self, Plan, SUBSCRIPTION};
 use super::subscription::Subscription;
 use super::topic::Topic;
-use super::{EXCHANGE, QUEUE_PREFIX, apply, delivery, fifo, own_queue, service_client};
+use super::{EXCHANGE, QUEUE_PREFIX, apply, delivery, ended, fifo, own_queue, service_client};
 use crate::endpoint::Shared;
 use crate::error::Error;
+use crate::figures::Discard;
 
 /// How often subscribed queues are looked at, which other protocols may delete and declare.
 const TICK: Duration = Duration::from_secs(1);
@@ -121,6 +122,7 @@ async fn lead(
         }
         if is_tick {
             term.expire().await;
+            term.dirty.extend(shared.sns.catalog().ended.keys().cloned());
         }
         for (changed, _) in &requests {
             if let Changed::Setting(key) = changed {
@@ -156,6 +158,18 @@ fn version(leader: &Leader<'_>, vhost: &str, queue: &str) -> Version {
     Some((id, Arc::clone(&leader.ledger().queue(id)?.attributes)))
 }
 
+/// How many messages are in an outbox or an intake.
+async fn backlog(shared: &Shared, vhost: &Arc<str>, queue: &str) -> Result<u64, CommandError> {
+    let (vhost, queue) = (Arc::clone(vhost), queue.to_owned());
+    let counted = shared.broker.inspect(move |leader| {
+        let (_, figures) = leader.dispatcher().queue_status(&vhost, &queue)?;
+        // The figures lack messages that are being requeued, and the ledger lacks transient ones.
+        let stored = leader.ledger().queue(version(leader, &vhost, &queue)?.0)?.runs.len();
+        Some(stored.max(figures.ready + figures.unacked + figures.delayed))
+    });
+    Ok(counted.await.ok_or(CommandError::NotLeader)?.unwrap_or(0))
+}
+
 /// What exists for a subscription or a FIFO topic.
 #[derive(Default)]
 struct Wiring {
@@ -185,12 +199,22 @@ impl Wiring {
         Ok(())
     }
 
-    async fn remove(&mut self, client: &Client) -> Result<(), Error> {
+    async fn remove(
+        &mut self,
+        shared: &Shared,
+        client: &Client,
+        key: &SettingKey,
+    ) -> Result<(), Error> {
         (self.task, self.target) = (None, None);
         self.bind(client, None).await?;
-        if let Some(name) = self.queue.as_deref().map(Arc::from) {
+        if let Some(name) = self.queue.as_deref().map(Arc::<str>::from) {
+            let left = backlog(shared, &key.vhost, &name).await?;
             let delete = TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
             apply(client, vec![delete]).await?;
+            if left > 0 {
+                shared.counts.discard(Discard::Unsubscribed, left);
+                tracing::warn!(%key, messages = left, "discarded the backlog of a deleted SNS topic or subscription");
+            }
         }
         self.queue = None;
         Ok(())
@@ -201,6 +225,8 @@ impl Wiring {
 struct Term<'t> {
     shared: &'t Arc<Shared>,
     settings: Settings,
+    /// The format of the log, on which the marks of bindings depend.
+    format: u32,
     wirings: BTreeMap<SettingKey, Wiring>,
     dirty: BTreeSet<SettingKey>,
     /// What is tried again at the next tick.
@@ -216,13 +242,16 @@ impl<'t> Term<'t> {
         let found = shared.broker.blocking("sns", move || existing(&owned, &topology)).await;
         let wirings = found.ok_or(CommandError::NotLeader)?;
         let dirty = wirings.keys().cloned().collect();
-        Ok(Term { shared, settings: Settings::default(), wirings, dirty, failed: BTreeMap::new() })
+        let (settings, format) = (Settings::default(), 0);
+        Ok(Term { shared, settings, format, wirings, dirty, failed: BTreeMap::new() })
     }
 
     /// Marks what the changes up to `now` concern.
     fn follow(&mut self, now: Settings) {
+        let format = self.shared.broker.format().in_use;
+        let mut concerns_all = std::mem::replace(&mut self.format, format) != format;
         let catalog = self.shared.sns.catalog();
-        let (mut users, mut vhosts, mut concerns_all) = (BTreeSet::new(), BTreeSet::new(), false);
+        let (mut users, mut vhosts) = (BTreeSet::new(), BTreeSet::new());
         for key in changed_keys(&self.settings, &now) {
             match key.kind {
                 SettingKind::Subscription => {
@@ -289,12 +318,18 @@ impl<'t> Term<'t> {
         Ok(())
     }
 
-    /// Removes subscriptions that nobody has confirmed in time.
+    /// Removes subscriptions that nobody has confirmed in time, and records of ended ones that are
+    /// drained or were restored.
     async fn expire(&self) {
         let expired = || -> Vec<_> {
             let (catalog, now_s) = (self.shared.sns.catalog(), crate::now_s());
             let expired = catalog.subscriptions.values().filter(|found| found.has_expired(now_s));
-            expired.map(|found| (found.key.clone(), None)).collect()
+            let obsolete = catalog.ended.keys().filter(|key| {
+                !self.wirings.contains_key(key) || catalog.subscriptions.contains_key(key)
+            });
+            let keys =
+                expired.map(|found| found.key.clone()).chain(obsolete.map(ended::record_key));
+            keys.map(|key| (key, None)).collect()
         };
         if !expired().is_empty()
             && let Err(error) = Change::begin(self.shared, None).await.write(expired()).await
@@ -340,18 +375,21 @@ impl<'t> Term<'t> {
             }
             opened => opened?,
         };
-        let subscription = self.shared.sns.catalog().any_subscription(key);
+        let subscription = self.shared.sns.catalog().of_outbox(key);
         if let Some((topic, subscription)) = subscription {
+            if subscription.ended_s.is_some() {
+                return self.drain(client, &topic, &subscription, wiring).await;
+            }
             let wired = self.wire_subscription(client, &topic, &subscription, wiring).await;
             return wired.inspect_err(|error| {
                 subscription.status.lock().blocked = Some(error.message.to_string());
             });
         }
         let topic = self.shared.sns.catalog().topics.get(key).filter(|t| t.is_fifo()).cloned();
-        let Some(topic) = topic else { return wiring.remove(client).await };
+        let Some(topic) = topic else { return wiring.remove(self.shared, client, key).await };
         let queue = fifo::queue_name(&topic);
         if wiring.queue.as_ref() != Some(&queue) {
-            wiring.remove(client).await?;
+            wiring.remove(self.shared, client, key).await?;
         }
         if !wiring.is_running() {
             apply(client, vec![own_queue(&queue)]).await?;
@@ -359,6 +397,23 @@ impl<'t> Term<'t> {
             wiring.task = Some(Task(fifo::start(self.shared, topic).await?));
         }
         Ok(())
+    }
+
+    /// Unbinds a deleted subscription, and deletes its outbox once that is empty.
+    async fn drain(
+        &self,
+        client: &Client,
+        topic: &Topic,
+        subscription: &Subscription,
+        wiring: &mut Wiring,
+    ) -> Result<(), Error> {
+        wiring.target = None;
+        wiring.bind(client, None).await?;
+        if backlog(self.shared, &subscription.key.vhost, &subscription.outbox()).await? == 0 {
+            return wiring.remove(self.shared, client, &subscription.key).await;
+        }
+        self.open_outbox(client, topic, subscription, wiring).await?;
+        Ok(delivery::end_retries(client, subscription).await?)
     }
 
     async fn wire_subscription(
@@ -394,7 +449,8 @@ impl<'t> Term<'t> {
             opened = self.open_outbox(client, topic, subscription, wiring).await;
         }
         // Also without an outbox: a binding that is not allowed any more must go.
-        let wanted = queue.map(|queue| routing::binding(subscription, queue));
+        let wanted = queue
+            .map(|queue| routing::binding(topic, subscription, queue, self.format >= FORMAT_4));
         opened.and(wiring.bind(client, wanted).await)?;
         let mut status = subscription.status.lock();
         let blocked = blocked.map(|error| error.message.into_owned());
@@ -402,6 +458,7 @@ impl<'t> Term<'t> {
             tracing::warn!(subscription = subscription.arn, reason, "SNS subscription is blocked");
         }
         status.blocked = blocked;
+        status.lacks_outbox = wiring.queue.is_none();
         status.direct = queue.is_some() && queue == local;
         if status.direct {
             status.last_error = None;
@@ -419,6 +476,7 @@ impl<'t> Term<'t> {
         if wiring.is_running() {
             return Ok(());
         }
+        subscription.status.lock().lacks_outbox = false;
         let name = subscription.outbox();
         let mut changes = vec![own_queue(&name)];
         if topic.is_fifo() {
@@ -435,11 +493,13 @@ impl<'t> Term<'t> {
 
 /// The bindings and queues of SNS in `topology`, by their owners.
 fn existing(shared: &Shared, topology: &Topology) -> BTreeMap<SettingKey, Wiring> {
-    let owners: BTreeMap<String, SettingKey> = {
+    let owners: BTreeMap<(Arc<str>, String), SettingKey> = {
         let catalog = shared.sns.catalog();
-        let outboxes = catalog.subscriptions.values().map(|s| (s.outbox(), s.key.clone()));
+        let ended = catalog.ended.values().map(|(_, subscription)| subscription);
+        let outboxes =
+            ended.chain(catalog.subscriptions.values()).map(|s| (s.outbox(), s.key.clone()));
         let intakes = catalog.topics.values().map(|t| (fifo::queue_name(t), t.key.clone()));
-        outboxes.chain(intakes).collect()
+        outboxes.chain(intakes).map(|(name, key)| ((Arc::clone(&key.vhost), name), key)).collect()
     };
     let mut wirings: BTreeMap<SettingKey, Wiring> = BTreeMap::new();
     for vhost in topology.vhosts() {
@@ -454,8 +514,8 @@ fn existing(shared: &Shared, topology: &Topology) -> BTreeMap<SettingKey, Wiring
         let names = topology.unsorted_queues(vhost).into_iter().flatten().map(|q| &*q.def.name);
         for name in names.filter(|name| name.starts_with(QUEUE_PREFIX)) {
             // A queue without an owner gets a key that no setting has, and so is deleted.
-            let key =
-                owners.get(name).cloned().unwrap_or_else(|| Subscription::key(vhost, "", name));
+            let owner = owners.get(&(Arc::clone(vhost), name.to_owned()));
+            let key = owner.cloned().unwrap_or_else(|| Subscription::key(vhost, "", name));
             wirings.entry(key).or_default().queue = Some(name.to_owned());
         }
     }

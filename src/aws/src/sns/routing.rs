@@ -1,14 +1,12 @@
 //! Whether a subscription may get messages, and by which binding.
 
 use isthmus_broker::{Access, Client};
-use isthmus_model::{
-    Action, BindingDef, CommandError, Destination, Overflow, Table, Value, binding,
-};
+use isthmus_model::{Action, BindingDef, CommandError, Destination, Table, Value, binding};
 use isthmus_notify::function_name;
 
 use super::actor::{Need, stored_subscriber};
 use super::filter::SCOPE;
-use super::notification::RAW_MARK;
+use super::mark::{Mark, mix};
 use super::subscription::{FILTER_POLICY, Protocol, Subscription, queue_of};
 use super::topic::Topic;
 use super::{EXCHANGE, QUEUE_PREFIX, invalid};
@@ -16,6 +14,7 @@ use crate::access::Route;
 use crate::call::may;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::head::parse_uuid;
 use crate::queue::Queue;
 
 /// The argument of a binding with the id of its subscription.
@@ -108,10 +107,11 @@ pub(super) async fn plan(
             Err(error) => return Ok(Plan::Outbox(Some(error.into()))),
             Ok(described) => described,
         };
-        // A queue that refuses messages would fail the publish for all subscribers.
-        let takes_all = described.is_durable && described.options.overflow == Overflow::DropHead;
+        let is_durable = described.is_durable;
         let queue = Queue::new(name, described);
-        is_plain = takes_all
+        // A queue that refuses messages would fail the publish for all subscribers.
+        is_plain = is_durable
+            && !queue.refuses_when_full()
             && queue.delay_s == 0
             && queue.message_bytes_max >= topic.message_bytes_max()
             && !queue.policy.as_ref().is_some_and(|policy| policy.depends_on_time())
@@ -125,12 +125,22 @@ pub(super) async fn plan(
 }
 
 /// The binding of a subscription to `queue`.
-pub(super) fn binding(subscription: &Subscription, queue: &str) -> BindingDef {
-    // All bindings of a topic share two marks, so the log stores no mark for each queue. In an
-    // outbox, the mark proves which topic a message is from.
-    let is_raw = subscription.is_raw() && !queue.starts_with(QUEUE_PREFIX);
-    let mark = if is_raw { RAW_MARK } else { subscription.topic_arn() };
-    let mut arguments = vec![(binding::MARK, mark)];
+pub(super) fn binding(
+    topic: &Topic,
+    subscription: &Subscription,
+    queue: &str,
+    has_format_4: bool,
+) -> BindingDef {
+    let (topic_arn, version) = (subscription.topic_arn(), topic.signature_version());
+    let mark = match parse_uuid(subscription.id()) {
+        // In an outbox, the mark proves which topic a message is from.
+        _ if queue.starts_with(QUEUE_PREFIX) => Mark::Topic(topic_arn),
+        _ if subscription.is_raw() => Mark::Raw,
+        Some(id) if has_format_4 => Mark::Subscription { topic_arn, seed: mix(id, queue), version },
+        _ => Mark::Topic(topic_arn),
+    };
+    let mark = mark.to_string();
+    let mut arguments = vec![(binding::MARK, &*mark)];
     if let Some(policy) = subscription.get(FILTER_POLICY) {
         arguments.extend([(binding::FILTER_POLICY, policy), (SCOPE, subscription.scope().name())]);
     }

@@ -1,9 +1,10 @@
 //! A subscription and its attributes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_filter_policy::{FilterPolicy, Scope};
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{LeaseChange, Sequence, SettingKey, SettingKind, Table};
 use isthmus_notify::DeliveryPolicy;
 use parking_lot::Mutex;
 
@@ -92,7 +93,7 @@ impl State {
         }
     }
 
-    fn from_name(name: &str) -> Option<State> {
+    pub(super) fn from_name(name: &str) -> Option<State> {
         let all = [State::Pending, State::Confirmed, State::Authenticated, State::Unsubscribed];
         all.into_iter().find(|state| state.name() == name)
     }
@@ -108,6 +109,10 @@ impl State {
 pub(super) struct Status {
     /// Whether the binding leads straight to the subscribed queue.
     pub(super) direct: bool,
+    /// Whether it is known to have no outbox.
+    pub(super) lacks_outbox: bool,
+    /// The leases of messages that wait for a retry. They are cut short when the subscription ends.
+    pub(super) retries: BTreeMap<Sequence, LeaseChange>,
     pub(super) delivered: u64,
     pub(super) failed_attempts: u64,
     pub(super) dead_lettered: u64,
@@ -145,6 +150,8 @@ pub(super) struct Subscription {
     /// What proves in links that somebody gets the endpoint's messages.
     pub(super) secret: String,
     pub(super) attributes: Attributes,
+    /// When it was deleted, in seconds since 1970, if only [its outbox is left](super::ended).
+    pub(super) ended_s: Option<i64>,
     pub(super) status: Arc<Mutex<Status>>,
 }
 
@@ -156,13 +163,13 @@ impl Subscription {
     /// A subscription without attributes.
     pub(super) fn new(
         topic: &Topic,
+        id: &str,
         protocol: Protocol,
         endpoint: &str,
         subscriber: String,
     ) -> Result<Subscription, Error> {
-        let id = new_id()?;
         Ok(Subscription {
-            key: Subscription::key(&topic.key.vhost, &topic.key.name, &id),
+            key: Subscription::key(&topic.key.vhost, &topic.key.name, id),
             arn: format!("{}:{id}", topic.arn),
             protocol,
             endpoint: endpoint.to_owned(),
@@ -175,6 +182,7 @@ impl Subscription {
             since_s: crate::now_s(),
             secret: new_id()?,
             attributes: Attributes::new(),
+            ended_s: None,
             status: Arc::default(),
         })
     }
@@ -191,6 +199,7 @@ impl Subscription {
             since_s: text("since_s")?.parse().ok()?,
             secret: text("secret")?.to_owned(),
             attributes: attributes::from_table(table, "attributes")?,
+            ended_s: None,
             status: Arc::default(),
         })
     }

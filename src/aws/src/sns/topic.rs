@@ -17,6 +17,9 @@ use crate::settings::{FIFO, POLICY, is_fifo};
 /// SNS allows 256, but the name is a routing key, and AMQP 0-9-1 has one byte for its length.
 const NAME_BYTES_MAX: usize = 255;
 
+/// The region of topics that are not created through SNS.
+pub(super) const DEFAULT_REGION: &str = "us-east-1";
+
 const MESSAGE_BYTES: usize = 256 * 1024;
 
 /// What a topic's default policy allows its own account, and what AddPermission may grant.
@@ -142,6 +145,10 @@ impl Topic {
 
     pub(super) fn is_fifo(&self) -> bool {
         is_fifo(&self.key.name)
+    }
+
+    pub(super) fn region(&self) -> &str {
+        self.arn.split(':').nth(3).unwrap_or_default()
     }
 
     pub(super) fn account(&self) -> &str {

@@ -58,7 +58,7 @@ impl AwsDestination {
             let key = format!("{:032x}", message.retry_id);
             let pointer = json!([POINTER_CLASS, { "s3BucketName": bucket.name, "s3Key": key }]);
             entry = outbound::entry(message, service, &self.how, Some(pointer.to_string()));
-            let text = outbound::text_of(&message.body).0.into_owned();
+            let text = outbound::body_for(message, &self.client.service).0.into_owned();
             self.client.s3(Method::PUT, bucket, &key, text.into()).await?;
         }
         Ok(entry.and_then(|entry| match entry.bytes {

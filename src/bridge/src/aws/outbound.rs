@@ -23,8 +23,17 @@ const NO_GROUP: &str = "default";
 /// Attributes that say how to read the body. Only the bridge sets them.
 const ABOUT_BODY: [&str; 3] = [ENCODING, EMPTY_BODY, JMS_TYPE];
 
+/// The body that `service` gets, and whether that is base64. SQS gets a notification's envelope.
+pub(super) fn body_for<'m>(message: &'m Message, service: &Service) -> (Cow<'m, str>, bool) {
+    let notification = message.notification.as_deref().filter(|_| !service.is_sns);
+    match mapping::sqs_body(notification, &message.body) {
+        Cow::Borrowed(body) => text_of(body),
+        Cow::Owned(envelope) => (text_of(&envelope).0.into_owned().into(), false),
+    }
+}
+
 /// The body as SQS can carry it, and whether that is base64.
-pub(super) fn text_of(body: &[u8]) -> (Cow<'_, str>, bool) {
+fn text_of(body: &[u8]) -> (Cow<'_, str>, bool) {
     match std::str::from_utf8(body) {
         Ok("") => ("-".into(), false),
         Ok(text) if mapping::is_legal(text) => (text.into(), false),
@@ -47,10 +56,10 @@ pub(crate) fn entry<'m>(
     how: &Sending,
     pointer: Option<String>,
 ) -> Result<Entry<'m>, String> {
-    let (text, is_base64) = text_of(&message.body);
+    let (text, is_base64) = body_for(message, service);
     let mut own = Vec::new();
     own.extend(pointer.as_ref().map(|_| (PAYLOAD_SIZE, Value::Int(text.len() as i64))));
-    own.extend(message.body.is_empty().then_some((EMPTY_BODY, Value::Int(1))));
+    own.extend((message.body.is_empty() && text == "-").then_some((EMPTY_BODY, Value::Int(1))));
     own.extend(
         how.is_jms
             .then(|| (JMS_TYPE, Value::String(if is_base64 { "byte" } else { "text" }.to_owned()))),

@@ -149,7 +149,9 @@ pub(super) fn batch_of(messages: &[&Message]) -> Arc<Batch> {
     };
     let records = messages.iter().map(record).collect();
     let encoding = messages.first().map_or(EncodingId::AMQP_0_9_1, |first| encoding(first));
-    Arc::new(Batch::new(encoding, chunk.into(), records))
+    let marks =
+        isthmus_model::BatchMarks::new(messages.iter().map(|each| each.notification.as_ref()));
+    Arc::new(Batch { marks, ..Batch::new(encoding, chunk.into(), records) })
 }
 
 /// Why this broker has not taken `message` from `user`.

@@ -31,6 +31,7 @@ struct LocalSource {
     vhost: String,
     from: Consuming,
     client: Client,
+    forwarder: Option<isthmus_aws::Forwarder>,
     consumer: Option<Consumer>,
     is_durable: bool,
     /// Goes into the ids of transient messages until the cluster has reached format 4.
@@ -51,7 +52,12 @@ pub(crate) async fn open(
         change(&client, TopologyChange::LookUpExchange { name: exchange.as_str().into() }).await?;
     }
     ensure_queue(&client, &place.vhost, &from.queue, cx.is_test).await?;
+    let forwarder = match cx.shared.endpoint.get() {
+        Some(endpoint) => Some(endpoint.forwarder().await.map_err(Failure::passing)?),
+        None => None,
+    };
     Ok(Box::new(LocalSource {
+        forwarder,
         cx: Arc::clone(cx),
         user: cx.user(place)?,
         vhost: place.vhost.clone(),
@@ -132,6 +138,12 @@ fn convert(delivered: &Delivered, encodings: Encodings) -> Message {
 impl LocalSource {
     fn take(&mut self, delivered: &Delivered) -> Message {
         let mut message = convert(delivered, self.cx.shared.broker.encodings());
+        if let Some(forwarder) = &self.forwarder {
+            match forwarder.annotations(&self.vhost, &self.from.queue.name, delivered.delivery()) {
+                Ok(annotations) => message.notification = annotations,
+                Err(failure) => message.rejection = Some(failure.to_string()),
+            }
+        }
         let settlement = delivered.settled(Outcome::Accept);
         let (queue, sequence) = (settlement.queue.0.to_be_bytes(), settlement.first.to_be_bytes());
         let id = match delivered.delivery().salt {

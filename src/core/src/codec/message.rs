@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, Death, DeathReason, EncodingId, NO_TTL, QueueId, Record, RecordFlags, Span,
-    Table, Time, TtlMs,
+    Annotations, Batch, Death, DeathReason, EncodingId, IdSalt, NO_TTL, QueueId, Record,
+    RecordFlags, Span, Stamp, Table, Time, TtlMs,
 };
 
 use super::value::{put_table, table};
@@ -123,7 +123,9 @@ pub(super) fn put_annotations(out: &mut Vec<u8>, a: &Annotations) {
     let flags = u8::from(a.delay_spent) << 1
         | u8::from(a.recalled) << 2
         | u8::from(a.mark.is_some()) << 3
-        | u8::from(!a.headers.is_empty()) << 4;
+        | u8::from(!a.headers.is_empty()) << 4
+        | u8::from(a.marked_for.is_some()) << 5
+        | u8::from(a.stamp.is_some()) << 6;
     out.push(u8::from(a.exchange.is_some()) | flags);
     if let Some(exchange) = &a.exchange {
         put_bytes(out, exchange.as_bytes());
@@ -151,6 +153,13 @@ pub(super) fn put_annotations(out: &mut Vec<u8>, a: &Annotations) {
     if !a.headers.is_empty() {
         put_table(out, &a.headers);
     }
+    if let Some(queue) = &a.marked_for {
+        put_bytes(out, queue.as_bytes());
+    }
+    if let Some(stamp) = a.stamp {
+        put_uint(out, stamp.salt.0);
+        put_uint(out, stamp.at.0);
+    }
 }
 
 pub(super) fn put_opt_annotations(out: &mut Vec<u8>, a: Option<&Annotations>) {
@@ -166,7 +175,7 @@ pub(super) fn opt_annotations(r: &mut Reader<'_>) -> Result<Option<Arc<Annotatio
 
 pub(super) fn annotations(r: &mut Reader<'_>) -> Result<Arc<Annotations>, DecodeError> {
     let flags = r.u8()?;
-    if flags > 31 {
+    if flags > 127 {
         return Err(r.error("unknown flags of annotations"));
     }
     Ok(Arc::new(Annotations {
@@ -177,7 +186,13 @@ pub(super) fn annotations(r: &mut Reader<'_>) -> Result<Arc<Annotations>, Decode
         deaths: r.list(death)?,
         mark: if flags & 8 != 0 { Some(r.arc_str()?) } else { None },
         headers: if flags & 16 != 0 { table(r)? } else { Table::default() },
+        marked_for: if flags & 32 != 0 { Some(r.arc_str()?) } else { None },
+        stamp: if flags & 64 != 0 { Some(stamp(r)?) } else { None },
     }))
+}
+
+fn stamp(r: &mut Reader<'_>) -> Result<Stamp, DecodeError> {
+    Ok(Stamp { salt: IdSalt(r.uint()?), at: Time(r.uint()?) })
 }
 
 fn death(r: &mut Reader<'_>) -> Result<Death, DecodeError> {

@@ -276,7 +276,7 @@ impl Dispatcher {
             self.proposals.add(fact, 128 + TARGET_BYTES * to.len() as u64 + run.payload_bytes());
             self.proposals.add_move();
             for (queue, first) in &to {
-                if let Some(marked) = marks.added_to(annotations, *queue) {
+                if let Some(marked) = self.marked_anew(&marks, annotations, *queue) {
                     self.log_marked(marked, vec![(*queue, *first, 1)]);
                 }
                 self.proposals.after_next(Effect::Ready { queue: *queue, first: *first, len: 1 });
@@ -301,8 +301,8 @@ impl Dispatcher {
             let run = MessageRun {
                 enqueued_at: self.clock.log,
                 delivery_count: 0,
-                annotations: marks
-                    .added_to(annotations, queue)
+                annotations: self
+                    .marked_anew(&marks, annotations, queue)
                     .or_else(|| Some(Arc::clone(annotations))),
                 ..run.clone()
             };
@@ -403,6 +403,8 @@ impl Dispatcher {
             // To the consumers of its new queue it is a new message.
             recalled: false,
             mark: old.mark,
+            marked_for: old.marked_for,
+            stamp: old.stamp,
             headers: old.headers,
         }
     }

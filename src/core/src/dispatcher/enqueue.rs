@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::{
-    Batch, CommandError, Enqueue, EnqueueOptions, Enqueued, PublishRefusal, QueueId, RecordFlags,
-    Reply, Sequence, SessionId, Time,
+    Annotations, Batch, CommandError, Enqueue, EnqueueOptions, Enqueued, PublishRefusal, QueueId,
+    RecordFlags, Reply, Sequence, SessionId, Time,
 };
 
 use super::Dispatcher;
@@ -15,7 +15,7 @@ use super::proposals::Effect;
 use crate::answers::Answer;
 use crate::dedup::{DedupKey, DedupScope};
 use crate::leases::{Lease, LeasedRun};
-use crate::{Fact, Ledger, Placement};
+use crate::{Fact, Ledger, MessageRun, Placement};
 
 /// Identities that a queue remembers at the most: some 300 MB of memory. Five minutes of Amazon SQS's
 /// 3,000 messages a second are half as many.
@@ -40,6 +40,7 @@ struct Draft {
     /// Their sequences: the first, how many, and the lease by which they are hidden.
     runs: Vec<(Sequence, u64, Option<Lease>)>,
     answers: Vec<(DedupKey, Answer)>,
+    marked: Vec<(Sequence, Arc<Annotations>)>,
 }
 
 impl Dispatcher {
@@ -105,7 +106,7 @@ impl Dispatcher {
         }
         let Some(queue) = self.queues.get(&id) else { return Err(PublishRefusal::NoExchange) };
         if queue.room_for(batch, record, 1) == 0 {
-            let run = self.new_run(batch, record, 1);
+            let run = self.one_run(batch, record);
             self.dead_letter_refused(id, &run);
             return Err(PublishRefusal::Full);
         }
@@ -135,6 +136,12 @@ impl Dispatcher {
         Ok(Enqueued { sequence, duplicate_of: None })
     }
 
+    /// A new message, with the mark that it was forwarded with.
+    fn one_run(&self, batch: &Arc<Batch>, record: u32) -> MessageRun {
+        let annotations = batch.marks.of(record).filter(|_| self.logs_stamps()).cloned();
+        MessageRun { annotations, ..self.new_run(batch, record, 1) }
+    }
+
     /// Gives a message its sequence. One that is not in the log is in its queue at once.
     fn place(
         &mut self,
@@ -145,7 +152,7 @@ impl Dispatcher {
         lease: Option<Lease>,
         draft: &mut Draft,
     ) -> Sequence {
-        let run = self.new_run(batch, record, 1);
+        let run = self.one_run(batch, record);
         let Some(queue) = self.queues.get_mut(&id) else { return 0 };
         queue.pending += 1;
         queue.pending_bytes += run.body_bytes();
@@ -158,6 +165,7 @@ impl Dispatcher {
             return first;
         }
         let first = queue.assign_sequences(1);
+        draft.marked.extend(run.annotations.map(|marked| (first, marked)));
         match draft.placements.last_mut() {
             Some(last)
                 if last.record + last.len == record
@@ -176,8 +184,11 @@ impl Dispatcher {
 
     /// Writes the facts of one request, and what happens once they are committed.
     fn log_enqueued(&mut self, id: QueueId, batch: &Arc<Batch>, draft: Draft) {
-        let Draft { placements, runs, answers } = draft;
+        let Draft { placements, runs, answers, marked } = draft;
         self.log_routed(batch, placements, None, Vec::new());
+        for (sequence, annotations) in marked {
+            self.log_marked(annotations, vec![(id, sequence, 1)]);
+        }
         for (first, len, lease) in runs {
             match lease {
                 None => self.proposals.after_next(Effect::Ready { queue: id, first, len }),

@@ -62,6 +62,7 @@ mod keys;
 mod lapsed;
 mod lease_changes;
 mod leased;
+mod marks;
 mod moves;
 mod own;
 mod owners;
@@ -261,6 +262,8 @@ pub struct Dispatcher {
     logs_attributes: bool,
     /// Whether [`Behaviour::JmsDeadLetters`](isthmus_model::Behaviour) is enabled.
     jms_dead_letters: bool,
+    /// The latest stamp; `None` until the log can hold stamps.
+    last_stamp: Option<isthmus_model::Stamp>,
     next_consumer_number: u64,
     next_epoch: u64,
     proposals: Proposals,
@@ -316,6 +319,7 @@ impl Dispatcher {
             deleting: BTreeSet::new(),
             logs_attributes: formats::has_attributes(ledger),
             jms_dead_letters: jms_dead_letters::is_enabled(ledger),
+            last_stamp: options.first_stamp(ledger, ledger.term()),
             next_consumer_number: 1,
             next_epoch: 1,
             proposals: Proposals::default(),
@@ -414,6 +418,7 @@ impl Dispatcher {
     pub fn committed(&mut self, ledger: &Ledger) {
         self.logs_attributes = formats::has_attributes(ledger);
         self.jms_dead_letters = jms_dead_letters::is_enabled(ledger);
+        self.last_stamp = self.last_stamp.or_else(|| self.options.first_stamp(ledger, self.term));
         for effect in self.proposals.commit() {
             self.take_effect(ledger, effect);
         }

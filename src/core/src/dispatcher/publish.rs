@@ -287,8 +287,9 @@ impl Dispatcher {
         match route.refusal {
             Some(refusal) => routed.refuse(batch, record, len, refusal),
             None => {
+                let forwarded = batch.marks.of(record).filter(|_| self.logs_stamps());
                 for queue in queues {
-                    routed.mark = route.marks.of(*queue).cloned();
+                    routed.mark = route.marks.of(*queue).or(forwarded).cloned();
                     self.enqueue_deduplicated(*queue, batch, record, len, routed);
                 }
             }
@@ -436,7 +437,9 @@ impl Dispatcher {
         if let Some(mark) = &routed.mark {
             let run = (id, first, u64::from(len));
             match routed.marked.last_mut() {
-                Some((last, runs)) if last.mark == mark.mark => runs.push(run),
+                Some((last, runs)) if (&last.mark, last.stamp) == (&mark.mark, mark.stamp) => {
+                    runs.push(run)
+                }
                 _ => routed.marked.push((Arc::clone(mark), vec![run])),
             }
         }

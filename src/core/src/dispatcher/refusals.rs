@@ -71,7 +71,8 @@ impl Dispatcher {
         for next in exceptions.iter().map(|e| e.record).chain([end]).collect::<Vec<u32>>() {
             if first < next {
                 let records = batch.records[first as usize..next as usize].to_vec();
-                let part = Arc::new(Batch::new(batch.encoding, batch.chunk.clone(), records));
+                let part = Batch::new(batch.encoding, batch.chunk.clone(), records);
+                let part = Arc::new(Batch { marks: batch.marks.part(first..next), ..part });
                 let of_part = self.publish_batch(ledger, session, &part);
                 exceptions.extend(of_part.into_iter().map(|e| PublishException {
                     batch: Arc::clone(batch),

@@ -58,7 +58,7 @@ impl Dispatcher {
     pub(super) fn end_routing(&mut self, message: Routed<'_>, queues: &[QueueId]) -> Marks {
         self.budget.add_steps(message.steps());
         queues.iter().for_each(|queue| self.ensure_policies(*queue));
-        if self.logs_attributes { message.into_marks() } else { Marks::default() }
+        if self.logs_attributes { self.marks_of(message) } else { Marks::default() }
     }
 
     /// Adds the queues that a message goes to to `queues`, none if it is refused or a duplicate.
@@ -71,6 +71,9 @@ impl Dispatcher {
     ) -> Route {
         let mut message = self.routed(batch, record as u32);
         let route = self.find_route(vhost, batch, &batch.records[record], &mut message, queues);
+        if message.needs_stamp() || !batch.marks.is_empty() {
+            message.set_apart();
+        }
         Route { len: message.alike() as usize, marks: self.end_routing(message, queues), ..route }
     }
 

@@ -97,7 +97,9 @@ impl Dispatcher {
         }
         let mut count = 0;
         for (origin, run) in runs {
-            let annotations = Arc::new(annotations_in(&to_name, &run));
+            let mut annotations = annotations_in(&to_name, &run);
+            self.keep_marked_for(&mut annotations, from);
+            let annotations = Arc::new(annotations);
             for at in 0..run.len {
                 let (first, record) = (run.first + u64::from(at), run.record + at);
                 let one = MessageRun { first, record, len: 1, ..run.clone() };

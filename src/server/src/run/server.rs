@@ -95,6 +95,8 @@ impl Server {
         }
         let broker = Broker::start(Arc::clone(&config), users.clone(), peers.clone()).await?;
         let bridges = crate::bridges::prepare(&config, broker.inner(), &users, &management.api);
+        bridges.set_endpoint(broker.aws().clone());
+        let topics = crate::sns::prepare(&broker, &management.api);
         management.set_broker(&broker);
         if let Some(peers) = &peers {
             peers.set_api(&management.api, broker.inner());
@@ -108,6 +110,7 @@ impl Server {
         }
 
         let mut background = JoinSet::new();
+        background.spawn(topics);
         let api = Arc::clone(&management.api);
         background.spawn(async move { match api.keep_key_ring().await {} });
         let mut server = Server {
@@ -212,8 +215,7 @@ impl Server {
     fn watch(&mut self, alarms: Alarms) {
         let (broker, status) = (self.broker.clone(), Arc::clone(&self.status));
         self.background.spawn(async move { match alarms.watch(broker, status).await {} });
-        let aws =
-            crate::sns::run(&self.config, &self.broker, &self.listening, &self.management.api);
+        let aws = crate::sns::run(&self.config, &self.broker, &self.listening);
         self.background.spawn(aws);
         self.background
             .spawn(restored::watch(self.broker.inner().clone(), self.config.resume_outgoing));

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import padding
 
 from broker import Broker
 from test_mqtt import api
+from wire import connect
 
 from .servers import Hook
 
@@ -90,6 +91,12 @@ class Topic:
         """What the management API says of its only subscription."""
         [only] = api(broker, "GET", f"topics/%2F/{self.name}")[1]["subscriptions"]
         return only
+
+
+def sns_and_sqs(broker: Broker) -> list[BaseClient]:
+    """Clients that keep working after a restart of the broker."""
+    broker.settings["listeners.aws"] = address = f"127.0.0.1:{broker.ports['aws']}"
+    return [connect(f"http://{address}", service=service) for service in ("sns", "sqs")]
 
 
 def retries(count: int, delay_s: int = 1, at_once: int = 0) -> dict:

@@ -14,7 +14,7 @@ use super::super::{
     Api, ApiError, ApiState, behaviours, bindings, exchanges, iam, json as convert, parameters,
     permissions, policies, users, vhost_properties, vhosts,
 };
-use super::RESERVED_PREFIX;
+use super::{RESERVED_PREFIX, sns};
 
 /// Queues whose attributes are looked up in one turn of the broker.
 const SLICE: usize = 1_000;
@@ -50,6 +50,7 @@ pub(in crate::api) async fn export(
     document["parameters"] = parameters::all(&api).await?.into();
     document["global_parameters"] = parameters::all_global(&api).await?.into();
     document["policies"] = policies::all(&api, None, SettingKind::Policy).await?.into();
+    sns::export(&api, None, &mut document).await?;
     Ok(Json(document))
 }
 
@@ -67,6 +68,7 @@ pub(in crate::api) async fn export_vhost(
     let mut policies = policies::all(&api, None, SettingKind::Policy).await?;
     policies.retain(|policy| policy["vhost"] == *vhost);
     document["policies"] = policies.into();
+    sns::export(&api, Some(vhost), &mut document).await?;
     Ok(Json(document))
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 pub(super) const CORRECT: &str = "correct it in the definitions and import them again";
 
 /// The sections of a document, with the fields that identify an object in each.
-const IDENTIFIED_BY: [(&str, &[&str]); 14] = [
+const IDENTIFIED_BY: [(&str, &[&str]); 16] = [
     ("vhosts", &["name"]),
     ("users", &["name"]),
     ("access_keys", &["id"]),
@@ -23,6 +23,9 @@ const IDENTIFIED_BY: [(&str, &[&str]); 14] = [
     ("exchanges", &["vhost", "name"]),
     ("queues", &["vhost", "name"]),
     ("bindings", &["vhost", "source", "destination_type", "destination", "routing_key"]),
+    ("topics", &["vhost", "name"]),
+    // Not the endpoint: this is logged, and URLs often hold secrets.
+    ("subscriptions", &["vhost", "topic", "protocol", "id"]),
 ];
 
 /// Something in a document of definitions that was not imported. As JSON it is part of the API: the

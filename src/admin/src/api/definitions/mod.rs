@@ -13,6 +13,7 @@ mod left_out;
 mod plan;
 mod preview;
 mod restore;
+mod sns;
 #[cfg(test)]
 mod tests;
 mod unsupported;
@@ -108,10 +109,11 @@ async fn import_document(
     let known = known(api).await?;
     let planning = move || Plan::new(document, vhost.as_deref(), known);
     let plan = tokio::task::spawn_blocking(planning).await.map_err(|_| ApiError::Unavailable)?;
-    let Plan { settings, topology, mut left_out } = plan;
+    let Plan { settings, topology, topics, mut left_out } = plan;
     left_out.extend(apply::apply(api, settings).await?);
     drop(guard);
     left_out.extend(apply::apply(api, topology).await?);
+    left_out.extend(sns::import(api, &topics).await?);
     Ok(left_out)
 }
 

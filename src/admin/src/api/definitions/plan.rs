@@ -15,7 +15,9 @@ use super::super::exchanges::{self, ExchangeBody};
 use super::super::permissions::with_topic;
 use super::super::queues::{self, QueueBody};
 use super::super::users::{self, UserBody};
-use super::super::{behaviours, json as convert, parameters, vhost_properties, vhosts};
+use super::super::{
+    TopicSections, behaviours, json as convert, parameters, vhost_properties, vhosts,
+};
 use super::left_out::{CORRECT, LeftOut, LeftOutCode};
 use super::{RESERVED_PREFIX, unsupported};
 
@@ -67,6 +69,8 @@ pub(super) struct Plan {
     pub(super) settings: Vec<Stage>,
     /// Exchanges, queues and bindings.
     pub(super) topology: Vec<Stage>,
+    /// Topics and subscriptions, which SNS checks further.
+    pub(super) topics: TopicSections,
     pub(super) left_out: Vec<LeftOut>,
 }
 
@@ -94,6 +98,7 @@ impl Plan {
             users: HashSet::new(),
             further: Vec::new(),
             properties: Vec::new(),
+            topics: TopicSections::default(),
             left_out: Vec::new(),
         };
         checker.check(document, own)
@@ -112,6 +117,7 @@ struct Checker {
     further: Stage,
     /// Changes of the properties of virtual hosts, which must exist then.
     properties: Stage,
+    topics: TopicSections,
     left_out: Vec<LeftOut>,
 }
 
@@ -193,7 +199,10 @@ impl Checker {
             self.section(&mut document, "queues", Checker::queue),
             self.section(&mut document, "bindings", Checker::binding),
         ];
+        self.section(&mut document, "topics", Checker::sns_topic);
+        self.section(&mut document, "subscriptions", Checker::sns_subscription);
         self.unknown_sections(document);
+        plan.topics = self.topics;
         plan.left_out = self.left_out;
         plan
     }
@@ -560,6 +569,24 @@ impl Checker {
             LeftOut::new("bindings", entry, LeftOutCode::Invalid, reason, CORRECT)
         })?;
         Ok(Some(topology(entry, TopologyChange::Bind(def))))
+    }
+
+    fn sns_topic(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
+        self.topics[0].push(entry.clone());
+        Ok(None)
+    }
+
+    fn sns_subscription(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
+        const SECTION: &str = "subscriptions";
+        let subscriber = &entry["subscriber"];
+        let user = subscriber["user"].as_str().ok_or_else(|| {
+            let action = r#"set "subscriber": {"user": NAME} and import the definitions again"#;
+            LeftOut::new(SECTION, entry, LeftOutCode::Invalid, "it has no subscriber", action)
+        })?;
+        self.must_exist(SECTION, entry, user)?;
+        self.must_exist(SECTION, entry, subscriber["role"]["assumed_by"].as_str().unwrap_or(user))?;
+        self.topics[1].push(entry.clone());
+        Ok(None)
     }
 
     /// Names the sections that an import of one virtual host does not include.

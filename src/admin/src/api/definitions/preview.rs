@@ -7,11 +7,11 @@ use isthmus_auth::{Directory, HashCost, Hashing};
 use isthmus_broker::Policy;
 use isthmus_model::CommandError;
 
-use super::super::ApiError;
+use super::super::{ApiError, TopicErrors, TopicSections};
 use super::apply::remove_refused;
-use super::document;
 use super::left_out::LeftOut;
 use super::plan::{Change, Job, Known, Plan};
+use super::{document, sns};
 
 /// The cheapest hashes: they are thrown away.
 const COST: HashCost =
@@ -19,7 +19,11 @@ const COST: HashCost =
 
 /// What would be left out of `file` by a broker that has nothing but the virtual host `vhost`. Blocks
 /// for as long as it takes to compile patterns.
-pub(in crate::api) fn preview(file: &[u8], vhost: &str) -> Result<Vec<LeftOut>, ApiError> {
+pub(in crate::api) fn preview(
+    file: &[u8],
+    vhost: &str,
+    check_topics: &dyn Fn(&TopicSections) -> TopicErrors,
+) -> Result<Vec<LeftOut>, ApiError> {
     let known = Known {
         parameters: Default::default(),
         vhosts: HashSet::from([Arc::from(vhost)]),
@@ -28,8 +32,9 @@ pub(in crate::api) fn preview(file: &[u8], vhost: &str) -> Result<Vec<LeftOut>, 
         vhost_properties: Default::default(),
         hashing: Hashing::new(COST).map_err(|error| ApiError::Failed(error.to_string()))?,
     };
-    let Plan { settings, mut left_out, .. } = Plan::new(document::read(file)?, None, known);
+    let Plan { settings, topics, mut left_out, .. } = Plan::new(document::read(file)?, None, known);
     settings.into_iter().flatten().for_each(|job| left_out.extend(refused_policy(job)));
+    left_out.extend(sns::left_out(&topics, &check_topics(&topics)));
     Ok(left_out)
 }
 

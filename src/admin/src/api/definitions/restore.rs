@@ -177,7 +177,10 @@ fn named(definition: &Definition) -> (&'static str, Value) {
                     ("parameters", object(&key.vhost, &key.name))
                 }
                 SettingKind::Topic => ("topics", object(&key.vhost, &key.name)),
-                SettingKind::Subscription => ("subscriptions", object(&key.vhost, &key.name)),
+                SettingKind::Subscription => {
+                    let (topic, id) = key.name.split_once(':').unwrap_or_default();
+                    ("subscriptions", json!({ "vhost": &*key.vhost, "topic": topic, "id": id }))
+                }
                 SettingKind::IdentityPolicy => ("iam_users", json!({ "name": &*key.name })),
                 SettingKind::Role => ("iam_roles", object(&key.vhost, &key.name)),
                 SettingKind::Behaviour => ("behaviours", json!({ "name": &*key.name })),

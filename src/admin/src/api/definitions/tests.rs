@@ -341,7 +341,8 @@ fn a_preview_names_what_would_be_left_out() {
         ],
         "queues": [{ "name": "log", "vhost": "/", "arguments": { "x-queue-type": "stream" } }],
     });
-    let left_out = super::preview(document.to_string().as_bytes(), "/").unwrap();
+    let left_out =
+        super::preview(document.to_string().as_bytes(), "/", &|_| Default::default()).unwrap();
     let described: Vec<String> = left_out.iter().map(LeftOut::described).collect();
     let expected = [
         "permissions: user 'bert', vhost '/'",
@@ -350,7 +351,7 @@ fn a_preview_names_what_would_be_left_out() {
         "policies: name 'bad', vhost '/'",
     ];
     assert_eq!(described, expected);
-    assert!(super::preview(b"{", "/").is_err());
+    assert!(super::preview(b"{", "/", &|_| Default::default()).is_err());
 }
 
 #[test]

@@ -169,9 +169,14 @@ fn annotations() -> impl Strategy<Value = Arc<Annotations>> {
                     original_ttl_ms,
                 }
             });
-    let added = (option::of(name()), table());
+    let stamp = (number(), number()).prop_map(|(salt, at)| isthmus_model::Stamp {
+        salt: isthmus_model::IdSalt(salt),
+        at: Time(at),
+    });
+    let added = (option::of(name()), option::of(name()), option::of(stamp), table());
     (option::of(name()), option::of(name()), vec(death, 0..3), any::<(bool, bool)>(), added)
-        .prop_map(|(exchange, routing_key, deaths, (delay_spent, recalled), (mark, headers))| {
+        .prop_map(|(exchange, routing_key, deaths, (delay_spent, recalled), added)| {
+            let (mark, marked_for, stamp, headers) = added;
             Arc::new(Annotations {
                 exchange,
                 routing_key,
@@ -179,6 +184,8 @@ fn annotations() -> impl Strategy<Value = Arc<Annotations>> {
                 delay_spent,
                 recalled,
                 mark,
+                marked_for,
+                stamp,
                 headers,
             })
         })

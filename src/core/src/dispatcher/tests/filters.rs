@@ -145,6 +145,24 @@ fn copies_with_different_marks_share_one_body_in_the_log() {
 }
 
 #[test]
+fn the_copies_of_a_publish_share_a_stamp_that_no_other_has() {
+    let mut rig = opened();
+    subscribe(&mut rig, "a", MARK, "one");
+    subscribe(&mut rig, "b", MARK, "two");
+    publish(&mut rig, &batch([news("same"), news("same")]));
+    rig.page_out(1000, 0, |_, _| false);
+    rig.crash();
+    rig.open("anna");
+    publish(&mut rig, &batch([news("same")]));
+    let [a, b] = ["a", "b"].map(|name| {
+        let got = rig.taken_now("anna", ten(name)).into_iter();
+        got.filter_map(|got| got.annotations?.stamp).collect::<Vec<_>>()
+    });
+    assert_eq!(a, b);
+    assert!(a[0] != a[1] && a[1] != a[2] && a[0] != a[2], "{a:?}");
+}
+
+#[test]
 fn a_dead_letter_keeps_its_mark() {
     let mut rig = opened();
     rig.declare("anna", queue("dead"));

@@ -1,0 +1,336 @@
+//! The sections `topics` and `subscriptions` of definitions.
+//!
+//! The management API checks that their virtual hosts and users exist. Permissions are not checked at an
+//! import, because every delivery checks those of the subscriber.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use isthmus_broker::{Author, Settings};
+use isthmus_model::{CommandError, NOT_YET, SettingKey, Table};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use tokio::sync::watch;
+
+use super::attributes::Attributes;
+use super::catalog::Catalog;
+use super::changes::{
+    Change, FILTERS_MAX, OBJECTS_MAX, tagged, validate_dead_letter_queue, validate_endpoint,
+};
+use super::management::{command_error, texts};
+use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
+use super::topic::{DEFAULT_REGION, Topic};
+use super::{Changed, SnsOptions, delivery, invalid};
+use crate::access::{Subscriber, SubscriberDefinition};
+use crate::address::{Accounts, arn};
+use crate::endpoint::{Options, Shared};
+use crate::error::Error;
+use crate::head::parse_uuid;
+use crate::keys::AccessKeys;
+
+/// For topics and for subscriptions: the index of each entry that was not imported, and why.
+pub type ImportErrors = [Vec<(usize, CommandError)>; 2];
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TopicEntry {
+    vhost: String,
+    name: String,
+    region: Option<String>,
+    #[serde(default)]
+    attributes: Map<String, Value>,
+    #[serde(default)]
+    tags: Attributes,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SubscriptionEntry {
+    vhost: String,
+    topic: String,
+    id: Option<String>,
+    protocol: String,
+    endpoint: String,
+    /// The account that it was exported from. Queues of that account follow the topic into another.
+    account: Option<String>,
+    state: Option<String>,
+    /// Null if the user or the role was deleted.
+    subscriber: Option<SubscriberDefinition>,
+    #[serde(default)]
+    attributes: Map<String, Value>,
+}
+
+fn values(attributes: &Attributes) -> Map<String, Value> {
+    attributes.iter().map(|(name, text)| (name.clone(), text.as_str().into())).collect()
+}
+
+/// Topics and subscriptions, without the secrets of links.
+pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> [Vec<Value>; 2] {
+    let is_wanted = |key: &SettingKey| vhost.is_none_or(|vhost| *key.vhost == *vhost);
+    // Publishers wait for the catalog's lock.
+    let (topics, subscriptions): (Vec<_>, Vec<_>) = {
+        let catalog = shared.sns.catalog();
+        (
+            catalog.topics.values().cloned().collect(),
+            catalog.subscriptions.values().cloned().collect(),
+        )
+    };
+    let topics = topics.iter().filter(|topic| is_wanted(&topic.key)).map(|topic| {
+        json!(TopicEntry {
+            vhost: topic.key.vhost.to_string(),
+            name: topic.key.name.to_string(),
+            region: Some(topic.region().to_owned()),
+            attributes: values(&topic.attributes),
+            tags: topic.tags.clone(),
+        })
+    });
+    let subscriptions =
+        subscriptions.iter().filter(|one| is_wanted(&one.key) && one.state != State::Unsubscribed);
+    let subscriptions = subscriptions.map(|one| {
+        json!(SubscriptionEntry {
+            vhost: one.key.vhost.to_string(),
+            topic: one.topic().to_owned(),
+            id: Some(one.id().to_owned()),
+            protocol: one.protocol.name().to_owned(),
+            endpoint: one.endpoint.clone(),
+            account: Some(shared.accounts.of(&one.key.vhost).into_owned()),
+            state: Some(one.state.name().to_owned()),
+            subscriber: Subscriber::read(&one.subscriber).and_then(|who| who.export(shared)),
+            attributes: values(&one.attributes),
+        })
+    });
+    [topics.collect(), subscriptions.collect()]
+}
+
+/// Imports what is valid, and waits until it is routed.
+pub(crate) async fn import(
+    shared: &Arc<Shared>,
+    author: Option<Author>,
+    sections: &[Vec<Value>; 2],
+) -> Result<ImportErrors, CommandError> {
+    let change = Change::begin(shared, author).await;
+    let (owned, entries) = (Arc::clone(shared), sections.clone());
+    let planning = shared.broker.blocking("sns", move || {
+        let Shared { broker, accounts, sns, keys, .. } = &*owned;
+        Planner::new(broker.settings(), accounts, &sns.options, Some(&**keys)).plan(&entries)
+    });
+    let Plan { settings, unconfirmed, errors } = planning.await.ok_or(CommandError::NotLeader)?;
+    match change.write(settings).await {
+        Err(error) if error.message.ends_with(NOT_YET) => {
+            let refused = |at| (at, CommandError::Precondition(error.message.to_string()));
+            return Ok(sections.each_ref().map(|all| (0..all.len()).map(refused).collect()));
+        }
+        written => written.map_err(command_error)?,
+    }
+    shared.sns.reconciler.catch_up(Changed::Settings).await.map_err(command_error)?;
+    for subscription in &unconfirmed {
+        delivery::send_confirmation(shared, subscription).await.map_err(command_error)?;
+    }
+    Ok(errors)
+}
+
+/// What a broker with these options and without topics would not import.
+pub fn preview_definitions(
+    options: Options,
+    sns: &SnsOptions,
+    sections: &[Vec<Value>; 2],
+) -> ImportErrors {
+    let accounts = Accounts::new(options.default_vhost, options.accounts);
+    Planner::new(watch::channel(Settings::default()).1, &accounts, sns, None).plan(sections).errors
+}
+
+#[derive(Default)]
+struct Plan {
+    /// Only what changes, topics first.
+    settings: Vec<(SettingKey, Option<Table>)>,
+    /// New subscriptions whose endpoint is asked to confirm.
+    unconfirmed: Vec<Subscription>,
+    errors: ImportErrors,
+}
+
+struct Planner<'p> {
+    /// A private copy, with the entries so far.
+    catalog: Catalog,
+    accounts: &'p Accounts,
+    options: &'p SnsOptions,
+    /// `None` in a preview, which assumes that roles exist.
+    keys: Option<&'p dyn AccessKeys>,
+    /// The ids in use by virtual host. Each names an outbox.
+    ids: HashSet<(Arc<str>, String)>,
+    /// The number of filter policies by topic, counted when first needed.
+    filters: HashMap<SettingKey, usize>,
+    plan: Plan,
+}
+
+impl<'p> Planner<'p> {
+    fn new(
+        settings: watch::Receiver<Settings>,
+        accounts: &'p Accounts,
+        options: &'p SnsOptions,
+        keys: Option<&'p dyn AccessKeys>,
+    ) -> Planner<'p> {
+        let mut catalog = Catalog::new(settings);
+        catalog.refresh();
+        let all = catalog.subscriptions.values().chain(catalog.ended.values().map(|(_, one)| one));
+        let ids = all.map(|one| (Arc::clone(&one.key.vhost), one.id().to_owned())).collect();
+        Planner {
+            catalog,
+            accounts,
+            options,
+            keys,
+            ids,
+            filters: HashMap::new(),
+            plan: Plan::default(),
+        }
+    }
+
+    fn plan(mut self, [topics, subscriptions]: &[Vec<Value>; 2]) -> Plan {
+        for (at, entry) in topics.iter().enumerate() {
+            let added =
+                self.topic(entry).map_err(command_error).and_then(|topic| self.add_topic(&topic));
+            self.plan.errors[0].extend(added.err().map(|error| (at, error)));
+        }
+        for (at, entry) in subscriptions.iter().enumerate() {
+            let added = self
+                .subscription(entry)
+                .map_err(command_error)
+                .and_then(|one| self.add_subscription(one));
+            self.plan.errors[1].extend(added.err().map(|error| (at, error)));
+        }
+        self.plan
+    }
+
+    /// The topic that an entry defines. An existing one keeps its ARN.
+    fn topic(&self, entry: &Value) -> Result<Topic, Error> {
+        let TopicEntry { vhost, name, region, attributes, tags } =
+            TopicEntry::deserialize(entry).map_err(invalid)?;
+        let region = region.as_deref().unwrap_or(DEFAULT_REGION);
+        let mut topic = Topic::new(Topic::key(&vhost, &name), region, &self.accounts.of(&vhost))?;
+        if let Some(old) = self.catalog.topics.get(&topic.key) {
+            (topic.id, topic.arn) = (old.id.clone(), old.arn.clone());
+        }
+        tagged(&topic.with(&texts(attributes))?, tags)
+    }
+
+    fn add_topic(&mut self, topic: &Topic) -> Result<(), CommandError> {
+        let table = topic.table();
+        match self.catalog.topics.get(&topic.key) {
+            Some(old) if old.table() == table => return Ok(()),
+            Some(_) => {}
+            None => check_room(self.catalog.topics.len(), OBJECTS_MAX, "topics")?,
+        }
+        self.catalog.set_topic(&topic.key, Some(&table));
+        self.plan.settings.push((topic.key.clone(), Some(table)));
+        Ok(())
+    }
+
+    /// The subscription that an entry defines. An existing one of its endpoint keeps its ARN and links.
+    fn subscription(&mut self, entry: &Value) -> Result<Subscription, Error> {
+        let entry = SubscriptionEntry::deserialize(entry).map_err(invalid)?;
+        let topic = self.catalog.topic(&entry.vhost, &entry.topic)?;
+        let (protocol, account) =
+            (Protocol::parse(&entry.protocol)?, self.accounts.of(&entry.vhost));
+        let relocated = |queue: &str| {
+            let (of, name) = queue_of(queue)?;
+            (Some(of) == entry.account.as_deref() && of != account)
+                .then(|| arn(topic.region(), &account, name))
+        };
+        let endpoint = if protocol == Protocol::Sqs && !entry.endpoint.starts_with("arn:") {
+            arn(topic.region(), &account, &entry.endpoint)
+        } else {
+            relocated(&entry.endpoint).unwrap_or(entry.endpoint)
+        };
+        validate_endpoint(self.options, &topic, protocol, &endpoint)?;
+        let id = self.subscription_id(entry.id, &topic, &endpoint)?;
+        let subscriber = self.subscriber(entry.subscriber)?;
+        let mut new = Subscription::new(&topic, &id, protocol, &endpoint, subscriber)?
+            .with(&texts(entry.attributes))?;
+        if let Some(target) = new.dead_letter_queue() {
+            validate_dead_letter_queue(&topic, &target)?;
+            let policy = relocated(&target).map(|arn| json!({ "deadLetterTargetArn": arn }));
+            new.attributes.extend(policy.map(|policy| (REDRIVE.to_owned(), policy.to_string())));
+        }
+        match (entry.state.as_deref().map(State::from_name), protocol.needs_confirmation()) {
+            (None, _) | (Some(Some(State::Pending)), true) => {}
+            (Some(Some(state)), _) if state.is_active() => new.state = state,
+            _ => {
+                return Err(invalid(
+                    "state must be confirmed or authenticated, or pending for web hooks and mail",
+                ));
+            }
+        }
+        let Some(old) = self.catalog.of_endpoint(&topic, protocol, &endpoint) else {
+            return Ok(new);
+        };
+        let state = if old.state == State::Pending { new.state } else { old.state };
+        Ok(Subscription {
+            state,
+            subscriber: new.subscriber,
+            attributes: new.attributes,
+            ..(*old).clone()
+        })
+    }
+
+    /// The given id, so that the ARN stays the same, unless it is in use.
+    fn subscription_id(
+        &mut self,
+        given: Option<String>,
+        topic: &Topic,
+        endpoint: &str,
+    ) -> Result<String, Error> {
+        match given {
+            Some(id) if parse_uuid(&id).is_none() => {
+                Err(invalid("id must be a UUID in lower case"))
+            }
+            Some(id) if !self.ids.contains(&(Arc::clone(&topic.key.vhost), id.clone())) => Ok(id),
+            _ => Ok(self.catalog.new_subscription_id(topic, endpoint)),
+        }
+    }
+
+    fn subscriber(&self, given: Option<SubscriberDefinition>) -> Result<String, Error> {
+        let given = given.ok_or_else(|| invalid("subscriber is missing"))?;
+        let created_ms = |vhost: &str, name: &str| match self.keys {
+            Some(keys) => keys.role(vhost, name).map(|role| role.created_ms),
+            None => Some(0),
+        };
+        Ok(Subscriber::import(given, created_ms)?.text())
+    }
+
+    fn add_subscription(&mut self, new: Subscription) -> Result<(), CommandError> {
+        let (table, old) = (new.table(), self.catalog.subscriptions.get(&new.key).cloned());
+        match &old {
+            Some(old) if old.state == State::Unsubscribed => {
+                let why = "the endpoint has unsubscribed by its link; subscribe it again with SNS";
+                return Err(CommandError::Precondition(why.to_owned()));
+            }
+            Some(old) if old.table() == table => return Ok(()),
+            Some(_) => {}
+            None => check_room(self.catalog.subscriptions.len(), OBJECTS_MAX, "subscriptions")?,
+        }
+        let filters_of = |one: &Subscription| usize::from(one.get(FILTER_POLICY).is_some());
+        let filters = self.filters.entry(Topic::key(&new.key.vhost, new.topic()));
+        let filters = filters.or_insert_with_key(|topic| {
+            self.catalog.of_topic(topic).map(|one| filters_of(one)).sum()
+        });
+        let others = *filters - old.as_deref().map_or(0, filters_of);
+        if filters_of(&new) > 0 {
+            check_room(others, FILTERS_MAX, "filter policies for a topic")?;
+        }
+        *filters = others + filters_of(&new);
+        self.ids.insert((Arc::clone(&new.key.vhost), new.id().to_owned()));
+        self.catalog.set_subscription(&new.key, Some(&table));
+        self.plan.settings.push((new.key.clone(), Some(table)));
+        if old.is_none() && new.state == State::Pending {
+            self.plan.unconfirmed.push(new);
+        }
+        Ok(())
+    }
+}
+
+fn check_room(count: usize, max: usize, what: &str) -> Result<(), CommandError> {
+    if count < max {
+        Ok(())
+    } else {
+        Err(CommandError::Limit(format!("the limit is {max} {what}")))
+    }
+}

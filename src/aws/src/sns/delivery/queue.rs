@@ -1,0 +1,120 @@
+//! Deliveries from an outbox to a queue: the subscribed one, or that for dead letters.
+
+use std::sync::Arc;
+
+use isthmus_broker::FORMAT_4;
+use isthmus_model::{
+    Annotations, Batch, BatchMarks, EnqueueOptions, Identity, NO_TTL, RecordFlags, TtlMs,
+};
+use isthmus_notify::Failure;
+
+use super::{Courier, Entry};
+use crate::error::Error;
+use crate::head::Field;
+use crate::queue::Queue;
+use crate::send::{self, Draft, REMEMBERED_MS, message_ids, patiently};
+use crate::sns::notification::{Addressing, Notification};
+use crate::sns::subscription::{Protocol, queue_of};
+use crate::sns::{routing, service_client};
+
+impl Courier {
+    /// Stores `entries` in the queue `arn`, in their order.
+    pub(super) async fn enqueue(&self, entries: &[Entry], arn: &str) -> Result<(), Failure> {
+        let (shared, subscription) = (&*self.shared, &*self.subscription);
+        routing::check_queue(shared, subscription, arn).await?;
+        let (account, name) = queue_of(arn).ok_or_else(Error::no_queue)?;
+        let vhost = shared.accounts.vhost(&shared.broker, account).await?;
+        let client = match vhost == subscription.key.vhost {
+            true => self.client.clone(),
+            false => service_client(&shared.broker, &vhost).await.map_err(Error::from)?,
+        };
+        let queue = shared.queues.get(&client, &vhost, name).await?;
+        let signer = match subscription.protocol {
+            Protocol::Sqs => shared.sns.signing.for_queues(shared).await?,
+            _ => Some(shared.sns.signing.signer(shared).await?),
+        };
+        let to = (!subscription.is_raw()).then(|| self.addressing(signer.as_deref(), false));
+        if entries.len() > 1 && queue.refuses_when_full() {
+            // It could refuse a message and take a smaller one behind it.
+            return Err(Failure::Temporary(format!(
+                "the queue {name} takes one message at a time"
+            )));
+        }
+        let parts: Vec<_> =
+            entries.chunk_by(|one, next| one.0.batch.encoding == next.0.batch.encoding).collect();
+        for entries in parts {
+            let notifications: Vec<_> = entries
+                .iter()
+                .map(|entry| Notification::of(&entry.0, 0, shared.broker.encodings()))
+                .collect();
+            if notifications.iter().any(|one| one.body.len() > queue.message_bytes_max) {
+                let why = format!("the message exceeds the MaximumMessageSize of the queue {name}");
+                return Err(Failure::Permanent(why));
+            }
+            let batch = if shared.broker.format().in_use >= FORMAT_4 {
+                self.copies(entries, &notifications, to.as_ref(), arn != subscription.endpoint)?
+            } else {
+                self.rendered(&notifications, to.as_ref(), name)?
+            };
+            let each: Vec<_> = notifications.iter().map(|one| self.options(one, &queue)).collect();
+            let stored =
+                patiently(|| client.try_enqueue(name, Arc::clone(&batch), each.clone())).await;
+            for result in stored.map_err(Error::from)? {
+                result.map_err(send::refusal)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn options(&self, notification: &Notification<'_>, queue: &Queue) -> EnqueueOptions {
+        // The topic has dropped duplicates. This key drops only a repetition of this delivery.
+        let identity = (self.topic.is_fifo() || queue.is_fifo).then(|| Identity {
+            key: [self.subscription.id().as_bytes(), &notification.id].concat(),
+            remembered_ms: REMEMBERED_MS,
+            message_id: notification.id,
+        });
+        EnqueueOptions { delay_ms: queue.delay_s * 1_000, identity }
+    }
+
+    /// The messages as they were published, marked with what SQS receivers get.
+    fn copies(
+        &self,
+        entries: &[Entry],
+        notifications: &[Notification<'_>],
+        to: Option<&Addressing<'_>>,
+        are_dead_letters: bool,
+    ) -> Result<Arc<Batch>, Failure> {
+        let records = entries.iter().map(|Entry(run)| (&*run.batch, run.record, 1));
+        let mut batch = Batch::joined(entries[0].0.batch.encoding, records);
+        let mut marks = Vec::with_capacity(entries.len());
+        for ((Entry(run), notification), record) in
+            entries.iter().zip(notifications).zip(&mut batch.records)
+        {
+            if are_dead_letters {
+                (record.ttl_ms, record.flags) = (NO_TTL, record.flags.with(RecordFlags::DURABLE));
+            } else if let Some(ttl_ms) = record.ttl_ms.get() {
+                record.ttl_ms = TtlMs::new(ttl_ms.saturating_sub(run.waited_ms));
+            }
+            let mark = Some(notification.forwarding_mark(self.subscription.protocol, to)?);
+            let before = run.annotations.as_deref().cloned().unwrap_or_default();
+            marks.push(Arc::new(Annotations { mark, ..before }));
+        }
+        batch.marks = BatchMarks::new(marks.iter().map(Some));
+        Ok(Arc::new(batch))
+    }
+
+    /// The messages as SQS receivers get them, while some node cannot read forwarded marks.
+    fn rendered(
+        &self,
+        notifications: &[Notification<'_>],
+        to: Option<&Addressing<'_>>,
+        queue: &str,
+    ) -> Result<Arc<Batch>, Failure> {
+        let mut draft = Draft::new("", queue, 0);
+        for (notification, id) in notifications.iter().zip(message_ids(notifications.len())) {
+            let message = notification.for_queue(self.subscription.protocol, to)?;
+            draft.add(&message, id, notification.text(Field::Sender).unwrap_or("sns"), |_| {});
+        }
+        Ok(draft.finish())
+    }
+}

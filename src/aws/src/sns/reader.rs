@@ -1,0 +1,119 @@
+//! Reads the notifications in a queue by their marks, for ReceiveMessage and for bridges.
+
+use std::sync::Arc;
+
+use isthmus_model::{Annotations, Delivery};
+use isthmus_notify::{Failure, SignatureVersion, Signer};
+
+use super::mark::{Body, Mark, mix};
+use super::notification::{Addressing, Notification};
+use super::subscription::Protocol;
+use crate::endpoint::Shared;
+use crate::error::Error;
+use crate::head::uuid;
+use crate::send::{Message, message_ids};
+
+/// Turns the marked messages of one queue into what their subscriptions asked for.
+pub(crate) struct Reader<'r> {
+    pub(crate) shared: &'r Shared,
+    pub(crate) vhost: &'r str,
+    pub(crate) queue: &'r str,
+    pub(crate) signer: Option<&'r Signer>,
+}
+
+impl Reader<'_> {
+    /// The SQS message with its id. Each copy has another id, because copies can meet in a dead-letter
+    /// queue.
+    pub(crate) fn read<'n>(
+        &self,
+        notification: &'n Notification<'_>,
+        annotations: &'n Annotations,
+    ) -> Result<([u8; 16], Message<'n>), Failure> {
+        let queue = self.marked_for(annotations);
+        match Mark::of(annotations).unwrap_or(Mark::Raw) {
+            Mark::Forwarded { id, body } => Ok((mix(id, queue), notification.forwarded(body))),
+            mark => {
+                let to = self.addressing(mark, queue);
+                Ok((
+                    mix(notification.id, queue),
+                    notification.for_queue(Protocol::Sqs, to.as_ref())?,
+                ))
+            }
+        }
+    }
+
+    fn marked_for<'a>(&'a self, annotations: &'a Annotations) -> &'a str {
+        let died_in = || annotations.first_death().map_or(self.queue, |death| &death.queue);
+        annotations.marked_for.as_deref().unwrap_or_else(died_in)
+    }
+
+    /// `None` unless a binding to `queue` asks for an envelope by `mark`.
+    fn addressing<'a>(&'a self, mark: Mark<'a>, queue: &str) -> Option<Addressing<'a>> {
+        let (topic_arn, (subscription_id, version)) = match mark {
+            Mark::Raw | Mark::Forwarded { .. } => return None,
+            Mark::Subscription { topic_arn, seed, version } => {
+                (topic_arn, (uuid(&mix(seed, queue)), version))
+            }
+            Mark::Topic(arn) => {
+                // Consumers expect the link, even if the subscription is gone.
+                let unknown = || (uuid(&[0; 16]), SignatureVersion::default());
+                (arn, self.look_up(arn, queue).unwrap_or_else(unknown))
+            }
+        };
+        let (sns, signer) = (&self.shared.sns, self.signer);
+        Some(Addressing { sns, topic_arn, subscription_id, signer, version, token: None })
+    }
+
+    fn look_up(&self, topic_arn: &str, queue: &str) -> Option<(String, SignatureVersion)> {
+        let endpoint = crate::address::arn("", &self.shared.accounts.of(self.vhost), queue);
+        let catalog = self.shared.sns.catalog();
+        let topic = catalog.topic(self.vhost, topic_arn.rsplit(':').next()?).ok()?;
+        let subscription = catalog.of_endpoint(&topic, Protocol::Sqs, &endpoint)?;
+        Some((subscription.id().to_owned(), topic.signature_version()))
+    }
+}
+
+/// Lets a bridge forward notifications so that SQS receivers behind it get the same envelope.
+pub struct Forwarder {
+    shared: Arc<Shared>,
+    signer: Option<Arc<Signer>>,
+}
+
+impl Forwarder {
+    pub(crate) async fn new(shared: Arc<Shared>) -> Result<Forwarder, Error> {
+        shared.sns.wait_until_serving().await;
+        let signer = shared.sns.signing.for_queues(&shared).await?;
+        Ok(Forwarder { shared, signer })
+    }
+
+    /// The annotations for a copy of the first message of `run`, which `queue` has delivered. `None` if
+    /// SQS receivers get the message itself.
+    ///
+    /// # Errors
+    /// If the envelope cannot be signed.
+    pub fn annotations(
+        &self,
+        vhost: &str,
+        queue: &str,
+        run: &Delivery,
+    ) -> Result<Option<Arc<Annotations>>, Failure> {
+        let Some(annotations) = run.annotations.as_deref() else { return Ok(None) };
+        let mark = match Mark::of(annotations) {
+            None | Some(Mark::Forwarded { body: Body::Raw, .. }) => return Ok(None),
+            Some(Mark::Forwarded { body, .. }) => {
+                Mark::Forwarded { id: message_ids(1)[0], body }.to_string().into()
+            }
+            Some(mark) => {
+                let reader =
+                    Reader { shared: &self.shared, vhost, queue, signer: self.signer.as_deref() };
+                let notification = Notification::of(run, 0, self.shared.broker.encodings());
+                let to = reader.addressing(mark, reader.marked_for(annotations));
+                if to.is_none() && !notification.has_variants() {
+                    return Ok(None);
+                }
+                notification.forwarding_mark(Protocol::Sqs, to.as_ref())?
+            }
+        };
+        Ok(Some(Arc::new(Annotations { mark: Some(mark), ..Annotations::default() })))
+    }
+}

@@ -1,0 +1,53 @@
+//! What marked messages carry beside their [mark](crate::binding::MARK).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::{Annotations, IdSalt, Time};
+
+/// Identifies one publish in all its marked copies, where the publisher's protocol assigns no id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    /// The salt of the term in which it was routed.
+    pub salt: IdSalt,
+    /// When it was routed, in log time. No two stamps of a term have the same.
+    pub at: Time,
+}
+
+/// Carries marked annotations with a batch to the dispatcher, when a client within the process
+/// forwards marked messages. The mark of a binding overrides them.
+#[derive(Clone, Debug, Default)]
+pub struct BatchMarks(Option<Arc<Vec<Option<Arc<Annotations>>>>>);
+
+impl BatchMarks {
+    /// Takes one item for each record.
+    pub fn new<'a>(each: impl Iterator<Item = Option<&'a Arc<Annotations>>> + Clone) -> BatchMarks {
+        let has_any = each.clone().any(|marked| marked.is_some());
+        BatchMarks(has_any.then(|| Arc::new(each.map(Option::<&_>::cloned).collect())))
+    }
+
+    /// Whether no record is marked.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The annotations of a record, if it is marked.
+    #[inline]
+    pub fn of(&self, record: u32) -> Option<&Arc<Annotations>> {
+        self.0.as_ref()?.get(record as usize)?.as_ref()
+    }
+
+    /// The marks for a batch of these records alone.
+    #[must_use]
+    pub fn part(&self, records: Range<u32>) -> BatchMarks {
+        BatchMarks::new(records.map(|record| self.of(record)))
+    }
+}
+
+/// They are not part of the stored batch.
+impl PartialEq for BatchMarks {
+    fn eq(&self, _: &BatchMarks) -> bool {
+        true
+    }
+}
