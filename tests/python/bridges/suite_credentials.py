@@ -80,3 +80,43 @@ def test_each_source_signs_and_expiring_ones_are_renewed(
                 assert {key for key, _ in proxy.logins} == {expected}
                 assert bool(Issuer.paths) == (source in sources[3:])
             until(lambda: site.publish("container", [b"a"]) or len(proxy.logins) > 1)
+
+
+@pytest.mark.parametrize(
+    ("source", "variables", "expected"),
+    [
+        ("profile:works", {}, None),
+        ("profile:missing", {}, "none are set"),
+        ("default", {"PROFILE": "fails"}, "process failed"),
+        ("default", {"PROFILE": "missing"}, "does not exist"),
+        ("default", {"ACCESS_KEY_ID": "half"}, "AWS_SECRET_ACCESS_KEY"),
+        ("default", {"WEB_IDENTITY_TOKEN_FILE": "/missing"}, "token"),
+    ],
+)
+def test_no_other_identity_stands_in(
+    far, sqs, name, tmp_path, monkeypatch, source, variables, expected
+):
+    url = make_queue(sqs, name)
+    (tmp_path / "key").write_text('{"Version":1,"AccessKeyId":"process","SecretAccessKey":"s"}')
+    (tmp_path / "config").write_text(
+        f"[profile works]\ncredential_process = cat {tmp_path}/key\n"
+        "[profile fails]\ncredential_process = false\n"
+    )
+    with Server(Issuer) as issuer, FaultySqs(far.ports["aws"]) as proxy:
+        for variable, value in {
+            "CONFIG_FILE": tmp_path / "config",
+            "WEB_IDENTITY_TOKEN_FILE": tmp_path / "key",
+            "ROLE_ARN": "arn:aws:iam::123456789012:role/shop",
+            "ENDPOINT_URL_STS": issuer.url,
+            "CONTAINER_CREDENTIALS_FULL_URI": f"{issuer.url}/container",
+            **variables,
+        }.items():
+            monkeypatch.setenv(f"AWS_{variable}", str(value))
+        grant = f'vhosts = ["/"], resources = ["{url}"], endpoints = ["{proxy.url}"]'
+        grants = f'[{{credentials = "{source}", {grant}}}]'
+        keys = {"dest_protocol": "sqs", "aws_region": REGION, "aws_endpoint": proxy.url}
+        with Site(tmp_path / "data", {"bridge_grants": grants}) as site:
+            site.bridge(name, src_queue=name, dest_uri=url, aws_credentials=source, **keys)
+            reason = site.wait(name, "refused", "running", "idle")["reason"]
+        assert proxy.logins == (set() if expected else {("process", None)})
+        assert expected in reason if expected else reason is None

@@ -1,5 +1,6 @@
 //! Finds AWS credentials and signs requests with them (Signature Version 4), both by reqsign.
 
+mod chain;
 mod context;
 
 use std::fmt;
@@ -13,9 +14,8 @@ use hyper::header::{DATE, HeaderValue};
 use hyper::{Request, Response};
 use reqsign_aws_core::signing::{SigV4SigningOptions, sign_request_parts};
 use reqsign_aws_core::{
-    AssumeRoleWithWebIdentityCredentialProvider, Credential, DefaultCredentialProvider,
-    ECSCredentialProvider, EnvCredentialProvider, IMDSv2CredentialProvider, PercentEncodingMode,
-    StaticCredentialProvider,
+    AssumeRoleWithWebIdentityCredentialProvider, Credential, ECSCredentialProvider,
+    EnvCredentialProvider, IMDSv2CredentialProvider, PercentEncodingMode, StaticCredentialProvider,
 };
 use reqsign_core::hash::hex_sha256;
 use reqsign_core::time::Timestamp;
@@ -54,7 +54,7 @@ pub enum CredentialSource {
         /// The session token of a temporary key.
         token: Option<String>,
     },
-    /// The first of the sources below that has any, as with AWS's tools.
+    /// The first of the sources below that is configured. If it fails, no other is tried.
     Default,
     /// `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and `AWS_SESSION_TOKEN`.
     Environment,
@@ -110,17 +110,14 @@ impl CredentialSource {
             let provider = AssumeRoleWithWebIdentityCredentialProvider::new();
             provider.with_region(region.to_owned()).with_regional_sts_endpoint()
         };
-        let chain = || DefaultCredentialProvider::builder().web_identity(web_identity());
         match self {
             Self::Static { key_id, secret, token } => {
                 let key = StaticCredentialProvider::new(key_id, secret);
                 Box::new(token.iter().fold(key, |key, token| key.with_session_token(token)))
             }
-            Self::Default => Box::new(chain().build()),
+            Self::Default => Box::new(chain::Chain(web_identity())),
             Self::Environment => Box::new(EnvCredentialProvider::new()),
-            Self::Profile(name) => {
-                Box::new(chain().no_env().no_ecs().no_imds().with_profile(name).build())
-            }
+            Self::Profile(name) => Box::new(chain::Profile(name.clone())),
             Self::WebIdentity => Box::new(web_identity()),
             Self::Container => Box::new(ECSCredentialProvider::new()),
             Self::Instance => Box::new(IMDSv2CredentialProvider::new()),
