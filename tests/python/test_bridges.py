@@ -16,8 +16,9 @@ SUITES = Path(__file__).resolve().parent / "bridges"
 @pytest.mark.parametrize(
     "suites",
     [
-        "amqp amqp10 mqtt manage",
+        "amqp amqp10 activemq mqtt manage",
         "aws moto credentials rights",
+        "isolation outages expiry",
         "restore compatibility format_3",
         pytest.param("kills", marks=pytest.mark.soak),
     ],

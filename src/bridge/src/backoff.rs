@@ -6,7 +6,7 @@ use crate::end::Failure;
 use crate::meter::State;
 use crate::random;
 
-const FIRST: Duration = Duration::from_millis(50);
+pub(crate) const FIRST: Duration = Duration::from_millis(50);
 
 /// Refusals last until somebody acts, and repeated failed logins may lock an account.
 const FIRST_AFTER_REFUSAL: Duration = Duration::from_secs(1);

@@ -17,6 +17,17 @@ const TEXT_MAX: usize = 500;
 /// Work of an end.
 pub(crate) type Work<'a, T = ()> = BoxFuture<'a, Result<T, Failure>>;
 
+/// What a failure to send is put down to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The destination: any other message would have failed too.
+    Outage,
+    /// The destination or a message. Isolation finds out which.
+    Unknown,
+    /// Probably the message, which has something that the destination is allowed to refuse.
+    Message,
+}
+
 /// Why something cannot be done now. The bridge tries again after every failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -24,12 +35,17 @@ pub(crate) struct Failure {
     pub(crate) state: State,
     /// For operators. It must not hold a secret.
     pub(crate) text: Arc<str>,
+    pub(crate) cause: Cause,
 }
 
 impl Failure {
     pub(crate) fn new(state: State, text: impl AsRef<str>) -> Failure {
         let printable = text.as_ref().chars().map(|c| if c.is_control() { ' ' } else { c });
-        Failure { state, text: printable.take(TEXT_MAX).collect::<String>().into() }
+        Failure {
+            state,
+            cause: Cause::Unknown,
+            text: printable.take(TEXT_MAX).collect::<String>().into(),
+        }
     }
 
     /// A failure that may pass by itself.
@@ -42,9 +58,18 @@ impl Failure {
         Failure::new(State::Refused, text)
     }
 
+    pub(crate) fn caused_by(self, cause: Cause) -> Failure {
+        Failure { cause, ..self }
+    }
+
+    /// Whether it says nothing about the messages that were sent.
+    pub(crate) fn is_outage(&self) -> bool {
+        self.cause == Cause::Outage || !matches!(self.state, State::Retrying | State::Refused)
+    }
+
     /// Says at which end it happened.
     pub(crate) fn at(&self, end: &str) -> Failure {
-        Failure::new(self.state, format!("{end}: {}", self.text))
+        Failure::new(self.state, format!("{end}: {}", self.text)).caused_by(self.cause)
     }
 
     /// No queue is bound for `message`.
@@ -61,7 +86,8 @@ impl Failure {
 impl From<CommandError> for Failure {
     fn from(error: CommandError) -> Failure {
         match error {
-            CommandError::NotLeader | CommandError::Limit(_) => Failure::passing(error.to_string()),
+            CommandError::NotLeader => Failure::passing(error.to_string()).caused_by(Cause::Outage),
+            CommandError::Limit(_) => Failure::passing(error.to_string()),
             _ => Failure::refused(error.to_string()),
         }
     }
@@ -85,11 +111,32 @@ pub(crate) enum Received {
     Confirmed(Vec<Id>),
 }
 
+/// How many unsettled messages a source asks its server for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Window {
+    /// The prefetch count.
+    Full,
+    Reduced(u16),
+}
+
+impl Window {
+    pub(crate) fn size(self, prefetch: u16) -> u16 {
+        match self {
+            Window::Full => prefetch,
+            Window::Reduced(size) => size.min(prefetch),
+        }
+    }
+}
+
 /// Where messages come from. After a failure it is closed and opened again; what was not accepted
 /// must then be delivered again.
 pub(crate) trait Source: Send {
     /// Asks for deliveries. Called once, when the destination has answered.
     fn start(&mut self) -> Work<'_>;
+
+    /// Limits further deliveries, for servers that count them against a delivery limit. Called before
+    /// `start` and before each `next`.
+    fn set_window(&mut self, _window: Window) {}
 
     /// Waits for news, with at most `room` messages. Also called with no room and before `start`, so
     /// that the connection stays alive. Must be cancel safe.
@@ -97,6 +144,12 @@ pub(crate) trait Source: Send {
 
     /// Settles messages, in any order. Their ids must come back as [`Received::Confirmed`].
     fn accept(&mut self, receipts: &[Receipt]);
+
+    /// Returns expired messages to their queue, which expires them by its own rules. False if this
+    /// source cannot do that.
+    fn return_expired(&mut self, _receipts: &[Receipt]) -> bool {
+        false
+    }
 
     /// Called every second for upkeep; must not wait for the network. Returns how many messages
     /// wait at the source, if that is known.

@@ -3,6 +3,8 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
+use tokio::time::Instant;
+
 use crate::definition::Order;
 use crate::message::Message;
 
@@ -20,6 +22,8 @@ pub(crate) struct Lanes {
     lanes: HashMap<Key, VecDeque<Message>>,
     /// The open lanes, in the order in which they are served. None of them is empty.
     open: VecDeque<Key>,
+    /// No waiting message expires before this time.
+    next_expiry: Option<Instant>,
 }
 
 /// The lanes that a batch has closed.
@@ -27,7 +31,7 @@ pub(crate) struct Closed(Vec<Key>);
 
 impl Lanes {
     pub(crate) fn new(order: Order) -> Lanes {
-        Lanes { order, lanes: HashMap::new(), open: VecDeque::new() }
+        Lanes { order, lanes: HashMap::new(), open: VecDeque::new(), next_expiry: None }
     }
 
     /// The lane of `message`, which is made if it is not there.
@@ -42,8 +46,52 @@ impl Lanes {
         }
     }
 
+    /// Adds a message, in the order of the tags.
     pub(crate) fn push(&mut self, message: Message) {
-        self.lane(&message).push_back(message);
+        self.next_expiry = self.next_expiry.into_iter().chain(message.expiry.deadline).min();
+        let (lane, tag) = (self.lane(&message), message.receipt.tag);
+        if lane.back().is_none_or(|last| last.receipt.tag < tag) {
+            lane.push_back(message);
+        } else {
+            lane.insert(lane.partition_point(|other| other.receipt.tag < tag), message);
+        }
+    }
+
+    /// The tags of the messages that the order allows in the next batch.
+    pub(crate) fn eligible(&self) -> impl Iterator<Item = u64> {
+        let messages = self.open.iter().flat_map(|key| self.lanes[key].iter().take(self.share()));
+        messages.map(|message| message.receipt.tag)
+    }
+
+    /// A batch of the one message with this tag. It closes no lane, so no other batch may start
+    /// before it is answered.
+    pub(crate) fn take_one(&mut self, tag: u64) -> (Vec<Message>, Closed) {
+        (self.remove(|message| message.receipt.tag == tag), Closed(Vec::new()))
+    }
+
+    /// Removes the waiting messages that `is_removed` accepts, in the order of their tags.
+    pub(crate) fn remove(&mut self, is_removed: impl Fn(&Message) -> bool) -> Vec<Message> {
+        let mut removed = Vec::new();
+        for lane in self.lanes.values_mut() {
+            let Some(last) = lane.iter().rposition(&is_removed) else { continue };
+            let mut front: Vec<Message> = lane.drain(..=last).collect();
+            removed.extend(front.extract_if(.., |message| is_removed(message)));
+            front.into_iter().rev().for_each(|message| lane.push_front(message));
+        }
+        self.open.retain(|key| !self.lanes[key].is_empty() || self.lanes.remove(key).is_none());
+        removed.sort_by_key(|message| message.receipt.tag);
+        removed
+    }
+
+    /// Removes the waiting messages that have expired.
+    pub(crate) fn remove_expired(&mut self, now: Instant) -> Vec<Message> {
+        if self.next_expiry.is_none_or(|at| at > now) {
+            return Vec::new();
+        }
+        let expired = self.remove(|message| message.expiry.is_over(now));
+        self.next_expiry =
+            self.lanes.values().flatten().filter_map(|each| each.expiry.deadline).min();
+        expired
     }
 
     /// How many messages of one lane a batch may have.
@@ -87,10 +135,10 @@ impl Lanes {
         (batch, Closed(closed))
     }
 
-    /// A batch is answered. The messages in `again` go to the front of their lanes.
+    /// A batch is answered. The messages in `again` go back to their places.
     pub(crate) fn finish(&mut self, closed: Closed, again: Vec<Message>) {
         for message in again.into_iter().rev() {
-            self.lane(&message).push_front(message);
+            self.push(message);
         }
         for key in closed.0 {
             if self.lanes.get(&key).is_none_or(VecDeque::is_empty) {

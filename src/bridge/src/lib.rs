@@ -15,6 +15,7 @@ mod config;
 mod context;
 mod definition;
 mod end;
+mod expiry;
 #[doc(hidden)]
 pub mod fuzzing;
 mod lanes;
@@ -27,6 +28,7 @@ mod pump;
 mod random;
 mod status;
 mod stored;
+mod stream;
 mod supervisor;
 mod transform;
 mod wire;

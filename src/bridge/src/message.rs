@@ -7,6 +7,8 @@ use bytes::Bytes;
 use isthmus_contract::typed;
 use isthmus_model::{EncodingId, Properties, Value};
 
+use crate::expiry::Expiry;
+
 /// The header by which queues and exchanges deduplicate.
 pub(crate) const DEDUPLICATION: &str = "x-deduplication-header";
 
@@ -18,6 +20,10 @@ const DELIVERY_COUNTS: [&str; 2] = ["x-delivery-count", "x-acquired-count"];
 
 /// A source stops reading while it holds this many bytes for which the bridge has no room.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
+
+/// A message above `limits.message_bytes_max` is still read up to this size, and dead-lettered.
+/// Disconnecting instead would use up its delivery limit at the source.
+pub(crate) const OVERSIZED_BYTES_MAX: u64 = 128 << 20;
 
 /// Identifies a message at its source: a redelivery has the same id.
 pub(crate) type Id = u128;
@@ -51,6 +57,9 @@ pub(crate) struct Message {
     pub(crate) notification: Option<std::sync::Arc<isthmus_model::Annotations>>,
     pub(crate) retain: bool,
     pub(crate) redelivered: bool,
+    /// Whether its source may deliver a message again without saying so.
+    pub(crate) may_be_unflagged: bool,
+    pub(crate) expiry: Expiry,
     /// How long it has waited at the source.
     pub(crate) waited_ms: u64,
     /// Why it goes to the dead-letter queue.
@@ -77,13 +86,21 @@ impl Message {
         self.keeps_head &= headers.len() == before;
     }
 
+    /// Dead-letters it if its body has more than `bytes_max`.
+    pub(crate) fn check_size(&mut self, bytes_max: u64) {
+        let bytes = self.body.len();
+        if bytes as u64 > bytes_max {
+            self.rejection = Some(format!("it has {bytes} bytes, above limits.message_bytes_max"));
+        }
+    }
+
     /// Tells receivers that they may have got it before.
     pub(crate) fn mark_possible_duplicate(&mut self) {
         self.set_header(POSSIBLE_DUPLICATE, Value::Bool(true));
     }
 
     /// An id for sources that assign none, if the publisher gave the message one. Publishers reuse
-    /// ids, so address, headers and body count too.
+    /// ids, so address, properties and body count too.
     pub(crate) fn publishers_id(&self) -> Option<Id> {
         let Properties { headers, message_id, .. } = &self.properties;
         let given = text_of(headers.get(DEDUPLICATION).or(message_id.as_ref())?);
@@ -92,6 +109,18 @@ impl Message {
             headers.0.iter().filter(|(name, _)| !DELIVERY_COUNTS.contains(&name.as_str()))
         {
             parts.extend([name.clone(), text_of(value)]);
+        }
+        // A publisher that retries with a deduplication id may set a new timestamp.
+        if headers.get(DEDUPLICATION).is_none() {
+            let Properties { correlation_id, timestamp_ms, reply_to, subject, .. } =
+                &self.properties;
+            let more = [
+                correlation_id.as_ref().map(text_of),
+                timestamp_ms.map(|ms| ms.to_string()),
+                reply_to.clone(),
+                subject.clone(),
+            ];
+            parts.extend((0..).zip(more).filter_map(|(n, text)| Some(format!("{n}{}", text?))));
         }
         let texts = parts.iter().chain([&self.exchange, &self.routing_key]).map(String::as_bytes);
         Some(hash(&texts.chain([&self.body[..]]).collect::<Vec<_>>()))

@@ -6,6 +6,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::time::Instant;
 
+use crate::amqp10::recent::Recent;
 use crate::end::Failure;
 
 /// Upper bounds of the histogram of request durations, in seconds.
@@ -55,6 +56,8 @@ pub(crate) struct Counts {
     pub(crate) filtered: u64,
     pub(crate) looped: u64,
     pub(crate) unroutable: u64,
+    /// Not sent, because their time to live had run out.
+    pub(crate) expired: u64,
     /// Messages that lost headers on their way to AWS.
     pub(crate) trimmed: u64,
     pub(crate) requests: u64,
@@ -94,6 +97,8 @@ pub(crate) struct Figures {
     pub(crate) progress_at: Option<Instant>,
     /// Messages to go until the bridge deletes itself.
     pub(crate) remaining: Option<u64>,
+    /// Whether the last connection to the source ended without progress; `None` before the first.
+    pub(crate) was_stuck: Option<bool>,
     logged_at: Option<Instant>,
 }
 
@@ -101,12 +106,14 @@ pub(crate) struct Figures {
 #[derive(Debug)]
 pub(crate) struct Meter {
     pub(crate) since: SystemTime,
+    /// Kept here because it must outlive connections and workers.
+    pub(crate) recent: Mutex<Recent>,
     figures: Mutex<Figures>,
 }
 
 impl Meter {
     pub(crate) fn new() -> Meter {
-        Meter { since: SystemTime::now(), figures: Mutex::default() }
+        Meter { since: SystemTime::now(), recent: Mutex::default(), figures: Mutex::default() }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Figures> {

@@ -81,6 +81,9 @@ fn change(changes: &Changes, message: &mut Message) {
         message.set_header(name, value.clone());
     }
     for (name, value) in &changes.properties.0 {
+        if name == "expiration" {
+            message.clear_expiry();
+        }
         // The definition was checked with the same function.
         set_property(&mut message.properties, name, value).ok();
         message.keeps_head = false;
@@ -156,6 +159,8 @@ pub(crate) fn set_property(
             let header = text()?.map(|id| ("isthmus-cluster-id".to_owned(), Value::String(id)));
             properties.headers.0.extend(header);
         }
+        "group_id" => properties.group_id = text()?,
+        "creation_time" => properties.timestamp_ms = number(i64::MAX)?,
         "delivery_mode" => properties.durable = number(2)? == Some(2),
         "priority" => properties.priority = number(255)?.map(|priority| priority as u8),
         "expiration" => properties.expiry_ms = number(u32::MAX.into())?.map(i64::unsigned_abs),

@@ -156,6 +156,9 @@ impl Worker {
             {
                 end_session(&cx, place).await?;
             }
+            if next.is_none() {
+                crate::stream::forget(&cx).await?;
+            }
             // The new subscription begins before the old one ends, so that nothing falls between them.
             if let (Some(plan), Some(next)) = (next_plan, &next)
                 && next.input.replaces_subscription(&cx.definition.input)

@@ -7,7 +7,8 @@ import threading
 import time
 from calendar import timegm
 from collections import defaultdict
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 
@@ -26,6 +27,9 @@ class Link:
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"guest:guest@127.0.0.1:{self.listener.getsockname()[1]}"
         self.sockets: list[socket.socket] = []
+        self.is_down = False
+        # A connection ends when the client sends these bytes.
+        self.fatal: bytes | None = None
         # "client", "server", or both.
         self.muted: set[str] = set()
         # Small frames that are lost, one after the other, when the server sends them.
@@ -46,10 +50,21 @@ class Link:
             with suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
 
+    @contextmanager
+    def outage(self) -> Iterator[None]:
+        self.is_down = True
+        self.cut()
+        yield
+        self.is_down = False
+
     def _accept(self) -> None:
         with suppress(OSError):
             while True:
                 client, server = self.listener.accept()[0], socket.create_connection(self.target)
+                if self.is_down:
+                    client.close()
+                    server.close()
+                    continue
                 self.sockets += [client, server]
                 for way in (("client", client, server), ("server", server, client)):
                     threading.Thread(target=self._pass, args=way, daemon=True).start()
@@ -60,6 +75,9 @@ class Link:
             while data := source.recv(65536):
                 if side == "server" and self.to_lose and self.to_lose[0] in data:
                     data = data.replace(self.to_lose.pop(0), b"", 1)
+                if side == "client" and self.fatal and self.fatal in data:
+                    source.shutdown(socket.SHUT_RDWR)
+                    break
                 if side not in muted:
                     target.sendall(data)
             target.shutdown(socket.SHUT_WR)

@@ -18,7 +18,6 @@ PROPERTIES = {
     "timestamp": 1_700_000_000,
     "type": "t",
     "app_id": "a",
-    "expiration": "900000",
 }
 HEADERS = {"text": "é", "number": 7, "flag": True, "list": [1, "a"], "table": {"a": None}}
 

@@ -121,3 +121,36 @@ def test_mistakes_are_explained(near: Site, far: Site, name: str) -> None:
     for bridge, uri, reason in [("a", wrong, "PLAIN login"), ("b", far.uri(), "amqp:not-found")]:
         near.bridge(bridge, src_queue=name, **end("dest", uri, "/queues/missing"))
         assert reason in near.wait(bridge, "refused")["reason"]
+
+
+def test_a_pair_of_topic_bridges_makes_no_echo(near: Site, far: Site, name: str) -> None:
+    topic = f"topic://{name}"
+    near.bridge("in", dest_exchange="amq.topic", **end("src", far.uri(), topic))
+    near.bridge(
+        "out", src_exchange="amq.topic", src_exchange_key=name, **end("dest", far.uri(), topic)
+    )
+    for site, way in ((near, "in"), (far, "out")):
+        site.bind(name, "amq.topic", name)
+        near.wait_open(way)
+    near.publish(name, [b"near"], "amq.topic")
+    far.publish(name, [b"far"], "amq.topic")
+    for way in ("in", "out"):
+        near.wait(way, forwarded=1, looped=1)
+    assert sorted(near.bodies(name, 2)) == sorted(far.bodies(name, 2)) == [b"far", b"near"]
+
+
+def test_sections_are_set_as_by_a_shovel(near: Site, far: Site, name: str) -> None:
+    near.fill(name, [b"a"], headers={"site": "old"})
+    keys = {"src_queue": name, **end("dest", far.uri(), name)}
+    assert near.try_bridge(name, dest_properties={"colour": "red"}, **keys)[0] == 400
+    near.bridge(
+        name,
+        dest_application_properties={"site": "new", "x-n": 1},
+        dest_message_annotations={"x-via": "bridge"},
+        dest_properties={"subject": "s", "group_id": "g", "reply_to_group_id": "r"},
+        **keys,
+    )
+    with connect(far.ports["amqp"]) as client:
+        got = client.receive(client.receiver(name, 1)).message
+    assert (got.properties, got.annotations["x-via"]) == ({"site": "new", "x-n": 1}, "bridge")
+    assert (got.subject, got.group_id, got.reply_to_group_id) == ("s", "g", "r")

@@ -8,8 +8,10 @@ import pytest
 import suite_amqp
 import suite_amqp10
 import suite_mqtt
+import suite_outages
 from peers import Mosquitto
-from sites import Client
+from proxies import Link
+from sites import DUPLICATE, Client, Site, numbers
 from with_rabbitmq import RabbitMq
 
 NEED_ISTHMUS = ("selectors", "transient", "new_key", "three_brokers", "alarm", "tls")
@@ -20,6 +22,8 @@ globals().update(
     if name.startswith("test_") and not any(word in name for word in NEED_ISTHMUS)
 )
 globals().update(item for item in vars(suite_amqp10).items() if item[0].startswith("test_amqp10_"))
+globals().update(item for item in vars(suite_outages).items() if item[0].startswith("test_remote_"))
+source = suite_outages.source
 
 
 class StrictMosquitto(Mosquitto):
@@ -29,6 +33,7 @@ class StrictMosquitto(Mosquitto):
         command = super().command()
         with (self.directory / "mosquitto.conf").open("a") as config:
             config.write("user root\nmax_inflight_messages 20\nmax_packet_size 2097152\n")
+            config.write("message_size_limit 1000000\n")
         return command
 
 
@@ -49,3 +54,45 @@ def far(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
 @pytest.fixture
 def target(far: Client) -> tuple[Client, str]:
     return far, far.uri()
+
+
+def test_what_mosquitto_refuses_is_dead_lettered(near, far, name):
+    near.fill(name, [b"trace"], headers={"to": "a", "trace": "Error\n\tat Main.run"})
+    near.fill(name, [bytes(1_500_000)], headers={"to": "a"})
+    for topic in ("$SYS/a", "a") * 10:
+        near.fill(name, [topic.encode()], headers={"to": topic})
+    keys = {"dest_protocol": "mqtt", "dest_uri": far.uri("mqtt"), "dest_topic": "${header.to}"}
+    near.bridge(name, src_queue=name, **keys)
+    near.wait(name, forwarded=10, rejected=12)
+    dead = {each.body: each.headers for each in near.take(f"bridge.{name}.dead-letters", 12)}
+    assert "'trace' has a line break" in dead[b"trace"]["x-isthmus-error"]
+
+
+def test_a_stream_resumes_from_its_offset(far, name, tmp_path):
+    far.declare(name, x_queue_type="stream", x_max_length_bytes=1 << 30)
+    bodies = numbers(4000)
+    with Site(tmp_path / "data") as site, Link(far.ports["amqp"]) as link:
+        site.bridge(name, src_uri=f"amqp://{link.address}", src_queue=name, dest_queue=name)
+        site.wait_open(name)
+        # The first outage comes before any offset is known.
+        for part in (bodies[:20], bodies[20:40]):
+            with link.outage():
+                site.wait(name, "retrying")
+                far.publish(name, part)
+            got = site.take(name, 20)
+            assert [each.body for each in got if DUPLICATE not in each.headers] == part
+        far.publish(name, bodies[40:3900])
+        site.kill()
+        far.publish(name, bodies[3900:])
+        site.start()
+        site.wait(name, "idle")
+        assert site.bodies(name, 3960) == bodies[40:]
+
+
+def test_a_queue_with_offset_headers_is_not_a_stream(near, far, name):
+    far.declare(name, x_max_length=100)
+    near.bridge(name, src_uri=far.uri(), src_queue=name, dest_queue=name)
+    for _ in range(2):
+        far.publish(name, [b"same"] * 2, headers={"x-stream-offset": 7})
+        assert near.bodies(name, 2) == [b"same"] * 2
+        near.act(name, "restart")

@@ -141,6 +141,8 @@ pub struct Foreign<'a> {
     pub verified_user: Option<String>,
     /// For a JMS receiver: where the message was sent.
     pub jms_destination: Option<Destination>,
+    /// The reply address, if the receiving broker needs its own spelling of it.
+    pub reply_address: Option<String>,
 }
 
 impl<'a> Foreign<'a> {
@@ -155,6 +157,7 @@ impl<'a> Foreign<'a> {
             verified_user: None,
             original: None,
             jms_destination: None,
+            reply_address: None,
         }
     }
 
@@ -299,6 +302,7 @@ fn write_properties(out: &mut Vec<u8>, gathered: Gathered<'_>, message: &Foreign
             all.properties.content_type = sent.content_type;
         }
     }
+    all.properties.reply_to = message.reply_address.as_deref().or(all.properties.reply_to);
     if let Some((_, kind)) = reply_to.as_ref().filter(|_| is_jms) {
         all.annotations.push((Symbol("x-opt-jms-reply-to"), kind));
     }

@@ -18,15 +18,18 @@ pub use outgoing::{Audience, write_head};
 pub use stored::batch_of;
 pub(crate) use stored::{Draft, Drafts, Shape};
 
-// Headers of other protocols for what only AMQP 1.0 has.
-pub(crate) const TO: &str = "isthmus-to";
-pub(crate) const ABSOLUTE_EXPIRY: &str = "isthmus-absolute-expiry-time";
-pub(crate) const GROUP_SEQUENCE: &str = "JMSXGroupSeq";
-pub(crate) const REPLY_TO_GROUP: &str = "isthmus-reply-to-group-id";
+/// The header that other protocols see for the field `to`.
+pub const TO: &str = "isthmus-to";
+/// The same for `absolute-expiry-time`.
+pub const ABSOLUTE_EXPIRY: &str = "isthmus-absolute-expiry-time";
+/// The same for `group-sequence`.
+pub const GROUP_SEQUENCE: &str = "JMSXGroupSeq";
+/// The same for `reply-to-group-id`.
+pub const REPLY_TO_GROUP: &str = "isthmus-reply-to-group-id";
 /// Precedes the name of an annotation that does not begin with `x-`.
-const ANNOTATION: &str = "isthmus-annotation-";
+pub const ANNOTATION: &str = "isthmus-annotation-";
 /// Precedes the name of a header that begins with `x-` and yet was an application property.
-const IS_PROPERTY: &str = "isthmus-is-property-";
+pub const IS_PROPERTY: &str = "isthmus-is-property-";
 
 // Application properties for what AMQP 1.0 has no field for, or a field that is too narrow.
 const APP_ID: &str = "isthmus-app-id";

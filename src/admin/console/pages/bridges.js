@@ -75,6 +75,7 @@ const FACTS = [
   ['Filtered out', (b) => ifAny(b.counts.filtered)],
   ['Stopped in a loop', (b) => ifAny(b.counts.looped)],
   ['Dropped as unroutable', (b) => ifAny(b.counts.unroutable)],
+  ['Expired', (b) => ifAny(b.counts.expired)],
   ['Sent without some headers', (b) => ifAny(b.counts.trimmed)],
   ['Last error', ({ last_error: last }) => last
     ? `${last.text} (${counted(last.count, 'time')}, last on ${date(last.at)})` : ''],

@@ -12,6 +12,7 @@ use super::method::{self, MethodId, TICKET, reply_to};
 use crate::context::Context;
 use crate::definition::{Queue, Uri};
 use crate::end::Failure;
+use crate::message::OVERSIZED_BYTES_MAX;
 use crate::wire::Wire;
 
 const FRAME_BYTES_MAX: u32 = 128 << 10;
@@ -28,6 +29,14 @@ const CAPABILITIES: [&str; 5] = [
     "connection.blocked",
     "authentication_failure_close",
 ];
+
+/// What a source queue is, as far as its consumer must know.
+#[derive(Clone, Copy, Default)]
+pub(super) struct QueueKind {
+    /// Cancelling the last consumer would then delete it with its messages.
+    pub(super) may_auto_delete: bool,
+    pub(super) may_be_stream: bool,
+}
 
 pub(super) struct Connection {
     pub(super) wire: Wire,
@@ -46,7 +55,7 @@ impl Connection {
     }
 
     async fn log_in(cx: &Context, wire: Wire, uri: &Uri) -> Result<Connection, Failure> {
-        let decoder = Decoder::new(cx.shared.message_bytes_max);
+        let decoder = Decoder::new(cx.shared.message_bytes_max.max(OVERSIZED_BYTES_MAX));
         let mut this =
             Connection { wire, decoder, payload_max: 0, blocked: None, closed_with: None };
         this.wire.output.extend_from_slice(&frame::PROTOCOL_HEADER);
@@ -108,7 +117,7 @@ impl Connection {
     }
 
     /// Waits for `wanted`, and discards what comes before it.
-    async fn expect(&mut self, wanted: MethodId) -> Result<u32, Failure> {
+    pub(super) async fn expect(&mut self, wanted: MethodId) -> Result<u32, Failure> {
         self.wire.note_progress();
         loop {
             match self.poll()? {
@@ -179,6 +188,34 @@ impl Connection {
             &[TICKET, Name(&queue.name), Bits(DURABLE), Fields(&queue.arguments)],
         )
         .await
+    }
+
+    /// Finds out what an existing queue is. AMQP tells that only by refusing a declaration that differs.
+    pub(super) async fn kind_of(&mut self, queue: &Queue) -> Result<QueueKind, Failure> {
+        let declare = [TICKET, Name(&queue.name), Bits(DURABLE), Fields(&queue.arguments)];
+        let refusal = match self.call(method::DECLARE, &declare).await {
+            Ok(_) => {
+                let kind = queue.arguments.get("x-queue-type").and_then(Value::as_str);
+                return Ok(QueueKind {
+                    may_auto_delete: false,
+                    may_be_stream: kind == Some("stream"),
+                });
+            }
+            Err(failure) if self.closed_with.is_none() => return Err(failure),
+            Err(failure) => failure.text,
+        };
+        let is_unknown = !self.is_closed_with(ReplyCode::PreconditionFailed);
+        self.open_channel().await?;
+        // Only the first difference is named, and these two are checked first.
+        let differs = |argument: &str| refusal.contains(&format!("arg '{argument}'"));
+        let is_temporary = differs("durable") || differs("auto_delete");
+        let actual = refusal.rsplit_once("current is").map_or("", |(_, actual)| actual);
+        let is_queue = differs("x-queue-type")
+            && ["quorum", "classic"].iter().any(|kind| actual.contains(kind));
+        Ok(QueueKind {
+            may_auto_delete: is_temporary || is_unknown,
+            may_be_stream: !is_temporary && !is_queue,
+        })
     }
 
     /// Closes the channel first: its reply says that the server has processed all acknowledgements.

@@ -25,6 +25,7 @@ pub(super) const UNBIND: MethodId = (50, 50);
 pub(super) const QOS: MethodId = (60, 10);
 pub(super) const CONSUME: MethodId = (60, 20);
 pub(super) const CANCEL: MethodId = (60, 30);
+pub(super) const CANCEL_OK: MethodId = (60, 31);
 pub(super) const PUBLISH: MethodId = (60, 40);
 pub(super) const RETURN: MethodId = (60, 50);
 pub(super) const DELIVER: MethodId = (60, 60);

@@ -3,19 +3,23 @@
 //! AMQP does not confirm acknowledgements. But a channel works in order, so the reply to a later
 //! look-up of the queue says that the server has processed them. It also tells the backlog.
 
+use std::sync::Arc;
+
 use isthmus_amqp091::codec::deliver;
 use isthmus_amqp091::codec::head::Head;
 use isthmus_amqp091::convert::to_neutral;
 use isthmus_model::{EncodingId, Table};
 
-use super::connection::Connection;
+use super::connection::{Connection, QueueKind};
+use super::consumer::Consumer;
 use super::decode::{Content, Event};
-use super::method::Argument::{Bits, Fields, Long, Name, Short};
+use super::method::Argument::{Bits, Fields, Name};
 use super::method::{self, CHANNEL, TICKET};
 use crate::context::Context;
 use crate::definition::{Consuming, Uri};
-use crate::end::{Failure, Received, Source, Work};
+use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Id, Message, Receipt, Unread};
+use crate::stream::{self, OFFSET, Position};
 
 /// The bridge's own binding is made again after this many seconds, in case somebody removed it.
 const REBIND_TICKS: u64 = 60;
@@ -30,10 +34,18 @@ const IF_UNUSED: u8 = 1;
 struct AmqpSource {
     connection: Connection,
     from: Consuming,
-    prefetch: u16,
+    cx: Arc<Context>,
+    kind: QueueKind,
+    window: Window,
+    is_started: bool,
+    consumer: Consumer,
+    position: Option<Position>,
     unread: Unread,
     last_tag: u64,
     backlog: u32,
+    /// Tags to acknowledge once the consumer fits the window. Otherwise a quorum queue would deliver
+    /// to a consumer that is about to be cancelled, and requeue that message behind later ones.
+    accepted: Vec<u64>,
     /// Acknowledged since the last look-up.
     acknowledged: Vec<Id>,
     /// Acknowledged before the look-up that is under way.
@@ -51,7 +63,7 @@ fn marked(cx: &Context, from: &Consuming) -> Consuming {
 }
 
 pub(crate) async fn open(
-    cx: &Context,
+    cx: &Arc<Context>,
     uris: &[Uri],
     from: &Consuming,
 ) -> Result<Box<dyn Source>, Failure> {
@@ -73,13 +85,25 @@ pub(crate) async fn open(
             )
             .await?;
     }
+    let kind =
+        if cx.is_test { QueueKind::default() } else { connection.kind_of(&from.queue).await? };
+    let (configured, mut position) = (from.arguments.get(OFFSET), None);
+    if !cx.is_test && (kind.may_be_stream || configured.is_some()) {
+        position = Some(Position::load(cx, &from.queue.name, configured).await?);
+    }
     Ok(Box::new(AmqpSource {
         connection,
         from,
-        prefetch: cx.definition.prefetch,
+        cx: Arc::clone(cx),
+        kind,
+        window: Window::Full,
+        is_started: false,
+        consumer: Consumer::default(),
+        position,
         unread: Unread::default(),
         last_tag: 0,
         backlog,
+        accepted: Vec::new(),
         acknowledged: Vec::new(),
         confirming: None,
         ticks: 0,
@@ -126,11 +150,40 @@ impl AmqpSource {
             ..Message::default()
         };
         message.receipt = Receipt { tag: self.last_tag, id: message.publishers_id() };
+        message.check_size(self.cx.shared.message_bytes_max);
+        message.start_expiry();
+        if let Some(position) = &mut self.position {
+            position.deliver(&mut message);
+        }
+        self.consumer.unacknowledged += 1;
         self.unread.push(message);
         Ok(())
     }
 
+    fn adjust_consumer(&mut self) -> bool {
+        let (prefetch, position) = (self.cx.definition.prefetch, self.position.as_mut());
+        self.consumer.adjust(&mut self.connection, &self.from, self.window, prefetch, position)
+    }
+
+    /// Creates the first consumer, and waits for the server's reply.
+    async fn consume(&mut self) -> Result<(), Failure> {
+        (self.consumer, self.is_started) = (Consumer::new(self.kind.may_auto_delete), true);
+        if self.adjust_consumer() {
+            // The reply to any look-up is discarded meanwhile.
+            self.confirming = None;
+            self.connection.expect(method::reply_to(method::CONSUME)).await?;
+        }
+        Ok(())
+    }
+
+    fn acknowledge(&mut self) {
+        for tag in self.accepted.drain(..) {
+            deliver::ack(&mut self.connection.wire.output, CHANNEL, tag, false);
+        }
+    }
+
     fn ask_for_confirmation(&mut self) {
+        self.acknowledge();
         if self.confirming.is_none() {
             self.confirming = Some(std::mem::take(&mut self.acknowledged));
             self.connection.look_up(&self.from.queue.name);
@@ -141,17 +194,33 @@ impl AmqpSource {
 impl Source for AmqpSource {
     fn start(&mut self) -> Work<'_> {
         Box::pin(async {
-            let Consuming { queue, tag, arguments, .. } = &self.from;
-            self.connection.call(method::QOS, &[Long(0), Short(self.prefetch), Bits(0)]).await?;
-            // That call has discarded the reply to any look-up.
-            self.confirming = None;
-            let consume = [TICKET, Name(&queue.name), Name(tag), Bits(0), Fields(arguments)];
-            self.connection.call(method::CONSUME, &consume).await.map(drop)
+            match self.consume().await {
+                // It is not a stream.
+                Err(refusal)
+                    if refusal.text.contains(OFFSET)
+                        && self.from.arguments.get(OFFSET).is_none() =>
+                {
+                    self.position = None;
+                    stream::forget(&self.cx).await?;
+                    self.connection.open_channel().await?;
+                    self.consume().await
+                }
+                result => result,
+            }
         })
+    }
+
+    fn set_window(&mut self, window: Window) {
+        self.window = window;
+        if self.is_started {
+            self.adjust_consumer();
+        }
     }
 
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
+            self.acknowledge();
+            let room = if self.position.as_ref().is_some_and(Position::lags) { 0 } else { room };
             loop {
                 match self.connection.poll()? {
                     Some(Event::Content(content)) => self.deliver(content)?,
@@ -164,10 +233,19 @@ impl Source for AmqpSource {
                             "the server cancelled the consumer; its queue was deleted or has moved",
                         ));
                     }
+                    Some(Event::Method(method::CANCEL_OK, _)) => {
+                        self.consumer.is_cancelling = false;
+                        self.adjust_consumer();
+                    }
                     Some(_) => {}
                     None => match self.unread.take(room) {
                         Some(messages) => return Ok(Received::Messages(messages)),
-                        None => self.connection.wire.exchange(self.unread.has_room()).await?,
+                        None => tokio::select! {
+                            ids = Position::confirmed(self.position.as_mut()) => {
+                                return Ok(Received::Confirmed(ids?));
+                            }
+                            moved = self.connection.wire.exchange(self.unread.has_room()) => moved?,
+                        },
                     },
                 }
             }
@@ -175,10 +253,9 @@ impl Source for AmqpSource {
     }
 
     fn accept(&mut self, receipts: &[Receipt]) {
-        for receipt in receipts {
-            deliver::ack(&mut self.connection.wire.output, CHANNEL, receipt.tag, false);
-            self.acknowledged.extend(receipt.id);
-        }
+        self.accepted.extend(receipts.iter().map(|receipt| receipt.tag));
+        self.consumer.unacknowledged -= receipts.len();
+        self.acknowledged.extend(Position::accept(self.position.as_mut(), receipts));
         if self.acknowledged.len() >= UNCONFIRMED_MAX {
             self.ask_for_confirmation();
         }
@@ -199,7 +276,11 @@ impl Source for AmqpSource {
         Box::pin(std::future::ready(Ok(Some(u64::from(self.backlog) + self.unread.len() as u64))))
     }
 
-    fn close(self: Box<Self>) -> Work<'static> {
-        Box::pin(self.connection.close())
+    fn close(mut self: Box<Self>) -> Work<'static> {
+        self.acknowledge();
+        Box::pin(async move {
+            Position::close(self.position).await?;
+            self.connection.close().await
+        })
     }
 }

@@ -61,14 +61,21 @@ impl Arrived {
     }
 }
 
+/// The servers that need special treatment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Product {
+    RabbitMq,
+    ActiveMq,
+    Other,
+}
+
 pub(super) struct Connection {
     pub(super) wire: Wire,
     /// The largest frame that may be sent.
     pub(super) frame_bytes_max: usize,
     /// The highest channel that the server accepts.
     pub(super) channel_max: u16,
-    /// Whether the server marks first deliveries. ActiveMQ and Artemis only count failed ones.
-    pub(super) sets_first_acquirer: bool,
+    pub(super) product: Product,
     /// How often the server needs to hear from the bridge, and when it does next.
     heartbeat: (Duration, Instant),
     /// The server's channel for the session with the link.
@@ -93,7 +100,7 @@ impl Connection {
                 frame_bytes_max: MIN_MAX_BYTES as usize,
                 channel_max: 0,
                 heartbeat: (unlimited, Instant::now() + unlimited),
-                sets_first_acquirer: false,
+                product: Product::Other,
                 channel: 0,
                 next_incoming_id: 0,
                 next_outgoing_id: 0,
@@ -162,7 +169,11 @@ impl Connection {
         });
         let open = self.expect(descriptor::OPEN).await?;
         let open = Open::from_list(open.performative()?.fields)?;
-        self.sets_first_acquirer = open.properties.get("product").is("RabbitMQ");
+        self.product = match open.properties.get("product").as_str() {
+            Some("RabbitMQ") => Product::RabbitMq,
+            Some("ActiveMQ") => Product::ActiveMq,
+            _ => Product::Other,
+        };
         self.channel_max = open.channel_max.unwrap_or(u16::MAX);
         let frame_bytes_max = open.max_frame_size.unwrap_or(u32::MAX);
         self.frame_bytes_max = frame_bytes_max.clamp(MIN_MAX_BYTES, FRAME_BYTES_MAX) as usize;
@@ -189,6 +200,7 @@ impl Connection {
         cx: &Context,
         address: &str,
         role: bool,
+        filter: &Encoded,
     ) -> Result<(u32, u64), Failure> {
         // Artemis takes a bare name for a topic unless it is told otherwise.
         let is_bare = !address.starts_with('/') && !address.contains(':');
@@ -201,6 +213,7 @@ impl Connection {
                 address,
                 durable,
                 capabilities,
+                filter: filter.item(),
                 expiry_policy: Some(Symbol("never")),
                 ..source
             };

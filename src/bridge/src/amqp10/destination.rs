@@ -1,21 +1,27 @@
 //! Sends to an address of another broker, and waits for the outcome of each message.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use isthmus_amqp10::codec::frame::{Performative, TransferHead};
-use isthmus_amqp10::codec::{Disposition, Flow, Item, RECEIVER, Rejected, SENDER, descriptor};
-use isthmus_amqp10::convert::Foreign;
+use isthmus_amqp10::codec::{
+    Disposition, Encoded, Flow, Item, RECEIVER, Rejected, SENDER, descriptor,
+};
+use isthmus_amqp10::convert::{ABSOLUTE_EXPIRY, Foreign};
 use isthmus_contract::jms::{self, Kind};
-use isthmus_model::EncodingId;
+use isthmus_model::{EncodingId, Value};
 
-use super::connection::{Connection, failure};
+use super::activemq;
+use super::connection::{Connection, Product, failure};
 use crate::context::Context;
 use crate::definition::Uri;
 use crate::end::{Destination, Failure, Verdict, Work};
+use crate::expiry::TOLERANCE;
 use crate::message::Message;
 use crate::meter::{Part, State};
+use crate::transform::unix_ms;
 
 /// After so long without credit the bridge shows as blocked.
 const BLOCKED_AFTER: Duration = Duration::from_secs(5);
@@ -40,8 +46,11 @@ pub(crate) async fn open(
 ) -> Result<Box<dyn Destination>, Failure> {
     let mut connection = Connection::open(cx, uris, SENDER).await?;
     // Attaching may create a queue.
-    let message_bytes_max =
-        if cx.is_test { 0 } else { connection.attach(cx, address, SENDER).await?.1 };
+    let message_bytes_max = if cx.is_test {
+        0
+    } else {
+        connection.attach(cx, address, SENDER, &Encoded::default()).await?.1
+    };
     let jms_destination = jms::Destination::parse(address, Kind::Queue).ok();
     Ok(Box::new(Sender {
         cx: Arc::clone(cx),
@@ -86,8 +95,27 @@ fn verdict(state: Item<'_>) -> Result<Option<Verdict>, Failure> {
 }
 
 impl Sender {
+    /// The `JMSExpiration` of a message from an OpenWire producer, which JMS fixes at the send.
+    fn jms_expiration(&self, message: &Message) -> Option<i64> {
+        let left_ms = message.properties.expiry_ms?;
+        let (id, head) = message.head.as_ref().filter(|(id, _)| *id == EncodingId::OPENWIRE)?;
+        let sent = self.cx.shared.broker.encodings().get(*id)?.properties(head);
+        let fixed = sent.timestamp_ms?.checked_add_unsigned(sent.expiry_ms?)?;
+        // A delay or the bridge's definition may have changed it.
+        let actual = unix_ms(SystemTime::now()).saturating_add(left_ms).cast_signed();
+        (Duration::from_millis(fixed.abs_diff(actual)) <= 3 * TOLERANCE).then_some(fixed)
+    }
+
     fn encode(&self, message: &Message) -> Vec<u8> {
-        let mut foreign = Foreign::new(&message.properties, &message.body);
+        let (mut properties, mut reply_address) = (Cow::Borrowed(&message.properties), None);
+        if let Some(at) = self.jms_expiration(message) {
+            properties.to_mut().headers.0.push((ABSOLUTE_EXPIRY.to_owned(), Value::Int(at)));
+        }
+        if self.connection.product == Product::ActiveMq {
+            activemq::simplify_headers(properties.to_mut());
+            reply_address = activemq::reply_address(&properties);
+        }
+        let mut foreign = Foreign { reply_address, ..Foreign::new(&properties, &message.body) };
         foreign.jms_destination.clone_from(&self.jms_destination);
         match &message.head {
             Some((EncodingId::AMQP_1_0, head)) => foreign = foreign.with_original(head),
@@ -176,7 +204,6 @@ impl Sender {
         at: usize,
         verdicts: &mut [Verdict],
     ) -> Result<(), Failure> {
-        self.wait_for_credit(verdicts).await?;
         let head =
             TransferHead { channel: 0, handle: 0, delivery_id: self.next_id, settled: false };
         self.unsettled.insert(self.next_id, at);
@@ -203,7 +230,12 @@ impl Sender {
 impl Destination for Sender {
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
         Box::pin(async move {
+            let began = tokio::time::Instant::now();
             for (at, message) in batch.iter().enumerate() {
+                self.wait_for_credit(verdicts).await?;
+                if message.has_stale_ttl(began) {
+                    break;
+                }
                 let (bytes, max) = (self.encode(message), self.message_bytes_max);
                 if bytes.len() as u64 > max {
                     verdicts[at] = Verdict::Rejected(format!(

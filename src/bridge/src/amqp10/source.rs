@@ -1,32 +1,39 @@
 //! Receives from an address of another broker.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use isthmus_amqp10::Amqp10Encoding;
 use isthmus_amqp10::codec::frame::Performative;
 use isthmus_amqp10::codec::{
-    ACCEPTED, Detach, Disposition, RECEIVER, Sections, Transfer, descriptor,
+    ACCEPTED, Detach, Disposition, Encode, Encoded, Item, Map, RECEIVER, RELEASED, Sections,
+    Symbol, Transfer, descriptor,
 };
 use isthmus_amqp10::convert::batch_of;
 use isthmus_contract::jms::Destination;
-use isthmus_model::{Encoding, EncodingId};
+use isthmus_model::{Encoding, EncodingId, Value};
 
-use super::connection::Connection;
+use super::connection::{Connection, Product};
 use super::probe::Probe;
 use crate::context::Context;
 use crate::definition::Uri;
-use crate::end::{Failure, Received, Source, Work};
-use crate::message::{Message, Receipt, Unread};
+use crate::end::{Failure, Received, Source, Window, Work};
+use crate::message::{Message, OVERSIZED_BYTES_MAX, Receipt, Unread};
+use crate::stream::{self, OFFSET, Position};
 use crate::transform::unix_ms;
 
 struct Receiver {
     connection: Connection,
     address: String,
-    message_bytes_max: usize,
-    prefetch: u32,
+    cx: Arc<Context>,
+    is_started: bool,
+    window: u32,
+    position: Option<Position>,
     delivery_count: u32,
     credit: u32,
-    unsettled: u32,
+    /// The tags of unsettled deliveries.
+    unsettled: BTreeSet<u64>,
     /// Grows with each delivery; its lower half is the delivery id.
     last_tag: u64,
     /// The bytes of the last delivery, while it is incomplete.
@@ -37,28 +44,71 @@ struct Receiver {
 
 /// Whether the bridge gets copies from `address`, by a subscription of its own.
 pub(crate) fn is_topic(address: &str) -> bool {
-    ["topic://", "/topic/", "/exchange/", "/exchanges/"]
-        .iter()
-        .any(|prefix| address.starts_with(prefix))
+    topic_of(address).is_some()
+}
+
+/// The exchange and the key of a topic's address.
+pub(crate) fn topic_of(address: &str) -> Option<(&str, &str)> {
+    let after =
+        |prefixes: [&str; 2]| prefixes.iter().find_map(|prefix| address.strip_prefix(prefix));
+    if let Some(name) = after(["topic://", "/topic/"]) {
+        return Some(("amq.topic", name));
+    }
+    after(["/exchange/", "/exchanges/"]).map(|rest| rest.split_once('/').unwrap_or((rest, "")))
+}
+
+/// The filter that starts a link from a RabbitMQ stream at `start`.
+fn offset_filter(start: &Value) -> Encoded {
+    let name = Symbol("rabbitmq:stream-offset-spec");
+    // A described value whose descriptor is the name.
+    let mut described = Encoded(vec![0]);
+    name.encode(&mut described.0);
+    start.encode(&mut described.0);
+    Encoded::of(&Map(&[(name, &described)]))
+}
+
+/// Attaches the link. Returns the initial delivery count, and the position if it may be a stream.
+async fn attach(
+    cx: &Context,
+    connection: &mut Connection,
+    uris: &[Uri],
+    address: &str,
+) -> Result<(u32, Option<Position>), Failure> {
+    if connection.product == Product::RabbitMq && !is_topic(address) {
+        let mut position = Position::load(cx, address, None).await?;
+        let filter = offset_filter(&position.start());
+        match connection.attach(cx, address, RECEIVER, &filter).await {
+            // It is not a stream.
+            Err(refusal) if refusal.text.contains(OFFSET) => {
+                stream::forget(cx).await?;
+                *connection = Connection::open(cx, uris, RECEIVER).await?;
+            }
+            attached => return Ok((attached?.0, Some(position))),
+        }
+    }
+    Ok((connection.attach(cx, address, RECEIVER, &Encoded::default()).await?.0, None))
 }
 
 pub(crate) async fn open(
-    cx: &Context,
+    cx: &Arc<Context>,
     uris: &[Uri],
     address: &str,
 ) -> Result<Box<dyn Source>, Failure> {
     let mut connection = Connection::open(cx, uris, RECEIVER).await?;
     // Attaching may create a queue or a subscription.
-    let delivery_count =
-        if cx.is_test { 0 } else { connection.attach(cx, address, RECEIVER).await?.0 };
+    let (delivery_count, position) =
+        if cx.is_test { (0, None) } else { attach(cx, &mut connection, uris, address).await? };
+    cx.meter.recent.lock().reconnect();
     Ok(Box::new(Receiver {
         connection,
         address: address.to_owned(),
-        message_bytes_max: usize::try_from(cx.shared.message_bytes_max).unwrap_or(usize::MAX),
-        prefetch: cx.definition.prefetch.into(),
+        cx: Arc::clone(cx),
+        is_started: false,
+        window: 0,
+        position,
         delivery_count,
         credit: 0,
-        unsettled: 0,
+        unsettled: BTreeSet::new(),
         last_tag: u32::MAX.into(),
         partial: None,
         unread: Unread::default(),
@@ -69,7 +119,7 @@ pub(crate) async fn open(
 /// Ends the bridge's durable subscription.
 pub(crate) async fn retire(cx: &Context, uris: &[Uri], address: &str) -> Result<(), Failure> {
     let mut connection = Connection::open(cx, uris, RECEIVER).await?;
-    connection.attach(cx, address, RECEIVER).await?;
+    connection.attach(cx, address, RECEIVER, &Encoded::default()).await?;
     connection.send(&Detach { closed: true, ..Detach::default() });
     connection.expect(descriptor::DETACH).await?;
     connection.close().await
@@ -118,7 +168,8 @@ impl Receiver {
                 return Err(Failure::passing("the server sent a delivery without an id"));
             }
         };
-        if bytes.len() + payload.len() > self.message_bytes_max {
+        let bytes_max = self.cx.shared.message_bytes_max;
+        if (bytes.len() + payload.len()) as u64 > bytes_max.max(OVERSIZED_BYTES_MAX) {
             return Err(Failure::refused("the next message exceeds limits.message_bytes_max"));
         }
         bytes.extend_from_slice(payload);
@@ -129,19 +180,47 @@ impl Receiver {
         self.delivery_count = self.delivery_count.wrapping_add(1);
         self.credit = self.credit.saturating_sub(1);
         if !transfer.aborted {
-            let mut message = message(bytes, &self.address, self.connection.sets_first_acquirer);
+            // ActiveMQ and Artemis do not mark first deliveries; they only count failed ones.
+            let sets_first_acquirer = self.connection.product == Product::RabbitMq;
+            let mut message = message(bytes, &self.address, sets_first_acquirer);
             message.receipt = Receipt { tag: self.last_tag, id: message.publishers_id() };
-            self.unsettled += 1;
+            if !sets_first_acquirer {
+                let prefetch = self.cx.definition.prefetch;
+                message.redelivered |= self.cx.meter.recent.lock().add(&message, prefetch);
+                message.may_be_unflagged = true;
+            }
+            message.check_size(bytes_max);
+            message.start_expiry();
+            if let Some(position) = &mut self.position {
+                position.deliver(&mut message);
+            }
+            self.unsettled.insert(self.last_tag);
             self.unread.push(message);
         }
         self.grant_credit();
         Ok(())
     }
 
-    /// Keeps credit and unsettled messages together at the prefetch count, in few flows.
+    fn settle(&mut self, tags: &[u64], state: Item<'_>) {
+        for run in tags.chunk_by(|one, next| one + 1 == *next) {
+            let (first, last) = (run[0] as u32, run.last().map(|last| *last as u32));
+            self.connection.send(&Disposition {
+                role: RECEIVER,
+                first,
+                last,
+                settled: true,
+                state,
+            });
+        }
+        for tag in tags {
+            self.unsettled.remove(tag);
+        }
+    }
+
+    /// Keeps credit and unsettled messages together at the window, in few flows.
     fn grant_credit(&mut self) {
-        let wanted = self.prefetch.saturating_sub(self.unsettled);
-        if wanted > 2 * self.credit {
+        let wanted = self.window.saturating_sub(self.unsettled.len() as u32);
+        if self.is_started && (wanted > 2 * self.credit || wanted < self.credit) {
             self.credit = wanted;
             self.connection.send_flow(self.delivery_count, wanted, false);
         }
@@ -150,12 +229,19 @@ impl Receiver {
 
 impl Source for Receiver {
     fn start(&mut self) -> Work<'_> {
+        self.is_started = true;
         self.grant_credit();
         Box::pin(std::future::ready(Ok(())))
     }
 
+    fn set_window(&mut self, window: Window) {
+        self.window = window.size(self.cx.definition.prefetch).into();
+        self.grant_credit();
+    }
+
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
+            let room = if self.position.as_ref().is_some_and(Position::lags) { 0 } else { room };
             loop {
                 while let Some(frame) = self.connection.poll()? {
                     let Performative { descriptor, fields, payload } = frame.performative()?;
@@ -170,25 +256,20 @@ impl Source for Receiver {
                 if let Some(messages) = self.unread.take(room) {
                     return Ok(Received::Messages(messages));
                 }
-                self.connection.exchange(self.unread.has_room()).await?;
+                tokio::select! {
+                    ids = Position::confirmed(self.position.as_mut()) => {
+                        return Ok(Received::Confirmed(ids?));
+                    }
+                    moved = self.connection.exchange(self.unread.has_room()) => moved?,
+                }
             }
         })
     }
 
     fn accept(&mut self, receipts: &[Receipt]) {
-        for run in receipts.chunk_by(|one, next| one.tag + 1 == next.tag) {
-            let (first, last) = (run[0].tag as u32, run.last().map(|last| last.tag as u32));
-            self.connection.send(&Disposition {
-                role: RECEIVER,
-                first,
-                last,
-                settled: true,
-                state: ACCEPTED,
-            });
-        }
-        self.unsettled = self.unsettled.saturating_sub(receipts.len() as u32);
-        self.grant_credit();
-        self.probe.add(&mut self.connection, receipts.iter().filter_map(|receipt| receipt.id));
+        self.settle(&receipts.iter().map(|receipt| receipt.tag).collect::<Vec<_>>(), ACCEPTED);
+        let ids = Position::accept(self.position.as_mut(), receipts);
+        self.probe.add(&mut self.connection, ids.into_iter());
     }
 
     fn tick(&mut self) -> Work<'_, Option<u64>> {
@@ -196,7 +277,13 @@ impl Source for Receiver {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    fn close(self: Box<Self>) -> Work<'static> {
-        Box::pin(self.connection.close())
+    fn close(mut self: Box<Self>) -> Work<'static> {
+        // Unlike a lost link, a release does not count as a failed delivery.
+        self.set_window(Window::Reduced(0));
+        self.settle(&self.unsettled.iter().copied().collect::<Vec<_>>(), RELEASED);
+        Box::pin(async move {
+            Position::close(self.position).await?;
+            self.connection.close().await
+        })
     }
 }

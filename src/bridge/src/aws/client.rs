@@ -1,6 +1,7 @@
 //! Signed requests to SQS, SNS and S3. Retries are left to the callers.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,6 +32,8 @@ const OBJECT_TIME: Duration = Duration::from_secs(120);
 pub(super) struct Client {
     pub(super) cx: Arc<Context>,
     pub(super) service: Service,
+    /// Shows whether S3 works while one object keeps failing.
+    pub(super) objects_read: AtomicU64,
     url: String,
     http: HttpClient,
     signer: Signer,
@@ -54,6 +57,7 @@ impl Client {
             http: HttpClient::new(cx.connector(service.ca_file.as_deref(), None)?, bytes_max),
             signer: Signer::new(source, &service.region),
             service: service.clone(),
+            objects_read: AtomicU64::new(0),
         }))
     }
 

@@ -101,6 +101,10 @@ impl AwsDestination {
             Err(error) => {
                 if error.is_in_doubt || error.blames_message() {
                     places.iter().for_each(|at| verdicts[*at] = Verdict::InDoubt);
+                } else {
+                    places
+                        .iter()
+                        .for_each(|at| verdicts[*at] = Verdict::Retry(error.failure.clone()));
                 }
                 if !error.blames_message() {
                     return Err(error.failure);

@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 use serde::Deserialize;
 
-use crate::end::Failure;
+use crate::end::{Cause, Failure};
 use crate::meter::State;
 
 /// Codes that ask for fewer requests, beside all with `Throttl` in them.
@@ -14,15 +14,26 @@ const SLOW_DOWN: [&str; 4] =
 const PASSING: [&str; 3] = ["RequestTimeout", "RequestTimeoutException", "PriorRequestNotComplete"];
 
 /// Codes that blame a message.
-const BAD_MESSAGE: [&str; 7] = [
-    "BatchRequestTooLong",
-    "InvalidMessageContents",
-    "InvalidParameter",
-    "InvalidParameterValue",
-    "InvalidParameterValueException",
-    "ParameterValueInvalid",
-    "EntityTooLarge",
+const BAD_MESSAGE: [&str; 4] =
+    ["BatchRequestTooLong", "InvalidMessageContents", "ParameterValueInvalid", "EntityTooLarge"];
+
+/// Parts of codes that blame the credentials, the queue or topic, or its key; in lower case.
+const OUTAGE: [&str; 11] = [
+    "accessdenied",
+    "auth",
+    "token",
+    "signature",
+    "security",
+    "requestexpired",
+    "kms",
+    "exist",
+    "notfound",
+    "invalidaddress",
+    "unavailable",
 ];
+
+/// The parameters that are the same in every request.
+const DESTINATION: [&str; 4] = ["TopicArn", "TargetArn", "Topic Name", "QueueUrl"];
 
 /// Why a request, or an entry of a batch, has failed.
 #[derive(Debug)]
@@ -67,6 +78,10 @@ impl Error {
             state,
             if message.is_empty() { code.to_owned() } else { format!("{code}: {message}") },
         );
+        let lower = code.to_ascii_lowercase();
+        let is_outage = OUTAGE.iter().any(|part| lower.contains(part))
+            || DESTINATION.iter().any(|name| message.contains(name));
+        let failure = failure.caused_by(if is_outage { Cause::Outage } else { Cause::Unknown });
         Error { code: code.to_owned(), failure, is_in_doubt: false }
     }
 
@@ -85,6 +100,9 @@ impl Error {
         match status {
             StatusCode::TOO_MANY_REQUESTS => error.failure.state = State::Throttled,
             StatusCode::PAYLOAD_TOO_LARGE => error.code = "EntityTooLarge".to_owned(),
+            StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE => {
+                error.failure.cause = Cause::Outage
+            }
             _ => {}
         }
         Error { is_in_doubt: error.failure.state == State::Retrying, ..error }
@@ -100,7 +118,9 @@ impl Error {
 
     /// Whether a request was refused because of one of its messages.
     pub(super) fn blames_message(&self) -> bool {
-        BAD_MESSAGE.contains(&self.code.as_str())
+        let names_message = self.code.starts_with("InvalidParameter")
+            && self.failure.text.to_ascii_lowercase().contains("message");
+        (names_message || BAD_MESSAGE.contains(&self.code.as_str())) && !self.failure.is_outage()
     }
 
     /// Whether the credentials are valid and lack a permission.
@@ -110,20 +130,16 @@ impl Error {
 
     /// Whether an entry that failed with this will never succeed. Permissions and keys can be mended.
     pub(super) fn is_final(&self) -> bool {
-        self.failure.state == State::Refused
-            && !self.is_denial()
-            && !self.code.to_ascii_lowercase().starts_with("kms")
+        self.failure.state == State::Refused && !self.failure.is_outage()
     }
 }
 
 impl From<isthmus_outbound::Error> for Error {
     fn from(error: isthmus_outbound::Error) -> Error {
         use isthmus_outbound::Error::{Broken, TimedOut};
-        Error {
-            code: String::new(),
-            is_in_doubt: matches!(error, Broken(_) | TimedOut(_)),
-            failure: error.into(),
-        }
+        let is_in_doubt = matches!(error, Broken(_) | TimedOut(_));
+        let cause = if is_in_doubt { Cause::Unknown } else { Cause::Outage };
+        Error { code: String::new(), is_in_doubt, failure: Failure::from(error).caused_by(cause) }
     }
 }
 
@@ -156,6 +172,9 @@ mod tests {
             );
             assert_eq!(error.is_in_doubt, status == 502u16, "{body}");
         }
+        let wrong_region = Error::new("InvalidParameter", "Invalid parameter: TopicArn", true);
+        assert!(!wrong_region.blames_message() && !wrong_region.is_final());
+        assert!(Error::new("InvalidParameter", "Message too long", true).blames_message());
         assert!(Error::new("InvalidMessageContents", "", true).is_final());
         assert!(!Error::new("KMS.DisabledException", "", true).is_final());
     }

@@ -22,6 +22,8 @@ pub(crate) struct Inbound {
     pub(super) message: Message,
     pub(super) handle: String,
     pub(super) received_at: Instant,
+    /// Whether reading its body from S3 has failed.
+    pub(super) lacks_payload: bool,
     is_base64: bool,
 }
 
@@ -84,7 +86,13 @@ impl Inbound {
                 .map_or(0, |ms| unix_ms(SystemTime::now()).saturating_sub(ms.unsigned_abs())),
             ..Message::default()
         };
-        Inbound { message, handle: receipt_handle, received_at: Instant::now(), is_base64 }
+        Inbound {
+            message,
+            handle: receipt_handle,
+            received_at: Instant::now(),
+            lacks_payload: false,
+            is_base64,
+        }
     }
 
     /// Where the real body is, if it is in S3.

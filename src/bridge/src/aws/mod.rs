@@ -5,6 +5,7 @@ pub(crate) mod destination;
 pub(crate) mod errors;
 pub(crate) mod inbound;
 pub(crate) mod outbound;
+mod payloads;
 pub(crate) mod shapes;
 pub(crate) mod source;
 

@@ -5,21 +5,20 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all, try_join_all};
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use hyper::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use super::client::Client;
 use super::errors::Error;
 use super::inbound::Inbound;
+use super::payloads;
 use super::shapes::{BatchResult, QueueResponse};
 use crate::backoff::Backoff;
 use crate::context::Context;
 use crate::definition::{Receiving, Service};
-use crate::end::{Failure, Received, Source, Work};
+use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Id, Receipt, Unread};
 use crate::meter::{Part, State};
 
@@ -28,6 +27,9 @@ const BATCH_MAX: usize = 10;
 /// Polls under way. Each may bring ten messages of 1 MiB, or ten objects from S3.
 const POLLS_MAX: usize = 16;
 const POLLS_WITH_BUCKET_MAX: usize = 2;
+
+/// Polling stops while this many objects in S3 are being retried.
+const RETRIES_MAX: usize = 20;
 
 /// Other requests under way.
 const CALLS_MAX: usize = 32;
@@ -59,6 +61,11 @@ struct SqsSource {
     how: Receiving,
     polls: FuturesUnordered<BoxFuture<'static, Done>>,
     calls: FuturesUnordered<BoxFuture<'static, Done>>,
+    /// Each brings a message whose object in S3 failed, and the later ones of its group.
+    retries: FuturesUnordered<BoxFuture<'static, Vec<Inbound>>>,
+    window: Window,
+    /// Messages that were delivered and not yet accepted.
+    unsettled: usize,
     polls_wanted: usize,
     /// Messages that the polls under way may bring.
     asked: usize,
@@ -88,6 +95,9 @@ pub(crate) async fn open(
         how: *how,
         polls: FuturesUnordered::new(),
         calls: FuturesUnordered::new(),
+        retries: FuturesUnordered::new(),
+        window: Window::Full,
+        unsettled: 0,
         polls_wanted: 1,
         asked: 0,
         unread: Unread::default(),
@@ -120,38 +130,9 @@ async fn poll(client: &Client, how: Receiving, max: usize) -> Result<Vec<Inbound
     for received in response.messages.unwrap_or_default().into_iter().take(max) {
         all.push(Inbound::new(received, queue, how.unwraps_sns));
     }
-    let fetches: Vec<_> = all.iter_mut().map(|inbound| fetch_payload(client, inbound)).collect();
-    try_join_all(fetches).await?;
-    all.iter_mut().for_each(Inbound::decode);
+    all.iter_mut().for_each(|inbound| inbound.message.start_expiry());
+    payloads::fetch_all(client, &mut all).await;
     Ok(all)
-}
-
-/// Follows a pointer into the bridge's own bucket. Other pointers stay as they are: a sender must not
-/// be able to read whatever the bridge's credentials can.
-async fn fetch_payload(client: &Client, inbound: &mut Inbound) -> Result<(), Error> {
-    let (Some(bucket), Some(pointer)) = (&client.service.bucket, inbound.pointer()) else {
-        return Ok(());
-    };
-    let key = pointer.s3_key;
-    if pointer.s3_bucket_name != bucket.name
-        || key.len() > 1024
-        || key.split('/').any(|part| matches!(part, "" | "." | ".."))
-    {
-        return Ok(());
-    }
-    let problem = match client.s3(Method::GET, bucket, &key, Bytes::new()).await {
-        Ok(payload) if payload.len() as u64 <= client.cx.shared.message_bytes_max => {
-            inbound.set_payload(payload);
-            return Ok(());
-        }
-        Ok(_) => "is larger than limits.message_bytes_max",
-        Err(error) if error.code == "NoSuchKey" => "does not exist",
-        // Without s3:ListBucket, this is also the answer for a missing object.
-        Err(error) if error.is_denial() => "does not exist or may not be read",
-        Err(error) => return Err(error),
-    };
-    inbound.message.rejection = Some(format!("its body in S3 {problem}"));
-    Ok(())
 }
 
 impl SqsSource {
@@ -191,8 +172,13 @@ impl SqsSource {
     }
 
     fn start_polls(&mut self, room: usize) {
+        let size = usize::from(self.window.size(self.client.cx.definition.prefetch));
+        let room = room.min(size.saturating_sub(self.unsettled));
         // Nothing more is received while deletions lag behind.
-        while self.polls.len() < self.polls_wanted && self.deletions.is_empty() {
+        while self.polls.len() < self.polls_wanted
+            && self.deletions.is_empty()
+            && self.retries.len() < RETRIES_MAX
+        {
             let max = room.saturating_sub(self.asked).min(BATCH_MAX);
             if max == 0 || max < BATCH_MAX && !self.polls.is_empty() {
                 return;
@@ -242,7 +228,10 @@ impl SqsSource {
         self.backlog = self.backlog.map(|count| {
             if self.is_empty { 0 } else { count.saturating_sub(received.len() as u64) }
         });
-        for Inbound { mut message, handle, received_at, .. } in received {
+        let mut delayed: Vec<Vec<Inbound>> = Vec::new();
+        for mut inbound in received {
+            let handle = std::mem::take(&mut inbound.handle);
+            let (message, received_at) = (&inbound.message, inbound.received_at);
             let id = message.receipt.id.unwrap_or_default();
             // If its visibility has run out meanwhile, only the handle is new.
             if self
@@ -256,12 +245,38 @@ impl SqsSource {
                 && let Some(at) = self.undeleted.iter().position(|known| *known == id)
             {
                 self.deletions.extend(self.undeleted.remove(at));
+                self.client.cx.meter.lock().counts.deduplicated += 1;
                 continue;
             }
-            self.last_tag += 1;
-            message.receipt.tag = self.last_tag;
-            self.unread.push(message);
+            let group = &message.properties.group_id;
+            let is_before = |earlier: &&mut Vec<Inbound>| {
+                group.is_some() && earlier[0].message.properties.group_id == *group
+            };
+            match delayed.iter_mut().find(is_before) {
+                Some(earlier) => earlier.push(inbound),
+                None if inbound.lacks_payload => delayed.push(vec![inbound]),
+                None => self.deliver(inbound),
+            }
         }
+        for mut group in delayed {
+            let client = Arc::clone(&self.client);
+            self.retries.push(Box::pin(async move {
+                for inbound in &mut group {
+                    if inbound.lacks_payload {
+                        payloads::retry(&client, inbound).await;
+                    }
+                }
+                group
+            }));
+        }
+    }
+
+    fn deliver(&mut self, mut inbound: Inbound) {
+        inbound.decode();
+        self.last_tag += 1;
+        inbound.message.receipt.tag = self.last_tag;
+        self.unsettled += 1;
+        self.unread.push(inbound.message);
     }
 
     fn finish_deletions(&mut self, ids: Vec<Id>, results: &BatchResult) -> Result<(), Failure> {
@@ -302,7 +317,9 @@ impl SqsSource {
             }
             Ok(()) => {
                 self.backoff.failures = 0;
-                meter.recover(Part::Source);
+                if self.retries.is_empty() {
+                    meter.recover(Part::Source);
+                }
             }
         }
         Ok(())
@@ -313,6 +330,10 @@ impl Source for SqsSource {
     /// Polls begin when there is room.
     fn start(&mut self) -> Work<'_> {
         Box::pin(async { Ok(()) })
+    }
+
+    fn set_window(&mut self, window: Window) {
+        self.window = window;
     }
 
     fn next(&mut self, room: usize) -> Work<'_, Received> {
@@ -334,6 +355,11 @@ impl Source for SqsSource {
                 let done = tokio::select! {
                     Some(done) = self.polls.next() => done,
                     Some(done) = self.calls.next() => done,
+                    Some(group) = self.retries.next() => {
+                        group.into_iter().for_each(|inbound| self.deliver(inbound));
+                        self.pace(Ok(()))?;
+                        continue;
+                    }
                     () = sleep_until(self.resume_at), if is_paused => continue,
                     else => std::future::pending().await,
                 };
@@ -347,6 +373,7 @@ impl Source for SqsSource {
     }
 
     fn accept(&mut self, receipts: &[Receipt]) {
+        self.unsettled -= receipts.len();
         self.deletions.extend(receipts.iter().filter_map(|receipt| receipt.id));
     }
 

@@ -1,5 +1,6 @@
 //! What a bridge is to do: RabbitMQ's `shovel` parameter, with further protocols and keys.
 
+mod amqp10;
 mod aws;
 mod keys;
 mod read;

@@ -29,13 +29,7 @@ const SET_HEADERS_MAX: usize = 64;
 const OWN_QUEUE_BYTES_MAX: i64 = 1 << 30;
 
 /// Keys of RabbitMQ that have no effect here.
-const IGNORED: [&str; 5] = [
-    "internal",
-    "internal_owner",
-    "dest-properties",
-    "dest-application-properties",
-    "dest-message-annotations",
-];
+const IGNORED: [&str; 2] = ["internal", "internal_owner"];
 
 /// Keys that the status shows, for each end.
 const SHOWN: [&str; 6] = ["queue", "exchange", "exchange-key", "address", "topic", "topics"];
@@ -442,6 +436,7 @@ impl Reader<'_> {
                 None => changes.other_headers.0.push((name, value)),
             }
         }
+        super::amqp10::read_sections(keys, &mut changes)?;
         Ok(changes)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use isthmus_model::{Table, Value};
 
-use super::destination::{batch_of, explain};
+use super::destination::{batch_of, encoding, explain};
 use super::ensure_queue;
 use crate::backoff::Backoff;
 use crate::context::Context;
@@ -26,7 +26,8 @@ pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<R
         message.set_header("x-isthmus-error", Value::String(reason.clone()));
         message.set_header("x-isthmus-exchange", Value::String(exchange));
         message.set_header("x-isthmus-routing-key", Value::String(key));
-        (message.properties.durable, message.properties.expiry_ms) = (true, None);
+        message.properties.durable = true;
+        message.clear_expiry();
     }
     let queue = Queue { name, arguments: Table::default(), is_predeclared: false };
     let (mut left, mut backoff) = (messages.iter().collect(), Backoff::default());
@@ -41,15 +42,19 @@ pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<R
     messages.iter().map(|message| message.receipt).collect()
 }
 
-/// Publishes `left`, and leaves in it what was refused.
+/// Publishes `left`, and leaves in it what was not stored.
 async fn publish(cx: &Context, queue: &Queue, left: &mut Vec<&Message>) -> Result<(), Failure> {
     let place = Place { vhost: cx.vhost.to_string(), user: None };
     let client = cx.client(&place).await?;
     ensure_queue(&client, &cx.vhost, queue, false).await?;
-    let exceptions = client.publish(batch_of(left)).await?;
-    *left = exceptions.iter().map(|exception| left[exception.record as usize]).collect();
-    match exceptions.first() {
-        Some(first) => Err(explain(first.refusal, left[0], cx.user(&place)?.name(), &cx.vhost)),
-        None => Ok(()),
+    while let Some(alike) = left.chunk_by(|one, next| encoding(one) == encoding(next)).next() {
+        let exceptions = client.publish(batch_of(alike)).await?;
+        let refused: Vec<_> = exceptions.iter().map(|each| alike[each.record as usize]).collect();
+        let count = alike.len();
+        left.splice(..count, refused);
+        if let Some(first) = exceptions.first() {
+            return Err(explain(first.refusal, left[0], cx.user(&place)?.name(), &cx.vhost));
+        }
     }
+    Ok(())
 }

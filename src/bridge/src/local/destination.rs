@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use isthmus_amqp10::convert::Foreign;
 use isthmus_broker::{Broker, Client};
-use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{
-    BRIDGE_CLIENT_PREFIX, Batch, CommandError, EncodingId, NO_TTL, Note, PublishRefusal, Record,
-    RecordFlags, Span, TTL_MS_MAX, TopologyChange, TtlMs,
+    Batch, CommandError, EncodingId, NO_TTL, Note, PublishRefusal, Record, RecordFlags, Span,
+    TTL_MS_MAX, TopologyChange, TtlMs,
 };
 use tokio::time::Instant;
 
@@ -98,16 +97,11 @@ pub(crate) async fn open(
 
 /// Ends the bridge's lasting session at `place`, with its notes.
 pub(crate) async fn end_session(cx: &Context, place: &Place) -> Result<(), CommandError> {
-    let client = format!("{BRIDGE_CLIENT_PREFIX}{}", session_name(cx)).into();
-    let op = ManageOp::EndSession { vhost: place.vhost.as_str().into(), client };
-    match cx.shared.broker.operator().await?.ask(|token| Command::Manage { token, op }).await {
-        Ok(_) | Err(CommandError::NotFound(_)) => Ok(()),
-        Err(error) => Err(error),
-    }
+    super::end_session(cx, &place.vhost, &session_name(cx)).await
 }
 
 /// The encoding in which `message` is stored.
-fn encoding(message: &Message) -> EncodingId {
+pub(super) fn encoding(message: &Message) -> EncodingId {
     message
         .head
         .as_ref()
@@ -199,7 +193,8 @@ impl LocalDestination {
         for (message, verdict) in alike.zip(verdicts) {
             // The note of a transient message would outlive it, and its redelivery would be dropped.
             let id = message.receipt.id.filter(|_| message.properties.durable);
-            if message.redelivered && id.is_some_and(|id| self.inherited.remove(&id)) {
+            let may_be_known = message.redelivered || message.may_be_unflagged;
+            if may_be_known && id.is_some_and(|id| self.inherited.remove(&id)) {
                 *verdict = Verdict::Known;
             } else if message.exchange.len() > 255
                 || message.routing_key.len() > usize::from(u16::MAX)

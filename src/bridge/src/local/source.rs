@@ -17,6 +17,7 @@ use super::{change, ensure_queue};
 use crate::context::{Context, check_access};
 use crate::definition::{Consuming, Place};
 use crate::end::{Failure, Received, Source, Work};
+use crate::expiry::Expiry;
 use crate::message::{Id, Message, Receipt, hash};
 
 /// Gives a message back without counting a failed delivery.
@@ -40,6 +41,7 @@ struct LocalSource {
     unsettled: BTreeMap<u64, Settlement>,
     settling: VecDeque<(Answer, Vec<Id>)>,
     ticks: u64,
+    queue_ttl_ms: Option<u64>,
 }
 
 pub(crate) async fn open(
@@ -70,6 +72,7 @@ pub(crate) async fn open(
         unsettled: BTreeMap::new(),
         settling: VecDeque::new(),
         ticks: 0,
+        queue_ttl_ms: None,
     }))
 }
 
@@ -136,6 +139,25 @@ fn convert(delivered: &Delivered, encodings: Encodings) -> Message {
 }
 
 impl LocalSource {
+    /// Starts the clock with what the queue has left of the message's time to live.
+    fn start_expiry(&self, message: &mut Message, delivered: &Delivered) {
+        let (record, delivery) = (delivered.record().1, delivered.delivery());
+        let is_spent = record.flags.has(RecordFlags::TTL_SPENT)
+            || delivery.annotations.as_ref().is_some_and(|moved| moved.expiry_spent());
+        if is_spent {
+            message.clear_expiry();
+        }
+        let [own_ms, queue_ms] = [record.ttl_ms.get().filter(|_| !is_spent), self.queue_ttl_ms]
+            .map(|ttl| ttl.map(|ms| ms.saturating_sub(delivery.waited_ms)));
+        message.expiry = Expiry::new(delivered.arrived_at(), own_ms, queue_ms);
+    }
+
+    fn settle(&mut self, receipts: &[Receipt], outcome: Outcome) {
+        let held = receipts.iter().filter_map(|each| self.unsettled.remove(&each.tag));
+        let answer = self.client.settle(held.map(|held| Settlement { outcome, ..held }));
+        self.settling.push_back((answer, receipts.iter().filter_map(|each| each.id).collect()));
+    }
+
     fn take(&mut self, delivered: &Delivered) -> Message {
         let mut message = convert(delivered, self.cx.shared.broker.encodings());
         if let Some(forwarder) = &self.forwarder {
@@ -160,7 +182,22 @@ impl LocalSource {
         self.last_tag += 1;
         self.unsettled.insert(self.last_tag, settlement);
         message.receipt = Receipt { tag: self.last_tag, id: Some(id) };
+        self.start_expiry(&mut message, delivered);
         message
+    }
+}
+
+fn give_back(unsettled: &mut BTreeMap<u64, Settlement>) -> impl Iterator<Item = Settlement> {
+    std::mem::take(unsettled).into_values().map(|held| Settlement { outcome: GIVE_BACK, ..held })
+}
+
+/// If the worker is aborted, the end of its session would count as a failed delivery.
+impl Drop for LocalSource {
+    fn drop(&mut self) {
+        self.consumer = None;
+        if !self.unsettled.is_empty() {
+            drop(self.client.settle(give_back(&mut self.unsettled)));
+        }
     }
 }
 
@@ -171,6 +208,8 @@ impl Source for LocalSource {
             let selector = definition.selector.clone().filter(|_| definition.leaves_unselected);
             let how = Consume {
                 credit: definition.prefetch.into(),
+                // Replaces the queue's consumer timeout: waiting is not a failed delivery.
+                lease: Some(Duration::MAX),
                 filter: selector
                     .map(|selector| SharedFilter(Arc::new(Selected { selector, encodings }))),
                 tag: self.from.tag.as_str().into(),
@@ -203,9 +242,12 @@ impl Source for LocalSource {
     }
 
     fn accept(&mut self, receipts: &[Receipt]) {
-        let answer =
-            self.client.settle(receipts.iter().filter_map(|each| self.unsettled.remove(&each.tag)));
-        self.settling.push_back((answer, receipts.iter().filter_map(|each| each.id).collect()));
+        self.settle(receipts, Outcome::Accept);
+    }
+
+    fn return_expired(&mut self, receipts: &[Receipt]) -> bool {
+        self.settle(receipts, GIVE_BACK);
+        true
     }
 
     fn tick(&mut self) -> Work<'_, Option<u64>> {
@@ -222,6 +264,7 @@ impl Source for LocalSource {
             self.ticks += 1;
             let queue = self.client.describe_queue(name).await?;
             self.is_durable = queue.is_durable;
+            self.queue_ttl_ms = queue.options.message_ttl_ms;
             Ok(Some(queue.ready))
         })
     }
@@ -232,8 +275,7 @@ impl Source for LocalSource {
                 Some(consumer) => consumer.cancel().await.unwrap_or_default(),
                 None => Vec::new(),
             };
-            let held =
-                self.unsettled.values().map(|held| Settlement { outcome: GIVE_BACK, ..*held });
+            let held = give_back(&mut self.unsettled);
             let answer =
                 self.client.settle(held.chain(unread.iter().map(|each| each.settled(GIVE_BACK))));
             answer.await.map(drop).map_err(CommandError::into)

@@ -1,14 +1,14 @@
 //! Publishes to an MQTT broker.
 
 use isthmus_mqtt::ReasonCode;
-use isthmus_mqtt::codec::{AckKind, Packet, Properties, PropertiesBuf, Publish, Qos};
+use isthmus_mqtt::codec::{AckKind, Packet, Properties, PropertiesBuf, Property, Publish, Qos};
 use isthmus_mqtt::convert::properties::from_neutral;
 use isthmus_mqtt::convert::topic::{is_topic_name, swapped_text};
 
 use super::{Connection, Role, Terms};
 use crate::context::Context;
 use crate::definition::MqttServer;
-use crate::end::{Destination, Failure, Verdict, Work};
+use crate::end::{Cause, Destination, Failure, Verdict, Work};
 use crate::message::Message;
 use crate::meter::State;
 
@@ -34,21 +34,41 @@ fn verdict(reason: ReasonCode, message: &Message) -> Verdict {
     }
     let text = format!("cannot publish to '{}': {reason}", swapped_text(&message.routing_key));
     match reason {
-        ReasonCode::TOPIC_NAME_INVALID | ReasonCode::PAYLOAD_FORMAT_INVALID => {
-            Verdict::Rejected(text)
-        }
+        ReasonCode::TOPIC_NAME_INVALID
+        | ReasonCode::PACKET_TOO_LARGE
+        | ReasonCode::PAYLOAD_FORMAT_INVALID => Verdict::Rejected(text),
         ReasonCode::QUOTA_EXCEEDED => Verdict::Retry(Failure::new(State::Full, text)),
         ReasonCode::NOT_AUTHORIZED => Verdict::Retry(Failure::refused(text)),
         _ => Verdict::Retry(Failure::passing(text)),
     }
 }
 
+/// Whether a server may disconnect for a character in `text` (section 1.5.4). Mosquitto does.
+fn is_disallowed(text: &str) -> bool {
+    text.contains(|c: char| {
+        c.is_control() || matches!(c, '\u{FDD0}'..='\u{FDEF}') || u32::from(c) & 0xFFFE == 0xFFFE
+    })
+}
+
+/// The name of a property with such a character. Other servers accept it, so it is sent anyway.
+fn disallowed_property(message: &Message) -> Option<String> {
+    let properties = from_neutral(&message.properties);
+    properties.as_properties().into_iter().find_map(|property| {
+        let (name, text) = match property {
+            Property::UserProperty(name, text) => (name, text),
+            Property::ContentType(text) => ("content type", text),
+            Property::ResponseTopic(text) => ("response topic", text),
+            _ => return None,
+        };
+        (is_disallowed(name) || is_disallowed(text)).then(|| name.to_owned())
+    })
+}
+
 impl MqttDestination {
     /// Appends a PUBLISH, or says why the server would never take it.
     fn write(&mut self, message: &Message, packet_id: u16) -> Result<(), String> {
         let topic = swapped_text(&message.routing_key);
-        // Servers may disconnect for control characters (section 1.5.4), and Mosquitto does.
-        if !is_topic_name(&message.routing_key) || topic.contains(char::is_control) {
+        if !is_topic_name(&message.routing_key) || is_disallowed(&topic) {
             return Err(format!("'{}' is not an MQTT topic name", topic.escape_debug()));
         }
         let properties =
@@ -81,8 +101,13 @@ impl MqttDestination {
     ) -> Result<(), Failure> {
         let (mut next, mut end, mut in_flight) = (0, batch.len().min(u16::MAX.into()), 0);
         self.connection.wire.note_progress();
+        let began = tokio::time::Instant::now();
         while next < end || in_flight > 0 {
             if next < end && in_flight < self.terms.receive_max {
+                if batch[next].has_stale_ttl(began) {
+                    end = next;
+                    continue;
+                }
                 let written = self.write(&batch[next], next as u16 + 1);
                 in_flight += u16::from(written.is_ok());
                 verdicts[next] = written.map_or_else(Verdict::Rejected, |()| Verdict::InDoubt);
@@ -122,6 +147,16 @@ impl Destination for MqttDestination {
             // Without this, a message for which the server disconnects would be sent for ever.
             if let (Err(failure), true) = (&result, self.connection.was_packet_refused) {
                 Verdict::blame(verdicts, failure);
+            }
+            if let (Err(failure), [only]) = (&result, batch)
+                && self.connection.version.has_properties()
+                && let Some(name) = disallowed_property(only)
+            {
+                let text = format!(
+                    "{}; '{name}' has a line break or another character that MQTT servers may refuse",
+                    failure.text
+                );
+                return Err(Failure::passing(text).caused_by(Cause::Message));
             }
             result
         })

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use bytes::Buf;
 use isthmus_mqtt::codec::{
-    ConnAck, Connect, Disconnect, Packet, Properties, PropertiesBuf, Property, Sender, Version,
-    frame,
+    Ack, AckKind, ConnAck, Connect, Disconnect, Packet, Properties, PropertiesBuf, Property,
+    Sender, Version, frame,
 };
 use isthmus_mqtt::{Fault, ReasonCode, TooLong};
 
 use crate::context::Context;
 use crate::definition::{MqttServer, Uri};
 use crate::end::Failure;
+use crate::message::OVERSIZED_BYTES_MAX;
 use crate::wire::Wire;
 
 const PINGREQ: [u8; 2] = [0xC0, 0];
@@ -133,7 +134,8 @@ impl Connection {
             properties.push(Property::SessionExpiryInterval(u32::MAX))?;
             properties.push(Property::ReceiveMaximum(cx.definition.prefetch))?;
         }
-        let packet_bytes_max = (cx.shared.message_bytes_max + PACKET_OVERHEAD_BYTES)
+        let packet_bytes_max = (cx.shared.message_bytes_max.max(OVERSIZED_BYTES_MAX)
+            + PACKET_OVERHEAD_BYTES)
             .min(frame::PACKET_BYTES_MAX.into()) as u32;
         let mut this = Connection { wire, version, packet_bytes_max, was_packet_refused: false };
         let password = cx.reveal(uri.password.as_ref(), uri)?;
@@ -179,7 +181,15 @@ impl Connection {
             return Ok(None);
         };
         let len = frame.wire_len();
-        let result = match Packet::read(&frame, self.version, Sender::Server)? {
+        let packet = match (frame.kind(), frame.body) {
+            // Servers refuse with codes that a PUBACK must not have, as Mosquitto does with 0x95.
+            (frame::Kind::PubAck, &[high, low, code @ 0x80..=0xFF, ..]) => {
+                let ack = Ack::success(u16::from_be_bytes([high, low]));
+                Packet::Ack(AckKind::PubAck, Ack { reason: ReasonCode(code), ..ack })
+            }
+            _ => Packet::read(&frame, self.version, Sender::Server)?,
+        };
+        let result = match packet {
             Packet::Disconnect(Disconnect { reason, .. }) => {
                 self.was_packet_refused = matches!(
                     reason,

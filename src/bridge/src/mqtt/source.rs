@@ -45,6 +45,7 @@ struct Inbox {
     /// By their tags: packet id, and the receipt once the bridge has accepted the message.
     unacknowledged: BTreeMap<u64, (u16, Option<Receipt>)>,
     pongs: u64,
+    message_bytes_max: u64,
 }
 
 pub(crate) async fn open(
@@ -66,6 +67,7 @@ pub(crate) async fn open(
     let mut inbox = Inbox {
         topics: topics.to_vec(),
         skips_retained: terms.has_session && !is_5,
+        message_bytes_max: cx.shared.message_bytes_max,
         ..Inbox::default()
     };
     if !cx.is_test {
@@ -174,6 +176,8 @@ impl Inbox {
         };
         let id = message.publishers_id().filter(|_| publish.qos == Qos::AtLeastOnce);
         message.receipt = Receipt { tag: self.last_tag, id };
+        message.check_size(self.message_bytes_max);
+        message.start_expiry();
         self.unread.push(message);
     }
 }

@@ -3,6 +3,8 @@
 //! When the destination fails, the pump keeps its messages and opens the destination again. Giving
 //! them back would count as failed deliveries, and queues drop messages after too many of those.
 
+mod intake;
+mod isolation;
 mod pace;
 
 use std::collections::BTreeMap;
@@ -15,7 +17,10 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
+use self::intake::Intake;
+use self::isolation::{Attempt, Isolation, Step};
 use self::pace::Pace;
+use crate::backoff;
 use crate::context::Context;
 use crate::definition::{Output, Unroutable};
 use crate::end::{Destination, Failure, Received, Source, Verdict, open_destination};
@@ -65,6 +70,7 @@ enum Done {
 }
 
 struct Sent {
+    began: Instant,
     destination: Box<dyn Destination>,
     batch: Vec<Message>,
     closed: Closed,
@@ -100,6 +106,8 @@ pub(crate) struct Pump<'g> {
     /// Ids that the destination may forget.
     confirmed: Vec<Id>,
     pace: Pace,
+    intake: Intake,
+    isolation: Isolation,
     /// Until when a batch that is not full waits for more messages.
     linger_until: Option<Instant>,
     /// When a message was last settled, or came to an empty pump.
@@ -130,6 +138,8 @@ impl<'g> Pump<'g> {
             held_bytes: 0,
             confirmed: Vec::new(),
             pace: Pace::new(&cx.definition),
+            intake: Intake::default(),
+            isolation: Isolation::default(),
             linger_until: None,
             active_at: Instant::now(),
             last_tick: (Instant::now(), cx.meter.lock().counts.forwarded),
@@ -144,6 +154,7 @@ impl<'g> Pump<'g> {
         let result = self.pump(stop).await;
         // What the destination has accepted is settled, so that a planned stop repeats nothing.
         timeout(STOP_TIMEOUT, self.finish_batches()).await.ok();
+        self.end_intake(result.is_err());
         timeout(STOP_TIMEOUT, self.source.close()).await.ok();
         if let Some(destination) = self.destination {
             timeout(STOP_TIMEOUT, destination.close()).await.ok();
@@ -157,11 +168,15 @@ impl<'g> Pump<'g> {
         self.tick().await?;
         while !*stop.borrow() && self.remaining() != Some(0) {
             if !self.is_started && self.destination.is_some() {
+                self.begin_intake();
+                let window = self.window();
+                self.source.set_window(window);
                 self.source.start().await?;
                 (self.is_started, self.active_at) = (true, Instant::now());
                 self.tick().await?;
             }
-            let (wake_at, room) = (self.dispatch(), self.room());
+            let (wake_at, room, window) = (self.dispatch(), self.room(), self.window());
+            self.source.set_window(window);
             tokio::select! {
                 // In this order, so that a simulation replays. Jobs end without new messages, so the
                 // source gets its turn; and each round starts what is due.
@@ -197,10 +212,15 @@ impl<'g> Pump<'g> {
         self.goals.iter().filter_map(|goal| goal.remaining()).min()
     }
 
+    fn is_open(&self) -> bool {
+        self.destination.is_some() || self.batches > 0
+    }
+
     /// How many messages the source may hand over.
     fn room(&self) -> usize {
-        let is_open = self.destination.is_some() || self.batches > 0;
-        if !is_open || self.held_bytes >= HELD_BYTES_MAX {
+        // A bad message may fill the pump by itself.
+        let needs_probe = self.held.len() == 1 && self.isolation.lacks_probe();
+        if !self.is_open() || self.held_bytes >= HELD_BYTES_MAX && !needs_probe {
             return 0;
         }
         let window = u64::from(self.cx.definition.prefetch);
@@ -212,6 +232,10 @@ impl<'g> Pump<'g> {
         let (received_at, mut dropped) = (Instant::now(), Vec::new());
         if self.held.is_empty() {
             self.active_at = received_at;
+        }
+        // New messages do not wait out the back-off of a suspect.
+        if self.isolation.lacks_probe() {
+            self.pace.resume_at = received_at;
         }
         for mut message in messages {
             let (bytes, waited_ms) = (message.bytes(), message.waited_ms);
@@ -227,6 +251,14 @@ impl<'g> Pump<'g> {
     }
 
     fn settle(&mut self, receipts: &[Receipt]) {
+        if !receipts.is_empty() {
+            self.source.accept(receipts);
+        }
+        self.release(receipts);
+    }
+
+    /// The pump is done with these messages.
+    fn release(&mut self, receipts: &[Receipt]) {
         for held in receipts.iter().filter_map(|receipt| self.held.remove(&receipt.tag)) {
             self.held_bytes -= held.bytes;
         }
@@ -236,7 +268,7 @@ impl<'g> Pump<'g> {
             }
         }
         if !receipts.is_empty() {
-            self.source.accept(receipts);
+            self.intake.note_progress();
             self.active_at = Instant::now();
             self.cx.meter.lock().progress_at = Some(self.active_at);
         }
@@ -245,8 +277,35 @@ impl<'g> Pump<'g> {
             (self.held.len() as u64, self.goals[0].remaining());
     }
 
+    /// Takes expired messages out of the lanes.
+    fn expire(&mut self, now: Instant) {
+        let expired = self.lanes.remove_expired(now);
+        if expired.is_empty() {
+            return;
+        }
+        self.cx.meter.lock().counts.expired += expired.len() as u64;
+        let receipts: Vec<Receipt> = expired.iter().map(|message| message.receipt).collect();
+        receipts.iter().for_each(|receipt| self.isolation.forget(receipt.tag));
+        if self.source.return_expired(&receipts) {
+            self.release(&receipts);
+        } else if self.cx.definition.input.subscribes() {
+            self.settle(&receipts);
+        } else {
+            // The remote queue might have dead-lettered them.
+            for message in expired {
+                self.reject(message, "its time to live ran out".to_owned());
+            }
+        }
+    }
+
+    fn reject(&mut self, message: Message, reason: String) {
+        self.rejected.push(Message { rejection: Some(reason), ..message });
+    }
+
     /// Starts whatever can start. Returns when to look again, if something waits for a time.
     fn dispatch(&mut self) -> Option<Instant> {
+        let now = Instant::now();
+        self.expire(now);
         if !self.rejected.is_empty() && !std::mem::replace(&mut self.is_dead_lettering, true) {
             let storing =
                 dead_letters::store(Arc::clone(&self.cx), std::mem::take(&mut self.rejected));
@@ -255,7 +314,6 @@ impl<'g> Pump<'g> {
         if let Some(destination) = &mut self.destination {
             destination.forget(&std::mem::take(&mut self.confirmed));
         }
-        let now = Instant::now();
         if now < self.pace.resume_at {
             return Some(self.pace.resume_at);
         }
@@ -264,18 +322,54 @@ impl<'g> Pump<'g> {
             self.jobs.push(Box::pin(async move { Done::Opened(open_destination(&cx).await) }));
             self.is_opening = true;
         }
+        if self.isolation.is_active() {
+            return self.isolate(now);
+        }
         while self.batches < self.pace.requests() && self.lanes.is_ready() {
             let linger_until = *self.linger_until.get_or_insert(now + self.cx.definition.linger);
             if now < linger_until && !self.lanes.has_waiting(self.pace.batch) {
                 return Some(linger_until);
             }
-            let shared = self.destination.as_ref()?.share();
-            let destination = shared.or_else(|| self.destination.take())?;
-            let (batch, closed) = self.lanes.take(self.pace.batch);
-            self.jobs.push(Box::pin(send(Arc::clone(&self.cx), destination, batch, closed)));
-            (self.batches, self.linger_until) = (self.batches + 1, None);
+            let max = self.pace.batch;
+            self.start_batch(|lanes| lanes.take(max))?;
         }
         None
+    }
+
+    /// Sends the batch that `take` chooses; `None` if the destination is not ready.
+    fn start_batch(
+        &mut self,
+        take: impl FnOnce(&mut Lanes) -> (Vec<Message>, Closed),
+    ) -> Option<()> {
+        let shared = self.destination.as_ref()?.share();
+        let destination = shared.or_else(|| self.destination.take())?;
+        let (batch, closed) = take(&mut self.lanes);
+        self.jobs.push(Box::pin(send(Arc::clone(&self.cx), destination, batch, closed)));
+        (self.batches, self.linger_until) = (self.batches + 1, None);
+        Some(())
+    }
+
+    /// Takes the next step of isolation. Returns when to look again.
+    fn isolate(&mut self, now: Instant) -> Option<Instant> {
+        if self.batches > 0 || self.destination.is_none() {
+            return None;
+        }
+        match self.isolation.next(self.lanes.eligible(), now)? {
+            Step::Send(tag) => self.start_batch(|lanes| lanes.take_one(tag)).and(None),
+            Step::DeadLetter(bad) => {
+                for message in self.lanes.remove(|each| bad.contains_key(&each.receipt.tag)) {
+                    let reason = format!("it failed repeatedly: {}", bad[&message.receipt.tag]);
+                    self.reject(message, reason);
+                }
+                self.pace.succeed();
+                self.cx.meter.recover(Part::Destination);
+                Some(now)
+            }
+            Step::Pause(failure) => {
+                self.pause(&failure, Some(backoff::FIRST));
+                Some(self.pace.resume_at)
+            }
+        }
     }
 
     fn finish(&mut self, done: Done) {
@@ -301,7 +395,8 @@ impl<'g> Pump<'g> {
     }
 
     fn finish_batch(&mut self, sent: Sent) {
-        let Sent { destination, batch, closed, verdicts, result } = sent;
+        let may_be_message = self.record_attempt(&sent);
+        let Sent { destination, batch, closed, verdicts, result, .. } = sent;
         let count = batch.len();
         let (again, refusal) = self.follow_verdicts(batch, verdicts);
         if again.len() < count {
@@ -315,9 +410,40 @@ impl<'g> Pump<'g> {
             .is_err_and(|failure| failure.state == State::Refused || destination.share().is_none());
         self.destination = (!is_lost).then_some(destination);
         match result.err().or(refusal) {
+            // Isolation makes its own pauses.
+            Some(failure) if may_be_message && self.isolation.is_active() => {
+                self.cx.meter.fail(Part::Destination, &failure, Duration::ZERO);
+            }
+            Some(failure) if may_be_message => {
+                let delay = self.cx.definition.reconnect_delay.filter(|_| is_lost);
+                self.pause(&failure, delay.or(Some(backoff::FIRST)));
+            }
             Some(failure) => self.fail(&failure, is_lost),
             None => self.cx.meter.recover(Part::Destination),
         }
+    }
+
+    /// Tells isolation how a batch went. Returns whether it has a failure that a message may have
+    /// caused.
+    fn record_attempt(&mut self, sent: &Sent) -> bool {
+        let (mut accepted, mut failed) = (Vec::new(), Vec::new());
+        for (message, verdict) in sent.batch.iter().zip(&sent.verdicts) {
+            let tag = message.receipt.tag;
+            match (verdict, &sent.result) {
+                (Verdict::Accepted, _) => accepted.push(tag),
+                (Verdict::Retry(failure), Ok(())) if !failure.is_outage() => {
+                    failed.push((tag, failure.clone(), true));
+                }
+                (Verdict::InDoubt | Verdict::Retry(_), Err(failure)) if !failure.is_outage() => {
+                    failed.push((tag, failure.clone(), false));
+                }
+                (Verdict::Unsent, _) => {}
+                _ => self.isolation.forget(tag),
+            }
+        }
+        let (began, len, has_failed) = (sent.began, sent.batch.len(), !failed.is_empty());
+        self.isolation.record(Attempt { began, len, accepted, failed }, Instant::now());
+        has_failed
     }
 
     /// Settles or dead-letters what is decided. Returns the rest, and why the first of it was refused.
@@ -332,6 +458,7 @@ impl<'g> Pump<'g> {
         let mut figures = self.cx.meter.lock();
         let counts = &mut figures.counts;
         for (mut message, verdict) in batch.into_iter().zip(verdicts) {
+            let tag = message.receipt.tag;
             let mut is_done = matches!(verdict, Verdict::Accepted | Verdict::Known);
             match verdict {
                 Verdict::Accepted => {
@@ -365,19 +492,28 @@ impl<'g> Pump<'g> {
                 },
             }
             match message.rejection {
+                None if !is_done => {
+                    again.push(message);
+                    continue;
+                }
+                None => settled.push(message.receipt),
                 Some(_) => self.rejected.push(message),
-                None if is_done => settled.push(message.receipt),
-                None => again.push(message),
             }
+            self.isolation.forget(tag);
         }
         drop(figures);
         self.settle(&settled);
         (again, refusal)
     }
 
+    /// The destination itself has failed.
     fn fail(&mut self, failure: &Failure, reconnects: bool) {
-        let pause =
-            self.pace.fail(failure, self.cx.definition.reconnect_delay.filter(|_| reconnects));
+        self.isolation.clear();
+        self.pause(failure, self.cx.definition.reconnect_delay.filter(|_| reconnects));
+    }
+
+    fn pause(&mut self, failure: &Failure, first: Option<Duration>) {
+        let pause = self.pace.fail(failure, first);
         self.cx.meter.fail(Part::Destination, failure, pause);
     }
 
@@ -397,6 +533,7 @@ impl<'g> Pump<'g> {
             }
         }
         self.pace.tick();
+        self.review_intake(now);
         if is_idle && now >= self.pace.resume_at + STALLED_AFTER {
             self.pace.succeed();
         }
@@ -428,14 +565,15 @@ async fn idle(destination: &mut Option<Box<dyn Destination>>) -> Result<(), Fail
 async fn send(
     cx: Arc<Context>,
     mut destination: Box<dyn Destination>,
-    batch: Vec<Message>,
+    mut batch: Vec<Message>,
     closed: Closed,
 ) -> Done {
     let (began, mut verdicts) = (Instant::now(), vec![Verdict::Unsent; batch.len()]);
+    batch.iter_mut().for_each(|message| message.update_ttl(began));
     let result = destination.send(&batch, &mut verdicts).await;
     // Requests to AWS are counted one by one, because they are billed. Local batches are no requests.
     if !matches!(cx.definition.output, Output::Aws(..) | Output::Local(..)) {
         cx.meter.count_request(began, result.is_ok());
     }
-    Done::Sent(Sent { destination, batch, closed, verdicts, result })
+    Done::Sent(Sent { began, destination, batch, closed, verdicts, result })
 }

@@ -45,7 +45,11 @@ impl Pace {
 
     /// Batches that may be under way. A destination that keeps failing is probed with one.
     pub(super) fn requests(&self) -> usize {
-        if self.is_aws && self.backoff.failures < 2 { self.requests } else { 1 }
+        if self.is_aws && !self.keeps_failing() { self.requests } else { 1 }
+    }
+
+    pub(super) fn keeps_failing(&self) -> bool {
+        self.backoff.failures >= 2
     }
 
     /// The destination has taken messages, or has been idle and well.

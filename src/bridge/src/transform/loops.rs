@@ -65,6 +65,7 @@ fn source_address(cx: &Context, message: &Message) -> Option<String> {
             Some(address([&cx.vhost_mark, &place.vhost, &input.binding()?.0, key]))
         }
         Input::Amqp091(uris, _) => remote_address(uris, &input.binding()?.0, key),
+        Input::Amqp10(uris, topic) => topic_address(uris, topic, key),
         Input::Mqtt(server, _) => remote_address(&server.uris, "", key),
         _ => None,
     }
@@ -76,9 +77,17 @@ fn destination_address(cx: &Context, message: &Message) -> Option<String> {
     match &cx.definition.output {
         Output::Local(place, _) => Some(address([&cx.vhost_mark, &place.vhost, exchange, key])),
         Output::Amqp091(uris, _) => remote_address(uris, exchange, key),
+        Output::Amqp10(uris, topic) => topic_address(uris, topic, key),
         Output::Mqtt(server) => remote_address(&server.uris, "", key),
         _ => None,
     }
+}
+
+/// The message's `key` counts only if the AMQP 1.0 address does not name a single topic.
+fn topic_address(uris: &[Uri], address: &str, key: &str) -> Option<String> {
+    let (exchange, name) = crate::amqp10::source::topic_of(address)?;
+    let is_single = !name.is_empty() && !name.contains(['*', '>', '#', ',']);
+    remote_address(uris, exchange, if is_single { name } else { key })
 }
 
 fn remote_address(uris: &[Uri], exchange: &str, key: &str) -> Option<String> {

@@ -11,6 +11,7 @@ use isthmus_model::{
     CommandError, ConsumerId, Delivery, DetachReason, Outcome, Reply, Settlement, Taken, Token,
 };
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::message::{Message, settled};
 use crate::owned::Owned;
@@ -65,8 +66,8 @@ enum Asker {
 /// What has come for a consumer.
 #[derive(Default)]
 struct Mail {
-    /// Runs of messages that it has not read.
-    unread: VecDeque<Delivery>,
+    /// Runs of messages that it has not read, and when they arrived.
+    unread: VecDeque<(Delivery, Instant)>,
     /// It has used up, or given up, a credit that is granted once.
     is_drained: bool,
     detached: Option<DetachReason>,
@@ -259,7 +260,7 @@ impl Inbox {
         self.unread_messages += u64::from(run.len);
         match self.mail(run.consumer) {
             Some(mail) if !mail.is_dropped => {
-                mail.unread.push_back(run);
+                mail.unread.push_back((run, Instant::now()));
                 after.wake.extend(mail.reader.take());
             }
             _ => {
@@ -327,8 +328,8 @@ impl Inbox {
     /// The next message that has come for a consumer.
     pub(super) fn read(&mut self, id: ConsumerId) -> Option<Message> {
         let mail = self.mail(id)?;
-        let run = mail.unread.front_mut()?;
-        let message = Message::first_of(run);
+        let (run, arrived_at) = mail.unread.front_mut()?;
+        let message = Message::first_of(run, *arrived_at);
         if run.len == 0 {
             mail.unread.pop_front();
         }
@@ -373,14 +374,14 @@ impl Inbox {
         mail.reader = None;
         let unread = std::mem::take(&mut mail.unread);
         let is_detached = is_over || mail.detached.is_some();
-        self.has_read(unread.iter().map(|run| u64::from(run.len)).sum());
+        self.has_read(unread.iter().map(|(run, _)| u64::from(run.len)).sum());
         let token = if is_detached {
             self.forget_consumer(id);
             None
         } else {
             Some(self.expect(0, Asker::Dropped(id)))
         };
-        (unread.iter().map(|run| settled(run, UNREAD)).collect(), token)
+        (unread.iter().map(|(run, _)| settled(run, UNREAD)).collect(), token)
     }
 }
 

@@ -1,19 +1,25 @@
 //! A message in the hands of a consumer.
 
 use isthmus_model::{Batch, Delivery, Outcome, Record, Settlement};
+use tokio::time::Instant;
 
 /// A message that a client of the process got.
 #[derive(Clone, Debug)]
-pub struct Message(Delivery);
+pub struct Message(Delivery, Instant);
 
 impl Message {
     /// The first message of `run`, which it leaves.
-    pub(super) fn first_of(run: &mut Delivery) -> Message {
+    pub(super) fn first_of(run: &mut Delivery, arrived_at: Instant) -> Message {
         let first = Delivery { len: 1, ..run.clone() };
         run.first += 1;
         run.record += 1;
         run.len -= 1;
-        Message(first)
+        Message(first, arrived_at)
+    }
+
+    /// When it reached the consumer's buffer. [`Delivery::waited_ms`] ends there.
+    pub fn arrived_at(&self) -> Instant {
+        self.1
     }
 
     /// The batch that it was published in, and its record there.

@@ -14,7 +14,7 @@ const GAUGES: [(&str, &str); 4] = [
 ];
 
 /// The counts that are values of the label `result`.
-const RESULTS: [&str; 8] = [
+const RESULTS: [&str; 9] = [
     "forwarded",
     "repeated",
     "deduplicated",
@@ -22,6 +22,7 @@ const RESULTS: [&str; 8] = [
     "filtered",
     "looped",
     "unroutable",
+    "expired",
     "trimmed",
 ];
 

@@ -1,0 +1,118 @@
+"""Waiting for a destination does not use up the source's delivery limit."""
+
+import time
+
+import pytest
+
+from proxies import FaultySqs, Link
+from sites import Site, numbers, until
+from suite_amqp10 import end
+from suite_aws import from_sqs, make_queue, to_sqs
+
+
+@pytest.fixture(params=["amqp091", "amqp10"])
+def source(request, name):
+    """Gives the keys of the source queue `name` at a URI."""
+    if request.param == "amqp10":
+        return lambda uri: end("src", uri, f"/amq/queue/{name}")
+    return lambda uri: {"src_uri": uri, "src_queue": name}
+
+
+def wait_for_errors(site, name, count):
+    until(lambda: (site.status(name)["last_error"] or {}).get("count", 0) >= count)
+
+
+def test_a_local_queue_counts_no_failed_delivery(far, sqs, name, tmp_path):
+    with (
+        Site(tmp_path / "data") as site,
+        FaultySqs(far.ports["aws"], SendMessageBatch=["503"] * 999) as proxy,
+    ):
+        site.declare(name, x_queue_type="quorum", x_delivery_limit=0, x_consumer_timeout=100)
+        site.publish(name, numbers(20))
+        site.bridge(name, aws_endpoint=proxy.url, **to_sqs(name, make_queue(sqs, name)))
+        wait_for_errors(site, name, 5)
+        site.act(name, "restart")
+        for stop in (site.stop, site.kill):
+            site.wait(name, in_flight=20)
+            stop()
+            site.start()
+        proxy.faults.clear()
+        assert sorted(far.bodies(name, 20), key=int) == numbers(20)
+
+
+def test_remote_messages_stay_while_the_destination_is_down(near, far, name, source):
+    far.declare(name, x_queue_type="quorum")
+    far.publish(name, [b"first"])
+    with Link(near.ports["amqp"]) as link:
+        near.bridge(name, dest_uri=f"amqp://{link.address}", dest_queue=name, **source(far.uri()))
+        near.wait(name, forwarded=1)
+        with link.outage():
+            wait_for_errors(near, name, 5)
+            for body in numbers(10):
+                far.publish(name, [body])
+            time.sleep(0.3)
+            until(lambda: far.count(name) == 10)
+        assert near.bodies(name, 11) == [b"first", *numbers(10)]
+
+
+def test_remote_messages_come_singly_after_a_reconnect_without_progress(near, far, name, source):
+    far.declare(name, x_queue_type="quorum")
+    with Link(far.ports["amqp"]) as link:
+        keys = {"dest_exchange": "amq.direct", "dest_exchange_key": name}
+        near.bridge(name, **keys, **source(f"amqp://{link.address}"))
+        near.wait_open(name)
+        far.publish(name, numbers(20))
+        near.wait(name, "unroutable")
+        with link.outage():
+            near.wait(name, in_flight=0)
+        for _ in range(2):
+            near.wait(name, "unroutable", in_flight=1)
+            until(lambda: far.count(name) == 19)
+            near.act(name, "restart")
+        near.bind(name, "amq.direct", name)
+        assert sorted(near.bodies(name, 20), key=int) == numbers(20)
+
+
+def test_remote_bad_message_is_passed_during_a_slow_start(near, far, name, source):
+    far.declare(name, x_queue_type="quorum")
+    far.publish(name, [b"poison", b"poison", *numbers(20)])
+    until(lambda: far.count(name) == 22)
+    with Link(near.ports["amqp"]) as link:
+        link.fatal = b"poison"
+        near.bridge(name, dest_uri=f"amqp://{link.address}", dest_queue=name, **source(far.uri()))
+        near.wait(name, forwarded=20, rejected=2)
+    assert near.bodies(name, 20) == numbers(20)
+
+
+def test_remote_auto_delete_queue_survives_an_outage(near, far, name):
+    with far.channel() as channel:
+        channel.queue_declare(name, durable=True, auto_delete=True)
+    far.publish(name, numbers(5))
+    near.bridge(name, src_uri=far.uri(), src_queue=name, dest_exchange="amq.direct")
+    wait_for_errors(near, name, 4)
+    near.bind(name, "amq.direct", name)
+    assert near.bodies(name, 5) == numbers(5)
+
+
+def test_sqs_is_not_polled_while_the_destination_fails(near, far, sqs, name):
+    url = make_queue(sqs, name)
+    far.publish(name, [b"first"])
+    near.bridge(name, dest_exchange="amq.direct", src_wait_time=1, **from_sqs(url, ""))
+    wait_for_errors(near, name, 3)
+    # The long poll that was under way ends.
+    until(lambda: near.status(name)["counts"]["requests"] >= 3)
+    far.publish(name, numbers(5))
+    time.sleep(0.3)
+    assert far.count(name) == 5
+    near.bind(name, "amq.direct", name)
+    near.wait(name, forwarded=6)
+
+
+def test_offset_headers_in_a_queue_leave_no_notes(near, far, name, source):
+    far.declare(name, x_max_length=100)
+    far.publish(name, numbers(20), headers={"x-stream-offset": 7})
+    near.bridge(name, dest_queue=name, **source(far.uri()))
+    assert near.bodies(name, 20) == numbers(20)
+    until(lambda: near.notes(name) == 0)
+    near.api("DELETE", f"parameters/shovel/%2F/{name}")
+    until(lambda: name not in str(near.api("GET", "sessions")))
