@@ -147,7 +147,7 @@ deb: build
 bench: build $(VENV)/requirements.txt
 	cargo bench --workspace
 	tests/load-peers
-	status=0; for load in cluster growth syncs import bridges sqs sns console; do \
+	status=0; for load in cluster backlog growth syncs import bridges sqs sns console; do \
 	  $(VENV)/bin/python $(PYTHON_TESTS)/load_$$load.py || status=$$?; \
 	done; exit $$status
 

@@ -33,7 +33,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} connections, nearly as many as limits.connections_max allows"
       - alert: IsthmusFilesNearLimit
-        expr: isthmus_process_open_fds > 0.9 * isthmus_process_max_fds
+        expr: isthmus_process_open_fds > 0.8 * isthmus_process_max_fds
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -12,7 +12,7 @@ fuzz_target!(|data: &[u8]| {
     // Bytes that are a frame in every case: its kind, and a body of the right length.
     let Some((kind, body)) = data.split_first() else { return };
     let mut frame = (9 + body.len() as u32).to_le_bytes().to_vec();
-    frame.push(kind % 20);
+    frame.push(kind % 21);
     frame.extend_from_slice(&[1; 8]);
     frame.extend_from_slice(body);
     frames(&frame, usize::from(*piece));

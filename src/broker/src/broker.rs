@@ -73,6 +73,8 @@ pub struct BrokerOptions {
     pub page_bytes_max: u64,
     /// Bytes of retained messages that the exchanges of a virtual host may keep, about.
     pub retained_bytes_max: u64,
+    /// Bytes of memory for all open and prepared transactions.
+    pub transaction_bytes_max: u64,
     /// The key of names that the broker makes up: random, so that nobody can guess them.
     pub name_seed: [u8; 32],
     /// The topic exchange of each virtual host by which the broker tells of itself

@@ -10,25 +10,28 @@
 //! 4. the log forgets entries before those, and page files that the checkpoint does not name are
 //!    removed.
 //!
+//! A round that only has to free memory ends after step 2 until the log has grown by twice the cost
+//! of a checkpoint. So checkpoints take a bounded share of the work, however large the ledger is.
+//!
 //! A round blocks while it waits for turns and for the disk, so it runs beside the runtime's tasks,
 //! on a thread that may be simulated.
 
-use std::collections::{BTreeSet, HashSet};
+mod round;
+
+use std::collections::HashSet;
 use std::io::{self, Write};
-use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use isthmus_core::paging::{Gathered, Page, PageContent, PageKey, UnwrittenPage, WrittenRun};
-use isthmus_core::{Ledger, LogEntry, PagingScope, codec};
-use isthmus_model::{Encodings, QueueId};
+use isthmus_core::{LogEntry, codec};
+use isthmus_model::Encodings;
 use isthmus_storage::fs::Pace;
-use isthmus_storage::pages::{self, PageOptions, PageWriter};
 use isthmus_storage::threads::{Receiver, Sender, Threads};
-use isthmus_storage::{Error, SharedStorage, checkpoint, state_format};
+use isthmus_storage::{Error, SharedStorage};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::round::{Ended, Round};
 use crate::blocking::blocking;
 use crate::broker::OnFailure;
 use crate::driver::Driver;
@@ -36,7 +39,7 @@ use crate::durable::Durable;
 use crate::numbers::PageNumbers;
 use crate::pager::Pager;
 use crate::rounds::{Latest, Rounds};
-use crate::shard::{Due, Input, Shard, Snapshot, point_of};
+use crate::shard::{Due, Input, Shard};
 
 /// How often it is asked whether a round is due.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -56,14 +59,11 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
 /// How often failed rounds are logged while they go on failing.
 const SAY_EVERY: Duration = Duration::from_secs(60);
 
-/// How long a turn is waited for before it is asked whether there are still any.
-const PATIENCE: Duration = Duration::from_millis(20);
-
 /// Bytes of bodies in one entry of a checkpoint, about.
 pub(crate) const ENTRY_BYTES: u64 = 1 << 20;
 
-/// Bytes of live messages that one round moves out of sparse page files at the most.
-const MOVED_BYTES_MAX: u64 = 64 << 20;
+/// Visiting a run of messages for a checkpoint costs about as much as writing this many bytes.
+const RUN_COST_BYTES: u64 = 128;
 
 /// When rounds are due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub struct PagingOptions {
     /// Bytes of one page file, about.
     pub file_bytes: u64,
     /// Bytes of the log that are kept, in a cluster, though a checkpoint holds what is in them: a
-    /// node that lags by less is given the entries, one that lags by more all there is.
+    /// node that lags by less is given the entries, one that lags by more a snapshot.
     pub log_kept_bytes: u64,
 }
 
@@ -107,50 +107,6 @@ pub(crate) struct Checkpointer {
     pub(crate) rounds: Rounds,
     /// The newest checkpoint.
     pub(crate) checkpoint: Arc<Latest>,
-}
-
-/// What a round needs; it may outlive the task that began it.
-struct Round {
-    driver: Arc<dyn Driver>,
-    storage: SharedStorage,
-    pager: Arc<Pager>,
-    encodings: Encodings,
-    options: PagingOptions,
-    numbers: Arc<PageNumbers>,
-    /// Files that are to become empty.
-    sparse: HashSet<u64>,
-    /// How fast to write: where memory is needed, as fast as the disk allows.
-    pace: Pace,
-    stop: watch::Receiver<bool>,
-    checkpoint: Arc<Latest>,
-    threads: Threads,
-    durable: Option<Arc<Durable>>,
-}
-
-/// What came of a round.
-#[derive(Default)]
-struct Outcome {
-    checkpoint_bytes: u64,
-    sparse: HashSet<u64>,
-    has_pages: bool,
-    /// Messages in pages.
-    paged_len: u64,
-}
-
-/// Why a round ended early.
-#[derive(Debug)]
-enum Ended {
-    /// The broker stops.
-    Stopped,
-    /// The term's own entry is on its way to the disk, and may never arrive.
-    TooEarly,
-    Storage(Error),
-}
-
-impl From<Error> for Ended {
-    fn from(error: Error) -> Ended {
-        Ended::Storage(error)
-    }
 }
 
 /// Rounds that have failed since the last one that did not.
@@ -188,14 +144,11 @@ impl Failures {
     }
 }
 
-/// Messages that were written to one file and are not referred to yet.
-type Placed = Vec<(Arc<Page>, Vec<WrittenRun>)>;
-
 impl Checkpointer {
     /// Works until the driver is gone or the broker stops.
     pub(crate) async fn run(mut self) {
         let mut sparse = HashSet::new();
-        let mut has_pages = !self.pager.sizes().is_empty();
+        let mut cost_bytes = self.last_bytes;
         let mut last = Instant::now();
         let mut paged_len = 0;
         let mut failures = Failures::default();
@@ -214,12 +167,17 @@ impl Checkpointer {
             let Some(due) = look(&driver, young_bytes).await else { return };
             let is_much = due.is_disk_short || due.paged_len < paged_len / 2;
             let after = if is_much { TIDY_SOON_AFTER } else { TIDY_AFTER };
-            let is_tidy = !has_pages || due.log_bytes == 0 || last.elapsed() < after;
+            let is_tidy = self.pager.is_empty() || due.log_bytes == 0 || last.elapsed() < after;
             // The round states the format, and the sooner the clearer is what an old release says.
             let is_tidy = is_tidy && sparse.is_empty() && due.format == self.format;
             let Some(logged_upto) = self.upto(due, is_tidy) else { continue };
             let is_urgent = due.unpaged_bytes >= self.options.unpaged_bytes_max;
-            last = Instant::now();
+            let with_checkpoint = !is_tidy
+                || failures.are_any()
+                || due.log_bytes >= self.checkpoint_after_bytes().min(2 * cost_bytes);
+            if with_checkpoint {
+                last = Instant::now();
+            }
             let round = Round {
                 driver,
                 storage: self.storage.clone(),
@@ -247,23 +205,23 @@ impl Checkpointer {
             // Not given up before it has ended, also if this task is.
             let running = self.running.clone();
             let outcome = blocking(&self.threads, "checkpoint", move || {
-                let mut outcome = Outcome::default();
-                let result = round.run(logged_upto, &mut outcome);
+                let result = round.run(logged_upto, with_checkpoint);
                 drop(round);
                 drop(permit);
                 drop(running);
-                (result, outcome)
+                result
             });
-            let Some((result, outcome)) = outcome.await else { return };
+            let Some(result) = outcome.await else { return };
             match result {
-                Ok(()) => {
+                Ok(None) => {}
+                Ok(Some(outcome)) => {
                     self.format = due.format;
                     if failures.are_any() {
                         failures.end();
                         self.tell_paging_fails(false);
                     }
                     self.last_bytes = outcome.checkpoint_bytes;
-                    has_pages = outcome.has_pages;
+                    cost_bytes = outcome.checkpoint_bytes + outcome.runs * RUN_COST_BYTES;
                     paged_len = outcome.paged_len;
                     sparse = outcome.sparse;
                 }
@@ -288,9 +246,12 @@ impl Checkpointer {
         if due.unpaged_bytes >= self.options.unpaged_bytes_max {
             return Some(due.applied);
         }
-        // A checkpoint is worth its I/O only after a multiple of that has gone into the log.
-        let after = self.options.checkpoint_after_bytes.max(4 * self.last_bytes);
-        (due.log_bytes >= after || !is_tidy).then_some(due.old_upto)
+        (due.log_bytes >= self.checkpoint_after_bytes() || !is_tidy).then_some(due.old_upto)
+    }
+
+    /// A checkpoint is worth its I/O only after a multiple of that has gone into the log.
+    fn checkpoint_after_bytes(&self) -> u64 {
+        self.options.checkpoint_after_bytes.max(4 * self.last_bytes)
     }
 
     fn tell_paging_fails(&self, fails: bool) {
@@ -328,173 +289,6 @@ async fn look(driver: &Arc<dyn Driver>, young_bytes: u64) -> Option<Due> {
         tell.send(shard.due(young_bytes)).ok();
     })));
     told.await.ok()
-}
-
-impl Round {
-    fn run(&self, logged_upto: u64, outcome: &mut Outcome) -> Result<(), Ended> {
-        let wanted = Arc::new(PagingScope {
-            logged_upto,
-            files: self.sparse.clone(),
-            page_bytes: self.options.page_bytes,
-        });
-        self.page_out(&wanted)?;
-        let Snapshot { ledger, index, term } = self.snapshot()?;
-        if let Some(durable) = &self.durable
-            && !durable.wait(index, || self.has_stopped())
-        {
-            return Err(Ended::Stopped);
-        }
-        let kept_from = ledger.logged_from().map_or(index, |first| (first - 1).min(index));
-        #[cfg(feature = "planted-bugs")]
-        if crate::planted::purges_log_first() {
-            self.ask(move |shard| shard.checkpointed(index, kept_from, 0))?;
-        }
-        let content =
-            |out: &mut dyn Write| write_entries(ledger.entries(ENTRY_BYTES), out, &self.stop);
-        state_format(&*self.storage, ledger.format())?;
-        let meta = checkpoint::write(&*self.storage, index, term, content)?;
-        self.checkpoint.set(point_of(&ledger, index, term));
-        outcome.checkpoint_bytes = meta.bytes;
-        tracing::debug!(index, kept_from, bytes = meta.bytes, "checkpoint");
-        let kept_bytes = self.options.log_kept_bytes;
-        let purge = move |shard: &mut Shard| shard.checkpointed(index, kept_from, kept_bytes);
-        self.driver.submit(Input::Inspect(Box::new(purge)));
-        self.tidy_up(&ledger, outcome)
-    }
-
-    /// Asks the shard; stopped if it is gone.
-    fn ask<T: Send + 'static>(
-        &self,
-        question: impl FnOnce(&mut Shard) -> T + Send + 'static,
-    ) -> Result<T, Ended> {
-        if *self.stop.borrow() {
-            return Err(Ended::Stopped);
-        }
-        let told = put(&self.threads, &*self.driver, question);
-        loop {
-            match told.recv_timeout(PATIENCE) {
-                Ok(answer) => return Ok(answer),
-                Err(RecvTimeoutError::Disconnected) => return Err(Ended::Stopped),
-                // Where the runtime has ended there are no turns any more.
-                Err(RecvTimeoutError::Timeout) if self.has_stopped() => return Err(Ended::Stopped),
-                Err(RecvTimeoutError::Timeout) => {}
-            }
-        }
-    }
-
-    /// Whether the broker stops, or was dropped.
-    fn has_stopped(&self) -> bool {
-        *self.stop.borrow() || self.stop.has_changed().is_err()
-    }
-
-    /// Writes to pages what is wanted, and lets the ledger refer to them.
-    fn page_out(&self, wanted: &Arc<PagingScope>) -> Result<(), Ended> {
-        let asked = Arc::clone(wanted);
-        let queues = self.ask(move |shard| {
-            let mut queues: BTreeSet<QueueId> =
-                shard.ledger().unpaged_queues().into_iter().collect();
-            queues.extend(shard.ledger().queues_in(&asked.files));
-            queues
-        })?;
-        let mut open: Option<(PageWriter, Placed)> = None;
-        for queue in queues {
-            let mut from = 0;
-            loop {
-                let asked = Arc::clone(wanted);
-                let next = self.ask(move |shard| shard.ledger().gather(queue, from, &asked))?;
-                let Some((gathered, next)) = next else { break };
-                from = next;
-                let Some(page) = self.make(&gathered)? else { continue };
-                let (writer, placed) = match &mut open {
-                    Some(open) => open,
-                    None => {
-                        let number = self.numbers.take()?;
-                        let options = PageOptions { pace: self.pace };
-                        let writer = PageWriter::create(&self.storage, number, options)?;
-                        open.insert((writer, Placed::new()))
-                    }
-                };
-                let at = writer.append(&page.content)?;
-                placed.push(page.stored_at(PageKey {
-                    file: at.file,
-                    offset: at.offset,
-                    len: at.len,
-                }));
-                if writer.bytes() >= self.options.file_bytes
-                    && let Some((writer, placed)) = open.take()
-                {
-                    self.refer_to(writer, placed)?;
-                }
-            }
-        }
-        match open {
-            Some((writer, placed)) => self.refer_to(writer, placed),
-            None => Ok(()),
-        }
-    }
-
-    /// Makes a page of what was gathered, some of which may have to be read first.
-    fn make(&self, gathered: &Gathered) -> Result<Option<UnwrittenPage>, Ended> {
-        let mut sources: Vec<(PageKey, PageContent)> = Vec::new();
-        for key in gathered.sources() {
-            if !sources.iter().any(|(known, _)| *known == key) {
-                let content = self.pager.read(key)?.ok_or_else(|| mismatch(key))?;
-                sources.push((key, content));
-            }
-        }
-        let content = |key| sources.iter().find(|(known, _)| *known == key).map(|(_, c)| c);
-        gathered.write(self.encodings, content).map_err(|key| Ended::Storage(mismatch(key)))
-    }
-
-    /// Makes a file durable, and lets the ledger refer to its pages.
-    fn refer_to(&self, writer: PageWriter, placed: Placed) -> Result<(), Ended> {
-        self.pager.add(writer.finish()?);
-        for (page, written) in placed {
-            self.ask(move |shard| shard.page_out(&page, &written))?;
-        }
-        Ok(())
-    }
-
-    fn snapshot(&self) -> Result<Snapshot, Ended> {
-        self.ask(Shard::snapshot)?.ok_or(Ended::TooEarly)
-    }
-
-    /// Removes page files that the checkpoint does not name, and finds those that are sparse.
-    fn tidy_up(&self, ledger: &Ledger, outcome: &mut Outcome) -> Result<(), Ended> {
-        let live = ledger.page_files();
-        let needed: BTreeSet<u64> = live.keys().copied().collect();
-        self.pager.keep(&needed);
-        let unneeded = pages::list(&*self.storage)?.into_iter().filter(|n| !needed.contains(n));
-        pages::remove(&*self.storage, unneeded.collect::<Vec<u64>>())?;
-        outcome.has_pages = !needed.is_empty();
-        outcome.paged_len = ledger.paged_len();
-        let sizes = self.pager.sizes();
-        let mut sparse: Vec<(u64, u64)> = live
-            .into_iter()
-            .filter(|(number, live)| sizes.get(number).is_some_and(|size| live * 2 < *size))
-            .map(|(number, live)| (live, number))
-            .collect();
-        sparse.sort_unstable();
-        let mut moved = 0;
-        outcome.sparse = sparse
-            .into_iter()
-            .take_while(|(live, _)| {
-                moved += live;
-                moved <= MOVED_BYTES_MAX
-            })
-            .map(|(_, number)| number)
-            .collect();
-        Ok(())
-    }
-}
-
-/// The ledger refers to a page for messages that it does not hold.
-fn mismatch(key: PageKey) -> Error {
-    Error::Corrupt {
-        file: pages::file_name(key.file),
-        offset: key.offset,
-        reason: "the page does not hold the messages that it should".to_owned(),
-    }
 }
 
 /// Writes the entries of a checkpoint: each behind its length, four bytes, low ones first.

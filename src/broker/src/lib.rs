@@ -32,6 +32,7 @@ mod noted;
 mod numbers;
 pub mod offline;
 mod owned;
+mod page_index;
 mod pager;
 mod peer;
 #[cfg(feature = "planted-bugs")]

@@ -16,7 +16,7 @@ use isthmus_cluster::member::{
     Replica, Role, Standing,
 };
 use isthmus_cluster::peer::Network;
-use isthmus_cluster::raft::{Chunks, Install, RaftLog, RaftLogOptions};
+use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLog, RaftLogOptions};
 use isthmus_storage::threads::Threads;
 use isthmus_storage::{Error as StorageError, LogId, SharedStorage, WriterEvent, state_format};
 use parking_lot::Mutex;
@@ -35,7 +35,7 @@ use crate::pager::Pager;
 use crate::recovery::{RecoveryError, recover_member};
 use crate::rounds::{Latest, Rounds};
 use crate::shard::{Election, Input, Shard, point_of};
-use crate::transfer::{self, ChunkReader};
+use crate::transfer::{self, ChunkReader, Target};
 
 /// Bytes of entries that are committed and wait for the shard, in units of [`ROOM_BYTES`].
 const ROOM: usize = 1 << 16;
@@ -113,8 +113,8 @@ impl Membership {
     ///
     /// # Errors
     /// If it does not arrive as a whole, or cannot be written.
-    pub async fn stage(&self, at: LogId, chunks: Chunks) -> io::Result<Install> {
-        self.applier.stage(at, chunks).await
+    pub async fn stage(&self, at: LogId, incoming: Incoming) -> io::Result<Install> {
+        self.applier.stage(at, incoming).await
     }
 
     /// Says that the node is about to stop, so that the end of its leadership is no warning. This
@@ -439,6 +439,10 @@ struct Applier {
     stop: watch::Receiver<bool>,
 }
 
+fn stopped() -> io::Error {
+    io::Error::other("the broker stops")
+}
+
 fn failed() -> io::Error {
     io::Error::other("the snapshot's thread has failed")
 }
@@ -470,14 +474,17 @@ impl Replica for Applier {
         self.checkpoint.get()
     }
 
-    fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Chunks)>> {
+    fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Outgoing)>> {
         Box::pin(async move {
-            let stopped = || io::Error::other("the broker stops");
             let driver = self.driver.upgrade().ok_or_else(stopped)?;
             let source = hold(&*driver, &self.pager).await.ok_or_else(stopped)?;
             let snapshot = &source.snapshot;
             let point = point_of(&snapshot.ledger, snapshot.index, snapshot.term);
-            Ok((point, source.send(self.threads.clone(), self.stop.clone(), self.on_damage())))
+            let (threads, stop, on_damage) =
+                (self.threads.clone(), self.stop.clone(), self.on_damage());
+            let outgoing: Outgoing =
+                Box::new(move |inventory| source.send(inventory, threads, stop, on_damage));
+            Ok((point, outgoing))
         })
     }
 }
@@ -499,20 +506,33 @@ impl Applier {
         }
     }
 
-    async fn stage(self: &Arc<Self>, at: LogId, chunks: Chunks) -> io::Result<Install> {
+    async fn stage(self: &Arc<Self>, at: LogId, incoming: Incoming) -> io::Result<Install> {
         // Kept until it is installed, or is not going to be.
         let permit = self.rounds.permit().await;
-        let storage = SharedStorage::clone(&self.storage);
-        let chunks = ChunkReader::start(&self.threads, chunks);
-        let receive = move || transfer::receive(&storage, chunks);
-        let received = blocking(&self.threads, "snapshot", receive).await.ok_or_else(failed)?;
+        let driver = self.driver.upgrade().ok_or_else(stopped)?;
+        let own = hold(&*driver, &self.pager).await.ok_or_else(stopped)?.snapshot;
+        drop(driver);
+        self.pager.keep_received_until(at.index);
+        let (storage, pager) = (SharedStorage::clone(&self.storage), Arc::clone(&self.pager));
+        let chunks = ChunkReader::start(&self.threads, incoming.chunks);
+        let receive = move || {
+            let received = Target::new(storage, &pager, own).and_then(|target| {
+                // Nobody listens if the sender is an earlier release.
+                incoming.inventory.send(target.inventory()).ok();
+                target.receive(at, chunks)
+            });
+            // The thread holds the permit, because it outlives a cancelled transfer.
+            (received, permit)
+        };
+        let (received, permit) =
+            blocking(&self.threads, "snapshot", receive).await.ok_or_else(failed)?;
         let received = received.inspect_err(|error| {
             tracing::warn!(%error, "receiving a snapshot failed; keeping the current data");
         })?;
         let applier = Arc::clone(self);
         let install = move || -> BoxFuture<'static, io::Result<()>> {
             Box::pin(async move {
-                let result = applier.install(received, at).await;
+                let result = applier.install(received).await;
                 drop(permit);
                 if let Err(error) = &result {
                     tracing::error!(%error, "installing a snapshot failed");
@@ -523,21 +543,14 @@ impl Applier {
         Ok(Box::new(install))
     }
 
-    async fn install(&self, received: transfer::Received, at: LogId) -> io::Result<()> {
-        let install = move || received.install(at);
+    async fn install(&self, received: transfer::Received) -> io::Result<()> {
+        let install = move || received.install();
         let installed = blocking(&self.threads, "snapshot", install).await.ok_or_else(failed)?;
-        let (snapshot, files) = match installed {
-            Ok(installed) => installed,
-            Err(RecoveryError::Storage(error)) => {
-                // Half of it may be durable, which is for the next start to go on with.
-                self.on_failure.call(error.clone());
-                return Err(io::Error::other(error));
-            }
-            Err(error) => return Err(io::Error::other(error)),
-        };
+        // Half of it may be durable, which is for the next start to go on with.
+        let installed = installed.inspect_err(|error| self.on_failure.call(error.clone()));
+        let (snapshot, files) = installed.map_err(io::Error::other)?;
         files.into_iter().for_each(|file| self.pager.add(file));
         self.checkpoint.set(point_of(&snapshot.ledger, snapshot.index, snapshot.term));
-        let stopped = || io::Error::other("the broker stops");
         let driver = self.driver.upgrade().ok_or_else(stopped)?;
         let (tell, told) = oneshot::channel();
         driver.submit(Input::Inspect(Box::new(move |shard| {

@@ -22,6 +22,8 @@ const NAME: &str = "page-numbers";
 /// own, and each of its lives.
 pub(crate) struct PageNumbers {
     storage: SharedStorage,
+    /// All numbers of this member.
+    own: Range<u64>,
     /// Those that are reserved and not given.
     left: Mutex<Range<u64>>,
 }
@@ -46,7 +48,16 @@ impl PageNumbers {
             Err(error) => return Err(error),
         };
         let next = reserved.filter(|at| own.contains(at)).map_or(seen, |at| at.max(seen));
-        Ok(PageNumbers { storage: SharedStorage::clone(storage), left: Mutex::new(next..next) })
+        Ok(PageNumbers {
+            storage: SharedStorage::clone(storage),
+            own,
+            left: Mutex::new(next..next),
+        })
+    }
+
+    /// Whether this member wrote the file, rather than received it.
+    pub(crate) fn is_own(&self, file: u64) -> bool {
+        self.own.contains(&file)
     }
 
     /// A number that no file ever had. Blocks.
@@ -68,7 +79,7 @@ impl PageNumbers {
 
 /// Before the first number of the page files that a member writes. A node that is alone has the
 /// lowest numbers.
-fn first_of(member: MemberId) -> u64 {
+pub(crate) fn first_of(member: MemberId) -> u64 {
     // The low 24 bits: lives of one node that are so many apart have no files in common.
     let life = member.incarnation() & 0xff_ffff;
     (life << 16 | u64::from(member.node())) << FILE_BITS

@@ -19,6 +19,7 @@ use crate::recovery::{RecoveryError, read_ledger};
 pub struct Offline {
     ledger: Ledger,
     applied: u64,
+    page_files: BTreeSet<u64>,
 }
 
 /// What is in a queue.
@@ -56,13 +57,17 @@ impl Offline {
     /// every entry that counts. What a start would write stays in memory.
     ///
     /// # Errors
-    /// Why a broker would not start on it. Pages are not looked at.
+    /// Why a broker would not start on it. Of page files, only the indexes are read.
     pub fn read(storage: SharedStorage) -> Result<Offline, RecoveryError> {
         let overlay: SharedStorage = Arc::new(OverlayStorage::new(storage));
         let log = LogOptions { spares: 0, ..LogOptions::default() };
         let options = SingleOptions { log, ..SingleOptions::default() };
         let (read, _) = read_ledger(&overlay, options)?;
-        Ok(Offline { ledger: read.ledger, applied: read.applied.index })
+        Ok(Offline {
+            ledger: read.ledger,
+            applied: read.applied.index,
+            page_files: read.page_files,
+        })
     }
 
     /// The last entry of the log.
@@ -70,9 +75,9 @@ impl Offline {
         self.applied
     }
 
-    /// The numbers of the page files that are needed. The next start removes the others.
+    /// The numbers of the page files that are needed. The broker removes the others.
     pub fn page_files(&self) -> BTreeSet<u64> {
-        self.ledger.page_files().into_keys().collect()
+        self.page_files.clone()
     }
 
     /// Every durable queue, by virtual host and name.

@@ -18,6 +18,8 @@ use crate::shard::{Input, Shard};
 #[derive(Debug, Default)]
 pub(crate) struct Pager {
     files: Mutex<HashMap<u64, Arc<PageFile>>>,
+    /// Until a checkpoint has this log entry, an interrupted snapshot transfer may be resumed.
+    received_until: Mutex<Option<u64>>,
 }
 
 impl Pager {
@@ -70,9 +72,26 @@ impl Pager {
         numbers.into_iter().filter_map(|number| files.get(&number).cloned()).collect()
     }
 
-    /// The numbers and sizes of the files, in bytes.
+    /// Whether a checkpoint could free no page file.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.files.lock().is_empty() && self.received_until.lock().is_none()
+    }
+
+    /// Keeps files from other nodes on disk, even if unused, until a checkpoint reaches `index`.
+    pub(crate) fn keep_received_until(&self, index: u64) {
+        *self.received_until.lock() = Some(index);
+    }
+
+    /// Whether they are still kept after a checkpoint at `index`.
+    pub(crate) fn keeps_received_at(&self, index: u64) -> bool {
+        let mut until = self.received_until.lock();
+        *until = until.filter(|until| index < *until);
+        until.is_some()
+    }
+
+    /// The numbers of the files, and the bytes of content in each.
     pub(crate) fn sizes(&self) -> HashMap<u64, u64> {
-        self.files.lock().iter().map(|(number, file)| (*number, file.bytes())).collect()
+        self.files.lock().iter().map(|(number, file)| (*number, file.content_bytes())).collect()
     }
 
     /// Reads a page; `None` if its file is not needed any more.

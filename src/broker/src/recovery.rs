@@ -21,6 +21,7 @@ use thiserror::Error;
 
 use crate::noted;
 use crate::numbers::PageNumbers;
+use crate::page_index;
 use crate::pager::Pager;
 use crate::transfer;
 
@@ -138,6 +139,8 @@ pub(crate) struct ReadLedger {
     pub(crate) applied: LogId,
     /// The checkpoint it was made from.
     checkpoint: Option<CheckpointMeta>,
+    /// The page files with messages of the ledger, or with an index that the checkpoint needs.
+    pub(crate) page_files: BTreeSet<u64>,
     /// Bytes of the entries that came after it.
     log_bytes: u64,
 }
@@ -172,7 +175,7 @@ pub(crate) fn read_ledger(
     // Nobody else can contradict it.
     let committed = recovered.last.index;
     let found = Found { reader: started.reader(), recovered, committed };
-    Ok((fold(checkpoint, &found, None)?, started))
+    Ok((fold(storage, checkpoint, &found, None)?, started))
 }
 
 /// Opens the log of a member of a cluster and brings a ledger up to the last entry that it knows to
@@ -197,7 +200,7 @@ pub(crate) fn recover_member(
     let least = at.map_or(0, |at| at.index);
     let committed = recovered.hard_state.committed.clamp(least, recovered.last.index.max(least));
     let found = Found { reader: log.file(), recovered: &recovered, committed };
-    let mut read = fold(checkpoint, &found, Some(member))?;
+    let mut read = fold(storage, checkpoint, &found, Some(member))?;
     if read.applied.index > 0 {
         ensure_members(&mut read.ledger, member);
     }
@@ -211,8 +214,9 @@ fn with_pages(
     member: MemberId,
     verified_bytes: u64,
 ) -> Result<RecoveredLedger, RecoveryError> {
-    let ReadLedger { ledger, applied, checkpoint, log_bytes } = read;
-    let (pager, verified, numbers) = open_pages(storage, &ledger, member, verified_bytes)?;
+    let (pager, verified, numbers) =
+        open_pages(storage, &read, recovered.last, member, verified_bytes)?;
+    let ReadLedger { ledger, applied, checkpoint, log_bytes, .. } = read;
     let extents = recovered.extents.clone();
     let checkpointed = checkpoint.map_or(0, |meta| meta.index);
     let log_bytes = log_bytes.max(bytes_behind(&extents, checkpointed));
@@ -239,17 +243,19 @@ fn ensure_members(ledger: &mut Ledger, member: MemberId) {
 
 /// Brings a ledger up to the last committed entry. `member` is this node, if it is in a cluster.
 fn fold(
+    storage: &SharedStorage,
     checkpoint: Option<CheckpointReader>,
     found: &Found<'_>,
     member: Option<MemberId>,
 ) -> Result<ReadLedger, RecoveryError> {
     let mut ledger = Ledger::new();
     let mut applied = LogId::ZERO;
+    let mut page_files = BTreeSet::new();
     let checkpoint = match checkpoint {
         Some(reader) => {
             let meta = reader.meta();
             applied = LogId { index: meta.index, term: meta.term };
-            read_checkpoint(reader, meta.index, &mut ledger)?;
+            page_files = read_checkpoint(storage, reader, meta.index, &mut ledger)?;
             Some(meta)
         }
         None => None,
@@ -291,7 +297,8 @@ fn fold(
             Content::Blank => {}
         }
     })?;
-    Ok(ReadLedger { ledger, applied, checkpoint, log_bytes })
+    page_files.extend(ledger.page_files().into_keys());
+    Ok(ReadLedger { ledger, applied, checkpoint, page_files, log_bytes })
 }
 
 /// What the segments take on disk that begin behind entry `index`. A process that is killed leaves
@@ -302,22 +309,27 @@ fn bytes_behind(extents: &[Extent], index: u64) -> u64 {
     extents.iter().skip(within + 1).map(|extent| extent.bytes).sum()
 }
 
-/// Opens the page files that the ledger refers to and removes the others, which a crash has left;
-/// returns which were verified, up to so many bytes, and the numbers that none of them ever had.
+/// Opens the page files that are needed and removes the others, which a crash has left; returns
+/// which were verified, up to so many bytes, and the numbers that none of them ever had.
 fn open_pages(
     storage: &SharedStorage,
-    ledger: &Ledger,
+    read: &ReadLedger,
+    last: LogId,
     member: MemberId,
     verified_bytes: u64,
 ) -> Result<(Pager, BTreeSet<u64>, PageNumbers), RecoveryError> {
-    let needed = ledger.page_files();
-    let mut verified = noted::verify(storage, ledger)?;
-    let pager = Pager::open(storage, needed.keys().copied())?;
+    let needed = &read.page_files;
+    let mut verified = noted::verify(storage, &read.ledger)?;
+    let pager = Pager::open(storage, needed.iter().copied())?;
     verified.extend(pager.verify(verified_bytes)?);
     let files = pages::list(&**storage)?;
     let numbers = PageNumbers::open(storage, member, &files)?;
-    let left_over = files.into_iter().filter(|file| !needed.contains_key(file));
-    pages::remove(&**storage, left_over.collect::<Vec<u64>>())?;
+    let left_over = files.into_iter().filter(|file| !needed.contains(file));
+    let (own, received): (Vec<u64>, Vec<u64>) = left_over.partition(|file| numbers.is_own(*file));
+    pages::remove(&**storage, own)?;
+    if !received.is_empty() {
+        pager.keep_received_until(last.index + 1);
+    }
     Ok((pager, verified, numbers))
 }
 
@@ -368,16 +380,19 @@ fn visit(
 }
 
 /// Reads the entries of a checkpoint: each behind its length, four bytes, low ones first.
+/// Returns the page files whose indexes it refers to.
 pub(crate) fn read_checkpoint(
+    storage: &SharedStorage,
     mut reader: impl io::Read,
     index: u64,
     ledger: &mut Ledger,
-) -> Result<(), RecoveryError> {
+) -> Result<BTreeSet<u64>, RecoveryError> {
+    let mut indexed = BTreeSet::new();
     let failed = |error| RecoveryError::CheckpointRead { index, error };
     loop {
         let mut len = [0; 4];
         match reader.read(&mut len[..1]).map_err(failed)? {
-            0 => return Ok(()),
+            0 => return Ok(indexed),
             _ => reader.read_exact(&mut len[1..]).map_err(failed)?,
         }
         let mut payload = Vec::new();
@@ -386,6 +401,20 @@ pub(crate) fn read_checkpoint(
         (&mut reader).take(len).read_to_end(&mut payload).map_err(failed)?;
         let entry = codec::decode(&Bytes::from(payload))
             .map_err(|error| RecoveryError::Checkpoint { index, error })?;
-        ledger.apply(&entry);
+        let mut facts = Vec::with_capacity(entry.facts.len());
+        for fact in entry.facts {
+            match fact {
+                Fact::PageIndex(reference) => {
+                    indexed.insert(reference.key.file);
+                    facts.extend(page_index::resolve(&**storage, &reference)?);
+                }
+                Fact::Page(mut page) => {
+                    Arc::make_mut(&mut page).as_of = index;
+                    facts.push(Fact::Page(page));
+                }
+                fact => facts.push(fact),
+            }
+        }
+        ledger.apply(&LogEntry { time: entry.time, facts });
     }
 }

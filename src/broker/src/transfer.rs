@@ -1,66 +1,70 @@
 //! Snapshots on their way between nodes.
 //!
-//! What is sent is what a backup holds, as one stream:
+//! The receiver first sends an [`Inventory`]. The sender answers with one stream:
 //!
 //! ```text
-//! for each page file   u8 1, u64 its number, u64 its length, its bytes as they are
-//! then                 u8 2, and the entries of a checkpoint that needs no log, each behind its
-//!                      length, four bytes
+//! if it got an inventory   u8 3, a plan: the messages and page files that the receiver has
+//! for each other file      u8 1, u64 its number, u64 its length, its bytes as they are
+//! then                     u8 2, and the entries of a checkpoint that needs no log, each behind
+//!                          its length, four bytes
 //! ```
 //!
 //! Numbers are little-endian. Numbers of page files are given out by the member that wrote them, so
 //! no two of a cluster are the same and a file keeps its own.
 //!
-//! The receiver writes page files beside its own and the entries into a file that no start looks
-//! at; both are removed by the next start unless a checkpoint was made of them. Then, in this order,
-//! each step durable before the next:
+//! The receiver writes page files beside its own. Complete ones survive an interruption or a
+//! restart, and are in its next inventory. It installs the snapshot in this order, each step durable
+//! before the next:
 //! 1. a note says that the log is to go on behind the snapshot;
 //! 2. the checkpoint is written: from here on the snapshot counts;
 //! 3. the ledger takes the place of the other, and the log forgets what came before.
 
-use std::io::{self, Read, Write};
-use std::sync::Arc;
-
-use bytes::{Buf, Bytes, BytesMut};
-use isthmus_cluster::raft::{Chunk, Chunks};
-use isthmus_core::Ledger;
-use isthmus_storage::fs::{Pace, Storage};
-use isthmus_storage::pages::{self, PageFile, PageReceiver};
-use isthmus_storage::threads::{Receiver, Threads};
-use isthmus_storage::{
-    Error as StorageError, LogId, SharedStorage, Spool, checkpoint, small, state_format,
-};
-use tokio::sync::{mpsc, watch};
-
-use crate::backup::Source;
-use crate::blocking::blocking;
-use crate::checkpointer::{ENTRY_BYTES, write_entries};
-use crate::recovery::{RecoveryError, read_checkpoint};
-use crate::shard::Snapshot;
-
+mod chunks;
+mod plan;
 #[cfg(test)]
 mod tests;
 
-/// Bytes of a chunk, about.
-const CHUNK_BYTES: usize = 256 << 10;
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
 
-/// Chunks that wait to be sent.
-const CHUNKS_MAX: usize = 4;
+use bytes::Bytes;
+use isthmus_cluster::raft::Chunks;
+use isthmus_core::Ledger;
+use isthmus_storage::fs::{Pace, Storage};
+use isthmus_storage::pages::{self, PageFile, PageReceiver};
+use isthmus_storage::threads::Threads;
+use isthmus_storage::{
+    Error as StorageError, LogId, SharedStorage, checkpoint, small, state_format,
+};
+use tokio::sync::watch;
+
+pub(crate) use self::chunks::ChunkReader;
+use self::chunks::{CHUNK_BYTES, ChunkWriter};
+use self::plan::{Inventory, Plan, read_u64};
+use crate::backup::Source;
+use crate::blocking::blocking;
+use crate::checkpointer::{ENTRY_BYTES, write_entries};
+use crate::pager::Pager;
+use crate::recovery::read_checkpoint;
+use crate::shard::Snapshot;
 
 const PAGE_FILE: u8 = 1;
 const ENTRIES: u8 = 2;
+const PLAN: u8 = 3;
 
-/// Where the entries of a snapshot are until they are a checkpoint.
+/// A temporary file that releases before format 4 may have left.
 const SPOOL: &str = "snapshot.tmp";
 
 /// Says that the log is to go on behind a snapshot: u64 index, u64 term.
 const NOTE: &str = "snapshot-installing";
 
 impl Source {
-    /// Sends all of it, on a thread of its own. `on_damage` is told of a page file that cannot be
-    /// read, by its number: the other node would refuse it, and ask for it again for ever.
+    /// Sends what `inventory` lacks, on a thread of its own. `on_damage` is told of a page file that
+    /// cannot be read, by its number: the other node would refuse it, and ask for it again for ever.
     pub(crate) fn send(
         self,
+        inventory: Bytes,
         threads: Threads,
         stop: watch::Receiver<bool>,
         on_damage: impl FnOnce(u64, StorageError) + Send + 'static,
@@ -68,7 +72,7 @@ impl Source {
         let (mut out, chunks) = ChunkWriter::start(&threads);
         tokio::spawn(async move {
             let write = move || {
-                if let Err(error) = self.write_to(&mut out, &stop, on_damage) {
+                if let Err(error) = self.write_to(&inventory, &mut out, &stop, on_damage) {
                     // If nobody listens any more, that is why.
                     out.put(Err(error)).ok();
                 }
@@ -78,12 +82,43 @@ impl Source {
         chunks
     }
 
+    /// Removes what the receiver has.
+    fn reduce(&mut self, inventory: &Inventory) -> Plan {
+        let Snapshot { ledger, index, .. } = &mut self.snapshot;
+        let mut plan = Plan::default();
+        // A receiver that is ahead may have removed messages that the snapshot still has.
+        if inventory.applied <= *index {
+            plan.omitted = ledger.omit_unchanged(inventory.applied);
+        }
+        let needed = ledger.page_files();
+        self.files.retain(|file| needed.contains_key(&file.number()));
+        let ids = self.files.iter().map(|file| (file.number(), file.salt()));
+        plan.reused = ids.filter(|id| inventory.files.contains(id)).map(|id| id.0).collect();
+        self.files.retain(|file| !plan.reused.contains(&file.number()));
+        plan
+    }
+
     fn write_to(
-        &self,
+        mut self,
+        mut inventory: &[u8],
         out: &mut ChunkWriter,
         stop: &watch::Receiver<bool>,
         on_damage: impl FnOnce(u64, StorageError),
     ) -> io::Result<()> {
+        let all_files = self.files.len();
+        // Earlier releases send no inventory and understand no plan.
+        if !inventory.is_empty() {
+            let plan = self.reduce(&Inventory::decode(&mut inventory)?);
+            out.write_all(&[PLAN])?;
+            out.write_all(&plan.encode())?;
+        }
+        tracing::info!(
+            index = self.snapshot.index,
+            page_files = self.files.len(),
+            page_bytes = self.files.iter().map(|file| file.bytes()).sum::<u64>(),
+            skipped_files = all_files - self.files.len(),
+            "sending a snapshot"
+        );
         let mut piece = vec![0; CHUNK_BYTES];
         for file in &self.files {
             // It is read again below, from memory.
@@ -115,140 +150,89 @@ impl Source {
     }
 }
 
-/// Gathers what is written into chunks. It waits for room as threads wait, real or simulated; a
-/// task hands the chunks on.
-struct ChunkWriter {
-    sender: mpsc::UnboundedSender<io::Result<Chunk>>,
-    /// One for each chunk there is room for; disconnected if nobody takes any more.
-    room: Receiver<()>,
-    buffer: BytesMut,
+/// A node that is about to receive a snapshot. Its owner holds the permit to write page files until
+/// the snapshot is installed or dropped.
+pub(crate) struct Target {
+    storage: SharedStorage,
+    own: Snapshot,
+    /// All complete page files.
+    files: BTreeMap<u64, Arc<PageFile>>,
+    /// Page files that the node's own data does not need.
+    unused: Vec<u64>,
 }
 
-impl ChunkWriter {
-    fn start(threads: &Threads) -> (ChunkWriter, Chunks) {
-        let (to, chunks) = mpsc::channel(1);
-        let (sender, mut from) = mpsc::unbounded_channel();
-        let (give, room) = threads.channel();
-        (0..CHUNKS_MAX).for_each(|_| give.send(()).unwrap_or_default());
-        tokio::spawn(async move {
-            while let Some(chunk) = from.recv().await {
-                if to.send(chunk).await.is_err() {
-                    return;
-                }
-                // Nobody waits for room behind the last: what is still here goes on all the same.
-                give.send(()).ok();
-            }
-        });
-        (ChunkWriter { sender, room, buffer: BytesMut::new() }, chunks)
-    }
-
-    fn put(&self, chunk: io::Result<Chunk>) -> io::Result<()> {
-        let room = self.room.recv().is_ok();
-        let sent = room && self.sender.send(chunk).is_ok();
-        if sent { Ok(()) } else { Err(io::Error::other("the other node takes no more")) }
-    }
-
-    fn end(&mut self) -> io::Result<()> {
-        self.flush()?;
-        self.put(Ok(Chunk::End))
-    }
-}
-
-impl Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() >= CHUNK_BYTES {
-            self.flush()?;
-        }
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        let chunk = self.buffer.split().freeze();
-        if chunk.is_empty() { Ok(()) } else { self.put(Ok(Chunk::Data(chunk))) }
-    }
-}
-
-/// Reads what is in chunks. It waits for them as threads wait, real or simulated; a task hands them
-/// on.
-pub(crate) struct ChunkReader {
-    chunks: Receiver<io::Result<Chunk>>,
-    /// Asks for another one.
-    wanted: mpsc::UnboundedSender<()>,
-    rest: Bytes,
-    ended: bool,
-}
-
-impl ChunkReader {
-    /// Reads `chunks`, handed on by a task of the current runtime.
-    pub(crate) fn start(threads: &Threads, mut chunks: Chunks) -> ChunkReader {
-        let (sender, handed) = threads.channel();
-        let (wanted, mut asked) = mpsc::unbounded_channel();
-        (0..CHUNKS_MAX).for_each(|_| wanted.send(()).unwrap_or_default());
-        tokio::spawn(async move {
-            while asked.recv().await.is_some()
-                && let Some(chunk) = chunks.recv().await
-                && sender.send(chunk).is_ok()
-            {}
-        });
-        ChunkReader { chunks: handed, wanted, rest: Bytes::new(), ended: false }
-    }
-}
-
-impl Read for ChunkReader {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() && !self.ended {
-            match self.chunks.recv() {
-                Ok(Ok(Chunk::Data(bytes))) => self.rest = bytes,
-                Ok(Ok(Chunk::End)) => self.ended = true,
-                Ok(Err(error)) => return Err(error),
-                Err(_) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            }
-            // Nobody hears it behind the last.
-            self.wanted.send(()).ok();
-        }
-        let len = self.rest.len().min(buf.len());
-        buf[..len].copy_from_slice(&self.rest[..len]);
-        self.rest.advance(len);
-        Ok(len)
-    }
-}
-
-/// A snapshot that was received as a whole, and is durable but for names.
+/// A complete snapshot, whose page files are durable except for their names.
 pub(crate) struct Received {
     storage: SharedStorage,
     files: Vec<Arc<PageFile>>,
-    entries: Spool,
+    snapshot: Snapshot,
 }
 
-/// Receives a snapshot. Blocks. Whoever calls it has the turn to write page files, and keeps it
-/// until the snapshot is installed or dropped.
-pub(crate) fn receive(storage: &SharedStorage, mut input: ChunkReader) -> io::Result<Received> {
-    let mut files = Vec::new();
-    loop {
-        let mut tag = [0];
-        input.read_exact(&mut tag)?;
-        match tag[0] {
-            PAGE_FILE => files.push(receive_page_file(storage, &mut input)?),
-            ENTRIES => break,
-            tag => return Err(invalid(format!("a snapshot with an unknown part, {tag}"))),
+impl Target {
+    /// Finds what the node has, including files from interrupted transfers. Blocks.
+    pub(crate) fn new(storage: SharedStorage, pager: &Pager, own: Snapshot) -> io::Result<Target> {
+        let (mut files, mut unused) = (BTreeMap::new(), Vec::new());
+        for number in pages::list(&*storage).map_err(io::Error::other)? {
+            if let Some(file) = pager.files([number]).pop() {
+                files.insert(number, file);
+            } else if let Ok(file) = PageFile::recover(&*storage, number) {
+                files.insert(number, file);
+                unused.push(number);
+            } else {
+                pages::remove(&*storage, [number]).map_err(io::Error::other)?;
+            }
         }
+        Ok(Target { storage, own, files, unused })
     }
-    let mut entries = Spool::create(storage, SPOOL).map_err(io::Error::other)?;
-    io::copy(&mut input, &mut entries)?;
-    entries.sync().map_err(io::Error::other)?;
-    Ok(Received { storage: Arc::clone(storage), files, entries })
+
+    /// Tells the sender what to leave out.
+    pub(crate) fn inventory(&self) -> Bytes {
+        let files = self.files.values().map(|file| (file.number(), file.salt())).collect();
+        Inventory { applied: self.own.index, files }.encode()
+    }
+
+    /// Receives the snapshot that stands at `at`. Blocks.
+    pub(crate) fn receive(self, at: LogId, mut input: ChunkReader) -> io::Result<Received> {
+        let Target { storage, own, mut files, mut unused } = self;
+        let mut plan = Plan::default();
+        loop {
+            let mut tag = [0];
+            input.read_exact(&mut tag)?;
+            match tag[0] {
+                PLAN => {
+                    plan = Plan::decode(&mut input)?;
+                    // Otherwise transfers from changing leaders could fill the disk.
+                    for number in unused.drain(..).filter(|n| !plan.reused.contains(n)) {
+                        files.remove(&number);
+                        pages::remove(&*storage, [number]).map_err(io::Error::other)?;
+                    }
+                }
+                PAGE_FILE => {
+                    let file = receive_page_file(&storage, &mut input)?;
+                    files.insert(file.number(), file);
+                }
+                ENTRIES => break,
+                tag => return Err(invalid(format!("a snapshot with an unknown part, {tag}"))),
+            }
+        }
+        let mut ledger = Ledger::new();
+        read_checkpoint(&storage, input, at.index, &mut ledger).map_err(io::Error::other)?;
+        ledger.restored().map_err(invalid)?;
+        ledger.restore_omitted(&plan.omitted, &own.ledger).map_err(invalid)?;
+        let needed = ledger.page_files().into_keys().map(|number| {
+            files.remove(&number).ok_or_else(|| invalid(format!("page file {number} is missing")))
+        });
+        let files = needed.collect::<io::Result<_>>()?;
+        let snapshot = Snapshot { ledger, index: at.index, term: at.term };
+        Ok(Received { storage, files, snapshot })
+    }
 }
 
 fn receive_page_file(
     storage: &SharedStorage,
     input: &mut ChunkReader,
 ) -> io::Result<Arc<PageFile>> {
-    let mut number = [0; 8];
-    input.read_exact(&mut number)?;
-    let mut len = [0; 8];
-    input.read_exact(&mut len)?;
-    let (number, len) = (u64::from_le_bytes(number), u64::from_le_bytes(len));
+    let (number, len) = (read_u64(input)?, read_u64(input)?);
     let mut header = [0; pages::FILE_HEADER_BYTES];
     input.read_exact(&mut header)?;
     let mut left = len.checked_sub(header.len() as u64).ok_or_else(|| {
@@ -259,7 +243,7 @@ fn receive_page_file(
         && has_header(&file, &header)
         && file.verify().is_ok()
     {
-        // It never changes: what an earlier snapshot has brought is there already.
+        // Earlier releases also send files that this node has, and may be using.
         io::copy(&mut input.take(left), &mut io::sink())?;
         return Ok(file);
     }
@@ -286,26 +270,21 @@ fn has_header(file: &PageFile, header: &[u8; pages::FILE_HEADER_BYTES]) -> bool 
 }
 
 impl Received {
-    /// Makes the snapshot, which stands at `at`, the newest checkpoint, and reads it. Blocks.
+    /// Makes the snapshot the newest checkpoint. Blocks.
     ///
     /// # Errors
-    /// If it makes no sense, before anything was changed; later what the disk says, after which the
-    /// process should end: the next start finishes it.
-    pub(crate) fn install(
-        self,
-        at: LogId,
-    ) -> Result<(Snapshot, Vec<Arc<PageFile>>), RecoveryError> {
+    /// Errors of the disk, after which the process should end: the next start finishes it.
+    pub(crate) fn install(self) -> Result<(Snapshot, Vec<Arc<PageFile>>), StorageError> {
         let storage = &*self.storage;
-        let (index, term) = (at.index, at.term);
-        let mut ledger = Ledger::new();
-        read_checkpoint(self.entries.read(), index, &mut ledger)?;
-        ledger.restored().map_err(|what| RecoveryError::Missing { index, what })?;
+        let Snapshot { ledger, index, term } = self.snapshot;
         let mut note = index.to_le_bytes().to_vec();
         note.extend(term.to_le_bytes());
         small::write(storage, NOTE, &note)?;
         state_format(storage, ledger.format())?;
-        let mut entries = self.entries.read();
-        checkpoint::write(storage, index, term, |out| io::copy(&mut entries, out).map(drop))?;
+        // A shutdown must not interrupt this, or it would look like a failure of the disk.
+        let (_, never) = watch::channel(false);
+        let entries = ledger.entries_without_log(ENTRY_BYTES);
+        checkpoint::write(storage, index, term, |out| write_entries(entries, out, &never))?;
         Ok((Snapshot { ledger, index, term }, self.files))
     }
 }

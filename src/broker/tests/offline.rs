@@ -96,19 +96,28 @@ fn page_lengths(bytes: &[u8]) -> Vec<usize> {
     lengths
 }
 
-#[test]
-fn intact_pages_with_wrong_content_are_detected() {
-    let (sim, _) = worked_on();
-    let storage: SharedStorage = Arc::new(sim.clone());
-    let number = *read(&sim).page_files().first().unwrap();
-    let name = format!("pages-{number:020}.pag");
-    let lengths = page_lengths(&sim.contents(&name).unwrap());
+/// Replaces the messages of a page file with zeros that have valid checksums.
+pub(crate) fn zero_pages(sim: &SimStorage, number: u64) {
+    let (name, storage): (_, SharedStorage) = (pages::file_name(number), Arc::new(sim.clone()));
+    let bytes = sim.contents(&name).unwrap();
+    let mut lengths = page_lengths(&bytes);
+    // Without its index the checkpoint could not be read at all.
+    let end = bytes.len() - 40;
+    let index = &bytes[end - lengths.pop().unwrap()..end];
     sim.remove(&name).unwrap();
     let mut writer = PageWriter::create(&storage, number, PageOptions::default()).unwrap();
     for len in lengths {
         writer.append(&vec![0; len]).unwrap();
     }
+    writer.append(index).unwrap();
     writer.finish().unwrap();
+}
+
+#[test]
+fn intact_pages_with_wrong_content_are_detected() {
+    let (sim, _) = worked_on();
+    let number = *read(&sim).page_files().last().unwrap();
+    zero_pages(&sim, number);
     let bad = bad_pages(&sim);
     assert!(!bad.is_empty());
     assert!(

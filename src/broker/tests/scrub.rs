@@ -9,7 +9,7 @@ use crate::common::client::{Client, bodies};
 use crate::common::{Node, Setup, eventually, in_jumping_time};
 use isthmus_broker::offline::Offline;
 use isthmus_broker::storage::damage::{self, NOTE_NAME, Note};
-use isthmus_broker::storage::{Error, SharedStorage, SimStorage, Storage, pages};
+use isthmus_broker::storage::{Error, SimStorage, Storage, pages};
 use isthmus_broker::{RecoveryError, ScrubOptions};
 
 /// The header of the first page of a file, and a byte within its content.
@@ -141,15 +141,10 @@ fn damage_found_by_a_read_is_recorded() {
 fn recorded_page_of_another_broker_is_refused() {
     let sim = with_pages();
     let number = *needed(&sim).last().unwrap();
-    let (file, storage): (_, SharedStorage) = (pages::file_name(number), Arc::new(sim.clone()));
-    let len = pages::PageFile::open(&sim, number).unwrap().bytes() - 32 - 40 - 40;
-    sim.remove(&file).unwrap();
-    let mut writer = pages::PageWriter::create(&storage, number, Default::default()).unwrap();
-    writer.append(&vec![0; usize::try_from(len).unwrap()]).unwrap();
-    writer.finish().unwrap();
+    let file = pages::file_name(number);
+    crate::offline::zero_pages(&sim, number);
     let reason = "it was met".to_owned();
     damage::note(&sim, &Error::Corrupt { file: file.clone(), offset: 32, reason }).unwrap();
-    // Which of its pages the checkpoint expects where is not what was put there.
     let refused = in_jumping_time(async { start(&trusting(), &sim).err() });
     match refused {
         Some(RecoveryError::Noted(error)) => assert_eq!(place(&error).0, file),

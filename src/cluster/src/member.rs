@@ -34,7 +34,7 @@ use tokio::sync::watch;
 
 use crate::peer::{Directory, Network};
 use crate::raft::convert::id_to_log;
-use crate::raft::{Chunks, RaftLog, RaftTypes, settings};
+use crate::raft::{Outgoing, RaftLog, RaftTypes, settings};
 
 pub use self::lease::Lease;
 use self::machine::Machine;
@@ -97,7 +97,7 @@ pub trait Replica: Send + Sync + 'static {
     fn checkpoint(&self) -> Option<Point>;
 
     /// A copy of everything applied so far, for a node that lacks purged entries.
-    fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Chunks)>>;
+    fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Outgoing)>>;
 }
 
 /// How to run a member.

@@ -77,6 +77,8 @@
 //!                                               u8 2, position expected, position found
 //! snapshot    9 begin                 1 MiB     vote; last position; position of the membership;
 //!                                               u32 length, the membership as in the log
+//!            20 inventory             16 MiB    what the receiver has; answers begin, from protocol
+//!                                               version 2 on
 //!            10 data                  1 MiB     bytes of the snapshot
 //!            11 end                   0
 //!            12 abort                 4 KiB     the reason in UTF-8

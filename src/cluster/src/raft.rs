@@ -30,7 +30,7 @@ pub use self::{
     log_store::{OpenError, RaftLog, RaftLogOptions, RaftLogReader},
     runtime::Runtime,
     settings::settings,
-    snapshot::{Chunk, Chunks, Install, SnapshotData},
+    snapshot::{Chunk, Chunks, INVENTORY_BYTES_MAX, Incoming, Install, Outgoing, SnapshotData},
 };
 
 openraft::declare_raft_types!(

@@ -37,6 +37,7 @@ impl Core {
             shared_outbox_bytes_max: 0,
             page_bytes_max: u64::MAX,
             retained_bytes_max: 0,
+            transaction_bytes_max: u64::MAX,
             name_seed: [7; 32],
             own_exchange: None,
         };

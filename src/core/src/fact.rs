@@ -12,7 +12,7 @@ use crate::branches::Branch;
 use crate::clients::{ClientChange, ClientKey};
 use crate::dedup::{DedupKey, DedupScope};
 use crate::leases::Lease;
-use crate::paging::{Over, Page, PageKey};
+use crate::paging::{IndexRef, Over, Page, PageKey};
 
 /// One log entry's contents: atomic, the facts in order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -173,6 +173,14 @@ pub enum Fact {
     },
     /// A virtual host was deleted, with everything in it.
     DeleteVhost(Arc<str>),
+    /// A deletion that takes several entries has begun. If the leader fails, the next one finishes
+    /// it. From format 4 on.
+    Deleting {
+        /// The virtual host.
+        vhost: Arc<str>,
+        /// The exchange; `None` if the whole virtual host is deleted.
+        exchange: Option<Arc<str>>,
+    },
     /// A setting was set or removed.
     Setting {
         /// Which.
@@ -215,6 +223,9 @@ pub enum Fact {
     },
     /// A page that later facts of the same checkpoint refer to.
     Page(Arc<Page>),
+    /// The pages of a file, in a checkpoint of format 4. Its reader replaces this fact
+    /// ([`IndexRef::resolve`]).
+    PageIndex(IndexRef),
     /// Messages of a queue that are in a page, in a checkpoint.
     Paged {
         /// The queue.

@@ -1,6 +1,7 @@
 //! The ledger: the state that every replica derives from the log.
 
 mod behaviours;
+mod catch_up;
 mod clients;
 mod formats;
 mod invisible;
@@ -12,7 +13,7 @@ mod table;
 mod tests;
 mod write_out;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isthmus_model::{
@@ -32,6 +33,7 @@ use crate::retained::Retained;
 use crate::topology::{QueueEntry, Removed, Topology, TopologyError};
 use crate::{Fact, LogEntry, LogPosition, Members, MessageRun, Part, Placement, RunMap};
 
+pub use self::catch_up::Omitted;
 pub(crate) use self::clients::client_bytes;
 pub use self::formats::{FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
 use self::restore::Restoring;
@@ -46,6 +48,8 @@ pub use self::write_out::PagingScope;
 #[derive(Clone, Debug)]
 pub struct Ledger {
     topology: Topology,
+    /// Unfinished deletions of virtual hosts and exchanges ([`Fact::Deleting`]).
+    deleting: BTreeSet<(Arc<str>, Option<Arc<str>>)>,
     /// Shared with copies of the ledger until they differ.
     queues: QueueTable,
     settings: Settings,
@@ -195,6 +199,7 @@ impl Ledger {
     pub fn new() -> Ledger {
         Ledger {
             topology: Topology::new(),
+            deleting: BTreeSet::new(),
             queues: QueueTable::default(),
             settings: Settings::default(),
             windows: BTreeMap::new(),
@@ -227,6 +232,11 @@ impl Ledger {
     /// The durable topology.
     pub fn topology(&self) -> &Topology {
         &self.topology
+    }
+
+    /// Unfinished deletions: a virtual host, and the exchange unless the whole of it is deleted.
+    pub(crate) fn deleting(&self) -> impl Iterator<Item = (Arc<str>, Option<Arc<str>>)> {
+        self.deleting.iter().cloned()
     }
 
     /// What operators have defined.
@@ -342,6 +352,9 @@ impl Ledger {
             | Fact::Bind { .. }
             | Fact::Unbind { .. }
             | Fact::DeleteVhost(_) => self.apply_topology(fact),
+            Fact::Deleting { vhost, exchange } => {
+                self.deleting.insert((Arc::clone(vhost), exchange.clone()));
+            }
             Fact::Enqueue { batch, placements, annotations } => {
                 for placement in placements {
                     self.enqueue(batch, *placement, annotations.as_ref());
@@ -384,7 +397,9 @@ impl Ledger {
                 };
                 self.change(*queue, |queue| queue.insert(Part::Here(run)));
             }
-            Fact::Logged { .. } | Fact::Page(_) | Fact::Paged { .. } => self.restore(fact),
+            Fact::Logged { .. } | Fact::Page(_) | Fact::PageIndex(_) | Fact::Paged { .. } => {
+                self.restore(fact)
+            }
             Fact::Remember { window, keys } => {
                 // Its exchange or queue may have been deleted before this was committed.
                 if self.has_window(window) {
@@ -489,6 +504,7 @@ impl Ledger {
                 }
                 self.windows.retain(|of, _| !of.is_exchange_in(name));
                 self.answers.retain(|of, _| !of.is_exchange_in(name));
+                self.deleting.retain(|(vhost, _)| vhost != name);
                 self.settings.forget_vhost(name);
                 self.clients.forget_vhost(name);
                 self.retained.forget_vhost(name);
@@ -502,6 +518,7 @@ impl Ledger {
                 self.windows.remove(&of);
                 self.answers.remove(&of);
                 self.retained.forget_exchange(vhost, name);
+                self.deleting.remove(&(Arc::clone(vhost), Some(Arc::clone(name))));
                 let end = Destination::Exchange(Arc::clone(name));
                 let from = self.topology.bindings_from(vhost, name)?.cloned();
                 let to = self.topology.bindings_to(vhost, &end)?.cloned();

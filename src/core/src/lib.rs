@@ -44,7 +44,7 @@ pub use dispatcher::{
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{
-    FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard, Ledger, PagingScope, QueueLedger,
-    Settings,
+    FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard, Ledger, Omitted, PagingScope,
+    QueueLedger, Settings,
 };
 pub use runs::{MessageRun, Part, RunMap};

@@ -363,6 +363,27 @@ impl RunMap {
         self.runs.range(from..).map(|(_, part)| part)
     }
 
+    /// No run below this sequence needs paging out. The search begins at the end, so that it skips
+    /// a paged backlog.
+    pub(crate) fn unpaged_from(&self) -> Sequence {
+        let mut left = self.unpaged_bytes;
+        let mut runs = self.runs.iter().rev();
+        let first = runs.find(|(_, part)| {
+            left = left.saturating_sub(part.footprint());
+            left == 0
+        });
+        first.map_or(0, |(first, _)| *first)
+    }
+
+    /// Forgets which log entries hold the bodies, because the log is replaced.
+    pub(crate) fn detach_from_log(&mut self) {
+        for part in self.runs.values_mut() {
+            if let Part::Here(run) = part {
+                run.logged_at = 0;
+            }
+        }
+    }
+
     /// Removes the messages in `first..first + len`, and passes them to `gone` in order.
     pub fn remove(&mut self, first: Sequence, len: u64, mut gone: impl FnMut(Part)) {
         let end = first.saturating_add(len);

@@ -18,6 +18,7 @@ mod config;
 mod connections;
 mod data_dir;
 mod definitions;
+mod descriptors;
 mod listeners;
 mod logging;
 mod manage_cli;

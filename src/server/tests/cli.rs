@@ -209,7 +209,9 @@ fn version_and_unknown_options() {
 
 #[test]
 fn running_out_of_descriptors_pauses_accepting() {
-    let program = Program::start_with_descriptors(48);
+    let program = Program::start(&[], &[]);
+    // Clients alone cannot use up the reserve.
+    program.limit_descriptors(3);
     let http = ("127.0.0.1", program.port("http"));
     let clients: Vec<_> = (0..48).map(|_| TcpStream::connect(http).expect("queued")).collect();
     program.wait_for_line("cannot accept connections");
@@ -219,6 +221,7 @@ fn running_out_of_descriptors_pauses_accepting() {
     // A busy loop would use 60 ticks.
     assert!(used < 20, "{used} ticks of processor time while short of descriptors");
     drop(clients);
+    program.limit_descriptors(1024);
     program.wait_for_line("accepting connections again");
     assert!(program.get("/health/live").starts_with("HTTP/1.1 200"));
 }

@@ -19,7 +19,7 @@ use isthmus_cluster::peer::{
     ClientHeader, ClientStream, ClusterId, Dialer, Directory, Handler, Identity, Local, MemberId,
     Network, PeerError, PeerOptions, PeerServer, Security, SnapshotMeta, Versions,
 };
-use isthmus_cluster::raft::{Chunks, Install, RaftLogOptions};
+use isthmus_cluster::raft::{Incoming, Install, RaftLogOptions};
 use isthmus_core::{Fact, Ledger, Part};
 use isthmus_model::QueueId;
 use isthmus_storage::fs::Rng;
@@ -100,7 +100,7 @@ impl Handler for Serving {
     fn stage_snapshot(
         &self,
         meta: SnapshotMeta,
-        chunks: Chunks,
+        incoming: Incoming,
     ) -> BoxFuture<'_, io::Result<Install>> {
         let broker = self.0.lock().clone();
         Box::pin(async move {
@@ -108,7 +108,7 @@ impl Handler for Serving {
             let membership = broker.membership().ok_or_else(|| io::Error::other("not a member"))?;
             let at = meta.last_log_id.ok_or_else(|| io::Error::other("empty snapshot"))?;
             let at = LogId { index: at.index + 1, term: at.leader_id.term };
-            membership.stage(at, chunks).await
+            membership.stage(at, incoming).await
         })
     }
 
@@ -172,6 +172,7 @@ fn broker_options(
         scrub: ScrubOptions { bytes_per_second: 0, ..ScrubOptions::default() },
         page_bytes_max: 64 << 10,
         retained_bytes_max: 1 << 20,
+        transaction_bytes_max: u64::MAX,
         own_exchange: None,
         name_seed: [1; 32],
         on_log_failure: fail,
@@ -355,7 +356,11 @@ impl Held {
         let rest = ledger.entries(u64::MAX).flat_map(|entry| entry.facts).filter(|fact| {
             !matches!(
                 fact,
-                Fact::Restore { .. } | Fact::Logged { .. } | Fact::Page(_) | Fact::Paged { .. }
+                Fact::Restore { .. }
+                    | Fact::Logged { .. }
+                    | Fact::Page(_)
+                    | Fact::PageIndex(_)
+                    | Fact::Paged { .. }
             )
         });
         let queues = (1..ledger.next_queue().0)

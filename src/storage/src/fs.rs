@@ -2,7 +2,7 @@
 //! offset.
 //!
 //! Everything else in this crate uses [`Storage`], so the same code runs on
-//! - real files ([`RealStorage`]),
+//! - real files ([`RealStorage`]), of which a limited number is open ([`PooledStorage`]),
 //! - a simulated disk that loses, reorders and tears unsynced writes ([`SimStorage`]),
 //! - a recorder ([`RecordingStorage`]): its recording can be replayed onto the simulated disk up to
 //!   any operation,
@@ -11,6 +11,7 @@
 
 mod overlay;
 mod paced;
+mod pooled;
 mod real;
 mod recording;
 mod sim;
@@ -20,6 +21,7 @@ use std::{fmt::Debug, io, sync::Arc};
 pub use overlay::OverlayStorage;
 pub use paced::Pace;
 pub(crate) use paced::PacedWriter;
+pub use pooled::PooledStorage;
 pub use real::{RealStorage, create_directory};
 pub use recording::{Op, Recording, RecordingStorage};
 pub use sim::{CountedOp, Fault, OpKind, Rng, SECTOR_BYTES, SimStorage, SyncSite};

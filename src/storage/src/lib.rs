@@ -24,7 +24,6 @@ mod log;
 pub mod pages;
 pub mod reader;
 pub mod small;
-mod spool;
 pub mod threads;
 pub mod verify;
 mod writer;
@@ -36,7 +35,6 @@ pub use log::{
     AppendEntry, Cut, ENTRY_BYTES_MAX, EntryMeta, Extent, HardState, Log, LogEntry, LogId,
     LogOptions, LogReader, Recovered, Spares,
 };
-pub use spool::Spool;
 pub use threads::Threads;
 pub use writer::{
     Completion, Durable, EncodeEntry, LogWriter, Submitters, WriterEvent, WriterOptions,

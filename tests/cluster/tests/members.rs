@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use isthmus_cluster::{
     member::{Committed, Member, MemberAddress, MemberOptions, Point, Replica, Role},
     peer::{Dialer, MemberId, Network, PeerServer, Security, TcpDial, TcpListen},
-    raft::{Chunks, RaftLog, RaftLogOptions},
+    raft::{Outgoing, RaftLog, RaftLogOptions},
 };
 use isthmus_storage::SimStorage;
 use tokio::{net::TcpListener, task::JoinHandle, time::sleep};
@@ -30,7 +30,7 @@ impl Replica for Nothing {
         None
     }
 
-    fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Chunks)>> {
+    fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Outgoing)>> {
         Box::pin(std::future::ready(Err(io::Error::other("there is none"))))
     }
 }

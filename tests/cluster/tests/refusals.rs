@@ -189,8 +189,8 @@ async fn rejects_unknown_versions() {
         own
     };
     let log = Versions::default().log_format;
-    let refused = node.ask(with(2..=3, log.clone())).await;
-    node.refuses(refused, "this node supports 1 to 1, the caller 2 to 3").await;
+    let refused = node.ask(with(3..=4, log.clone())).await;
+    node.refuses(refused, "this node supports 1 to 2, the caller 3 to 4").await;
     let refused = node.ask(with(1..=1, 100..=101)).await;
     node.refuses(refused, "no common log format").await;
     // A later release that still supports these versions.

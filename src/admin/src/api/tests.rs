@@ -178,6 +178,7 @@ impl World {
             scrub: ScrubOptions::default(),
             page_bytes_max: 1 << 20,
             retained_bytes_max: 1 << 20,
+            transaction_bytes_max: u64::MAX,
             own_exchange: None,
             name_seed: [1; 32],
             on_log_failure: Box::new(|error| panic!("{error}")),

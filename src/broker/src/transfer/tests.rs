@@ -2,22 +2,23 @@
 //! every operation.
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
+mod catch_up;
+
 use std::collections::BTreeSet;
 
 use isthmus_cluster::member::MemberId;
-use isthmus_cluster::raft::{EntryKind, RaftLogOptions};
-use isthmus_core::paging::PageKey;
+use isthmus_cluster::raft::{Chunk, EntryKind, RaftLogOptions};
 use isthmus_core::{Fact, LogEntry, LogPosition, Members, PagingScope, Placement, codec};
 use isthmus_model::{
     Batch, EncodingId, Encodings, Lifetime, NO_TTL, QueueDef, QueueId, Record, RecordFlags,
     SharedOptions, Span, Table, Time,
 };
 use isthmus_storage::fs::Fault;
-use isthmus_storage::pages::{self, PageOptions, PageWriter};
 use isthmus_storage::{AppendEntry, EntryMeta, HardState, Log, LogOptions, SimStorage};
 
 use super::*;
-use crate::recovery::recover_member;
+use crate::page_index::IndexingWriter;
+use crate::recovery::{RecoveryError, recover_member};
 
 const QUEUE: QueueId = QueueId(1);
 
@@ -89,6 +90,7 @@ fn history(last: u64, second_term: u64, body: usize) -> Vec<Logged> {
         let (term, begun) = if is_second { (2, second_term) } else { (1, 2) };
         let place = LogPosition { term, number: index - begun };
         let facts = match index {
+            2 => [Fact::Term(term)].into_iter().chain(Ledger::new().newest_format()).collect(),
             _ if place.number == 0 => vec![Fact::Term(term)],
             3 => {
                 let (vhost, def) = (Arc::<str>::from("/"), Arc::new(def.clone()));
@@ -128,16 +130,14 @@ fn fold(log: &[Logged], last: u64) -> Ledger {
 /// refers.
 fn page_out(storage: &SharedStorage, ledger: &mut Ledger, number: u64, upto: u64) -> Arc<PageFile> {
     let wanted = PagingScope { logged_upto: upto, page_bytes: 500, ..PagingScope::default() };
-    let options = PageOptions { pace: Pace { rest_percent: 0, ..Pace::default() } };
-    let mut writer = PageWriter::create(storage, number, options).unwrap();
-    let (mut placed, mut from) = (Vec::new(), 0);
+    let pace = Pace { rest_percent: 0, ..Pace::default() };
+    let mut writer = IndexingWriter::create(storage, number, pace).unwrap();
+    let mut from = 0;
     while let Some((gathered, next)) = ledger.gather(QUEUE, from, &wanted) {
         from = next;
-        let page = gathered.write(Encodings(&[]), |_| None).unwrap().unwrap();
-        let at = writer.append(&page.content).unwrap();
-        placed.push(page.stored_at(PageKey { file: at.file, offset: at.offset, len: at.len }));
+        writer.append(gathered.write(Encodings(&[]), |_| None).unwrap().unwrap()).unwrap();
     }
-    let file = writer.finish().unwrap();
+    let (file, placed) = writer.finish(LAST, ledger.format()).unwrap();
     assert!(placed.len() > 1, "pages of one file");
     for (page, written) in placed {
         ledger.page_out(&page, &written);
@@ -147,7 +147,7 @@ fn page_out(storage: &SharedStorage, ledger: &mut Ledger, number: u64, upto: u64
 
 /// The number of a page file that a member has written.
 fn file_of(member: MemberId, n: u64) -> u64 {
-    (member.0 << 32) + n
+    crate::numbers::first_of(member) + n
 }
 
 /// What the sender sends: half of the messages are in pages, the bodies of the others in the log.
@@ -167,12 +167,12 @@ fn source_on(disk: &SimStorage, body: usize) -> Source {
 }
 
 /// All that a source sends.
-fn sent(source: Source) -> Vec<Chunk> {
+fn sent(source: Source, inventory: Bytes) -> Vec<Chunk> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
         let (_stop, stopped) = watch::channel(false);
         let on_damage = |file, error| panic!("page file {file}: {error}");
-        let mut chunks = source.send(Threads::real(), stopped, on_damage);
+        let mut chunks = source.send(inventory, Threads::real(), stopped, on_damage);
         let mut all = Vec::new();
         while let Some(chunk) = chunks.recv().await {
             all.push(chunk.unwrap());
@@ -181,15 +181,22 @@ fn sent(source: Source) -> Vec<Chunk> {
     })
 }
 
-fn arriving(chunks: &[Chunk]) -> ChunkReader {
-    let (sender, handed) = Threads::real().channel();
-    chunks.iter().for_each(|chunk| sender.send(Ok(chunk.clone())).unwrap());
-    ChunkReader {
-        chunks: handed,
-        wanted: mpsc::unbounded_channel().0,
-        rest: Bytes::new(),
-        ended: false,
-    }
+fn joined(chunks: &[Chunk]) -> Vec<u8> {
+    chunks
+        .iter()
+        .flat_map(|chunk| match chunk {
+            Chunk::Data(data) => data.to_vec(),
+            Chunk::End => Vec::new(),
+        })
+        .collect()
+}
+
+/// Receives a snapshot that leaves nothing out.
+fn receive(sim: &SimStorage, chunks: &[Chunk]) -> io::Result<Received> {
+    let pager = Pager::open(&shared(sim), [file_of(RECEIVER, 1)]).unwrap_or_default();
+    let own = Snapshot { ledger: Ledger::new(), index: 0, term: 0 };
+    Target::new(shared(sim), &pager, own)?
+        .receive(LogId { index: LAST, term: 2 }, ChunkReader::of(chunks))
 }
 
 /// A node that is behind: its log ends at `last`, and what comes after [`BEHIND`] is not known to
@@ -230,14 +237,15 @@ fn start(sim: &SimStorage) -> Result<(Vec<LogEntry>, LogId), RecoveryError> {
     let (recovered, log) = recovered?;
     log.close()?;
     let needed: Vec<u64> = recovered.ledger.page_files().into_keys().collect();
-    assert_eq!(pages::list(sim)?, needed, "page files that nobody needs");
+    let is_kept = |file: &u64| needed.contains(file) || !recovered.numbers.is_own(*file);
+    assert!(pages::list(sim)?.iter().all(is_kept), "own page files that nobody needs");
     assert_eq!(recovered.verified, BTreeSet::from_iter(needed));
     Ok((state(&recovered.ledger), recovered.applied))
 }
 
 fn receive_and_install(sim: &SimStorage, chunks: &[Chunk]) -> Result<(), String> {
-    let received = receive(&shared(sim), arriving(chunks)).map_err(|e| e.to_string())?;
-    let installed = received.install(LogId { index: LAST, term: 2 });
+    let received = receive(sim, chunks).map_err(|e| e.to_string())?;
+    let installed = received.install();
     installed.map(drop).map_err(|e| e.to_string())
 }
 
@@ -247,15 +255,15 @@ fn installed_snapshot_equals_the_sent_one() {
     let body = 150_000;
     let source = source(body);
     let (expected, files) = (state(&source.snapshot.ledger), source.files.clone());
-    let chunks = sent(source);
+    let chunks = sent(source, Bytes::new());
     assert_eq!(chunks.last(), Some(&Chunk::End));
     assert!(chunks.len() > 8, "{} pieces", chunks.len());
     let sim = behind(1, BEHIND, 200);
     let before = start(&sim.fork()).unwrap();
-    let received = receive(&shared(&sim), arriving(&chunks)).unwrap();
-    // Up to here nothing but what the next start removes.
+    let received = receive(&sim, &chunks).unwrap();
+    // Up to here nothing that the next start uses.
     assert!(start(&sim.fork()).unwrap() == before);
-    let (snapshot, arrived) = received.install(LogId { index: LAST, term: 2 }).unwrap();
+    let (snapshot, arrived) = received.install().unwrap();
     assert_eq!((snapshot.index, snapshot.term), (LAST, 2));
     assert!(state(&snapshot.ledger) == expected);
     let numbers = |files: &[Arc<PageFile>]| -> Vec<(u64, u64)> {
@@ -281,7 +289,7 @@ fn damaged_page_file_is_detected_before_it_is_sent() {
         let (_stop, stopped) = watch::channel(false);
         let (tell, told) = tokio::sync::oneshot::channel();
         let on_damage = move |file, error| tell.send((file, error)).unwrap();
-        let mut chunks = source.send(Threads::real(), stopped, on_damage);
+        let mut chunks = source.send(Bytes::new(), Threads::real(), stopped, on_damage);
         let mut last = None;
         while let Some(chunk) = chunks.recv().await {
             last = Some(chunk);
@@ -302,16 +310,16 @@ fn received_files_are_reused_only_if_identical() {
     };
     let source = source(200);
     let sent_files = source.files.clone();
-    let chunks = sent(source);
+    let chunks = sent(source, Bytes::new());
     // Another file of the same messages has another salt.
     let sim = SimStorage::new(5);
     let namesakes = source_on(&sim, 200).files;
     assert_eq!(namesakes[0].bytes(), sent_files[0].bytes());
     assert_ne!(content(&namesakes[0]), content(&sent_files[0]));
-    let received = receive(&shared(&sim), arriving(&chunks)).unwrap();
+    let received = receive(&sim, &chunks).unwrap();
     assert_eq!(content(&received.files[0]), content(&sent_files[0]));
     let operations = sim.operations();
-    receive(&shared(&sim), arriving(&chunks)).unwrap();
+    receive(&sim, &chunks).unwrap();
     let again = sim.operations() - operations;
     assert!(again < operations / 4, "{again} operations for what is there");
 }
@@ -320,7 +328,7 @@ fn received_files_are_reused_only_if_identical() {
 fn power_cut_during_installation_leaves_all_or_nothing() {
     let source = source(200);
     let new = state(&source.snapshot.ledger);
-    let chunks = sent(source);
+    let chunks = sent(source, Bytes::new());
     // The log ends before the snapshot does, or behind it with entries that contradict it.
     for last in [BEHIND, LAST + 10] {
         let old = start(&behind(1, last, 200)).unwrap();
@@ -363,7 +371,7 @@ fn power_cut_during_installation_leaves_all_or_nothing() {
 fn start_that_finishes_an_installation_survives_power_cuts() {
     let source = source(200);
     let new = state(&source.snapshot.ledger);
-    let chunks = sent(source);
+    let chunks = sent(source, Bytes::new());
     for last in [BEHIND, LAST + 10] {
         let installed = behind(1, last, 200);
         receive_and_install(&installed, &chunks).unwrap();
@@ -392,14 +400,8 @@ fn damaged_or_truncated_snapshot_changes_nothing() {
     let source = source(200);
     // Each behind a byte that says what it is, its number and its length.
     let files_len: u64 = source.files.iter().map(|file| 17 + file.bytes()).sum();
-    let chunks = sent(source);
-    let bytes: Vec<u8> = chunks
-        .iter()
-        .flat_map(|chunk| match chunk {
-            Chunk::Data(data) => data.to_vec(),
-            Chunk::End => Vec::new(),
-        })
-        .collect();
+    let chunks = sent(source, Bytes::new());
+    let bytes = joined(&chunks);
     let sim = behind(1, BEHIND, 200);
     let old = start(&sim.fork()).unwrap();
     let refused = |what: &str, chunks: &[Chunk]| {

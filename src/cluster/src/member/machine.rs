@@ -56,7 +56,7 @@ fn membership_of(point: &Point) -> io::Result<StoredMembershipOf<RaftTypes>> {
 
 /// The content of a snapshot of which openraft only needs the metadata.
 fn nothing_to_send() -> SnapshotData {
-    SnapshotData::Outgoing(mpsc::channel(1).1)
+    SnapshotData::Outgoing(Box::new(|_| mpsc::channel(1).1))
 }
 
 /// Presents the newest checkpoint to openraft as a snapshot, so that openraft purges the log.
@@ -138,8 +138,8 @@ impl RaftStateMachine<RaftTypes> for Machine {
             let Some(point) = self.replica.checkpoint() else { return Ok(None) };
             return Ok(Some(Snapshot { meta: meta_of(&point)?, snapshot: nothing_to_send() }));
         }
-        let (point, chunks) = self.replica.send_snapshot().await?;
-        Ok(Some(Snapshot { meta: meta_of(&point)?, snapshot: SnapshotData::Outgoing(chunks) }))
+        let (point, outgoing) = self.replica.send_snapshot().await?;
+        Ok(Some(Snapshot { meta: meta_of(&point)?, snapshot: SnapshotData::Outgoing(outgoing) }))
     }
 }
 
@@ -149,7 +149,7 @@ mod tests {
     use openraft::storage::RaftStateMachine;
 
     use super::*;
-    use crate::raft::{Chunk, Chunks};
+    use crate::raft::{Chunk, Outgoing};
 
     /// Has a checkpoint, and applies nothing.
     struct Idle;
@@ -167,10 +167,11 @@ mod tests {
             Some(self.start())
         }
 
-        fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Chunks)>> {
+        fn send_snapshot(&self) -> BoxFuture<'_, io::Result<(Point, Outgoing)>> {
             let (sender, chunks) = mpsc::channel(1);
             sender.try_send(Ok(Chunk::End)).expect("there is room");
-            Box::pin(std::future::ready(Ok((self.start(), chunks))))
+            let outgoing: Outgoing = Box::new(|_| chunks);
+            Box::pin(std::future::ready(Ok((self.start(), outgoing))))
         }
     }
 
@@ -178,8 +179,8 @@ mod tests {
     async fn is_there(machine: &mut Machine) -> bool {
         let snapshot = machine.get_current_snapshot().await.expect("it can be had");
         let snapshot = snapshot.expect("there is a checkpoint").snapshot;
-        let SnapshotData::Outgoing(mut chunks) = snapshot else { panic!("one to be sent") };
-        chunks.recv().await.is_some()
+        let SnapshotData::Outgoing(outgoing) = snapshot else { panic!("one to be sent") };
+        outgoing(bytes::Bytes::new()).recv().await.is_some()
     }
 
     #[tokio::test]

@@ -67,6 +67,7 @@ kinds! {
     ClientHeader = 17, CLIENT_HEADER_MAX;
     ClientAccepted = 18, 0;
     Failed = 19, REASON_MAX;
+    SnapshotInventory = 20, crate::raft::INVENTORY_BYTES_MAX;
 }
 
 /// A received frame.

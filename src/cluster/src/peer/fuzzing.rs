@@ -91,6 +91,7 @@ fn body(Frame { kind, request, body }: Frame) {
             }
         }
         Kind::SnapshotData
+        | Kind::SnapshotInventory
         | Kind::SnapshotEnd
         | Kind::SnapshotAbort
         | Kind::AtWork

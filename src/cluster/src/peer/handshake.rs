@@ -74,6 +74,8 @@ impl From<PeerError> for io::Error {
 pub(super) struct Agreed {
     pub(super) peer: Identity,
     pub(super) purpose: Purpose,
+    /// The protocol version of the connection.
+    pub(super) protocol: u16,
 }
 
 fn refused<T>(code: RefusalCode, reason: impl Into<String>) -> Result<T, PeerError> {
@@ -206,7 +208,7 @@ pub(super) async fn dial(
             _ => {
                 local.directory.note_format(peer.member, challenge.log_format);
                 handle_report(local, purpose, &peer, challenge.acks);
-                Ok(Agreed { peer, purpose })
+                Ok(Agreed { peer, purpose, protocol: challenge.protocol })
             }
         },
         (Message::Refused(refusal), _) => Err(PeerError::RefusedByPeer(refusal)),
@@ -291,7 +293,7 @@ async fn try_accept(local: &Local, stream: &mut BoxedStream) -> Result<Agreed, P
     handle_report(local, hello.purpose, &hello.identity, hello.acks);
     let proof = prove(token, ACCEPTOR, &hello_bytes, &challenge);
     send(stream, &Message::Welcome(proof)).await?;
-    Ok(Agreed { peer: hello.identity, purpose: hello.purpose })
+    Ok(Agreed { peer: hello.identity, purpose: hello.purpose, protocol })
 }
 
 fn choose(own: &super::Versions, hello: &Hello) -> Result<(u16, u16), PeerError> {

@@ -18,7 +18,7 @@ pub struct Versions {
 impl Default for Versions {
     fn default() -> Self {
         // The format number is small, so the cast is exact.
-        Self { protocol: 1..=1, log_format: 1..=isthmus_storage::FORMAT_VERSION as u16 }
+        Self { protocol: 1..=2, log_format: 1..=isthmus_storage::FORMAT_VERSION as u16 }
     }
 }
 

@@ -23,7 +23,7 @@ use super::{
     serve_raft::{self, Consensus},
     snapshot::{self, SnapshotMeta},
 };
-use crate::raft::{Chunks, Install, RaftTypes, SnapshotData, convert::id_to_log};
+use crate::raft::{Incoming, Install, RaftTypes, SnapshotData, convert::id_to_log};
 
 /// For how many election timeouts a node waits after its start for the reports of other voters.
 /// That is enough to connect: it tries at least every 400 ms.
@@ -33,11 +33,11 @@ const PATIENCE: u32 = 3;
 pub trait Handler: Send + Sync + 'static {
     /// Stores a snapshot without touching the current data, and returns a function that installs
     /// it. The snapshot is complete with [`Chunk::End`](crate::raft::Chunk::End). After an error
-    /// the rest does not arrive, and the handler must remove what it stored.
+    /// the rest does not arrive; the handler may keep what it stored for the next attempt.
     fn stage_snapshot(
         &self,
         meta: SnapshotMeta,
-        chunks: Chunks,
+        incoming: Incoming,
     ) -> BoxFuture<'_, io::Result<Install>>;
 
     /// Answers a control request; the answer may have at most 1 MiB. `peer` may be a node that is
@@ -170,12 +170,18 @@ impl Shared {
                     conn.fail(0, "the node is starting").await;
                     return Ok(());
                 };
-                let (consensus, from) = (consensus.as_ref(), agreed.peer.member);
+                let consensus = consensus.as_ref();
                 if agreed.purpose == Purpose::Raft {
                     serve_raft::serve(conn, &agreed, consensus, self).await
                 } else {
-                    snapshot::receive(conn, from, self.handler.as_ref(), consensus, &self.receiving)
-                        .await
+                    snapshot::receive(
+                        conn,
+                        &agreed,
+                        self.handler.as_ref(),
+                        consensus,
+                        &self.receiving,
+                    )
+                    .await
                 }
             }
         }?)

@@ -14,7 +14,7 @@ use super::{
     conn::{Conn, expect, unexpected},
     dial::late,
     frame::{DATA_MAX, Frame, Kind, REASON_MAX},
-    identity::MemberId,
+    handshake::Agreed,
     pool::Peer,
     preface::Purpose,
     rpc,
@@ -22,11 +22,13 @@ use super::{
     server::Handler,
     wire::cut,
 };
-use crate::raft::{Chunk, Chunks, Install, RaftTypes, SnapshotData, Vote};
+use crate::raft::{Chunk, Chunks, Incoming, Install, RaftTypes, SnapshotData, Vote};
 
 /// The metadata of a snapshot: the last entry that it includes, and the last membership.
 pub type SnapshotMeta = SnapshotMetaOf<RaftTypes>;
 
+/// The protocol version from which the receiver sends an inventory.
+const INVENTORY_PROTOCOL: u16 = 2;
 /// How many received pieces may wait to be stored.
 const CHUNKS_AHEAD: usize = 4;
 /// How often a busy receiver sends a keepalive.
@@ -67,13 +69,18 @@ pub(super) async fn send(
     snapshot: SnapshotOf<RaftTypes, SnapshotData>,
     patience: Duration,
 ) -> io::Result<Vote> {
-    let SnapshotData::Outgoing(chunks) = snapshot.snapshot else {
+    let SnapshotData::Outgoing(outgoing) = snapshot.snapshot else {
         return Err(io::Error::other("cannot send a received snapshot"));
     };
     let (dialer, member) = (peer.dialer(), peer.member());
-    let (mut conn, _) = dialer.connect(peer.address(), Purpose::Snapshot, member).await?;
+    let (mut conn, agreed) = dialer.connect(peer.address(), Purpose::Snapshot, member).await?;
     conn.out.frame(Kind::SnapshotBegin, 1, rpc::put_snapshot(vote, &snapshot.meta));
-    let sent = send_chunks(&mut conn, chunks, patience).await;
+    let mut inventory = Bytes::new();
+    if agreed.protocol >= INVENTORY_PROTOCOL {
+        let frame = next(&mut conn, patience.min(SILENCE_MAX)).await?;
+        inventory = expect(frame, Kind::SnapshotInventory)?;
+    }
+    let sent = send_chunks(&mut conn, outgoing(inventory), patience).await;
     let patience = patience.min(SILENCE_MAX);
     if let Err(Ended::Source(error)) = &sent {
         let reason = error.to_string();
@@ -162,7 +169,7 @@ async fn next(conn: &mut Conn, patience: Duration) -> io::Result<Frame> {
 /// Receives a snapshot: `handler` stores it, then `consensus` decides whether to install it.
 pub(super) async fn receive(
     mut conn: Conn,
-    from: MemberId,
+    agreed: &Agreed,
     handler: &dyn Handler,
     consensus: &dyn Consensus,
     receiving: &Receiving,
@@ -172,13 +179,16 @@ pub(super) async fn receive(
     let (vote, meta) =
         rpc::snapshot(expect(begin, Kind::SnapshotBegin)?).map_err(io::Error::from)?;
     let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-    let staging = handler.stage_snapshot(meta.clone(), chunks);
+    let (inventory, listed) = oneshot::channel();
+    let listed = (agreed.protocol >= INVENTORY_PROTOCOL).then_some(listed);
+    let staging = handler.stage_snapshot(meta.clone(), Incoming { inventory, chunks });
     let ended = receiving.begin(vote.leader_id.term);
-    let staged = match stage(&mut conn, request, sender, staging, ended).await {
+    let staged = match stage(&mut conn, request, listed, sender, staging, ended).await {
         Ok(install) => install,
         Err(error) => {
             let reason = format!("could not store the snapshot: {error}");
             conn.fail(request, &reason).await;
+            let from = agreed.peer.member;
             return Err(io::Error::new(error.kind(), format!("from member {from}: {reason}")));
         }
     };
@@ -197,17 +207,24 @@ pub(super) async fn receive(
     }
 }
 
-/// Passes the pieces to `staging` and waits until it has stored them. Aborts when `ended`
-/// completes, because another snapshot replaces this one.
+/// Sends the inventory, passes the pieces to `staging` and waits until it has stored them. Aborts
+/// when `ended` completes, because another snapshot replaces this one.
 async fn stage(
     conn: &mut Conn,
     request: u64,
+    inventory: Option<oneshot::Receiver<Bytes>>,
     sender: mpsc::Sender<io::Result<Chunk>>,
     staging: impl Future<Output = io::Result<Install>>,
     ended: oneshot::Receiver<()>,
 ) -> io::Result<Install> {
     tokio::pin!(staging);
-    let handing = hand_over(conn, request, &sender);
+    let handing = async {
+        if let Some(inventory) = inventory {
+            let inventory = busy(conn, request, inventory).await?.unwrap_or_default();
+            conn.out.frame(Kind::SnapshotInventory, request, inventory);
+        }
+        hand_over(conn, request, &sender).await
+    };
     let handed = tokio::select! {
         biased;
         handed = handing => handed,
@@ -311,7 +328,7 @@ mod tests {
             }
             Err(io::Error::other("no end"))
         };
-        let staged = stage(&mut here, 1, sender, staging, ended).await;
+        let staged = stage(&mut here, 1, None, sender, staging, ended).await;
         staged.err().map(|error| error.to_string()).unwrap_or_default()
     }
 

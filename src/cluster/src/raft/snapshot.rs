@@ -5,7 +5,10 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
+
+/// The largest inventory, in bytes.
+pub const INVENTORY_BYTES_MAX: usize = 16 << 20;
 
 /// The pieces of a snapshot in order, each at most 1 MiB. After an error, or if the channel ends
 /// without [`Chunk::End`], the snapshot is incomplete.
@@ -20,13 +23,26 @@ pub enum Chunk {
     End,
 }
 
+/// Starts producing a snapshot, given the inventory of its receiver: opaque bytes that say what it
+/// already has. The inventory is empty if the receiver sent none.
+pub type Outgoing = Box<dyn FnOnce(Bytes) -> Chunks + Send>;
+
+/// A snapshot that is about to arrive.
+#[derive(Debug)]
+pub struct Incoming {
+    /// Takes this node's inventory. The sender waits until this is used or dropped.
+    pub inventory: oneshot::Sender<Bytes>,
+    /// The pieces.
+    pub chunks: Chunks,
+}
+
 /// Installs a completely received snapshot in place of the node's data.
 pub type Install = Box<dyn FnOnce() -> BoxFuture<'static, io::Result<()>> + Send>;
 
 /// The content of a snapshot.
 pub enum SnapshotData {
     /// On the sending side: the pieces, which are made during the transfer.
-    Outgoing(Chunks),
+    Outgoing(Outgoing),
     /// On the receiving side: the snapshot is stored durably, but not installed yet.
     Staged(Install),
 }

@@ -197,6 +197,12 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             out.push(15);
             put_uint(out, id.0);
         }
+        Fact::Deleting { vhost, exchange } => {
+            out.push(66);
+            put_bytes(out, vhost.as_bytes());
+            out.push(u8::from(exchange.is_some()));
+            exchange.iter().for_each(|name| put_bytes(out, name.as_bytes()));
+        }
         Fact::DeleteVhost(name) => {
             out.push(16);
             put_bytes(out, name.as_bytes());
@@ -235,6 +241,10 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
         Fact::Page(page) => {
             out.push(21);
             page::put_page(out, page);
+        }
+        Fact::PageIndex(index) => {
+            out.push(65);
+            page::put_index(out, index);
         }
         Fact::Paged { .. } => {
             out.push(22);
@@ -364,6 +374,10 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
         },
         15 => Fact::NextQueue(QueueId(r.uint()?)),
         16 => Fact::DeleteVhost(r.arc_str()?),
+        66 => Fact::Deleting {
+            vhost: r.arc_str()?,
+            exchange: if r.bool()? { Some(r.arc_str()?) } else { None },
+        },
         17 => {
             let kind = SettingKind::from_number(r.u8()?)
                 .ok_or_else(|| r.error("an unknown kind of setting: a newer Isthmus wrote it"))?;
@@ -388,6 +402,7 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             logged_at: r.uint()?,
         },
         21 => Fact::Page(page::page(r)?),
+        65 => Fact::PageIndex(page::index(r)?),
         22 => page::paged(r)?,
         23 => Fact::Members(Arc::new(Members {
             index: r.uint()?,

@@ -7,7 +7,7 @@ use isthmus_model::{QueueId, Time};
 use super::message::{annotations, put_annotations};
 use super::wire::{DecodeError, Reader, put_uint};
 use crate::Fact;
-use crate::paging::{Column, Moved, Over, Page, PageKey};
+use crate::paging::{Column, IndexRef, Moved, Over, Page, PageKey};
 
 fn put_key(out: &mut Vec<u8>, key: PageKey) {
     put_uint(out, key.file);
@@ -86,6 +86,8 @@ pub(super) fn page(r: &mut Reader<'_>) -> Result<Arc<Page>, DecodeError> {
         groups: if flags & 2 != 0 { Some(column(r, span)?) } else { None },
         enqueued_from: Time(r.uint()?),
         expires_from: Time(r.uint()?),
+        as_of: u64::MAX,
+        slot: None,
     }))
 }
 
@@ -136,4 +138,19 @@ pub(super) fn paged(r: &mut Reader<'_>) -> Result<Fact, DecodeError> {
         None
     };
     Ok(Fact::Paged { queue, first, len, page, position, over, gone })
+}
+
+pub(super) fn put_index(out: &mut Vec<u8>, index: &IndexRef) {
+    put_key(out, index.key);
+    put_uint(out, index.as_of);
+    put_uint(out, index.unchanged.len() as u64);
+    for range in &index.unchanged {
+        put_uint(out, u64::from(range.start));
+        put_uint(out, u64::from(range.end));
+    }
+}
+
+pub(super) fn index(r: &mut Reader<'_>) -> Result<IndexRef, DecodeError> {
+    let (key, as_of) = (key(r)?, r.uint()?);
+    Ok(IndexRef { key, as_of, unchanged: r.list(|r| Ok(r.u32()?..r.u32()?))? })
 }

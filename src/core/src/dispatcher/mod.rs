@@ -45,6 +45,7 @@ mod deadletter;
 mod dedup;
 mod definitions;
 mod delayed;
+mod deletions;
 mod deliver;
 mod departures;
 mod discards;
@@ -90,6 +91,7 @@ mod takes;
 mod timers;
 mod topology;
 mod transaction;
+mod transaction_memory;
 mod transfer;
 mod turns;
 mod two_phase;
@@ -124,6 +126,7 @@ use self::retained::RetainedView;
 use self::session::Session;
 use self::takes::Takes;
 use self::timers::Timers;
+use self::transaction_memory::TransactionMemory;
 use self::two_phase::TwoPhase;
 use self::unread::AllUnread;
 use crate::dedup::DedupScope;
@@ -217,6 +220,8 @@ pub struct DispatcherOptions {
     ///
     /// [`RecordFlags::RETAIN`]: isthmus_model::RecordFlags::RETAIN
     pub retained_bytes_max: u64,
+    /// Bytes of memory for all open and prepared transactions.
+    pub transaction_bytes_max: u64,
     /// The key that names are made with: random, so that clients cannot guess each other's.
     pub name_seed: [u8; 32],
     /// The topic exchange of each virtual host that the broker publishes its own announcements to
@@ -248,6 +253,7 @@ pub struct Dispatcher {
     unread: AllUnread,
     clients: OpenClients,
     two_phase: TwoPhase,
+    transaction_memory: Arc<TransactionMemory>,
     annotating: Annotating,
     searches: Searches,
     consumers: Slab<Consumer>,
@@ -292,6 +298,7 @@ impl Dispatcher {
     ///
     /// Log time goes on from the ledger's where `clock` is behind it.
     pub fn new(options: DispatcherOptions, ledger: &Ledger, clock: Clock) -> Dispatcher {
+        let transaction_memory = TransactionMemory::new(options.transaction_bytes_max);
         let mut dispatcher = Dispatcher {
             options,
             term: ledger.term(),
@@ -309,7 +316,8 @@ impl Dispatcher {
             sessions: IdMap::default(),
             unread: AllUnread::default(),
             clients: OpenClients::recovered(ledger.clients()),
-            two_phase: TwoPhase::recover(ledger),
+            two_phase: TwoPhase::recover(ledger, &transaction_memory),
+            transaction_memory,
             annotating: Annotating::default(),
             searches: Searches::default(),
             consumers: Slab::new(),
@@ -367,6 +375,7 @@ impl Dispatcher {
         for vhost in ledger.topology().vhosts() {
             dispatcher.declare_own_exchange(vhost);
         }
+        dispatcher.finish_deletions(ledger);
         dispatcher
     }
 

@@ -1,20 +1,18 @@
 //! Sessions: what the dispatcher has of each connection.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isthmus_model::{CommandError, ConsumerId, QueueId, SessionId, TransactionId, WindowId};
+use isthmus_model::{CommandError, ConsumerId, QueueId, SessionId, WindowId};
 
 use super::Dispatcher;
 use super::clients::OpenClient;
 use super::commands::Requests;
 use super::consumer::CreditWindow;
 use super::keys::Keys;
-use super::transaction::Transaction;
+use super::transaction::Transactions;
 use super::unread::Unread;
 use crate::few::FewMap;
-
-type Transactions = BTreeMap<TransactionId, Transaction>;
 
 type Queues = BTreeSet<QueueId>;
 

@@ -11,6 +11,7 @@ use isthmus_model::{
 use super::Dispatcher;
 use super::commands::{GoesOn, Request};
 use super::definitions::{Definition, DefinitionChange};
+use super::deletions::may_be_sliced;
 use super::formats::{check_kind, check_permission, check_policy};
 use super::proposals::Effect;
 use super::topology::check_nesting;
@@ -81,7 +82,8 @@ impl Dispatcher {
         session: SessionId,
         mut deletion: Box<VhostDeletion>,
     ) {
-        let all_at_once = self.sessions.get(&session).is_none_or(|s| s.closing);
+        let all_at_once =
+            !may_be_sliced(ledger) || self.sessions.get(&session).is_none_or(|s| s.closing);
         while let Some(id) = deletion.queues.pop() {
             if self.queues.get(&id).is_some_and(|queue| queue.vhost == deletion.name) {
                 if !all_at_once && self.die_in_part(id) {
@@ -90,6 +92,7 @@ impl Dispatcher {
                     self.remove_queue(id);
                 }
                 if self.has_gathered_enough() && !all_at_once {
+                    self.log_deleting(&deletion.name, None);
                     let rest = Request::DeleteVhost(deletion);
                     return self.go_on_later(session, rest, GoesOn::NextTurn);
                 }
@@ -98,28 +101,35 @@ impl Dispatcher {
         let name = &Arc::clone(&deletion.name);
         // Somebody may have connected since, and declared more.
         deletion.users.extend(self.exclude_from(name));
-        let late = self.topology.all_queues(name).unwrap_or_default();
-        for id in late.into_iter().map(|queue| queue.id).collect::<Vec<_>>() {
-            self.remove_queue(id);
-        }
-        if self.topology.delete_vhost(name).is_ok() {
-            let vhost = Arc::clone(name);
-            self.proposals.add(Fact::DeleteVhost(Arc::clone(name)), name.len() as u64);
+        if self.remove_vhost(name) {
             let mut change = Box::new(DefinitionChange::new(session));
             change.removed.push(Definition::Vhost(Arc::clone(name)));
             self.report_with_next(change);
-            self.windows.forget_exchanges_of(name);
-            self.forget_clients_of(name);
-            self.two_phase.forget_vhost(name);
-            self.retained.forget_vhost(name);
-            self.exchange_figures.forget_vhost(name);
-            self.proposals.after_next(Effect::ForgetPolicies { vhost });
         }
         let VhostDeletion { token, users, .. } = *deletion;
         for user in users {
             self.tell(user, Event::Closed(CloseReason::VhostDeleted));
         }
         self.answer_committed(ledger, session, token, Ok(Reply::Ok));
+    }
+
+    /// Deletes a virtual host and what is left in it; returns whether it existed.
+    pub(super) fn remove_vhost(&mut self, name: &Arc<str>) -> bool {
+        let left = self.topology.all_queues(name).unwrap_or_default();
+        for id in left.into_iter().map(|queue| queue.id).collect::<Vec<_>>() {
+            self.remove_queue(id);
+        }
+        if self.topology.delete_vhost(name).is_err() {
+            return false;
+        }
+        self.proposals.add(Fact::DeleteVhost(Arc::clone(name)), name.len() as u64);
+        self.windows.forget_exchanges_of(name);
+        self.forget_clients_of(name);
+        self.two_phase.forget_vhost(name);
+        self.retained.forget_vhost(name);
+        self.exchange_figures.forget_vhost(name);
+        self.proposals.after_next(Effect::ForgetPolicies { vhost: Arc::clone(name) });
+        true
     }
 
     /// Lets the sessions of a virtual host do nothing in it any more, and returns them.

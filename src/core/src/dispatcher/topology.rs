@@ -13,6 +13,7 @@ use super::Dispatcher;
 use super::attributes::after_changes;
 use super::commands::{GoesOn, Request};
 use super::definitions::is_of_definitions;
+use super::deletions::may_be_sliced;
 use super::formats::check_newest;
 use super::queue::Queue;
 use crate::codec::LEVELS_MAX;
@@ -65,7 +66,7 @@ impl Dispatcher {
         }
         let result = match self.vhost_of(id) {
             Ok(vhost) => {
-                if self.unbind_some(id, &vhost, &change) {
+                if self.unbind_some(ledger, id, &vhost, &change) {
                     self.end_change(facts);
                     let rest = Request::Command(Command::Topology { token, change });
                     return self.go_on_later(id, rest, GoesOn::NextTurn);
@@ -262,11 +263,26 @@ impl Dispatcher {
 
     /// Removes some of the bindings of what `change` is going to delete, if it has very many. Returns
     /// whether it is to be asked again.
-    fn unbind_some(&mut self, id: SessionId, vhost: &Arc<str>, change: &TopologyChange) -> bool {
+    fn unbind_some(
+        &mut self,
+        ledger: &Ledger,
+        id: SessionId,
+        vhost: &Arc<str>,
+        change: &TopologyChange,
+    ) -> bool {
         let all_at_once = self.sessions.get(&id).is_none_or(|s| s.closing);
         let end = self.end_to_delete(id, vhost, change).filter(|_| !all_at_once);
         let Some(end) = end else { return false };
-        let Destination::Queue(name) = &end else { return self.unbind_some_of(vhost, &end) };
+        let name = match &end {
+            Destination::Queue(name) => name,
+            Destination::Exchange(name) => {
+                let goes_on = may_be_sliced(ledger) && self.unbind_some_of(vhost, &end);
+                if goes_on {
+                    self.log_deleting(vhost, Some(Arc::clone(name)));
+                }
+                return goes_on;
+            }
+        };
         let Ok(queue) = self.topology.queue(vhost, name).map(|entry| entry.id) else {
             return false;
         };
@@ -579,7 +595,12 @@ impl Dispatcher {
     }
 
     /// Adds the facts of a removal, as far as it was durable. Holding queues go with their exchanges.
-    fn log_removed(&mut self, vhost: &Arc<str>, removed: &Removed, attributes: Option<Arc<Table>>) {
+    pub(super) fn log_removed(
+        &mut self,
+        vhost: &Arc<str>,
+        removed: &Removed,
+        attributes: Option<Arc<Table>>,
+    ) {
         self.note_removed(vhost, removed, attributes);
         if let Some(queue) = &removed.queue
             && queue.def.lifetime == Lifetime::Durable

@@ -1,6 +1,6 @@
 //! Transactions: all of what is done under one takes effect together, or none of it.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use isthmus_model::{
@@ -11,10 +11,19 @@ use isthmus_model::{
 use super::Dispatcher;
 use super::commands::{GoesOn, Request};
 use super::pages::Need;
+use super::transaction_memory::Reservation;
 use crate::Ledger;
 
+/// The transactions of a connection.
+#[derive(Debug)]
+pub(super) struct Transactions {
+    open: BTreeMap<TransactionId, Transaction>,
+    /// Empty; the reservations of all its transactions are siblings of this one.
+    account: Reservation,
+}
+
 /// What was asked for under a transaction since it began, or was last committed or rolled back.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Transaction {
     batches: Vec<(Token, Arc<Batch>)>,
     pub(super) settlements: Vec<Settlement>,
@@ -25,8 +34,11 @@ pub(super) struct Transaction {
     conditions: Vec<(usize, Token, u32)>,
     /// Bytes of heads and bodies in the batches, with something for each settlement.
     bytes: u64,
+    pub(super) memory: Reservation,
     /// Whether a command under it was refused: nothing of it takes effect.
     pub(super) is_spoiled: bool,
+    /// The limit that spoiled it, for clients that see only the answer to their commit.
+    exceeded: Option<CommandError>,
 }
 
 /// Bytes of a transaction at the most: it becomes one log entry, whose size is limited.
@@ -35,6 +47,12 @@ const TRANSACTION_BYTES_MAX: u64 = 512 << 20;
 /// What a message counts in a transaction beside its head, its body and its address, in bytes.
 const MESSAGE_BYTES: u64 = 24;
 
+/// The memory that a message takes beyond that: its record, and its framing in the read buffer.
+const MESSAGE_MEMORY_BYTES: u64 = 128;
+
+/// The memory that a batch takes beside its messages.
+const BATCH_MEMORY_BYTES: u64 = 256;
+
 /// What a settlement counts in a transaction, in bytes.
 const SETTLEMENT_BYTES: u64 = 64;
 
@@ -42,25 +60,53 @@ const SETTLEMENT_BYTES: u64 = 64;
 const NOTE_BYTES: u64 = 64;
 
 impl Transaction {
-    /// Makes room for `bytes` more.
+    /// An empty transaction of the connection that `account` belongs to.
+    pub(super) fn new(account: &Reservation) -> Transaction {
+        Transaction {
+            batches: Vec::new(),
+            settlements: Vec::new(),
+            notes: Vec::new(),
+            conditions: Vec::new(),
+            bytes: 0,
+            memory: account.sibling(),
+            is_spoiled: false,
+            exceeded: None,
+        }
+    }
+
+    /// Takes out what was gathered, and begins again.
+    fn take(&mut self) -> Transaction {
+        let empty = Transaction::new(&self.memory);
+        std::mem::replace(self, empty)
+    }
+
+    /// Makes room for `bytes` more in the log entry, and for `memory_bytes` more until the commit.
     ///
     /// # Errors
     /// If that is more than a transaction may gather.
-    fn grow(&mut self, bytes: u64) -> Result<(), CommandError> {
+    fn grow(&mut self, bytes: u64, memory_bytes: u64) -> Result<(), CommandError> {
+        if self.is_spoiled {
+            return self.exceeded.clone().map_or(Ok(()), Err);
+        }
         self.bytes += bytes;
-        if self.bytes > TRANSACTION_BYTES_MAX {
-            self.spoil();
-            return Err(CommandError::Limit(format!(
+        let grown = if self.bytes > TRANSACTION_BYTES_MAX {
+            Err(CommandError::Limit(format!(
                 "the transaction is larger than {} MiB; commit more often",
                 TRANSACTION_BYTES_MAX >> 20
-            )));
-        }
-        Ok(())
+            )))
+        } else {
+            self.memory.grow(memory_bytes)
+        };
+        grown.inspect_err(|error| {
+            self.spoil();
+            self.exceeded = Some(error.clone());
+        })
     }
 
     /// Gives up what was gathered: nothing of it takes effect.
     pub(super) fn spoil(&mut self) {
-        *self = Transaction { bytes: self.bytes, is_spoiled: true, ..Transaction::default() };
+        self.exceeded = self.take().exceeded;
+        self.is_spoiled = true;
     }
 
     /// Adds messages.
@@ -71,7 +117,9 @@ impl Transaction {
         let address = |record: &Record| u64::from(record.exchange.len + record.routing_key.len);
         let addresses = batch.records.iter().map(address).sum::<u64>();
         let rest = addresses + batch.records.len() as u64 * MESSAGE_BYTES;
-        self.grow(batch.payload_bytes(0, batch.records.len() as u32) + rest)?;
+        let bytes = batch.payload_bytes(0, batch.records.len() as u32) + rest;
+        let overhead = BATCH_MEMORY_BYTES + batch.records.len() as u64 * MESSAGE_MEMORY_BYTES;
+        self.grow(bytes, bytes + overhead)?;
         if !self.is_spoiled {
             self.batches.push((token, batch));
         }
@@ -93,7 +141,7 @@ impl Transaction {
     /// # Errors
     /// As [`Transaction::grow`], and if the other has notes: they belong to one connection.
     pub(super) fn append(&mut self, other: Transaction) -> Result<(), CommandError> {
-        self.grow(other.bytes)?;
+        self.grow(other.bytes, 0)?;
         if !other.notes.is_empty() {
             self.spoil();
             return Err(CommandError::Invalid("a two-phase transaction cannot hold notes".into()));
@@ -101,6 +149,7 @@ impl Transaction {
         if self.is_spoiled || other.is_spoiled {
             self.spoil();
         } else {
+            self.memory.merge(other.memory);
             self.batches.extend(other.batches);
             self.settlements.extend(other.settlements);
         }
@@ -118,7 +167,7 @@ impl Transaction {
     ) -> Result<(), CommandError> {
         let size = |note: &Note| note.key.len() + note.value.as_ref().map_or(0, |v| v.len());
         let bytes = notes.iter().map(|note| size(note) as u64 + NOTE_BYTES).sum();
-        self.grow(bytes)?;
+        self.grow(bytes, bytes)?;
         if self.is_spoiled {
             return Ok(());
         }
@@ -165,7 +214,12 @@ impl Dispatcher {
         tx: TransactionId,
     ) {
         if let Some(session) = self.sessions.get_mut(&id) {
-            session.transactions.get_or_insert_default().entry(tx).or_default();
+            let Transactions { open, account } =
+                &mut **session.transactions.get_or_insert_with(|| {
+                    let account = self.transaction_memory.reserve(0);
+                    Box::new(Transactions { open: BTreeMap::new(), account })
+                });
+            open.entry(tx).or_insert_with(|| Transaction::new(account));
         }
         self.answer(ledger, id, token, Ok(Reply::Ok));
     }
@@ -192,7 +246,7 @@ impl Dispatcher {
                 let text = "the transaction rejects more than fits into memory at once; \
                             commit more often";
                 let error = CommandError::Limit(text.to_owned());
-                let begun_anew = self.transaction(id, tx).map(|t| *t = Transaction::default());
+                let begun_anew = self.transaction(id, tx).map(Transaction::take);
                 return self.answer(ledger, id, token, begun_anew.and(Err(error)));
             }
         }
@@ -225,15 +279,16 @@ impl Dispatcher {
         id: SessionId,
         tx: TransactionId,
     ) -> Result<Transaction, CommandError> {
-        let gathered = std::mem::take(self.transaction(id, tx)?);
+        let gathered = self.transaction(id, tx)?.take();
         if gathered.is_spoiled {
-            let text = "nothing of the transaction took effect: part of it was refused before";
-            return Err(CommandError::Precondition(text.to_owned()));
+            let why = gathered.exceeded.map(|limit| limit.to_string());
+            let why = why.as_deref().unwrap_or("part of it was refused before");
+            let text = format!("nothing of the transaction took effect: {why}");
+            return Err(CommandError::Precondition(text));
         }
-        let checked = self.check_notes(id, &gathered.notes);
-        if checked.is_err() {
+        if let Err(error) = self.check_notes(id, &gathered.notes) {
             *self.transaction(id, tx)? = gathered;
-            return checked.map(|()| Transaction::default());
+            return Err(error);
         }
         Ok(gathered)
     }
@@ -266,7 +321,7 @@ impl Dispatcher {
     ) {
         let result = self.transaction(id, tx).map(|transaction| {
             // What was delivered stays delivered: the session may settle it again.
-            *transaction = Transaction::default();
+            transaction.take();
             Reply::Ok
         });
         self.answer(ledger, id, token, result);
@@ -278,9 +333,9 @@ impl Dispatcher {
         id: SessionId,
         tx: TransactionId,
     ) -> Result<Transaction, CommandError> {
-        let gathered = std::mem::take(self.transaction(id, tx)?);
-        if let Some(open) = self.sessions.get_mut(&id).and_then(|s| s.transactions.as_mut()) {
-            open.remove(&tx);
+        let gathered = self.transaction(id, tx)?.take();
+        if let Some(all) = self.sessions.get_mut(&id).and_then(|s| s.transactions.as_mut()) {
+            all.open.remove(&tx);
         }
         Ok(gathered)
     }
@@ -293,7 +348,7 @@ impl Dispatcher {
     ) -> Result<&mut Transaction, CommandError> {
         let transactions = self.sessions.get_mut(&id).and_then(|s| s.transactions.as_mut());
         transactions
-            .and_then(|t| t.get_mut(&tx))
+            .and_then(|t| t.open.get_mut(&tx))
             .ok_or_else(|| CommandError::Precondition(format!("transaction {tx} was not begun")))
     }
 
@@ -305,7 +360,8 @@ impl Dispatcher {
         settlements: Vec<Settlement>,
     ) -> Result<Reply, CommandError> {
         let transaction = self.transaction(id, tx)?;
-        transaction.grow(settlements.len() as u64 * SETTLEMENT_BYTES)?;
+        let bytes = settlements.len() as u64 * SETTLEMENT_BYTES;
+        transaction.grow(bytes, bytes)?;
         if !transaction.is_spoiled {
             transaction.settlements.extend(settlements);
         }

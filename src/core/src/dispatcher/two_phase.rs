@@ -16,6 +16,7 @@ use super::checkouts::Checkout;
 use super::formats::check_newest;
 use super::publish::RoutedBatch;
 use super::transaction::Transaction;
+use super::transaction_memory::{Reservation, TransactionMemory};
 use crate::branches::{Branch, Consumed};
 use crate::leases::{Lease, LeasedRun};
 use crate::{Fact, Ledger};
@@ -56,7 +57,7 @@ pub(super) struct TwoPhase {
 }
 
 /// A branch that is not prepared yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Open {
     work: Transaction,
     /// Who has added to it, and what each has consumed.
@@ -70,6 +71,7 @@ struct Stored {
     /// What it has consumed, transient messages included, with the deliveries if they were made in this
     /// term.
     held: Vec<(Consumed, Option<Checkout>)>,
+    memory: Reservation,
 }
 
 fn owner(key: &BranchKey) -> (Arc<str>, Arc<str>) {
@@ -78,11 +80,12 @@ fn owner(key: &BranchKey) -> (Arc<str>, Arc<str>) {
 
 impl TwoPhase {
     /// The branches at the beginning of a term.
-    pub(super) fn recover(ledger: &Ledger) -> TwoPhase {
+    pub(super) fn recover(ledger: &Ledger, memory: &Arc<TransactionMemory>) -> TwoPhase {
         let mut all = TwoPhase::default();
         for (key, branch) in ledger.branches() {
             let held = branch.consumed.iter().map(|run| (*run, None)).collect();
-            all.store(key, Stored { branch: Arc::clone(branch), held });
+            let memory = memory.reserve(branch.bytes());
+            all.store(key, Stored { branch: Arc::clone(branch), held, memory });
         }
         all
     }
@@ -267,7 +270,8 @@ impl Dispatcher {
         }
         keys.insert(key.clone());
         let is_broken = self.two_phase.broken.contains(&key);
-        let open = self.two_phase.open.entry(key).or_default();
+        let new = || Open { work: Transaction::new(&work.memory), sessions: BTreeMap::new() };
+        let open = self.two_phase.open.entry(key).or_insert_with(new);
         if is_broken {
             open.work.spoil();
         }
@@ -389,7 +393,7 @@ impl Dispatcher {
         let batches = work.batches().map(trimmed).collect();
         let mut branch = Branch { state, prepared_at, batches, consumed: Vec::new() };
         let held = self.hide_consumed(&work.settlements, &mut branch.consumed);
-        self.store_branch(key, Stored { branch: Arc::new(branch), held });
+        self.store_branch(key, Stored { branch: Arc::new(branch), held, memory: work.memory });
         Ok(state)
     }
 
@@ -450,7 +454,7 @@ impl Dispatcher {
         if let Some(earlier) = self.two_phase.state(key).filter(|s| *s != BranchState::Prepared) {
             return Ok(earlier);
         }
-        let Stored { branch, held } = self.remove_branch(key)?;
+        let Stored { branch, held, memory } = self.remove_branch(key)?;
         // Transient messages wait for this entry too: if it is lost, the branch is still prepared.
         self.follow_next_entry(id);
         let commits = matches!(state, BranchState::Committed | BranchState::CommittedByOperator);
@@ -467,7 +471,10 @@ impl Dispatcher {
         if matches!(state, BranchState::CommittedByOperator | BranchState::RolledBackByOperator) {
             let (batches, consumed) = (Vec::new(), Vec::new());
             let branch = Branch { state, prepared_at: branch.prepared_at, batches, consumed };
-            self.store_branch(key, Stored { branch: Arc::new(branch), held: Vec::new() });
+            self.store_branch(
+                key,
+                Stored { branch: Arc::new(branch), held: Vec::new(), memory: memory.sibling() },
+            );
         }
         Ok(state)
     }

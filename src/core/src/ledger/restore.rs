@@ -53,6 +53,10 @@ impl Ledger {
             Fact::Page(page) => {
                 self.restoring.pages.insert(page.key, Arc::clone(page));
             }
+            Fact::PageIndex(index) => {
+                let what = format!("the index of page file {} was not read", index.key.file);
+                self.restoring.contradiction.get_or_insert(what);
+            }
             Fact::Paged { queue, first, len, page, position, over, gone } => {
                 let run = self.restoring.pages.get(page).and_then(|page| {
                     let (page, over, gone) = (Arc::clone(page), over.clone(), gone.clone());

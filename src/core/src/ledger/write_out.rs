@@ -7,7 +7,7 @@ use isthmus_model::{IdSalt, QueueId, Sequence};
 
 use super::{FORMAT_FIRST, Ledger, client_bytes};
 use crate::groups::Groups;
-use crate::paging::{Gathered, Page, PageKey, PagedRun, WrittenRun};
+use crate::paging::{Gathered, IndexRef, Page, PageKey, WrittenRun};
 use crate::topology::{HOLDING_PREFIX, QueueEntry};
 use crate::{Fact, LogEntry, MessageRun, Part};
 
@@ -64,6 +64,9 @@ impl Ledger {
 
     /// Queues with messages in pages of `files`, in order of their ids.
     pub fn queues_in(&self, files: &HashSet<u64>) -> Vec<QueueId> {
+        if files.is_empty() {
+            return Vec::new();
+        }
         let is_in =
             |part: &Part| matches!(part, Part::Paged(run) if files.contains(&run.page.key.file));
         let queues = self.queues.iter().filter(|(_, queue)| queue.runs.iter().any(is_in));
@@ -84,6 +87,8 @@ impl Ledger {
         let is_held = queue.def.name.starts_with(HOLDING_PREFIX);
         let has_groups = queue.groups() != Groups::None;
         let mut gathered = Gathered { queue: id, is_held, has_groups, parts: Vec::new() };
+        let from =
+            if from == 0 && wanted.files.is_empty() { queue.runs.unpaged_from() } else { from };
         let (mut bytes, mut messages, mut at) = (0, 0, from);
         for part in queue.runs.iter_from(from) {
             if !wanted.wants(part) {
@@ -120,7 +125,7 @@ impl Ledger {
 
     /// The first log entry that a checkpoint would refer to for bodies; `None` if it would refer to none.
     pub fn logged_from(&self) -> Option<u64> {
-        let parts = self.queues.iter().flat_map(|(_, queue)| queue.runs.iter());
+        let parts = self.queues.iter().flat_map(|(_, q)| q.runs.iter_from(q.runs.unpaged_from()));
         let logged = parts.filter_map(|part| match part {
             Part::Here(run) if run.logged_at > 0 => Some(run.logged_at),
             _ => None,
@@ -134,11 +139,32 @@ impl Ledger {
         for part in self.queues.iter().flat_map(|(_, queue)| queue.runs.iter()) {
             let Part::Paged(run) = part else { continue };
             let page = &run.page;
-            let share =
-                u64::from(page.key.len) * u64::from(run.left()) / u64::from(page.count.max(1));
+            let in_index = page.slot.map_or(0, |slot| slot.index.len / slot.pages);
+            let bytes = u64::from(page.key.len) + u64::from(in_index);
+            let share = bytes * u64::from(run.left()) / u64::from(page.count.max(1));
             *files.entry(page.key.file).or_default() += share;
         }
         files
+    }
+
+    /// How many runs of messages a checkpoint has to visit.
+    pub fn run_count(&self) -> u64 {
+        self.queues.iter().map(|(_, queue)| queue.runs.count() as u64).sum()
+    }
+
+    /// References to the indexes that describe pages of these queues.
+    fn indexes(&self, ids: &[QueueId]) -> Vec<Fact> {
+        let mut indexes = BTreeMap::new();
+        for part in ids.iter().filter_map(|id| self.queues.get(*id)).flat_map(|q| q.runs.iter()) {
+            let Part::Paged(run) = part else { continue };
+            let Some(slot) = run.page.slot else { continue };
+            let new = || IndexRef { key: slot.index, as_of: run.page.as_of, unchanged: Vec::new() };
+            let index = indexes.entry(slot.index.file).or_insert_with(new);
+            if run.is_as_indexed() {
+                index.add_unchanged(slot.number);
+            }
+        }
+        indexes.into_values().map(Fact::PageIndex).collect()
     }
 
     /// Entries for a checkpoint, which bring an empty ledger to the same state. Each has about
@@ -159,6 +185,7 @@ impl Ledger {
     ) -> impl Iterator<Item = LogEntry> + '_ {
         let mut ids: Vec<QueueId> = self.queues.iter().map(|(id, _)| id).collect();
         ids.sort_unstable();
+        let indexes = self.indexes(&ids);
         let mut known: HashSet<PageKey> = HashSet::new();
         let format = self.format();
         let queues = ids.into_iter().filter_map(move |id| Some((id, self.queues.get(id)?)));
@@ -168,7 +195,9 @@ impl Ledger {
                 next: queue.next,
                 redelivered_below: queue.redelivered_below,
             };
-            let parts = queue.runs.iter().map(move |part| Message::Part(id, part));
+            let is_indexed = |part: &Part| matches!(part, Part::Paged(run) if run.is_as_indexed());
+            let parts = queue.runs.iter().filter(move |part| !is_indexed(part));
+            let parts = parts.map(move |part| Message::Part(id, part));
             let beside =
                 Ledger::invisible_facts(id, queue).chain(queue.salt_facts(id)).map(Message::State);
             parts.chain([Message::State(state)]).chain(beside)
@@ -182,8 +211,9 @@ impl Ledger {
                 Message::Part(id, Part::Here(run)) => vec![restore(id, run)],
                 Message::Part(id, Part::Paged(run)) => {
                     let page = &run.page;
-                    let new = known.insert(page.key).then(|| Fact::Page(Arc::clone(page)));
-                    new.into_iter().chain([paged(id, run)]).collect()
+                    let is_new = page.slot.is_none() && known.insert(page.key);
+                    let new = is_new.then(|| Fact::Page(Arc::clone(page)));
+                    new.into_iter().chain([run.to_fact(id)]).collect()
                 }
             }
         });
@@ -201,7 +231,7 @@ impl Ledger {
             branch: Some(Arc::clone(branch)),
         });
         let facts = facts.chain(self.answer_facts()).chain(branches);
-        let mut facts = facts.chain(self.retained_facts()).chain(messages);
+        let mut facts = facts.chain(self.retained_facts()).chain(indexes).chain(messages);
         std::iter::from_fn(move || {
             let mut entry = LogEntry { time, facts: Vec::new() };
             let mut bytes = 0;
@@ -258,6 +288,7 @@ impl Ledger {
             key: key.clone(),
             value: Some(Arc::clone(value)),
         }));
+        facts.extend(self.deleting().map(|(vhost, exchange)| Fact::Deleting { vhost, exchange }));
         facts.push(Fact::NextQueue(self.next_queue));
         facts
     }
@@ -326,18 +357,6 @@ fn logged(queue: QueueId, run: &MessageRun, format: u32) -> Vec<Fact> {
         logged_at: run.logged_at,
     };
     (0..count).map(fact).collect()
-}
-
-fn paged(queue: QueueId, run: &PagedRun) -> Fact {
-    Fact::Paged {
-        queue,
-        first: run.first,
-        len: run.len,
-        page: run.page.key,
-        position: run.position,
-        over: run.over.clone(),
-        gone: run.gone().map(Into::into),
-    }
 }
 
 /// The run as a checkpoint keeps it, with just its own bytes.

@@ -6,11 +6,13 @@
 //! Each node has pages of its own: no fact in the log refers to one.
 
 mod column;
+mod index;
 mod page;
 #[cfg(test)]
 mod tests;
 mod write;
 
 pub use column::Column;
+pub use index::{IndexRef, IndexSlot, encode_index};
 pub use page::{Moved, Over, Page, PageContent, PageKey, PagedRun};
 pub use write::{Gathered, UnwrittenPage, WrittenRun, read};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use isthmus_model::{Annotations, QueueId, Sequence, Time};
 
-use super::Column;
-use crate::MessageRun;
+use super::{Column, IndexSlot};
+use crate::{Fact, MessageRun};
 
 /// Where a page is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -49,6 +49,10 @@ pub struct Page {
     pub enqueued_from: Time,
     /// When the first of them expires by its own time to live; [`Time::NEVER`] if none does.
     pub expires_from: Time,
+    /// It contains no change from a log entry after this one; `u64::MAX` if that is not known.
+    pub as_of: u64,
+    /// Its place in the index of its file. Files from before format 4 have no index.
+    pub slot: Option<IndexSlot>,
 }
 
 /// Changes of messages since their page was written, which replace what the page says.
@@ -171,6 +175,24 @@ impl PagedRun {
     /// The bits of positions that are gone, for keeping.
     pub(crate) fn gone(&self) -> Option<&[u64]> {
         self.gone.as_deref()
+    }
+
+    /// Whether the index of its file describes it completely.
+    pub(crate) fn is_as_indexed(&self) -> bool {
+        self.page.slot.is_some() && self.over.is_none() && self.left == self.page.count
+    }
+
+    /// The run as a checkpoint stores it.
+    pub(crate) fn to_fact(&self, queue: QueueId) -> Fact {
+        Fact::Paged {
+            queue,
+            first: self.first,
+            len: self.len,
+            page: self.page.key,
+            position: self.position,
+            over: self.over.clone(),
+            gone: self.gone().map(Into::into),
+        }
     }
 
     fn is_gone(&self, offset: u32) -> bool {
@@ -472,6 +494,8 @@ mod tests {
             groups: None,
             enqueued_from: Time(0),
             expires_from: Time::NEVER,
+            as_of: u64::MAX,
+            slot: None,
         })
     }
 

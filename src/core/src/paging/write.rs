@@ -106,6 +106,8 @@ impl Gathered {
             groups,
             enqueued_from: columns.enqueued_from,
             expires_from: columns.expires_from,
+            as_of: u64::MAX,
+            slot: None,
         };
         Ok(Some(UnwrittenPage { content: encode(self.queue, &runs), page, written }))
     }

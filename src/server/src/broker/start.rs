@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use isthmus_broker::cluster::SingleOptions;
+use isthmus_broker::storage::fs::PooledStorage;
 use isthmus_broker::storage::{self, LogOptions, RealStorage, SharedStorage, Threads};
 use isthmus_broker::{BrokerOptions, Combining, PagingOptions, RecoveryError, ScrubOptions};
 use isthmus_contract::model::{BindingFilters, Encodings, binding};
@@ -23,6 +24,9 @@ const PAGE_FILE_BYTES: u64 = 32 << 20;
 
 /// Messages of durable queues may take this part of the memory limit: a fourth.
 const CACHE_OF_MEMORY: u64 = 4;
+
+/// The share of the memory limit for transactions. A commit briefly needs as much again.
+const TRANSACTION_MEMORY_PERCENT: u64 = 40;
 
 /// The languages of filters on bindings.
 const FILTERS: BindingFilters = BindingFilters(&[
@@ -70,7 +74,9 @@ pub(crate) enum BrokerError {
 /// If it cannot be opened.
 pub(crate) fn open_storage(config: &Config) -> Result<SharedStorage, BrokerError> {
     match RealStorage::open(config.data_dir()) {
-        Ok(storage) => Ok(Arc::new(storage)),
+        Ok(storage) => {
+            Ok(Arc::new(PooledStorage::new(Arc::new(storage), crate::descriptors::for_storage())))
+        }
         Err(source) => {
             let path = config.data_dir().display().to_string();
             Err(BrokerError::Directory { path, source })
@@ -126,6 +132,7 @@ pub(super) fn start(
         // Pages that are being read, and messages on their way to clients, come on top of this.
         page_bytes_max: cache_bytes / 4,
         retained_bytes_max: config.limits.retained_bytes.0,
+        transaction_bytes_max: memory_limit / 100 * TRANSACTION_MEMORY_PERCENT,
         name_seed,
         own_exchange: Some(SYSTEM_EXCHANGE),
         on_log_failure: Box::new(|error| end_process(&error)),

@@ -173,7 +173,12 @@ impl Way {
             local: String::new(),
             tls: encode_tls(peer.tls.as_deref()),
         };
-        self.dialer.client(addr, member, &header).await
+        let stream = self.dialer.client(addr, member, &header).await?;
+        // Checked afterwards, because many clients may be connecting at once.
+        if !crate::descriptors::are_available(listener) {
+            return Err(io::Error::other("this node is out of file descriptors"));
+        }
+        Ok(stream)
     }
 
     /// Whether the leader, at `addr`, still serves a client that was passed to it.

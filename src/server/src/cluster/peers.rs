@@ -13,7 +13,7 @@ use isthmus_broker::cluster::member::{ChangeError, MemberAddress, Role, end_of};
 use isthmus_broker::cluster::peer::{
     ClientHeader, ClientStream, Handler, Identity, MemberId, PeerError, SnapshotMeta,
 };
-use isthmus_broker::cluster::raft::{Chunks, Install};
+use isthmus_broker::cluster::raft::{Incoming, Install};
 use isthmus_broker::{Broker, Membership};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -246,14 +246,14 @@ impl Handler for Handling {
     fn stage_snapshot(
         &self,
         meta: SnapshotMeta,
-        chunks: Chunks,
+        incoming: Incoming,
     ) -> BoxFuture<'_, io::Result<Install>> {
         Box::pin(async move {
             let broker = self.broker.get().and_then(Broker::membership);
             let membership = broker.ok_or_else(|| io::Error::other(STARTS))?;
             let at = end_of(&meta);
             tracing::info!(index = at.index, "receiving a snapshot");
-            membership.stage(at, chunks).await
+            membership.stage(at, incoming).await
         })
     }
 
@@ -268,7 +268,10 @@ impl Handler for Handling {
         })
     }
 
-    fn admit(&self, _peer: Identity, _header: &ClientHeader) -> Result<(), String> {
+    fn admit(&self, _peer: Identity, header: &ClientHeader) -> Result<(), String> {
+        if !crate::descriptors::are_available(&header.listener) {
+            return Err("the leader is out of file descriptors".to_owned());
+        }
         match self.serve.get() {
             Some((serves, _)) if *serves.borrow() => Ok(()),
             _ => Err("this node is not the leader".to_owned()),

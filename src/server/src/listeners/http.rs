@@ -42,8 +42,8 @@ impl HttpServer {
     ) -> Self {
         // One of its own: HTTP is served before there is a broker.
         let refusals = Arc::new(RefusalLog::default());
-        let connections = Connections::new(HTTP_CONNECTIONS_MAX);
-        let secure_connections = Connections::new(HTTP_CONNECTIONS_MAX);
+        let connections = Connections::new(connections_max());
+        let secure_connections = Connections::new(connections_max());
         let mut accepting = JoinSet::new();
         let idle = IdleConnections::default();
         for listener in listeners {
@@ -98,10 +98,16 @@ impl HttpServer {
     }
 }
 
+/// With a low limit of open files, HTTP must leave descriptors for other clients.
+fn connections_max() -> u32 {
+    (crate::descriptors::limit() / 4).min(HTTP_CONNECTIONS_MAX.into()) as u32
+}
+
 /// Adds a connection to the `idle` ones, and evicts the oldest of them if few places are free: so
 /// clients that connect and send nothing do not keep health checks out.
 fn make_room(open: &Connections, idle: &IdleConnections) -> Arc<IdleConnection> {
-    if open.open() + HTTP_PLACES_FREE > HTTP_CONNECTIONS_MAX as usize {
+    let max = connections_max() as usize;
+    if open.open() + HTTP_PLACES_FREE.min(max / 2) > max {
         idle.evict_oldest();
     }
     idle.add()

@@ -362,6 +362,13 @@ fn accept_into<S, F>(
     let (connections, proxies) = (connections.clone(), proxies.clone());
     let (refusals, serve) = (Arc::clone(refusals), Arc::new(serve));
     tasks.spawn(accept_loop(name, listener, move |stream, address| {
+        if !crate::descriptors::admits(name, &stream) {
+            let reason = "the remaining file descriptors are reserved";
+            let remedy = Some("raise the limit of open files (ulimit -n, LimitNOFILE)");
+            let refusal = Refusal::new(RefusalKind::Limit, address, reason);
+            refusals.log(&Refusal { remedy, ..refusal });
+            return;
+        }
         let (proxies, serve) = (proxies.clone(), Arc::clone(&serve));
         let log = Arc::clone(&refusals);
         let spawned = connections.spawn(|closing| async move {

@@ -15,7 +15,7 @@ use crate::traces::Collector;
 use crate::users::{Users, UsersError};
 
 /// File descriptors needed beside those of client connections: HTTP, the log, directories.
-const OTHER_DESCRIPTORS: u64 = 1024 + 2 * HTTP_CONNECTIONS_MAX as u64;
+const OTHER_DESCRIPTORS: u64 = crate::descriptors::RESERVE_MAX + 2 * HTTP_CONNECTIONS_MAX as u64;
 
 /// The directory, files and addresses that the configuration names.
 pub(super) struct Resources {

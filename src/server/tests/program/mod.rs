@@ -44,13 +44,10 @@ impl Program {
         Self::spawn(command)
     }
 
-    /// Starts the program with a limit of open files.
-    pub(crate) fn start_with_descriptors(count: u32) -> Self {
-        let mut command = Command::new("sh");
-        let script = format!("ulimit -n {count}; exec \"$0\" \"$@\"");
-        command.args(["-c", &script, env!("CARGO_BIN_EXE_isthmus")]);
-        command.args(["--set", "listeners.amqp=127.0.0.1:0"]);
-        Self::spawn(command)
+    /// Changes the program's soft limit of open files.
+    pub(crate) fn limit_descriptors(&self, count: u32) {
+        let args = [format!("--pid={}", self.child.id()), format!("--nofile={count}:")];
+        assert!(Command::new("prlimit").args(args).status().expect("prlimit runs").success());
     }
 
     /// Starts the program on data that is there.

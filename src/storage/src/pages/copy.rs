@@ -3,11 +3,22 @@
 use super::{PageFile, file_name};
 use crate::{
     error::{Error, Result},
-    fs::{self, Pace, PacedWriter, SharedStorage},
+    fs::{self, Pace, PacedWriter, SharedStorage, Storage},
 };
 use std::sync::Arc;
 
 impl PageFile {
+    /// Opens a file that an interrupted transfer has left, verifies it and makes it durable.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if it is incomplete, and errors of the operating system.
+    pub fn recover(storage: &dyn Storage, number: u64) -> Result<Arc<PageFile>> {
+        let file = PageFile::open(storage, number)?;
+        file.verify()?;
+        file.file.sync_data().map_err(|e| Error::io("sync", &file.name, e))?;
+        Ok(file)
+    }
+
     /// Reads bytes of the file from `offset` on into `buf` without verifying them; returns how many
     /// there were. The receiver verifies them.
     ///

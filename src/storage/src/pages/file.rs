@@ -74,6 +74,18 @@ impl PageFile {
         self.end + RECORD_BYTES as u64
     }
 
+    /// Size of the content of its pages in bytes.
+    #[must_use]
+    pub fn content_bytes(&self) -> u64 {
+        self.end.saturating_sub(FILE_HEADER_BYTES as u64 + self.pages * RECORD_BYTES as u64)
+    }
+
+    /// A random number that only copies of this file share.
+    #[must_use]
+    pub fn salt(&self) -> u64 {
+        self.header.salt
+    }
+
     /// How many pages it holds.
     #[must_use]
     pub fn pages(&self) -> u64 {

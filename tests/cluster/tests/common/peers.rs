@@ -20,7 +20,7 @@ use isthmus_cluster::{
         Identity, Local, MemberId, Network, PeerError, PeerOptions, PeerServer, Security,
         SnapshotMeta, TcpDial, TcpListen,
     },
-    raft::{Chunks, Install, RaftLog, RaftLogOptions},
+    raft::{Incoming, Install, RaftLog, RaftLogOptions},
 };
 use isthmus_storage::{LogOptions, RealStorage};
 use openraft::{BasicNode, Config, Raft};
@@ -72,7 +72,7 @@ impl Handler for TestHandler {
     fn stage_snapshot(
         &self,
         meta: SnapshotMeta,
-        mut chunks: Chunks,
+        Incoming { mut chunks, .. }: Incoming,
     ) -> BoxFuture<'_, io::Result<Install>> {
         if self.snapshots.fetch_add(1, Ordering::Relaxed) == 0 {
             return Box::pin(async move {

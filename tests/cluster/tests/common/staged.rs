@@ -39,7 +39,10 @@ fn outgoing(folded: &Folded) -> SnapshotOf<RaftTypes, SnapshotData> {
             }
         }
     });
-    SnapshotOf::<RaftTypes, SnapshotData> { meta, snapshot: SnapshotData::Outgoing(chunks) }
+    SnapshotOf::<RaftTypes, SnapshotData> {
+        meta,
+        snapshot: SnapshotData::Outgoing(Box::new(|_| chunks)),
+    }
 }
 
 impl Staged {

@@ -233,6 +233,8 @@ fn fact() -> impl Strategy<Value = Fact> {
         (name(), binding_def()).prop_map(|(vhost, def)| Fact::Bind { vhost, def }),
         (name(), binding_def()).prop_map(|(vhost, def)| Fact::Unbind { vhost, def }),
         name().prop_map(Fact::DeleteVhost),
+        (name(), proptest::option::of(name()))
+            .prop_map(|(vhost, exchange)| Fact::Deleting { vhost, exchange }),
         setting(),
     ]
     .boxed();

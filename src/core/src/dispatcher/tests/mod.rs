@@ -10,6 +10,7 @@ mod deadletter;
 mod dedup;
 mod definitions;
 mod delayed;
+mod deletions;
 mod departures;
 mod discards;
 mod figures;

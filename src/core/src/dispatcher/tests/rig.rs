@@ -137,6 +137,7 @@ impl Rig {
             shared_outbox_bytes_max,
             page_bytes_max: u64::MAX,
             retained_bytes_max: 100_000,
+            transaction_bytes_max: u64::MAX,
             name_seed: [7; 32],
             own_exchange: Some(OWN_EXCHANGE),
         };
@@ -166,6 +167,12 @@ impl Rig {
     /// A new term begins with so many bytes of pages in memory.
     pub(super) fn limit_pages(&mut self, bytes: u64) {
         self.options.page_bytes_max = bytes;
+        self.crash();
+    }
+
+    /// A new term begins with so many bytes for transactions.
+    pub(super) fn limit_transactions(&mut self, bytes: u64) {
+        self.options.transaction_bytes_max = bytes;
         self.crash();
     }
 

@@ -268,3 +268,30 @@ fn commit_with_too_many_paged_rejections_is_refused() {
     assert_eq!(rig.heard("anna"), [format!("refused {refused}: limit")]);
     assert_eq!((rig.counts("q"), rig.counts("dead")), ((0, 40), (0, 0)));
 }
+
+#[test]
+fn transactions_share_a_memory_limit_that_leaves_room_for_small_ones() {
+    let (mut rig, _) = begun();
+    rig.limit_transactions(100_000);
+    let fits = |rig: &mut Rig, name, tx, bytes| {
+        rig.begin(name, tx);
+        rig.publish_in(name, tx, [durable("out", "x".repeat(bytes))]);
+        rig.last_answer(name) == "done"
+    };
+    rig.open("anna");
+    rig.open("bert");
+    assert!(fits(&mut rig, "anna", 1, 75_000));
+    assert!(!fits(&mut rig, "anna", 2, 10_000), "her transactions count together");
+    assert!(fits(&mut rig, "bert", 1, 10_000));
+    assert!(!fits(&mut rig, "bert", 1, 20_000));
+    rig.commit_tx("bert", 1);
+    rig.commit_tx("anna", 1);
+    rig.run();
+    assert_eq!(rig.counts("out"), (1, 0), "nothing of the refused transaction");
+
+    assert!(fits(&mut rig, "anna", 1, 75_000), "a commit and a refusal release memory");
+    rig.rollback("anna", 1);
+    assert!(fits(&mut rig, "bert", 1, 75_000), "so does a rollback");
+    rig.close("bert");
+    assert!(fits(&mut rig, "anna", 1, 75_000), "and a disconnect");
+}

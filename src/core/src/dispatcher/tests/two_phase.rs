@@ -86,6 +86,27 @@ fn prepared() -> (Rig, Vec<Got>) {
 }
 
 #[test]
+fn prepared_branch_counts_against_the_memory_limit_until_it_is_completed() {
+    let mut rig = with_jobs(1);
+    rig.limit_transactions(100_000);
+    rig.open("anna");
+    let fits = |rig: &mut Rig, tx| {
+        rig.begin("anna", tx);
+        rig.publish_in("anna", tx, [durable("out", "x".repeat(60_000))]);
+        rig.last_answer("anna") == "done"
+    };
+    assert!(fits(&mut rig, 1));
+    rig.step("anna", TwoPhaseOp::End { transaction: TransactionId(1), xid: xid(1) });
+    assert!(!fits(&mut rig, 2));
+    assert_eq!(rig.step("anna", prepare(1)), "Prepared");
+    assert!(!fits(&mut rig, 3));
+    rig.restart();
+    assert!(!fits(&mut rig, 4));
+    rig.step("anna", commit(1));
+    assert!(fits(&mut rig, 5));
+}
+
+#[test]
 fn a_prepare_is_answered_once_it_is_committed_and_frees_the_window() {
     let (mut rig, _) = ended();
     rig.ask("anna", |token| Command::TwoPhase { token, op: prepare(1) });

@@ -1,0 +1,73 @@
+//! Writes page files with their index, and reads the index when a checkpoint is loaded.
+
+use std::sync::Arc;
+
+use isthmus_core::paging::{
+    IndexRef, IndexSlot, Page, PageKey, UnwrittenPage, WrittenRun, encode_index,
+};
+use isthmus_core::{FORMAT_4, Fact};
+use isthmus_storage::fs::Pace;
+use isthmus_storage::pages::{PageAddress, PageFile, PageOptions, PageWriter};
+use isthmus_storage::{Error, SharedStorage, Storage};
+
+/// The pages of a file, which the ledger does not refer to yet.
+type Placed = Vec<(Arc<Page>, Vec<WrittenRun>)>;
+
+/// Writes one page file.
+pub(crate) struct IndexingWriter {
+    writer: PageWriter,
+    placed: Placed,
+}
+
+impl IndexingWriter {
+    pub(crate) fn create(storage: &SharedStorage, number: u64, pace: Pace) -> Result<Self, Error> {
+        let writer = PageWriter::create(storage, number, PageOptions { pace })?;
+        Ok(IndexingWriter { writer, placed: Placed::new() })
+    }
+
+    pub(crate) fn append(&mut self, page: UnwrittenPage) -> Result<(), Error> {
+        let key = self.write(&page.content)?;
+        self.placed.push(page.stored_at(key));
+        Ok(())
+    }
+
+    fn write(&mut self, content: &[u8]) -> Result<PageKey, Error> {
+        let PageAddress { file, offset, len } = self.writer.append(content)?;
+        Ok(PageKey { file, offset, len })
+    }
+
+    /// The size of the file so far.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.writer.bytes()
+    }
+
+    /// Makes the file durable. Its pages come from a ledger in `format` that had applied no entry
+    /// after `applied`.
+    pub(crate) fn finish(
+        mut self,
+        applied: u64,
+        format: u32,
+    ) -> Result<(Arc<PageFile>, Placed), Error> {
+        let index = (format >= FORMAT_4).then(|| encode_index(&self.placed));
+        let index = index.map(|content| self.write(&content)).transpose()?;
+        let pages = self.placed.len() as u32;
+        for (number, (page, _)) in (0..).zip(&mut self.placed) {
+            let page = Arc::make_mut(page);
+            page.as_of = applied;
+            page.slot = index.map(|index| IndexSlot { index, number, pages });
+        }
+        Ok((self.writer.finish()?, self.placed))
+    }
+}
+
+/// Reads the facts that a checkpoint's reference stands for.
+pub(crate) fn resolve(storage: &dyn Storage, index: &IndexRef) -> Result<Vec<Fact>, Error> {
+    let PageKey { file, offset, len } = index.key;
+    let opened = PageFile::open(storage, file)?;
+    let content = opened.read(PageAddress { file, offset, len })?;
+    index.resolve(&content.into()).map_err(|error| Error::Corrupt {
+        file: opened.name().to_owned(),
+        offset,
+        reason: format!("the index does not match the checkpoint: {error}"),
+    })
+}
