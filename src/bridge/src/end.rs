@@ -86,7 +86,9 @@ impl Failure {
 impl From<CommandError> for Failure {
     fn from(error: CommandError) -> Failure {
         match error {
-            CommandError::NotLeader => Failure::passing(error.to_string()).caused_by(Cause::Outage),
+            _ if error.is_temporary() => {
+                Failure::passing(error.to_string()).caused_by(Cause::Outage)
+            }
             CommandError::Limit(_) => Failure::passing(error.to_string()),
             _ => Failure::refused(error.to_string()),
         }
