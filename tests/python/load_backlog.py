@@ -68,7 +68,7 @@ def measure(broker: Broker, publisher: Publisher, depth: float, window: float) -
         WRITTEN: (written(broker) - before) / messages,
         ROUND_TIME: sum(total_us) * 1000 / messages,
         "median round, ms": statistics.median(total_us) / 1000,
-        "mean checkpoint without its pages, ms": (sum(total_us) - sum(paging_us)) / len(sizes) / 1e3,
+        "mean checkpoint without pages, ms": (sum(total_us) - sum(paging_us)) / len(sizes) / 1e3,
         "checkpoint file, KB": statistics.fmean(sizes) / 1000,
     }
 

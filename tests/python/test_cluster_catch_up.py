@@ -8,7 +8,7 @@ import pytest
 from cluster import Cluster, words
 from helpers import eventually, get_all
 from test_cluster_members import PERSISTENT, SMALL
-from test_upgrade import install, old_binary  # noqa: F401 (a fixture)
+from test_upgrade import install, old_binary, old_format  # noqa: F401 (fixtures)
 
 # A busy machine must not change the leader.
 SETTINGS = SMALL | {"cluster.election_timeout": "3s"}

@@ -53,7 +53,7 @@ impl Plan {
     }
 
     pub(super) fn decode(input: &mut impl Read) -> io::Result<Plan> {
-        let reused = read_list(input, |i| read_u64(i))?;
+        let reused = read_list(input, read_u64)?;
         let omitted = read_list(input, |i| {
             let queue = QueueId(read_u64(i)?);
             Ok((queue, read_list(i, |i| Ok(read_u64(i)?..read_u64(i)?))?))
