@@ -19,7 +19,7 @@ SUITES = Path(__file__).resolve().parent / "bridges"
         "amqp amqp10 activemq mqtt manage",
         "aws moto credentials rights",
         "isolation outages expiry",
-        "restore compatibility format_3",
+        "fidelity restore compatibility format_3",
         pytest.param("kills", marks=pytest.mark.soak),
     ],
 )

@@ -26,6 +26,8 @@ use crate::value::{Fields, Value as Given};
 pub const ENCODING: &str = "Isthmus.Encoding";
 /// The value of [`ENCODING`].
 pub const BASE64: &str = "base64";
+/// Says that the sender declared the body as bytes, although it is legal text and travels as such.
+pub const BYTES_BODY: &str = "Isthmus.BytesBody";
 /// The attribute that holds all those without a place of their own.
 pub const MORE: &str = "Isthmus.More";
 const CORRELATION_ID: &str = "JMS_SQSCorrelationID";
@@ -122,6 +124,7 @@ pub fn take(neutral: &mut Properties, attribute: &Attribute<'_>) {
     let text = || attribute.text().map(str::to_owned);
     match &*attribute.name {
         ENCODING => {}
+        BYTES_BODY => neutral.body_is_text = Some(false),
         MORE => {
             let more = attribute.text().and_then(|text| serde_json::from_str(text).ok());
             let Some(Given::Map(more)) = more else { return };

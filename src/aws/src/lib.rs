@@ -64,6 +64,6 @@ pub use sns::{Forwarder, ImportErrors, SnsOptions, compile_filter_policy, previe
 pub mod mapping {
     pub use crate::answer::json_text;
     pub use crate::attributes::{Attribute, is_legal};
-    pub use crate::convert::{BASE64, ENCODING, MORE, attributes, take};
+    pub use crate::convert::{BASE64, BYTES_BODY, ENCODING, MORE, attributes, take};
     pub use crate::sns::sqs_body;
 }

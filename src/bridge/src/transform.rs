@@ -5,7 +5,9 @@ mod loops;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use isthmus_model::{Properties, Table, Value};
+use isthmus_amqp10::Amqp10Encoding;
+use isthmus_model::shape::{self, SHAPE};
+use isthmus_model::{Encoding, EncodingId, Properties, Table, Value};
 
 pub(crate) use self::loops::PATH;
 use crate::context::Context;
@@ -35,6 +37,9 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
         cx.meter.lock().counts.filtered += 1;
         return Fate::Drop;
     }
+    if !matches!(output, Output::Local(..) | Output::Amqp10(..)) {
+        add_shape(message);
+    }
     let fate = loops::around(cx, message, |message| change(changes, message));
     if fate != Fate::Forward {
         cx.meter.lock().counts.looped += 1;
@@ -59,6 +64,15 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     }
     add_shovel_headers(cx, message);
     Fate::Forward
+}
+
+/// Records the types of an AMQP 1.0 map or list that is sent as JSON. OpenWire's have the header already.
+fn add_shape(message: &mut Message) {
+    if let Some((EncodingId::AMQP_1_0, head)) = &message.head
+        && let Some(body) = Amqp10Encoding.typed_body(head, &message.body)
+    {
+        message.set_header(SHAPE, Value::String(shape::of(&body)));
+    }
 }
 
 fn change(changes: &Changes, message: &mut Message) {

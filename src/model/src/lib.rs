@@ -28,6 +28,7 @@ mod properties;
 mod reply;
 mod request;
 mod setting;
+pub mod shape;
 mod time;
 mod topology;
 mod two_phase;

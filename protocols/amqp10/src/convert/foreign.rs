@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use isthmus_contract::jms::Destination;
 use isthmus_contract::typed::as_text;
+use isthmus_model::shape::{self, SHAPE};
 use isthmus_model::{
     Annotations, Delivery, Encoding, EncodingId, Properties as Neutral, Typed, Value,
 };
@@ -149,10 +150,15 @@ impl<'a> Foreign<'a> {
     /// A message of which nothing else is known.
     pub fn new(properties: &'a Neutral, body: &'a [u8]) -> Foreign<'a> {
         let typed_headers = HashMap::new();
+        // A map or stream that has crossed a protocol without typed bodies.
+        let shape = properties.headers.get(SHAPE).and_then(Value::as_str);
+        let typed_body = shape
+            .and_then(|shape| shape::restore(body, shape))
+            .filter(|typed| matches!(typed, Typed::Map(_) | Typed::List(_)));
         Foreign {
             properties,
             body,
-            typed_body: None,
+            typed_body,
             typed_headers,
             verified_user: None,
             original: None,
@@ -167,7 +173,8 @@ impl<'a> Foreign<'a> {
         // Of two headers with one name, the first counts.
         let typed = encoding.typed_headers(head).into_iter().flatten().rev();
         let typed_headers = typed.map(|(name, value)| (name, Encoded::of(&value))).collect();
-        Foreign { typed_body: encoding.typed_body(head, self.body), typed_headers, ..self }
+        let typed_body = encoding.typed_body(head, self.body).or(self.typed_body);
+        Foreign { typed_body, typed_headers, ..self }
     }
 
     /// Keeps the body sections, types and addresses of the AMQP 1.0 message with this `head`.

@@ -43,7 +43,7 @@ pub enum Malformed {
     #[error("a field has the unexpected type {0}")]
     Type(u8),
     /// Maps and lists are nested too deeply.
-    #[error("maps and lists are nested more than {} levels deep", values::DEPTH_MAX)]
+    #[error("maps and lists are nested more than {} levels deep", isthmus_model::shape::DEPTH_MAX)]
     TooDeep,
     /// A map or a stream has too many values.
     #[error("a map or stream has more than {} values", values::VALUES_MAX)]

@@ -1,12 +1,10 @@
 //! Typed values: message properties, the bodies of map and stream messages, and the options of a
 //! `WireFormatInfo`.
 
+use isthmus_model::shape::DEPTH_MAX;
 use isthmus_model::{Table, Typed, Value};
 
 use super::{Malformed, Put, Reader, Text};
-
-/// The deepest nesting of maps and lists.
-pub(crate) const DEPTH_MAX: usize = 16;
 
 /// The most values of a map or stream. A null of one byte takes 32 in memory.
 pub(crate) const VALUES_MAX: usize = 250_000;
@@ -241,5 +239,55 @@ pub(crate) fn from_value(value: Value) -> Typed {
         Value::Map(Table(entries)) => {
             Typed::Map(entries.into_iter().map(|(name, v)| (name, from_value(v))).collect())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use isthmus_model::shape::{of, restore};
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn any_value() -> impl Strategy<Value = Typed> {
+        let plain = prop_oneof![
+            Just(Typed::Null),
+            any::<bool>().prop_map(Typed::Bool),
+            any::<i8>().prop_map(Typed::Byte),
+            any::<i16>().prop_map(Typed::Short),
+            any::<i32>().prop_map(Typed::Int),
+            any::<i64>().prop_map(Typed::Long),
+            any::<f32>().prop_map(Typed::Float),
+            any::<f64>().prop_map(Typed::Double),
+            proptest::char::range('\0', '\u{d7ff}').prop_map(Typed::Char),
+            "[a\0\"é€😀]{0,5}".prop_map(Typed::String),
+            vec(any::<u8>(), 0..5).prop_map(Typed::Binary),
+        ];
+        plain.prop_recursive(3, 20, 4, |inner| {
+            let map = btree_map("[ab😀]{0,2}", inner.clone(), 0..4);
+            let map = map.prop_map(|entries| Typed::Map(entries.into_iter().collect()));
+            prop_oneof![vec(inner, 0..4).prop_map(Typed::List), map]
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn values_come_back_from_the_wire_and_from_json(value in any_value()) {
+            let mut wire = Vec::new();
+            write(&mut wire, &value);
+            prop_assert_eq!(read_stream(&wire), Ok(vec![value.clone()]));
+            prop_assert_eq!(restore(&value.to_json(), &of(&value)), Some(value));
+        }
+    }
+
+    #[test]
+    fn json_of_another_shape_is_not_restored() {
+        for (json, shape) in [("[1]", "L"), ("[1]", "Lii"), ("[300]", "Lb"), ("{", "M"), ("1", "")]
+        {
+            assert_eq!(restore(json.as_bytes(), shape), None, "{json} as {shape}");
+        }
+        let deep = "[".repeat(100) + &"]".repeat(100);
+        assert_eq!(restore(deep.as_bytes(), &"L".repeat(100)), None);
     }
 }

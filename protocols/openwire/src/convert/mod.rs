@@ -6,9 +6,9 @@
 
 pub(crate) mod foreign;
 mod neutral;
-mod shape;
 pub(crate) mod stored;
 
+use isthmus_model::shape::{self, SHAPE};
 pub use neutral::OpenWireEncoding;
 
 // JMS properties for what JMS has no header field for. The first two have ActiveMQ's names.
@@ -22,7 +22,6 @@ const APP_ID: &str = "isthmus-app-id";
 // Headers for what other protocols have no field for.
 const GROUP_SEQUENCE: &str = "JMSXGroupSeq";
 const DELAY: &str = "x-delay";
-const SHAPE: &str = "isthmus-jms-body";
 
 const JSON: &str = "application/json";
 const JAVA_OBJECT: &str = "application/x-java-serialized-object";

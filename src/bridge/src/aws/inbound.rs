@@ -118,8 +118,8 @@ impl Inbound {
                 self.message.set_header(ENCODING, Value::String(BASE64.to_owned()))
             }
             None => {
-                self.message.properties.body_is_text =
-                    Some(std::str::from_utf8(&self.message.body).is_ok())
+                let is_text = std::str::from_utf8(&self.message.body).is_ok();
+                self.message.properties.body_is_text.get_or_insert(is_text);
             }
         }
     }

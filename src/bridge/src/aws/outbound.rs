@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_aws::mapping::{self, Attribute, ENCODING, MORE};
+use isthmus_aws::mapping::{self, Attribute, BYTES_BODY, ENCODING, MORE};
 use isthmus_model::{Properties, Value};
 
 use super::shapes::{AttributeValue, Entry};
@@ -65,15 +65,21 @@ pub(crate) fn entry<'m>(
             .then(|| (JMS_TYPE, Value::String(if is_base64 { "byte" } else { "text" }.to_owned()))),
     );
     let mut properties = ranked(&message.properties, own, how);
-    // The mark on a retry must not turn a valid message into a dead letter.
-    if properties.headers.get(POSSIBLE_DUPLICATE).is_some() {
+    if properties.body_is_text == Some(false) && !is_base64 && message.notification.is_none() {
+        properties.headers.0.push((BYTES_BODY.to_owned(), Value::Int(1)));
+    }
+    // These marks must not turn a valid message into a dead letter.
+    for mark in [BYTES_BODY, POSSIBLE_DUPLICATE] {
+        if properties.headers.get(mark).is_none() {
+            continue;
+        }
         let all = mapping::attributes(&properties, is_base64);
         let bytes = pointer.as_deref().unwrap_or(&text).len()
             + all.iter().map(Attribute::bytes).sum::<usize>();
         let overflows =
             how.overflow == Overflow::Refuse && all.iter().any(|each| each.name == MORE);
         if overflows || how.message_bytes_max.is_some_and(|max| bytes as u64 > max) {
-            properties.headers.0.retain(|(name, _)| name != POSSIBLE_DUPLICATE);
+            properties.headers.0.retain(|(name, _)| name != mark);
         }
     }
     let mut attributes = mapping::attributes(&properties, is_base64);
