@@ -6,11 +6,13 @@ import shutil
 import socket
 import subprocess
 import time
+from contextlib import closing
 
 import pytest
 
 from broker import Broker
 from helpers import PATIENCE_S, eventually
+from interop import Amqp
 
 pytestmark = [
     pytest.mark.mosquitto,
@@ -222,3 +224,14 @@ def test_a_bridge_brings_messages_both_ways_once(at, home, name, version):
         with Subscriber(*there, "-q", "1", "-t", f"{name}/kept", "-C", "1") as other:
             assert [each["payload"] for each in other.messages()] == ["kept"]
         publishes(*here, "-q", "1", "-r", "-t", f"{name}/kept", "-n")
+
+
+def test_control_characters_do_not_block_a_session(isthmus, at):
+    session = [*at, "-V", "5", "-q", "1", "-c", "-i", "control", "-t", "control/#"]
+    Subscriber(*session).break_off()
+    with closing(Amqp(isthmus)) as sender:
+        sender.send("control.a\tb", [("delivery-mode", 2), ("headers.trace", "c\nd")], b"first")
+        sender.send("control.next", [("delivery-mode", 2)], b"second")
+    command = ["mosquitto_sub", *session, "-C", "2", "-W", "40", "-F", "%t|%P|%p"]
+    got = subprocess.check_output(command, text=True).splitlines()
+    assert got == ["control/a b|trace:c d|first", "control/next||second"]

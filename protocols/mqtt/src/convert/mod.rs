@@ -4,6 +4,7 @@
 //! batch, [`properties`] what its properties mean elsewhere and how those of other protocols'
 //! messages are told to MQTT clients; [`MqttEncoding`] lets the broker read them.
 
+pub mod disallowed;
 mod encoding;
 pub mod properties;
 pub mod stored;

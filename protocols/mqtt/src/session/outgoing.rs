@@ -17,10 +17,15 @@ use crate::ReasonCode;
 use crate::codec::ack::{PUB_ACK_BYTES, pub_acks};
 use crate::codec::publish::{Outgoing, TopicName};
 use crate::codec::{Ack, AckKind, Properties, PropertiesBuf, Qos, Version};
+use crate::convert::disallowed::{sanitised, sanitised_properties};
 use crate::convert::properties::of_encoding;
 use crate::convert::stored::Head;
 use crate::convert::topic::is_topic_name;
 use crate::fault::{Fault, Problem};
+
+/// After this many failed deliveries, disallowed characters are replaced. A client that disconnects
+/// because of one would otherwise never get past the message.
+const SANITISE_AFTER: u32 = 3;
 
 /// QoS and properties of a message.
 pub(super) enum Attributes<'d> {
@@ -141,7 +146,14 @@ impl MqttSession {
                 return true;
             }
         };
-        let attributes = self.attributes(delivery, record);
+        let (mut attributes, mut key) = (self.attributes(delivery, record), key);
+        let sanitised_key;
+        if delivery.delivery_count >= SANITISE_AFTER {
+            let properties = sanitised_properties(attributes.properties());
+            attributes = Attributes::Converted(attributes.qos(), properties);
+            sanitised_key = sanitised(key);
+            key = &sanitised_key;
+        }
         let properties = attributes.properties();
         let qos = attributes.qos().min(granted.qos);
         let left_ms = left_ms(record, properties, delivery.waited_ms + here_ms)

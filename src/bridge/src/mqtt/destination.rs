@@ -2,6 +2,7 @@
 
 use isthmus_mqtt::ReasonCode;
 use isthmus_mqtt::codec::{AckKind, Packet, Properties, PropertiesBuf, Property, Publish, Qos};
+use isthmus_mqtt::convert::disallowed::is_disallowed;
 use isthmus_mqtt::convert::properties::from_neutral;
 use isthmus_mqtt::convert::topic::{is_topic_name, swapped_text};
 
@@ -43,14 +44,7 @@ fn verdict(reason: ReasonCode, message: &Message) -> Verdict {
     }
 }
 
-/// Whether a server may disconnect for a character in `text` (section 1.5.4). Mosquitto does.
-fn is_disallowed(text: &str) -> bool {
-    text.contains(|c: char| {
-        c.is_control() || matches!(c, '\u{FDD0}'..='\u{FDEF}') || u32::from(c) & 0xFFFE == 0xFFFE
-    })
-}
-
-/// The name of a property with such a character. Other servers accept it, so it is sent anyway.
+/// The name of a property with a disallowed character. Other servers accept it, so it is sent anyway.
 fn disallowed_property(message: &Message) -> Option<String> {
     let properties = from_neutral(&message.properties);
     properties.as_properties().into_iter().find_map(|property| {
@@ -60,7 +54,7 @@ fn disallowed_property(message: &Message) -> Option<String> {
             Property::ResponseTopic(text) => ("response topic", text),
             _ => return None,
         };
-        (is_disallowed(name) || is_disallowed(text)).then(|| name.to_owned())
+        (name.contains(is_disallowed) || text.contains(is_disallowed)).then(|| name.to_owned())
     })
 }
 
@@ -68,7 +62,7 @@ impl MqttDestination {
     /// Appends a PUBLISH, or says why the server would never take it.
     fn write(&mut self, message: &Message, packet_id: u16) -> Result<(), String> {
         let topic = swapped_text(&message.routing_key);
-        if !is_topic_name(&message.routing_key) || is_disallowed(&topic) {
+        if !is_topic_name(&message.routing_key) || topic.contains(is_disallowed) {
             return Err(format!("'{}' is not an MQTT topic name", topic.escape_debug()));
         }
         let properties =
