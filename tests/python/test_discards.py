@@ -123,3 +123,25 @@ def test_at_least_once_waits_for_the_dead_letter_queue(own_isthmus, publisher):
     publisher.queue_declare("dead", durable=True)
     eventually(lambda: get_all(publisher, "dead") == [b"kept"])
     expect(own_isthmus)
+
+
+def test_a_full_at_least_once_queue_keeps_a_due_message(own_isthmus, publisher):
+    arguments = {
+        "x-queue-type": "quorum",
+        "x-dead-letter-strategy": "at-least-once",
+        "x-overflow": "reject-publish",
+        "x-dead-letter-exchange": "missing",
+        "x-max-length": 1,
+    }
+    publisher.queue_declare("q", durable=True, arguments=arguments)
+    publisher.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "direct"})
+    publisher.queue_bind("q", "later", "q")
+    for _ in range(3):
+        publisher.basic_publish("later", "q", b"due", pika.BasicProperties(headers={"x-delay": 1}))
+    eventually(lambda: publisher.queue_declare("q", passive=True).method.message_count == 3)
+    expect(own_isthmus)
+
+
+def test_the_jms_dead_letter_queue_must_be_durable(publisher):
+    with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="declare it as durable"):
+        publisher.queue_declare("ActiveMQ.DLQ")

@@ -195,7 +195,9 @@ impl Dispatcher {
         let (window, durable) = (DedupScope::Queue(id), queue.is_durable());
         let record = &run.batch.records[run.record as usize];
         let dedup = queue.dedup.clone();
-        let has_room = queue.room_for(&run.batch, run.record, 1) > 0;
+        // An at-least-once queue exceeds its limit, because it can hold only its own dead letters.
+        let has_room = queue.room_for(&run.batch, run.record, 1) > 0
+            || queue.holds_unroutable(Cause::FullWhenDue);
         let key = dedup.as_ref().and_then(|options| self.dedup_key(options, &run.batch, record));
         if key.is_some_and(|(key, _)| self.has_seen(&window, &key)) {
             self.count_duplicate();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::binding::MARK;
+use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{
     BindingDef, Command, CommandError, Destination, ExchangeKind, Lifetime, QueueDef, QueueId,
     REPLY_QUEUE_PREFIX, Reply, SessionId, SettingKey, SettingKind, SharedOptions, Table, Token,
@@ -438,6 +439,13 @@ impl Dispatcher {
         }
         if self.topology.queue(vhost, &def.name).is_err() {
             self.check_queue_limit(ledger, vhost, &def.name)?;
+            let is_permanent = def.lifetime == Lifetime::Durable && !def.auto_delete;
+            if self.jms_dead_letters && &*def.name == DEAD_LETTER_QUEUE && !is_permanent {
+                return Err(CommandError::Precondition(format!(
+                    "queue '{DEAD_LETTER_QUEUE}' holds persistent dead letters: declare it as \
+                     durable, and neither exclusive nor auto-delete"
+                )));
+            }
             DedupOptions::of(&def.arguments).map_err(CommandError::Precondition)?;
         }
         // Queues declared one after the other mostly have the same options, and share them.

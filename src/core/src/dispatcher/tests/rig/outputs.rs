@@ -136,5 +136,6 @@ fn kind(error: &CommandError) -> &'static str {
         CommandError::NotImplemented(_) => "not implemented",
         CommandError::Limit(_) => "limit",
         CommandError::NotLeader => "not the leader",
+        CommandError::Unavailable(_) => "unavailable",
     }
 }
