@@ -181,6 +181,10 @@ impl Shared {
         RestorePause::of(&self.broker.settings().borrow())
     }
 
+    pub(crate) fn is_paused_by_restore(&self, plan: &Plan) -> bool {
+        self.restore_pause().is_some_and(|pause| plan.resumed_after != Some(pause))
+    }
+
     /// Whether the parameter `key` exists.
     pub(crate) fn has_parameter(&self, key: &Key) -> bool {
         self.setting(&key.setting(false)).is_some()

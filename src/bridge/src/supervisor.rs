@@ -145,9 +145,8 @@ impl Bridges {
         if !serves || !*self.shared.broker.leads().borrow() {
             return;
         }
-        let pause = self.shared.restore_pause();
         for (key, mut plan) in self.shared.plans() {
-            if pause.is_some() && plan.resumed_after != pause && plan.mode.moves_messages() {
+            if self.shared.is_paused_by_restore(&plan) && plan.mode.moves_messages() {
                 plan.mode = Mode::Paused;
             }
             let is_current = |slot: &Slot| {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::backoff::Backoff;
 use crate::context::Context;
-use crate::definition::{Definition, Output, Spelling};
+use crate::definition::{Definition, Input, Output, Spelling};
 use crate::end::{Failure, open_source, retire_source};
 use crate::local::destination::end_session;
 use crate::meter::{Meter, Part};
@@ -158,6 +158,13 @@ impl Worker {
             }
             if next.is_none() {
                 crate::stream::forget(&cx).await?;
+            }
+            // A restored copy shares its remote queues and sessions with the original.
+            if self.shared.is_paused_by_restore(old)
+                && !matches!(cx.definition.input, Input::Local(..))
+            {
+                tracing::info!("paused after a restore: the remote source is left unchanged");
+                return Ok(());
             }
             // The new subscription begins before the old one ends, so that nothing falls between them.
             if let (Some(plan), Some(next)) = (next_plan, &next)

@@ -8,6 +8,8 @@ use crate::{SettingKey, SettingKind};
 /// A behaviour flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behaviour {
+    /// SQS consumers behind a bridge get the envelope of an SNS notification.
+    BridgeEnvelopes,
     /// JMS queues dead-letter what ActiveMQ dead-letters.
     JmsDeadLetters,
     /// Only its owner may use the queue of a JMS subscription with a client id.
@@ -18,12 +20,17 @@ pub enum Behaviour {
 
 impl Behaviour {
     /// Every flag.
-    pub const ALL: &[Behaviour] =
-        &[Behaviour::JmsDeadLetters, Behaviour::PrivateSubscriptions, Behaviour::StrictListeners];
+    pub const ALL: &[Behaviour] = &[
+        Behaviour::BridgeEnvelopes,
+        Behaviour::JmsDeadLetters,
+        Behaviour::PrivateSubscriptions,
+        Behaviour::StrictListeners,
+    ];
 
     /// The name in the API, the CLI and the log. It never changes.
     pub fn name(self) -> &'static str {
         match self {
+            Behaviour::BridgeEnvelopes => "bridge-envelopes",
             Behaviour::JmsDeadLetters => "jms-dead-letters",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::StrictListeners => "strict-listeners",
@@ -33,6 +40,9 @@ impl Behaviour {
     /// What the flag does when enabled, for operators.
     pub fn description(self) -> &'static str {
         match self {
+            Behaviour::BridgeEnvelopes => {
+                "SQS consumers behind a bridge get the envelope of an SNS notification"
+            }
             Behaviour::JmsDeadLetters => {
                 "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
             }

@@ -1,5 +1,6 @@
 """Behaviour flags, and configurations of earlier releases. Default ports are free in this namespace."""
 
+import json
 import os
 import socket
 import subprocess
@@ -9,7 +10,7 @@ import pytest
 
 from broker import Broker, DidNotStart, binary
 from cluster import Cluster
-from sites import Client, Site
+from sites import Client, Site, aws_client, receive
 from suite_restore import cli
 
 
@@ -74,3 +75,24 @@ def test_a_configured_port_must_be_free(tmp_path):
         cli(site, "behaviours", "disable", "strict-listeners")
         site.settings |= configured
         assert "aws" not in site.restart().ports
+
+
+def test_envelopes_cross_a_bridge_only_with_the_flag_and_without_removed_headers(tmp_path):
+    with Site(tmp_path / "data") as site:
+        sqs, sns = (aws_client(each, site.aws_url) for each in ("sqs", "sns"))
+        _, url = (sqs.create_queue(QueueName=name)["QueueUrl"] for name in ("in", "out"))
+        arn = sns.create_topic(Name="in")["TopicArn"]
+        sns.subscribe(TopicArn=arn, Protocol="sqs", Endpoint=arn.replace(":sns:", ":sqs:"))
+        site.bridge("b", src_queue="in", dest_queue="out", remove_headers=["secret"])
+
+        def bridged():
+            attributes = {
+                name: {"DataType": "String", "StringValue": "v"} for name in ("secret", "kept")
+            }
+            sns.publish(TopicArn=arn, Message="hello", MessageAttributes=attributes)
+            return receive(sqs, url, 1)[0]["Body"]
+
+        envelope = json.loads(bridged())
+        assert (envelope["Message"], list(envelope["MessageAttributes"])) == ("hello", ["kept"])
+        cli(site, "behaviours", "disable", "bridge-envelopes")
+        assert bridged() == "hello"

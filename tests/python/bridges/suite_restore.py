@@ -150,3 +150,15 @@ def test_a_restored_copy_is_paused_until_it_is_resumed(site, resumed_by):
 def test_backup_reads_a_piped_password(site, tmp_path):
     site.api("PUT", "users/admin", {"password": "secret", "tags": "administrator"})
     assert "backup in" in cli(site, "backup", "--user", "admin", tmp_path / "b", given="secret\n")
+
+
+def test_deleting_a_bridge_of_a_restored_copy_leaves_the_remote_queue(site, far, name):
+    site.bridge(
+        name, src_uri=far.uri(), src_exchange="amq.topic", src_exchange_key=name, dest_queue="in"
+    )
+    site.wait_open(name)
+    restore(site, back_up(site))
+    site.wait(name, "paused")
+    site.api("DELETE", f"parameters/shovel/%2F/{name}")
+    until(lambda: "the remote source is left unchanged" in site.log())
+    assert any(name in queue["name"] for queue in far.api("GET", "queues"))

@@ -56,6 +56,7 @@ pub(super) async fn resume(State(api): ApiState, caller: Caller) -> Result<Json<
     let pause = api.inspect(|leader| RestorePause::of(leader.ledger().settings())).await?;
     if let Some(pause) = pause {
         pause.end(&api.operator().await?).await?;
+        api.findings.reset().await;
     }
     Ok(Json(json!({ "resumed": pause.is_some() })))
 }

@@ -37,6 +37,13 @@ struct Watched {
     findings: Arc<Vec<(Finding, u64)>>,
 }
 
+impl Watch {
+    /// Forgets all samples, so that the next request sees a change at once.
+    pub(super) async fn reset(&self) {
+        self.0.lock().await.samples.clear();
+    }
+}
+
 impl Api {
     /// Whether `name` is the only user.
     pub(crate) fn has_only_user(&self, name: &str) -> bool {

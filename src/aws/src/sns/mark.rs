@@ -99,6 +99,19 @@ pub(super) fn template(envelope: &Envelope<'_>, message: &str, body: &[u8]) -> S
     }
 }
 
+/// A [`template`] without some attributes; `None` if it has none of them. They are not signed.
+pub(super) fn without_attributes(template: &str, removes: impl Fn(&str) -> bool) -> Option<String> {
+    // Strings cannot contain a line feed, and the attributes are the last field.
+    const KEY: &str = "\n  \"MessageAttributes\" : ";
+    let (before, rest) = template.split_once(KEY)?;
+    let mut attributes: serde_json::Map<_, _> =
+        serde_json::from_str(rest.strip_suffix('}')?).ok()?;
+    let count = attributes.len();
+    attributes.retain(|name, _| !removes(name));
+    (attributes.len() < count)
+        .then(|| format!("{before}{KEY}{}\n}}", serde_json::Value::Object(attributes)))
+}
+
 /// The envelope that a [`template`] stands for.
 pub(super) fn fill(template: &str, body: &[u8]) -> String {
     if let Some(parts) = template.split_once(BODY) {

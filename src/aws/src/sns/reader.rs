@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Annotations, Delivery};
+use isthmus_model::{Annotations, Behaviour, Delivery};
 use isthmus_notify::{Failure, SignatureVersion, Signer};
 
-use super::mark::{Body, Mark, mix};
+use super::mark::{Body, Mark, mix, without_attributes};
 use super::notification::{Addressing, Notification};
 use super::subscription::Protocol;
 use crate::endpoint::Shared;
@@ -87,7 +87,7 @@ impl Forwarder {
     }
 
     /// The annotations for a copy of the first message of `run`, which `queue` has delivered. `None` if
-    /// SQS receivers get the message itself.
+    /// SQS receivers get the message itself. The envelope lacks the attributes that the bridge `removes`.
     ///
     /// # Errors
     /// If the envelope cannot be signed.
@@ -96,8 +96,12 @@ impl Forwarder {
         vhost: &str,
         queue: &str,
         run: &Delivery,
+        removes: impl Fn(&str) -> bool,
     ) -> Result<Option<Arc<Annotations>>, Failure> {
         let Some(annotations) = run.annotations.as_deref() else { return Ok(None) };
+        if !self.shared.broker.settings().borrow().is_enabled(Behaviour::BridgeEnvelopes) {
+            return Ok(None);
+        }
         let mark = match Mark::of(annotations) {
             None | Some(Mark::Forwarded { body: Body::Raw, .. }) => return Ok(None),
             Some(Mark::Forwarded { body, .. }) => {
@@ -114,6 +118,13 @@ impl Forwarder {
                 notification.forwarding_mark(Protocol::Sqs, to.as_ref())?
             }
         };
-        Ok(Some(Arc::new(Annotations { mark: Some(mark), ..Annotations::default() })))
+        let mut copy = Annotations { mark: Some(mark), ..Annotations::default() };
+        if let Some(Mark::Forwarded { id, body: Body::Envelope(template) }) = Mark::of(&copy)
+            && let Some(template) = without_attributes(template, removes)
+        {
+            copy.mark =
+                Some(Mark::Forwarded { id, body: Body::Envelope(&template) }.to_string().into());
+        }
+        Ok(Some(Arc::new(copy)))
     }
 }

@@ -150,7 +150,19 @@ fn message(bytes: Vec<u8>, address: &str, sets_first_acquirer: bool) -> Message 
                 [record.head, record.body].map(|span| batch.chunk.slice_ref(span.of(&batch.chunk)));
             let mut properties = Amqp10Encoding.properties(&head);
             properties.expiry_ms = record.ttl_ms.get().or(properties.expiry_ms);
-            Message { properties, head: Some((EncodingId::AMQP_1_0, head)), body, ..message }
+            let expires_at = sections.properties().ok().and_then(|all| all.absolute_expiry_time);
+            // A time to live of 0 alone would still be forwarded.
+            let overdue = expires_at.map(|at| at.0).filter(|at| (1..now).contains(at));
+            let waited_ms = overdue
+                .filter(|_| properties.expiry_ms == Some(0))
+                .map_or(0, |at| now.abs_diff(at));
+            Message {
+                properties,
+                waited_ms,
+                head: Some((EncodingId::AMQP_1_0, head)),
+                body,
+                ..message
+            }
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::context::{Context, check_access};
 use crate::definition::{Consuming, Place};
 use crate::end::{Failure, Received, Source, Work};
 use crate::expiry::Expiry;
-use crate::message::{Id, Message, Receipt, hash};
+use crate::message::{Id, Message, Receipt, hash, matches_any};
 
 /// Gives a message back without counting a failed delivery.
 const GIVE_BACK: Outcome = Outcome::Modify { delivery_failed: false, undeliverable_here: false };
@@ -161,7 +161,14 @@ impl LocalSource {
     fn take(&mut self, delivered: &Delivered) -> Message {
         let mut message = convert(delivered, self.cx.shared.broker.encodings());
         if let Some(forwarder) = &self.forwarder {
-            match forwarder.annotations(&self.vhost, &self.from.queue.name, delivered.delivery()) {
+            let removes =
+                |name: &str| matches_any(&self.cx.definition.changes.removed_headers, name);
+            match forwarder.annotations(
+                &self.vhost,
+                &self.from.queue.name,
+                delivered.delivery(),
+                removes,
+            ) {
                 Ok(annotations) => message.notification = annotations,
                 Err(failure) => message.rejection = Some(failure.to_string()),
             }

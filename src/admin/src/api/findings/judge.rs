@@ -222,7 +222,7 @@ pub(super) fn judge(before: &VecDeque<Sample>, now: &Sample) -> Vec<Finding> {
         severity: Severity::Urgent,
         title: "Bridges and outgoing SNS deliveries are paused".to_owned(),
         reason: "This broker was restored from a backup. Messages wait in their queues.".to_owned(),
-        advice: "Make sure that the original broker is stopped, then resume them here or with `isthmus resume-outgoing`.",
+        advice: "Make sure that the original broker is stopped, then resume them.",
         about: About::Node,
     }));
     findings.extend(of_cluster(now));
@@ -404,6 +404,10 @@ fn of_queue(
             format!("{} that other queues have given up.", messages(*ready)),
             "See why they died, mend that, and send them back.",
         ));
+    }
+    if *consumers == 0 && now.is_paused_after_restore {
+        // It may wait for a paused bridge, so the advice to delete it would be wrong.
+        return None;
     }
     if *consumers == 0 {
         // At the first look nobody knows for how long it has been so.

@@ -51,8 +51,14 @@ impl Courier {
                 let why = format!("the message exceeds the MaximumMessageSize of the queue {name}");
                 return Err(Failure::Permanent(why));
             }
-            let batch = if shared.broker.format().in_use >= FORMAT_4 {
-                self.copies(entries, &notifications, to.as_ref(), arn != subscription.endpoint)?
+            let are_dead_letters = arn != subscription.endpoint;
+            // A copy would keep the expiry time in its head, and JMS clients would discard it.
+            let expires =
+                |Entry(run): &Entry| run.batch.records[run.record as usize].ttl_ms != NO_TTL;
+            let batch = if shared.broker.format().in_use >= FORMAT_4
+                && !(are_dead_letters && entries.iter().any(expires))
+            {
+                self.copies(entries, &notifications, to.as_ref(), are_dead_letters)?
             } else {
                 self.rendered(&notifications, to.as_ref(), name)?
             };
@@ -91,7 +97,7 @@ impl Courier {
             entries.iter().zip(notifications).zip(&mut batch.records)
         {
             if are_dead_letters {
-                (record.ttl_ms, record.flags) = (NO_TTL, record.flags.with(RecordFlags::DURABLE));
+                record.flags = record.flags.with(RecordFlags::DURABLE);
             } else if let Some(ttl_ms) = record.ttl_ms.get() {
                 record.ttl_ms = TtlMs::new(ttl_ms.saturating_sub(run.waited_ms));
             }
@@ -103,7 +109,7 @@ impl Courier {
         Ok(Arc::new(batch))
     }
 
-    /// The messages as SQS receivers get them, while some node cannot read forwarded marks.
+    /// The messages as SQS receivers get them. This form needs no mark and has no expiry.
     fn rendered(
         &self,
         notifications: &[Notification<'_>],
