@@ -17,7 +17,8 @@ MAXIMUM_PACKET_SIZE = (0x27, ">I")
 
 
 def discarded(broker):
-    found = re.findall(r'discarded_total\{reason="(\w+)"\} (\d+)', broker.get("/metrics")[1])
+    pattern = r'isthmus_messages_discarded_total\{reason="(\w+)"\} (\d+)'
+    found = re.findall(pattern, broker.get("/metrics")[1])
     return {reason: int(count) for reason, count in found}
 
 
