@@ -50,8 +50,7 @@ def old_binary(tmp_path_factory: pytest.TempPathFactory, old_format: int) -> Pat
 def install(broker: Broker, program: Path | None) -> None:
     """From its next start on the broker runs `program`; with None, the release under test."""
     broker.program = program
-    # The old release refuses keys that it does not know.
-    broker.settings |= dict.fromkeys(("listeners.aws", "listeners.awss"), None if program else "off")
+    broker.settings |= dict.fromkeys(("listeners.aws", "listeners.awss"), "off")
 
 
 def publish(broker: Broker, sent: list[bytes]) -> None:
