@@ -39,7 +39,9 @@ def fall_behind(cluster, node, sent):
 def assert_has_all(cluster, node, sent):
     node.kill()
     cluster.heal()
-    with cluster.transfer(node.number).connect() as connection:
+    # A handover right after a restart can end in an ordinary election, which any node may win.
+    eventually(lambda: cluster.leader().cli("transfer", node.number)[0] == 0, 60)
+    with cluster.leader(among=[node]).connect() as connection:
         assert get_all(connection.channel(), "q") == sent
 
 
