@@ -3,8 +3,6 @@
 # make fix          what of that can be repaired
 # make optimised    a faster broker in target/optimised, by profile-guided optimisation; needs
 #                   llvm-profdata and takes about 25 minutes on two cores
-# make hot-functions
-#                   lists anew the functions that the linker puts side by side; needs Debian's valgrind
 # make deb          a Debian package of the release build
 # make test-peers   what needs Debian's packages: those AMQP tests that have changed against
 #                   rabbitmq-server, as reference; LDAP against slapd; pages in chromium; MQTT with
@@ -34,7 +32,7 @@ FUZZ_SECONDS ?= 60
 
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
 
-.PHONY: test test-rust test-doc test-clients test-peers tools check fix pictures bench soak sim fuzz build optimised hot-functions deb
+.PHONY: test test-rust test-doc test-clients test-peers tools check fix pictures bench soak sim fuzz build optimised deb
 
 test: test-rust test-doc test-clients
 
@@ -135,10 +133,6 @@ pictures: build $(VENV)/requirements.txt $(NODE_MODULES)
 
 optimised: build $(VENV)/requirements.txt
 	$(VENV)/bin/python $(PYTHON_TESTS)/optimise.py $(TARGET)
-
-hot-functions: build $(VENV)/requirements.txt
-	tests/apt-install valgrind
-	$(VENV)/bin/python $(PYTHON_TESTS)/hot_functions.py
 
 deb: build
 	cargo deb --version >/dev/null 2>&1 || cargo install --locked cargo-deb

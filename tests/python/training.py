@@ -1,4 +1,4 @@
-"""Loads that show which code runs often; see optimise.py and hot_functions.py.
+"""Loads that show which code runs often; see optimise.py.
 
 The compiler inlines less in code that none of them runs. So a new protocol, or any other way that
 many messages take, needs a load here.

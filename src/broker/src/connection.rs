@@ -19,7 +19,7 @@ use std::time::Duration;
 use isthmus_contract::{
     CloseReason, Command, Event, Input as Bytes, OUTBOX_BYTES_MAX, Session, Shortage,
 };
-use isthmus_model::{CommandError, Encodings, SessionId, Time, Token, prefetch};
+use isthmus_model::{CommandError, Encodings, SessionId, Time, Token};
 use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
 use tokio::sync::watch;
@@ -629,16 +629,6 @@ impl Connection {
         Ok(Poll::Pending)
     }
 
-    /// Begins to load what every round needs. The last two wait for the first two.
-    fn prefetch(&self) {
-        prefetch(&*self.session);
-        prefetch(&*self.registered.connection);
-        self.access.as_deref().inspect(|access| prefetch(*access));
-        self.timer.as_deref().inspect(|timer| prefetch(*timer));
-        self.session.prefetch();
-        prefetch(&*self.registered.connection.mailbox);
-    }
-
     /// Does what there is to do; ready once the connection has ended.
     fn work(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.is_broken() {
@@ -672,7 +662,6 @@ impl Future for Connection {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        this.prefetch();
         this.answer_call();
         this.registered.connection.mailbox.register(cx.waker());
         this.registered.connection.forget_answer();

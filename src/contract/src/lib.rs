@@ -42,7 +42,6 @@ pub mod jms;
 mod keep_alive;
 mod outbox;
 mod session;
-mod spare;
 mod stencil;
 mod tokens;
 pub mod typed;

@@ -5,7 +5,8 @@ use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 
-use crate::spare::{self, BUFFER_BYTES};
+/// The size of one buffer.
+const BUFFER_BYTES: usize = 32 * 1024;
 
 /// The write side of a connection: small things are encoded into buffers, large bodies are referred
 /// to where they lie, and both leave in one vectored write.
@@ -55,19 +56,15 @@ impl Outbox {
     /// Says that about `bytes` are to be appended, so that a new buffer need not grow step by step.
     pub fn expect(&mut self, bytes: usize) {
         if self.last.buf.capacity() == 0 {
-            let is_small = bytes <= BUFFER_BYTES / 2;
-            self.last.buf = if is_small {
-                Vec::with_capacity(bytes.next_power_of_two())
-            } else {
-                spare::take()
-            };
+            let capacity = bytes.min(BUFFER_BYTES).next_power_of_two();
+            self.last.buf = Vec::with_capacity(capacity);
         }
     }
 
     #[cold]
     fn set_aside(&mut self) {
         let before = self.before.get_or_insert_default();
-        let buf = spare::take();
+        let buf = Vec::with_capacity(BUFFER_BYTES);
         let full = std::mem::replace(&mut self.last, Part { buf, ..Part::default() });
         // What is written of it stays written.
         if full.len() > 0 {
@@ -136,7 +133,7 @@ impl Outbox {
     /// Gives the memory of an empty outbox back.
     pub fn release(&mut self) {
         if self.is_empty() {
-            spare::keep(std::mem::take(self).last.buf);
+            *self = Outbox::default();
         }
     }
 
@@ -158,9 +155,7 @@ impl Before {
             if part.len() > 0 {
                 return written;
             }
-            if let Some(part) = self.full.pop_front() {
-                spare::keep(part.buf);
-            }
+            self.full.pop_front();
         }
         written
     }

@@ -138,9 +138,6 @@ pub trait Session: Send {
     /// it waits.
     fn release_memory(&mut self) {}
 
-    /// Its task has been woken: it may [`prefetch`](isthmus_model::prefetch) what it points to.
-    fn prefetch(&self) {}
-
     /// What the session knows of its client, for the management API.
     fn describe(&self) -> Description {
         Description::default()

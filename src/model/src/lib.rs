@@ -23,7 +23,6 @@ mod leased;
 mod marks;
 mod message;
 mod outcome;
-mod prefetch;
 mod properties;
 mod reply;
 mod request;
@@ -62,7 +61,6 @@ pub use message::{
     Annotations, Batch, Death, DeathReason, NO_TTL, Record, RecordFlags, Span, TtlMs,
 };
 pub use outcome::{Outcome, Settlement};
-pub use prefetch::prefetch;
 pub use properties::Properties;
 pub use reply::{CommandError, DetachReason, NOT_YET, PublishException, PublishRefusal, Reply};
 pub use request::{Attach, AttachMode, Credit, Recall, TopologyChange};

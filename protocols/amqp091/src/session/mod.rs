@@ -27,7 +27,7 @@ use isthmus_contract::{
     ChannelQuota, Command, Description, Event, HeartbeatTimer, IdleTimer, Input, Outbox,
     PublishGate, Session, is_congested,
 };
-use isthmus_model::{ConsumerId, IdMap, Time, Token, prefetch};
+use isthmus_model::{ConsumerId, IdMap, Time, Token};
 
 use crate::codec::frame::{self, Frame};
 use crate::codec::method::{self, Method, MethodError};
@@ -440,13 +440,6 @@ impl Session for Amqp091Session {
 
     fn release_memory(&mut self) {
         self.out.release_memory();
-    }
-
-    fn prefetch(&self) {
-        // Most clients use only the first channel.
-        if let Some(Slot::Open(channel)) = self.channels.get(1) {
-            prefetch(&**channel);
-        }
     }
 
     fn protocol(&self) -> &'static str {
