@@ -26,7 +26,7 @@ RESULTS := $(TARGET)/test-results
 NEXTEST_RESULTS := target/nextest/default/junit.xml
 PYTHON_TESTS := $(abspath tests/python)
 PYTEST = cd $(PYTHON_TESTS) && $(VENV)/bin/pytest -p no:cacheprovider
-NODE_MODULES := tests/node/node_modules/.package-lock.json
+NODE_MODULES := tests/clients/node/node_modules/.package-lock.json
 HAS_NEXTEST = cargo nextest --version >/dev/null 2>&1
 FUZZ_SECONDS ?= 60
 
@@ -66,13 +66,13 @@ test-peers: peers-rabbitmq peers-ldap peers-bridges peers-browser peers-go peers
 
 # The AMQP tests against Debian's rabbitmq-server: those of the files that have changed, and all.
 peers-rabbitmq: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
-	$(VENV)/bin/python tests/python/rabbitmq_reference.py --junitxml $(RESULTS)/peers.xml
+	tools/python tests/python/rabbitmq_reference.py --junitxml $(RESULTS)/peers.xml
 peers-rabbitmq-all: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
-	$(VENV)/bin/python tests/python/rabbitmq_reference.py --all --junitxml $(RESULTS)/peers.xml
+	tools/python tests/python/rabbitmq_reference.py --all --junitxml $(RESULTS)/peers.xml
 
 # The tests that need Debian's slapd.
 peers-ldap: | $(RESULTS)
-	tests/apt-install slapd
+	tools/build/apt-install slapd
 	rm -f $(NEXTEST_RESULTS) $(RESULTS)/ldap.xml $(RESULTS)/ldap.log
 	if $(HAS_NEXTEST); then \
 	  status=0; cargo nextest run --workspace --run-ignored only -E 'package(isthmus-ldap) | package(isthmus)' || status=$$?; \
@@ -83,40 +83,40 @@ peers-ldap: | $(RESULTS)
 
 # The tests that need Debian's chromium.
 peers-browser: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
-	tests/apt-install chromium
+	tools/build/apt-install chromium
 	$(PYTEST) -m browser --junitxml $(RESULTS)/browser.xml
 
 # AMQP 1.0 with Debian's Qpid Proton, for Python and C++, and Azure's uamqp.
 peers-qpid: build $(VENV)/requirements.txt | $(RESULTS)
-	tests/apt-install g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp
+	tools/build/apt-install g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp
 	$(PYTEST) -m qpid --junitxml $(RESULTS)/qpid.xml
 
 # OpenWire with ActiveMQ's Java client and Spring JMS.
 peers-jms: build $(VENV)/requirements.txt | $(RESULTS)
-	tests/apt-install default-jdk-headless libactivemq-java libspring-jms-java \
+	tools/build/apt-install default-jdk-headless libactivemq-java libspring-jms-java \
 	  libgeronimo-jms-1.1-spec-java libslf4j-java
 	$(PYTEST) -m jms --junitxml $(RESULTS)/jms.xml
 
 # SQS with AWS's SDK for Go.
 peers-go: build $(VENV)/requirements.txt | $(RESULTS)
-	tests/apt-install golang-go golang-github-aws-aws-sdk-go-v2-dev
+	tools/build/apt-install golang-go golang-github-aws-aws-sdk-go-v2-dev
 	$(PYTEST) -m golang --junitxml $(RESULTS)/go.xml
 
 # The tests that need Debian's mosquitto_pub and mosquitto_sub.
 peers-mosquitto: build $(VENV)/requirements.txt | $(RESULTS)
-	tests/apt-install mosquitto mosquitto-clients
+	tools/build/apt-install mosquitto mosquitto-clients
 	$(PYTEST) -m mosquitto --junitxml $(RESULTS)/mosquitto.xml
 
 # Bridges to and from Debian's RabbitMQ and Mosquitto, in a network namespace that has only loopback.
 peers-bridges: build $(VENV)/requirements.txt | $(RESULTS)
-	tests/apt-install rabbitmq-server mosquitto
-	unshare --user --map-root-user --net $(VENV)/bin/python $(PYTHON_TESTS)/loopback.py \
+	tools/build/apt-install rabbitmq-server mosquitto
+	unshare --user --map-root-user --net $(VENV)/bin/python $(PYTHON_TESTS)/support/loopback.py \
 	  $(VENV)/bin/pytest $(PYTHON_TESTS)/bridges/suite_peers.py --junitxml $(RESULTS)/bridges.xml
 
 # Tools made for RabbitMQ: rabbitmqadmin and the checks for Nagios.
 peers-tools: build $(VENV)/requirements.txt | $(RESULTS)
-	tests/apt-install rabbitmq-server nagios-plugins-rabbitmq
-	$(PYTEST) test_tools_monitoring.py test_tools_rabbitmqadmin.py --junitxml $(RESULTS)/tools.xml
+	tools/build/apt-install rabbitmq-server nagios-plugins-rabbitmq
+	$(PYTEST) operations/test_tools_{monitoring,rabbitmqadmin}.py --junitxml $(RESULTS)/tools.xml
 
 check:
 	cargo fmt --all --check
@@ -128,11 +128,11 @@ fix:
 	cargo fmt --all
 
 pictures: build $(VENV)/requirements.txt $(NODE_MODULES)
-	tests/apt-install chromium
-	cd $(PYTHON_TESTS) && $(VENV)/bin/python console_pictures.py
+	tools/build/apt-install chromium
+	tools/python tools/build/console_pictures.py
 
 optimised: build $(VENV)/requirements.txt
-	$(VENV)/bin/python $(PYTHON_TESTS)/optimise.py $(TARGET)
+	tools/python tools/build/optimise.py $(TARGET)
 
 deb: build
 	cargo deb --version >/dev/null 2>&1 || cargo install --locked cargo-deb
@@ -140,9 +140,9 @@ deb: build
 
 bench: build $(VENV)/requirements.txt
 	cargo bench --workspace
-	tests/load-peers
+	tools/load/load-peers
 	status=0; for load in cluster backlog growth syncs import bridges sqs sns console; do \
-	  $(VENV)/bin/python $(PYTHON_TESTS)/load_$$load.py || status=$$?; \
+	  tools/python tools/load/load_$$load.py || status=$$?; \
 	done; exit $$status
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
@@ -161,8 +161,8 @@ sim:
 fuzz: export RUSTC_BOOTSTRAP := 1
 fuzz:
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz
-	for target in $$(cargo fuzz list); do \
-	  cargo fuzz run --sanitizer none $$target -- -max_total_time=$(FUZZ_SECONDS); \
+	for target in $$(cargo fuzz list --fuzz-dir tests/fuzz); do \
+	  cargo fuzz run --fuzz-dir tests/fuzz --sanitizer none $$target -- -max_total_time=$(FUZZ_SECONDS); \
 	done
 
 $(RESULTS):
@@ -178,6 +178,6 @@ $(VENV)/requirements.txt: tests/python/requirements.txt tests/python/requirement
 	  --requirement tests/python/requirements-query.txt
 	cp $< $@
 
-$(NODE_MODULES): tests/node/package-lock.json
-	cd tests/node && npm ci
+$(NODE_MODULES): tests/clients/node/package-lock.json
+	cd tests/clients/node && npm ci
 	touch $@

@@ -25,8 +25,8 @@ PYTEST = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-m", "peers
 
 def digests():
     """The digest of every test file, by its name."""
-    return {file.name: hashlib.sha256(file.read_bytes()).hexdigest()
-            for file in sorted(HERE.glob("test_*.py"))}
+    return {str(file.relative_to(HERE)): hashlib.sha256(file.read_bytes()).hexdigest()
+            for file in sorted(HERE.glob("*/test_*.py"))}
 
 
 def recorded():
@@ -44,7 +44,7 @@ def have_amqp_tests(files):
 
 def run(files, arguments):
     """Runs the AMQP tests of these files against a server of their own; returns the exit code."""
-    subprocess.run([HERE.parent / "apt-install", "rabbitmq-server"], check=True)
+    subprocess.run([HERE.parents[1] / "tools/build/apt-install", "rabbitmq-server"], check=True)
     with tempfile.TemporaryDirectory(prefix="isthmus-rabbitmq-") as directory:
         server = RabbitMq(directory).start()
         try:

@@ -15,7 +15,7 @@ HERE = Path(__file__).resolve().parent
 WITHIN_S = 240
 
 # A user namespace lets everybody have a network namespace.
-ALONE = ["unshare", "--user", "--map-root-user", "--net", sys.executable, str(HERE / "loopback.py")]
+ALONE = ["unshare", "--user", "--map-root-user", "--net", sys.executable, str(HERE / "support" / "loopback.py")]
 
 # Beside the other packages, whose botocore is newer.
 OLD_BOTOCORE = Path(sys.prefix) / "query"

@@ -8,7 +8,7 @@ import pytest
 
 from test_sqs import run
 
-TESTS = Path(__file__).resolve().parents[1]
+TESTS = Path(__file__).resolve().parents[1] / "clients"
 
 
 @pytest.mark.golang

@@ -1,4 +1,4 @@
-//! Addresses as clients of RabbitMQ, ActiveMQ and Artemis write them. `docs/amqp10.md` has the
+//! Addresses as clients of RabbitMQ, ActiveMQ and Artemis write them. `docs/protocols/amqp10.md` has the
 //! table.
 
 use std::fmt::Write;

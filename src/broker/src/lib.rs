@@ -9,7 +9,7 @@
 //!   lets it take effect, proposes what must be logged and posts what there is to say.
 //! - A [`Trace`] follows messages, for operators.
 //! - A [`Driver`] decides on which thread a turn runs. [`Combining`] is the one in use; see
-//!   `docs/adr/0002-threading.md`.
+//!   `docs/development/adr/0002-threading.md`.
 
 mod access;
 mod backup;

@@ -1,6 +1,6 @@
 //! Logins with users of an LDAP directory: Debian's slapd.
 
-#[path = "../../ldap/tests/server/mod.rs"]
+#[path = "../../auth/ldap/tests/server/mod.rs"]
 #[allow(dead_code)] // each test uses its part
 mod server;
 

@@ -110,7 +110,7 @@ fn crates_use_only_allowed_dependencies() {
         }
         let is_protocol =
             package.manifest_path.components().any(|part| part.as_str() == "protocols");
-        let allowed = if is_protocol { Some(&PROTOCOL_MAY_USE) } else { rules.get(name) };
+        let allowed = rules.get(name).or(is_protocol.then_some(&PROTOCOL_MAY_USE));
         let Some(allowed) = allowed else {
             violations.push(format!("{name} has no rule: say what it may use"));
             continue;

@@ -1,0 +1,25 @@
+//! A load generator for AMQP 0-9-1, MQTT and STOMP brokers that checks the delivery of every
+//! message. `docs/operations/bench.md` describes its use and its figures.
+
+mod cli;
+mod net;
+mod payload;
+mod plan;
+mod process;
+mod record;
+mod report;
+mod run;
+mod seen;
+mod storm;
+mod timer;
+mod window;
+mod wire;
+mod worker;
+
+use std::process::ExitCode;
+
+use isthmus_allocator as _;
+
+fn main() -> ExitCode {
+    cli::main()
+}
