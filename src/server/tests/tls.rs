@@ -633,3 +633,17 @@ fn development_certificates_work_and_are_not_overwritten() {
     assert!(client("renew").status.success(), "the old authority has issued the old one");
     assert_ne!(fs::read(out.join("ca.key")).expect("there"), key);
 }
+
+#[test]
+fn certs_dev_keeps_the_files_of_an_existing_directory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (readme, ignored) = (dir.path().join("README.md"), dir.path().join(".gitignore"));
+    fs::write(&readme, "mine").expect("written");
+    fs::write(&ignored, "/target").expect("written");
+    for _ in 0..2 {
+        let made = isthmus().args(["certs", "dev", "--force", "--out"]).arg(dir.path()).output();
+        assert!(made.expect("runs").status.success());
+        assert_eq!(fs::read_to_string(&readme).expect("kept"), "mine");
+        assert_eq!(fs::read_to_string(&ignored).expect("kept"), "/target\n*.key\n");
+    }
+}

@@ -42,6 +42,17 @@ const README: &str = "\
 `.gitignore` keeps all keys out of git.
 ";
 
+/// Adds private keys to the directory's `.gitignore`, and keeps the lines that it has.
+fn ignore_keys(dir: &Path) -> Result<(), CertsError> {
+    let path = dir.join(".gitignore");
+    let ignored = fs::read_to_string(&path).unwrap_or_default();
+    if ignored.lines().any(|line| line == "*.key") {
+        return Ok(());
+    }
+    let separator = if ignored.is_empty() || ignored.ends_with('\n') { "" } else { "\n" };
+    write(&path, &format!("{ignored}{separator}*.key\n"), 0o644)
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct AuthorityArgs {
     #[command(flatten)]
@@ -108,8 +119,11 @@ impl Authority {
         let made = params.self_signed(&key)?;
         let made_in = DirBuilder::new().recursive(true).mode(0o700).create(dir);
         made_in.map_err(|source| CertsError::Write { path: dir.display().to_string(), source })?;
-        write(&dir.join(".gitignore"), "*.key\n", 0o644)?;
-        write(&dir.join("README.md"), README, 0o644)?;
+        ignore_keys(dir)?;
+        // The directory may be the user's own, such as `certs` in this repository.
+        if !dir.join("README.md").exists() {
+            write(&dir.join("README.md"), README, 0o644)?;
+        }
         write(&dir.join(KEY), &key.serialize_pem(), 0o600)?;
         write(&dir.join(CERTIFICATE), &made.pem(), 0o644)?;
         write(&dir.join(ISSUED), "", 0o644)?;
