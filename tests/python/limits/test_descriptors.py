@@ -80,5 +80,9 @@ def test_clients_of_a_standby_do_not_stop_the_leader(tmp_path):
             flood(cluster.standby().ports["amqp"], b"AMQP\0\0\x09\x01"),
         ):
             client.consume("q")
-            round_trips(client, 10)
-            assert leader.get("/health/ready")[0] == 200
+            # The standby retries for its waiting clients all the while.
+            for _ in range(10):
+                round_trips(client, 1)
+                for _ in range(10):
+                    assert leader.get("/health/ready")[0] == 200
+        assert "Too many open files" not in leader.log()

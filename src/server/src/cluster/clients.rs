@@ -173,11 +173,14 @@ impl Way {
             local: String::new(),
             tls: encode_tls(peer.tls.as_deref()),
         };
+        let check_descriptors = || match crate::descriptors::are_available(listener) {
+            true => Ok(()),
+            false => Err(io::Error::other("this node is out of file descriptors")),
+        };
+        check_descriptors()?;
         let stream = self.dialer.client(addr, member, &header).await?;
-        // Checked afterwards, because many clients may be connecting at once.
-        if !crate::descriptors::are_available(listener) {
-            return Err(io::Error::other("this node is out of file descriptors"));
-        }
+        // Again, because other clients may have connected during the name lookup.
+        check_descriptors()?;
         Ok(stream)
     }
 

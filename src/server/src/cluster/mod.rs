@@ -37,6 +37,7 @@ use tokio::sync::watch as watched;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
+use crate::descriptors::{PEERS, PeerListener};
 use crate::net::{ListenError, Reserved};
 
 pub(crate) use self::api::{Operations, router};
@@ -152,12 +153,12 @@ impl Peers {
         let forming = Arc::new(forming);
         let handling = Arc::new(Handling::new(Arc::clone(&forming)));
         let server = PeerServer::new(local, Arc::clone(&handling) as _);
-        let reserved = Reserved::bind("cluster.listen", &cluster.listened()).await?;
+        let reserved = Reserved::bind(PEERS, &cluster.listened()).await?;
         let mut listening = JoinSet::new();
         for listener in reserved.listen()? {
             let server = server.clone();
             listening.spawn(async move {
-                if let Err(error) = server.listen(TcpListen(listener)).await {
+                if let Err(error) = server.listen(PeerListener(TcpListen(listener))).await {
                     tracing::error!(%error, "stopped accepting connections of other nodes");
                 }
             });
