@@ -1,6 +1,9 @@
-# make test         all tests: Rust, and real clients against the release build
-# make check        read-only gate: format, clippy, dependency directions, licences
-# make fix          what of that can be repaired
+# make test         all tests: Rust, and real clients against the release build. Its parts are
+#                   test-rust, test-doc, test-clients, test-aws and test-bridges
+# make check        read-only gate: format, clippy (fuzz targets too), dependency directions,
+#                   licences, tsc for the console, ruff and mypy
+# make fix          fixes what a tool can fix of that
+# make audit        known vulnerabilities in dependencies; needs the network
 # make optimised    a faster broker in target/optimised, by profile-guided optimisation; needs
 #                   llvm-profdata and takes about 25 minutes on two cores
 # make deb          a Debian package of the release build
@@ -11,7 +14,7 @@
 #                   AWS's SDK for Go
 # make peers-rabbitmq-all
 #                   all AMQP tests against rabbitmq-server, and a note that these have passed
-# make tools        the client libraries that the tests need, which are also fetched when they are missing
+# make tools        the client libraries and linters, which are also fetched when they are missing
 # make pictures     takes the pictures of the manual; needs Debian's chromium
 # make bench, soak, sim, fuzz
 SHELL := bash
@@ -26,15 +29,19 @@ RESULTS := $(TARGET)/test-results
 NEXTEST_RESULTS := target/nextest/default/junit.xml
 PYTHON_TESTS := $(abspath tests/python)
 PYTEST = cd $(PYTHON_TESTS) && $(VENV)/bin/pytest -p no:cacheprovider
+NAMESPACE = $(VENV)/bin/python $(PYTHON_TESTS)/support/namespace.py
+PYTEST_SQS = cd $(PYTHON_TESTS)/sqs && $(NAMESPACE) $(VENV)/bin/pytest
+PYTEST_BRIDGES = cd $(PYTHON_TESTS)/bridges && $(NAMESPACE) $(VENV)/bin/pytest
 NODE_MODULES := tests/clients/node/node_modules/.package-lock.json
 HAS_NEXTEST = cargo nextest --version >/dev/null 2>&1
 FUZZ_SECONDS ?= 60
 
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
 
-.PHONY: test test-rust test-doc test-clients test-peers tools check fix pictures bench soak sim fuzz build optimised deb
+.PHONY: test test-rust test-doc test-clients test-aws test-bridges tools check fix audit pictures
+.PHONY: bench soak sim fuzz build optimised deb
 
-test: test-rust test-doc test-clients
+test: test-rust test-doc test-clients test-aws test-bridges
 
 build:
 	cargo build --release --package isthmus --package isthmus-bench
@@ -45,7 +52,7 @@ test-rust: build | $(RESULTS)
 	  status=0; cargo nextest run --workspace || status=$$?; \
 	  cp $(NEXTEST_RESULTS) $(RESULTS)/nextest.xml; exit $$status; \
 	else \
-	  cargo test --workspace --lib --bins --tests --no-fail-fast 2>&1 | tee $(RESULTS)/cargo-test.log; \
+	  cargo test --workspace --exclude isthmus-fuzz --lib --bins --tests --no-fail-fast 2>&1 | tee $(RESULTS)/cargo-test.log; \
 	fi
 
 test-doc: | $(RESULTS)
@@ -55,13 +62,28 @@ test-doc: | $(RESULTS)
 # run clusters take a core each. What measures time, or memory under load, runs alone.
 test-clients: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
-	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not golang and not jms and not mosquitto and not qpid' \
+	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not jms and not mosquitto and not qpid' \
 	  --junitxml $(RESULTS)/clients.xml ) || status=$$?; \
 	( $(PYTEST) -n 2 -m 'heavy and not serial' --junitxml $(RESULTS)/heavy.xml ) || status=$$?; \
 	( $(PYTEST) -m serial --junitxml $(RESULTS)/serial.xml ) || status=$$?; \
 	exit $$status
 
-.PHONY: peers-rabbitmq peers-rabbitmq-all peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
+# SNS configures its broker differently, so it runs apart. The last run has an older botocore, which
+# speaks SQS's query protocol instead of JSON.
+test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
+	status=0; \
+	( $(PYTEST_SQS) -n 4 --dist=worksteal --ignore sns --ignore suite_program.py \
+	  --junitxml $(RESULTS)/sqs.xml ) || status=$$?; \
+	( $(PYTEST_SQS) -n 4 --dist=worksteal sns --junitxml $(RESULTS)/sns.xml ) || status=$$?; \
+	( export PYTHONPATH=$(VENV)/query; \
+	  $(PYTEST_SQS) -n 4 --dist=worksteal suite_{queues,messages,fifo,deadletters,nodes}.py \
+	  --junit-prefix query --junitxml $(RESULTS)/sqs-query.xml ) || status=$$?; \
+	exit $$status
+
+test-bridges: build $(VENV)/requirements.txt | $(RESULTS)
+	$(PYTEST_BRIDGES) -n 4 --dist=loadfile --ignore suite_peers.py --junitxml $(RESULTS)/bridges.xml
+
+.PHONY: test-peers peers-rabbitmq peers-rabbitmq-all peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
 test-peers: peers-rabbitmq peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
 
 # The AMQP tests against Debian's rabbitmq-server: those of the files that have changed, and all.
@@ -100,7 +122,9 @@ peers-jms: build $(VENV)/requirements.txt | $(RESULTS)
 # SQS with AWS's SDK for Go.
 peers-go: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install golang-go golang-github-aws-aws-sdk-go-v2-dev
-	$(PYTEST) -m golang --junitxml $(RESULTS)/go.xml
+	GO111MODULE=off GOPATH=/usr/share/gocode go build -o $(TARGET)/go-sqs tests/clients/go/sqs.go
+	export ISTHMUS_TEST_PROGRAM=$(TARGET)/go-sqs; \
+	$(PYTEST_SQS) suite_program.py --junit-prefix go --junitxml $(RESULTS)/go.xml
 
 # The tests that need Debian's mosquitto_pub and mosquitto_sub.
 peers-mosquitto: build $(VENV)/requirements.txt | $(RESULTS)
@@ -111,21 +135,28 @@ peers-mosquitto: build $(VENV)/requirements.txt | $(RESULTS)
 peers-bridges: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install rabbitmq-server mosquitto
 	unshare --user --map-root-user --net $(VENV)/bin/python $(PYTHON_TESTS)/support/loopback.py \
-	  $(VENV)/bin/pytest $(PYTHON_TESTS)/bridges/suite_peers.py --junitxml $(RESULTS)/bridges.xml
+	  $(VENV)/bin/pytest $(PYTHON_TESTS)/bridges/suite_peers.py --junitxml $(RESULTS)/bridges-peers.xml
 
 # Tools made for RabbitMQ: rabbitmqadmin and the checks for Nagios.
 peers-tools: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install rabbitmq-server nagios-plugins-rabbitmq
 	$(PYTEST) operations/test_tools_{monitoring,rabbitmqadmin}.py --junitxml $(RESULTS)/tools.xml
 
-check:
+check: tools
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo test --package isthmus-test-workspace --locked --quiet
+	tools/build/cargo-deny --locked check licenses
+	tests/clients/node/node_modules/.bin/tsc --project src/admin/tsconfig.json
+	tools/build/lint-python
 
-fix:
+audit:
+	tools/build/cargo-deny --locked check advisories
+
+fix: tools
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
+	tools/build/lint-python --fix
 
 pictures: build $(VENV)/requirements.txt $(NODE_MODULES)
 	tools/build/apt-install chromium
@@ -148,6 +179,11 @@ bench: build $(VENV)/requirements.txt
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 soak: build $(VENV)/requirements.txt peers-rabbitmq-all
 	$(PYTEST) -m soak --timeout=3600 -rP
+	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
+	$(PYTEST_BRIDGES) suite_kills.py --timeout=3600 -rP
+	cd tests/clients/aws-sdk-rust && cargo build --target-dir target
+	export ISTHMUS_TEST_PROGRAM=$(abspath tests/clients/aws-sdk-rust/target/debug/isthmus-test-aws-sdk); \
+	$(PYTEST_SQS) suite_program.py
 soak: export ISTHMUS_SOAK := 1
 
 # The seeded suites on the simulated disk, with many seeds; a failing one names itself.

@@ -15,7 +15,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from test_sqs import ALONE
+from namespace import ALONE
 from training import LOADS
 
 ROOT = Path(__file__).resolve().parents[2]

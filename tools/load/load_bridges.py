@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 from sites import KEY, Json, Site, aws_client
-from test_sqs import ALONE
+from namespace import ALONE
 
 PIECE = 10_000
 

@@ -1,4 +1,4 @@
-"""The broker under test, and clients for it. All of this runs where nothing but loopback is there."""
+"""The broker under test, and clients for it."""
 
 import os
 import uuid

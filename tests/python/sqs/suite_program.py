@@ -1,4 +1,4 @@
-"""A compiled client, which test_sqs_sdks.py builds and names in the environment."""
+"""A compiled client, which the Makefile builds and names in the environment."""
 
 import os
 import subprocess

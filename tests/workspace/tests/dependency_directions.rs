@@ -92,6 +92,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 const PROTOCOL_MAY_USE: &[&str] = &["isthmus-model", "isthmus-contract", "isthmus-selector"];
 const MAY_USE_EVERYTHING: &[&str] = &[
     "isthmus",
+    "isthmus-fuzz",
     "isthmus-sim",
     "isthmus-test-lapin",
     "isthmus-test-rumqttc",

@@ -1,12 +1,9 @@
 // Uses the web console at ISTHMUS_TEST_CONSOLE in Chromium, as the user guest.
 
 import assert from 'node:assert/strict'
-import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { after, afterEach, before, test } from 'node:test'
-import { fileURLToPath } from 'node:url'
-import { promisify } from 'node:util'
 
 import { MARKUP, api, launch, logIn, messages, open, submitLogin, visit } from './console.js'
 
@@ -17,12 +14,6 @@ const PAGES = ['start', 'queues', 'queues/%2F/seen', `queues/%2F/${MARKED}`,
   'connections', 'connections?group=user', 'mqtt', 'bridges', 'policies', 'users', 'cluster', 'activity',
   'definitions', 'transactions', 'topics', 'connect']
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
-
-// It runs beside the browser.
-const checkingTypes = promisify(execFile)(fileURLToPath(import.meta.resolve('../node_modules/.bin/tsc')),
-  ['--noEmit', '--allowJs', '--checkJs', '--strict', '--target', 'esnext', '--module', 'esnext',
-    '--moduleResolution', 'bundler', '--lib', 'esnext,dom,dom.iterable', '--types', '',
-    fileURLToPath(import.meta.resolve('../../../../src/admin/console/main.js'))]).catch((error) => error)
 
 let browser
 
@@ -228,8 +219,4 @@ test('topics are tried from the browser', async () => {
   await page.getByRole('button', { name: 'Publish' }).click()
   await page.locator('td', { hasText: MARKUP }).waitFor()
   await page.context().close()
-})
-
-test('the types of all modules are right', async () => {
-  assert.equal((await checkingTypes).stdout, '')
 })
