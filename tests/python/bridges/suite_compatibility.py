@@ -1,4 +1,4 @@
-"""Behaviour flags, and configurations of earlier releases. Default ports are free in this namespace."""
+"""Behaviour flags, and configurations of earlier releases."""
 
 import json
 import os
@@ -12,6 +12,15 @@ from broker import Broker, DidNotStart, binary
 from cluster import Cluster
 from sites import Client, Site, aws_client, receive
 from suite_restore import cli
+
+
+@pytest.fixture
+def free_aws_port():
+    """Without a network namespace, the developer's own broker may have the default port."""
+    try:
+        socket.create_server(("127.0.0.1", 4566)).close()
+    except OSError:
+        pytest.skip("port 4566 is in use")
 
 
 def disabled(site):
@@ -55,7 +64,7 @@ def test_a_new_cluster_serves_in_the_newest_format(tmp_path):
         cluster.close()
 
 
-def test_brokers_that_race_for_an_unconfigured_port_all_start(tmp_path):
+def test_brokers_that_race_for_an_unconfigured_port_all_start(tmp_path, free_aws_port):
     brokers = [Broker(tmp_path / name, {"listeners.aws": None}) for name in "abc"]
     with ExitStack() as stack:
         for broker in brokers:
@@ -67,7 +76,7 @@ def test_brokers_that_race_for_an_unconfigured_port_all_start(tmp_path):
         ]
 
 
-def test_a_configured_port_must_be_free(tmp_path):
+def test_a_configured_port_must_be_free(tmp_path, free_aws_port):
     with Site(tmp_path / "data") as site, socket.create_server(("127.0.0.1", 4566)):
         configured = {"listeners.aws": "127.0.0.1:4566"}
         with pytest.raises(DidNotStart, match="cannot listen on"):
