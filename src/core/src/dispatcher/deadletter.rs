@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Death, DeathReason, DiscardReason, QueueId, RecordFlags, Sequence, Table, Time,
-    Value, attributes,
+    Annotations, Death, DeathReason, DiscardReason, QueueId, Sequence, Table, Time, Value,
+    attributes,
 };
 
 use super::Dispatcher;
@@ -229,19 +229,14 @@ impl Dispatcher {
     ) {
         // With its annotations, and applying it in a later turn, a move takes some 5 µs.
         self.budget.add_steps(2 + targets.len().max(1) as u64);
-        let durable = run.batch.records[run.record as usize].flags.has(RecordFlags::DURABLE);
-        let (logged, volatile): (Vec<QueueId>, Vec<QueueId>) = targets
-            .into_iter()
-            .partition(|t| durable && self.queues.get(t).is_some_and(|q| q.is_durable()));
-        let to: Vec<(QueueId, Sequence)> = logged
-            .into_iter()
-            .filter_map(|t| {
-                let queue = self.queues.get_mut(&t)?;
-                queue.pending += 1;
-                queue.pending_bytes += run.body_bytes();
-                Some((t, queue.assign_sequences(1)))
-            })
-            .collect();
+        let (mut to, mut volatile) = (Vec::new(), Vec::new());
+        for target in targets {
+            let queue = self.queues.get_mut(&target);
+            match queue.and_then(|queue| queue.accept(&run.batch, run.record, 1)) {
+                Some(placement) => to.push((target, placement.first)),
+                None => volatile.push(target),
+            }
+        }
         if !to.is_empty() {
             let fact = match from {
                 Origin::Log => {
@@ -306,10 +301,7 @@ impl Dispatcher {
                     .or_else(|| Some(Arc::clone(annotations))),
                 ..run.clone()
             };
-            if let Some(queue) = self.queues.get_mut(&queue) {
-                queue.pending += 1;
-                queue.pending_bytes += run.body_bytes();
-            }
+
             // A durable message leaves its queue when that is committed, and not before.
             if from == Origin::Log {
                 self.proposals.after_next(Effect::EnqueueVolatile { queue, run });

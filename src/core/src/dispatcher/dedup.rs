@@ -20,6 +20,18 @@ const FORGET_MAX: usize = 16;
 #[derive(Debug)]
 pub(super) struct DedupWindows(HashMap<DedupScope, DedupWindow>);
 
+/// A message's key in the window of an exchange or queue.
+pub(super) struct DedupEntry {
+    window: DedupScope,
+    /// How many keys the window holds.
+    size: u32,
+    key: DedupKey,
+    /// Until when the key is remembered.
+    until: Time,
+    /// Whether the exchange or queue is durable.
+    is_durable: bool,
+}
+
 impl DedupWindows {
     /// What a term begins with.
     pub(super) fn recover(ledger: &Ledger) -> DedupWindows {
@@ -43,33 +55,30 @@ impl DedupWindows {
 }
 
 impl Dispatcher {
-    /// A message's key in a window, and until when it would be remembered; `None` for a message
-    /// that is not compared with others.
-    pub(super) fn dedup_key(
+    /// A message's key in a window; `None` for a message that is not compared with others.
+    pub(super) fn dedup_entry(
         &self,
+        window: DedupScope,
         options: &DedupOptions,
+        is_durable: bool,
         batch: &Batch,
         record: &Record,
-    ) -> Option<(DedupKey, Time)> {
-        options.key_of(&headers_of(self.options.encodings, batch, record), self.clock.log)
+    ) -> Option<DedupEntry> {
+        let headers = headers_of(self.options.encodings, batch, record);
+        let (key, until) = options.key_of(&headers, self.clock.log)?;
+        Some(DedupEntry { window, size: options.size, key, until, is_durable })
     }
 
     /// Whether a key is remembered, committed or not.
-    pub(super) fn has_seen(&self, window: &DedupScope, key: &DedupKey) -> bool {
-        self.windows.has(window, key, self.clock.log)
+    pub(super) fn has_seen(&self, entry: &DedupEntry) -> bool {
+        self.windows.has(&entry.window, &entry.key, self.clock.log)
     }
 
     /// Remembers the key of an enqueued message. It is in the log only if the message is: a key that
     /// outlives its message would keep the publisher from sending it again.
-    pub(super) fn remember(
-        &mut self,
-        of: &DedupScope,
-        size: u32,
-        (key, until): (DedupKey, Time),
-        record: &Record,
-        durable: bool,
-    ) {
-        let is_logged = durable && record.flags.has(RecordFlags::DURABLE);
+    pub(super) fn remember(&mut self, entry: &DedupEntry, record: &Record) {
+        let DedupEntry { window: ref of, size, key, until, is_durable } = *entry;
+        let is_logged = is_durable && record.flags.has(RecordFlags::DURABLE);
         let window = self.windows.0.entry(of.clone()).or_default();
         let forgotten = remember_in(window, size, (key, until), is_logged, self.clock.log);
         if !forgotten.is_empty() {

@@ -18,9 +18,10 @@ use isthmus_model::{
 };
 
 use super::Dispatcher;
+use super::admission::{Admission, Checks};
 use super::deadletter::{Cause, Origin, Targets};
 use super::route::headers_of;
-use crate::dedup::DedupScope;
+
 use crate::filtering::Routed;
 use crate::topology::{HOLDING_PREFIX, Properties, delay_ms, holding_queue};
 use crate::{Ledger, MessageRun, Part};
@@ -192,25 +193,23 @@ impl Dispatcher {
     /// publisher cannot be told any more, so a full queue dead-letters it.
     fn admits(&mut self, id: QueueId, run: &MessageRun) -> bool {
         let Some(queue) = self.queues.get(&id) else { return false };
-        let (window, durable) = (DedupScope::Queue(id), queue.is_durable());
-        let record = &run.batch.records[run.record as usize];
-        let dedup = queue.dedup.clone();
         // An at-least-once queue exceeds its limit, because it can hold only its own dead letters.
-        let has_room = queue.room_for(&run.batch, run.record, 1) > 0
-            || queue.holds_unroutable(Cause::FullWhenDue);
-        let key = dedup.as_ref().and_then(|options| self.dedup_key(options, &run.batch, record));
-        if key.is_some_and(|(key, _)| self.has_seen(&window, &key)) {
-            self.count_duplicate();
-            return false;
+        let may_exceed = queue.holds_unroutable(Cause::FullWhenDue);
+        let checks = if may_exceed { Checks::DuplicatesOnly } else { Checks::All };
+        match self.admit(id, &run.batch, run.record, 1, checks) {
+            Admission::Admitted { key, .. } => {
+                if let Some(key) = key {
+                    self.remember(&key, &run.batch.records[run.record as usize]);
+                }
+                return true;
+            }
+            Admission::Duplicate => self.count_duplicate(),
+            Admission::Full => {
+                self.dead_letter(id, run, Origin::Publisher, Cause::FullWhenDue);
+                self.note_figures(id);
+            }
+            Admission::NoQueue => {}
         }
-        if !has_room {
-            self.dead_letter(id, run, Origin::Publisher, Cause::FullWhenDue);
-            self.note_figures(id);
-            return false;
-        }
-        if let (Some(key), Some(options)) = (key, dedup) {
-            self.remember(&window, options.size, key, record, durable);
-        }
-        true
+        false
     }
 }

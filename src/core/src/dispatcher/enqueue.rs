@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use isthmus_model::{
     Annotations, Batch, CommandError, Enqueue, EnqueueOptions, Enqueued, PublishRefusal, QueueId,
-    RecordFlags, Reply, Sequence, SessionId, Time,
+    Reply, Sequence, SessionId, Time,
 };
 
 use super::Dispatcher;
+use super::admission::{Admission, Checks, add_placement};
 use super::formats::{check_leases, storable};
 use super::lease_changes::end_of_delay;
 use super::proposals::Effect;
@@ -96,32 +97,32 @@ impl Dispatcher {
             let duplicate_of = Some(known.message_id);
             return Ok(Enqueued { sequence: known.sequence, duplicate_of });
         }
-        // The queue may drop duplicates by a header, too. Nothing is known then of the first.
-        let dedup = self.queues.get(&id).and_then(|queue| queue.dedup.clone());
-        let by_header = dedup.as_ref().and_then(|options| self.dedup_key(options, batch, message));
-        let window = DedupScope::Queue(id);
-        if by_header.is_some_and(|(key, _)| self.has_seen(&window, &key)) {
-            self.count_duplicate();
-            return Ok(Enqueued { sequence: 0, duplicate_of: None });
-        }
-        let Some(queue) = self.queues.get(&id) else { return Err(PublishRefusal::NoExchange) };
-        if queue.room_for(batch, record, 1) == 0 {
-            let run = self.one_run(batch, record);
-            self.dead_letter_refused(id, &run);
-            return Err(PublishRefusal::Full);
-        }
+        let by_header = match self.admit(id, batch, record, 1, Checks::All) {
+            Admission::Admitted { key, .. } => key,
+            Admission::Duplicate => {
+                self.count_duplicate();
+                // Nothing is known of the first message with the same header.
+                return Ok(Enqueued { sequence: 0, duplicate_of: None });
+            }
+            Admission::Full => {
+                let run = self.one_run(batch, record);
+                self.dead_letter_refused(id, &run);
+                return Err(PublishRefusal::Full);
+            }
+            Admission::NoQueue => return Err(PublishRefusal::NoExchange),
+        };
         if key.is_some() && self.identities(ledger, id) >= IDENTITIES_MAX {
             return Err(PublishRefusal::Full);
         }
-        let is_durable = queue.is_durable() && message.flags.has(RecordFlags::DURABLE);
+
         let until = (options.delay_ms > 0).then(|| end_of_delay(now, options.delay_ms.into()));
         let lease = until.map(|until| Lease::of_nobody(until, false));
-        let sequence = self.place(id, batch, record, is_durable, lease, draft);
+        let (sequence, is_durable) = self.place_one(id, batch, record, lease, draft);
         if is_durable && lease.is_none() {
             self.note_group(id, batch, message, sequence);
         }
-        if let (Some((key, until)), Some(options)) = (by_header, dedup) {
-            self.remember(&window, options.size, (key, until), message, is_durable);
+        if let Some(by_header) = by_header {
+            self.remember(&by_header, message);
         }
         if let (Some(key), Some(identity)) = (key, &options.identity) {
             let until = now + Duration::from_millis(identity.remembered_ms.into());
@@ -142,44 +143,34 @@ impl Dispatcher {
         MessageRun { annotations, ..self.new_run(batch, record, 1) }
     }
 
-    /// Gives a message its sequence. One that is not in the log is in its queue at once.
-    fn place(
+    /// Accepts an admitted message; returns its sequence, and whether it goes into the log. If not, it is
+    /// in its queue at once.
+    fn place_one(
         &mut self,
         id: QueueId,
         batch: &Arc<Batch>,
         record: u32,
-        is_durable: bool,
         lease: Option<Lease>,
         draft: &mut Draft,
-    ) -> Sequence {
+    ) -> (Sequence, bool) {
         let run = self.one_run(batch, record);
-        let Some(queue) = self.queues.get_mut(&id) else { return 0 };
-        queue.pending += 1;
-        queue.pending_bytes += run.body_bytes();
-        if !is_durable {
+        let Some(queue) = self.queues.get_mut(&id) else { return (0, false) };
+        let Some(placement) = queue.accept(batch, record, 1) else {
             let first = queue.next;
             match lease {
                 Some(lease) => queue.enqueue_volatile_hidden(run, lease),
                 None => queue.enqueue_volatile(run),
             }
-            return first;
-        }
-        let first = queue.assign_sequences(1);
+            return (first, false);
+        };
+        let first = placement.first;
+        add_placement(&mut draft.placements, placement);
         draft.marked.extend(run.annotations.map(|marked| (first, marked)));
-        match draft.placements.last_mut() {
-            Some(last)
-                if last.record + last.len == record
-                    && last.first + u64::from(last.len) == first =>
-            {
-                last.len += 1;
-            }
-            _ => draft.placements.push(Placement { queue: id, first, record, len: 1 }),
-        }
         match draft.runs.last_mut() {
             Some((at, len, same)) if *at + *len == first && *same == lease => *len += 1,
             _ => draft.runs.push((first, 1, lease)),
         }
-        first
+        (first, true)
     }
 
     /// Writes the facts of one request, and what happens once they are committed.

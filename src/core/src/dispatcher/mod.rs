@@ -28,6 +28,7 @@
 //!    [`take_outputs`](Dispatcher::take_outputs), to pass them on to the sessions.
 
 mod access;
+mod admission;
 mod agenda;
 mod annotate;
 mod answers;

@@ -57,7 +57,7 @@ impl Dispatcher {
     }
 
     fn announce_in(&mut self, ledger: &Ledger, vhost: &str, exchange: &str, news: &Arc<Batch>) {
-        let mut routed = RoutedBatch::default();
+        let mut routed = RoutedBatch::repeated(None);
         for (at, record) in news.records.iter().enumerate() {
             let mut routes = std::mem::take(&mut self.routes);
             routes.clear();
@@ -65,7 +65,7 @@ impl Dispatcher {
             let key = news.routing_key(record);
             if self.topology.route_own(vhost, exchange, key, &mut head, &mut routes).is_ok() {
                 for queue in &routes {
-                    self.enqueue_within_limits(*queue, news, at as u32, 1, &mut routed);
+                    self.enqueue(*queue, news, at as u32, 1, &mut routed);
                 }
             }
             self.routes = routes;

@@ -13,13 +13,13 @@ use isthmus_model::{
 };
 
 use super::Dispatcher;
+use super::admission::{Admission, Checks, add_placement};
 use super::commands::Request;
 use super::deadletter::Origin;
 use super::formats::check_encoding;
 use super::proposals::{Effect, Mark};
-use super::queue::Queue;
 use super::route::Route;
-use crate::dedup::DedupScope;
+
 use crate::{Fact, Ledger, MessageRun, Placement};
 
 /// About how many bytes a message has in a log entry beside its head and body.
@@ -44,8 +44,8 @@ pub(super) struct RoutedBatch {
     mark: Option<Arc<Annotations>>,
     /// The marked messages among those for the log.
     marked: Vec<(Arc<Annotations>, Runs)>,
-    /// Whether queues take the messages even if they are full.
-    is_promised: bool,
+    /// Which checks of the queues apply.
+    checks: Checks,
 }
 
 /// Messages of queues: the queue, the first sequence, how many.
@@ -268,7 +268,7 @@ impl Dispatcher {
         let target = route.retain_at.as_ref();
         let target =
             target.filter(|_| matches!(route.refusal, None | Some(PublishRefusal::Unroutable)));
-        if !routed.is_promised
+        if routed.checks != Checks::DuplicatesOnly
             && target.is_some_and(|target| !self.has_room_to_retain(target, batch, record))
         {
             return routed.refuse(batch, record, len, PublishRefusal::Full);
@@ -290,7 +290,7 @@ impl Dispatcher {
                 let forwarded = batch.marks.of(record).filter(|_| self.logs_stamps());
                 for queue in queues {
                     routed.mark = route.marks.of(*queue).or(forwarded).cloned();
-                    self.enqueue_deduplicated(*queue, batch, record, len, routed);
+                    self.enqueue(*queue, batch, record, len, routed);
                 }
             }
         }
@@ -309,7 +309,7 @@ impl Dispatcher {
             && routed.exceptions.len() == refused_before
         {
             let message = &batch.records[record as usize];
-            self.remember(&entry.window, entry.options.size, entry.key, message, entry.is_durable);
+            self.remember(entry, message);
         }
     }
 
@@ -318,41 +318,8 @@ impl Dispatcher {
         routed.has_duplicates = true;
     }
 
-    /// Enqueues `len` records from `record` on; if the queue deduplicates, only those that it has
-    /// not seen.
-    fn enqueue_deduplicated(
-        &mut self,
-        id: QueueId,
-        batch: &Arc<Batch>,
-        record: u32,
-        len: u32,
-        routed: &mut RoutedBatch,
-    ) {
-        let Some(queue) = self.queues.get(&id) else { return };
-        let Some(options) = queue.dedup.clone() else {
-            return self.enqueue_within_limits(id, batch, record, len, routed);
-        };
-        let is_durable = queue.is_durable();
-        let window = DedupScope::Queue(id);
-        for at in record..record + len {
-            let message = &batch.records[at as usize];
-            let key = self.dedup_key(&options, batch, message);
-            if key.is_some_and(|(key, _)| self.has_seen(&window, &key)) {
-                self.drop_duplicate(routed);
-                continue;
-            }
-            let refused_before = routed.exceptions.len();
-            self.enqueue_within_limits(id, batch, at, 1, routed);
-            if let Some(key) = key
-                && routed.exceptions.len() == refused_before
-            {
-                self.remember(&window, options.size, key, message, is_durable);
-            }
-        }
-    }
-
-    /// Enqueues `len` records from `record` on, and refuses those that exceed the queue's limits.
-    pub(super) fn enqueue_within_limits(
+    /// Enqueues `len` records from `record` on. Drops duplicates, and refuses what exceeds the limits.
+    pub(super) fn enqueue(
         &mut self,
         id: QueueId,
         batch: &Arc<Batch>,
@@ -362,20 +329,29 @@ impl Dispatcher {
     ) {
         let (mut at, end) = (record, record + len);
         while at < end {
-            let Some(queue) = self.queues.get_mut(&id) else { return };
-            let fitting =
-                if routed.is_promised { end - at } else { queue.room_for(batch, at, end - at) };
-            if fitting > 0 {
-                self.enqueue(id, batch, at, fitting, routed);
-                at += fitting;
-            }
-            if at < end {
-                let run =
-                    MessageRun { annotations: routed.mark.clone(), ..self.new_run(batch, at, 1) };
-                self.dead_letter_refused(id, &run);
-                routed.refuse(batch, at, 1, PublishRefusal::Full);
-                at += 1;
-            }
+            at += match self.admit(id, batch, at, end - at, routed.checks) {
+                Admission::Admitted { len, key } => {
+                    self.place(id, batch, at, len, routed);
+                    if let Some(key) = key {
+                        self.remember(&key, &batch.records[at as usize]);
+                    }
+                    len
+                }
+                Admission::Duplicate => {
+                    self.drop_duplicate(routed);
+                    1
+                }
+                Admission::Full => {
+                    let run = MessageRun {
+                        annotations: routed.mark.clone(),
+                        ..self.new_run(batch, at, 1)
+                    };
+                    self.dead_letter_refused(id, &run);
+                    routed.refuse(batch, at, 1, PublishRefusal::Full);
+                    1
+                }
+                Admission::NoQueue => return,
+            };
         }
     }
 
@@ -403,9 +379,8 @@ impl Dispatcher {
         }
     }
 
-    /// Enqueues `len` records from `record` on. Durable ones get their sequences here, others when
-    /// they become ready.
-    fn enqueue(
+    /// Accepts admitted records into a queue, and notes how they become ready.
+    fn place(
         &mut self,
         id: QueueId,
         batch: &Arc<Batch>,
@@ -414,26 +389,13 @@ impl Dispatcher {
         routed: &mut RoutedBatch,
     ) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        queue.pending += u64::from(len);
-        queue.pending_bytes += batch.body_bytes(record, len);
-        let is_durable = batch.records[record as usize].flags.has(RecordFlags::DURABLE);
-        if !(is_durable && queue.is_durable()) {
+        let Some(placement) = queue.accept(batch, record, len) else {
             let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
             let run = MessageRun { annotations, ..self.new_run(batch, record, len) };
-            routed.effects.push(Effect::EnqueueVolatile { queue: id, run });
-            return;
-        }
-        let first = queue.assign_sequences(len);
-        match routed.placements.last_mut() {
-            Some(p)
-                if p.queue == id
-                    && p.record + p.len == record
-                    && p.first + u64::from(p.len) == first =>
-            {
-                p.len += len;
-            }
-            _ => routed.placements.push(Placement { queue: id, first, record, len }),
-        }
+            return routed.effects.push(Effect::EnqueueVolatile { queue: id, run });
+        };
+        let first = placement.first;
+        add_placement(&mut routed.placements, placement);
         if let Some(mark) = &routed.mark {
             let run = (id, first, u64::from(len));
             match routed.marked.last_mut() {
@@ -459,12 +421,12 @@ impl RoutedBatch {
     /// A batch of a two-phase transaction. The limits of queues were checked when it was prepared, and
     /// its commit must not fail.
     pub(super) fn promised() -> RoutedBatch {
-        RoutedBatch { is_promised: true, ..RoutedBatch::default() }
+        RoutedBatch { checks: Checks::DuplicatesOnly, ..RoutedBatch::default() }
     }
 
-    /// A batch with annotations, to be enqueued.
-    pub(super) fn annotated(annotations: Arc<Annotations>) -> RoutedBatch {
-        RoutedBatch { annotations: Some(annotations), ..RoutedBatch::default() }
+    /// Recalled messages or announcements. They repeat earlier messages, so they are not deduplicated.
+    pub(super) fn repeated(annotations: Option<Arc<Annotations>>) -> RoutedBatch {
+        RoutedBatch { annotations, checks: Checks::LimitsOnly, ..RoutedBatch::default() }
     }
 
     /// The effects of a batch that has nothing for the log.
@@ -489,31 +451,5 @@ impl RoutedBatch {
             record,
             refusal,
         }));
-    }
-}
-
-impl Queue {
-    /// How many of `len` messages fit within the limits of a queue that refuses when it is full.
-    pub(super) fn room_for(&self, batch: &Batch, record: u32, len: u32) -> u32 {
-        let options = self.options();
-        if options.overflow == Overflow::DropHead {
-            return len;
-        }
-        let (dead_letters, dead_letter_bytes) = self.held_dead_letters();
-        let held = self.ready.len() + self.pending + dead_letters;
-        let by_length = options.length_max.map_or(u64::from(len), |max| max.saturating_sub(held));
-        let mut fitting = len.min(u32::try_from(by_length).unwrap_or(u32::MAX));
-        if let Some(max) = options.bytes_max {
-            let mut bytes = self.ready_bytes + self.pending_bytes + dead_letter_bytes;
-            let records = &batch.records[record as usize..(record + fitting) as usize];
-            fitting = records
-                .iter()
-                .take_while(|r| {
-                    bytes += u64::from(r.body.len);
-                    bytes <= max
-                })
-                .count() as u32;
-        }
-        fitting
     }
 }

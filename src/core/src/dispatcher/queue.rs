@@ -364,7 +364,7 @@ impl Queue {
     }
 
     /// Messages that are ready or will be, and bytes of their bodies.
-    fn waiting(&self) -> (u64, u64) {
+    pub(super) fn waiting(&self) -> (u64, u64) {
         (self.ready.len() + self.pending, self.ready_bytes + self.pending_bytes)
     }
 
@@ -490,9 +490,9 @@ impl Queue {
     fn take_in(&mut self, mut run: MessageRun) -> Part {
         run.first = self.assign_sequences(run.len);
         self.new_from = self.new_from.min(run.first);
-        self.pending -= u64::from(run.len);
+        self.unreserve(run.len.into(), run.body_bytes());
         self.counters_mut().published += u64::from(run.len);
-        self.pending_bytes -= run.body_bytes();
+
         let part = Part::Here(run);
         self.note_ttl(&part);
         part

@@ -9,8 +9,8 @@ use isthmus_model::{
 };
 
 use super::Dispatcher;
+use super::admission::{Admission, Checks};
 use crate::Ledger;
-use crate::dedup::DedupScope;
 
 /// Room that the prediction takes up in a queue: how many messages, and their bytes.
 type Taken = (QueueId, u64, u64);
@@ -89,8 +89,7 @@ impl Dispatcher {
     fn give_room_back(&mut self, taken: impl IntoIterator<Item = Taken>) {
         for (id, len, bytes) in taken {
             if let Some(queue) = self.queues.get_mut(&id) {
-                queue.pending -= len;
-                queue.pending_bytes -= bytes;
+                queue.unreserve(len, bytes);
             }
         }
     }
@@ -165,21 +164,16 @@ impl Dispatcher {
         record: u32,
         taken: &mut Vec<Taken>,
     ) -> bool {
-        let Some(queue) = self.queues.get(&id) else { return true };
-        let dedup = queue.dedup.clone();
-        let message = &batch.records[record as usize];
-        let key = dedup.as_ref().and_then(|dedup| self.dedup_key(dedup, batch, message));
-        if key.is_some_and(|(key, _)| self.has_seen(&DedupScope::Queue(id), &key)) {
-            return true;
+        match self.admit(id, batch, record, 1, Checks::All) {
+            Admission::Admitted { .. } => {}
+            Admission::Duplicate | Admission::NoQueue => return true,
+            Admission::Full => return false,
         }
-        let Some(queue) = self.queues.get_mut(&id) else { return true };
-        if queue.room_for(batch, record, 1) == 0 {
-            return false;
+        if let Some(queue) = self.queues.get_mut(&id) {
+            let bytes = batch.body_bytes(record, 1);
+            queue.reserve(1, bytes);
+            taken.push((id, 1, bytes));
         }
-        let bytes = u64::from(message.body.len);
-        queue.pending += 1;
-        queue.pending_bytes += bytes;
-        taken.push((id, 1, bytes));
         true
     }
 }

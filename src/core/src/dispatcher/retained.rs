@@ -409,8 +409,8 @@ impl Dispatcher {
         let annotations = Arc::new(Annotations { recalled: true, ..old });
         let (batch, len) = (Arc::new(batch), messages.len() as u32);
         let mark = self.proposals.mark();
-        let mut routed = RoutedBatch::annotated(annotations);
-        self.enqueue_within_limits(queue, &batch, 0, len, &mut routed);
+        let mut routed = RoutedBatch::repeated(Some(annotations));
+        self.enqueue(queue, &batch, 0, len, &mut routed);
         let refused = self.apply_routed(ledger, session, mark, &batch, routed);
         u64::from(len) - refused.len() as u64
     }

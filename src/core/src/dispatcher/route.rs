@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{Batch, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table, Time};
+use isthmus_model::{Batch, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table};
 
 use super::Dispatcher;
+use super::dedup::DedupEntry;
 use super::retained::RetainTarget;
-use crate::dedup::{DedupKey, DedupOptions, DedupScope};
+use crate::dedup::DedupScope;
 use crate::filtering::{Marks, Readers, Routed};
 use crate::topology::Topology;
 
@@ -25,15 +26,6 @@ pub(super) struct Route {
     pub(super) dedup: Option<DedupEntry>,
     /// If its exchange retains it.
     pub(super) retain_at: Option<RetainTarget>,
-}
-
-/// An exchange's memory of one message.
-pub(super) struct DedupEntry {
-    pub(super) window: DedupScope,
-    pub(super) options: Arc<DedupOptions>,
-    /// The message's key, and until when it is remembered.
-    pub(super) key: (DedupKey, Time),
-    pub(super) is_durable: bool,
 }
 
 impl Route {
@@ -105,18 +97,10 @@ impl Dispatcher {
             }
             delays = def.delayed;
             if let Some(options) = dedup {
-                route.dedup = self.dedup_key(options, batch, record).map(|key| DedupEntry {
-                    window: DedupScope::Exchange {
-                        vhost: Arc::clone(vhost),
-                        name: Arc::clone(&def.name),
-                    },
-                    options: Arc::clone(options),
-                    key,
-                    is_durable: def.durable,
-                });
-                if let Some(entry) = &route.dedup
-                    && self.has_seen(&entry.window, &entry.key.0)
-                {
+                let (vhost, name) = (Arc::clone(vhost), Arc::clone(&def.name));
+                let window = DedupScope::Exchange { vhost, name };
+                route.dedup = self.dedup_entry(window, options, def.durable, batch, record);
+                if route.dedup.as_ref().is_some_and(|entry| self.has_seen(entry)) {
                     route.is_duplicate = true;
                     return route;
                 }

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Command, CommandError, IdSet, ManageOp, Overflow, QueueId, Reply, Sequence,
-    SessionId, Token, Transfer,
+    Annotations, Command, CommandError, IdSet, ManageOp, QueueId, Reply, Sequence, SessionId,
+    Token, Transfer,
 };
 
 use super::Dispatcher;
@@ -150,15 +150,8 @@ impl Dispatcher {
     /// Refuses messages for which a queue has no room that refuses when it is full.
     fn check_room(&self, id: QueueId, runs: &[MessageRun]) -> Result<(), CommandError> {
         let Some(queue) = self.queues.get(&id) else { return Ok(()) };
-        let options = queue.options();
-        let messages = runs.iter().map(|run| u64::from(run.len)).sum::<u64>();
-        let length = queue.ready.len() + queue.pending + messages;
-        let bytes = queue.ready_bytes
-            + queue.pending_bytes
-            + runs.iter().map(MessageRun::body_bytes).sum::<u64>();
-        let is_over = options.length_max.is_some_and(|max| length > max)
-            || options.bytes_max.is_some_and(|max| bytes > max);
-        if options.overflow == Overflow::DropHead || !is_over {
+        let messages = runs.iter().map(|run| u64::from(run.len)).sum();
+        if queue.has_room_for_all(messages, runs.iter().map(MessageRun::body_bytes).sum()) {
             return Ok(());
         }
         let text = format!("queue '{}' in vhost '{}' is full", queue.def.name, queue.vhost);
