@@ -6,6 +6,7 @@
 //! never copied on its way from one connection to any number of others.
 
 mod access;
+mod batch_builder;
 mod behaviour;
 pub mod binding;
 mod client;
@@ -35,6 +36,7 @@ mod typed;
 mod value;
 
 pub use access::{Action, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, Resource, Use};
+pub use batch_builder::{BatchBuilder, RecordAddress, RecordOptions};
 pub use behaviour::Behaviour;
 pub use binding::{BindingFilter, BindingFilters, CompileFilter, Filtered};
 pub use client::{

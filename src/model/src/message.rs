@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::binding::BatchVerdicts;
-use crate::{BatchMarks, EncodingId, Forms, Stamp, Table, Time};
+use crate::{BatchBuilder, BatchMarks, EncodingId, Forms, Stamp, Table, Time};
 
 /// A range of bytes of a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -263,28 +263,13 @@ impl Batch {
             let records = &batch.records[first as usize..(first + len) as usize];
             records.iter().map(move |record| (batch, record))
         });
-        let bytes = kept
-            .clone()
-            .map(|(_, r)| (r.exchange.len + r.routing_key.len + r.head.len + r.body.len) as usize)
-            .sum();
-        let mut chunk = Vec::with_capacity(bytes);
-        let records = kept
-            .map(|(batch, r)| {
-                let mut keep = |span: Span| {
-                    let start = chunk.len();
-                    chunk.extend_from_slice(span.of(&batch.chunk));
-                    Span::new(start, span.len as usize)
-                };
-                Record {
-                    exchange: keep(r.exchange),
-                    routing_key: keep(r.routing_key),
-                    head: keep(r.head),
-                    body: keep(r.body),
-                    ..*r
-                }
-            })
-            .collect();
-        Batch::new(encoding, chunk.into(), records)
+        let (messages, bytes) = kept.clone().fold((0, 0), |(messages, bytes), (_, r)| {
+            let len = r.exchange.len + r.routing_key.len + r.head.len + r.body.len;
+            (messages + 1, bytes + len as usize)
+        });
+        let mut builder = BatchBuilder::with_capacity(encoding, messages, bytes);
+        kept.for_each(|(batch, record)| builder.add_copy(batch, record));
+        builder.finish()
     }
 }
 

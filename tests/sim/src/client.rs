@@ -5,15 +5,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_contract::{
     Attach, AttachMode, Command, CommandError, Credentials, Credit, Event, Input, Outbox, Publish,
     Reply, Secret, Session, Token, TopologyChange,
 };
 use isthmus_model::{
-    Batch, ConsumerId, Delivery, EncodingId, Lifetime, NO_TTL, Outcome, QueueDef, Record,
-    RecordFlags, Settlement, SharedOptions, Span, Table, Time,
+    Batch, BatchBuilder, ConsumerId, Delivery, EncodingId, Lifetime, Outcome, QueueDef,
+    RecordFlags, Settlement, SharedOptions, Table, Time,
 };
 use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, DuplexStream};
@@ -248,20 +247,8 @@ pub(crate) fn window(limit: u32) -> Credit {
 
 /// Durable messages with these numbers, for a queue.
 pub(crate) fn batch(queue: &str, ids: &[u64]) -> Arc<Batch> {
-    let mut chunk = queue.as_bytes().to_vec();
-    let mut records = Vec::new();
-    for id in ids {
-        let start = chunk.len();
-        chunk.extend_from_slice(&body(*id));
-        records.push(Record {
-            exchange: Span::new(0, 0),
-            routing_key: Span::new(0, queue.len()),
-            head: Span::default(),
-            body: Span::new(start, chunk.len() - start),
-            ttl_ms: NO_TTL,
-            priority: 0,
-            flags: RecordFlags::DURABLE,
-        });
-    }
-    Arc::new(Batch::new(EncodingId::AMQP_0_9_1, Bytes::from(chunk), records.into_iter().collect()))
+    let mut batch = BatchBuilder::new(EncodingId::AMQP_0_9_1);
+    let address = batch.address("", queue);
+    ids.iter().for_each(|id| batch.add(address, b"", &body(*id), RecordFlags::DURABLE.into()));
+    Arc::new(batch.finish())
 }

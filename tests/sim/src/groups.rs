@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use isthmus_contract::{Command, Reply, TopologyChange};
 use isthmus_model::{
-    Batch, ChangeLeases, EncodingId, Enqueue, EnqueueOptions, LeaseAnswer, LeaseChange, LeaseEnd,
-    Lifetime, NO_TTL, Properties, QueueDef, Record, RecordFlags, SharedOptions, Span, Table, Take,
-    Value, attributes,
+    Batch, BatchBuilder, ChangeLeases, EncodingId, Enqueue, EnqueueOptions, LeaseAnswer,
+    LeaseChange, LeaseEnd, Lifetime, Properties, QueueDef, RecordAddress, RecordFlags,
+    SharedOptions, Table, Take, Value, attributes,
 };
 use isthmus_storage::fs::Rng;
 use parking_lot::Mutex;
@@ -261,21 +260,10 @@ fn batch(group: u64, ids: &[u64]) -> Arc<Batch> {
     let encoding = EncodingId::AMQP_0_9_1;
     let properties = Properties { group_id: Some(group.to_string()), ..Properties::default() };
     let head = ENCODINGS.get(encoding).and_then(|encoding| encoding.head_of(&properties));
-    let mut chunk = head.unwrap_or_default();
-    let head = Span::new(0, chunk.len());
-    let mut records = Vec::new();
+    let head = head.unwrap_or_default();
+    let mut batch = BatchBuilder::new(encoding);
     for id in ids {
-        let body = Span::new(chunk.len(), 8);
-        chunk.extend_from_slice(&id.to_le_bytes());
-        records.push(Record {
-            exchange: Span::default(),
-            routing_key: Span::default(),
-            head,
-            body,
-            ttl_ms: NO_TTL,
-            priority: 0,
-            flags: RecordFlags::DURABLE,
-        });
+        batch.add(RecordAddress::default(), &head, &id.to_le_bytes(), RecordFlags::DURABLE.into());
     }
-    Arc::new(Batch::new(encoding, Bytes::from(chunk), records))
+    Arc::new(batch.finish())
 }

@@ -16,7 +16,9 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags, Span, TtlMs};
+use isthmus_model::{
+    Batch, BatchBuilder, EncodingId, NO_TTL, Record, RecordFlags, RecordOptions, Span, TtlMs,
+};
 
 use super::topic::swap;
 use crate::codec::frame::write_varint;
@@ -169,30 +171,13 @@ pub fn store(message: &Message<'_>, exchange: &str) -> Arc<Batch> {
     let Message { topic, properties, payload, .. } = *message;
     let property_bytes = properties.as_bytes();
     let len = exchange.len() + topic.len() + 5 + property_bytes.len() + payload.len();
-    let mut chunk = Vec::with_capacity(len);
-    let mut append = |write: &mut dyn FnMut(&mut Vec<u8>)| {
-        let start = chunk.len();
-        write(&mut chunk);
-        Span::new(start, chunk.len() - start)
-    };
-    let exchange = append(&mut |out| out.extend_from_slice(exchange.as_bytes()));
-    let routing_key = append(&mut |out| {
-        let start = out.len();
-        out.extend_from_slice(topic.as_bytes());
-        swap(&mut out[start..]);
-    });
-    let head = append(&mut |out| write_head(out, message));
-    let body = append(&mut |out| out.extend_from_slice(payload));
-    let record = Record {
-        exchange,
-        routing_key,
-        head,
-        body,
-        ttl_ms: ttl_ms(properties),
-        priority: 0,
-        flags: flags(message.qos),
-    };
-    Arc::new(Batch::new(EncodingId::MQTT, chunk.into(), vec![record]))
+    let mut batch = BatchBuilder::with_capacity(EncodingId::MQTT, 1, len);
+    let address = batch.address(exchange, topic);
+    // Turns the topic into a routing key in place.
+    swap(&mut batch.chunk_mut()[exchange.len()..]);
+    let options = RecordOptions { ttl_ms: ttl_ms(properties), ..flags(message.qos).into() };
+    batch.add_with(address, |out| write_head(out, message), payload, options);
+    Arc::new(batch.finish())
 }
 
 fn write_head(out: &mut Vec<u8>, message: &Message<'_>) {

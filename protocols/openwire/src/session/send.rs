@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use isthmus_contract::Command as Ask;
+use isthmus_contract::Command;
 use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Setup};
 use isthmus_model::{
-    Action, Batch, EncodingId, NO_TTL, NotesOf, Publish, PublishException, PublishRefusal, Record,
-    RecordFlags, Reply, Span, TransactOp, TransactionId, TtlMs,
+    Action, BatchBuilder, EncodingId, NO_TTL, NotesOf, Publish, PublishException, PublishRefusal,
+    RecordAddress, RecordFlags, RecordOptions, Reply, Span, TransactOp, TransactionId, TtlMs,
 };
 
 use super::OpenWireSession;
@@ -87,14 +87,12 @@ pub(super) enum Sent {
 }
 
 /// A batch in the making.
-#[derive(Default)]
 pub(super) struct Run {
     /// About how many bytes it will have.
     expected_bytes: usize,
-    chunk: Vec<u8>,
-    records: Vec<Record>,
-    /// Where the exchange and key of each of [`Sending::parts`] are in `chunk`; empty if nowhere.
-    addresses: Vec<(Span, Span, Kind)>,
+    batch: BatchBuilder,
+    /// The address in `batch` of each of [`Sending::parts`]; empty until a message needs them.
+    addresses: Vec<(RecordAddress, Kind)>,
     sent: Vec<Sent>,
     transaction: Option<TransactionId>,
     /// For a failover client, the fingerprint and record of each JMS session's last message.
@@ -103,23 +101,14 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn new(input_bytes: usize) -> Run {
-        Run { expected_bytes: input_bytes.min(BATCH_BYTES), ..Run::default() }
-    }
-
-    fn append(&mut self, text: &str) -> Span {
-        self.chunk.extend_from_slice(text.as_bytes());
-        Span::new(self.chunk.len() - text.len(), text.len())
-    }
-
-    fn seal(&mut self) -> Arc<Batch> {
-        // A batch may stay in memory for long, so it does not keep much spare room.
-        let chunk = match self.chunk.len() < self.chunk.capacity() / 4 * 3 {
-            true => self.chunk.clone(),
-            false => std::mem::take(&mut self.chunk),
-        };
-        self.chunk.clear();
-        self.addresses.clear();
-        Arc::new(Batch::new(EncodingId::OPENWIRE, chunk.into(), std::mem::take(&mut self.records)))
+        Run {
+            expected_bytes: input_bytes.min(BATCH_BYTES),
+            batch: BatchBuilder::new(EncodingId::OPENWIRE),
+            addresses: Vec::new(),
+            sent: Vec::new(),
+            transaction: None,
+            last_of: BTreeMap::new(),
+        }
     }
 }
 
@@ -178,12 +167,12 @@ impl OpenWireSession {
             let bytes: usize =
                 [message.content, message.properties].iter().flatten().map(|b| b.len()).sum();
             let ack = producer_ack(&message.id.producer, bytes);
-            match run.records.is_empty() {
+            match run.batch.is_empty() {
                 true => self.outbox.buf().extend_from_slice(&ack),
                 false => run.sent.push(Sent::Window(ack.into())),
             }
         }
-        if run.addresses.len() > 1 || run.chunk.len() >= BATCH_BYTES {
+        if run.addresses.len() > 1 || run.batch.chunk_bytes() >= BATCH_BYTES {
             self.publish(run);
         }
         true
@@ -256,19 +245,18 @@ impl OpenWireSession {
             .with(flag(delay_ms > 0, RecordFlags::DELAYED));
         if run.addresses.is_empty() {
             for part in &self.sending.parts {
-                let address = (run.append(&part.exchange), run.append(&part.key), part.kind());
-                run.addresses.push(address);
+                run.addresses.push((run.batch.address(&part.exchange, &part.key), part.kind()));
             }
         }
-        let (first, priority) = (run.records.len() as u32, fields.priority);
-        for &(exchange, routing_key, to) in &run.addresses {
+        let (first, priority) = (run.batch.len() as u32, fields.priority);
+        for &(address, to) in &run.addresses {
             // A late reply must not fail the transaction or the connection of whoever sends it.
             let must_arrive = to == Kind::Queue || (to == Kind::TemporaryQueue && is_confirmed);
             let flags = flags.with(flag(must_arrive, RecordFlags::MANDATORY));
-            run.records.push(Record { exchange, routing_key, head, body, ttl_ms, priority, flags });
+            run.batch.add_spans(address, head, body, RecordOptions { ttl_ms, priority, flags });
         }
         if request.waits {
-            run.sent.push(Sent::Response { id: request.id, first, end: run.records.len() as u32 });
+            run.sent.push(Sent::Response { id: request.id, first, end: run.batch.len() as u32 });
         }
         if is_noted && self.sessions.contains_key(&session) {
             run.last_of.insert(session, (message.id.fingerprint(), first));
@@ -288,8 +276,9 @@ impl OpenWireSession {
             let text = "blob messages are not supported: send the URL in a text message";
             return Err(Exception::MessageFormat.with(text));
         }
-        if run.chunk.is_empty() {
-            run.chunk.reserve(run.expected_bytes);
+        let chunk = run.batch.chunk_mut();
+        if chunk.is_empty() {
+            chunk.reserve(run.expected_bytes);
         }
         let bytes_max = self.config.message_bytes_max;
         let temporary = message.fields.reply_to.filter(|to| to.kind.is_temporary());
@@ -300,16 +289,16 @@ impl OpenWireSession {
             let mut changed = Message { user: user.as_deref().map(Text), ..message.clone() };
             changed.fields.reply_to =
                 reply_to.as_ref().map(Named::wire).or(message.fields.reply_to);
-            store(&mut run.chunk, kind, &changed, bytes_max)
+            store(chunk, kind, &changed, bytes_max)
         } else {
-            store(&mut run.chunk, kind, message, bytes_max)
+            store(chunk, kind, message, bytes_max)
         };
         let (head, body) = stored?;
         let copies = self.sending.parts.len();
         if copies > 1 || message.compressed {
             let bytes = copies * (head.len + body.len) as usize;
             if copies > 1 && bytes > COPIES_BYTES_MAX {
-                run.chunk.truncate(head.start as usize);
+                chunk.truncate(head.start as usize);
                 return Err(Exception::ResourceAllocation.with(format!(
                     "{copies} copies of the message have more than {COPIES_BYTES_MAX} bytes: send \
                      it to fewer destinations at a time"
@@ -323,7 +312,7 @@ impl OpenWireSession {
     /// Publishes the messages of `run`, if it has any.
     #[inline]
     pub(super) fn publish(&mut self, run: &mut Run) {
-        if !run.records.is_empty() {
+        if !run.batch.is_empty() {
             self.publish_batch(run);
         }
     }
@@ -332,10 +321,11 @@ impl OpenWireSession {
         // The user must be allowed all parts of a composite destination, and all of a transaction.
         let (transaction, apart) =
             (run.transaction, run.transaction.is_none() && run.addresses.len() <= 1);
-        let (batch, last) = (run.seal(), self.tokens.make());
+        run.addresses.clear();
+        let (batch, last) = (Arc::new(run.batch.take()), self.tokens.make());
         self.waits.insert(last, Wait::Published(std::mem::take(&mut run.sent)));
         if run.last_of.is_empty() {
-            self.commands.push_back(Ask::Publish(Publish {
+            self.commands.push_back(Command::Publish(Publish {
                 token: last,
                 batch,
                 transaction,
@@ -344,13 +334,13 @@ impl OpenWireSession {
         } else {
             let transaction = Some(NOTED);
             let publish = self.ask(Wait::PartOf(last), |token| {
-                Ask::Publish(Publish { token, batch, transaction, apart })
+                Command::Publish(Publish { token, batch, transaction, apart })
             });
             let note = |(session, (id, record))| (self.failover.note_of(session, id), record);
             let (notes, records) = std::mem::take(&mut run.last_of).into_iter().map(note).unzip();
             let of = Some(NotesOf { publish, records });
-            self.ask(Wait::Nothing, |token| Ask::Note { token, notes, of, transaction });
-            self.commands.push_back(Ask::Transact {
+            self.ask(Wait::Nothing, |token| Command::Note { token, notes, of, transaction });
+            self.commands.push_back(Command::Transact {
                 token: last,
                 transaction: NOTED,
                 op: TransactOp::Commit,

@@ -433,25 +433,18 @@ impl Filter for Look {
 mod tests {
     use axum::http::Method;
     use isthmus_broker::{Receive, Unrestricted};
-    use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags, Span};
+    use isthmus_model::{Batch, BatchBuilder, EncodingId, RecordFlags};
 
     use super::super::tests::{Answer, World};
     use super::*;
 
     /// Messages for a queue, with these bodies.
     fn batch(queue: &str, bodies: impl Iterator<Item = String>) -> Arc<Batch> {
-        let mut chunk = queue.as_bytes().to_vec();
-        let routing_key = Span::new(0, chunk.len());
-        let records = bodies.map(|body| {
-            let start = chunk.len();
-            chunk.extend_from_slice(body.as_bytes());
-            let (exchange, head) = (Span::default(), Span::default());
-            let body = Span::new(start, body.len());
-            let (ttl_ms, priority, flags) = (NO_TTL, 0, RecordFlags::DURABLE);
-            Record { exchange, routing_key, head, body, ttl_ms, priority, flags }
-        });
-        let records = records.collect();
-        Arc::new(Batch::new(EncodingId::AMQP_0_9_1, chunk.into(), records))
+        let mut batch = BatchBuilder::new(EncodingId::AMQP_0_9_1);
+        let address = batch.address("", queue);
+        bodies
+            .for_each(|body| batch.add(address, b"", body.as_bytes(), RecordFlags::DURABLE.into()));
+        Arc::new(batch.finish())
     }
 
     async fn client(world: &World) -> Client {

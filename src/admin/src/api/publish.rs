@@ -7,8 +7,8 @@ use axum::extract::{Path, State};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_model::{
-    Batch, CommandError, EncodingId, Encodings, NO_TTL, Properties, PublishRefusal, Record,
-    RecordFlags, Span, TTL_MS_MAX, TtlMs,
+    Batch, BatchBuilder, CommandError, EncodingId, Encodings, NO_TTL, Properties, PublishRefusal,
+    RecordFlags, RecordOptions, TTL_MS_MAX, TtlMs,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -175,22 +175,11 @@ pub(super) fn batch(
     if properties.headers.get("CC").is_some() || properties.headers.get("BCC").is_some() {
         flags = flags.with(RecordFlags::MORE_KEYS);
     }
-    let mut chunk = Vec::new();
-    let mut add = |bytes: &[u8]| {
-        let start = chunk.len();
-        chunk.extend_from_slice(bytes);
-        Span::new(start, bytes.len())
-    };
-    let record = Record {
-        exchange: add(exchange.as_bytes()),
-        routing_key: add(routing_key.as_bytes()),
-        head: add(&head),
-        body: add(payload),
-        ttl_ms,
-        priority: properties.priority.unwrap_or_default(),
-        flags,
-    };
-    Ok(Batch::new(encoding, chunk.into(), vec![record]))
+    let priority = properties.priority.unwrap_or_default();
+    let mut batch = BatchBuilder::with_capacity(encoding, 1, 0);
+    let address = batch.address(exchange, routing_key);
+    batch.add(address, &head, payload, RecordOptions { ttl_ms, priority, flags });
+    Ok(batch.finish())
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use std::time::Duration;
 use isthmus_amqp10::convert::Foreign;
 use isthmus_broker::{Broker, Client};
 use isthmus_model::{
-    Batch, CommandError, EncodingId, NO_TTL, Note, PublishRefusal, Record, RecordFlags, Span,
-    TTL_MS_MAX, TopologyChange, TtlMs,
+    Batch, BatchBuilder, BatchMarks, CommandError, EncodingId, NO_TTL, Note, PublishRefusal,
+    RecordFlags, RecordOptions, TTL_MS_MAX, TopologyChange, TtlMs,
 };
 use tokio::time::Instant;
 
@@ -111,12 +111,10 @@ pub(super) fn encoding(message: &Message) -> EncodingId {
 
 /// A batch of `messages`, which have one encoding.
 pub(super) fn batch_of(messages: &[&Message]) -> Arc<Batch> {
-    let mut chunk = Vec::with_capacity(messages.iter().map(|each| each.bytes() + 96).sum());
-    let mut add = |bytes: &[u8]| {
-        chunk.extend_from_slice(bytes);
-        Span::new(chunk.len() - bytes.len(), bytes.len())
-    };
-    let record = |message: &&Message| {
+    let encoding = messages.first().map_or(EncodingId::AMQP_0_9_1, |first| encoding(first));
+    let bytes = messages.iter().map(|each| each.bytes() + 96).sum();
+    let mut batch = BatchBuilder::with_capacity(encoding, messages.len(), bytes);
+    for message in messages {
         let properties = &message.properties;
         // A retained message has arrived even if no queue takes it.
         let flags = if message.retain && !message.exchange.is_empty() {
@@ -124,28 +122,24 @@ pub(super) fn batch_of(messages: &[&Message]) -> Arc<Batch> {
         } else {
             RecordFlags::MANDATORY
         };
-        Record {
-            exchange: add(message.exchange.as_bytes()),
-            routing_key: add(message.routing_key.as_bytes()),
-            head: match &message.head {
-                Some((_, head)) if message.keeps_head => add(head),
-                // Only this encoding keeps the types of a map message.
-                Some((EncodingId::AMQP_1_0, head)) => {
-                    add(&Foreign::new(properties, &message.body).with_original(head).head())
-                }
-                _ => add(&head::encode(message, false)),
-            },
-            body: add(&message.body),
+        let options = RecordOptions {
             ttl_ms: properties.expiry_ms.map_or(NO_TTL, |ms| TtlMs::new(ms.min(TTL_MS_MAX))),
             priority: properties.priority.unwrap_or(0),
             flags: if properties.durable { flags.with(RecordFlags::DURABLE) } else { flags },
-        }
-    };
-    let records = messages.iter().map(record).collect();
-    let encoding = messages.first().map_or(EncodingId::AMQP_0_9_1, |first| encoding(first));
-    let marks =
-        isthmus_model::BatchMarks::new(messages.iter().map(|each| each.notification.as_ref()));
-    Arc::new(Batch { marks, ..Batch::new(encoding, chunk.into(), records) })
+        };
+        let head: &[u8] = match &message.head {
+            Some((_, head)) if message.keeps_head => head,
+            // Only this encoding keeps the types of a map message.
+            Some((EncodingId::AMQP_1_0, head)) => {
+                &Foreign::new(properties, &message.body).with_original(head).head()
+            }
+            _ => &head::encode(message, false),
+        };
+        let address = batch.address(&message.exchange, &message.routing_key);
+        batch.add(address, head, &message.body, options);
+    }
+    let marks = BatchMarks::new(messages.iter().map(|each| each.notification.as_ref()));
+    Arc::new(Batch { marks, ..batch.finish() })
 }
 
 /// Why this broker has not taken `message` from `user`.

@@ -8,15 +8,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_contract::{
     Attach, AttachMode, Command, CommandError, Credentials, Credit, Event, Input, Outbox, Publish,
     Reply, Secret, Session, Token, TopologyChange,
 };
 use isthmus_model::{
-    Batch, ConsumerId, Delivery, EncodingId, Lifetime, NO_TTL, Outcome, QueueDef, QueueOptions,
-    Record, RecordFlags, Settlement, Span, Table, Time, TransactionId,
+    Batch, BatchBuilder, ConsumerId, Delivery, EncodingId, Lifetime, Outcome, QueueDef,
+    QueueOptions, Record, RecordFlags, Settlement, Table, Time, TransactionId,
 };
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter, DuplexStream, ReadBuf};
@@ -209,22 +208,10 @@ pub(crate) fn batch_of(
     key: &str,
     bodies: &[Vec<u8>],
 ) -> Arc<Batch> {
-    let mut chunk: Vec<u8> = [exchange, key].concat().into_bytes();
-    let records = bodies.iter().map(|body| {
-        let start = chunk.len();
-        chunk.extend_from_slice(body);
-        Record {
-            exchange: Span::new(0, exchange.len()),
-            routing_key: Span::new(exchange.len(), key.len()),
-            head: Span::default(),
-            body: Span::new(start, body.len()),
-            ttl_ms: NO_TTL,
-            priority: 0,
-            flags,
-        }
-    });
-    let records = records.collect();
-    Arc::new(Batch::new(EncodingId::AMQP_0_9_1, Bytes::from(chunk), records))
+    let mut batch = BatchBuilder::new(EncodingId::AMQP_0_9_1);
+    let address = batch.address(exchange, key);
+    bodies.iter().for_each(|body| batch.add(address, b"", body, flags.into()));
+    Arc::new(batch.finish())
 }
 
 /// A durable queue.
