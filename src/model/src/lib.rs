@@ -20,6 +20,7 @@ mod forms;
 mod id_map;
 mod ids;
 pub mod jms;
+pub mod json;
 mod leased;
 mod marks;
 mod message;

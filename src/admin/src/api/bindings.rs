@@ -10,7 +10,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use isthmus_broker::Topology;
 use isthmus_contract::Command;
-use isthmus_model::{BindingDef, Destination, Table, TopologyChange};
+use isthmus_model::{BindingDef, Destination, Table, TopologyChange, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -18,7 +18,7 @@ use super::body::{Body, object};
 use super::caller::Caller;
 use super::pages::{Part, Row};
 use super::view::apart;
-use super::{Api, ApiError, ApiState, exchanges, json as convert, vhosts};
+use super::{Api, ApiError, ApiState, exchanges, vhosts};
 
 /// Identifies a binding among those with the same source and destination, as in RabbitMQ: the
 /// routing key, and a hash of the arguments that is stable while the process runs. `~` separates

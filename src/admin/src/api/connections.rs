@@ -11,14 +11,14 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use isthmus_broker::{Broker, ConnectionStatus};
 use isthmus_contract::ChannelDescription;
-use isthmus_model::SessionId;
+use isthmus_model::{SessionId, json as convert};
 use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::columns::Columns;
 use super::pages::{Completed, Key, Part, Row, write_json};
 use super::view::apart;
-use super::{Api, ApiError, ApiState, json as convert, stats};
+use super::{Api, ApiError, ApiState, stats};
 pub(super) use crate::mirror::connection_name as name;
 use crate::mirror::{Counted, Member};
 use crate::pace;

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use isthmus_broker::ExchangeCounters;
 use isthmus_contract::{Command, declare};
-use isthmus_model::{CommandError, ExchangeDef, TopologyChange};
+use isthmus_model::{CommandError, ExchangeDef, TopologyChange, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -17,7 +17,7 @@ use super::body::{Body, flag, object};
 use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row, field_of};
 use super::view::{View, apart};
-use super::{Api, ApiError, ApiState, json as convert, stats, vhosts};
+use super::{Api, ApiError, ApiState, stats, vhosts};
 use crate::mirror::Counted;
 
 /// The body of a request for an exchange.

@@ -8,7 +8,7 @@ use isthmus_broker::Message;
 use isthmus_contract::AttachMode;
 use isthmus_model::{
     Annotations, CommandError, Death, DeathReason, Encodings, Outcome, Properties, RecordFlags,
-    SharedFilter,
+    SharedFilter, json as convert,
 };
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::body::Body;
 use super::caller::Caller;
 use super::search::Search;
-use super::{ApiError, ApiState, json as convert, messages};
+use super::{ApiError, ApiState, messages};
 
 /// About how many bytes of bodies one answer has at the most.
 const BYTES_MAX: u64 = 32 << 20;

@@ -27,7 +27,6 @@ mod fixed;
 mod having;
 mod iam;
 mod jobs;
-mod json;
 mod keys;
 mod limits;
 mod login;

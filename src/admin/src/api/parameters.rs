@@ -4,13 +4,13 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
 use serde_json::{Map, Value, json};
 
 use super::body::Body;
 use super::bridges::{self, BridgeAction};
 use super::caller::{Caller, Tag};
-use super::{Api, ApiError, ApiState, json as convert};
+use super::{Api, ApiError, ApiState};
 
 /// The field of a request, and of a stored parameter, that has its value.
 const VALUE: &str = "value";

@@ -4,13 +4,13 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_auth::{Permission, TopicPermission};
-use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue};
+use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue, json as convert};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
-use super::{Api, ApiError, ApiState, json as convert};
+use super::{Api, ApiError, ApiState};
 
 #[derive(Debug, Deserialize)]
 pub(super) struct PermissionBody {

@@ -6,12 +6,12 @@ use axum::Json;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use isthmus_model::{SettingKey, SettingKind};
+use isthmus_model::{SettingKey, SettingKind, json as convert};
 use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::Caller;
-use super::{Api, ApiError, ApiState, json as convert};
+use super::{Api, ApiError, ApiState};
 
 /// The kind of policy that a request is about, by its path.
 pub(super) struct Kind(pub(super) SettingKind);

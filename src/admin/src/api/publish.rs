@@ -8,14 +8,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_model::{
     Batch, BatchBuilder, CommandError, EncodingId, Encodings, NO_TTL, Properties, PublishRefusal,
-    RecordFlags, RecordOptions, TTL_MS_MAX, TtlMs,
+    RecordFlags, RecordOptions, TTL_MS_MAX, TtlMs, json as convert,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::body::{Body, object};
 use super::caller::Caller;
-use super::{Api, ApiError, ApiState, exchanges, json as convert};
+use super::{Api, ApiError, ApiState, exchanges};
 
 /// The body of the request, as RabbitMQ has it.
 #[derive(Debug, Deserialize)]

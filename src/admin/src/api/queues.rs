@@ -11,6 +11,7 @@ use isthmus_broker::{Effective, QueueEntry, QueueFigures, Unrestricted};
 use isthmus_contract::{Command, ManageOp, declare};
 use isthmus_model::{
     CommandError, Lifetime, QueueDef, QueueId, Time, TopologyChange, Value as ModelValue,
+    json as convert,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -20,7 +21,7 @@ use super::caller::Caller;
 use super::exchanges::yes;
 use super::pages::{Key, Part, Row};
 use super::view::{View, apart};
-use super::{Api, ApiError, ApiState, consumers, json as convert, stats, vhosts};
+use super::{Api, ApiError, ApiState, consumers, stats, vhosts};
 use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Ranges, Wanted, now_ms, queue_point};
 use crate::pace;
 

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use isthmus_broker::filtering::Routed;
 use isthmus_broker::topology::{self, Rule, Step};
-use isthmus_model::{CommandError, Destination, Table};
+use isthmus_model::{CommandError, Destination, Table, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -12,7 +12,7 @@ use super::bindings::show;
 use super::body::{Body, object};
 use super::caller::Caller;
 use super::view::{View, apart};
-use super::{ApiError, ApiState, exchanges, json as convert, publish};
+use super::{ApiError, ApiState, exchanges, publish};
 
 /// The message, in the fields of a request that publishes.
 #[derive(Debug, Deserialize)]

@@ -6,16 +6,14 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_auth::{GUEST, Hashing, PasswordHash, User};
-use isthmus_model::{SettingKey, SettingKind, Table};
+use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
 use super::body::{Body, object};
 use super::caller::{Caller, Tag};
-use super::{
-    Api, ApiError, ApiState, access_keys, connections, json as convert, request, set_with,
-};
+use super::{Api, ApiError, ApiState, access_keys, connections, request, set_with};
 
 /// The longest name of a user, in bytes. RabbitMQ has no limit, and distinguished names of
 /// certificates can be long; but a name that does not fit into the frame of an AMQP login is of no

@@ -1,11 +1,11 @@
 //! What operators say of a virtual host: its description and tags, which type queues have that are
 //! declared without one, and whether it is protected from deletion.
 
-use isthmus_model::Value as ModelValue;
 use isthmus_model::{SettingKey, SettingKind, Table, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
+use isthmus_model::{Value as ModelValue, json as convert};
 use serde_json::{Map, Value, json};
 
-use super::{ApiError, json as convert};
+use super::ApiError;
 
 const DESCRIPTION: &str = "description";
 const TAGS: &str = "tags";

@@ -1,10 +1,10 @@
 //! What exists in the broker at one moment.
 
 use isthmus_broker::{Effective, Policies, Settings, Topology};
-use isthmus_model::{SettingKey, SettingKind, Value as ModelValue};
+use isthmus_model::{SettingKey, SettingKind, Value as ModelValue, json as convert};
 use serde_json::{Map, Value};
 
-use super::{Api, ApiError, json as convert};
+use super::{Api, ApiError};
 
 /// Exchanges, queues, bindings and policies of one moment. The broker's core shares them in next to
 /// no time, however many there are; whoever looks does so on his own thread.

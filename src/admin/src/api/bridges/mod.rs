@@ -10,13 +10,13 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
 use isthmus_broker::{Client, User};
-use isthmus_model::{CommandError, Value as ModelValue};
+use isthmus_model::{CommandError, Value as ModelValue, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::Caller;
-use super::{Api, ApiError, ApiState, json as convert, stats};
+use super::{Api, ApiError, ApiState, stats};
 
 /// The component of the parameters that define bridges.
 pub(super) const COMPONENT: &str = "shovel";

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use isthmus_model::binding::MARK;
 use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKind, Table};
+use isthmus_model::{binding::MARK, json as convert};
 use serde_json::{Value, json};
 
 use super::super::caller::{Caller, Tag};
 use super::super::view::{View, apart};
 use super::super::{
-    Api, ApiError, ApiState, behaviours, bindings, exchanges, iam, json as convert, parameters,
-    permissions, policies, users, vhost_properties, vhosts,
+    Api, ApiError, ApiState, behaviours, bindings, exchanges, iam, parameters, permissions,
+    policies, users, vhost_properties, vhosts,
 };
 use super::{RESERVED_PREFIX, sns};
 

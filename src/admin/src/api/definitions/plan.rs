@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use isthmus_auth::{Directory, Hashing, Limits, Permission, TopicPermission, iam};
 use isthmus_contract::ManageOp;
-use isthmus_model::{CommandError, SettingKey, SettingKind, Table, TopologyChange};
+use isthmus_model::{
+    CommandError, SettingKey, SettingKind, Table, TopologyChange, json as convert,
+};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -15,9 +17,7 @@ use super::super::exchanges::{self, ExchangeBody};
 use super::super::permissions::with_topic;
 use super::super::queues::{self, QueueBody};
 use super::super::users::{self, UserBody};
-use super::super::{
-    TopicSections, behaviours, json as convert, parameters, vhost_properties, vhosts,
-};
+use super::super::{TopicSections, behaviours, parameters, vhost_properties, vhosts};
 use super::left_out::{CORRECT, LeftOut, LeftOutCode};
 use super::{RESERVED_PREFIX, unsupported};
 

@@ -1,10 +1,11 @@
 //! Converts the broker's tables to JSON objects and back.
 
-use isthmus_model::{Table, Value};
 use serde_json::{Map, Number, Value as Json};
 
+use crate::{Table, Value};
+
 /// A table as a JSON object. Of duplicate names the first counts.
-pub(super) fn object(table: &Table) -> Json {
+pub fn object(table: &Table) -> Json {
     let mut map = Map::new();
     for (name, value) in &table.0 {
         map.entry(name.clone()).or_insert_with(|| json(value));
@@ -13,7 +14,7 @@ pub(super) fn object(table: &Table) -> Json {
 }
 
 /// A value as JSON.
-pub(super) fn json(value: &Value) -> Json {
+pub fn json(value: &Value) -> Json {
     let double = |n: f64| Number::from_f64(n).map_or(Json::Null, Json::Number);
     match value {
         Value::Null => Json::Null,
@@ -33,12 +34,12 @@ pub(super) fn json(value: &Value) -> Json {
 }
 
 /// A JSON object as a table.
-pub(super) fn table(map: Map<String, Json>) -> Table {
+pub fn table(map: Map<String, Json>) -> Table {
     Table(map.into_iter().map(|(name, json)| (name, value(json))).collect())
 }
 
 /// A JSON value as a value.
-pub(super) fn value(json: Json) -> Value {
+pub fn value(json: Json) -> Value {
     match json {
         Json::Null => Value::Null,
         Json::Bool(b) => Value::Bool(b),
