@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use isthmus_broker::Closing;
-use isthmus_model::prefetch;
 use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::Notify;
@@ -73,7 +72,6 @@ impl Future for Task {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        prefetch(&*this.stage);
         loop {
             match this.stage.as_mut().poll(cx) {
                 Poll::Pending => return Poll::Pending,
