@@ -1,9 +1,8 @@
 //! Addresses as clients of RabbitMQ, ActiveMQ and Artemis write them. `docs/protocols/amqp10.md` has the
 //! table.
 
-use std::fmt::Write;
-
 use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX, percent_decoded};
+use isthmus_contract::url_encoded;
 
 use crate::codec::Item;
 use crate::fault::{Fault, INVALID_FIELD, NOT_FOUND};
@@ -144,17 +143,4 @@ pub(crate) fn v2_address(node: &Destination) -> String {
         (exchange, key) if key.is_empty() => format!("/exchanges/{exchange}"),
         (exchange, key) => format!("/exchanges/{exchange}/{key}"),
     }
-}
-
-/// Percent-encodes all but the unreserved characters of RFC 3986.
-pub(crate) fn url_encoded(text: &str) -> String {
-    text.bytes().fold(String::with_capacity(text.len()), |mut out, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            out.push(byte.into());
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(out, "%{byte:02X}");
-        }
-        out
-    })
 }

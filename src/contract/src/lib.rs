@@ -46,6 +46,7 @@ mod stencil;
 mod tokens;
 pub mod typed;
 mod unacked;
+mod url;
 
 pub use backpressure::{OUTBOX_BYTES_MAX, PublishGate, REQUESTS_MAX, is_congested};
 pub use channel_quota::{ChannelPermit, ChannelQuota};
@@ -65,3 +66,4 @@ pub use session::{HANDSHAKE_GRACE, Session};
 pub use stencil::{Stencil, Stencils};
 pub use tokens::TokenCounter;
 pub use unacked::{Unacked, UnackedTag, push_merged};
+pub use url::url_encoded;

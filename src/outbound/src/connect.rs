@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::{Error, Pending, Tls};
 
-/// The time allowed for connecting to one address, and for the TLS handshake.
+/// The default time allowed for connecting to one address, and for the TLS handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A byte stream in both directions.
@@ -31,6 +31,7 @@ type Check = dyn Fn(&str, SocketAddr) -> Result<(), String> + Send + Sync;
 pub struct Connector {
     tls: Tls,
     check: Option<Arc<Check>>,
+    timeout: Option<Duration>,
 }
 
 impl fmt::Debug for Connector {
@@ -42,7 +43,14 @@ impl fmt::Debug for Connector {
 impl Connector {
     /// A connector that may connect to any address.
     pub fn new(tls: Tls) -> Connector {
-        Connector { tls, check: None }
+        Connector { tls, check: None, timeout: None }
+    }
+
+    /// Allows `timeout` for connecting to all addresses of a host together, and again for the TLS
+    /// handshake.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Connector {
+        Connector { timeout: Some(timeout), ..self }
     }
 
     /// Connects only to addresses that `check` accepts. It gets the host's name and each resolved
@@ -76,7 +84,7 @@ impl Connector {
         };
         let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
         let handshake = TlsConnector::from(self.tls.config()).connect(name, socket);
-        match timeout(STEP_TIMEOUT, handshake).await {
+        match timeout(self.timeout.unwrap_or(STEP_TIMEOUT), handshake).await {
             Ok(Ok(stream)) => Ok(Box::new(stream)),
             Ok(Err(error)) => Err(failed(&error)),
             Err(_) => Err(failed(&"timed out")),
@@ -88,12 +96,19 @@ impl Connector {
             Error::Connect(format!("cannot connect to {host}:{port}: {reason}"))
         };
         let mut failure = None;
-        for address in lookup_host((host, port)).await.map_err(|error| failed(&error))? {
+        let addresses = lookup_host((host, port)).await.map_err(|error| failed(&error))?;
+        let (mut addresses, mut share) = (addresses.peekable(), self.timeout);
+        while let Some(address) = addresses.next() {
             if let Some(Err(reason)) = self.check.as_ref().map(|check| check(host, address)) {
                 failure.get_or_insert(Error::Forbidden(reason));
                 continue;
             }
-            failure = Some(match timeout(STEP_TIMEOUT, TcpStream::connect(address)).await {
+            // An address that does not answer leaves half of the time to those after it.
+            if addresses.peek().is_some() {
+                share = share.map(|share| share / 2);
+            }
+            let allowed = share.unwrap_or(STEP_TIMEOUT);
+            failure = Some(match timeout(allowed, TcpStream::connect(address)).await {
                 Ok(Ok(socket)) => {
                     socket.set_nodelay(true).map_err(|error| failed(&error))?;
                     return Ok(socket);

@@ -1,4 +1,5 @@
-//! Connections that the broker opens itself, for bridges and web hooks.
+//! Connections that the broker opens itself: for bridges, web hooks, OAuth 2.0 keys, traces and
+//! the command line.
 //!
 //! A [`Connector`] opens TCP and TLS connections. An [`HttpClient`] sends requests over them, and
 //! [`aws::Signer`] signs requests to AWS. Nothing here follows redirects or uses a proxy, so a
@@ -13,7 +14,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 pub use connect::{Connector, Io, Stream};
-pub use http::HttpClient;
+pub use http::{BlockingBody, BlockingClient, Body, HttpClient, add_default_headers, within};
 pub use tls::Tls;
 
 /// Work under way. It is boxed so that it is compiled here, and not in each crate that awaits it.
@@ -31,7 +32,7 @@ pub enum Error {
     /// No connection was made, so nothing was sent.
     #[error("{0}")]
     Connect(String),
-    /// The connection broke. The request may have arrived.
+    /// The connection broke, or the response is too long. The request may have arrived.
     #[error("{0}")]
     Broken(String),
     /// No complete response came in time. The request may have arrived.

@@ -59,6 +59,14 @@ impl Tls {
         Ok(Tls(Some(Arc::new(config))))
     }
 
+    /// Trusts only the CAs in `pem`, and skips what is unusable. `None` if it has no certificate.
+    pub fn from_ca_pem(pem: &[u8]) -> Option<Tls> {
+        let mut roots = RootCertStore::empty();
+        let counts = roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten());
+        let config = trusting(Arc::new(roots)).with_no_client_auth();
+        (counts != (0, 0)).then(|| Tls(Some(Arc::new(config))))
+    }
+
     pub(crate) fn config(&self) -> Arc<ClientConfig> {
         Arc::clone(self.0.as_ref().unwrap_or_else(|| &SYSTEM))
     }

@@ -3,16 +3,15 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
+use bytes::Bytes;
+use hyper::Request;
+use isthmus_outbound::{BlockingBody, BlockingClient, Connector, Tls};
 use rustix::process::{Signal, getpid, kill_process};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use serde_json::Value;
-use ureq::http::Request;
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
-use ureq::{Body, BodyReader};
 
 /// The variable that can have the password.
 pub(crate) const PASSWORD_VARIABLE: &str = "ISTHMUS_PASSWORD";
@@ -22,7 +21,7 @@ pub(crate) const PASSWORD_VARIABLE: &str = "ISTHMUS_PASSWORD";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest accepted answer, in bytes: definitions may be long.
-const ANSWER_BYTES_MAX: u64 = 1 << 30;
+const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 /// The longest line that a terminal gives, in bytes.
 const LINE_BYTES_MAX: usize = 4096;
@@ -58,7 +57,7 @@ pub(crate) enum ApiError {
         /// What was asked.
         url: String,
         /// What went wrong.
-        error: ureq::Error,
+        error: isthmus_outbound::Error,
     },
     /// The broker refuses.
     #[error("the broker refused the {what} ({status}): {reason}")]
@@ -73,11 +72,11 @@ pub(crate) enum ApiError {
 }
 
 /// An answer that is read while it comes.
-pub(crate) type Lines = io::Lines<BufReader<BodyReader<'static>>>;
+pub(crate) type Lines = io::Lines<BufReader<BlockingBody>>;
 
 /// A broker's management API, and who asks.
 pub(crate) struct ApiClient {
-    agent: ureq::Agent,
+    client: BlockingClient,
     base: String,
     authorization: String,
 }
@@ -96,7 +95,7 @@ impl ApiClient {
         let credentials =
             base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
         Ok(ApiClient {
-            agent: agent(url, ca)?,
+            client: http_client(url, ca)?,
             base: url.trim_end_matches('/').to_owned(),
             authorization: format!("Basic {credentials}"),
         })
@@ -141,14 +140,16 @@ impl ApiClient {
     /// # Errors
     /// As for [`ApiClient::ask`].
     pub(crate) fn lines(&self, what: &'static str, path: &str) -> Result<Lines, ApiError> {
-        let (status, answer) = self.run("GET", path, None)?;
-        let mut reader = BufReader::new(answer.into_reader());
+        let answer = self.request("GET", path, None).and_then(|request| self.client.open(request));
+        let answer = answer.map_err(|error| ApiError::Ask { url: self.url(path), error })?;
+        let status = answer.status().as_u16();
+        let mut reader = BufReader::new(answer.into_body());
         if (200..300).contains(&status) {
             return Ok(reader.lines());
         }
         let mut text = Vec::new();
         // What cannot be read does not say why.
-        reader.by_ref().take(ANSWER_BYTES_MAX).read_to_end(&mut text).ok();
+        reader.by_ref().take(ANSWER_BYTES_MAX as u64).read_to_end(&mut text).ok();
         Err(refused(what, status, &serde_json::from_slice(&text).unwrap_or_default()))
     }
 
@@ -162,36 +163,29 @@ impl ApiClient {
         path: &str,
         body: Option<Vec<u8>>,
     ) -> Result<(u16, Value), ApiError> {
-        let (status, mut answer) = self.run(method, path, body)?;
-        let limited = answer.with_config().limit(ANSWER_BYTES_MAX);
-        let text = limited.read_to_vec();
-        let text = text.map_err(|error| ApiError::Ask { url: self.url(path), error })?;
-        Ok((status, serde_json::from_slice(&text).unwrap_or_default()))
+        let request = self.request(method, path, body);
+        let answer = request.and_then(|request| self.client.send(request, None));
+        let answer = answer.map_err(|error| ApiError::Ask { url: self.url(path), error })?;
+        Ok((answer.status().as_u16(), serde_json::from_slice(answer.body()).unwrap_or_default()))
     }
 
     fn url(&self, path: &str) -> String {
         format!("{}{path}", self.base)
     }
 
-    /// The status of an answer, and its body, which is still to be read.
-    fn run(
+    fn request(
         &self,
         method: &str,
         path: &str,
         body: Option<Vec<u8>>,
-    ) -> Result<(u16, Body), ApiError> {
-        let url = self.url(path);
-        let request = Request::builder()
+    ) -> Result<Request<Bytes>, isthmus_outbound::Error> {
+        Request::builder()
             .method(method)
-            .uri(&url)
+            .uri(self.url(path))
             .header("authorization", &self.authorization)
-            .header("content-type", "application/json");
-        let answer = match body {
-            Some(body) => request.body(body).map_err(Into::into).and_then(|r| self.agent.run(r)),
-            None => request.body(()).map_err(Into::into).and_then(|r| self.agent.run(r)),
-        };
-        let answer = answer.map_err(|error| ApiError::Ask { url, error })?;
-        Ok((answer.status().as_u16(), answer.into_body()))
+            .header("content-type", "application/json")
+            .body(body.unwrap_or_default().into())
+            .map_err(|error| isthmus_outbound::Error::Invalid(error.to_string()))
     }
 }
 
@@ -206,58 +200,30 @@ fn refused(what: &'static str, status: u16, answer: &Value) -> ApiError {
 ///
 /// # Errors
 /// If the URL or the CA file cannot be used.
-pub(crate) fn agent(url: &str, ca: Option<&Path>) -> Result<ureq::Agent, ApiError> {
+pub(crate) fn http_client(url: &str, ca: Option<&Path>) -> Result<BlockingClient, ApiError> {
     let is_https = url.starts_with("https://");
     if !(url.starts_with("http://") || is_https && ca.is_some()) {
         return Err(ApiError::Url(url.to_owned()));
     }
-    let roots = ca.map(authorities).transpose()?.unwrap_or_default();
-    let tls = TlsConfig::builder()
-        .provider(TlsProvider::Rustls)
-        .unversioned_rustls_crypto_provider(isthmus_ciphers::provider())
-        .root_certs(RootCerts::Specific(Arc::new(roots)))
-        .build();
-    let config = ureq::Agent::config_builder()
-        .tls_config(tls)
-        .https_only(is_https)
-        // A redirect could send the password to another server.
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .timeout_connect(Some(CONNECT_TIMEOUT))
-        .proxy(None)
-        .build();
-    Ok(config.new_agent())
+    let tls = match ca {
+        Some(path) => trusting(path)
+            .map_err(|reason| ApiError::Authority { path: path.display().to_string(), reason })?,
+        // The URL is plain HTTP.
+        None => Tls::system(),
+    };
+    BlockingClient::new(Connector::new(tls).with_timeout(CONNECT_TIMEOUT), ANSWER_BYTES_MAX)
+        .map_err(|error| ApiError::Ask { url: url.to_owned(), error })
 }
 
-fn authorities(path: &Path) -> Result<Vec<Certificate<'static>>, ApiError> {
-    let failed = |reason| ApiError::Authority { path: path.display().to_string(), reason };
-    certificates_in(path).map_err(failed)
-}
-
-/// The certificates in a PEM file, or why there are none.
-pub(crate) fn certificates_in(path: &Path) -> Result<Vec<Certificate<'static>>, String> {
-    let pem = std::fs::read(path).map_err(|error| error.to_string())?;
-    let certificates: Vec<_> = parse_pem(&pem)
-        .filter_map(|item| match item {
-            Ok(PemItem::Certificate(certificate)) => Some(certificate),
-            _ => None,
-        })
-        .collect();
-    if certificates.is_empty() {
-        return Err("there is no certificate in it".to_owned());
-    }
-    Ok(certificates)
+/// TLS settings that trust the CAs in a PEM file, or why it cannot be used.
+pub(crate) fn trusting(ca_file: &Path) -> Result<Tls, String> {
+    let pem = std::fs::read(ca_file).map_err(|error| error.to_string())?;
+    Tls::from_ca_pem(&pem).ok_or_else(|| "there is no certificate in it".to_owned())
 }
 
 /// A segment of a path: everything that has a meaning in URLs is encoded.
 pub(crate) fn segment(text: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-            char::from(byte).to_string()
-        }
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
+    isthmus_contract::url_encoded(text)
 }
 
 /// The password in the environment or on standard input. It is never an argument, since every user

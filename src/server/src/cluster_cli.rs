@@ -3,10 +3,13 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::{Args, Subcommand};
+use hyper::Request;
+use isthmus_outbound::BlockingClient;
 use serde_json::{Value, json};
 
-use crate::api_client::{ApiError, agent};
+use crate::api_client::{ApiError, http_client};
 use crate::config::Config;
 use crate::manage_cli::Address;
 
@@ -94,7 +97,7 @@ pub(crate) enum ClusterCliError {
 pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliError> {
     let url = args.address.url(config).ok_or(ClusterCliError::NoUrl)?;
     let node = Node {
-        agent: agent(&url, args.address.ca.as_deref())?,
+        client: http_client(&url, args.address.ca.as_deref())?,
         base: url.trim_end_matches('/').to_owned(),
         token: config.cluster.token.0.reveal().to_owned(),
     };
@@ -132,7 +135,7 @@ pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliE
 
 /// The node that is asked.
 struct Node {
-    agent: ureq::Agent,
+    client: BlockingClient,
     base: String,
     token: String,
 }
@@ -187,29 +190,18 @@ impl Node {
         let url = format!("{}/api/cluster{path}", self.base);
         let unreached = |what: String| ClusterCliError::Unreached { url: self.base.clone(), what };
         let authorization = format!("Bearer {}", self.token);
-        let answer = match body {
-            None => self
-                .agent
-                .get(&url)
-                .config()
-                .timeout_global(Some(PATIENCE))
-                .build()
-                .header("authorization", &authorization)
-                .call(),
-            Some(body) => self
-                .agent
-                .post(&url)
-                .config()
-                .timeout_global(Some(PATIENCE))
-                .build()
-                .header("authorization", &authorization)
+        let request = Request::builder().uri(url).header("authorization", authorization);
+        let request = match body {
+            None => request.body(Bytes::new()),
+            Some(body) => request
+                .method("POST")
                 .header("content-type", "application/json")
-                .send(body.to_string()),
+                .body(body.to_string().into()),
         };
-        let mut answer = answer.map_err(|error| unreached(error.to_string()))?;
-        let text = answer.body_mut().read_to_string();
-        let text = text.map_err(|error| unreached(error.to_string()))?;
-        let value: Value = serde_json::from_str(&text).unwrap_or(Value::Null);
+        let request = request.map_err(|error| unreached(error.to_string()))?;
+        let answer = self.client.send(request, Some(PATIENCE));
+        let answer = answer.map_err(|error| unreached(error.to_string()))?;
+        let value: Value = serde_json::from_slice(answer.body()).unwrap_or(Value::Null);
         if answer.status().is_success() {
             return Ok(value);
         }

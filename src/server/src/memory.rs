@@ -34,22 +34,10 @@ static RESIDENT_BYTES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
 /// The runtime of the server's workers.
 static WORKERS: OnceLock<Handle> = OnceLock::new();
 
-/// Runs before `main` and before mimalloc's own start, whose first allocations would take two huge
-/// pages: 3 MB, or half of an idle broker's own memory.
-// SAFETY: the C library calls the functions of this section with arguments that they may ignore.
-// This one makes a system call, and needs nothing that is set up later.
-#[unsafe(link_section = ".init_array.00001")]
-#[used]
-static AT_START: extern "C" fn() = disable_huge_pages;
-
-/// With huge pages a few used kilobytes keep two megabytes resident, at the same cost per message.
-extern "C" fn disable_huge_pages() {
-    // Older kernels lack this setting.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
-
 /// Keeps resident memory close to what is in use. Call it before other threads are started.
 pub(crate) fn configure() {
+    // With huge pages a few used kilobytes keep two megabytes resident, at the same cost per message.
+    isthmus_platform::disable_huge_pages();
     isthmus_allocator::keep_freed_pages_ms(KEPT_LONG_MS);
     // Without the thread, the allocator still gives pages back after the long time.
     drop(std::thread::Builder::new().name("memory".to_owned()).spawn(give_back_regularly));
@@ -75,9 +63,7 @@ pub(crate) fn give_back_everywhere() {
 
 /// Memory this process has resident, in bytes.
 pub(crate) fn resident_bytes() -> Option<u64> {
-    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
+    isthmus_platform::Process::this().resident_bytes()
 }
 
 fn give_back_regularly() {

@@ -3,7 +3,6 @@
 
 use std::env;
 use std::io;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -77,7 +76,7 @@ fn connect(path: &[u8]) -> io::Result<UnixDatagram> {
     // A service manager that does not read must not block the server.
     socket.set_nonblocking(true)?;
     let address = match path.split_first() {
-        Some((b'@', name)) => SocketAddr::from_abstract_name(name)?,
+        Some((b'@', name)) => isthmus_platform::abstract_socket_address(name)?,
         _ => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(path))?,
     };
     socket.connect_addr(&address)?;

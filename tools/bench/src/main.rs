@@ -11,7 +11,6 @@ mod report;
 mod run;
 mod seen;
 mod storm;
-mod timer;
 mod window;
 mod wire;
 mod worker;

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use isthmus_platform::Process;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::net::Dialer;
 use crate::payload::Bodies;
 use crate::plan::{Length, Plan};
-use crate::process::Process;
+use crate::process::broker_process;
 use crate::record::{Counts, Record, histogram};
 use crate::report::live;
 use crate::window::Gate;
@@ -71,7 +72,7 @@ const LEAVING_WITHIN: Duration = Duration::from_secs(3);
 /// Executes the plan. It returns an error only if the load could not be started.
 pub(crate) async fn run(plan: Plan, quiet: bool) -> Result<Outcome, String> {
     let dialer = Arc::new(Dialer::new(&plan.access.nodes, &plan.access.tls)?);
-    let broker = plan.broker_pid.map(Process::with_id).transpose()?;
+    let broker = plan.broker_pid.map(broker_process).transpose()?;
     let target = plan.access.target.to_string();
     let failed = |what: &str, fault: Fault| format!("{what} at {target}: {fault}");
     if plan.declare {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
+use isthmus_platform::Process;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::net::Dialer;
 use crate::plan::{Access, Schedule};
-use crate::process::Process;
+use crate::process::broker_process;
 use crate::record::histogram;
 use crate::report::live;
 use crate::run::Usage;
@@ -71,7 +72,7 @@ impl Tally {
 /// Executes the plan.
 pub(crate) async fn run(plan: StormPlan, quiet: bool) -> Result<StormOutcome, String> {
     let dialer = Arc::new(Dialer::new(&plan.access.nodes, &plan.access.tls)?);
-    let broker = plan.broker_pid.map(Process::with_id).transpose()?;
+    let broker = plan.broker_pid.map(broker_process).transpose()?;
     if let Some(process) = &broker {
         process.reset_peak();
     }

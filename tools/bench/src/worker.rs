@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_platform::Timer;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{Mutex, watch};
 
@@ -11,7 +12,6 @@ use crate::net::WriteHalf;
 use crate::payload::{self, Bodies};
 use crate::plan::{Length, Plan};
 use crate::record::{Batch, Record};
-use crate::timer::Timer;
 use crate::window::{Gate, Settled, Window};
 use crate::wire::{self, Encoder, Fault, Inbound, Input, Outbound, Settler, Sink};
 

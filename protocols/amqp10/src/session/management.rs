@@ -9,6 +9,7 @@ use std::sync::Arc;
 use isthmus_contract::jms::{NAME_BYTES_MAX, percent_decoded};
 use isthmus_contract::{
     Command, CommandError, Credentials, Delivery, ManageOp, Reply, Secret, TopologyChange, declare,
+    url_encoded,
 };
 use isthmus_model::{
     Batch, BindingDef, Destination, EncodingId, ExchangeDef, LeaseEpoch, Lifetime, NO_TTL,
@@ -19,7 +20,6 @@ use super::connect::authenticate;
 use super::operation::{Goal, Task};
 use super::publish::Incoming;
 use super::{Amqp10Session, LinkId};
-use crate::address::url_encoded;
 use crate::codec::{
     ACCEPTED, Compound, Decode, Described, Encode, Encoded, Item, Map, Properties, Sections,
     Strings, descriptor,

@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use isthmus_broker::Topology;
-use isthmus_contract::Command;
+use isthmus_contract::{Command, url_encoded};
 use isthmus_model::{BindingDef, Destination, Table, TopologyChange, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -38,20 +38,7 @@ fn properties_key_with(binding: &BindingDef, key: &str) -> String {
 
 /// A routing key as RabbitMQ writes it: percent-encoded, but for spaces, which are `+`.
 fn quoted(key: &str) -> String {
-    percent_encoded(key, b"-._ ").replace(' ', "+")
-}
-
-/// `text` with everything percent-encoded but letters, digits and the bytes of `plain`.
-fn percent_encoded(text: &str, plain: &[u8]) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || plain.contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
+    url_encoded(key).replace('~', "%7E").replace("%20", "+")
 }
 
 /// Whether `asked` identifies `binding`: by its properties key or by its plain routing key, which
@@ -267,7 +254,7 @@ pub(super) async fn post(
     let change = TopologyChange::Bind(binding.clone());
     client.ask(|token| Command::Topology { token, change }).await?;
     // Relative to the request's path, whose last segment is the destination.
-    let [name, key] = [&name, &properties_key(&binding)].map(|part| percent_encoded(part, b"-._~"));
+    let [name, key] = [&name, &properties_key(&binding)].map(|part| url_encoded(part));
     Ok((StatusCode::CREATED, [(header::LOCATION, format!("{name}/{key}"))]).into_response())
 }
 

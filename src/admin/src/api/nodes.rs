@@ -1,7 +1,6 @@
 //! Nodes, as RabbitMQ's monitoring asks for them.
 
 use std::collections::HashMap;
-use std::path::Path as FilePath;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,8 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use isthmus_broker::cluster::member::{ClusterStatus, PeerStatus};
+use isthmus_platform::{machine_memory_bytes, runnable_threads, thread_count};
+use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 
 use super::fixed::RABBITMQ_VERSION;
@@ -103,20 +104,18 @@ fn own_figures(metrics: Option<&Arc<dyn Metrics>>) -> Value {
     let snapshot = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
     let Alarms { memory, disk, memory_limit_bytes, disk_free_limit_bytes, disk_free_bytes } =
         snapshot.alarms;
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let fds_max = limit(&limits, "Max open files");
-    let threads = std::fs::read_dir("/proc/self/task").map_or(0, |tasks| tasks.count());
+    let fds_max = limit(usage.max_fds);
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     json!({
         "os_pid": std::process::id().to_string(),
         "processors": processors,
-        "run_queue": runnable(),
+        "run_queue": runnable_threads().unwrap_or(0),
         "fd_used": usage.open_fds,
         "fd_total": fds_max,
         "sockets_used": snapshot.connections,
         "sockets_total": fds_max,
-        "proc_used": threads,
-        "proc_total": limit(&limits, "Max processes"),
+        "proc_used": thread_count().unwrap_or(0),
+        "proc_total": limit(getrlimit(Resource::Nproc).current),
         "mem_used": usage.resident_bytes,
         // Without a limit, the machine's memory is the limit.
         "mem_limit": memory_limit_bytes.or_else(machine_memory_bytes),
@@ -128,25 +127,9 @@ fn own_figures(metrics: Option<&Arc<dyn Metrics>>) -> Value {
     })
 }
 
-/// A soft limit of this process in proc(5)'s `limits`; there is a number for `unlimited`, too,
-/// because clients expect one.
-fn limit(limits: &str, name: &str) -> u32 {
-    let line = limits.lines().find_map(|line| line.strip_prefix(name));
-    let soft = line.and_then(|line| line.split_ascii_whitespace().next());
-    soft.and_then(|soft| soft.parse().ok()).unwrap_or(u32::MAX)
-}
-
-/// Threads of the machine that wait for a processor or run, without the one that asks.
-fn runnable() -> u64 {
-    let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    let threads = load.split_ascii_whitespace().nth(3).and_then(|field| field.split_once('/'));
-    threads.and_then(|(runnable, _)| runnable.parse::<u64>().ok()).unwrap_or(1).saturating_sub(1)
-}
-
-fn machine_memory_bytes() -> Option<u64> {
-    let info = std::fs::read_to_string(FilePath::new("/proc/meminfo")).ok()?;
-    let line = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    Some(line.split_ascii_whitespace().next()?.parse::<u64>().ok()? * 1024)
+/// A resource limit. Clients expect a number even if it is unlimited.
+fn limit(soft: Option<u64>) -> u32 {
+    soft.and_then(|soft| soft.try_into().ok()).unwrap_or(u32::MAX)
 }
 
 /// What RabbitMQ would have in a plugin, by the listeners that are open.
@@ -286,16 +269,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_read_by_name() {
-        let limits = "Limit                     Soft Limit           Hard Limit           Units\n\
-                      Max processes             unlimited            unlimited            processes\n\
-                      Max open files            1024                 524288               files\n";
-        assert_eq!(limit(limits, "Max open files"), 1024);
-        assert_eq!(limit(limits, "Max processes"), u32::MAX);
-    }
-
-    #[test]
-    fn this_machine_has_memory() {
-        assert!(machine_memory_bytes().is_some_and(|bytes| bytes > 1 << 20));
+    fn unlimited_is_a_number() {
+        assert_eq!(limit(Some(1024)), 1024);
+        assert_eq!(limit(None), u32::MAX);
     }
 }

@@ -1,6 +1,7 @@
 //! Figures in RabbitMQ's form: amounts with `…_details`, and counts in `message_stats`.
 
 use serde_json::{Map, Value, json};
+use time::{Duration, OffsetDateTime};
 
 use crate::mirror::is_count;
 
@@ -35,20 +36,10 @@ pub(super) fn rate(rate: f64) -> Value {
 
 /// A time in milliseconds since 1970 as RFC 3339 writes it.
 pub(super) fn time_text(ms: u64) -> String {
-    const DAY_S: u64 = 86_400;
-    let (days, second) = (ms / 1000 / DAY_S, ms / 1000 % DAY_S);
-    // Years of 365.2425 days that begin in March, so that the leap day is the last of them.
-    let shifted = days + 719_468;
-    let (era, day) = (shifted / 146_097, shifted % 146_097);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day_of_year = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let (month, next) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    let year = era * 400 + year + next;
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    let ms = ms % 1000;
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}+00:00")
+    let since = Duration::milliseconds(i64::try_from(ms).unwrap_or(i64::MAX));
+    let at = OffsetDateTime::UNIX_EPOCH.saturating_add(since);
+    let (hour, minute, second, ms) = at.to_hms_milli();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}+00:00", at.date())
 }
 
 #[cfg(test)]

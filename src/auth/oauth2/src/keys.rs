@@ -110,7 +110,7 @@ fn key(value: Value) -> Option<Key> {
 
 enum Source {
     File(PathBuf),
-    Url(Arc<Fetcher>),
+    Url(Box<Fetcher>),
 }
 
 /// Modification time and size, to notice changes of the file.
@@ -160,7 +160,7 @@ impl Keys {
                 let url = url.as_deref().unwrap_or_default();
                 let fetcher = Fetcher::new(url, config.ca_file.as_deref(), timeout)?;
                 let max_age = Duration::from_secs(config.refresh_seconds);
-                (Source::Url(Arc::new(fetcher)), min_interval, max_age)
+                (Source::Url(Box::new(fetcher)), min_interval, max_age)
             }
         };
         Ok(Self {
@@ -228,12 +228,9 @@ impl Keys {
                 tokio::task::spawn_blocking(move || read(&path, stamp)).await
             }
             Source::Url(fetcher) => {
-                let fetcher = Arc::clone(fetcher);
-                tokio::task::spawn_blocking(move || {
-                    let keys = KeySet::parse(&fetcher.fetch()?, fetcher.url())?;
-                    Ok(((None, 0), Some(keys)))
-                })
-                .await
+                let keys =
+                    fetcher.fetch().await.and_then(|json| KeySet::parse(&json, fetcher.url()));
+                Ok(keys.map(|keys| ((None, 0), Some(keys))))
             }
         };
         let mut current = self.current.write();

@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -40,9 +39,6 @@ const MARGIN: Duration = Duration::from_millis(20);
 
 /// The machine was suspended if the difference between its two clocks grew by more than this.
 const ASLEEP: Duration = Duration::from_millis(10);
-
-/// Clock readings count as simultaneous if they are closer together than this.
-const CLOSE: Duration = Duration::from_millis(1);
 
 impl Lease {
     /// A lease that does not hold yet.
@@ -120,23 +116,9 @@ fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX - 1)
 }
 
-/// How long the machine has been suspended since it booted, in nanoseconds: the difference between
-/// the clock that includes suspension and the one that does not.
-///
-/// If the thread were preempted between the two readings, that would look like suspension. So it
-/// reads them again until they are close together.
+/// How long the machine has been suspended since it booted, in nanoseconds.
 fn slept() -> u64 {
-    let reading = |clock| {
-        let time = clock_gettime(clock);
-        Duration::new(time.tv_sec as u64, time.tv_nsec as u32).as_nanos() as u64
-    };
-    loop {
-        let before = reading(ClockId::Monotonic);
-        let boottime = reading(ClockId::Boottime);
-        if reading(ClockId::Monotonic) - before < CLOSE.as_nanos() as u64 {
-            return boottime.saturating_sub(before);
-        }
-    }
+    nanos(isthmus_platform::time_suspended())
 }
 
 #[cfg(test)]

@@ -88,9 +88,7 @@ fn tune(stream: &TcpStream) -> io::Result<()> {
         .with_interval(Duration::from_secs(2))
         .with_retries(3);
     socket.set_tcp_keepalive(&probes)?;
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(Duration::from_secs(10)))?;
-    Ok(())
+    isthmus_platform::set_retransmission_timeout(stream, Duration::from_secs(10))
 }
 
 /// Makes connections to peers. Clones share their configuration.

@@ -4,7 +4,7 @@
 //! each change. Memory is the resident size of the process: that is what the system counts against
 //! its limits.
 
-mod system;
+mod disk;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -35,9 +35,8 @@ pub(crate) fn memory_limit(config: &config::Alarms) -> Option<u64> {
     match config.memory {
         MemoryLimit::Off => None,
         MemoryLimit::Size(size) => Some(size.0),
-        MemoryLimit::Fraction(fraction) => {
-            system::memory_allowed().map(|allowed| (allowed as f64 * fraction) as u64)
-        }
+        MemoryLimit::Fraction(fraction) => isthmus_platform::allowed_memory_bytes()
+            .map(|allowed| (allowed as f64 * fraction) as u64),
     }
 }
 
@@ -85,7 +84,7 @@ impl Alarms {
             // Blocking: a file system may be slow.
             let measured = tokio::task::spawn_blocking(move || Measured {
                 resident_bytes: memory::resident_bytes(),
-                disk_free_bytes: system::disk_free_bytes(&data_dir),
+                disk_free_bytes: disk::disk_free_bytes(&data_dir),
             });
             let Ok(measured) = measured.await else { continue };
             let changed = self.state.lock().look(measured);

@@ -210,7 +210,7 @@ fn files(authority: &Authority, name: &str) -> (PathBuf, PathBuf) {
     };
     let encode = |(at, byte): (usize, u8)| match is_plain(at, byte) {
         true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+        false => percent_encoding::percent_encode_byte(byte).to_owned(),
     };
     let file: String = name.bytes().enumerate().map(encode).collect();
     let dir = authority.dir().join(CLIENTS);

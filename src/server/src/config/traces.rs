@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use ureq::http::{HeaderName, HeaderValue, Uri};
+use hyper::http::{HeaderName, HeaderValue, Uri};
 
 use super::structured::Structured;
 use super::units::TimeSpan;

@@ -1,6 +1,6 @@
 //! The first step of a start: what may be wrong with an installation is found before anything runs.
 
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 
 use super::RunError;
@@ -74,9 +74,7 @@ async fn listen(config: &Config, name: &'static str) -> Result<Vec<TcpListener>,
 
 /// Raises the limit of open files as far as the system allows, and warns if that is too little.
 fn raise_descriptor_limit(connections_max: u32) {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+    if let Err(error) = isthmus_platform::raise_descriptor_limit() {
         tracing::debug!(%error, "cannot raise the limit of open files");
     }
     let wanted = u64::from(connections_max) + OTHER_DESCRIPTORS;

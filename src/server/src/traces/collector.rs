@@ -1,20 +1,21 @@
 //! The collector that spans are sent to: OTLP over HTTP.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use hyper::http::{HeaderValue, Request, Uri, header};
+use isthmus_outbound::{Connector, HttpClient, Tls, add_default_headers, within};
 use serde_json::Value;
-use ureq::http::{HeaderValue, Request, Uri, header};
-use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
+use tokio::time::Instant;
 
-use crate::api_client::certificates_in;
+use crate::api_client::trusting;
 use crate::config::Traces;
 
 /// Where collectors take spans, if the URL has no path.
 const PATH: &str = "/v1/traces";
 
 /// The longest answer that is read, in bytes.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// Characters of an answer that are logged.
 const SHOWN_MAX: usize = 200;
@@ -40,7 +41,8 @@ pub(super) struct Failure {
 /// See the module's documentation. Nothing else is ever asked: redirects are not followed, and no
 /// proxy is used.
 pub(crate) struct Collector {
-    agent: ureq::Agent,
+    client: HttpClient,
+    timeout: Duration,
     url: String,
     headers: Vec<(String, String)>,
 }
@@ -54,36 +56,14 @@ impl Collector {
         if config.endpoint.is_empty() {
             return Ok(None);
         }
-        let is_https = config.endpoint.starts_with("https://");
-        let roots = match &config.ca_file {
-            path if !path.as_os_str().is_empty() => {
-                let failed = |reason| CollectorError { path: path.display().to_string(), reason };
-                certificates_in(path).map_err(failed)?
-            }
-            _ if is_https => rustls_native_certs::load_native_certs()
-                .certs
-                .iter()
-                .map(|der| Certificate::from_der(der).to_owned())
-                .collect(),
-            _ => Vec::new(),
-        };
-        let provider = isthmus_ciphers::provider();
-        let tls = TlsConfig::builder()
-            .provider(TlsProvider::Rustls)
-            .unversioned_rustls_crypto_provider(provider)
-            .root_certs(RootCerts::Specific(Arc::new(roots)))
-            .build();
-        let agent = ureq::Agent::config_builder()
-            .tls_config(tls)
-            .https_only(is_https)
-            .max_redirects(0)
-            .http_status_as_error(false)
-            .timeout_global(Some(config.timeout.0))
-            .proxy(None)
-            .build()
-            .new_agent();
+        let path = &config.ca_file;
+        let tls = if path.as_os_str().is_empty() { Ok(Tls::system()) } else { trusting(path) };
+        let tls =
+            tls.map_err(|reason| CollectorError { path: path.display().to_string(), reason })?;
+        let timeout = config.timeout.0;
+        let client = HttpClient::new(Connector::new(tls).with_timeout(timeout), ANSWER_BYTES_MAX);
         let headers = config.headers.0.clone().into_iter().collect();
-        Ok(Some(Self { agent, url: with_path(&config.endpoint), headers }))
+        Ok(Some(Self { client, timeout, url: with_path(&config.endpoint), headers }))
     }
 
     /// Where spans go, without the query: it may have a key, which must not be logged.
@@ -91,24 +71,28 @@ impl Collector {
         self.url.split_once('?').map_or(&*self.url, |(url, _)| url)
     }
 
-    /// Sends spans, and returns the collector's answer. Blocks.
+    /// Sends spans, and returns the collector's answer.
     ///
     /// # Errors
     /// [`Failure`]
-    pub(super) fn send(&self, body: &Value) -> Result<Value, Failure> {
+    pub(super) async fn send(&self, body: Bytes) -> Result<Value, Failure> {
         let broken = |reason: String| Failure { reason, is_passing: true, retry_after: None };
         let json = HeaderValue::from_static("application/json");
         let mut request = Request::post(self.url.as_str()).header(header::CONTENT_TYPE, json);
         for (name, value) in &self.headers {
             request = request.header(name.as_str(), value.as_str());
         }
-        let request = request.body(body.to_string().into_bytes());
-        let request = request.map_err(|error| broken(error.to_string()))?;
-        let mut answer = self.agent.run(request).map_err(|error| broken(error.to_string()))?;
+        let mut request = request.body(body).map_err(|error| broken(error.to_string()))?;
+        add_default_headers(&mut request);
+        let begun = Instant::now();
+        let answer = within(self.timeout, self.client.open(request)).await;
+        let answer = answer.map_err(|error| broken(error.to_string()))?;
         let status = answer.status().as_u16();
         let retry_after = answer.headers().get(header::RETRY_AFTER);
         let retry_after = retry_after.and_then(|after| after.to_str().ok()?.parse().ok());
-        let text = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
+        // The status counts even if the body is lost: a retry would duplicate accepted spans.
+        let left = self.timeout.saturating_sub(begun.elapsed());
+        let text = within(left, answer.into_body().read_all()).await;
         let text = text.unwrap_or_default();
         if (200..300).contains(&status) {
             return Ok(serde_json::from_slice(&text).unwrap_or_default());

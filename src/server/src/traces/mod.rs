@@ -16,8 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use isthmus_broker::Broker;
 use parking_lot::Mutex;
+use tokio::sync::RwLock;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -100,7 +102,8 @@ impl Traces {
         let outbox = Arc::<Outbox>::default();
         let watching = tokio::spawn(watch(broker, spans, Arc::clone(&outbox)));
         let sender = Arc::new(Sender {
-            collector: Arc::new(collector),
+            collector,
+            in_flight: RwLock::new(()),
             node,
             outbox: Arc::clone(&outbox),
             logged: Mutex::new(None),
@@ -121,6 +124,7 @@ impl Traces {
             // It ends with the broker.
             watching.await.ok();
             sender.send_all(1).await;
+            drop(sender.in_flight.write().await);
         };
         if timeout(LAST_WORDS, last_words).await.is_err() {
             tracing::debug!("the last spans were not sent");
@@ -146,7 +150,9 @@ async fn watch(broker: Broker, mut spans: Spans, outbox: Arc<Outbox>) {
 
 /// Sends spans to the collector.
 struct Sender {
-    collector: Arc<Collector>,
+    collector: Collector,
+    /// Read-locked by each request, so that stopping can wait for them.
+    in_flight: RwLock<()>,
     node: String,
     outbox: Arc<Outbox>,
     /// When a failure was logged last.
@@ -180,11 +186,12 @@ impl Sender {
     /// Sends one request; returns how many of its spans the collector has refused, or `None` if it
     /// has taken none.
     async fn send(&self, spans: &[Span], attempts: u32) -> Option<u64> {
-        let body = Arc::new(otlp::request(&self.node, spans));
+        let body = Bytes::from(otlp::request(&self.node, spans).to_string());
         let mut pause = PAUSE;
         for attempt in 1..=attempts {
-            let (collector, body) = (Arc::clone(&self.collector), Arc::clone(&body));
-            let sent = tokio::task::spawn_blocking(move || collector.send(&body)).await.ok()?;
+            let in_flight = self.in_flight.read().await;
+            let sent = self.collector.send(body.clone()).await;
+            drop(in_flight);
             let failure = match sent {
                 Ok(answer) => {
                     let (rejected, why) = otlp::rejected(&answer);

@@ -197,6 +197,7 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        // On macOS the standard library uses `F_FULLFSYNC`, which also flushes the drive's cache.
         self.file.sync_data()
     }
 

@@ -102,21 +102,15 @@ impl Target {
 }
 
 fn decoded(text: &str, what: &str) -> Result<String, BadUrl> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let mut digit = || rest.next().and_then(|digit| char::from(digit).to_digit(16));
-        let (Some(high), Some(low)) = (digit(), digit()) else {
-            let what =
-                format!("the URL's {what} has a % without two hexadecimal digits; % itself is %25");
-            return Err(BadUrl(what));
-        };
-        bytes.push((high * 16 + low) as u8);
+    let mut escapes = text.split('%').skip(1).map(str::as_bytes);
+    if !escapes
+        .all(|rest| matches!(rest, [a, b, ..] if a.is_ascii_hexdigit() && b.is_ascii_hexdigit()))
+    {
+        let what =
+            format!("the URL's {what} has a % without two hexadecimal digits; % itself is %25");
+        return Err(BadUrl(what));
     }
+    let bytes = percent_encoding::percent_decode_str(text).collect();
     String::from_utf8(bytes).map_err(|_| BadUrl(format!("the URL's {what} is not UTF-8")))
 }
 

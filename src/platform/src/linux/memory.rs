@@ -1,4 +1,4 @@
-//! Figures of the system: memory and disk.
+//! The memory of the machine, and the limits of control groups.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,24 +6,23 @@ use std::path::{Path, PathBuf};
 /// Where Linux mounts control groups.
 const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// The memory that this process may use, in bytes: that of the machine, or the lowest limit of its
-/// control groups. `None` if the system does not report it.
-pub(super) fn memory_allowed() -> Option<u64> {
-    let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| memory_total(&text));
+/// The machine's physical memory.
+pub fn machine_memory_bytes() -> Option<u64> {
+    bytes_in(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
+}
+
+/// The memory that this process may use: that of the machine, or the lowest limit of its control
+/// groups.
+pub fn allowed_memory_bytes() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let limits = group_files(Path::new(CGROUPS), &groups).into_iter();
     let limits = limits.filter_map(|file| group_limit(&fs::read_to_string(file).ok()?));
-    limits.chain(machine).min()
+    limits.chain(machine_memory_bytes()).min()
 }
 
-/// Bytes that an ordinary process may still write to the file system of `directory`.
-pub(super) fn disk_free_bytes(directory: &Path) -> Option<u64> {
-    let stat = rustix::fs::statvfs(directory).ok()?;
-    stat.f_bavail.checked_mul(stat.f_frsize)
-}
-
-fn memory_total(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+/// The value of a line like `MemTotal:  16384 kB` in a file of `/proc`.
+pub(super) fn bytes_in(text: &str, label: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     let kib: u64 = line.trim().strip_suffix("kB")?.trim_end().parse().ok()?;
     kib.checked_mul(1024)
 }
@@ -57,22 +56,12 @@ fn group_limit(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::resident_bytes;
-
-    #[test]
-    fn system_figures_are_plausible() {
-        assert!(resident_bytes().is_some_and(|bytes| bytes > 100_000));
-        let (allowed, resident) = (memory_allowed(), resident_bytes());
-        assert!(allowed > resident, "{allowed:?} {resident:?}");
-        assert!(disk_free_bytes(Path::new("/")).is_some());
-        assert_eq!(disk_free_bytes(Path::new("/nowhere/at/all")), None);
-    }
 
     #[test]
     fn limits_are_parsed() {
         let meminfo = "MemTotal:       16384 kB\nMemFree:  1 kB\n";
-        assert_eq!(memory_total(meminfo), Some(16_384 << 10));
-        assert_eq!(memory_total("MemFree: 1 kB\n"), None);
+        assert_eq!(bytes_in(meminfo, "MemTotal:"), Some(16_384 << 10));
+        assert_eq!(bytes_in("MemFree: 1 kB\n", "MemTotal:"), None);
         assert_eq!(group_limit("536870912\n"), Some(512 << 20));
         assert_eq!(group_limit("max\n"), None);
     }
