@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use isthmus_broker::User;
+use isthmus_broker::{Environment, User};
 use isthmus_iam::{Decision, Identity, Key, Policies, Policy, Principal, Request, Role};
 use isthmus_model::CommandError;
 
@@ -42,6 +42,7 @@ enum Who<'a> {
 
 /// A caller as policies see them.
 pub(crate) struct Actor<'a> {
+    env: &'a Environment,
     who: Who<'a>,
     pub(crate) account: Cow<'a, str>,
     issued_s: Option<i64>,
@@ -77,7 +78,7 @@ impl Actor<'_> {
             action,
             account: to.account,
             resource: to.name,
-            now_s: crate::now_s(),
+            now_s: self.env.now_s(),
             issued_s: self.issued_s,
             address: self.address,
             is_secure: self.is_secure,
@@ -173,6 +174,7 @@ impl Call<'_> {
             _ => Who::User(&caller.signer, shared.keys.identity(&caller.signer)),
         };
         Ok(Actor {
+            env: &shared.env,
             who,
             account: shared.accounts.of(&self.connection.home(caller).await?),
             issued_s: caller.session.as_ref().map(|session| session.grant.issued_s),

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use isthmus_broker::{Access, Client, Denied};
+use isthmus_broker::{Access, Client, Denied, Environment};
 use isthmus_model::{Action, Resource};
 
 use crate::address::{Address, is_account, url};
@@ -43,6 +43,10 @@ pub(crate) struct Named {
 }
 
 impl Call<'_> {
+    pub(crate) fn env(&self) -> &Environment {
+        &self.connection.shared.env
+    }
+
     /// Begins the answer, of about `bytes`.
     pub(crate) fn answer(&self, bytes: usize) -> Answer {
         self.answer_of(Service::SQS, bytes)

@@ -175,7 +175,7 @@ impl Connection {
             claim.is_made_by(&signing_key("", claim.scope()), head, hash, None);
             return Err(unknown_key());
         };
-        claim.check_time(crate::now_s())?;
+        claim.check_time(self.shared.env.now_s())?;
         claim.check_signed_headers(head.headers)?;
         let signer = self.signer(claim, key);
         let own_host = self.shared.options.host();
@@ -220,7 +220,7 @@ impl Connection {
         is_by_proxy: bool,
     ) -> Result<Arc<Caller>, Error> {
         if let Some(session) = session {
-            session.check_time(crate::now_s())?;
+            session.check_time(self.shared.env.now_s())?;
         }
         let peer = self.believed_peer(head, is_by_proxy);
         let mut known = self.known.lock();

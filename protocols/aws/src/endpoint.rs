@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use isthmus_broker::{Author, Broker, Closing, Peer, Stream, User};
+use isthmus_broker::{Author, Broker, Closing, Environment, Peer, ServiceRunner, Stream, User};
 use isthmus_model::CommandError;
 use isthmus_notify::Guard;
 use serde_json::Value;
@@ -14,9 +14,9 @@ use crate::address::Accounts;
 use crate::figures::{Counts, Figures, FirstReceives};
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
-use crate::moves::{self, Moves};
+use crate::moves::{MoveTasks, Moves};
 use crate::queues::Queues;
-use crate::sns::{self, Changed, Forwarder, ImportErrors, Sns, SnsOptions};
+use crate::sns::{self, Changed, Forwarder, ImportErrors, Reconciler, Sns, SnsOptions};
 
 /// Large requests that are read at a time on connections where nobody has signed anything yet. They
 /// take 200 MB at the most; without a limit anybody could use up the memory.
@@ -44,6 +44,7 @@ impl Options {
 /// What connections share.
 pub(crate) struct Shared {
     pub(crate) broker: Broker,
+    pub(crate) env: Environment,
     pub(crate) options: Options,
     pub(crate) keys: Arc<dyn AccessKeys>,
     pub(crate) handles: Arc<dyn HandleKeys>,
@@ -77,22 +78,20 @@ pub struct Endpoint(Arc<Shared>);
 
 impl Endpoint {
     /// An endpoint in front of `broker`. It serves nobody yet.
-    ///
-    /// # Errors
-    /// If the system gives no random numbers.
     pub fn new(
         broker: Broker,
+        env: Environment,
         keys: Arc<dyn AccessKeys>,
         handles: Arc<dyn HandleKeys>,
         options: Options,
         sns: SnsOptions,
-    ) -> Result<Endpoint, getrandom::Error> {
+    ) -> Endpoint {
         let accounts = Accounts::new(Arc::clone(&options.default_vhost), options.accounts.clone());
-        let mut first = [0; 8];
-        getrandom::fill(&mut first)?;
-        Ok(Endpoint(Arc::new(Shared {
+        let first = u64::from_le_bytes(env.random());
+        Endpoint(Arc::new(Shared {
             sns: Sns::new(&broker, sns),
             broker,
+            env,
             options,
             keys,
             handles,
@@ -102,8 +101,8 @@ impl Endpoint {
             counts: Counts::default(),
             moves: Moves::default(),
             unproven: Semaphore::new(UNPROVEN_MAX),
-            request_ids: (u64::from_le_bytes(first), AtomicU64::new(0)),
-        })))
+            request_ids: (first, AtomicU64::new(0)),
+        }))
     }
 
     /// Serves a connection until it ends, or the server closes and the request is answered.
@@ -119,22 +118,26 @@ impl Endpoint {
         Box::pin(http::serve(Arc::clone(&self.0), stream, peer, closing))
     }
 
-    /// Does what goes on without a request, for as long as the broker runs. Links in notifications
-    /// begin with [`Options::url`], or else with `listener_url`.
-    #[inline(never)]
-    pub fn run(self, listener_url: String) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        self.0.sns.base_url.get_or_init(|| self.0.options.url.clone().unwrap_or(listener_url));
-        Box::pin(async move {
-            self.0.sns.is_serving.send_replace(true);
-            moves::run(&self.0).await;
-        })
+    /// Keeps the bindings of subscriptions up to date on the leader. Start it before definitions are
+    /// imported, so that their subscriptions get the first publish.
+    pub fn start_topic_routing(&self, runner: &mut ServiceRunner) {
+        runner.start(Reconciler(Arc::clone(&self.0)));
     }
 
-    /// Keeps the bindings of subscriptions up to date, for as long as the broker runs. It starts before
-    /// [`Endpoint::run`], so that imported subscriptions get the first publish.
-    #[inline(never)]
-    pub fn route_topics(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(async move { sns::run(&self.0).await })
+    /// Runs SQS's message move tasks on the leader.
+    pub fn start_move_tasks(&self, runner: &mut ServiceRunner) {
+        runner.start(MoveTasks::new(Arc::clone(&self.0)));
+    }
+
+    /// Sets what links in notifications begin with, unless [`Options::url`] is set.
+    pub fn set_listener_url(&self, url: String) {
+        self.0.sns.base_url.get_or_init(|| self.0.options.url.clone().unwrap_or(url));
+    }
+
+    /// Lets SNS deliver from its outboxes. Set the listener's URL and the [guard](Endpoint::guard)'s
+    /// own addresses first.
+    pub fn enable_deliveries(&self) {
+        self.0.sns.is_serving.send_replace(true);
     }
 
     /// What a bridge forwards notifications with, or why their envelopes cannot be signed.

@@ -18,7 +18,6 @@ mod attributes;
 mod batch;
 mod body_md5;
 mod call;
-mod clock;
 mod connection;
 mod convert;
 mod endpoint;
@@ -51,8 +50,6 @@ mod tags;
 mod value;
 
 pub use address::is_account;
-pub use clock::read_time_from;
-use clock::{now_ms, now_s};
 pub use convert::AwsEncoding;
 pub use endpoint::{Endpoint, Options};
 pub use figures::Figures;

@@ -118,7 +118,7 @@ pub(crate) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
         call.authorize_queue(call.operation, &account, &name, queue.policy.as_deref()).await?;
         check_same(call, &account, &queue, &given)?;
     } else {
-        let now_s = crate::now_s().unsigned_abs();
+        let now_s = call.env().now_s().unsigned_abs();
         let mut attributes = given.for_new_queue(is_fifo(&name), now_s)?;
         attributes.0.extend(tags);
         let def = QueueDef {
@@ -172,7 +172,7 @@ pub(crate) async fn set_attributes(
         _ => call.queue(fields).await?,
     };
     let given = given(call, &account, &queue.name, queue.is_fifo, fields).await?;
-    let attributes = given.changes(crate::now_s().unsigned_abs())?;
+    let attributes = given.changes(call.env().now_s().unsigned_abs())?;
     let _editing = call.connection.shared.queues.edit(&queue).await;
     set(call, &account, &queue.name, attributes).await?;
     if given.requests_encryption() {
@@ -377,6 +377,6 @@ async fn change_policy(
     let policy = queue.attributes().get(POLICY).and_then(Value::as_str);
     let text = changed(policy, &call.naming(&account).arn(&queue.name))?;
     let given = Given::read(queue.is_fifo, vec![(Cow::Borrowed(POLICY), text.into())])?;
-    set(call, &account, &queue.name, given.changes(crate::now_s().unsigned_abs())?).await?;
+    set(call, &account, &queue.name, given.changes(call.env().now_s().unsigned_abs())?).await?;
     Ok(call.answer(0))
 }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_broker::{Broker, Client, Message, Receive, Unrestricted};
+use futures_util::future::BoxFuture;
+use isthmus_broker::{Broker, Client, Environment, LeaderService, Message, Receive, Unrestricted};
 use isthmus_contract::Command;
 use isthmus_model::{
     Action, AttachMode, CommandError, Outcome, QueueId, Settlement, Table, TopologyChange, Value,
@@ -124,16 +125,16 @@ struct Job {
 /// The tasks of this node.
 pub(crate) struct Moves {
     jobs: UnboundedSender<Job>,
-    /// Until somebody runs them.
-    begun: Mutex<Option<UnboundedReceiver<Job>>>,
+    /// Locked by [`MoveTasks`] during a term.
+    inbox: tokio::sync::Mutex<UnboundedReceiver<Job>>,
     /// Those that run, and whether they are to end.
     active: Mutex<HashMap<QueueId, Arc<AtomicBool>>>,
 }
 
 impl Default for Moves {
     fn default() -> Moves {
-        let (jobs, begun) = unbounded_channel();
-        Moves { jobs, begun: Mutex::new(Some(begun)), active: Mutex::default() }
+        let (jobs, inbox) = unbounded_channel();
+        Moves { jobs, inbox: inbox.into(), active: Mutex::default() }
     }
 }
 
@@ -157,26 +158,46 @@ impl Moves {
     }
 }
 
-/// Runs tasks whenever this node leads, for as long as the broker runs.
-pub(crate) async fn run(shared: &Arc<Shared>) {
-    let Some(mut begun) = shared.moves.begun.lock().take() else { return };
-    let mut leads = shared.broker.leads();
-    while leads.wait_for(|leads| *leads).await.is_ok() {
-        let mut running = JoinSet::new();
-        resume(shared).await;
-        loop {
-            tokio::select! {
-                biased;
-                _ = leads.wait_for(|leads| !*leads) => break,
-                Some(_) = running.join_next() => {}
-                job = begun.recv() => match job {
-                    Some(job) => drop(running.spawn(carry_out(Arc::clone(shared), job))),
-                    None => return,
-                },
+/// Runs the tasks during a term.
+pub(crate) struct MoveTasks {
+    shared: Arc<Shared>,
+    running: JoinSet<()>,
+}
+
+impl MoveTasks {
+    pub(crate) fn new(shared: Arc<Shared>) -> MoveTasks {
+        MoveTasks { shared, running: JoinSet::new() }
+    }
+}
+
+impl LeaderService for MoveTasks {
+    fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
+        let MoveTasks { shared, running } = self;
+        Box::pin(async move {
+            let mut inbox = shared.moves.inbox.lock().await;
+            resume(shared).await;
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(_) = running.join_next() => {}
+                    job = inbox.recv() => match job {
+                        Some(job) => drop(running.spawn(execute(Arc::clone(shared), job))),
+                        None => return,
+                    },
+                }
             }
-        }
-        running.shutdown().await;
-        shared.moves.active.lock().clear();
+        })
+    }
+
+    fn step_down(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.running.shutdown().await;
+            // The next term resumes these from the queues' attributes, and must not run them twice.
+            let mut inbox = self.shared.moves.inbox.lock().await;
+            let mut active = self.shared.moves.active.lock();
+            while inbox.try_recv().is_ok() {}
+            active.clear();
+        })
     }
 }
 
@@ -193,7 +214,7 @@ async fn resume(shared: &Shared) {
     }
 }
 
-async fn carry_out(shared: Arc<Shared>, mut job: Job) {
+async fn execute(shared: Arc<Shared>, mut job: Job) {
     let result = match shared.broker.client(Arc::clone(&job.vhost), Box::new(Unrestricted)).await {
         Ok(client) => {
             let result = work(&shared.broker, &client, &mut job).await;
@@ -387,15 +408,11 @@ pub(crate) async fn start(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         let address = Address { account: Some(account.id.as_str().into()), name: name.into() };
         call.queue_at(&address, action).await?;
     }
-    let mut id = [0; 16];
-    getrandom::fill(&mut id).map_err(|error| {
-        Error::new(Code::InternalFailure, format!("the system gives no random numbers: {error}"))
-    })?;
     let mut tasks = Task::all(queue.attributes());
     let is_running = tasks.first().is_some_and(|task| task.status == RUNNING);
     let task = Task {
-        id: crate::head::uuid(&id),
-        started_ms: i64::try_from(crate::now_ms()).unwrap_or_default(),
+        id: crate::head::uuid(&call.env().random()),
+        started_ms: i64::try_from(call.env().now_ms()).unwrap_or_default(),
         destination,
         rate,
         to_move: i64::try_from(queue.ready()).unwrap_or_default(),

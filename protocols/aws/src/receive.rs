@@ -160,7 +160,7 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
         sealer: Sealer::new(&*shared.handles),
         taken: &taken,
         first_receives: &shared.first_receives,
-        now_ms: crate::now_ms(),
+        now_ms: call.env().now_ms(),
     };
     let messages = taken.deliveries.iter().flat_map(|run| (0..run.len).map(move |at| (run, at)));
     // Amazon spells it so where it answers a form in JSON.
@@ -193,7 +193,7 @@ async fn take(
         token,
         queue: name,
         max: request.max,
-        wait_ms: wait_ms(request.wait_s, crate::now_ms()),
+        wait_ms: wait_ms(request.wait_s, call.env().now_ms()),
         lease_ms: u64::from(request.visibility_s) * 1_000,
         attempt: request.attempt,
     });
@@ -271,7 +271,7 @@ impl<'w> Writer<'w> {
         if let Some(annotations) = &run.annotations
             && annotations.mark.is_some()
         {
-            let notification = Notification::of(run, at, self.encodings);
+            let notification = Notification::of(run, at, self.notifications.shared);
             let read = self.notifications.read(&notification, annotations);
             let (id, message) =
                 read.map_err(|why| Error::new(Code::InternalFailure, why.to_string()))?;

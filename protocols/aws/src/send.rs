@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_broker::Client;
-use isthmus_broker::cluster::draws::drawn;
+use isthmus_broker::{Client, Environment};
 use isthmus_model::{
     Batch, CommandError, EncodingId, EnqueueOptions, Enqueued, Identity, NO_TTL, PublishRefusal,
     Record, RecordFlags, Sequence, Span,
@@ -22,7 +21,7 @@ use crate::call::{Call, Named};
 use crate::convert::{BASE64, ENCODING};
 use crate::error::{Code, Error};
 use crate::figures::add;
-use crate::head::{Field, Fixed, write_attribute, write_field};
+use crate::head::{Field, Fixed, as_uuid, write_attribute, write_field};
 use crate::queue::Queue;
 use crate::value::Fields;
 
@@ -214,13 +213,13 @@ pub(crate) struct Draft {
 
 impl Draft {
     /// For messages of about `bytes` together.
-    pub(crate) fn new(exchange: &str, routing_key: &str, bytes: usize) -> Draft {
+    pub(crate) fn new(env: &Environment, exchange: &str, routing_key: &str, bytes: usize) -> Draft {
         let mut chunk = Vec::with_capacity(bytes + routing_key.len() + 2_048);
         chunk.extend_from_slice(exchange.as_bytes());
         chunk.extend_from_slice(routing_key.as_bytes());
         let routing_key = Span::new(exchange.len(), routing_key.len());
         let exchange = Span::new(0, exchange.len());
-        Draft { exchange, routing_key, sent_ms: crate::now_ms(), chunk, records: Vec::new() }
+        Draft { exchange, routing_key, sent_ms: env.now_ms(), chunk, records: Vec::new() }
     }
 
     /// Adds a message whose head `write_head` appends.
@@ -290,11 +289,11 @@ struct Outgoing<'q> {
 
 impl<'q> Outgoing<'q> {
     /// For `count` messages of about `bytes` together.
-    fn new(queue: &'q Queue, sender: &'q str, count: usize, bytes: usize) -> Outgoing<'q> {
-        let mut draft = Draft::new("", &queue.name, bytes);
+    fn new(call: &'q Call<'_>, queue: &'q Queue, count: usize, bytes: usize) -> Outgoing<'q> {
+        let mut draft = Draft::new(call.env(), "", &queue.name, bytes);
         draft.records.reserve_exact(count);
         let (each, receipts) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        Outgoing { queue, sender, draft, each, receipts }
+        Outgoing { queue, sender: call.caller.user.name(), draft, each, receipts }
     }
 
     fn add(&mut self, message: &Message<'_>, message_id: [u8; 16]) {
@@ -349,18 +348,16 @@ pub(crate) async fn patiently<T, F: Future<Output = Result<T, CommandError>>>(
     }
 }
 
-/// Ids of new messages, which are random.
-pub(crate) fn message_ids(count: usize) -> Vec<[u8; 16]> {
+/// A random message id.
+pub(crate) fn message_id(env: &Environment) -> [u8; 16] {
+    as_uuid(env.random())
+}
+
+/// As [`message_id`], for a batch.
+pub(crate) fn message_ids(env: &Environment, count: usize) -> Vec<[u8; 16]> {
     let mut ids = vec![[0; 16]; count];
-    rand::fill(ids.as_flattened_mut());
-    for id in &mut ids {
-        // A simulation has numbers of its own.
-        if let Some(number) = drawn() {
-            *id = u128::from(number).to_le_bytes();
-        }
-        *id = crate::head::as_uuid(*id);
-    }
-    ids
+    env.fill_random(ids.as_flattened_mut());
+    ids.into_iter().map(as_uuid).collect()
 }
 
 /// SendMessage
@@ -376,10 +373,8 @@ pub(crate) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
             "One or more parameters are invalid. Reason: Message must be shorter than {max} bytes."
         )));
     }
-    let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), 1, bytes);
-    for id in message_ids(1) {
-        outgoing.add(&message, id);
-    }
+    let mut outgoing = Outgoing::new(call, &queue, 1, bytes);
+    outgoing.add(&message, message_id(call.env()));
     let mut answer = call.answer(256);
     for receipt in outgoing.send(&account.client).await? {
         receipt?.write(&mut answer);
@@ -411,8 +406,8 @@ pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         return Err(Error::new(Code::BatchRequestTooLong, text));
     }
     digest_bodies(messages.iter_mut().filter_map(|(_, message)| message.as_mut().ok()).collect());
-    let mut outgoing = Outgoing::new(&queue, call.caller.user.name(), messages.len(), bytes);
-    let ids = message_ids(messages.len());
+    let mut outgoing = Outgoing::new(call, &queue, messages.len(), bytes);
+    let ids = message_ids(call.env(), messages.len());
     // Of those that are sent the receipt comes later.
     let mut results: batch::Results<'_, Option<Receipt>> = Vec::with_capacity(ids.len());
     for ((id, message), message_id) in messages.iter_mut().zip(ids) {

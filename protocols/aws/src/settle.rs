@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use isthmus_broker::Environment;
 use isthmus_model::{LeaseAnswer, LeaseChange, LeaseEnd};
 
 use crate::answer::Answer;
@@ -38,6 +39,7 @@ impl Doing {
     /// Reads an entry with its handle.
     fn read<'v>(
         self,
+        env: &Environment,
         fields: Fields<'v, '_>,
         opened: Option<Handle>,
         queue: &Queue,
@@ -47,7 +49,7 @@ impl Doing {
         let opened = opened.ok_or_else(|| invalid_handle(&handle))?;
         let to = match self {
             Doing::Delete => LeaseEnd::Delete,
-            Doing::Change => LeaseEnd::VisibleAfter(visibility(fields, &opened)? * 1_000),
+            Doing::Change => LeaseEnd::VisibleAfter(visibility(env, fields, &opened)? * 1_000),
         };
         let Handle { queue, sequence, salt, epoch, .. } = opened;
         Ok(Asked { handle, change: LeaseChange { queue, sequence, salt, epoch, to } })
@@ -70,14 +72,14 @@ impl Doing {
 }
 
 /// The new timeout of a message, in seconds.
-fn visibility(fields: Fields<'_, '_>, handle: &Handle) -> Result<u64, Error> {
+fn visibility(env: &Environment, fields: Fields<'_, '_>, handle: &Handle) -> Result<u64, Error> {
     let name = "VisibilityTimeout";
     let seconds = fields.number(name)?.ok_or_else(|| Error::missing(name))?;
     if !(0..=VISIBILITY_MAX_S).contains(&seconds) {
         let reason = "Must be between 0 and 43200, if provided.";
         return Err(Error::value(&seconds.to_string(), name, reason));
     }
-    let held_s = (crate::now_s() - i64::from(handle.received_s)).max(0);
+    let held_s = (env.now_s() - i64::from(handle.received_s)).max(0);
     if held_s + seconds > VISIBILITY_MAX_S {
         let reason = "Total VisibilityTimeout for the message is beyond the limit [43200 seconds]";
         return Err(Error::value(&seconds.to_string(), name, reason));
@@ -111,7 +113,7 @@ async fn one(call: &Call<'_>, fields: Fields<'_, '_>, doing: Doing) -> Result<An
     let handles = opened(call, &[fields]);
     let Named { account, queue } = queue(call, fields, &handles).await?;
     let handle = handles.into_iter().next().flatten();
-    let Asked { handle, change } = doing.read(fields, handle, &queue)?;
+    let Asked { handle, change } = doing.read(call.env(), fields, handle, &queue)?;
     for answer in account.client.change_leases(&queue.name, vec![change]).await? {
         doing.result(answer, &handle)?;
     }
@@ -132,7 +134,7 @@ async fn all(
     let asked: batch::Results<'_, Asked<'_>> = entries
         .into_iter()
         .zip(handles)
-        .map(|((id, entry), handle)| (id, doing.read(entry, handle, &queue)))
+        .map(|((id, entry), handle)| (id, doing.read(call.env(), entry, handle, &queue)))
         .collect();
     let changes: Vec<LeaseChange> =
         asked.iter().filter_map(|(_, asked)| Some(asked.as_ref().ok()?.change)).collect();

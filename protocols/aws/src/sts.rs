@@ -71,7 +71,7 @@ fn duration_s(fields: Fields<'_, '_>, default: i64, max: i64) -> Result<i64, Err
 
 /// Begins an answer with new credentials.
 fn issue(call: &Call<'_>, duration_s: i64, assumed: Option<Assumed>) -> Result<Answer, Error> {
-    let ((key, revision), issued_s) = (call.caller.permanent_key(), crate::now_s());
+    let ((key, revision), issued_s) = (call.caller.permanent_key(), call.env().now_s());
     let expires_s = issued_s + duration_s;
     let grant = Grant { key: key.to_owned(), revision, issued_s, expires_s, assumed };
     let session = Session::issue(&*call.connection.shared.keys, grant)

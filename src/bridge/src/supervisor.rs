@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use isthmus_broker::{Broker, User};
+use isthmus_broker::{Broker, Environment, LeaderService, ServiceRunner, User};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -65,17 +65,42 @@ impl Slot {
     }
 }
 
+/// Reconciles the workers with the definitions during a term, and ends them after it.
+struct Supervisor(Arc<Bridges>);
+
+impl LeaderService for Supervisor {
+    fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            let mut settings = self.0.shared.broker.settings();
+            loop {
+                self.0.reconcile(None);
+                // The directory of users may follow the settings a moment later.
+                let changed = tokio::time::timeout(Duration::from_secs(5), settings.changed());
+                if matches!(changed.await, Ok(Err(_))) {
+                    return;
+                }
+                // An import changes thousands of settings in a row.
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        })
+    }
+
+    fn step_down(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async { self.0.reconcile(None) })
+    }
+}
+
 /// The bridges of a broker.
 pub struct Bridges {
     pub(crate) shared: Arc<Shared>,
-    /// Whether this node serves clients; set by [`Bridges::run`].
+    /// Whether this node serves clients; set by [`Bridges::start`].
     serves: OnceLock<watch::Receiver<bool>>,
     /// `None` once the broker stops.
     slots: Mutex<Option<BTreeMap<Key, Slot>>>,
 }
 
 impl Bridges {
-    /// Nothing runs before [`Bridges::run`]. No message may be larger than `message_bytes_max`.
+    /// Nothing runs before [`Bridges::start`]. No message may be larger than `message_bytes_max`.
     pub fn new(broker: Broker, config: Config, users: Users, message_bytes_max: u64) -> Bridges {
         let shared = Shared {
             broker,
@@ -99,30 +124,9 @@ impl Bridges {
 
     /// Runs the bridges whenever this node leads and `serves` clients. Before that, a bridge could
     /// declare a queue that the first definitions declare with other arguments.
-    #[inline(never)]
-    pub fn run(self: Arc<Self>, mut serves: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
+    pub fn start(self: Arc<Self>, runner: &mut ServiceRunner, serves: watch::Receiver<bool>) {
         self.serves.get_or_init(|| serves.clone());
-        Box::pin(async move {
-            let (mut leads, mut settings) =
-                (self.shared.broker.leads(), self.shared.broker.settings());
-            loop {
-                self.reconcile(None);
-                let changed = tokio::select! {
-                    // In this order, so that a simulation replays.
-                    biased;
-                    changed = leads.changed() => changed,
-                    changed = serves.changed() => changed,
-                    changed = settings.changed() => changed,
-                    // The directory of users may follow the settings a moment later.
-                    () = tokio::time::sleep(Duration::from_secs(5)) => Ok(()),
-                };
-                if changed.is_err() {
-                    return;
-                }
-                // An import changes thousands of settings in a row.
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        })
+        runner.start_when(serves, Supervisor(self));
     }
 
     /// Stops all bridges for good, after they have settled what is under way.
@@ -141,6 +145,7 @@ impl Bridges {
         let mut slots = self.slots.lock();
         let Some(slots) = slots.as_mut() else { return };
         let mut before = std::mem::take(slots);
+        // The management API calls this too, so it cannot rely on the runner having caught up.
         let serves = self.serves.get().is_some_and(|serves| *serves.borrow());
         if !serves || !*self.shared.broker.leads().borrow() {
             return;
@@ -209,7 +214,7 @@ impl Bridges {
         Slot { plan, trust, meter, stop, task }
     }
 
-    /// Every bridge with its figures. None where this node does not lead.
+    /// Every bridge with its statistics. None where this node does not lead.
     pub(crate) fn running(&self) -> Vec<(Key, Plan, Arc<Meter>)> {
         self.reconcile(None);
         let slots = self.slots.lock();

@@ -7,6 +7,7 @@
 //! - A [`Client`] is a session without a socket, for what acts within the process.
 //! - The [`Shard`] holds ledger and dispatcher. It works in turns: a turn takes what has come in,
 //!   lets it take effect, proposes what must be logged and posts what there is to say.
+//! - A [`ServiceRunner`] starts and stops the background work that only the leader does.
 //! - A [`Trace`] follows messages, for operators.
 //! - A [`Driver`] decides on which thread a turn runs. [`Combining`] is the one in use; see
 //!   `docs/development/adr/0002-threading.md`.
@@ -23,7 +24,9 @@ mod closing;
 mod connection;
 mod driver;
 mod durable;
+mod environment;
 mod formats;
+mod leader_services;
 mod logins;
 mod mailbox;
 mod marks;
@@ -73,9 +76,11 @@ pub use checkpointer::PagingOptions;
 pub use client::{Answer, Client, Consume, Consumer, ConsumerEnd, Message, Receive};
 pub use closing::{Closing, Requested};
 pub use driver::{Combining, Driver, abort_on_panic};
+pub use environment::Environment;
 pub use formats::FormatStatus;
 pub use isthmus_core::policy::Policy;
 pub use isthmus_core::{Definition, FORMAT_4, Settings};
+pub use leader_services::{LeaderService, ServiceRunner};
 pub use logins::{LoginCount, LoginCounts, LoginSource};
 pub use member::{ClusterOptions, HandOverError, Membership};
 pub use peer::{CertificateIdentity, Peer, TlsPeer};

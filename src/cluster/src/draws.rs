@@ -9,7 +9,7 @@ thread_local! {
     static SOURCE: RefCell<Option<Source>> = const { RefCell::new(None) };
 }
 
-/// Makes openraft, bridges and SNS use random numbers from `source` on this thread. With `None`, the
+/// Makes openraft and bridges use random numbers from `source` on this thread. With `None`, the
 /// default, they use a generator seeded by the operating system.
 pub fn draw_from(source: Option<Source>) {
     SOURCE.set(source);

@@ -6,7 +6,7 @@ use isthmus_admin::Count;
 use isthmus_auth::iam::{Identity, Role};
 use isthmus_auth::{AuthError, KeyRing};
 use isthmus_aws::{AccessKey, AccessKeys, Endpoint, Figures, HandleKeys, Options, SnsOptions};
-use isthmus_broker::{Broker, Peer, User};
+use isthmus_broker::{Broker, Environment, Peer, User};
 use isthmus_contract::Secret;
 
 use crate::config::Config;
@@ -98,20 +98,17 @@ pub(crate) fn options(config: &Config) -> Options {
 }
 
 /// The endpoint as configured.
-///
-/// # Errors
-///
-/// If the system gives no random numbers.
 pub(crate) fn endpoint(
     config: &Config,
     broker: &Broker,
     users: &Users,
     sns: SnsOptions,
-) -> Result<Endpoint, getrandom::Error> {
+) -> Endpoint {
     let anonymous_user = config.aws.anonymous_user.clone();
     let keys = Arc::new(Keys { keys: users.access_keys.clone(), anonymous_user });
     Endpoint::new(
         broker.clone(),
+        Environment::system(),
         keys,
         Arc::new(Handles(users.access_keys.ring().clone())),
         options(config),

@@ -2,7 +2,6 @@
 //! management API.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use isthmus_aws::notify::outbound::aws::Signer;
 use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
 use isthmus_aws::{Endpoint, SnsOptions};
-use isthmus_broker::{Author, User};
+use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
 use isthmus_model::CommandError;
 use serde_json::Value;
 
@@ -74,32 +73,25 @@ pub(crate) fn preview(config: &Config, sections: &TopicSections) -> TopicErrors 
     isthmus_aws::preview_definitions(crate::aws::options(config), &sns, sections)
 }
 
-/// Lets `api` manage topics, and returns the task that routes them.
-pub(crate) fn prepare(broker: &Broker, api: &Api) -> BoxFuture<'static, ()> {
+/// Lets `api` manage topics, and starts routing them.
+pub(crate) fn prepare(broker: &Broker, api: &Api, runner: &mut ServiceRunner) {
     api.set_topics(Box::new(Managed(broker.aws().clone())));
-    broker.aws().clone().route_topics()
+    broker.aws().start_topic_routing(runner);
 }
 
-/// Runs what the endpoint does without a request. Deliveries begin once the guard knows the
-/// broker's own addresses.
-pub(crate) fn run(
+/// Starts deliveries, as soon as the guard knows the broker's own addresses.
+pub(crate) fn start_deliveries(
     config: &Config,
     broker: &Broker,
     listening: &Listening,
-) -> impl Future<Output = ()> + use<> {
+    runner: &mut ServiceRunner,
+) {
     let of_clients = addresses(listening).map(|(_, address)| address.port());
     let ports = of_clients.chain(config.cluster.listened().0.into_iter().map(|addr| addr.port));
     let listeners: Vec<_> = ports.map(|port| (Ipv4Addr::UNSPECIFIED, port).into()).collect();
     broker.aws().guard().set_own(listeners.clone());
-    let mut own = OwnAddresses { broker: broker.clone(), listeners, peers: BTreeMap::new() };
-    let running = broker.aws().clone().run(listener_url(listening));
-    async move {
-        own.update().await;
-        tokio::select! {
-            () = running => {}
-            never = own.keep_updating() => match never {},
-        }
-    }
+    broker.aws().set_listener_url(listener_url(listening));
+    runner.start(OwnAddresses { broker: broker.clone(), listeners, peers: BTreeMap::new() });
 }
 
 fn addresses(listening: &Listening) -> impl Iterator<Item = (&'static str, SocketAddr)> {
@@ -133,26 +125,36 @@ struct OwnAddresses {
 impl OwnAddresses {
     async fn update(&mut self) {
         let Some(membership) = self.broker.inner().membership() else { return };
-        let mut before = std::mem::take(&mut self.peers);
+        // Replaced only at the end, because a change of leader cancels the look-ups.
+        let mut peers = BTreeMap::new();
         for name in membership.status().peers.into_iter().map(|status| status.peer.addr) {
             let lookup = tokio::net::lookup_host(name.clone());
             let found = tokio::time::timeout(RESOLVE_EVERY, lookup).await.ok().and_then(Result::ok);
-            let found = found.map(Vec::from_iter).or_else(|| before.remove(&name));
-            self.peers.insert(name, found.unwrap_or_default());
+            let found = found.map(Vec::from_iter).or_else(|| self.peers.get(&name).cloned());
+            peers.insert(name, found.unwrap_or_default());
         }
+        self.peers = peers;
         let all = self.peers.values().flatten().chain(&self.listeners);
         self.broker.aws().guard().set_own(all.copied().collect());
     }
 
-    async fn keep_updating(&mut self) -> Infallible {
-        let mut leads = self.broker.inner().leads();
+    async fn keep_updating(&mut self) {
         loop {
-            tokio::select! {
-                () = tokio::time::sleep(RESOLVE_EVERY) => {}
-                Ok(()) = leads.changed() => {}
-            }
             self.update().await;
+            self.broker.aws().enable_deliveries();
+            tokio::time::sleep(RESOLVE_EVERY).await;
         }
+    }
+}
+
+impl LeaderService for OwnAddresses {
+    fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
+        Box::pin(self.keep_updating())
+    }
+
+    /// A new leader delivers at once, so a standby must know the addresses already.
+    fn stand_by(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(self.keep_updating())
     }
 }
 

@@ -7,7 +7,7 @@ use aws_lc_rs::{digest, hmac};
 use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, WebHooks};
 use isthmus_aws::{AccessKey, AccessKeys, Endpoint, HandleKeys, Options, SnsOptions};
-use isthmus_broker::{Broker, Closing, Peer, Stream, User};
+use isthmus_broker::{Broker, Closing, Environment, Peer, Stream, User};
 use isthmus_iam::{Identity, Role};
 use isthmus_model::Secret;
 use isthmus_test_users::AcceptAll;
@@ -71,13 +71,13 @@ impl HandleKeys for Keys {
 }
 
 /// The endpoint in front of `broker`. No subscription leaves the cluster.
-pub(crate) fn endpoint(broker: &Broker) -> Endpoint {
+pub(crate) fn endpoint(broker: &Broker, env: Environment) -> Endpoint {
     let nowhere = Arc::new(Guard::new(Vec::new(), Vec::new()));
     let web_hooks = WebHooks::new(Connector::new(Tls::system()), nowhere);
     let sns = SnsOptions { web_hooks, mailer: None, lambda: None, signs_for_queues: false };
     let options = Options { default_vhost: VHOST.into(), ..Options::default() };
     let keys = Arc::new(Keys);
-    Endpoint::new(broker.clone(), keys.clone(), keys, options, sns).expect("random numbers")
+    Endpoint::new(broker.clone(), env, keys.clone(), keys, options, sns)
 }
 
 /// Whom a request is for.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_bridge::{Bridges, Config, Configured};
-use isthmus_broker::Broker;
+use isthmus_broker::{Broker, ServiceRunner};
 use isthmus_contract::{Command, Publish};
 use isthmus_model::{Table, Value};
 use isthmus_storage::fs::Rng;
@@ -24,7 +24,7 @@ const DESTINATION: &str = "bridge destination";
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs the bridge whenever `broker` leads.
-pub(crate) async fn run(broker: Broker) {
+pub(crate) fn start(broker: &Broker, runner: &mut ServiceRunner) {
     let text = |text: &str| Value::String(text.to_owned());
     let keys = [
         ("name", text("sim")),
@@ -36,9 +36,9 @@ pub(crate) async fn run(broker: Broker) {
     let table = Table(keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect());
     let bridges = vec![Configured::new(&table).expect("it has a name")];
     let users = Box::new(|name: &str| AcceptAll::default().user(name));
-    let bridges = Bridges::new(broker, Config { bridges, ..Config::default() }, users, 1 << 20);
-    let (_serving, serves) = watch::channel(true);
-    Arc::new(bridges).run(serves).await;
+    let bridges =
+        Bridges::new(broker.clone(), Config { bridges, ..Config::default() }, users, 1 << 20);
+    Arc::new(bridges).start(runner, watch::channel(true).1);
 }
 
 /// Publishes numbered messages to the bridge's source.

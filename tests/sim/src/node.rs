@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use isthmus_aws::Endpoint;
 use isthmus_broker::storage::threads::{Simulation, Threads};
 use isthmus_broker::{
-    Broker, BrokerOptions, ClusterOptions, Combining, Driver, Input, PagingOptions, RecoveryError,
-    ScrubOptions, Shard,
+    Broker, BrokerOptions, ClusterOptions, Combining, Driver, Environment, Input, PagingOptions,
+    RecoveryError, ScrubOptions, ServiceRunner, Shard,
 };
 use isthmus_cluster::SingleOptions;
 use isthmus_cluster::member::{self, MemberOptions};
@@ -139,6 +139,8 @@ pub(crate) struct Node {
     listening: JoinHandle<()>,
     /// The tasks that serve client connections.
     clients: Mutex<Vec<AbortHandle>>,
+    /// `None` once the node is killed.
+    services: Mutex<Option<ServiceRunner>>,
 }
 
 /// Called when a node's disk has failed.
@@ -274,15 +276,20 @@ impl Node {
         };
         *serving.0.lock() = Some(broker.clone());
         let clients = Mutex::default();
-        let aws = (setup.serves_aws && !incarnation.is_old).then(|| crate::aws::endpoint(&broker));
-        let this = Node { broker, aws, driver, serving, directory, listening, clients };
-        if let Some(endpoint) = this.aws.clone() {
-            this.serves(tokio::spawn(endpoint.clone().route_topics()).abort_handle());
-            this.serves(tokio::spawn(endpoint.run(String::new())).abort_handle());
+        let env = Environment::simulated(simulation, !seed);
+        let mut runner = ServiceRunner::new(broker.leads(), env.clone());
+        let serves_aws = setup.serves_aws && !incarnation.is_old;
+        let aws = serves_aws.then(|| crate::aws::endpoint(&broker, env));
+        if let Some(endpoint) = &aws {
+            endpoint.start_topic_routing(&mut runner);
+            endpoint.enable_deliveries();
+            endpoint.start_move_tasks(&mut runner);
         }
         if setup.bridges && !incarnation.is_old {
-            this.serves(tokio::spawn(crate::bridge::run(this.broker.clone())).abort_handle());
+            crate::bridge::start(&broker, &mut runner);
         }
+        let services = Mutex::new(Some(runner));
+        let this = Node { broker, aws, driver, serving, directory, listening, clients, services };
         if let Some(membership) = this.broker.membership() {
             let member = membership.member();
             server.set_raft(member.raft().clone());
@@ -312,6 +319,7 @@ impl Node {
     /// disk that is no longer used.
     pub(crate) fn kill(&self, simulation: &Simulation) {
         self.listening.abort();
+        *self.services.lock() = None;
         self.clients.lock().iter().for_each(AbortHandle::abort);
         *self.serving.0.lock() = None;
         let broker = self.broker.clone();

@@ -15,7 +15,7 @@ pub(crate) fn wall_clock() -> SystemTime {
 }
 
 /// Runs `test` in virtual time. `seed` determines the order of threads and the random numbers of
-/// elections, bridges and SNS. Returns the result and a hash of the schedule.
+/// elections and bridges. Returns the result and a hash of the schedule.
 ///
 /// # Errors
 /// The names of threads that are stuck at the end.
@@ -25,9 +25,7 @@ pub(crate) fn simulated<T, F: Future<Output = T>>(
 ) -> Result<(T, u64), String> {
     let mut drawn = Rng::new(!seed);
     draw_from(Some(Box::new(move || drawn.next_u64())));
-    isthmus_aws::read_time_from(wall_clock);
     let result = isthmus_test_simulation::simulated(seed, test);
     draw_from(None);
-    isthmus_aws::read_time_from(SystemTime::now);
     result
 }

@@ -165,8 +165,9 @@ impl Subscriber {
         };
         let Subscriber { address, is_secure, .. } = *self;
         // A subscription outlives its session, also where a policy revokes older sessions.
-        let issued_s = self.assumed.as_ref().map(|_| crate::now_s());
-        Ok(Actor { who, account: shared.accounts.of(&home), issued_s, address, is_secure })
+        let issued_s = self.assumed.as_ref().map(|_| shared.env.now_s());
+        let account = shared.accounts.of(&home);
+        Ok(Actor { env: &shared.env, who, account, issued_s, address, is_secure })
     }
 
     /// The subscriber's permissions in a virtual host.

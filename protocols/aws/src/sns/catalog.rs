@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use isthmus_broker::Settings;
+use isthmus_broker::{Environment, Settings};
 use isthmus_model::{SettingKey, SettingKind, Table};
 use tokio::sync::watch;
 
@@ -14,7 +14,7 @@ use super::subscription::{Protocol, State, Subscription, no_subscription, queue_
 use super::topic::{Topic, no_topic};
 use crate::error::Error;
 use crate::head::uuid;
-use crate::send::message_ids;
+use crate::send::message_id;
 
 /// A topic has one subscription for each endpoint: virtual host, topic, protocol, endpoint.
 type EndpointKey = (Arc<str>, String, Protocol, String);
@@ -116,8 +116,13 @@ impl Catalog {
 
     /// An id for a new subscription. Those of the topic's own queues let them
     /// [share a mark](super::mark::Mark::Subscription).
-    pub(super) fn new_subscription_id(&mut self, topic: &Topic, endpoint: &str) -> String {
-        let random = message_ids(1)[0];
+    pub(super) fn new_subscription_id(
+        &mut self,
+        env: &Environment,
+        topic: &Topic,
+        endpoint: &str,
+    ) -> String {
+        let random = message_id(env);
         match queue_of(endpoint).filter(|(account, _)| *account == topic.account()) {
             Some((_, queue)) => {
                 uuid(&mix(*self.seeds.entry(topic.key.clone()).or_insert(random), queue))

@@ -71,9 +71,10 @@ impl<'c> Change<'c> {
 
     /// Lets the outboxes of subscriptions outlive them. This is no change for the audit log.
     async fn keep_outboxes(&self, topic: &Topic, of: &[Arc<Subscription>]) -> Result<(), Error> {
+        let now_s = self.shared.env.now_s();
         let with_outbox = of.iter().filter(|one| !one.status.lock().lacks_outbox);
         let records: Vec<_> = with_outbox
-            .map(|one| (ended::record_key(&one.key), Some(ended::record(topic, one))))
+            .map(|one| (ended::record_key(&one.key), Some(ended::record(topic, one, now_s))))
             .collect();
         set_all(&self.shared.broker.operator().await?, records).await?;
         // The records take over the status of subscriptions that the catalog still has.
@@ -192,7 +193,8 @@ impl Actor<'_> {
         attributes: &Attributes,
         tags: Attributes,
     ) -> Result<String, Error> {
-        let blank = Topic::new(Topic::key(&self.vhost, name), region, &self.account)?;
+        let blank =
+            Topic::new(&self.shared.env, Topic::key(&self.vhost, name), region, &self.account)?;
         let change = self.begin().await;
         let existing = self.look_up(Need::Any, name, &[]).await?;
         let topic = existing.as_deref().unwrap_or(&blank).with(attributes);
@@ -272,9 +274,16 @@ impl Actor<'_> {
         let keys = [(Key::SnsProtocol, protocol.name()), (Key::SnsEndpoint, endpoint)];
         let topic = self.look_up(Need::Read, name, &keys).await?.ok_or_else(no_topic)?;
         self.check_endpoint(&topic, protocol, endpoint).await?;
-        let id = self.shared.sns.catalog().new_subscription_id(&topic, endpoint);
-        let new =
-            Subscription::new(&topic, &id, protocol, endpoint, self.subscriber().await?.text())?;
+        let env = &self.shared.env;
+        let id = self.shared.sns.catalog().new_subscription_id(env, &topic, endpoint);
+        let new = Subscription::new(
+            env,
+            &topic,
+            &id,
+            protocol,
+            endpoint,
+            self.subscriber().await?.text(),
+        );
         let existing = self.shared.sns.catalog().of_endpoint(&topic, protocol, endpoint);
         let subscription = match existing {
             Some(old) if old.state != State::Unsubscribed => {
@@ -284,7 +293,7 @@ impl Actor<'_> {
                         "Attributes Reason: Subscription already exists with different attributes",
                     ));
                 }
-                let mut again = old.in_state(old.state);
+                let mut again = old.in_state(old.state, env.now_s());
                 // This is how a subscription is taken over from a user who has left.
                 if self.has_lapsed(&old).await {
                     again.subscriber = new.subscriber;

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Settings};
+use isthmus_broker::{Author, Environment, Settings};
 use isthmus_model::{CommandError, NOT_YET, SettingKey, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -111,8 +111,8 @@ pub(crate) async fn import(
     let change = Change::begin(shared, author).await;
     let (owned, entries) = (Arc::clone(shared), sections.clone());
     let planning = shared.broker.blocking("sns", move || {
-        let Shared { broker, accounts, sns, keys, .. } = &*owned;
-        Planner::new(broker.settings(), accounts, &sns.options, Some(&**keys)).plan(&entries)
+        let Shared { broker, env, accounts, sns, keys, .. } = &*owned;
+        Planner::new(env, broker.settings(), accounts, &sns.options, Some(&**keys)).plan(&entries)
     });
     let Plan { settings, unconfirmed, errors } = planning.await.ok_or(CommandError::NotLeader)?;
     match change.write(settings).await {
@@ -136,7 +136,8 @@ pub fn preview_definitions(
     sections: &[Vec<Value>; 2],
 ) -> ImportErrors {
     let accounts = Accounts::new(options.default_vhost, options.accounts);
-    Planner::new(watch::channel(Settings::default()).1, &accounts, sns, None).plan(sections).errors
+    let (env, settings) = (Environment::system(), watch::channel(Settings::default()).1);
+    Planner::new(&env, settings, &accounts, sns, None).plan(sections).errors
 }
 
 #[derive(Default)]
@@ -149,6 +150,7 @@ struct Plan {
 }
 
 struct Planner<'p> {
+    env: &'p Environment,
     /// A private copy, with the entries so far.
     catalog: Catalog,
     accounts: &'p Accounts,
@@ -164,6 +166,7 @@ struct Planner<'p> {
 
 impl<'p> Planner<'p> {
     fn new(
+        env: &'p Environment,
         settings: watch::Receiver<Settings>,
         accounts: &'p Accounts,
         options: &'p SnsOptions,
@@ -174,6 +177,7 @@ impl<'p> Planner<'p> {
         let all = catalog.subscriptions.values().chain(catalog.ended.values().map(|(_, one)| one));
         let ids = all.map(|one| (Arc::clone(&one.key.vhost), one.id().to_owned())).collect();
         Planner {
+            env,
             catalog,
             accounts,
             options,
@@ -205,7 +209,8 @@ impl<'p> Planner<'p> {
         let TopicEntry { vhost, name, region, attributes, tags } =
             TopicEntry::deserialize(entry).map_err(invalid)?;
         let region = region.as_deref().unwrap_or(DEFAULT_REGION);
-        let mut topic = Topic::new(Topic::key(&vhost, &name), region, &self.accounts.of(&vhost))?;
+        let mut topic =
+            Topic::new(self.env, Topic::key(&vhost, &name), region, &self.accounts.of(&vhost))?;
         if let Some(old) = self.catalog.topics.get(&topic.key) {
             (topic.id, topic.arn) = (old.id.clone(), old.arn.clone());
         }
@@ -243,7 +248,7 @@ impl<'p> Planner<'p> {
         validate_endpoint(self.options, &topic, protocol, &endpoint)?;
         let id = self.subscription_id(entry.id, &topic, &endpoint)?;
         let subscriber = self.subscriber(entry.subscriber)?;
-        let mut new = Subscription::new(&topic, &id, protocol, &endpoint, subscriber)?
+        let mut new = Subscription::new(self.env, &topic, &id, protocol, &endpoint, subscriber)
             .with(&texts(entry.attributes))?;
         if let Some(target) = new.dead_letter_queue() {
             validate_dead_letter_queue(&topic, &target)?;
@@ -283,7 +288,7 @@ impl<'p> Planner<'p> {
                 Err(invalid("id must be a UUID in lower case"))
             }
             Some(id) if !self.ids.contains(&(Arc::clone(&topic.key.vhost), id.clone())) => Ok(id),
-            _ => Ok(self.catalog.new_subscription_id(topic, endpoint)),
+            _ => Ok(self.catalog.new_subscription_id(self.env, topic, endpoint)),
         }
     }
 

@@ -27,7 +27,7 @@ use crate::endpoint::Shared;
 use crate::error::Error;
 use crate::figures::{Discard, add};
 use crate::head::{Field, uuid, write_field};
-use crate::send::{self, Draft, Message, message_ids};
+use crate::send::{self, Draft, Message, message_id};
 
 /// How long a taken message waits for one of the node's outgoing requests to end.
 const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -65,12 +65,10 @@ impl From<Error> for Failure {
 /// can read the outbox must not be able to confirm.
 pub(super) async fn send_confirmation(shared: &Shared, to: &Subscription) -> Result<(), Error> {
     let outbox = to.outbox();
-    let mut draft = Draft::new("", &outbox, 0);
-    for id in message_ids(1) {
-        draft.add(&Message::default(), id, "", |head| {
-            write_field(head, Field::Confirmation, to.state.name().as_bytes());
-        });
-    }
+    let mut draft = Draft::new(&shared.env, "", &outbox, 0);
+    draft.add(&Message::default(), message_id(&shared.env), "", |head| {
+        write_field(head, Field::Confirmation, to.state.name().as_bytes());
+    });
     let client = service_client(&shared.broker, &to.key.vhost).await?;
     let stored = client.enqueue(&outbox, draft.finish(), vec![EnqueueOptions::default()]).await?;
     stored.into_iter().try_for_each(|result| result.map(drop).map_err(send::refusal))
@@ -110,7 +108,9 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
         let window: usize = match subscription.protocol {
             Protocol::Sqs if topic.is_fifo() => 4,
             Protocol::Sqs => 64,
-            _ if subscription.ended_s.is_some() && !is_in_grace(&subscription, &topic) => 64,
+            _ if subscription.ended_s.is_some() && !is_in_grace(shared, &subscription, &topic) => {
+                64
+            }
             Protocol::Email | Protocol::EmailJson => 1,
             // Endpoints that hang must not hold all of the node's requests.
             _ if subscription.status.lock().last_error.is_some() => 2,
@@ -161,8 +161,8 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
 }
 
 /// See [`GRACE_S`]. A throttled endpoint gets none, since its outbox is drained at full speed.
-fn is_in_grace(subscription: &Subscription, topic: &Topic) -> bool {
-    subscription.ended_s.is_some_and(|ended_s| crate::now_s() - ended_s <= GRACE_S)
+fn is_in_grace(shared: &Shared, subscription: &Subscription, topic: &Topic) -> bool {
+    subscription.ended_s.is_some_and(|ended_s| shared.env.now_s() - ended_s <= GRACE_S)
         && subscription.delivery(topic).is_none_or(|policy| policy.rate_max().is_none())
 }
 
@@ -270,7 +270,8 @@ impl Courier {
         }
         let is_wanted = !has_ended
             || subscription.protocol == Protocol::Sqs
-            || (entry.0.delivery_count == 0 && is_in_grace(subscription, &self.topic));
+            || (entry.0.delivery_count == 0
+                && is_in_grace(&self.shared, subscription, &self.topic));
         if !is_notification || (is_wanted && subscription.state.is_active()) {
             return None;
         }
@@ -281,7 +282,7 @@ impl Courier {
     /// Tries a message once, and returns what becomes of it.
     async fn attempt(&self, entry: &Entry) -> LeaseEnd {
         let subscription = &self.subscription;
-        let message = Notification::of(&entry.0, 0, self.shared.broker.encodings());
+        let message = Notification::of(&entry.0, 0, &self.shared);
         if let Some(end) = self.withhold(entry, &message).await {
             return end;
         }
@@ -363,7 +364,7 @@ impl Courier {
     }
 
     fn report(&self, reason: String, next: &str) {
-        let (mut status, now_s) = (self.subscription.status.lock(), crate::now_s());
+        let (mut status, now_s) = (self.subscription.status.lock(), self.shared.env.now_s());
         if now_s - status.logged_s >= LOG_EVERY_S {
             status.logged_s = now_s;
             let subscription = &self.subscription.arn;

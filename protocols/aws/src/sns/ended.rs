@@ -24,14 +24,14 @@ pub(super) fn subscription_key(record: &SettingKey) -> Option<SettingKey> {
 }
 
 /// The record of a subscription that ends now.
-pub(super) fn record(topic: &Topic, subscription: &Subscription) -> Table {
+pub(super) fn record(topic: &Topic, subscription: &Subscription, now_s: i64) -> Table {
     // Deliveries need neither, and both can be large.
     let mut topic = topic.clone();
     topic.attributes.remove(POLICY);
     topic.tags.clear();
     let mut table = subscription.table();
     table.0.push(("topic".to_owned(), Value::Map(topic.table())));
-    table.0.push(("ended_s".to_owned(), Value::Int(crate::now_s())));
+    table.0.push(("ended_s".to_owned(), Value::Int(now_s)));
     table
 }
 

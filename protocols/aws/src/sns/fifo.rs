@@ -122,7 +122,7 @@ async fn pass_on(
 ) -> Result<Infallible, CommandError> {
     loop {
         let messages = consumer.next_up_to(BATCH_MAX).await?;
-        let batch = numbered(topic, &messages);
+        let batch = numbered(shared, topic, &messages);
         shared.counts.discard(Discard::NotPublished, (messages.len() - batch.records.len()) as u64);
         let settled: Vec<_> = messages.iter().map(|one| one.settled(Outcome::Accept)).collect();
         let (transaction, settlements) = (Some(TRANSACTION), settled.clone());
@@ -146,9 +146,9 @@ async fn pass_on(
 }
 
 /// The messages, addressed to the exchange and with their sequence numbers.
-fn numbered(topic: &Topic, messages: &[Message]) -> Arc<Batch> {
+fn numbered(shared: &Shared, topic: &Topic, messages: &[Message]) -> Arc<Batch> {
     let bytes = messages.iter().map(|message| message.body().len() + 256).sum();
-    let mut draft = Draft::new(EXCHANGE, &topic.key.name, bytes);
+    let mut draft = Draft::new(&shared.env, EXCHANGE, &topic.key.name, bytes);
     for message in messages {
         let (batch, record) = message.record();
         // Anybody may have put other messages into the queue. Only Publish writes the topic's id,

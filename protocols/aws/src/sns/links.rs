@@ -45,7 +45,7 @@ fn holder(shared: &Shared, fields: Fields<'_, '_>) -> Result<Arc<Subscription>, 
         let key = SettingKey::of_vhost(SettingKind::Subscription, vhost, name);
         let (_, found) = shared.sns.catalog().any_subscription(&key)?;
         verify_slices_are_equal(secret.as_bytes(), found.secret.as_bytes()).ok()?;
-        (!found.has_expired(crate::now_s())).then_some(found)
+        (!found.has_expired(shared.env.now_s())).then_some(found)
     };
     find().ok_or_else(|| match *shared.broker.leads().borrow() {
         true => invalid("Token"),
@@ -73,7 +73,7 @@ pub(super) async fn confirm(
         return Err(invalid("Topic"));
     }
     if !subscription.state.is_active() {
-        change.store_and_tell(&subscription.in_state(state)).await?;
+        change.store_and_tell(&subscription.in_state(state, shared.env.now_s())).await?;
     }
     Ok(subscription.arn.clone())
 }
@@ -84,7 +84,9 @@ async fn unsubscribe(shared: &Shared, fields: Fields<'_, '_>) -> Result<(), Erro
     let subscription = holder(shared, fields)?;
     match subscription.state {
         State::Confirmed => {
-            change.store_and_tell(&subscription.in_state(State::Unsubscribed)).await
+            change
+                .store_and_tell(&subscription.in_state(State::Unsubscribed, shared.env.now_s()))
+                .await
         }
         State::Pending | State::Unsubscribed => Ok(()),
         State::Authenticated => Err(Error::new(

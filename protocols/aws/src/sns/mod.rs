@@ -35,7 +35,7 @@ mod topic;
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 
-use isthmus_broker::{Broker, Client, Unrestricted};
+use isthmus_broker::{Broker, Client, Environment, Unrestricted};
 use isthmus_contract::Command;
 use isthmus_model::{CommandError, Lifetime, QueueDef, SharedOptions, Table, TopologyChange};
 use isthmus_notify::{Lambda, Mailer, WebHooks};
@@ -52,7 +52,7 @@ pub(crate) use self::notification::Notification;
 pub(crate) use self::operations::{carry_out, operation};
 pub use self::reader::Forwarder;
 pub(crate) use self::reader::Reader;
-pub(crate) use self::reconciler::{Changed, run};
+pub(crate) use self::reconciler::{Changed, Reconciler};
 use crate::error::{Code, Error};
 
 /// The `Version` of requests.
@@ -151,8 +151,8 @@ fn invalid(what: impl Display) -> Error {
 }
 
 /// A random UUID.
-fn new_id() -> Result<String, Error> {
-    Ok(crate::send::message_ids(1).iter().map(crate::head::uuid).collect())
+fn new_id(env: &Environment) -> String {
+    crate::head::uuid(&crate::send::message_id(env))
 }
 
 /// A session of SNS itself. Its users' permissions are checked before it acts for them.

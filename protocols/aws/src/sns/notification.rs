@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_model::{Delivery, Encodings, Properties};
+use isthmus_broker::Environment;
+use isthmus_model::{Delivery, Properties};
 use isthmus_notify::{Envelope, EnvelopeAttribute, Failure, SignatureVersion, Signer};
 
 use super::mark::{self, Body, Mark};
@@ -13,8 +14,9 @@ use super::subscription::Protocol;
 use super::{Sns, links};
 use crate::attributes::{Attribute, TRACE_HEADER, is_legal};
 use crate::convert::{self, BASE64, ENCODING};
+use crate::endpoint::Shared;
 use crate::head::{Field, Head, id_of_place, id_of_stamp, uuid};
-use crate::send::{Message, message_ids, sequence_number};
+use crate::send::{Message, message_id, sequence_number};
 use crate::settings::is_fifo;
 
 pub(crate) struct Notification<'n> {
@@ -35,7 +37,7 @@ pub(super) type Content<'c> = (Cow<'c, str>, Vec<Attribute<'c>>);
 
 impl<'n> Notification<'n> {
     /// The `at`-th message of a run.
-    pub(crate) fn of(run: &'n Delivery, at: u32, encodings: Encodings) -> Notification<'n> {
+    pub(crate) fn of(run: &'n Delivery, at: u32, shared: &Shared) -> Notification<'n> {
         let (batch, sequence) = (&*run.batch, run.first + u64::from(at));
         let record = &batch.records[(run.record + at) as usize];
         let body = batch.body(record);
@@ -45,12 +47,13 @@ impl<'n> Notification<'n> {
             let (id, sent_ms) = (head.fixed.message_id, head.fixed.sent_ms);
             return Notification { id, sent_ms, sequence, body, source: Source::Aws(head) };
         }
-        let properties = encodings.get(batch.encoding).map(|e| e.properties(batch.head(record)));
+        let encoding = shared.broker.encodings().get(batch.encoding);
+        let properties = encoding.map(|e| e.properties(batch.head(record)));
         let (id, sent_ms, sequence) = match run.annotations.as_ref().and_then(|known| known.stamp) {
             Some(stamp) => (id_of_stamp(stamp), stamp.at.as_millis(), stamp.at.0),
             None => (
                 id_of_place(run, sequence),
-                crate::now_ms().saturating_sub(run.waited_ms),
+                shared.env.now_ms().saturating_sub(run.waited_ms),
                 sequence,
             ),
         };
@@ -143,6 +146,7 @@ impl<'n> Notification<'n> {
     /// The mark by which a forwarded copy reads as [`Notification::for_queue`] returns it now.
     pub(super) fn forwarding_mark(
         &self,
+        env: &Environment,
         protocol: Protocol,
         addressing: Option<&Addressing<'_>>,
     ) -> Result<Arc<str>, Failure> {
@@ -156,7 +160,7 @@ impl<'n> Notification<'n> {
             None if self.has_variants() => Body::Variant(&content.0),
             None => Body::Raw,
         };
-        Ok(Mark::Forwarded { id: message_ids(1)[0], body }.to_string().into())
+        Ok(Mark::Forwarded { id: message_id(env), body }.to_string().into())
     }
 
     /// Whether it was published as a JSON structure with texts for single protocols.

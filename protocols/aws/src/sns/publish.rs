@@ -122,8 +122,9 @@ async fn store<'v>(
 ) -> Result<Vec<Result<Receipt, Error>>, Error> {
     let trace = call.headers.text("x-amzn-trace-id");
     let trace = trace.filter(|header| header.len() <= TRACE_HEADER_BYTES_MAX);
-    let mut draft = Draft::new(EXCHANGE, &topic.key.name, messages.iter().map(|m| m.bytes).sum());
-    let (ids, sender) = (message_ids(messages.len()), call.caller.user.name());
+    let bytes = messages.iter().map(|m| m.bytes).sum();
+    let mut draft = Draft::new(call.env(), EXCHANGE, &topic.key.name, bytes);
+    let (ids, sender) = (message_ids(call.env(), messages.len()), call.caller.user.name());
     for (one, id) in messages.iter_mut().zip(&ids) {
         one.message.trace_header =
             trace.map(|text| Attribute::of_text(TRACE_HEADER, "String", text));

@@ -11,7 +11,7 @@ use super::subscription::Protocol;
 use crate::endpoint::Shared;
 use crate::error::Error;
 use crate::head::uuid;
-use crate::send::{Message, message_ids};
+use crate::send::{Message, message_id};
 
 /// Turns the marked messages of one queue into what their subscriptions asked for.
 pub(crate) struct Reader<'r> {
@@ -105,17 +105,17 @@ impl Forwarder {
         let mark = match Mark::of(annotations) {
             None | Some(Mark::Forwarded { body: Body::Raw, .. }) => return Ok(None),
             Some(Mark::Forwarded { body, .. }) => {
-                Mark::Forwarded { id: message_ids(1)[0], body }.to_string().into()
+                Mark::Forwarded { id: message_id(&self.shared.env), body }.to_string().into()
             }
             Some(mark) => {
                 let reader =
                     Reader { shared: &self.shared, vhost, queue, signer: self.signer.as_deref() };
-                let notification = Notification::of(run, 0, self.shared.broker.encodings());
+                let notification = Notification::of(run, 0, &self.shared);
                 let to = reader.addressing(mark, reader.marked_for(annotations));
                 if to.is_none() && !notification.has_variants() {
                     return Ok(None);
                 }
-                notification.forwarding_mark(Protocol::Sqs, to.as_ref())?
+                notification.forwarding_mark(&self.shared.env, Protocol::Sqs, to.as_ref())?
             }
         };
         let mut copy = Annotations { mark: Some(mark), ..Annotations::default() };

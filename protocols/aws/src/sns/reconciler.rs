@@ -9,8 +9,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use isthmus_broker::{Client, FORMAT_4, Leader, Settings, Topology};
+use futures_util::future::{BoxFuture, join_all};
+use isthmus_broker::{Client, Environment, FORMAT_4, Leader, LeaderService, Settings, Topology};
 use isthmus_model::{
     BindingDef, CommandError, QueueId, SettingKey, SettingKind, Table, TopologyChange, Value,
     attributes, binding,
@@ -55,7 +55,7 @@ type Request = (Changed, oneshot::Sender<Result<(), Error>>);
 /// The way to the reconciler.
 pub(crate) struct Handle {
     requests: mpsc::Sender<Request>,
-    /// Locked by the reconciler for as long as it runs.
+    /// Locked by the [`Reconciler`].
     inbox: Mutex<mpsc::Receiver<Request>>,
 }
 
@@ -75,32 +75,33 @@ impl Handle {
     }
 }
 
-/// Reconciles whenever this node leads, for as long as the broker runs.
-pub(crate) async fn run(shared: &Arc<Shared>) {
-    let mut inbox = shared.sns.reconciler.inbox.lock().await;
-    let mut leads = shared.broker.leads();
-    loop {
-        let is_leader = *leads.borrow_and_update();
-        let serve = async {
-            if is_leader {
-                let Err(error) = lead(shared, &mut inbox).await;
+/// Reconciles during a term, and refuses requests between terms.
+pub(crate) struct Reconciler(pub(crate) Arc<Shared>);
+
+impl LeaderService for Reconciler {
+    fn lead<'a>(&'a mut self, env: &'a Environment) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            let mut inbox = self.0.sns.reconciler.inbox.lock().await;
+            loop {
+                let Err(error) = serve(&self.0, env, &mut inbox).await;
                 tracing::debug!(%error, "SNS deliveries stopped");
                 tokio::time::sleep(TICK / 10).await;
-            } else {
-                // A request that is dropped is answered with `NotLeader`.
-                while inbox.recv().await.is_some() {}
             }
-        };
-        tokio::select! {
-            biased;
-            changed = leads.changed() => if changed.is_err() { return },
-            () = serve => {}
-        }
+        })
+    }
+
+    fn stand_by(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let mut inbox = self.0.sns.reconciler.inbox.lock().await;
+            // A request that is dropped is answered with `NotLeader`.
+            while inbox.recv().await.is_some() {}
+        })
     }
 }
 
-async fn lead(
+async fn serve(
     shared: &Arc<Shared>,
+    env: &Environment,
     inbox: &mut mpsc::Receiver<Request>,
 ) -> Result<Infallible, CommandError> {
     let mut settings = shared.broker.settings();
@@ -121,7 +122,7 @@ async fn lead(
             term.look_for_changes().await?;
         }
         if is_tick {
-            term.expire().await;
+            term.expire(env).await;
             term.dirty.extend(shared.sns.catalog().ended.keys().cloned());
         }
         for (changed, _) in &requests {
@@ -320,9 +321,9 @@ impl<'t> Term<'t> {
 
     /// Removes subscriptions that nobody has confirmed in time, and records of ended ones that are
     /// drained or were restored.
-    async fn expire(&self) {
+    async fn expire(&self, env: &Environment) {
         let expired = || -> Vec<_> {
-            let (catalog, now_s) = (self.shared.sns.catalog(), crate::now_s());
+            let (catalog, now_s) = (self.shared.sns.catalog(), env.now_s());
             let expired = catalog.subscriptions.values().filter(|found| found.has_expired(now_s));
             let obsolete = catalog.ended.keys().filter(|key| {
                 !self.wirings.contains_key(key) || catalog.subscriptions.contains_key(key)

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isthmus_broker::Environment;
 use isthmus_filter_policy::{FilterPolicy, Scope};
 use isthmus_model::{LeaseChange, Sequence, SettingKey, SettingKind, Table};
 use isthmus_notify::DeliveryPolicy;
@@ -162,13 +163,14 @@ impl Subscription {
 
     /// A subscription without attributes.
     pub(super) fn new(
+        env: &Environment,
         topic: &Topic,
         id: &str,
         protocol: Protocol,
         endpoint: &str,
         subscriber: String,
-    ) -> Result<Subscription, Error> {
-        Ok(Subscription {
+    ) -> Subscription {
+        Subscription {
             key: Subscription::key(&topic.key.vhost, &topic.key.name, id),
             arn: format!("{}:{id}", topic.arn),
             protocol,
@@ -179,12 +181,12 @@ impl Subscription {
             } else {
                 State::Authenticated
             },
-            since_s: crate::now_s(),
-            secret: new_id()?,
+            since_s: env.now_s(),
+            secret: new_id(env),
             attributes: Attributes::new(),
             ended_s: None,
             status: Arc::default(),
-        })
+        }
     }
 
     pub(super) fn read(key: &SettingKey, table: &Table) -> Option<Subscription> {
@@ -270,8 +272,8 @@ impl Subscription {
     }
 
     /// The subscription in another state, from now on.
-    pub(super) fn in_state(&self, state: State) -> Subscription {
-        Subscription { state, since_s: crate::now_s(), ..self.clone() }
+    pub(super) fn in_state(&self, state: State, now_s: i64) -> Subscription {
+        Subscription { state, since_s: now_s, ..self.clone() }
     }
 
     /// The subscription with other attributes.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_broker::Environment;
 use isthmus_iam::{Kind, Policy};
 use isthmus_model::{SettingKey, SettingKind, Table};
 use isthmus_notify::{DeliveryPolicy, SignatureVersion};
@@ -87,7 +88,12 @@ impl Topic {
     }
 
     /// A topic without attributes.
-    pub(super) fn new(key: SettingKey, region: &str, account: &str) -> Result<Topic, Error> {
+    pub(super) fn new(
+        env: &Environment,
+        key: SettingKey,
+        region: &str,
+        account: &str,
+    ) -> Result<Topic, Error> {
         let is_plain = |text: &str| {
             !text.is_empty()
                 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
@@ -103,7 +109,7 @@ impl Topic {
             return Err(invalid("Region Reason: write it like eu-west-1"));
         }
         let arn = format!("arn:aws:sns:{region}:{account}:{name}");
-        Ok(Topic::assemble(key, new_id()?, arn, Attributes::new(), Attributes::new()))
+        Ok(Topic::assemble(key, new_id(env), arn, Attributes::new(), Attributes::new()))
     }
 
     fn assemble(

@@ -74,7 +74,7 @@ impl Broker {
         }
         let handshake_timeout = config.limits.handshake_timeout.0;
         let data_dir = config.data_dir().to_owned();
-        let aws = crate::aws::endpoint(&config, &broker, &users, sns)?;
+        let aws = crate::aws::endpoint(&config, &broker, &users, sns);
         Ok(Self { broker, protocols, detection, handshake_timeout, data_dir, aws })
     }
 

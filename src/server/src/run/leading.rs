@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use isthmus_admin::Api;
+use isthmus_broker::{Environment, LeaderService};
 use tokio::sync::watch;
 
 use super::RunError;
@@ -26,6 +28,8 @@ pub(super) struct Preparation {
     pub(super) users: Users,
     pub(super) api: Arc<Api>,
     pub(super) definitions: Definitions,
+    /// True from the end of the preparation until the end of the term.
+    pub(super) serves: watch::Sender<bool>,
 }
 
 impl Preparation {
@@ -48,34 +52,28 @@ impl Preparation {
         self.definitions.import(&self.api).await?;
         Ok(())
     }
+}
 
-    /// Prepares the cluster whenever this node begins to lead. `serves` is true from then on until
-    /// another node leads.
-    pub(super) async fn run(self, serves: watch::Sender<bool>) {
-        let mut leads = self.broker.inner().leads();
-        let mut retry_after = RETRY_AFTER;
-        while leads.wait_for(|leads| *leads).await.is_ok() {
-            if let Err(error) = self.prepare().await {
+impl LeaderService for Preparation {
+    fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
+        Box::pin(async {
+            let mut retry_after = RETRY_AFTER;
+            while let Err(error) = self.prepare().await {
                 tracing::warn!(
                     %error,
                     ?retry_after,
                     "clients are not served: the first user or the definitions cannot be created; retrying"
                 );
-                // A node that leads again later starts with the short pause.
-                let deposed = leads.wait_for(|leads| !*leads);
-                retry_after = match tokio::time::timeout(retry_after, deposed).await {
-                    Err(_) => (retry_after * 2).min(RETRY_AFTER_MAX),
-                    Ok(_) => RETRY_AFTER,
-                };
-                continue;
+                tokio::time::sleep(retry_after).await;
+                retry_after = (retry_after * 2).min(RETRY_AFTER_MAX);
             }
-            retry_after = RETRY_AFTER;
-            serves.send_replace(true);
-            let deposed = leads.wait_for(|leads| !*leads).await.is_ok();
-            serves.send_replace(false);
-            if !deposed {
-                return;
-            }
-        }
+            self.serves.send_replace(true);
+        })
+    }
+
+    fn step_down(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.serves.send_replace(false);
+        })
     }
 }

@@ -2,15 +2,27 @@
 
 use std::time::Duration;
 
-use isthmus_broker::{Broker, RestorePause};
+use futures_util::future::BoxFuture;
+use isthmus_broker::{Broker, Environment, LeaderService, RestorePause};
 
 /// The warning is repeated, because queues grow while their bridges are paused.
 const WARN_EVERY: Duration = Duration::from_secs(600);
 
-/// Warns while this node leads and the pause lasts, or ends the pause if `resumes`.
-pub(super) async fn watch(broker: Broker, resumes: bool) {
-    let mut leads = broker.leads();
-    while leads.wait_for(|leads| *leads).await.is_ok() {
+/// Warns on the leader while the pause lasts, or ends the pause.
+pub(super) struct PauseMonitor {
+    pub(super) broker: Broker,
+    /// `--resume-outgoing`
+    pub(super) resumes: bool,
+}
+
+impl LeaderService for PauseMonitor {
+    fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
+        Box::pin(monitor(&self.broker, self.resumes))
+    }
+}
+
+async fn monitor(broker: &Broker, resumes: bool) {
+    loop {
         match broker.inspect(|leader| RestorePause::of(leader.ledger().settings())).await {
             Some(None) => return,
             Some(Some(pause)) if resumes => {
@@ -25,6 +37,6 @@ pub(super) async fn watch(broker: Broker, resumes: bool) {
             ),
             None => {}
         }
-        tokio::time::timeout(WARN_EVERY, leads.changed()).await.ok();
+        tokio::time::sleep(WARN_EVERY).await;
     }
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use isthmus_admin::{Role, Status};
 use isthmus_bridge::Bridges;
-use isthmus_broker::HandOverError;
+use isthmus_broker::{Environment, HandOverError, ServiceRunner};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::leading::Preparation;
 use super::management::{Management, Reported};
 use super::resources::Resources;
-use super::{RunError, VERSION, restored};
+use super::restored::PauseMonitor;
+use super::{RunError, VERSION};
 use crate::alarms::Alarms;
 use crate::broker::{Broker, open_storage};
 use crate::cluster::{self, Clients, Peers};
@@ -50,6 +51,8 @@ pub(crate) struct Server {
     connections: Connections,
     /// Tasks that run as long as the server.
     background: JoinSet<()>,
+    /// Tasks that run while this node leads.
+    leader_services: ServiceRunner,
     bridges: Arc<Bridges>,
     management: Management,
     /// `None` if messages are not traced.
@@ -96,7 +99,8 @@ impl Server {
         let broker = Broker::start(Arc::clone(&config), users.clone(), peers.clone()).await?;
         let bridges = crate::bridges::prepare(&config, broker.inner(), &users, &management.api);
         bridges.set_endpoint(broker.aws().clone());
-        let topics = crate::sns::prepare(&broker, &management.api);
+        let mut leader_services = ServiceRunner::new(broker.inner().leads(), Environment::system());
+        crate::sns::prepare(&broker, &management.api, &mut leader_services);
         management.set_broker(&broker);
         if let Some(peers) = &peers {
             peers.set_api(&management.api, broker.inner());
@@ -110,7 +114,6 @@ impl Server {
         }
 
         let mut background = JoinSet::new();
-        background.spawn(topics);
         let api = Arc::clone(&management.api);
         background.spawn(async move { match api.keep_key_ring().await {} });
         let mut server = Server {
@@ -123,6 +126,7 @@ impl Server {
             listening,
             connections,
             background,
+            leader_services,
             bridges,
             management,
             traces,
@@ -147,6 +151,7 @@ impl Server {
         hand_over(&self.broker).await;
         self.accepting.shutdown().await;
         self.close_connections().await;
+        self.leader_services.stop().await;
         self.background.shutdown().await;
         self.broker.stop().await;
         if let Some(traces) = self.traces {
@@ -167,13 +172,13 @@ impl Server {
     ) -> Result<Clients, RunError> {
         let Some(peers) = &self.peers else {
             definitions.import(&self.management.api).await?;
-            self.background.spawn(Arc::clone(&self.bridges).run(self.broker.inner().leads()));
+            Arc::clone(&self.bridges).start(&mut self.leader_services, self.broker.inner().leads());
             return Ok(Clients::alone());
         };
         let broker = self.broker.inner();
         let (serves, served) = watch::channel(false);
         let serve = serve_for_peers(&self.broker, &self.connections, &self.management.router);
-        self.background.spawn(Arc::clone(&self.bridges).run(served.clone()));
+        Arc::clone(&self.bridges).start(&mut self.leader_services, served.clone());
         peers.set_serve(served.clone(), serve);
         let cluster = &self.config.cluster;
         let (dialer, hold) = (peers.dialer.clone(), cluster.hold.0);
@@ -182,14 +187,14 @@ impl Server {
         let status = Arc::clone(&self.status);
         let follow = cluster::follow(Arc::clone(peers), broker.clone(), served, status);
         self.background.spawn(follow);
-        let preparation = Preparation {
+        self.leader_services.start(Preparation {
             broker: self.broker.clone(),
             config: Arc::clone(&self.config),
             users,
             api: Arc::clone(&self.management.api),
             definitions,
-        };
-        self.background.spawn(preparation.run(serves));
+            serves,
+        });
         Ok(clients)
     }
 
@@ -210,15 +215,16 @@ impl Server {
         Ok(())
     }
 
-    /// Watches memory and disk, publishes the topics below `$SYS`, and runs what SQS clients have
-    /// begun.
+    /// Watches memory and disk, publishes the topics below `$SYS`, and starts the remaining leader
+    /// services.
     fn watch(&mut self, alarms: Alarms) {
         let (broker, status) = (self.broker.clone(), Arc::clone(&self.status));
         self.background.spawn(async move { match alarms.watch(broker, status).await {} });
-        let aws = crate::sns::run(&self.config, &self.broker, &self.listening);
-        self.background.spawn(aws);
-        self.background
-            .spawn(restored::watch(self.broker.inner().clone(), self.config.resume_outgoing));
+        let runner = &mut self.leader_services;
+        crate::sns::start_deliveries(&self.config, &self.broker, &self.listening, runner);
+        self.broker.aws().start_move_tasks(runner);
+        let (broker, resumes) = (self.broker.inner().clone(), self.config.resume_outgoing);
+        runner.start(PauseMonitor { broker, resumes });
         if let Some(interval) = self.config.mqtt.sys_interval.0 {
             let (broker, connections) = (self.broker.clone(), self.connections.clone());
             let exchange = self.config.mqtt.exchange.clone();

@@ -43,10 +43,8 @@ impl Courier {
         let parts: Vec<_> =
             entries.chunk_by(|one, next| one.0.batch.encoding == next.0.batch.encoding).collect();
         for entries in parts {
-            let notifications: Vec<_> = entries
-                .iter()
-                .map(|entry| Notification::of(&entry.0, 0, shared.broker.encodings()))
-                .collect();
+            let notifications: Vec<_> =
+                entries.iter().map(|entry| Notification::of(&entry.0, 0, shared)).collect();
             if notifications.iter().any(|one| one.body.len() > queue.message_bytes_max) {
                 let why = format!("the message exceeds the MaximumMessageSize of the queue {name}");
                 return Err(Failure::Permanent(why));
@@ -101,7 +99,11 @@ impl Courier {
             } else if let Some(ttl_ms) = record.ttl_ms.get() {
                 record.ttl_ms = TtlMs::new(ttl_ms.saturating_sub(run.waited_ms));
             }
-            let mark = Some(notification.forwarding_mark(self.subscription.protocol, to)?);
+            let mark = Some(notification.forwarding_mark(
+                &self.shared.env,
+                self.subscription.protocol,
+                to,
+            )?);
             let before = run.annotations.as_deref().cloned().unwrap_or_default();
             marks.push(Arc::new(Annotations { mark, ..before }));
         }
@@ -116,8 +118,9 @@ impl Courier {
         to: Option<&Addressing<'_>>,
         queue: &str,
     ) -> Result<Arc<Batch>, Failure> {
-        let mut draft = Draft::new("", queue, 0);
-        for (notification, id) in notifications.iter().zip(message_ids(notifications.len())) {
+        let env = &self.shared.env;
+        let mut draft = Draft::new(env, "", queue, 0);
+        for (notification, id) in notifications.iter().zip(message_ids(env, notifications.len())) {
             let message = notification.for_queue(self.subscription.protocol, to)?;
             draft.add(&message, id, notification.text(Field::Sender).unwrap_or("sns"), |_| {});
         }
