@@ -139,12 +139,6 @@ pub(crate) fn not_public() -> Error {
     Error::new(Code::AccessDenied, text)
 }
 
-/// Whether a policy can open `operation` to unsigned requests. Nobody manages anything that way.
-pub(crate) fn can_be_public(operation: &str) -> bool {
-    let action = operation.strip_suffix("Batch").unwrap_or(operation);
-    action == "Publish" || crate::policy::ACTIONS.contains(&action)
-}
-
 /// The default virtual host if `user` may enter it, or else the first that the user may enter.
 ///
 /// # Errors

@@ -5,23 +5,17 @@ use bytes::Bytes;
 use crate::error::{Code, Error};
 use crate::protocol::{JSON_TO_FORM, Names, Protocol};
 
-/// An operation's place in answers in XML.
+/// How a service writes XML.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Service {
+pub(crate) struct XmlStyle {
     /// The namespace of its elements.
     pub(crate) namespace: &'static str,
     /// Whether lists and maps have an element around their items, also when they are empty.
-    wraps_lists: bool,
+    pub(crate) wraps_lists: bool,
 }
 
-impl Service {
-    pub(crate) const SQS: Service =
-        Service { namespace: "http://queue.amazonaws.com/doc/2012-11-05/", wraps_lists: false };
-    pub(crate) const SNS: Service =
-        Service { namespace: "http://sns.amazonaws.com/doc/2010-03-31/", wraps_lists: true };
-    pub(crate) const STS: Service =
-        Service { namespace: "https://sts.amazonaws.com/doc/2011-06-15/", wraps_lists: true };
-}
+/// The errors of all services have SQS's namespace: many occur before the service is known.
+const ERROR_NAMESPACE: &str = "http://queue.amazonaws.com/doc/2012-11-05/";
 
 /// An answer that is being written.
 #[derive(Debug)]
@@ -40,7 +34,7 @@ impl Answer {
     /// The answer to `operation`, of about `bytes`.
     pub(crate) fn new(
         protocol: Protocol,
-        service: Service,
+        xml: XmlStyle,
         operation: &'static str,
         bytes: usize,
     ) -> Answer {
@@ -52,7 +46,7 @@ impl Answer {
                     "<?xml version=\"1.0\"?><",
                     operation,
                     "Response xmlns=\"",
-                    service.namespace,
+                    xml.namespace,
                     "\"><",
                     operation,
                     "Result>",
@@ -66,7 +60,7 @@ impl Answer {
             out,
             has_member: false,
             is_to_form: false,
-            wraps_lists: service.wraps_lists,
+            wraps_lists: xml.wraps_lists,
         }
     }
 
@@ -329,7 +323,7 @@ pub(crate) fn refusal(protocol: Protocol, error: &Error, request_id: &str) -> By
         Protocol::Query => {
             let who = if error.is_of_sender() { "Sender" } else { "Receiver" };
             out.extend_from_slice(b"<?xml version=\"1.0\"?><ErrorResponse xmlns=\"");
-            out.extend_from_slice(Service::SQS.namespace.as_bytes());
+            out.extend_from_slice(ERROR_NAMESPACE.as_bytes());
             out.extend_from_slice(b"\"><Error><Type>");
             out.extend_from_slice(who.as_bytes());
             out.extend_from_slice(b"</Type><Code>");
@@ -464,7 +458,7 @@ mod tests {
     use super::*;
 
     fn written(protocol: Protocol, write: impl FnOnce(&mut Answer)) -> String {
-        let mut answer = Answer::new(protocol, Service::SQS, "Do", 0);
+        let mut answer = Answer::new(protocol, crate::sqs::SERVICE.xml, "Do", 0);
         write(&mut answer);
         String::from_utf8(answer.finish("id").to_vec()).expect("text")
     }
@@ -516,7 +510,7 @@ mod tests {
              <T>a&quot;&lt;&#xD;\u{fffd}é</T>\
              <N>-5</N><Url>a</Url><Url>b</Url>{items}<O><F>true</F></O><H>{md5}</H></DoResult>\
              <ResponseMetadata><RequestId>id</RequestId></ResponseMetadata></DoResponse>",
-            Service::SQS.namespace
+            crate::sqs::SERVICE.xml.namespace
         );
         assert_eq!(written(Protocol::Query, write_all), expected);
     }

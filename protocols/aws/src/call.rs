@@ -7,12 +7,13 @@ use isthmus_broker::{Access, Client, Denied, Environment};
 use isthmus_model::{Action, Resource};
 
 use crate::address::{Address, is_account, url};
-use crate::answer::{Answer, Service};
+use crate::answer::Answer;
 use crate::connection::{Caller, Connection};
 use crate::error::{Code, Error};
-use crate::http::Headers;
 use crate::protocol::{Protocol, wants_json};
 use crate::queue::{Naming, Queue};
+use crate::service::{Request, Service};
+use crate::transport::{Head, Headers};
 use crate::value::Fields;
 
 /// See the module's documentation.
@@ -21,9 +22,11 @@ pub(crate) struct Call<'c> {
     pub(crate) caller: &'c Arc<Caller>,
     /// The region that the client has asked: it is in every ARN of the answer.
     pub(crate) region: &'c str,
+    pub(crate) method: &'c str,
     pub(crate) path: &'c str,
     pub(crate) headers: &'c Headers,
     pub(crate) protocol: Protocol,
+    pub(crate) service: &'static Service,
     pub(crate) operation: &'static str,
 }
 
@@ -42,22 +45,30 @@ pub(crate) struct Named {
     pub(crate) queue: Arc<Queue>,
 }
 
-impl Call<'_> {
+impl<'c> Call<'c> {
+    pub(crate) fn new(
+        connection: &'c Connection,
+        caller: &'c Arc<Caller>,
+        region: &'c str,
+        head: &Head<'c>,
+        request: &Request<'_>,
+    ) -> Call<'c> {
+        let Head { method, path, headers, .. } = *head;
+        let Request { protocol, service, operation, .. } = *request;
+        let operation = operation.name;
+        Call { connection, caller, region, method, path, headers, protocol, service, operation }
+    }
+
     pub(crate) fn env(&self) -> &Environment {
         &self.connection.shared.env
     }
 
     /// Begins the answer, of about `bytes`.
     pub(crate) fn answer(&self, bytes: usize) -> Answer {
-        self.answer_of(Service::SQS, bytes)
-    }
-
-    /// As [`Call::answer`], for any service.
-    pub(crate) fn answer_of(&self, service: Service, bytes: usize) -> Answer {
         if self.protocol == Protocol::Query && wants_json(self.headers) {
             return Answer::for_form(self.operation, bytes);
         }
-        Answer::new(self.protocol, service, self.operation, bytes)
+        Answer::new(self.protocol, self.service.xml, self.operation, bytes)
     }
 
     /// The account with this number; without one, that of the endpoint's URL, or the user's.

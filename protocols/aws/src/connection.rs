@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use crate::access::{AccessChanges, first_vhost};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::http::Headers;
 use crate::keys::AccessKey;
 use crate::session::{Assumed, Credentials, Session};
-use crate::signature::{Claim, Head, hash_of, signing_key};
+use crate::signature::{Claim, hash_of, signing_key};
+use crate::transport::{Head, Headers};
 
 /// What operators see as the protocol of clients.
 pub(crate) const PROTOCOL: &str = "SQS";

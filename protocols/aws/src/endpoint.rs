@@ -165,7 +165,7 @@ impl Endpoint {
         Box::pin(sns::import(&self.0, author, sections))
     }
 
-    /// Carries out a request of the management API about topics.
+    /// Executes a request of the management API about topics.
     #[inline(never)]
     pub fn manage_topics(
         &self,

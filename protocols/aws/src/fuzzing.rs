@@ -27,7 +27,7 @@ pub fn read_request(input: &[u8]) {
         assert!(!claim.is_made_by(&signing_key("secret", claim.scope()), &head, b"", None));
     }
     for protocol in [Protocol::Json, Protocol::Query] {
-        let Ok(request) = service::read(protocol, head.headers, head.query, &body) else {
+        let Ok(request) = service::Request::read(protocol, head.headers, head.query, &body) else {
             continue;
         };
         let fields = Fields::of(&request.fields, protocol);

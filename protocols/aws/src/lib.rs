@@ -2,11 +2,13 @@
 //!
 //! An [`Endpoint`] speaks HTTP with AWS' SDKs. A request passes these steps:
 //!
-//! 1. `http` reads it, `signature` verifies it, and `connection` knows whose it is.
-//! 2. `service` reads its parameters, from JSON or from a form (`value`), and picks the operation.
-//! 3. `send`, `receive`, `settle`, `manage`, `tags`, `moves` and `sts` carry it out by a client
-//!    within the process, which has the user's permissions. `access` applies IAM policies before.
-//! 4. `answer` writes JSON or XML.
+//! 1. `http` reads it, and passes it to the `handler` in the types of `transport`.
+//! 2. `signature` verifies it, and `connection` knows whose it is.
+//! 3. `service` decodes its parameters (`protocol`, `value`), and looks the operation up in the
+//!    table of services.
+//! 4. `sqs`, `sns` or `sts` executes it as a client within the process, which has the user's
+//!    permissions. `access` applies IAM policies first.
+//! 5. `answer` writes JSON or XML.
 //!
 //! A queue is the same for all protocols. What SQS knows of it beside that are its attributes
 //! (`settings`), and what it knows of a message is the message's head (`head`, `convert`).
@@ -27,6 +29,7 @@ mod form;
 #[doc(hidden)]
 pub mod fuzzing;
 mod handle;
+mod handler;
 mod head;
 mod http;
 mod keys;
@@ -45,8 +48,10 @@ mod settings;
 mod settle;
 mod signature;
 mod sns;
+mod sqs;
 mod sts;
 mod tags;
+mod transport;
 mod value;
 
 pub use address::is_account;

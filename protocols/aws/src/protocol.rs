@@ -1,6 +1,9 @@
-//! The two wire protocols, and what tells them apart.
+//! The wire protocols: what tells them apart, and how their bodies are decoded.
 
-use crate::http::Headers;
+use crate::error::{Code, Error};
+use crate::form::{self, Plus};
+use crate::transport::Headers;
+use crate::value::Value;
 
 /// The header that names the operation of a JSON request.
 pub(crate) const TARGET: &str = "x-amz-target";
@@ -29,6 +32,33 @@ impl Protocol {
             Protocol::Query => "text/xml",
         }
     }
+}
+
+/// The body of a protocol whose requests are text.
+pub(crate) fn utf8(body: &[u8]) -> Result<&str, Error> {
+    std::str::from_utf8(body)
+        .map_err(|_| Error::new(Code::MalformedRequest, "The body is not valid UTF-8."))
+}
+
+/// The parameters of a JSON request.
+pub(crate) fn read_json(body: &str) -> Result<Value<'_>, Error> {
+    if body.is_empty() {
+        return Ok(Value::Map(Vec::new()));
+    }
+    serde_json::from_str(body).map_err(|error| {
+        Error::new(Code::MalformedRequest, format!("The body is not valid JSON: {error}"))
+    })
+}
+
+/// The parameters of the URL, followed by those of the form.
+pub(crate) fn read_form<'r>(query: &'r str, body: &'r str) -> Result<Value<'r>, Error> {
+    let Value::Map(mut fields) = form::read(query, Plus::Plus)? else {
+        return Err(Error::new(Code::MalformedRequest, "The URL has no parameters."));
+    };
+    if let Value::Map(of_body) = form::read(body, Plus::Space)? {
+        fields.extend(of_body);
+    }
+    Ok(Value::Map(fields))
 }
 
 /// The media type of JSON that answers a form.

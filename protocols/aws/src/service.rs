@@ -1,120 +1,140 @@
-//! From a request that was signed to its operation.
+//! The table of services, and how a request selects its service and operation.
 
-use crate::answer::Answer;
+use futures_util::future::BoxFuture;
+
+use crate::answer::{Answer, XmlStyle};
 use crate::call::Call;
 use crate::error::{Code, Error};
-use crate::form::{self, Plus};
-use crate::http::Headers;
-use crate::protocol::{Protocol, TARGET};
+use crate::protocol::{Protocol, TARGET, read_form, read_json, utf8};
+use crate::transport::Headers;
 use crate::value::{Fields, Value};
-use crate::{manage, moves, receive, send, settle, sns, sts, tags};
+use crate::{sns, sqs, sts};
 
-/// The operations of SQS.
-const OPERATIONS: [&str; 23] = [
-    "AddPermission",
-    "CancelMessageMoveTask",
-    "ChangeMessageVisibility",
-    "ChangeMessageVisibilityBatch",
-    "CreateQueue",
-    "DeleteMessage",
-    "DeleteMessageBatch",
-    "DeleteQueue",
-    "GetQueueAttributes",
-    "GetQueueUrl",
-    "ListDeadLetterSourceQueues",
-    "ListMessageMoveTasks",
-    "ListQueueTags",
-    "ListQueues",
-    "PurgeQueue",
-    "ReceiveMessage",
-    "RemovePermission",
-    "SendMessage",
-    "SendMessageBatch",
-    "SetQueueAttributes",
-    "StartMessageMoveTask",
-    "TagQueue",
-    "UntagQueue",
-];
+/// Every service of the endpoint. Where a form fits several, the first one gets it.
+static SERVICES: [&Service; 3] = [&sqs::SERVICE, &sns::SERVICE, &sts::SERVICE];
 
-/// The beginning of targets that are SQS'.
-const SQS_TARGET: &str = "AmazonSQS.";
+/// An AWS service.
+pub(crate) struct Service {
+    /// Its name in the credential scope of signatures.
+    pub(crate) signing_scope: &'static str,
+    /// The protocols that it accepts.
+    pub(crate) protocols: &'static [Protocol],
+    /// What `X-Amz-Target` has before the operation, for protocols with that header.
+    pub(crate) target_prefix: Option<&'static str>,
+    /// The `Version` of its forms. `None` accepts every version that no other service has.
+    pub(crate) version: Option<&'static str>,
+    pub(crate) xml: XmlStyle,
+    pub(crate) operations: &'static [Operation],
+    /// The error for an operation that it does not have.
+    pub(crate) unknown_operation: fn(&str) -> Error,
+}
 
-/// What a request asks for.
-#[derive(Debug)]
+impl Service {
+    fn operation(&self, name: &str) -> Option<&'static Operation> {
+        self.operations.iter().find(|operation| operation.name == name)
+    }
+}
+
+/// Executes an operation. The future is boxed, so a connection has room only for the one that runs.
+pub(crate) type Execute =
+    for<'a> fn(&'a Call<'a>, Fields<'a, 'a>) -> BoxFuture<'a, Result<Answer, Error>>;
+
+/// An operation of a service.
+pub(crate) struct Operation {
+    pub(crate) name: &'static str,
+    pub(crate) execute: Execute,
+    /// A resource policy can open it to unsigned requests.
+    pub(crate) can_be_public: bool,
+    /// It may wait for messages, and is cancelled when its client disconnects.
+    pub(crate) is_long_poll: bool,
+}
+
+impl Operation {
+    pub(crate) const fn new(name: &'static str, execute: Execute) -> Operation {
+        Operation { name, execute, can_be_public: false, is_long_poll: false }
+    }
+
+    pub(crate) const fn public(self) -> Operation {
+        Operation { can_be_public: true, ..self }
+    }
+
+    pub(crate) const fn long_poll(self) -> Operation {
+        Operation { is_long_poll: true, ..self }
+    }
+}
+
+/// A decoded request.
 pub(crate) struct Request<'r> {
-    pub(crate) operation: &'static str,
-    /// Some operations of SQS and SNS have the same name.
-    pub(crate) is_sns: bool,
+    pub(crate) protocol: Protocol,
+    pub(crate) service: &'static Service,
+    pub(crate) operation: &'static Operation,
     pub(crate) fields: Value<'r>,
 }
 
-/// Reads a request: a JSON body, or the parameters of the URL and of a form.
-///
-/// # Errors
-/// If it is malformed, or asks for what is not served here.
-pub(crate) fn read<'r>(
-    protocol: Protocol,
-    headers: &Headers,
-    query: &'r str,
-    body: &'r [u8],
-) -> Result<Request<'r>, Error> {
-    let body = std::str::from_utf8(body)
-        .map_err(|_| Error::new(Code::MalformedRequest, "The body is not valid UTF-8."))?;
-    match protocol {
-        Protocol::Json => {
-            let operation = operation_of(headers.text(TARGET).unwrap_or_default())?;
-            let fields = if body.is_empty() {
-                Value::Map(Vec::new())
-            } else {
-                serde_json::from_str(body).map_err(|error| {
-                    let text = format!("The body is not valid JSON: {error}");
-                    Error::new(Code::MalformedRequest, text)
-                })?
-            };
-            Ok(Request { operation, is_sns: false, fields })
-        }
-        Protocol::Query => {
-            let Value::Map(mut fields) = form::read(query, Plus::Plus)? else {
-                return Err(Error::new(Code::MalformedRequest, "The URL has no parameters."));
-            };
-            if let Value::Map(of_body) = form::read(body, Plus::Space)? {
-                fields.extend(of_body);
+impl<'r> Request<'r> {
+    /// Decodes a request: a JSON body, or the parameters of the URL and of a form.
+    ///
+    /// # Errors
+    /// If it is malformed, or asks for what is not served here.
+    pub(crate) fn read(
+        protocol: Protocol,
+        headers: &Headers,
+        query: &'r str,
+        body: &'r [u8],
+    ) -> Result<Request<'r>, Error> {
+        let ((service, operation), fields) = match protocol {
+            Protocol::Json => {
+                let text = utf8(body)?;
+                (by_target(protocol, headers.text(TARGET).unwrap_or_default())?, read_json(text)?)
             }
-            let fields = Value::Map(fields);
-            let asked = Fields::of(&fields, protocol);
-            let (action, version) = (asked.text("Action")?, asked.text("Version")?);
-            // Requests that are written by hand often have no version.
-            let is_sns = version.as_deref().map_or_else(
-                || {
-                    action.as_deref().is_some_and(|name| {
-                        !OPERATIONS.contains(&name) && sns::operation(name).is_ok()
-                    })
-                },
-                |version| version == sns::VERSION,
-            );
-            let operation = match (action.as_deref(), is_sns) {
-                (None, _) => {
-                    return Err(Error::new(
-                        Code::UnknownOperation,
-                        "The request has no parameter Action.",
-                    ));
-                }
-                (Some(action), true) => sns::operation(action)?,
-                (Some(action), _) => match sts::OPERATIONS.into_iter().find(|of| *of == action) {
-                    Some(operation) => operation,
-                    None => known(action)?,
-                },
-            };
-            Ok(Request { operation, is_sns, fields })
-        }
+            Protocol::Query => {
+                let fields = read_form(query, utf8(body)?)?;
+                (by_action(Fields::of(&fields, protocol))?, fields)
+            }
+        };
+        Ok(Request { protocol, service, operation, fields })
     }
 }
 
-/// The operation of the header `X-Amz-Target`.
-fn operation_of(target: &str) -> Result<&'static str, Error> {
-    if let Some(operation) = target.strip_prefix(SQS_TARGET) {
-        return known(operation);
-    }
+type Route = (&'static Service, &'static Operation);
+
+fn accepting(protocol: Protocol) -> impl Iterator<Item = &'static Service> + Clone {
+    SERVICES.iter().copied().filter(move |service| service.protocols.contains(&protocol))
+}
+
+/// Routes by the header `X-Amz-Target`.
+fn by_target(protocol: Protocol, target: &str) -> Result<Route, Error> {
+    let (service, name) = accepting(protocol)
+        .find_map(|service| Some((service, target.strip_prefix(service.target_prefix?)?)))
+        .ok_or_else(|| unknown_service(target))?;
+    let operation = service.operation(name).ok_or_else(|| (service.unknown_operation)(name))?;
+    Ok((service, operation))
+}
+
+/// Routes by the parameters `Action` and `Version`.
+fn by_action(fields: Fields<'_, '_>) -> Result<Route, Error> {
+    let (action, version) = (fields.text("Action")?, fields.text("Version")?);
+    let action = action.ok_or_else(|| {
+        Error::new(Code::UnknownOperation, "The request has no parameter Action.")
+    })?;
+    let (services, version) = (accepting(Protocol::Query), version.as_deref());
+    let known_version = version.filter(|_| services.clone().any(|each| each.version == version));
+    // Requests that are written by hand often have no version.
+    let mut candidates = services.filter(|each| version.is_none() || each.version == known_version);
+    let found = candidates.clone().find_map(|each| Some((each, each.operation(&action)?)));
+    found.ok_or_else(|| match candidates.next() {
+        Some(first) => (first.unknown_operation)(&action),
+        None => invalid_action(&action),
+    })
+}
+
+/// The usual error for an operation that does not exist.
+pub(crate) fn invalid_action(operation: &str) -> Error {
+    let text = format!("The action {operation} is not valid for this endpoint.");
+    Error::new(Code::InvalidAction, text)
+}
+
+fn unknown_service(target: &str) -> Error {
     let (service, operation) = target.split_once('.').unwrap_or((target, ""));
     let service = match service.split('_').next() {
         Some("Kinesis") => "Kinesis",
@@ -122,69 +142,8 @@ fn operation_of(target: &str) -> Result<&'static str, Error> {
         Some("TrentService") => "KMS",
         _ => "this service",
     };
-    Err(not_served(service, operation))
-}
-
-fn known(operation: &str) -> Result<&'static str, Error> {
-    OPERATIONS.into_iter().find(|known| *known == operation).ok_or_else(|| {
-        let text = format!("The action {operation} is not valid for this endpoint.");
-        Error::new(Code::InvalidAction, text)
-    })
-}
-
-fn not_served(service: &str, operation: &str) -> Error {
     let text = format!("{operation}: this broker does not serve {service}; it serves SQS and SNS");
     Error::new(Code::InvalidAction, text)
-}
-
-/// Carries a request out.
-///
-/// # Errors
-/// Why it is refused.
-pub(crate) async fn carry_out(call: &Call<'_>, request: &Request<'_>) -> Result<Answer, Error> {
-    let fields = Fields::of(&request.fields, call.protocol);
-    match call.operation {
-        _ if request.is_sns => Box::pin(sns::carry_out(call, fields)).await,
-        "SendMessage" => send::one(call, fields).await,
-        "SendMessageBatch" => send::batch(call, fields).await,
-        "ReceiveMessage" => receive::receive(call, fields).await,
-        "DeleteMessage" => settle::delete(call, fields).await,
-        "DeleteMessageBatch" => settle::delete_batch(call, fields).await,
-        "ChangeMessageVisibility" => settle::change(call, fields).await,
-        "ChangeMessageVisibilityBatch" => settle::change_batch(call, fields).await,
-        // Boxed, so that a receive that waits does not take the room of all.
-        operation => Box::pin(manage(call, operation, fields)).await,
-    }
-}
-
-async fn manage(call: &Call<'_>, operation: &str, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    let answer = match operation {
-        "CreateQueue" => manage::create(call, fields).await,
-        "DeleteQueue" => manage::delete(call, fields).await,
-        "GetQueueAttributes" => manage::get_attributes(call, fields).await,
-        "GetQueueUrl" => manage::get_url(call, fields).await,
-        "ListQueues" => manage::list(call, fields).await,
-        "ListDeadLetterSourceQueues" => manage::list_sources(call, fields).await,
-        "PurgeQueue" => manage::purge(call, fields).await,
-        "SetQueueAttributes" => manage::set_attributes(call, fields).await,
-        "AddPermission" => manage::add_permission(call, fields).await,
-        "RemovePermission" => manage::remove_permission(call, fields).await,
-        "TagQueue" => tags::tag(call, fields).await,
-        "UntagQueue" => tags::untag(call, fields).await,
-        "ListQueueTags" => tags::list(call, fields).await,
-        "StartMessageMoveTask" => moves::start(call, fields).await,
-        "CancelMessageMoveTask" => moves::cancel(call, fields).await,
-        "ListMessageMoveTasks" => moves::list(call, fields).await,
-        _ if sts::OPERATIONS.contains(&operation) => sts::carry_out(call, fields).await,
-        other => Err(not_served("this", other)),
-    }?;
-    if matches!(
-        operation,
-        "SetQueueAttributes" | "AddPermission" | "RemovePermission" | "DeleteQueue"
-    ) {
-        call.connection.shared.sns.catch_up(sns::Changed::Queues).await?;
-    }
-    Ok(answer)
 }
 
 #[cfg(test)]
@@ -193,13 +152,13 @@ mod tests {
 
     fn json(target: &'static str, body: &str) -> Result<&'static str, Code> {
         let headers = Headers::of(&[(TARGET, target)]);
-        let read = read(Protocol::Json, &headers, "", body.as_bytes());
-        read.map(|request| request.operation).map_err(|error| error.code)
+        let read = Request::read(Protocol::Json, &headers, "", body.as_bytes());
+        read.map(|request| request.operation.name).map_err(|error| error.code)
     }
 
     fn form(query: &str, body: &str) -> Result<&'static str, Code> {
-        let read = read(Protocol::Query, &Headers::default(), query, body.as_bytes());
-        read.map(|request| request.operation).map_err(|error| error.code)
+        let read = Request::read(Protocol::Query, &Headers::default(), query, body.as_bytes());
+        read.map(|request| request.operation.name).map_err(|error| error.code)
     }
 
     #[test]
@@ -216,5 +175,49 @@ mod tests {
         );
         assert_eq!(form("", "Action=ListTopics&Version=2010-03-31"), Ok("ListTopics"));
         assert_eq!(form("", ""), Err(Code::UnknownOperation));
+    }
+
+    #[test]
+    fn the_version_of_a_form_selects_its_service() {
+        let scope = |query: &str| {
+            let read = Request::read(Protocol::Query, &Headers::default(), query, b"");
+            read.map(|request| request.service.signing_scope).map_err(|error| error.message)
+        };
+        for (query, expected) in [
+            ("Action=AddPermission", "sqs"),
+            ("Action=AddPermission&Version=2012-11-05", "sqs"),
+            ("Action=AddPermission&Version=2011-06-15", "sqs"),
+            ("Action=AddPermission&Version=2010-03-31", "sns"),
+            ("Action=Publish", "sns"),
+            ("Action=AssumeRole", "sts"),
+            ("Action=AssumeRole&Version=other", "sts"),
+        ] {
+            assert_eq!(scope(query), Ok(expected), "{query}");
+        }
+        for (query, expected) in [
+            ("Action=Publish&Version=2012-11-05", "is not valid for this endpoint."),
+            ("Action=GetSMSAttributes", "is not valid for this endpoint."),
+            ("Action=GetSMSAttributes&Version=2010-03-31", "mobile push or data protection"),
+            ("Action=AssumeRole&Version=2010-03-31", "is not valid for SNS."),
+        ] {
+            assert!(scope(query).is_err_and(|text| text.ends_with(expected)), "{query}");
+        }
+    }
+
+    #[test]
+    fn json_and_forms_must_be_utf8() {
+        for protocol in [Protocol::Json, Protocol::Query] {
+            let error = Request::read(protocol, &Headers::default(), "", b"\xff").err();
+            assert_eq!(error.expect("refused").message, "The body is not valid UTF-8.");
+        }
+    }
+
+    #[test]
+    fn only_publishing_and_what_a_queue_permission_names_can_be_public() {
+        for operation in SERVICES.iter().flat_map(|service| service.operations) {
+            let action = operation.name.strip_suffix("Batch").unwrap_or(operation.name);
+            let expected = action == "Publish" || crate::policy::ACTIONS.contains(&action);
+            assert_eq!(operation.can_be_public, expected, "{}", operation.name);
+        }
     }
 }

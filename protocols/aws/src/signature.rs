@@ -11,7 +11,7 @@ use aws_lc_rs::{digest, hmac};
 use crate::answer::write_hex;
 use crate::error::{Code, Error};
 use crate::form::{Plus, decoded};
-use crate::http::{Headers, ascii};
+use crate::transport::{Head, Headers, ascii};
 
 /// The name of the algorithm.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -24,17 +24,6 @@ const SKEW_S: i64 = 15 * 60;
 
 /// How long a URL may be valid, in seconds.
 const EXPIRES_MAX_S: i64 = 7 * 86_400;
-
-/// What of a request's head is signed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Head<'r> {
-    pub(crate) method: &'r str,
-    /// As it came, with its percent signs.
-    pub(crate) path: &'r str,
-    /// As it came; empty if there is none.
-    pub(crate) query: &'r str,
-    pub(crate) headers: &'r Headers,
-}
 
 impl<'r> Head<'r> {
     /// A parameter of the URL, as it came.

@@ -6,15 +6,29 @@ use std::sync::{Arc, OnceLock};
 use isthmus_iam::{Key, Kind, Policy, Principal, Role, is_account, is_name};
 
 use crate::access::{Target, unsigned};
-use crate::answer::{Answer, Service};
+use crate::answer::{Answer, XmlStyle};
 use crate::call::Call;
 use crate::error::{Code, Error};
+use crate::protocol::Protocol;
+use crate::service::{Operation, Service, invalid_action};
 use crate::session::{Assumed, Grant, Session};
 use crate::signature::iso;
 use crate::value::Fields;
 
-/// The operations of STS that are served.
-pub(crate) const OPERATIONS: [&str; 3] = ["AssumeRole", "GetCallerIdentity", "GetSessionToken"];
+/// STS's row in the table of services.
+pub(crate) static SERVICE: Service = Service {
+    signing_scope: "sts",
+    protocols: &[Protocol::Query],
+    target_prefix: None,
+    version: None,
+    xml: XmlStyle { namespace: "https://sts.amazonaws.com/doc/2011-06-15/", wraps_lists: true },
+    operations: &[
+        Operation::new("AssumeRole", |call, fields| Box::pin(assume_role(call, fields))),
+        Operation::new("GetCallerIdentity", |call, fields| Box::pin(identity(call, fields))),
+        Operation::new("GetSessionToken", |call, fields| Box::pin(session_token(call, fields))),
+    ],
+    unknown_operation: invalid_action,
+};
 
 const HOUR_S: i64 = 3_600;
 
@@ -25,8 +39,8 @@ const POLICY_BYTES_MAX: usize = 2_048;
 const NOT_SUPPORTED: [&str; 6] =
     ["PolicyArns", "ProvidedContexts", "SerialNumber", "SourceIdentity", "Tags", "TokenCode"];
 
-/// Carries out one of [`OPERATIONS`].
-pub(crate) async fn carry_out(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+/// The checks that all operations share.
+fn check_request(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<(), Error> {
     if call.caller.is_anonymous() {
         return Err(unsigned());
     }
@@ -35,25 +49,27 @@ pub(crate) async fn carry_out(call: &Call<'_>, fields: Fields<'_, '_>) -> Result
     if let Some(name) = NOT_SUPPORTED.into_iter().find(|name| !is_absent(*name)) {
         return Err(invalid(format!("This broker does not support {name}; leave it out.")));
     }
-    match call.operation {
-        "AssumeRole" => assume_role(call, fields).await,
-        "GetSessionToken" if call.caller.session.is_some() => {
-            let text = "Cannot call GetSessionToken with session credentials";
-            Err(Error::new(Code::AccessDenied, text))
-        }
-        "GetSessionToken" => issue(call, duration_s(fields, 12 * HOUR_S, 36 * HOUR_S)?, None),
-        _ => identity(call).await,
+    Ok(())
+}
+
+async fn session_token(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    check_request(call, fields)?;
+    if call.caller.session.is_some() {
+        let text = "Cannot call GetSessionToken with session credentials";
+        return Err(Error::new(Code::AccessDenied, text));
     }
+    issue(call, duration_s(fields, 12 * HOUR_S, 36 * HOUR_S)?, None)
 }
 
 fn invalid(text: impl Into<Cow<'static, str>>) -> Error {
     Error::new(Code::ValidationError, text)
 }
 
-async fn identity(call: &Call<'_>) -> Result<Answer, Error> {
+async fn identity(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    check_request(call, fields)?;
     let actor = call.actor().await?;
     let id = call.caller.assumed().map(Assumed::id);
-    let mut answer = Answer::new(call.protocol, Service::STS, call.operation, 256);
+    let mut answer = Answer::new(call.protocol, SERVICE.xml, call.operation, 256);
     answer.text("Arn", &actor.principal().to_string());
     answer.text("UserId", id.as_deref().unwrap_or(call.caller.user.name()));
     answer.text("Account", &actor.account);
@@ -80,7 +96,7 @@ fn issue(call: &Call<'_>, duration_s: i64, assumed: Option<Assumed>) -> Result<A
     for (at, separator) in [(13, ':'), (11, ':'), (6, '-'), (4, '-')] {
         expiration.insert(at, separator);
     }
-    let mut answer = Answer::new(call.protocol, Service::STS, call.operation, 1_024);
+    let mut answer = Answer::new(call.protocol, SERVICE.xml, call.operation, 1_024);
     answer.object("Credentials", |answer| {
         answer.text("AccessKeyId", &session.id);
         answer.text("SecretAccessKey", &session.secret.0);
@@ -137,6 +153,7 @@ async fn trusting_role(
 }
 
 async fn assume_role(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    check_request(call, fields)?;
     let (arn, session) = (fields.required("RoleArn")?, fields.required("RoleSessionName")?);
     let (account, name) = role_of(&arn)
         .ok_or_else(|| invalid("RoleArn must be like arn:aws:iam::123456789012:role/NAME."))?;

@@ -9,8 +9,7 @@ use std::ops::Range;
 use bytes::BytesMut;
 use hyper::Uri;
 
-use super::headers::Headers;
-use crate::signature::Head;
+use crate::transport::{Head, Headers};
 
 /// The largest head.
 pub(super) const HEAD_BYTES_MAX: usize = 16 * 1024;
@@ -114,7 +113,7 @@ impl Request {
         }))
     }
 
-    /// What of it is signed.
+    /// The head as the endpoint sees it.
     pub(crate) fn head(&self) -> Head<'_> {
         let (path, query) = match &self.target {
             Target::Root => ("/", ""),

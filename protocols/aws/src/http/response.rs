@@ -6,14 +6,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use hyper::StatusCode;
 
-/// A response. The values of its header fields are the broker's own, never a client's.
-pub(super) struct Response {
+use crate::transport::Response;
+
+/// A response in its wire format. The values of its header fields are not escaped.
+pub(super) struct EncodedResponse {
     head: Vec<u8>,
     body: Bytes,
 }
 
-impl Response {
-    pub(super) fn new(status: u16, content_type: &str, body: Bytes) -> Response {
+impl EncodedResponse {
+    pub(super) fn new(mut response: Response) -> EncodedResponse {
+        let status = response.status;
         let mut head = Vec::with_capacity(256);
         if status == 200 {
             head.extend_from_slice(b"HTTP/1.1 200 OK\r\n");
@@ -23,11 +26,12 @@ impl Response {
             head.extend_from_slice(format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).as_bytes());
         }
         write_date(&mut head, SystemTime::now());
-        let len = body.len();
-        let mut response = Response { head, body };
-        response.add("content-type", content_type);
-        response.add("content-length", itoa::Buffer::new().format(len));
-        response
+        let len = response.body.len();
+        let mut encoded = EncodedResponse { head, body: std::mem::take(&mut response.body) };
+        encoded.add("content-type", response.content_type);
+        encoded.add("content-length", itoa::Buffer::new().format(len));
+        response.headers().for_each(|(name, value)| encoded.add(name, value));
+        encoded
     }
 
     /// Adds a header field.

@@ -17,7 +17,8 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::body::{BadChunk, Body};
 use super::request::{HEAD_BYTES_MAX, Malformed, Request};
-use super::response::Response;
+use super::response::EncodedResponse;
+use crate::transport::{BODY_TIMEOUT, BodyError, RequestBody};
 
 /// How long a connection may be idle between requests. Clients keep theirs for the next one.
 const IDLE_MAX: Duration = Duration::from_secs(120);
@@ -26,9 +27,6 @@ const IDLE_MAX: Duration = Duration::from_secs(120);
 /// yet must send a whole head within that time: the broker's connections are limited, and anybody
 /// can open one.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// How long the body of a request may take.
-pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a client may take to read more of its response, which stays in memory until then.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,15 +40,6 @@ const DISCARDED_BYTES_MAX: usize = 32 << 20;
 
 /// How long a client has to close its side after its last response.
 const LINGER: Duration = Duration::from_secs(2);
-
-/// Why a body was not read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BodyError {
-    TooLarge,
-    TimedOut,
-    /// The connection has ended, or chunks are malformed.
-    Broken,
-}
 
 impl From<io::Error> for BodyError {
     fn from(error: io::Error) -> BodyError {
@@ -106,36 +95,6 @@ impl Wire {
         }
     }
 
-    /// Whether the body may have more than `bytes`.
-    pub(super) fn may_exceed(&self, bytes: usize) -> bool {
-        match self.body {
-            Some(Body::Rest(left)) => left > bytes as u64,
-            body => body != Some(Body::Ended),
-        }
-    }
-
-    /// Whether the client has announced more than `bytes` that are not read yet.
-    pub(super) fn announces_more_than(&self, bytes: usize) -> bool {
-        self.body.is_some_and(|body| body.announced() > bytes as u64)
-    }
-
-    /// Reads a body of `max` bytes at the most. Memory is taken for what has come, not for what was
-    /// announced.
-    pub(super) async fn read_body(&mut self, max: usize) -> Result<BytesMut, BodyError> {
-        if self.announces_more_than(max) {
-            return Err(BodyError::TooLarge);
-        }
-        let (mut all, mut deadline) = (BytesMut::new(), Deadline::after(BODY_TIMEOUT));
-        while let Some(piece) = self.next_piece(max - all.len(), &mut deadline).await? {
-            if all.len() + piece.len() > max {
-                return Err(BodyError::TooLarge);
-            }
-            // Most bodies come in one piece, which this does not copy.
-            all.unsplit(piece);
-        }
-        Ok(all)
-    }
-
     /// Reads the rest of the body, unless it exceeds `max` bytes. Returns whether it has ended, so
     /// that another request can follow.
     pub(super) async fn discard_body(&mut self, max: usize) -> bool {
@@ -173,19 +132,8 @@ impl Wire {
         }
     }
 
-    /// Completes when the client has closed the connection. Requests that it sends meanwhile wait
-    /// for their turn.
-    pub(super) async fn closed(&mut self) {
-        while self.input.len() < HEAD_BYTES_MAX {
-            if poll_fn(|cx| self.poll_fill(cx)).await.is_err() {
-                return;
-            }
-        }
-        std::future::pending().await
-    }
-
     /// Writes a response.
-    pub(super) async fn respond(&mut self, response: Response) -> io::Result<()> {
+    pub(super) async fn respond(&mut self, response: EncodedResponse) -> io::Result<()> {
         let (head, body) = response.finish();
         self.write(&head, &body).await
     }
@@ -261,6 +209,44 @@ impl Wire {
             }
             self.timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
         })
+    }
+}
+
+impl RequestBody for Wire {
+    fn may_exceed(&self, bytes: usize) -> bool {
+        match self.body {
+            Some(Body::Rest(left)) => left > bytes as u64,
+            body => body != Some(Body::Ended),
+        }
+    }
+
+    fn announces_more_than(&self, bytes: usize) -> bool {
+        self.body.is_some_and(|body| body.announced() > bytes as u64)
+    }
+
+    async fn read_body(&mut self, max: usize) -> Result<BytesMut, BodyError> {
+        if self.announces_more_than(max) {
+            return Err(BodyError::TooLarge);
+        }
+        let (mut all, mut deadline) = (BytesMut::new(), Deadline::after(BODY_TIMEOUT));
+        while let Some(piece) = self.next_piece(max - all.len(), &mut deadline).await? {
+            if all.len() + piece.len() > max {
+                return Err(BodyError::TooLarge);
+            }
+            // Most bodies come in one piece, which this does not copy.
+            all.unsplit(piece);
+        }
+        Ok(all)
+    }
+
+    /// Requests that the client sends meanwhile wait for their turn.
+    async fn closed(&mut self) {
+        while self.input.len() < HEAD_BYTES_MAX {
+            if poll_fn(|cx| self.poll_fill(cx)).await.is_err() {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 }
 

@@ -14,8 +14,8 @@ use super::changes::Change;
 use super::notification::Addressing;
 use super::subscription::{State, Subscription};
 use super::topic::Arn;
-use super::{invalid, signing};
-use crate::answer::{Answer, Service};
+use super::{SERVICE, invalid, signing};
+use crate::answer::Answer;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::form::{self, Plus};
@@ -104,11 +104,11 @@ pub(crate) fn is_link(query: &str) -> bool {
         && !has("AuthenticateOnUnsubscribe=")
 }
 
-/// Carries out a link.
+/// Executes a link.
 pub(crate) async fn follow(shared: &Shared, query: &str) -> Result<Answer, Error> {
     let form = form::read(query, Plus::Plus)?;
     let fields = Fields::of(&form, Protocol::Query);
-    let answer = |operation| Answer::new(Protocol::Query, Service::SNS, operation, 256);
+    let answer = |operation| Answer::new(Protocol::Query, SERVICE.xml, operation, 256);
     if fields.required("Action")? == "Unsubscribe" {
         return unsubscribe(shared, fields).await.map(|()| answer("Unsubscribe"));
     }

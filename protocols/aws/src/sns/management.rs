@@ -83,7 +83,7 @@ pub(super) fn texts(attributes: Map<String, Value>) -> Attributes {
     attributes.into_iter().map(|(name, value)| (name, text(value))).collect()
 }
 
-/// Carries out a request of a user who may see its virtual host.
+/// Executes a request of a user who may see its virtual host.
 pub(crate) async fn manage(
     shared: Arc<Shared>,
     user: Arc<dyn User>,
@@ -94,7 +94,7 @@ pub(crate) async fn manage(
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
     let (account, vhost) = (shared.accounts.of(&vhost).into_owned(), vhost.into());
     let actor = Actor { shared: &shared, user: &user, vhost, account, call: None, author };
-    carry_out(&actor, &name, &id, request).await.map_err(command_error)
+    execute(&actor, &name, &id, request).await.map_err(command_error)
 }
 
 /// An error of SNS in the terms of the management API.
@@ -111,14 +111,14 @@ pub(super) fn command_error(error: Error) -> CommandError {
     }
 }
 
-async fn carry_out(
+async fn execute(
     actor: &Actor<'_>,
     name: &str,
     id: &str,
-    asked: Operation,
+    operation: Operation,
 ) -> Result<Value, Error> {
     let existing = actor.shared.sns.catalog().topic(&actor.vhost, name);
-    match asked {
+    match operation {
         Operation::List {} => return Ok(list(actor)),
         Operation::Get {} => return get(actor, &*existing?).await,
         Operation::Test(message) => return test(actor, &*existing?, message).await,

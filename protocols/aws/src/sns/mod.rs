@@ -49,14 +49,11 @@ pub use self::filter::compile_filter_policy;
 pub(crate) use self::management::manage;
 pub use self::mark::sqs_body;
 pub(crate) use self::notification::Notification;
-pub(crate) use self::operations::{carry_out, operation};
+pub(crate) use self::operations::SERVICE;
 pub use self::reader::Forwarder;
 pub(crate) use self::reader::Reader;
 pub(crate) use self::reconciler::{Changed, Reconciler};
 use crate::error::{Code, Error};
-
-/// The `Version` of requests.
-pub(crate) const VERSION: &str = "2010-03-31";
 
 /// Where the topics of all protocols meet.
 const EXCHANGE: &str = "amq.topic";

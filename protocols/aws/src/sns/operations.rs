@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures_util::future::{BoxFuture, FutureExt};
 use isthmus_model::{SettingKey, SettingKind};
 use serde_json::json;
 
@@ -15,37 +16,52 @@ use super::subscription::{Protocol, State, Subscription};
 use super::topic::{ACTIONS, Arn, Topic};
 use super::{invalid, links, publish};
 use crate::address::is_account;
-use crate::answer::{Answer, Service};
+use crate::answer::{Answer, XmlStyle};
 use crate::call::Call;
 use crate::error::{Code, Error};
 use crate::policy;
-use crate::protocol::Names;
+use crate::protocol::{self, Names};
+use crate::service::{Execute, Operation, Service};
 use crate::settings::{POLICY, is_fifo};
 use crate::value::Fields;
 
-/// Each operation, and the parameter that has the ARN of what it acts on.
-const OPERATIONS: [(&str, Option<&str>); 20] = [
-    ("Publish", None),
-    ("PublishBatch", None),
-    ("CreateTopic", None),
-    ("ListTopics", None),
-    ("ListSubscriptions", None),
-    ("ConfirmSubscription", None),
-    ("DeleteTopic", Some("TopicArn")),
-    ("GetTopicAttributes", Some("TopicArn")),
-    ("SetTopicAttributes", Some("TopicArn")),
-    ("AddPermission", Some("TopicArn")),
-    ("RemovePermission", Some("TopicArn")),
-    ("Subscribe", Some("TopicArn")),
-    ("ListSubscriptionsByTopic", Some("TopicArn")),
-    ("Unsubscribe", Some("SubscriptionArn")),
-    ("GetSubscriptionAttributes", Some("SubscriptionArn")),
-    ("SetSubscriptionAttributes", Some("SubscriptionArn")),
-    ("TagResource", Some("ResourceArn")),
-    ("UntagResource", Some("ResourceArn")),
-    ("ListTagsForResource", Some("ResourceArn")),
-    ("GetDataProtectionPolicy", Some("ResourceArn")),
-];
+/// SNS's row in the table of services.
+pub(crate) static SERVICE: Service = Service {
+    signing_scope: "sns",
+    protocols: &[protocol::Protocol::Query],
+    target_prefix: None,
+    version: Some("2010-03-31"),
+    xml: XmlStyle { namespace: "http://sns.amazonaws.com/doc/2010-03-31/", wraps_lists: true },
+    operations: &[
+        Operation::new("Publish", |c, f| execute(c, publish::one(c, f))).public(),
+        Operation::new("PublishBatch", |c, f| execute(c, publish::batch(c, f))).public(),
+        Operation::new("ConfirmSubscription", |c, f| execute(c, confirm_subscription(c, f))),
+        Operation::new("CreateTopic", ON_ACCOUNT),
+        Operation::new("ListTopics", ON_ACCOUNT),
+        Operation::new("ListSubscriptions", ON_ACCOUNT),
+        Operation::new("DeleteTopic", ON_TOPIC),
+        Operation::new("GetTopicAttributes", ON_TOPIC),
+        Operation::new("SetTopicAttributes", ON_TOPIC),
+        Operation::new("AddPermission", ON_TOPIC),
+        Operation::new("RemovePermission", ON_TOPIC),
+        Operation::new("Subscribe", ON_TOPIC),
+        Operation::new("ListSubscriptionsByTopic", ON_TOPIC),
+        Operation::new("Unsubscribe", ON_SUBSCRIPTION),
+        Operation::new("GetSubscriptionAttributes", ON_SUBSCRIPTION),
+        Operation::new("SetSubscriptionAttributes", ON_SUBSCRIPTION),
+        Operation::new("TagResource", ON_RESOURCE),
+        Operation::new("UntagResource", ON_RESOURCE),
+        Operation::new("ListTagsForResource", ON_RESOURCE),
+        Operation::new("GetDataProtectionPolicy", ON_RESOURCE),
+    ],
+    unknown_operation: unsupported,
+};
+
+// Management operations, by the parameter that has the ARN of what they act on.
+const ON_ACCOUNT: Execute = |c, f| execute(c, manage(c, f, None));
+const ON_TOPIC: Execute = |c, f| execute(c, manage(c, f, Some("TopicArn")));
+const ON_SUBSCRIPTION: Execute = |c, f| execute(c, manage(c, f, Some("SubscriptionArn")));
+const ON_RESOURCE: Execute = |c, f| execute(c, manage(c, f, Some("ResourceArn")));
 
 /// Parts of the names of operations that are left out.
 const LEFT_OUT: [&str; 6] =
@@ -53,12 +69,6 @@ const LEFT_OUT: [&str; 6] =
 
 /// Items of a list in one answer.
 const PAGE: usize = 100;
-
-/// The operation called `action`.
-pub(crate) fn operation(action: &str) -> Result<&'static str, Error> {
-    let mut names = OPERATIONS.into_iter().map(|(name, _)| name);
-    names.find(|name| *name == action).ok_or_else(|| unsupported(action))
-}
 
 fn unsupported(action: &str) -> Error {
     if LEFT_OUT.iter().any(|part| action.contains(part)) {
@@ -70,17 +80,15 @@ fn unsupported(action: &str) -> Error {
 }
 
 pub(super) fn answer(call: &Call<'_>) -> Answer {
-    call.answer_of(Service::SNS, 1_024)
+    call.answer(1_024)
 }
 
-/// Carries a request out.
-pub(crate) async fn carry_out(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    let result = match call.operation {
-        "Publish" => publish::one(call, fields).await,
-        "PublishBatch" => publish::batch(call, fields).await,
-        _ => Box::pin(manage(call, fields)).await,
-    };
-    match (result.map_err(Error::for_sns), call.operation) {
+/// Runs an operation, and translates its error for SNS.
+fn execute<'a>(
+    call: &'a Call<'a>,
+    operation: impl Future<Output = Result<Answer, Error>> + Send + 'a,
+) -> BoxFuture<'a, Result<Answer, Error>> {
+    Box::pin(operation.map(|result| match (result.map_err(Error::for_sns), call.operation) {
         (Err(error), "DeleteTopic" | "Unsubscribe") if error.code == Code::NOT_FOUND => {
             Ok(answer(call))
         }
@@ -88,18 +96,22 @@ pub(crate) async fn carry_out(call: &Call<'_>, fields: Fields<'_, '_>) -> Result
             Err(Error::new(Code::RESOURCE_NOT_FOUND, "Resource does not exist"))
         }
         (result, _) => result,
-    }
+    }))
 }
 
-async fn manage(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+async fn confirm_subscription(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    let mut answer = answer(call);
+    answer.text("SubscriptionArn", &confirm(call, fields).await?);
+    Ok(answer)
+}
+
+async fn manage(
+    call: &Call<'_>,
+    fields: Fields<'_, '_>,
+    parameter: Option<&'static str>,
+) -> Result<Answer, Error> {
     let mut answer = answer(call);
     let out = &mut answer;
-    if call.operation == "ConfirmSubscription" {
-        out.text("SubscriptionArn", &confirm(call, fields).await?);
-        return Ok(answer);
-    }
-    let parameter =
-        OPERATIONS.iter().find(|(name, _)| *name == call.operation).and_then(|row| row.1);
     let text = parameter.map(|name| fields.required(name)).transpose()?;
     let arn =
         text.as_deref().zip(parameter).map(|(text, name)| Arn::parse(text, name)).transpose()?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use isthmus_front::origin;
 
 /// The name and the value of a field, as places in the request's head.
-pub(super) type Field = (Range<u16>, Range<u16>);
+pub(crate) type Field = (Range<u16>, Range<u16>);
 
 /// The header fields of a request. Names are in lower case. A request has about ten, so looking
 /// through them is cheaper than building a map.
@@ -25,14 +25,15 @@ fn length_bit(name_bytes: usize) -> u64 {
 }
 
 impl Headers {
-    pub(super) fn new(head: Bytes, fields: Vec<Field>, is_http_10: bool) -> Headers {
+    /// `fields` must lie within `head`, with their names in lower case.
+    pub(crate) fn new(head: Bytes, fields: Vec<Field>, is_http_10: bool) -> Headers {
         let lengths = fields.iter().fold(0, |bits, (name, _)| bits | length_bit(name.len()));
         Headers { head, fields, lengths, is_http_10 }
     }
 
     /// A part of the request's head.
     #[inline]
-    pub(super) fn bytes(&self, range: &Range<u16>) -> &[u8] {
+    pub(crate) fn bytes(&self, range: &Range<u16>) -> &[u8] {
         &self.head[range.start.into()..range.end.into()]
     }
 
