@@ -4,14 +4,13 @@
 //! has the number that the configuration gives it, or one that is made of its name.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use blake2::{Blake2s256, Digest};
+use dashmap::DashMap;
 use isthmus_broker::Broker;
 pub use isthmus_iam::is_account;
 use isthmus_model::CommandError;
-use parking_lot::Mutex;
 
 use crate::error::Error;
 use crate::form::{Plus, decoded};
@@ -78,13 +77,13 @@ pub(crate) struct Accounts {
     default_vhost: Arc<str>,
     /// Those that the configuration names.
     set: Vec<(String, Arc<str>)>,
-    /// Those that were asked for.
-    found: Mutex<HashMap<String, Arc<str>>>,
+    /// Those that requests have named.
+    found: DashMap<String, Arc<str>>,
 }
 
 impl Accounts {
     pub(crate) fn new(default_vhost: Arc<str>, set: Vec<(String, Arc<str>)>) -> Accounts {
-        Accounts { default_vhost, set, found: Mutex::default() }
+        Accounts { default_vhost, set, found: DashMap::new() }
     }
 
     pub(crate) fn default_vhost(&self) -> &Arc<str> {
@@ -120,13 +119,13 @@ impl Accounts {
             return Ok(Arc::clone(&self.default_vhost));
         }
         // One that was deleted is refused by whoever enters it.
-        if let Some(vhost) = self.found.lock().get(account) {
-            return Ok(Arc::clone(vhost));
+        if let Some(vhost) = self.found.get(account) {
+            return Ok(Arc::clone(&vhost));
         }
         let vhosts = vhosts(broker).await.ok_or(CommandError::NotLeader)?;
         let vhost = vhosts.into_iter().find(|vhost| *self.of(vhost) == *account);
         let vhost = vhost.ok_or_else(Error::no_queue)?;
-        self.found.lock().insert(account.to_owned(), Arc::clone(&vhost));
+        self.found.insert(account.to_owned(), Arc::clone(&vhost));
         Ok(vhost)
     }
 }

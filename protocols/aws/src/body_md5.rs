@@ -4,8 +4,6 @@
 //! Here the same step is done for every body, which the compiler turns into vector instructions: ten
 //! bodies of 1 KiB take 6 instead of 22 µs.
 
-use std::sync::LazyLock;
-
 use md5::{Digest, Md5};
 
 /// Bodies at a time: the ten of a batch, in vectors of four.
@@ -22,10 +20,34 @@ type Lanes = [u32; LANES];
 /// The state before the first block.
 const START: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 
-/// What each step adds: the whole part of 2^32 × |sin(step + 1)|.
-static SINES: LazyLock<[u32; 64]> = LazyLock::new(|| {
-    std::array::from_fn(|step| ((step as f64 + 1.0).sin().abs() * 4_294_967_296.0) as u32)
-});
+/// What each step of each round adds: the table T of RFC 1321, section 3.4.
+#[rustfmt::skip]
+const SINES: [[u32; 16]; 4] = [
+    [
+        0xd76a_a478, 0xe8c7_b756, 0x2420_70db, 0xc1bd_ceee,
+        0xf57c_0faf, 0x4787_c62a, 0xa830_4613, 0xfd46_9501,
+        0x6980_98d8, 0x8b44_f7af, 0xffff_5bb1, 0x895c_d7be,
+        0x6b90_1122, 0xfd98_7193, 0xa679_438e, 0x49b4_0821,
+    ],
+    [
+        0xf61e_2562, 0xc040_b340, 0x265e_5a51, 0xe9b6_c7aa,
+        0xd62f_105d, 0x0244_1453, 0xd8a1_e681, 0xe7d3_fbc8,
+        0x21e1_cde6, 0xc337_07d6, 0xf4d5_0d87, 0x455a_14ed,
+        0xa9e3_e905, 0xfcef_a3f8, 0x676f_02d9, 0x8d2a_4c8a,
+    ],
+    [
+        0xfffa_3942, 0x8771_f681, 0x6d9d_6122, 0xfde5_380c,
+        0xa4be_ea44, 0x4bde_cfa9, 0xf6bb_4b60, 0xbebf_bc70,
+        0x289b_7ec6, 0xeaa1_27fa, 0xd4ef_3085, 0x0488_1d05,
+        0xd9d4_d039, 0xe6db_99e5, 0x1fa2_7cf8, 0xc4ac_5665,
+    ],
+    [
+        0xf429_2244, 0x432a_ff97, 0xab94_23a7, 0xfc93_a039,
+        0x655b_59c3, 0x8f0c_cc92, 0xffef_f47d, 0x8584_5dd1,
+        0x6fa8_7e4f, 0xfe2c_e6e0, 0xa301_4314, 0x4e08_11a1,
+        0xf753_7e82, 0xbd3a_f235, 0x2ad7_d2bb, 0xeb86_d391,
+    ],
+];
 
 /// The MD5 of a body.
 pub(crate) fn md5_of(body: &[u8]) -> [u8; 16] {
@@ -83,16 +105,15 @@ fn block(body: &[u8], number: usize) -> [u8; BLOCK] {
 /// Takes in one block of each body: the four rounds of RFC 1321, section 3.4.
 fn compress(state: &mut [Lanes; 4], words: &[Lanes; 16]) {
     let mut new = *state;
-    let (sines, _) = SINES.as_chunks::<16>();
-    steps::<7, 12, 17, 22>(&mut new, &sines[0], |i| &words[i], |x, y, z| z ^ (x & (y ^ z)));
+    steps::<7, 12, 17, 22>(&mut new, &SINES[0], |i| &words[i], |x, y, z| z ^ (x & (y ^ z)));
     steps::<5, 9, 14, 20>(
         &mut new,
-        &sines[1],
+        &SINES[1],
         |i| &words[(5 * i + 1) % 16],
         |x, y, z| y ^ (z & (x ^ y)),
     );
-    steps::<4, 11, 16, 23>(&mut new, &sines[2], |i| &words[(3 * i + 5) % 16], |x, y, z| x ^ y ^ z);
-    steps::<6, 10, 15, 21>(&mut new, &sines[3], |i| &words[7 * i % 16], |x, y, z| y ^ (x | !z));
+    steps::<4, 11, 16, 23>(&mut new, &SINES[2], |i| &words[(3 * i + 5) % 16], |x, y, z| x ^ y ^ z);
+    steps::<6, 10, 15, 21>(&mut new, &SINES[3], |i| &words[7 * i % 16], |x, y, z| y ^ (x | !z));
     for (old, new) in state.as_flattened_mut().iter_mut().zip(new.as_flattened()) {
         *old = old.wrapping_add(*new);
     }

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use aws_lc_rs::{digest, hmac};
+use time::{Date, Month, OffsetDateTime};
 
 use crate::answer::write_hex;
 use crate::error::{Code, Error};
@@ -469,43 +470,25 @@ fn unix_time(text: &str) -> Option<i64> {
     if bytes.len() != 16 || bytes[8] != b'T' || bytes[15] != b'Z' {
         return None;
     }
-    let add = |sum: i64, digit: &u8| Some(10 * sum + i64::from(char::from(*digit).to_digit(10)?));
+    let add = |sum: u32, digit: &u8| Some(10 * sum + char::from(*digit).to_digit(10)?);
     let number = |from: usize, to: usize| bytes[from..to].iter().try_fold(0, add);
     let (year, month, day) = (number(0, 4)?, number(4, 6)?, number(6, 8)?);
     let (hour, minute, second) = (number(9, 11)?, number(11, 13)?, number(13, 15)?);
-    if !(1..=12).contains(&month)
-        || !(1..=31).contains(&day)
-        || hour > 23
-        || minute > 59
-        || second > 60
-    {
+    if !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    // Years begin in March here, so that a leap day is the last day of one.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = 365 * year + year.div_euclid(4) - year.div_euclid(100)
-        + year.div_euclid(400)
-        + (153 * month + 2) / 5
-        + day
-        - 1
-        - 719_468;
-    Some(days * 86_400 + hour * 3_600 + minute * 60 + second)
+    // Counted from the first of the month, because `time` refuses leap seconds.
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let first = Date::from_calendar_date(year.cast_signed(), month, 1).ok()?;
+    let offset_s = (day - 1) * 86_400 + hour * 3_600 + minute * 60 + second;
+    Some(first.midnight().assume_utc().unix_timestamp() + i64::from(offset_s))
 }
 
 /// The time as clients write it.
 pub(crate) fn iso(unix_s: i64) -> String {
-    let (days, second) = (unix_s.div_euclid(86_400) + 719_468, unix_s.rem_euclid(86_400));
-    let (era, day) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = match month {
-        10.. => (era * 400 + year + 1, month - 9),
-        _ => (era * 400 + year, month + 3),
-    };
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
-    format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
+    let time = OffsetDateTime::from_unix_timestamp(unix_s).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
+    format!("{year:04}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
 }
 
 #[cfg(test)]
