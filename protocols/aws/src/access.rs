@@ -17,8 +17,8 @@ pub(crate) use self::subscriber::{Route, Subscriber, SubscriberDefinition};
 use crate::call::{Account, Call};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::queue::Queue;
 use crate::session::Assumed;
+use crate::sqs::queue::Queue;
 
 /// The longest name or value that is compared with patterns. It bounds the work for a request.
 const VALUE_BYTES_MAX: usize = 2_048;

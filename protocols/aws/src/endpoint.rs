@@ -11,12 +11,13 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::address::Accounts;
-use crate::figures::{Counts, Figures, FirstReceives};
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
-use crate::moves::{MoveTasks, Moves};
-use crate::queues::Queues;
 use crate::sns::{self, Changed, Forwarder, ImportErrors, Reconciler, Sns, SnsOptions};
+use crate::sqs::first_receives::FirstReceives;
+use crate::sqs::moves::{MoveTasks, Moves};
+use crate::sqs::queues::Queues;
+use crate::stats::{Counts, Stats};
 
 /// Large requests that are read at a time on connections where nobody has signed anything yet. They
 /// take 200 MB at the most; without a limit anybody could use up the memory.
@@ -188,8 +189,8 @@ impl Endpoint {
         self.0.sns.options.web_hooks.guard()
     }
 
-    /// What was counted.
-    pub fn figures(&self) -> Figures {
-        self.0.counts.figures()
+    /// The counters since the start.
+    pub fn stats(&self) -> Stats {
+        self.0.counts.stats()
     }
 }

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 
 use crate::address::Address;
 use crate::protocol::{Names, Protocol};
-use crate::settings::Given;
 use crate::signature::{Claim, signing_key};
+use crate::sqs::settings::Given;
 use crate::value::Fields;
 use crate::{attributes, batch, http, service};
 

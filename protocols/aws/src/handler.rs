@@ -10,11 +10,11 @@ use crate::call::Call;
 use crate::connection::{Connection, is_of_other_site};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::figures::add;
 use crate::protocol::{JSON_TO_FORM, Protocol, wants_json};
 use crate::service::Request;
 use crate::signature::Claim;
 use crate::sns::links;
+use crate::stats::add;
 use crate::transport::{BODY_TIMEOUT, BodyError, Head, Headers, RequestBody, Response};
 use crate::value::Fields;
 

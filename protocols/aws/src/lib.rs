@@ -10,8 +10,8 @@
 //!    permissions. `access` applies IAM policies first.
 //! 5. `answer` writes JSON or XML.
 //!
-//! A queue is the same for all protocols. What SQS knows of it beside that are its attributes
-//! (`settings`), and what it knows of a message is the message's head (`head`, `convert`).
+//! SQS and SNS store a `message` in the same way: `head` is the format, and `convert` shows it to
+//! other protocols.
 
 mod access;
 mod address;
@@ -24,43 +24,34 @@ mod connection;
 mod convert;
 mod endpoint;
 mod error;
-mod figures;
 mod form;
 #[doc(hidden)]
 pub mod fuzzing;
-mod handle;
 mod handler;
 mod head;
 mod http;
 mod keys;
-mod manage;
-mod moves;
+mod message;
 mod policy;
 mod protocol;
-mod queue;
-mod queues;
-mod receive;
-mod redrive;
-mod send;
 mod service;
 mod session;
-mod settings;
-mod settle;
 mod signature;
 mod sns;
 mod sqs;
+mod stats;
 mod sts;
-mod tags;
+mod throttle;
 mod transport;
 mod value;
 
 pub use address::is_account;
 pub use convert::AwsEncoding;
 pub use endpoint::{Endpoint, Options};
-pub use figures::Figures;
 pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
 pub use sns::{Forwarder, ImportErrors, SnsOptions, compile_filter_policy, preview_definitions};
+pub use stats::Stats;
 
 /// Converts between properties and message attributes, for clients of SQS and SNS.
 pub mod mapping {

@@ -6,7 +6,7 @@ use isthmus_iam::{Kind, Policy};
 use serde_json::{Map, Value, json};
 
 use crate::error::{Code, Error};
-use crate::settings::{POLICY, wrong};
+use crate::sqs::settings::{POLICY, wrong};
 
 /// Operations that a permission may name.
 pub(crate) const ACTIONS: [&str; 9] = [

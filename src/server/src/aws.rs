@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isthmus_admin::Count;
 use isthmus_auth::iam::{Identity, Role};
 use isthmus_auth::{AuthError, KeyRing};
-use isthmus_aws::{AccessKey, AccessKeys, Endpoint, Figures, HandleKeys, Options, SnsOptions};
+use isthmus_aws::{AccessKey, AccessKeys, Endpoint, HandleKeys, Options, SnsOptions, Stats};
 use isthmus_broker::{Broker, Environment, Peer, User};
 use isthmus_contract::Secret;
 
@@ -117,59 +117,55 @@ pub(crate) fn endpoint(
 }
 
 /// What the endpoint has counted, for `/metrics`.
-pub(crate) fn counts(figures: &Figures) -> Vec<Count> {
+pub(crate) fn counts(stats: &Stats) -> Vec<Count> {
     let counts = [
-        ("isthmus_sqs_requests_total", "Requests of SQS clients", figures.requests),
-        ("isthmus_sqs_requests_refused_total", "Those that were refused", figures.refused),
-        ("isthmus_sqs_messages_sent_total", "Messages sent by SQS clients", figures.sent),
+        ("isthmus_sqs_requests_total", "Requests of SQS clients", stats.requests),
+        ("isthmus_sqs_requests_refused_total", "Those that were refused", stats.refused),
+        ("isthmus_sqs_messages_sent_total", "Messages sent by SQS clients", stats.sent),
         (
             "isthmus_sqs_messages_sent_bytes_total",
             "The bytes of their bodies and attributes",
-            figures.sent_bytes,
+            stats.sent_bytes,
         ),
-        (
-            "isthmus_sqs_messages_received_total",
-            "Messages received by SQS clients",
-            figures.received,
-        ),
-        ("isthmus_sqs_messages_deleted_total", "Messages deleted by SQS clients", figures.deleted),
+        ("isthmus_sqs_messages_received_total", "Messages received by SQS clients", stats.received),
+        ("isthmus_sqs_messages_deleted_total", "Messages deleted by SQS clients", stats.deleted),
         (
             "isthmus_sqs_empty_receives_total",
             "Receives of SQS clients that got no message",
-            figures.empty_receives,
+            stats.empty_receives,
         ),
         (
             "isthmus_sns_messages_published_total",
             "Messages published by SNS clients",
-            figures.sns_published,
+            stats.sns_published,
         ),
         (
             "isthmus_sns_messages_published_bytes_total",
             "The bytes of their bodies and attributes",
-            figures.sns_published_bytes,
+            stats.sns_published_bytes,
         ),
         (
             "isthmus_sns_notifications_delivered_total",
             "Notifications delivered from outboxes",
-            figures.sns_delivered,
+            stats.sns_delivered,
         ),
         (
             "isthmus_sns_delivery_failures_total",
             "Failed attempts to deliver a notification",
-            figures.sns_failed_attempts,
+            stats.sns_failed_attempts,
         ),
         (
             "isthmus_sns_notifications_dead_lettered_total",
             "Notifications moved to a subscription's dead-letter queue",
-            figures.sns_dead_lettered,
+            stats.sns_dead_lettered,
         ),
         (
             "isthmus_sns_notifications_dropped_total",
             "Notifications that were given up",
-            figures.sns_discarded.iter().map(|(_, count)| count).sum(),
+            stats.sns_discarded.iter().map(|(_, count)| count).sum(),
         ),
     ];
-    let by_reason = figures.sns_discarded.map(|(reason, total)| Count {
+    let by_reason = stats.sns_discarded.map(|(reason, total)| Count {
         name: "isthmus_sns_notifications_discarded_total",
         help: "Notifications that were given up, by reason",
         reason: Some(reason),

@@ -59,7 +59,9 @@ fn answer(command: Command, asked: &mut Vec<String>) -> Vec<Event> {
             (token, Reply::Published { exceptions: vec![] })
         }
         Command::Manage { token, .. } => (token, Reply::Messages(0)),
-        Command::Credit { .. } | Command::Window { .. } | Command::Discarded { .. } => return vec![],
+        Command::Credit { .. } | Command::Window { .. } | Command::Discarded { .. } => {
+            return vec![];
+        }
         Command::Enter { token, .. }
         | Command::Detach { token, .. }
         | Command::Settle { token, .. }

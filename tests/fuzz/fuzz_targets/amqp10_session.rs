@@ -15,10 +15,17 @@ fuzz_target!(|data: &[u8]| {
         // A message, on each kind of link.
         handle @ 0..4 => {
             let (handle, delivery_id) = (handle.into(), Some(0));
-            frame::write(&mut bytes, 0, &Transfer { handle, delivery_id, ..Transfer::default() }, data);
+            frame::write(
+                &mut bytes,
+                0,
+                &Transfer { handle, delivery_id, ..Transfer::default() },
+                data,
+            );
         }
         // Bodies of frames, which spares the fuzzer their headers.
-        4 => data.split(|byte| *byte == 0xfe).for_each(|body| frame::write(&mut bytes, 0, &(), body)),
+        4 => {
+            data.split(|byte| *byte == 0xfe).for_each(|body| frame::write(&mut bytes, 0, &(), body))
+        }
         5 => bytes.extend_from_slice(data),
         _ => bytes = [frame::SASL_HEADER, data].concat(),
     }

@@ -6,7 +6,7 @@ use isthmus_model::{Table, Value};
 
 use super::{INVALID, invalid};
 use crate::error::Error;
-use crate::queue::is_same_json;
+use crate::sqs::queue::is_same_json;
 
 pub(super) type Attributes = BTreeMap<String, String>;
 

@@ -14,7 +14,7 @@ use super::subscription::{Protocol, State, Subscription, no_subscription, queue_
 use super::topic::{Topic, no_topic};
 use crate::error::Error;
 use crate::head::uuid;
-use crate::send::message_id;
+use crate::message::message_id;
 
 /// A topic has one subscription for each endpoint: virtual host, topic, protocol, endpoint.
 type EndpointKey = (Arc<str>, String, Protocol, String);

@@ -16,7 +16,7 @@ use super::topic::{Topic, no_topic};
 use super::{Changed, SnsOptions, delivery, ended, invalid, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::settings::{KMS_KEY, POLICY, is_fifo, warn_not_encrypted};
+use crate::sqs::settings::{KMS_KEY, POLICY, is_fifo, warn_not_encrypted};
 
 /// Topics of a broker, and as many subscriptions.
 pub(super) const OBJECTS_MAX: usize = 100_000;

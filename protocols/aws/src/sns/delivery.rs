@@ -25,9 +25,10 @@ use super::topic::Topic;
 use super::{links, routing, service_client};
 use crate::endpoint::Shared;
 use crate::error::Error;
-use crate::figures::{Discard, add};
 use crate::head::{Field, uuid, write_field};
-use crate::send::{self, Draft, Message, message_id};
+use crate::message::{Draft, Message, message_id};
+use crate::sqs::send;
+use crate::stats::{Discard, add};
 
 /// How long a taken message waits for one of the node's outgoing requests to end.
 const PLACE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -23,9 +23,10 @@ use super::topic::Topic;
 use super::{Changed, EXCHANGE, QUEUE_PREFIX, service_client};
 use crate::endpoint::Shared;
 use crate::error::Error;
-use crate::figures::Discard;
 use crate::head::{Field, Head, write_field};
-use crate::send::{self, Draft};
+use crate::message::Draft;
+use crate::sqs::send;
+use crate::stats::Discard;
 
 /// Messages that are passed on together.
 const BATCH_MAX: usize = 200;

@@ -149,7 +149,7 @@ fn invalid(what: impl Display) -> Error {
 
 /// A random UUID.
 fn new_id(env: &Environment) -> String {
-    crate::head::uuid(&crate::send::message_id(env))
+    crate::head::uuid(&crate::message::message_id(env))
 }
 
 /// A session of SNS itself. Its users' permissions are checked before it acts for them.

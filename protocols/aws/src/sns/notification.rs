@@ -16,8 +16,8 @@ use crate::attributes::{Attribute, TRACE_HEADER, is_legal};
 use crate::convert::{self, BASE64, ENCODING};
 use crate::endpoint::Shared;
 use crate::head::{Field, Head, id_of_place, id_of_stamp, uuid};
-use crate::send::{Message, message_id, sequence_number};
-use crate::settings::is_fifo;
+use crate::message::{Message, message_id, sequence_number};
+use crate::sqs::settings::is_fifo;
 
 pub(crate) struct Notification<'n> {
     pub(crate) id: [u8; 16],

@@ -22,7 +22,7 @@ use crate::error::{Code, Error};
 use crate::policy;
 use crate::protocol::{self, Names};
 use crate::service::{Execute, Operation, Service};
-use crate::settings::{POLICY, is_fifo};
+use crate::sqs::settings::{POLICY, is_fifo};
 use crate::value::Fields;
 
 /// SNS's row in the table of services.

@@ -14,10 +14,11 @@ use crate::attributes::{self, Attribute, TRACE_HEADER, TRACE_HEADER_BYTES_MAX};
 use crate::batch;
 use crate::call::Call;
 use crate::error::{Code, Error};
-use crate::figures::add;
 use crate::head::{Field, write_field, write_variant};
+use crate::message::{Draft, Message, message_ids, sequence_number, visible};
 use crate::protocol::Names;
-use crate::send::{Draft, Message, message_ids, patiently, sequence_number, visible};
+use crate::stats::add;
+use crate::throttle::retry_while_throttled;
 use crate::value::Fields;
 
 /// A message that is published.
@@ -133,7 +134,7 @@ async fn store<'v>(
     let (shared, batch) = (&call.connection.shared, draft.finish());
     let mut receipts: Vec<_> = ids.iter().map(|id| Ok((*id, None))).collect();
     if topic.is_fifo() {
-        patiently(|| std::future::ready(client.admit(&batch))).await?;
+        retry_while_throttled(|| std::future::ready(client.admit(&batch))).await?;
         let by_group = topic.get("FifoThroughputScope") == Some("MessageGroup");
         let identities = messages.iter().zip(&ids).map(|(m, id)| m.message.identity(by_group, *id));
         let each = identities.map(|identity| EnqueueOptions { delay_ms: 0, identity }).collect();
@@ -142,7 +143,7 @@ async fn store<'v>(
             receipts[at] = stored.map(|s| (s.duplicate_of.unwrap_or(ids[at]), Some(s.sequence)));
         }
     } else {
-        for exception in patiently(|| client.try_publish(batch.clone())).await? {
+        for exception in retry_while_throttled(|| client.try_publish(batch.clone())).await? {
             receipts[exception.record as usize] = Err(refusal(exception.refusal));
         }
     }

@@ -11,7 +11,7 @@ use super::subscription::Protocol;
 use crate::endpoint::Shared;
 use crate::error::Error;
 use crate::head::uuid;
-use crate::send::{Message, message_id};
+use crate::message::{Message, message_id};
 
 /// Turns the marked messages of one queue into what their subscriptions asked for.
 pub(crate) struct Reader<'r> {

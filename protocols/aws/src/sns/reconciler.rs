@@ -28,7 +28,7 @@ use super::topic::Topic;
 use super::{EXCHANGE, QUEUE_PREFIX, apply, delivery, ended, fifo, own_queue, service_client};
 use crate::endpoint::Shared;
 use crate::error::Error;
-use crate::figures::Discard;
+use crate::stats::Discard;
 
 /// How often subscribed queues are looked at, which other protocols may delete and declare.
 const TICK: Duration = Duration::from_secs(1);

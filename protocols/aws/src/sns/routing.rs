@@ -15,7 +15,7 @@ use crate::call::may;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::head::parse_uuid;
-use crate::queue::Queue;
+use crate::sqs::queue::Queue;
 
 /// The argument of a binding with the id of its subscription.
 pub(super) const SUBSCRIPTION: &str = "x-sns-subscription";

@@ -13,7 +13,7 @@ use super::fifo::Intake;
 use super::{invalid, new_id};
 use crate::address::is_account;
 use crate::error::{Code, Error};
-use crate::settings::{FIFO, POLICY, is_fifo};
+use crate::sqs::settings::{FIFO, POLICY, is_fifo};
 
 /// SNS allows 256, but the name is a routing key, and AMQP 0-9-1 has one byte for its length.
 const NAME_BYTES_MAX: usize = 255;

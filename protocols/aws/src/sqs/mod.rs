@@ -1,4 +1,22 @@
-//! Amazon SQS: its row in the table of services.
+//! Amazon SQS. A queue is the same for all protocols; SQS adds only its attributes.
+//!
+//! - **Messages**: `send`, `receive` and `settle`, with the receipt `handle`.
+//! - **Queues**: `manage`, `tags` and `moves`. `lookup` finds a request's `queue` in the cache
+//!   `queues`. `settings` and `redrive` validate its attributes.
+
+pub(crate) mod first_receives;
+mod handle;
+mod lookup;
+mod manage;
+pub(crate) mod moves;
+pub(crate) mod queue;
+pub(crate) mod queues;
+mod receive;
+mod redrive;
+pub(crate) mod send;
+pub(crate) mod settings;
+mod settle;
+mod tags;
 
 use crate::address::Address;
 use crate::answer::{Answer, XmlStyle};
@@ -7,7 +25,6 @@ use crate::error::Error;
 use crate::protocol::Protocol;
 use crate::service::{Operation, Service, invalid_action};
 use crate::sns::Changed;
-use crate::{manage, moves, receive, send, settle, tags};
 
 /// SQS's row in the table of services.
 pub(crate) static SERVICE: Service = Service {

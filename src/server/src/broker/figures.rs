@@ -66,7 +66,7 @@ impl Broker {
                     ..cluster(&membership.status())
                 }
             }),
-            counts: crate::aws::counts(&self.aws.figures()),
+            counts: crate::aws::counts(&self.aws.stats()),
             ..Snapshot::default()
         }
     }

@@ -11,11 +11,13 @@ use isthmus_notify::Failure;
 use super::{Courier, Entry};
 use crate::error::Error;
 use crate::head::Field;
-use crate::queue::Queue;
-use crate::send::{self, Draft, REMEMBERED_MS, message_ids, patiently};
+use crate::message::{Draft, REMEMBERED_MS, message_ids};
 use crate::sns::notification::{Addressing, Notification};
 use crate::sns::subscription::{Protocol, queue_of};
 use crate::sns::{routing, service_client};
+use crate::sqs::queue::Queue;
+use crate::sqs::send;
+use crate::throttle::retry_while_throttled;
 
 impl Courier {
     /// Stores `entries` in the queue `arn`, in their order.
@@ -61,8 +63,10 @@ impl Courier {
                 self.rendered(&notifications, to.as_ref(), name)?
             };
             let each: Vec<_> = notifications.iter().map(|one| self.options(one, &queue)).collect();
-            let stored =
-                patiently(|| client.try_enqueue(name, Arc::clone(&batch), each.clone())).await;
+            let stored = retry_while_throttled(|| {
+                client.try_enqueue(name, Arc::clone(&batch), each.clone())
+            })
+            .await;
             for result in stored.map_err(Error::from)? {
                 result.map_err(send::refusal)?;
             }

@@ -7,13 +7,13 @@ use isthmus_iam::{Kind, Policy};
 use isthmus_model::{Overflow, QueueDescription, QueueId, Table, Value, attributes};
 use serde_json::json;
 
-use crate::address::arn;
-use crate::error::Error;
-use crate::redrive::RedriveAllow;
-use crate::settings::{
+use super::redrive::RedriveAllow;
+use super::settings::{
     BY_GROUP, CREATED, Given, KMS_KEY, KMS_REUSE, MODIFIED, POLICY, REDRIVE, REDRIVE_ALLOW,
     SQS_SSE, default_of, settable, unknown,
 };
+use crate::address::arn;
+use crate::error::Error;
 
 /// Attributes that are computed.
 const COMPUTED: [&str; 6] = [
@@ -189,7 +189,7 @@ pub(crate) fn is_same_json(one: &str, other: &str) -> bool {
 mod tests {
     use super::*;
     use crate::error::Code;
-    use crate::settings::{TEXT_BYTES_MAX, is_fifo, is_name};
+    use crate::sqs::settings::{TEXT_BYTES_MAX, is_fifo, is_name};
 
     const NAMES: Naming<'static> = Naming { region: "eu-west-1", account: "123456789012" };
     const DLQ: &str = "arn:aws:sqs:eu-west-1:123456789012:dlq";

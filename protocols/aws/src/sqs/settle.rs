@@ -5,13 +5,14 @@ use std::borrow::Cow;
 use isthmus_broker::Environment;
 use isthmus_model::{LeaseAnswer, LeaseChange, LeaseEnd};
 
+use super::handle::{Handle, Opener};
+use super::lookup::Named;
+use super::queue::Queue;
 use crate::answer::Answer;
 use crate::batch;
-use crate::call::{Call, Named};
+use crate::call::Call;
 use crate::error::{Code, Error};
-use crate::figures::add;
-use crate::handle::{Handle, Opener};
-use crate::queue::Queue;
+use crate::stats::add;
 use crate::value::Fields;
 
 /// The longest time from the receipt of a message until it is visible again, in seconds.
@@ -19,13 +20,13 @@ const VISIBILITY_MAX_S: i64 = 43_200;
 
 /// What is done to messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Doing {
+enum Action {
     Delete,
     Change,
 }
 
 /// What one entry asks for.
-struct Asked<'v> {
+struct Request<'v> {
     handle: Cow<'v, str>,
     change: LeaseChange,
 }
@@ -35,7 +36,7 @@ fn invalid_handle(handle: &str) -> Error {
     Error::new(Code::ReceiptHandleIsInvalid, text)
 }
 
-impl Doing {
+impl Action {
     /// Reads an entry with its handle.
     fn read<'v>(
         self,
@@ -43,26 +44,26 @@ impl Doing {
         fields: Fields<'v, '_>,
         opened: Option<Handle>,
         queue: &Queue,
-    ) -> Result<Asked<'v>, Error> {
+    ) -> Result<Request<'v>, Error> {
         let handle = fields.required("ReceiptHandle")?;
         let opened = opened.filter(|opened| opened.queue == queue.id);
         let opened = opened.ok_or_else(|| invalid_handle(&handle))?;
         let to = match self {
-            Doing::Delete => LeaseEnd::Delete,
-            Doing::Change => LeaseEnd::VisibleAfter(visibility(env, fields, &opened)? * 1_000),
+            Action::Delete => LeaseEnd::Delete,
+            Action::Change => LeaseEnd::VisibleAfter(visibility(env, fields, &opened)? * 1_000),
         };
         let Handle { queue, sequence, salt, epoch, .. } = opened;
-        Ok(Asked { handle, change: LeaseChange { queue, sequence, salt, epoch, to } })
+        Ok(Request { handle, change: LeaseChange { queue, sequence, salt, epoch, to } })
     }
 
     /// What the client is told.
     fn result(self, answer: LeaseAnswer, handle: &str) -> Result<(), Error> {
         match (self, answer) {
-            (_, LeaseAnswer::Done) | (Doing::Delete, LeaseAnswer::Gone) => Ok(()),
-            (Doing::Delete, LeaseAnswer::Ended | LeaseAnswer::TakenSince) => {
+            (_, LeaseAnswer::Done) | (Action::Delete, LeaseAnswer::Gone) => Ok(()),
+            (Action::Delete, LeaseAnswer::Ended | LeaseAnswer::TakenSince) => {
                 Err(Error::value(handle, "ReceiptHandle", "The receipt handle has expired."))
             }
-            (Doing::Change, _) => Err(Error::value(
+            (Action::Change, _) => Err(Error::value(
                 handle,
                 "ReceiptHandle",
                 "Message does not exist or is not available for visibility timeout change.",
@@ -109,80 +110,80 @@ async fn queue(
     if is_other { call.queue_now(fields).await } else { Ok(named) }
 }
 
-async fn one(call: &Call<'_>, fields: Fields<'_, '_>, doing: Doing) -> Result<Answer, Error> {
+async fn one(call: &Call<'_>, fields: Fields<'_, '_>, action: Action) -> Result<Answer, Error> {
     let handles = opened(call, &[fields]);
     let Named { account, queue } = queue(call, fields, &handles).await?;
     let handle = handles.into_iter().next().flatten();
-    let Asked { handle, change } = doing.read(call.env(), fields, handle, &queue)?;
+    let Request { handle, change } = action.read(call.env(), fields, handle, &queue)?;
     for answer in account.client.change_leases(&queue.name, vec![change]).await? {
-        doing.result(answer, &handle)?;
+        action.result(answer, &handle)?;
     }
-    count(call, doing, 1);
+    count(call, action, 1);
     Ok(call.answer(0))
 }
 
 async fn all(
     call: &Call<'_>,
     fields: Fields<'_, '_>,
-    doing: Doing,
+    action: Action,
     (entry, result): (&'static str, &'static str),
 ) -> Result<Answer, Error> {
     let entries = batch::entries(fields, entry)?;
     let each: Vec<Fields<'_, '_>> = entries.iter().map(|(_, entry)| *entry).collect();
     let handles = opened(call, &each);
     let Named { account, queue } = queue(call, fields, &handles).await?;
-    let asked: batch::Results<'_, Asked<'_>> = entries
+    let requests: batch::Results<'_, Request<'_>> = entries
         .into_iter()
         .zip(handles)
-        .map(|((id, entry), handle)| (id, doing.read(call.env(), entry, handle, &queue)))
+        .map(|((id, entry), handle)| (id, action.read(call.env(), entry, handle, &queue)))
         .collect();
     let changes: Vec<LeaseChange> =
-        asked.iter().filter_map(|(_, asked)| Some(asked.as_ref().ok()?.change)).collect();
+        requests.iter().filter_map(|(_, request)| Some(request.as_ref().ok()?.change)).collect();
     let mut answers = match changes.is_empty() {
         true => Vec::new(),
         false => account.client.change_leases(&queue.name, changes).await?,
     }
     .into_iter();
-    let mut results = Vec::with_capacity(asked.len());
-    for (id, asked) in asked {
-        let result = asked.and_then(|asked| {
+    let mut results = Vec::with_capacity(requests.len());
+    for (id, request) in requests {
+        let result = request.and_then(|request| {
             // There is an answer for each change.
             let answer = answers.next().unwrap_or(LeaseAnswer::Gone);
-            doing.result(answer, &asked.handle)
+            action.result(answer, &request.handle)
         });
         results.push((id, result));
     }
-    count(call, doing, results.iter().filter(|(_, result)| result.is_ok()).count());
+    count(call, action, results.iter().filter(|(_, result)| result.is_ok()).count());
     let mut answer = call.answer(32 * results.len());
     batch::write(&mut answer, result, &results, |_, ()| {});
     Ok(answer)
 }
 
-fn count(call: &Call<'_>, doing: Doing, messages: usize) {
-    if doing == Doing::Delete {
+fn count(call: &Call<'_>, action: Action, messages: usize) {
+    if action == Action::Delete {
         add(&call.connection.shared.counts.deleted, messages as u64);
     }
 }
 
 /// DeleteMessage
 pub(crate) async fn delete(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    one(call, fields, Doing::Delete).await
+    one(call, fields, Action::Delete).await
 }
 
 /// DeleteMessageBatch
 pub(crate) async fn delete_batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let names = ("DeleteMessageBatchRequestEntry", "DeleteMessageBatchResultEntry");
-    all(call, fields, Doing::Delete, names).await
+    all(call, fields, Action::Delete, names).await
 }
 
 /// ChangeMessageVisibility
 pub(crate) async fn change(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    one(call, fields, Doing::Change).await
+    one(call, fields, Action::Change).await
 }
 
 /// ChangeMessageVisibilityBatch
 pub(crate) async fn change_batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let names =
         ("ChangeMessageVisibilityBatchRequestEntry", "ChangeMessageVisibilityBatchResultEntry");
-    all(call, fields, Doing::Change, names).await
+    all(call, fields, Action::Change, names).await
 }

@@ -1,11 +1,6 @@
-//! What is counted, under the names that SQS has for it, and what is remembered of messages that
-//! were received.
+//! The counters behind the metrics of SQS and SNS.
 
-use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-
-use isthmus_model::{QueueId, Sequence};
-use parking_lot::Mutex;
 
 /// Why SNS has discarded a message.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +22,7 @@ const DISCARDS: [&str; 5] =
 
 /// Counts since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct Stats {
     /// Requests that were answered, with an error or without.
     pub requests: u64,
     /// Requests that were refused.
@@ -84,9 +79,9 @@ impl Counts {
         add(&self.sns_discarded[reason as usize], count);
     }
 
-    pub(crate) fn figures(&self) -> Figures {
+    pub(crate) fn stats(&self) -> Stats {
         let now = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        Figures {
+        Stats {
             requests: now(&self.requests),
             refused: now(&self.refused),
             sent: now(&self.sent),
@@ -101,53 +96,5 @@ impl Counts {
             sns_dead_lettered: now(&self.sns_dead_lettered),
             sns_discarded: std::array::from_fn(|at| (DISCARDS[at], now(&self.sns_discarded[at]))),
         }
-    }
-}
-
-/// Messages whose first receive is remembered.
-const REMEMBERED_MAX: usize = 200_000;
-
-/// When messages were first received, for those clients that ask for it. It is approximate, as its
-/// name in SQS says: it is kept in memory, for the latest messages.
-#[derive(Debug, Default)]
-pub(crate) struct FirstReceives(Mutex<Remembered>);
-
-#[derive(Debug, Default)]
-struct Remembered {
-    by_message: HashMap<(QueueId, Sequence), u64>,
-    order: VecDeque<(QueueId, Sequence)>,
-}
-
-impl FirstReceives {
-    /// When a message that is received now was first received, in milliseconds since 1970.
-    pub(crate) fn of(&self, queue: QueueId, sequence: Sequence, now_ms: u64) -> u64 {
-        let mut remembered = self.0.lock();
-        if let Some(first_ms) = remembered.by_message.get(&(queue, sequence)) {
-            return *first_ms;
-        }
-        if remembered.order.len() >= REMEMBERED_MAX
-            && let Some(oldest) = remembered.order.pop_front()
-        {
-            remembered.by_message.remove(&oldest);
-        }
-        remembered.order.push_back((queue, sequence));
-        remembered.by_message.insert((queue, sequence), now_ms);
-        now_ms
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn first_receives_are_remembered_and_bounded() {
-        let first = FirstReceives::default();
-        assert_eq!([first.of(QueueId(1), 1, 5), first.of(QueueId(1), 1, 9)], [5, 5]);
-        for sequence in 2..REMEMBERED_MAX as u64 + 2 {
-            first.of(QueueId(1), sequence, 7);
-        }
-        assert_eq!(first.of(QueueId(1), 1, 9), 9, "forgotten");
-        assert_eq!(first.0.lock().by_message.len(), REMEMBERED_MAX);
     }
 }

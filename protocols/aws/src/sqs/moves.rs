@@ -22,15 +22,16 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::lookup::Named;
+use super::manage::sources;
+use super::queue::Queue;
+use super::queues::all_with_attributes;
 use crate::address::{Address, vhosts};
 use crate::answer::Answer;
-use crate::call::{Call, Named, may};
+use crate::call::{Call, may};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::manage::sources;
 use crate::protocol::Names;
-use crate::queue::Queue;
-use crate::queues::all_with_attributes;
 use crate::value::Fields;
 
 /// The attribute of a queue that has its tasks, the latest first.

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
+use super::settings::{REDRIVE, REDRIVE_ALLOW, wrong};
 use crate::address::Address;
 use crate::error::Error;
-use crate::settings::{REDRIVE, REDRIVE_ALLOW, wrong};
 
 /// Where messages go that were received too often.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use isthmus_model::{Table, Value, attributes};
 
+use super::redrive::{Redrive, RedriveAllow};
 use crate::error::{Code, Error};
-use crate::redrive::{Redrive, RedriveAllow};
 
 /// The end of the names of FIFO queues.
 pub(crate) const FIFO: &str = ".fifo";

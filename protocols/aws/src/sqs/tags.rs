@@ -2,12 +2,13 @@
 
 use isthmus_model::{Table, Value};
 
+use super::lookup::Named;
+use super::manage::set;
+use super::queue::Queue;
 use crate::answer::Answer;
-use crate::call::{Call, Named};
+use crate::call::Call;
 use crate::error::{Code, Error};
-use crate::manage::set;
 use crate::protocol::Names;
-use crate::queue::Queue;
 use crate::value::Fields;
 
 /// What the name of a tag's attribute begins with.

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::Instant;
 
+use super::queue::Queue;
 use crate::error::Error;
-use crate::queue::Queue;
 
 /// How long it is believed. Changes by SQS count at once; those that others make, after this time.
 const BELIEVED_FOR: Duration = Duration::from_secs(1);

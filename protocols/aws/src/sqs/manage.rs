@@ -12,15 +12,16 @@ use isthmus_model::{
     attributes,
 };
 
+use super::lookup::Named;
+use super::queue::Queue;
+use super::queues::{all, all_with_attributes};
+use super::settings::{Given, POLICY, is_fifo, is_name, warn_not_encrypted};
 use crate::address::Address;
 use crate::answer::Answer;
-use crate::call::{Account, Call, Named, sees};
+use crate::call::{Account, Call, sees};
 use crate::error::{Code, Error};
 use crate::policy;
 use crate::protocol::Names;
-use crate::queue::Queue;
-use crate::queues::{all, all_with_attributes};
-use crate::settings::{Given, POLICY, is_fifo, is_name, warn_not_encrypted};
 use crate::value::Fields;
 
 /// Queues in a list at the most.
@@ -103,7 +104,7 @@ pub(crate) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
     let account = call.account(None).await?;
     call.authorize_queue(call.operation, &account, &name, None).await?;
     let given = given(call, &account, &name, is_fifo(&name), fields).await?;
-    let tags = crate::tags::read(fields, Names("tags", "Tag"))?;
+    let tags = crate::sqs::tags::read(fields, Names("tags", "Tag"))?;
     if !tags.is_empty() {
         call.authorize_queue("TagQueue", &account, &name, None).await?;
     }

@@ -10,19 +10,21 @@ use isthmus_model::{
     Taken, Value,
 };
 
+use super::first_receives::FirstReceives;
+use super::handle::{Handle, Sealer};
+use super::lookup::Named;
+use super::queue::{Naming, Queue};
 use crate::answer::Answer;
 use crate::attributes::{Attribute, MESSAGE_ATTRIBUTES, TRACE_HEADER, is_legal, md5_of_all};
 use crate::body_md5::md5_of;
-use crate::call::{Account, Call, Named};
+use crate::call::{Account, Call};
 use crate::convert;
 use crate::error::{Code, Error};
-use crate::figures::{FirstReceives, add};
-use crate::handle::{Handle, Sealer};
 use crate::head::{Field, Head, id_of_place, uuid};
+use crate::message::{JMS_BYTES, JMS_TYPE, Message, sequence_number};
 use crate::protocol::{Names, Protocol};
-use crate::queue::{Naming, Queue};
-use crate::send::{JMS_BYTES, JMS_TYPE, Message, sequence_number};
 use crate::sns::{Notification, Reader};
+use crate::stats::add;
 use crate::value::Fields;
 
 /// The attribute that clients of the SQS JMS library want beside the name of a queue for answers.
