@@ -2,61 +2,17 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{AttachMode, ConsumerId, Credit, Discards, QueueDef, QueueId, SessionId};
+use isthmus_model::{AttachMode, ConsumerId, Credit, QueueDef, QueueId, Sequence, SessionId};
 
 use super::Dispatcher;
-use super::figures::QueueFigures;
-use super::queue::Queue;
-use crate::policy::Policies;
+use super::clients::ClientStatus;
+use super::queues::Queue;
+use super::stats::{Counters, ExchangeCounters, QueueChanges, QueueFigures, QueueTotals, Watch};
+use crate::clients::{ClientKey, Clients};
+use crate::policy::{Effective, Policies};
+use crate::retained::Retained;
 use crate::topology::Topology;
 use crate::{Ledger, MessageRun, Part};
-
-/// Counts since the term began; none ever goes down.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counters {
-    /// Messages published, routed or not.
-    pub published: u64,
-    /// Messages that no queue was bound for.
-    pub unroutable: u64,
-    /// Those of them that their publishers wanted back.
-    pub returned: u64,
-    /// Deliveries to consumers, those below included.
-    pub delivered: u64,
-    /// Deliveries to consumers that do not acknowledge.
-    pub delivered_settled: u64,
-    /// Messages fetched without a consumer, to be acknowledged.
-    pub fetched: u64,
-    /// Messages fetched without a consumer or an acknowledgement.
-    pub fetched_settled: u64,
-    /// Deliveries of messages that had been delivered before.
-    pub redelivered: u64,
-    /// Messages accepted.
-    pub acknowledged: u64,
-    /// Duplicates that were not routed, or not enqueued.
-    pub deduplicated: u64,
-    /// Messages that expired.
-    pub expired: u64,
-    /// Messages that left a queue for a dead-letter exchange.
-    pub dead_lettered: u64,
-    /// Messages dropped: rejected, expired or over a limit, with no dead-letter target.
-    pub dropped: u64,
-    /// All messages that were neither delivered nor dead-lettered, the dropped ones included.
-    pub discarded: Discards,
-    /// Bytes of the bodies of messages published.
-    pub published_bytes: u64,
-    /// Bytes of the bodies of messages delivered.
-    pub delivered_bytes: u64,
-    /// Sessions of clients that were opened ([`OpenSession`](isthmus_model::OpenSession)).
-    pub sessions_opened: u64,
-    /// Those that ended because their client stayed away for longer than they are kept.
-    pub sessions_expired: u64,
-    /// Declarations of queues, those of existing ones included.
-    pub queues_declared: u64,
-    /// Queues that were created.
-    pub queues_created: u64,
-    /// Queues that were deleted, by whomever.
-    pub queues_deleted: u64,
-}
 
 /// How a queue is, for operators.
 #[derive(Clone, Debug, PartialEq)]
@@ -114,33 +70,34 @@ pub struct ConsumerStatus {
     pub is_active: bool,
 }
 
-/// What queues have together.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueTotals {
-    /// How many queues there are.
-    pub queues: u64,
-    /// Messages that wait for a consumer.
-    pub ready: u64,
-    /// Bytes of bodies that are ready.
-    pub ready_bytes: u64,
-    /// Messages that are delivered and not settled.
-    pub unacked: u64,
+impl Queue {
+    pub(super) fn status(&self) -> QueueStatus {
+        let (policy, operator_policy) = self.policies().names();
+        QueueStatus {
+            policy,
+            operator_policy,
+            id: self.id,
+            vhost: Arc::clone(&self.vhost),
+            name: Arc::clone(&self.def.name),
+            def: Arc::clone(&self.def),
+            durable: self.is_durable(),
+            ready: self.ready.len(),
+            ready_bytes: self.ready_bytes,
+            unacked: self.unacked(),
+            consumers: self.consumers.len(),
+        }
+    }
 }
 
 impl Dispatcher {
     /// Counts since the term began.
     pub fn counters(&self) -> Counters {
-        self.counters
-    }
-
-    /// The leader's view of exchanges, queues and bindings, what is not committed yet included.
-    pub fn topology(&self) -> &Topology {
-        &self.topology
+        self.stats.counters
     }
 
     /// How every queue is that clients can know of, in order of ids.
     pub fn queue_statuses(&self) -> Vec<QueueStatus> {
-        let shown = self.queues.values().filter(|queue| queue.delays.is_none());
+        let shown = self.queues.iter().filter(|queue| queue.delays.is_none());
         let mut statuses: Vec<_> = shown.map(|queue| queue.status()).collect();
         statuses.sort_by_key(|s| s.id);
         statuses
@@ -148,33 +105,28 @@ impl Dispatcher {
 
     /// How one queue is; `None` if there is no such queue.
     pub fn queue_status(&self, vhost: &str, name: &str) -> Option<(QueueStatus, QueueFigures)> {
-        let queue = self.queues.get(&self.topology.queue(vhost, name).ok()?.id)?;
-        queue.delays.is_none().then(|| (queue.status(), queue.figures()))
+        let queue = self.queues.get(self.catalog.topology().queue(vhost, name).ok()?.id)?;
+        queue.delays.is_none().then(|| (queue.status(), queue.stats()))
     }
 
-    /// The figures of some queues, as far as they are there.
+    /// The statistics of some queues, as far as they are there.
     pub fn figures_of(&self, ids: &[QueueId]) -> Vec<(QueueId, QueueFigures)> {
-        let queue = |id: &QueueId| Some((*id, self.queues.get(id)?.figures()));
+        let queue = |id: &QueueId| Some((*id, self.queues.get(*id)?.stats()));
         ids.iter().filter_map(queue).collect()
     }
 
     /// The next message of a queue, unless it is in a page on disk.
     pub fn next_message(&self, ledger: &Ledger, queue: QueueId) -> Option<MessageRun> {
-        let queue = self.queues.get(&queue)?;
+        let queue = self.queues.get(queue)?;
         match queue.find(ledger, queue.ready.peek()?.first, 1)? {
             Part::Here(run) => Some(run),
             Part::Paged(_) => None,
         }
     }
 
-    /// The policies in effect.
-    pub fn policies(&self) -> &Policies {
-        &self.policies
-    }
-
     /// The consumers of a queue, oldest first.
     pub fn consumers_of(&self, queue: QueueId) -> Vec<ConsumerStatus> {
-        let keys = self.queues.get(&queue).into_iter().flat_map(|queue| queue.consumers.iter());
+        let keys = self.queues.get(queue).into_iter().flat_map(|queue| queue.consumers.iter());
         keys.filter_map(|key| self.consumer_status(key)).collect()
     }
 
@@ -190,7 +142,7 @@ impl Dispatcher {
     /// `None` for consumers that only look.
     fn consumer_status(&self, key: usize) -> Option<ConsumerStatus> {
         let consumer = self.consumers.get(key).filter(|consumer| !consumer.look)?;
-        let queue = self.queues.get(&consumer.queue)?;
+        let queue = self.queues.get(consumer.queue)?;
         Some(ConsumerStatus {
             session: consumer.session,
             id: consumer.id,
@@ -210,23 +162,92 @@ impl Dispatcher {
             is_active: queue.serves(key),
         })
     }
-}
 
-impl Queue {
-    pub(super) fn status(&self) -> QueueStatus {
-        let (policy, operator_policy) = self.policies().names();
-        QueueStatus {
-            policy,
-            operator_policy,
-            id: self.id,
-            vhost: Arc::clone(&self.vhost),
-            name: Arc::clone(&self.def.name),
-            def: Arc::clone(&self.def),
-            durable: self.is_durable(),
-            ready: self.ready.len(),
-            ready_bytes: self.ready_bytes,
-            unacked: self.unacked(),
-            consumers: self.consumers.len(),
-        }
+    /// The sequence that the next message of a queue gets: all that are in it have lower ones.
+    pub fn next_sequence(&self, queue: QueueId) -> Option<Sequence> {
+        self.queues.get(queue).map(|queue| queue.next)
+    }
+
+    /// Lasting sessions, what is not committed yet included.
+    pub fn clients(&self) -> &Clients {
+        self.clients.lasting()
+    }
+
+    /// How many connections have a lasting session open, whether it outlives them or not.
+    pub fn open_clients(&self) -> usize {
+        self.clients.open_clients()
+    }
+
+    /// How many lasting sessions are kept for clients that are away.
+    pub fn kept_clients(&self) -> usize {
+        self.clients.kept_clients()
+    }
+
+    /// How sessions are, in the order of virtual hosts and clients: those that are kept, and those that
+    /// end with a connection. Begins behind the key `after`, and looks at `max` sessions: there may be a
+    /// million. Returns the key to go on behind, too, if there may be more.
+    pub fn clients_behind(
+        &self,
+        after: Option<&ClientKey>,
+        max: usize,
+    ) -> (Vec<ClientStatus>, Option<ClientKey>) {
+        self.clients.clients_behind(&self.queues, &self.sessions, after, max)
+    }
+
+    /// The counters of some exchanges, each given by its virtual host and its name.
+    pub fn exchange_counters(&self, exchanges: &[(Arc<str>, Arc<str>)]) -> Vec<ExchangeCounters> {
+        self.stats.exchange_counters(exchanges)
+    }
+
+    /// Takes out up to `max` queues that have changed since this was last called with `watch`. An
+    /// observer begins with [`Watch::default`]. There is one at a time: if another has begun since,
+    /// or another term, this one begins anew.
+    pub fn take_queue_changes(&mut self, watch: Watch, max: usize) -> QueueChanges {
+        self.stats.take_queue_changes(&self.turn, &mut self.queues, watch, max)
+    }
+
+    /// What all queues have together that clients can know of, as of the end of the last turn.
+    pub fn queue_totals(&self) -> QueueTotals {
+        self.stats.queue_totals(&self.catalog)
+    }
+
+    /// How many consumers there are, as of the end of the last turn.
+    pub fn consumer_count(&self) -> usize {
+        self.stats.consumer_count()
+    }
+
+    /// How many pages are being read.
+    pub fn pages_awaited(&self) -> usize {
+        self.queues.pages_awaited()
+    }
+
+    /// About what pages take in memory, in bytes.
+    pub fn page_bytes(&self) -> u64 {
+        self.queues.page_bytes()
+    }
+
+    /// The policies that apply to an exchange.
+    pub fn exchange_policies(&self, vhost: &str, name: &str) -> Effective {
+        self.catalog.exchange_policies(vhost, name)
+    }
+
+    /// Retained messages, including what is not committed yet.
+    pub fn retained(&self) -> &Retained {
+        self.routing.retained()
+    }
+
+    /// Whether a virtual host exists.
+    pub fn has_vhost(&self, name: &str) -> bool {
+        self.catalog.has_vhost(name)
+    }
+
+    /// The leader's view of exchanges, queues and bindings, what is not committed yet included.
+    pub fn topology(&self) -> &Topology {
+        self.catalog.topology()
+    }
+
+    /// The policies in effect.
+    pub fn policies(&self) -> &Policies {
+        self.catalog.policies()
     }
 }

@@ -1,7 +1,9 @@
 //! Connections that leave much behind, and queues that are deleted: others need not wait for them.
 
+use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{
-    Attach, ExchangeDef, ExchangeKind, Lifetime, Outcome, QueueDef, TopologyChange,
+    Attach, Behaviour, ExchangeDef, ExchangeKind, Lifetime, ManageOp, Outcome, QueueDef, Table,
+    TopologyChange,
 };
 
 use super::clients::{lasting, passing, with_will};
@@ -259,7 +261,7 @@ fn queues_of_an_ended_connection_can_be_used_in_any_turn_of_its_departure() {
         for turns in 0.. {
             let mut rig = leaving_with(|rig| def(rig, "anna"));
             (0..turns).for_each(|_| others_are_served(&mut rig));
-            if rig.dispatcher.departing.is_empty() {
+            if !rig.dispatcher.cleanup.has_departing() {
                 assert!(turns > 2, "{turns} turns");
                 break;
             }
@@ -392,4 +394,30 @@ fn the_next_leader_finishes_a_deletion_that_has_removed_some_bindings() {
     rig.crash();
     rig.run();
     assert!(rig.find_status("q").is_none());
+}
+
+#[test]
+fn a_dead_letter_replaces_a_dying_fallback_queue_and_ends_its_consumers() {
+    let mut rig = with_bert();
+    rig.open("cleo");
+    let (key, value) = (Behaviour::JmsDeadLetters.key(), Some(Table::default().into()));
+    rig.manage("anna", ManageOp::Set { key, value });
+    rig.declare("anna", queue(DEAD_LETTER_QUEUE));
+    for n in 0..MANY {
+        rig.bind("anna", "amq.direct", &n.to_string(), DEAD_LETTER_QUEUE);
+    }
+    rig.attach("cleo", consuming(1, DEAD_LETTER_QUEUE));
+    rig.declare("bert", queue("q"));
+    rig.publish("bert", [durable("q", "expired").head("jms").ttl_ms(10)]);
+    rig.run();
+    rig.heard("cleo");
+
+    rig.delete("anna", DEAD_LETTER_QUEUE);
+    rig.dispatch();
+    assert!(rig.heard("cleo").is_empty());
+
+    rig.advance_ms(20);
+    rig.dispatch();
+    assert_eq!(rig.dispatcher.counters().dead_lettered, 1);
+    assert_eq!(rig.heard("cleo"), ["consumer 1: QueueDeleted"]);
 }

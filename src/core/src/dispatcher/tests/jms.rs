@@ -157,7 +157,7 @@ fn added_headers_stay_with_requeued_and_dead_lettered_messages() {
         rig.settle("anna", outcome, &got);
         // This reads the page, and commits nothing.
         rig.dispatch();
-        let is_waiting = rig.dispatcher.sessions[&rig.session("anna")].has_waiting();
+        let is_waiting = rig.dispatcher.sessions.get(rig.session("anna")).unwrap().has_waiting();
         assert!(!is_waiting, "the settlement does not wait for the log");
         rig.run();
     }

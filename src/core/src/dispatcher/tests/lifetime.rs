@@ -296,7 +296,7 @@ fn session_forgets_deleted_queues() {
         rig.dispatch();
         rig.delete("anna", "v");
     }
-    let checked_out = rig.dispatcher.sessions[&anna].checked_out.as_ref();
+    let checked_out = rig.dispatcher.sessions.get(anna).unwrap().checked_out.as_ref();
     assert!(checked_out.is_some_and(|checked_out| checked_out.from.len() < 200));
 }
 

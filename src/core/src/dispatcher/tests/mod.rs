@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
+mod announcements;
 mod choose;
 mod clients;
 mod clients_model;
@@ -13,7 +14,6 @@ mod delayed;
 mod deletions;
 mod departures;
 mod discards;
-mod figures;
 mod filters;
 mod groups;
 mod holding;
@@ -24,7 +24,6 @@ mod lifetime;
 mod limits;
 mod model;
 mod order;
-mod own;
 mod pages;
 mod policies;
 mod priority;
@@ -34,6 +33,7 @@ mod retained;
 mod rig;
 mod settle;
 mod single_active;
+mod stats;
 mod transaction;
 mod transfer;
 mod two_phase;

@@ -212,7 +212,7 @@ impl Model {
 
     /// What is not in the log is made anew.
     fn begin_term(&mut self) {
-        self.rig.dispatcher.budget.looks_of_queue = self.looks;
+        self.rig.dispatcher.turn.budget.looks_of_queue = self.looks;
         self.rig.open("admin");
         self.rig.declare("admin", volatile_queue("v"));
         self.rig.bind("admin", "both", "", "v");

@@ -46,7 +46,7 @@ fn in_effect(
     assert!(!rig.heard("anna").iter().any(|heard| heard.starts_with("refused")));
     ["quorum", "classic"].map(|name| {
         let id = rig.status(name).id;
-        rig.dispatcher.queues[&id].options().clone()
+        rig.dispatcher.queues.get(id).unwrap().options().clone()
     })
 }
 
@@ -123,8 +123,11 @@ fn policy_for_many_queues_takes_several_turns() {
     rig.set("anna", SettingKind::Policy, "p", length(2));
     rig.run();
     assert_eq!(with_policy(&rig), QUEUES);
-    let ids: Vec<_> = rig.dispatcher.queues.keys().copied().collect();
-    assert!(ids.iter().all(|id| rig.dispatcher.queues[id].options().length_max == Some(2)));
+    let ids: Vec<_> = rig.dispatcher.queues.ids().collect();
+    assert!(
+        ids.iter()
+            .all(|id| rig.dispatcher.queues.get(*id).unwrap().options().length_max == Some(2))
+    );
     rig.set("anna", SettingKind::Policy, "p", None);
     rig.run();
     assert_eq!(with_policy(&rig), 0);
@@ -166,7 +169,7 @@ fn a_new_leader_matches_queues_over_several_turns_and_each_before_its_use() {
     rig.run();
     rig.crash();
     let limited = |rig: &Rig| {
-        rig.dispatcher.queues.values().filter(|q| q.options().length_max.is_some()).count()
+        rig.dispatcher.queues.iter().filter(|q| q.options().length_max.is_some()).count()
     };
     assert!(limited(&rig) < 1000);
     rig.open("anna");

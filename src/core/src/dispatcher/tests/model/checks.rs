@@ -160,7 +160,7 @@ impl Model {
         }
         let dispatcher = &self.rig.dispatcher;
         // Queues that wait to be served are taken into the totals then.
-        if !dispatcher.queues.values().any(|queue| queue.dirty) {
+        if !dispatcher.queues.iter().any(|queue| queue.dirty) {
             let all = dispatcher.queue_statuses();
             let sum = |of: fn(&QueueStatus) -> u64| all.iter().map(of).sum();
             let (ready, ready_bytes) = (sum(|s| s.ready), sum(|s| s.ready_bytes));

@@ -1,0 +1,234 @@
+//! Opening, taking over, closing and expiring lasting sessions, and publishing their wills.
+//!
+//! A client that opens one is answered when all that the leader has decided by is committed. A session
+//! that neither outlives its connection nor has a will is never in the log.
+
+use std::sync::Arc;
+
+use isthmus_model::{Batch, CommandError, IfOpen, OpenSession, Reply, SessionId, Will};
+
+use super::{ClientManager, ClientSessions, OpenClient};
+use crate::clients::{Client, ClientChange, ClientKey, Notes, Presence};
+use crate::dispatcher::sessions::Sessions;
+
+/// Sessions that expire in one turn at the most: a million may end at once.
+const EXPIRED_MAX: usize = 1000;
+
+/// What a client asks for when its lasting session is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CloseOptions {
+    /// Another expiry than the session was opened with.
+    pub(crate) expiry_ms: Option<u64>,
+    pub(crate) publish_will: bool,
+}
+
+impl CloseOptions {
+    /// What applies to a connection that was lost.
+    pub(crate) const CONNECTION_LOST: CloseOptions =
+        CloseOptions { expiry_ms: None, publish_will: true };
+}
+
+impl ClientSessions {
+    /// Refuses a client that may not take its session from another connection.
+    pub(crate) fn check_takeover(
+        &self,
+        key: &ClientKey,
+        if_open: &IfOpen,
+    ) -> Result<(), CommandError> {
+        let may = match if_open {
+            IfOpen::TakeOver => true,
+            IfOpen::Refuse => false,
+            IfOpen::TakeOverSame(id) => self.connection_ids.get(key) == Some(id),
+        };
+        if may {
+            return Ok(());
+        }
+        let ClientKey { vhost, client } = key;
+        Err(CommandError::Locked(format!(
+            "client identifier '{client}' in vhost '{vhost}' is in use by another connection"
+        )))
+    }
+
+    /// Refuses the session of another user.
+    pub(crate) fn check_owner(
+        &self,
+        sessions: &Sessions,
+        key: &ClientKey,
+        user: &Arc<str>,
+    ) -> Result<(), CommandError> {
+        let holder = self.open.get(key).and_then(|id| sessions.get(*id));
+        let owner = match holder {
+            Some(session) => Some(&session.user),
+            None => self.lasting.get(key).map(|client| &client.user),
+        };
+        if owner.is_none_or(|owner| owner == user) {
+            return Ok(());
+        }
+        let ClientKey { vhost, client } = key;
+        Err(CommandError::Refused(format!(
+            "client identifier '{client}' in vhost '{vhost}' is in use by another user"
+        )))
+    }
+
+    pub(crate) fn check_expiry(
+        &self,
+        sessions: &Sessions,
+        id: SessionId,
+        expiry_ms: Option<u64>,
+    ) -> Result<(), CommandError> {
+        let client = sessions.open_client_of(id)?;
+        let before = self.lasting.get(&client.key).map_or(0, |client| client.expiry_ms);
+        if before == 0 && expiry_ms.is_some_and(|ms| ms > 0) {
+            let text = "a session that ends with its connection cannot be kept any longer";
+            return Err(CommandError::Invalid(text.into()));
+        }
+        Ok(())
+    }
+}
+
+impl ClientManager<'_> {
+    /// Publishes the will of a connection whose session is taken over and resumed, unless it has a
+    /// delay: then the client is back in time (MQTT 5, 3.1.3.2.2).
+    fn publish_overtaken_will(&mut self, key: &ClientKey, client: &Client) {
+        if client.presence == Presence::Connected
+            && let Some(will) = client.will.as_ref().filter(|will| will.delay_ms == 0)
+        {
+            self.publish_will(&key.vhost, &will.batch);
+        }
+    }
+
+    /// Ends the old session of a client that begins anew. If its connection was lost with the leader
+    /// before, its will is dropped: the client is back.
+    fn discard_old_session(&mut self, key: &ClientKey) {
+        let presence = self.clients.lasting.get(key).map(|client| client.presence);
+        self.end_client(key, !matches!(presence, Some(Presence::Lost(_))));
+    }
+
+    /// Closes or ends the lasting session of a connection that has ended.
+    pub(crate) fn client_disconnected(&mut self, open: &OpenClient, options: CloseOptions) {
+        let CloseOptions { expiry_ms, publish_will } = options;
+        let key = &open.key;
+        self.clients.close(key);
+        let Some(client) = self.clients.lasting.get(key).cloned() else { return };
+        let expiry_ms = expiry_ms.unwrap_or(client.expiry_ms);
+        if expiry_ms == 0 {
+            return self.end_client(key, publish_will);
+        }
+        let will = client.will.as_ref().filter(|_| publish_will);
+        if let Some(will) = will.filter(|will| will.delay_ms == 0) {
+            self.publish_will(&key.vhost, &will.batch);
+        }
+        let keeps_will = will.is_some_and(|will| will.delay_ms > 0);
+        let (at, lost) = (self.turn.clock.log, false);
+        self.clients.change_client(
+            self.turn,
+            key,
+            ClientChange::Closed { at, lost, expiry_ms, keeps_will },
+        );
+        self.clients.set_client_timer(key);
+    }
+
+    /// Ends a lasting session. Its will is published if it still has one and `publish_will`; queues
+    /// that no other session holds are deleted.
+    pub(crate) fn end_client(&mut self, key: &ClientKey, publish_will: bool) {
+        let Some(client) = self.clients.lasting.get(key).cloned() else { return };
+        if let Some(will) = client.will.as_ref().filter(|_| publish_will) {
+            self.publish_will(&key.vhost, &will.batch);
+        }
+        self.clients.clear_timer(key);
+        self.clients.change_client(self.turn, key, ClientChange::Ended);
+        for queue in &client.held {
+            self.queue_released(*queue);
+        }
+    }
+
+    /// Publishes a will. The caller adds a fact to the same entry by which it is not published again.
+    fn publish_will(&mut self, vhost: &Arc<str>, batch: &Arc<Batch>) {
+        for effect in self.ingress().publish_internal(vhost, batch) {
+            self.turn.proposals.after_next(effect);
+        }
+    }
+
+    /// Ends the sessions that have expired, and publishes the wills that are due.
+    pub(crate) fn expire_clients(&mut self) {
+        for _ in 0..EXPIRED_MAX {
+            let Some((at, key)) = self.clients.due.first().cloned() else { return };
+            if at > self.turn.clock.log || self.turn.is_budget_spent() {
+                return;
+            }
+            self.clients.clear_timer(&key);
+            self.check_client(&key);
+        }
+    }
+
+    /// Ends a closed session if it has expired, and publishes its will if it is due.
+    pub(crate) fn check_client(&mut self, key: &ClientKey) {
+        let Some(client) = self.clients.lasting.get(key).cloned() else { return };
+        let (at, lost) = match client.presence {
+            Presence::Connected => return,
+            Presence::Closed(at) => (at, false),
+            Presence::Lost(at) => (at, true),
+        };
+        if client.ends_at() <= self.turn.clock.log {
+            self.stats.counters.sessions_expired += 1;
+            return self.end_client(key, true);
+        }
+        if client.will_at() <= self.turn.clock.log
+            && let Some(will) = &client.will
+        {
+            self.publish_will(&key.vhost, &will.batch);
+            let (expiry_ms, keeps_will) = (client.expiry_ms, false);
+            self.clients.change_client(
+                self.turn,
+                key,
+                ClientChange::Closed { at, lost, expiry_ms, keeps_will },
+            );
+        }
+        self.clients.set_client_timer(key);
+    }
+
+    /// Resumes or begins the lasting session of a client, which no other connection has open.
+    pub(crate) fn begin_client(
+        &mut self,
+        id: SessionId,
+        key: ClientKey,
+        user: Arc<str>,
+        open: &OpenSession,
+    ) -> Reply {
+        let before = self.clients.lasting.get(&key).cloned();
+        let notes = match before.filter(|client| !open.clean && client.expiry_ms > 0) {
+            Some(client) => {
+                self.publish_overtaken_will(&key, &client);
+                Some(client.notes.clone())
+            }
+            None => {
+                self.discard_old_session(&key);
+                None
+            }
+        };
+        let (present, expiry_ms) = (notes.is_some(), open.expiry_ms);
+        if present || expiry_ms > 0 || open.will.is_some() {
+            let will = open.will.as_ref().map(|Will { batch, delay_ms }| Will {
+                batch: Arc::new(batch.compacted(0, 1)),
+                delay_ms: *delay_ms,
+            });
+            self.clients.change_client(
+                self.turn,
+                &key,
+                ClientChange::Opened { user, expiry_ms, will },
+            );
+        }
+        self.clients.clear_timer(&key);
+        self.clients.open.insert(key.clone(), id);
+        if let IfOpen::TakeOverSame(connection_id) = &open.if_open {
+            self.clients.connection_ids.insert(key.clone(), Arc::clone(connection_id));
+        }
+        self.stats.counters.sessions_opened += 1;
+        if let Some(session) = self.sessions.get_mut(id) {
+            let is_transient = !present && expiry_ms == 0;
+            session.client = Some(OpenClient { key, is_transient, notes: None });
+        }
+        let notes = notes.iter().flat_map(Notes::iter).collect();
+        Reply::Session { present, notes }
+    }
+}

@@ -1,0 +1,150 @@
+//! Lasting sessions: client state that outlives a connection.
+//!
+//! [`ClientSessions`] owns the leader's copy of them, which includes what is not committed yet, and knows
+//! which connection has each open. [`ClientManager`] borrows what ingress does, to publish wills and to
+//! delete the queues that a session held.
+
+mod held_queues;
+mod lifecycle;
+mod notes;
+mod status;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use isthmus_model::{QueueId, SessionId, Time};
+
+use super::queues::Queues;
+use super::routing::Routing;
+use super::sessions::Sessions;
+use super::stats::Stats;
+use super::topology::Catalog;
+use super::turn::Turn;
+use crate::Fact;
+use crate::clients::{Client, ClientChange, ClientKey, Clients, Notes};
+use crate::ledger::client_bytes;
+
+pub(crate) use self::lifecycle::CloseOptions;
+pub(crate) use self::notes::check_sizes;
+pub use self::status::ClientStatus;
+
+/// Begins and ends lasting sessions.
+pub(crate) struct ClientManager<'a> {
+    pub(crate) turn: &'a mut Turn,
+    pub(crate) queues: &'a mut Queues,
+    pub(crate) stats: &'a mut Stats,
+    pub(crate) catalog: &'a mut Catalog,
+    pub(crate) routing: &'a mut Routing,
+    pub(crate) sessions: &'a mut Sessions,
+    pub(crate) clients: &'a mut ClientSessions,
+}
+
+/// Lasting sessions as the leader knows them.
+#[derive(Debug, Default)]
+pub(crate) struct ClientSessions {
+    /// Sessions that the log has, as they will be when all that is proposed is committed.
+    lasting: Clients,
+    /// The connection that has each session open, whether the log has the session or not.
+    open: BTreeMap<ClientKey, SessionId>,
+    /// The connection ids that clients gave for open sessions ([`IfOpen::TakeOverSame`]).
+    connection_ids: BTreeMap<ClientKey, Arc<str>>,
+    /// When a closed session ends or its will is due, in log time.
+    due: BTreeSet<(Time, ClientKey)>,
+    /// The time of each session in `due`.
+    timers: HashMap<ClientKey, Time>,
+}
+
+impl ClientSessions {
+    /// The sessions at the beginning of a term: no client is connected.
+    pub(crate) fn recovered(lasting: &Clients) -> ClientSessions {
+        let mut clients = ClientSessions { lasting: lasting.clone(), ..ClientSessions::default() };
+        for (key, client) in lasting.iter() {
+            clients.set_timer(key, client);
+        }
+        clients
+    }
+
+    /// The connection that has a session open.
+    pub(crate) fn connection_of(&self, key: &ClientKey) -> Option<SessionId> {
+        self.open.get(key).copied()
+    }
+
+    /// Whether any lasting session holds a queue.
+    pub(crate) fn is_held(&self, queue: QueueId) -> bool {
+        self.lasting.is_held(queue)
+    }
+
+    /// A queue is deleted: no session holds it any more.
+    pub(crate) fn forget_queue(&mut self, queue: QueueId) {
+        self.lasting.forget_queue(queue);
+    }
+
+    /// The log time at which the next session ends or will is due.
+    pub(crate) fn next_due(&self) -> Time {
+        self.due.first().map_or(Time::NEVER, |(at, _)| *at)
+    }
+
+    /// Sets the timer of a session for the time when its will is due or it ends.
+    fn set_timer(&mut self, key: &ClientKey, client: &Client) {
+        self.clear_timer(key);
+        let at = client.will_at().min(client.ends_at());
+        if at != Time::NEVER {
+            self.due.insert((at, key.clone()));
+            self.timers.insert(key.clone(), at);
+        }
+    }
+
+    /// The session is open on no connection any more.
+    fn close(&mut self, key: &ClientKey) {
+        self.open.remove(key);
+        self.connection_ids.remove(key);
+    }
+
+    fn clear_timer(&mut self, key: &ClientKey) {
+        if let Some(at) = self.timers.remove(key) {
+            self.due.remove(&(at, key.clone()));
+        }
+    }
+
+    /// See [`crate::Dispatcher::clients`].
+    pub(crate) fn lasting(&self) -> &Clients {
+        &self.lasting
+    }
+
+    /// Another connection has the lasting session now, and decides what happens to it.
+    pub(crate) fn client_taken_over(&mut self, open: &OpenClient) {
+        self.close(&open.key);
+    }
+
+    /// Changes a lasting session, here and in the log.
+    fn change_client(&mut self, turn: &mut Turn, key: &ClientKey, change: ClientChange) {
+        self.lasting.apply(key, &change);
+        let bytes = client_bytes(key, &change);
+        turn.proposals.add(Fact::Client { key: key.clone(), change }, bytes);
+    }
+
+    fn set_client_timer(&mut self, key: &ClientKey) {
+        if let Some(client) = self.lasting.get(key).cloned() {
+            self.set_timer(key, &client);
+        }
+    }
+
+    /// Forgets the lasting sessions of a deleted virtual host.
+    pub(crate) fn forget_clients_of(&mut self, vhost: &str) {
+        self.lasting.forget_vhost(vhost);
+        self.open.retain(|key, _| &*key.vhost != vhost);
+        self.connection_ids.retain(|key, _| &*key.vhost != vhost);
+        self.due.retain(|(_, key)| &*key.vhost != vhost);
+        self.timers.retain(|key, _| &*key.vhost != vhost);
+    }
+}
+
+/// The lasting session that a connection has open.
+#[derive(Debug)]
+pub(crate) struct OpenClient {
+    pub(crate) key: ClientKey,
+    /// Whether it ends with the connection; then it is not in the log.
+    pub(crate) is_transient: bool,
+    /// Its notes in that case, once there are any.
+    pub(crate) notes: Option<Box<Notes>>,
+}

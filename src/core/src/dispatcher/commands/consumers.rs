@@ -1,0 +1,27 @@
+//! Commands that attach and detach consumers.
+
+use isthmus_model::{Attach, ConsumerId, Reply, SessionId, Token};
+
+use crate::dispatcher::Dispatcher;
+
+impl Dispatcher {
+    /// Begins to consume from a queue.
+    pub(super) fn attach(&mut self, id: SessionId, attach: &Attach) {
+        let queue = self.catalog.usable_queue(&self.sessions, id, &attach.queue);
+        let result = queue.and_then(|(queue, _)| {
+            let reclaims = attach.exclusive && self.clients.holds(&self.sessions, id, queue);
+            self.consumer_manager().add_consumer(id, queue, attach, reclaims)
+        });
+        self.sessions.answer(&mut self.turn, id, attach.token, result.map(|()| Reply::Attached));
+    }
+
+    /// Stops delivering to a consumer. Its unsettled deliveries stay with the session.
+    pub(super) fn detach(&mut self, session: SessionId, token: Token, consumer: ConsumerId) {
+        let key = self.sessions.get_mut(session).and_then(|s| s.consumers.remove(consumer));
+        let queue = key.map(|key| self.consumer_manager().remove_consumer(key));
+        self.sessions.answer(&mut self.turn, session, token, Ok(Reply::Ok));
+        if let Some(queue) = queue {
+            self.declarations().delete_if_abandoned(queue);
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Commands that declare, bind, look up or delete: which part executes each.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isthmus_model::{
+    Action, Command, CommandError, Destination, Lifetime, Reply, SessionId, Table, Token,
+    TopologyChange, Use,
+};
+
+use crate::Ledger;
+use crate::dispatcher::Dispatcher;
+use crate::dispatcher::queues::{after_changes, check_attributes};
+use crate::dispatcher::sessions::{Request, ResumeOn};
+use crate::dispatcher::topology::{Declarer, is_of_definitions};
+use crate::topology::TopologyError;
+
+impl Dispatcher {
+    /// Declares, binds, looks up or deletes.
+    pub(super) fn change_topology(
+        &mut self,
+        ledger: &Ledger,
+        id: SessionId,
+        token: Token,
+        change: TopologyChange,
+    ) {
+        let mark = self.turn.proposals.mark();
+        if !self.sessions.contains(id) {
+            return;
+        }
+        if self.declarations().awaits_budget(id, &change) {
+            let request = Request::Command(Command::Topology { token, change });
+            return self.sessions.suspend(id, request, ResumeOn::NextTurn);
+        }
+        let facts = self.turn.proposals.facts_len();
+        if is_of_definitions(&change) {
+            self.catalog.begin_change(id);
+        }
+        let result = match self.sessions.vhost_of(id) {
+            Ok(vhost) => {
+                if self.declarations().unbind_some(ledger, id, &vhost, &change) {
+                    self.catalog.end_change(&mut self.turn, facts);
+                    let rest = Request::Command(Command::Topology { token, change });
+                    return self.sessions.suspend(id, rest, ResumeOn::NextTurn);
+                }
+                self.try_topology(ledger, id, &vhost, change)
+            }
+            Err(error) => Err(error),
+        };
+        self.catalog.end_change(&mut self.turn, facts);
+        // The consumers of a deleted queue hear of it first.
+        self.clean_up_deleted_queues();
+        self.sessions.follow_facts_since(&self.turn, mark, id);
+        // What it found may not be committed yet, whoever declared it.
+        self.sessions.answer_committed(&mut self.turn, id, token, result);
+    }
+
+    fn try_topology(
+        &mut self,
+        ledger: &Ledger,
+        id: SessionId,
+        vhost: &Arc<str>,
+        change: TopologyChange,
+    ) -> Result<Reply, CommandError> {
+        match change {
+            TopologyChange::DeclareExchange(def) => {
+                self.declarations().declare_exchange(vhost, def)
+            }
+            TopologyChange::LookUpExchange { name } => {
+                self.catalog.topology().exchange(vhost, &name)?;
+                Ok(Reply::Ok)
+            }
+            TopologyChange::DeleteExchange { name, if_unused } => {
+                self.topology_editor().delete_exchange(vhost, &name, if_unused)
+            }
+            TopologyChange::DeclareQueue(def) => {
+                self.declarations().declare_queue_with(ledger, vhost, def, Table::default())
+            }
+            TopologyChange::DeclareQueueFor { def, .. } => {
+                self.declarations().declare_sticky_queue(ledger, vhost, def)
+            }
+            TopologyChange::DeclareQueueWith { def, attributes } => {
+                self.declarations().declare_queue_with(ledger, vhost, def, attributes)
+            }
+            TopologyChange::SetQueueAttributes { name, attributes } => {
+                let before = self.catalog.queue_definition(&self.queues, vhost, &name);
+                let reply = self.change_attributes(ledger, id, &name, attributes)?;
+                let after = self.catalog.queue_definition(&self.queues, vhost, &name);
+                self.catalog.report_attributes(&mut self.turn, id, before, after);
+                Ok(reply)
+            }
+            TopologyChange::DescribeQueue { name } => self.declarations().describe_queue(id, &name),
+            TopologyChange::DeclareOwnQueue(def) => {
+                let name = Arc::clone(&def.name);
+                let reply =
+                    self.declarations().declare_queue(ledger, vhost, def, Declarer::Broker)?;
+                let queue = self.catalog.topology().queue(vhost, &name)?.id;
+                self.client_manager().hold_own(id, queue);
+                Ok(reply)
+            }
+            TopologyChange::MakeQueue { prefix, def } => {
+                self.declarations().declare_generated_queue(ledger, vhost, &prefix, def)
+            }
+            TopologyChange::LookUpQueue { name } => {
+                self.declarations().look_up_queue(id, vhost, &name)
+            }
+            TopologyChange::DeleteQueue { name, if_unused, if_empty } => {
+                self.declarations().delete_queue(id, vhost, &name, if_unused, if_empty)
+            }
+            TopologyChange::HoldQueue { name } => {
+                let (queue, _) = self.catalog.usable_queue(&self.sessions, id, &name)?;
+                self.client_manager().hold(id, queue)?;
+                Ok(Reply::Ok)
+            }
+            TopologyChange::ReleaseQueue { name } => {
+                match self.catalog.topology().queue_for(vhost, &name, id) {
+                    Err(TopologyError::NotFound { .. }) => {}
+                    entry => {
+                        let queue = entry?.id;
+                        self.client_manager().release_held(id, queue)?;
+                    }
+                }
+                Ok(Reply::Ok)
+            }
+            // Permissions are checked before a command comes here.
+            TopologyChange::Check(_) => Ok(Reply::Ok),
+            TopologyChange::ListUses { subscription_prefixes } => {
+                Ok(Reply::Uses(self.uses_of(id, subscription_prefixes)))
+            }
+            TopologyChange::FindQueues { .. } => unreachable!("a search is a request of its own"),
+            TopologyChange::LookUpBindings(def) => {
+                self.declarations().look_up_bindings(id, vhost, &def)
+            }
+            TopologyChange::Bind(def) => self.declarations().add_binding(ledger, id, vhost, def),
+            TopologyChange::Unbind(def) => self.declarations().remove_binding(id, vhost, def),
+        }
+    }
+
+    /// Changes the attributes of a queue.
+    fn change_attributes(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        name: &str,
+        changes: Table,
+    ) -> Result<Reply, CommandError> {
+        check_attributes(ledger, &changes)?;
+        let (id, _) = self.catalog.usable_queue(&self.sessions, session, name)?;
+        // No change is no fact: older members could not read it, and were not asked about.
+        let queue = self.queues.get(id).filter(|_| !changes.is_empty());
+        let Some(queue) = queue else { return Ok(Reply::Ok) };
+        let set = queue.attributes().map(|set| (**set).clone()).unwrap_or_default();
+        if self.queues.replace_attributes(&mut self.turn, id, after_changes(set, changes)) {
+            self.consumer_manager().update_choosing(id);
+        }
+        Ok(Reply::Ok)
+    }
+
+    /// See [`TopologyChange::ListUses`](isthmus_model::TopologyChange::ListUses).
+    fn uses_of(&self, id: SessionId, subscription_prefixes: &[&str]) -> Vec<Use> {
+        let Some(session) = self.sessions.get(id) else { return Vec::new() };
+        let consumers = session.consumers.values().filter_map(|key| self.consumers.get(*key));
+        let queues: BTreeSet<_> = consumers.map(|consumer| consumer.queue).collect();
+        let mut uses = Vec::new();
+        for queue in queues.iter().filter_map(|queue| self.queues.get(*queue)) {
+            let name = &queue.def.name;
+            uses.push(Use::Queue(Action::Read, Arc::clone(name)));
+            // The bindings of other queues are shared topology, which anybody may have created.
+            if matches!(queue.def.lifetime, Lifetime::Exclusive(_))
+                || subscription_prefixes.iter().any(|prefix| name.starts_with(prefix))
+            {
+                let destination = Destination::Queue(Arc::clone(name));
+                let bindings = self.catalog.topology().bindings_to(&session.vhost, &destination);
+                uses.extend(bindings.into_iter().flatten().map(|def| {
+                    Use::Topic(Action::Read, Arc::clone(&def.source), Arc::clone(&def.routing_key))
+                }));
+            }
+        }
+        let client = session.client.as_ref().and_then(|open| self.clients.lasting().get(&open.key));
+        if let Some(will) = client.and_then(|client| client.will.as_ref()) {
+            uses.extend(will.batch.records.iter().map(|record| {
+                let (exchange, key) = (will.batch.exchange(record), will.batch.routing_key(record));
+                Use::Topic(Action::Write, exchange.into(), key.into())
+            }));
+        }
+        uses
+    }
+}

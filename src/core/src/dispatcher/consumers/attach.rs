@@ -1,0 +1,231 @@
+//! Attaching and detaching consumers.
+
+use std::sync::Arc;
+
+use isthmus_model::{
+    Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value,
+};
+
+use super::ConsumerManager;
+use super::consumer::Consumer;
+use crate::dispatcher::queues::Checkout;
+use crate::policy::{CONSUMER_TIMEOUT, milliseconds};
+
+/// Ranges of declined messages that are remembered for a consumer; the oldest are offered to it again.
+const DECLINED_MAX: usize = 4096;
+
+/// Whether a consumer has set an argument to true.
+fn asks_for(attach: &Attach, argument: &str) -> bool {
+    attach.arguments.get(argument) == Some(&Value::Bool(true))
+}
+
+/// The priority that a consumer asks for.
+fn priority_of(attach: &Attach) -> Result<i64, CommandError> {
+    let Some(value) = attach.arguments.get("x-priority") else { return Ok(0) };
+    value.as_i64().ok_or_else(|| {
+        CommandError::Precondition(format!(
+            "invalid arg 'x-priority' for consumer '{}': it must be an integer",
+            attach.tag
+        ))
+    })
+}
+
+impl ConsumerManager<'_> {
+    /// Attaches a consumer to a queue. If it `reclaims` the queue, those of other sessions are detached.
+    pub(crate) fn add_consumer(
+        &mut self,
+        id: SessionId,
+        queue_id: QueueId,
+        attach: &Attach,
+        reclaims: bool,
+    ) -> Result<(), CommandError> {
+        let priority = priority_of(attach)?;
+        if reclaims {
+            self.reclaim(id, queue_id);
+        }
+        let (Some(queue), Some(session)) =
+            (self.queues.get_mut(queue_id), self.sessions.get_mut(id))
+        else {
+            return Err(CommandError::Invalid("the session is over".into()));
+        };
+        if session.consumers.get(attach.consumer).is_some() {
+            return Err(CommandError::Invalid(format!(
+                "consumer {} is attached already",
+                attach.consumer
+            )));
+        }
+        let one_at_a_time = queue.options().single_active_consumer;
+        let taken = queue.is_exclusive
+            || (attach.exclusive && (one_at_a_time || !queue.consumers.is_empty()));
+        if taken && !attach.look {
+            return Err(CommandError::Refused(format!(
+                "queue '{}' in vhost '{}' in exclusive use",
+                attach.queue, session.vhost
+            )));
+        }
+        let own_timeout_ms = milliseconds(&attach.arguments, CONSUMER_TIMEOUT);
+        let timeout_ms =
+            own_timeout_ms.or_else(|| queue.rare().and_then(|rare| rare.consumer_timeout_ms));
+        self.consumers.last_number += 1;
+        let number = self.consumers.last_number;
+        let key = self.consumers.table.insert(Consumer {
+            number,
+            session: id,
+            id: attach.consumer,
+            queue: queue_id,
+            mode: attach.mode,
+            look: attach.look,
+            no_local: attach.no_local,
+            flags_failed_only: asks_for(attach, Attach::FLAGS_FAILED_ONLY),
+            priority,
+            credit: attach.credit,
+            lease_ms: attach.lease_ms.or(timeout_ms),
+            times_out: attach.lease_ms.is_none() && timeout_ms.is_some(),
+            unsettled: 0,
+            delivered: 0,
+            declined: None,
+            has_turn: false,
+            filter: attach.filter.clone(),
+            tag: Arc::clone(&attach.tag),
+            has_seen_all: false,
+            waits_for_window: false,
+            waits_for_outbox: false,
+        });
+        self.consumers[key].set_credit(attach.credit);
+        let browses = attach.mode == AttachMode::Browse;
+        if browses && !asks_for(attach, Attach::KEEPS_BROWSING) {
+            // Later messages are not shown, so that browsing ends.
+            queue.ready.begin_choosing(key, queue.next);
+        } else if browses || attach.filter.is_some() || queue.owners().is_some() {
+            queue.ready.begin_choosing(key, Sequence::MAX);
+        }
+
+        session.consumers.insert(attach.consumer, key);
+        if attach.no_local {
+            session.no_local.get_or_insert_default().insert(queue_id);
+        }
+        if attach.look {
+            queue.rare_mut().looks.push(key);
+            self.queues.mark_used(self.turn, queue_id);
+        } else {
+            queue.add_consumer(key, self.consumers[key].seniority(), attach.exclusive);
+            if asks_for(attach, Attach::SOLE) && !browses && !one_at_a_time {
+                self.add_sole(queue_id, key);
+            }
+        }
+        self.watch_drain(key);
+        self.wake_consumer(key);
+        Ok(())
+    }
+
+    /// Adds a consumer that wants its queue for itself. If it is the first, the others stand by.
+    fn add_sole(&mut self, id: QueueId, key: usize) {
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        queue.rare_mut().sole.push_back(key);
+        if queue.sole_consumer() != Some(key) {
+            return;
+        }
+        let mut turns = std::mem::take(&mut queue.turns);
+        while let Some(other) = turns.pop() {
+            self.consumers[other].has_turn = false;
+            self.queue_for_turn(other);
+        }
+        self.take_groups_back(id, |_| true);
+    }
+
+    /// A consumer has left. If it had its queue for itself, the next such consumer is served, or all.
+    fn remove_sole(&mut self, id: QueueId, key: usize) {
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        let Some(served) = queue.sole_consumer() else { return };
+        queue.rare_mut().sole.remove(key);
+        if served == key {
+            let next = queue.sole_consumer().map_or_else(|| queue.receivers(), |next| vec![next]);
+            next.into_iter().for_each(|next| self.wake_consumer(next));
+        }
+    }
+
+    /// Keeps the messages of a delivery from its consumer from now on.
+    pub(crate) fn decline(&mut self, delivery: &Checkout) {
+        let (key, number) = (delivery.holder.consumer, delivery.holder.consumer_number);
+        let Some(consumer) = self.consumers.get_mut(key).filter(|c| c.number == number) else {
+            return;
+        };
+        let declined = consumer.declined.get_or_insert_default();
+        declined.add(delivery.first, delivery.len.into());
+        if let Some((first, len)) = declined.first().filter(|_| declined.count() > DECLINED_MAX) {
+            declined.take(first, len);
+        }
+        if let Some(queue) = self.queues.get_mut(consumer.queue)
+            && !queue.ready.is_choosing(key)
+        {
+            queue.ready.begin_choosing(key, Sequence::MAX);
+        }
+    }
+
+    /// Detaches the consumers of other sessions from a queue when the lasting session that holds it is
+    /// back. They may still settle their deliveries.
+    fn reclaim(&mut self, id: SessionId, queue: QueueId) {
+        let Some(queue) = self.queues.get(queue) else { return };
+        let is_other = |key: &usize| self.consumers[*key].session != id;
+        for key in queue.consumers.iter().filter(is_other).collect::<Vec<_>>() {
+            self.cancel_consumer(key, DetachReason::Reclaimed);
+        }
+    }
+
+    /// Removes a consumer from its queue and from the table. The caller has removed it from its
+    /// session.
+    pub(crate) fn remove_consumer(&mut self, key: usize) -> QueueId {
+        self.stop_waiting(key);
+        let consumer = self.consumers.table.remove(key);
+        if consumer.waits_for_outbox
+            && let Some(session) = self.sessions.get_mut(consumer.session)
+        {
+            session.paused.remove(key);
+        }
+        if consumer.no_local {
+            self.end_no_local(&consumer);
+        }
+        let mut next_active = None;
+        if let Some(queue) = self.queues.get_mut(consumer.queue) {
+            if consumer.look {
+                queue.rare_mut().looks.retain(|k| *k != key);
+            } else {
+                next_active = queue.remove_consumer(key, consumer.seniority());
+            }
+            if consumer.has_turn {
+                queue.turns.remove(consumer.priority, key);
+            }
+            queue.ready.end_choosing(key);
+        }
+        self.take_groups_back(consumer.queue, |owner| owner == consumer.number);
+        self.remove_sole(consumer.queue, key);
+        if let Some(next) = next_active {
+            self.wake_consumer(next);
+        }
+        self.queues.mark_used(self.turn, consumer.queue);
+        self.stats.update_queue(self.turn, self.queues, consumer.queue);
+        consumer.queue
+    }
+
+    /// Messages of a session are enqueued in the queue of its consumer `gone` again, unless another of
+    /// its consumers there has `no_local`.
+    fn end_no_local(&mut self, gone: &Consumer) {
+        let Some(session) = self.sessions.get_mut(gone.session) else { return };
+        let mut others = session.consumers.values().filter_map(|key| self.consumers.get(*key));
+        if !others.any(|other| other.no_local && other.queue == gone.queue)
+            && let Some(no_local) = &mut session.no_local
+        {
+            no_local.remove(&gone.queue);
+        }
+    }
+
+    /// Detaches a consumer for `reason`, and tells its session.
+    pub(crate) fn cancel_consumer(&mut self, key: usize, reason: DetachReason) {
+        let (session, id) = (self.consumers[key].session, self.consumers[key].id);
+        if let Some(s) = self.sessions.get_mut(session) {
+            s.consumers.remove(id);
+        }
+        self.remove_consumer(key);
+        self.sessions.tell(session, Event::Detached { consumer: id, reason });
+    }
+}

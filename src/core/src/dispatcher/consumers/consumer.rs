@@ -1,0 +1,115 @@
+//! One consumer, and the window that it may share with others.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use isthmus_model::{
+    AttachMode, ConsumerId, Credit, QueueId, SessionId, SharedFilter, Time, WindowId,
+};
+
+use crate::dispatcher::queues::{Keys, Ranges};
+
+/// The order in which consumers become the single active one, the smallest first: by priority, then the
+/// oldest.
+pub(crate) type Seniority = (Reverse<i64>, u64);
+
+/// One consumer.
+#[derive(Debug)]
+pub(crate) struct Consumer {
+    /// Unique, unlike its key in the table.
+    pub(crate) number: u64,
+    pub(crate) session: SessionId,
+    pub(crate) id: ConsumerId,
+    pub(crate) queue: QueueId,
+    pub(crate) mode: AttachMode,
+    /// Whether it only looks ([`Attach::look`]), and does not count as a consumer.
+    pub(crate) look: bool,
+    /// Whether messages of its own session are not enqueued for it.
+    pub(crate) no_local: bool,
+    /// See [`Attach::FLAGS_FAILED_ONLY`].
+    pub(crate) flags_failed_only: bool,
+    /// Higher ones are served first.
+    pub(crate) priority: i64,
+    pub(crate) credit: Credit,
+    /// How long it may hold a message, in milliseconds.
+    pub(crate) lease_ms: Option<u64>,
+    /// Whether it is ended if it holds one for longer.
+    pub(crate) times_out: bool,
+    /// Deliveries that it has not settled.
+    pub(crate) unsettled: u32,
+    /// Deliveries since it was attached.
+    pub(crate) delivered: u64,
+    /// Messages that it has given back as undeliverable here, if any.
+    pub(crate) declined: Option<Box<Ranges>>,
+    /// Whether it is among the queue's turns.
+    pub(crate) has_turn: bool,
+    /// What it wants; `None` for everything.
+    pub(crate) filter: Option<SharedFilter>,
+    /// The name that its client knows it by.
+    pub(crate) tag: Arc<str>,
+    /// Whether it chooses, and had seen every message when its queue was last served.
+    pub(crate) has_seen_all: bool,
+    /// Whether it is among those that wait for their shared window.
+    pub(super) waits_for_window: bool,
+    /// Whether it is among those that wait for room in their session's outbox.
+    pub(super) waits_for_outbox: bool,
+}
+
+/// Credit that consumers of a session share.
+#[derive(Debug, Default)]
+pub(crate) struct CreditWindow {
+    pub(crate) limit: Option<u32>,
+    pub(crate) used: u32,
+    /// Consumers that got nothing because it was full.
+    pub(crate) waiting: Keys,
+}
+
+impl CreditWindow {
+    /// How many more deliveries it allows.
+    pub(crate) fn left(&self) -> u32 {
+        self.limit.map_or(u32::MAX, |limit| limit.saturating_sub(self.used))
+    }
+}
+
+impl Consumer {
+    /// The window it shares with others.
+    pub(crate) fn window(&self) -> Option<WindowId> {
+        match self.credit {
+            Credit::Window { shared, .. } if self.mode == AttachMode::Consume => shared,
+            _ => None,
+        }
+    }
+
+    /// How many more deliveries its own credit allows.
+    pub(super) fn own_credit(&self) -> u32 {
+        match self.credit {
+            Credit::Window { limit: Some(limit), .. } if self.mode == AttachMode::Consume => {
+                limit.saturating_sub(self.unsettled)
+            }
+            Credit::Window { .. } | Credit::Unlimited => u32::MAX,
+            Credit::Explicit { credit, .. } => credit,
+            Credit::UpTo { total, .. } => {
+                u32::try_from(total.saturating_sub(self.delivered)).unwrap_or(u32::MAX)
+            }
+        }
+    }
+
+    /// Sets its credit. What is counted from the attach becomes explicit credit.
+    pub(crate) fn set_credit(&mut self, credit: Credit) {
+        self.credit = credit;
+        if let Credit::UpTo { drain, .. } = credit {
+            self.credit = Credit::Explicit { credit: self.own_credit(), drain, deadline: Time(0) };
+        }
+    }
+
+    /// Its place among those that may become the single active consumer.
+    pub(super) fn seniority(&self) -> Seniority {
+        (Reverse(self.priority), self.number)
+    }
+
+    /// Whether it gives up credit at `now` that it cannot use.
+    pub(super) fn drains_at(&self, now: Time) -> bool {
+        matches!(self.credit, Credit::Explicit { credit, drain: true, deadline }
+            if credit > 0 && deadline <= now)
+    }
+}

@@ -1,0 +1,238 @@
+//! Credit and turns: which consumer may get how many messages.
+
+use isthmus_model::{AttachMode, ConsumerId, Credit, Event, QueueId, SessionId, WindowId};
+
+use super::ConsumerManager;
+use super::consumer::Consumer;
+use crate::dispatcher::queues::{Checkout, Keys};
+use crate::dispatcher::sessions::CheckedOut;
+
+/// Queues with deliveries to one session at which those that were deleted are first forgotten.
+const CHECKED_OUT_MIN: usize = 64;
+
+impl ConsumerManager<'_> {
+    /// Serves a consumer again: its credit may have grown.
+    pub(super) fn wake_consumer(&mut self, key: usize) {
+        self.queue_for_turn(key);
+        self.queues.mark_dirty(self.consumers[key].queue);
+    }
+
+    /// Lets a consumer wait for its turn, unless it does already or its queue does not serve it.
+    pub(crate) fn queue_for_turn(&mut self, key: usize) {
+        let consumer = &mut self.consumers[key];
+        let (id, priority) = (consumer.queue, consumer.priority);
+        if let Some(queue) = self.queues.get_mut(id)
+            && (consumer.look || queue.serves(key))
+            && !std::mem::replace(&mut consumer.has_turn, true)
+        {
+            queue.turns.push(priority, key);
+        }
+    }
+
+    /// Remembers to tell a consumer with draining credit when that ends.
+    pub(super) fn watch_drain(&mut self, key: usize) {
+        let consumer = &self.consumers[key];
+        let Credit::Explicit { drain: true, deadline, .. } = consumer.credit else { return };
+        if let Some(queue) = self.queues.get_mut(consumer.queue) {
+            queue.drains = true;
+        }
+        if deadline > self.turn.clock.monotonic {
+            self.queues.wake_at(deadline, consumer.queue);
+        }
+    }
+
+    /// A consumer no longer waits for its shared window: it is detached, or has other credit.
+    pub(super) fn stop_waiting(&mut self, key: usize) {
+        let consumer = &mut self.consumers[key];
+        if std::mem::take(&mut consumer.waits_for_window)
+            && let Some(window) = consumer.window()
+            && let Some(session) = self.sessions.get_mut(consumer.session)
+            && let Some(window) = session.windows.get_mut(window)
+        {
+            window.waiting.remove(key);
+        }
+    }
+
+    /// Changes a consumer's credit.
+    pub(crate) fn set_credit(&mut self, session: SessionId, consumer: ConsumerId, credit: Credit) {
+        let key = self.sessions.get(session).and_then(|s| s.consumers.get(consumer)).copied();
+        let Some(key) = key else { return };
+        self.stop_waiting(key);
+        self.consumers[key].set_credit(credit);
+        self.watch_drain(key);
+        self.wake_consumer(key);
+    }
+
+    /// Sets the size of a shared window.
+    pub(crate) fn set_window(&mut self, session: SessionId, window: WindowId, limit: Option<u32>) {
+        let Some(s) = self.sessions.get_mut(session) else { return };
+        let window = s.windows.get_or_default(window);
+        window.limit = limit;
+        let waiting = std::mem::take(&mut window.waiting);
+        self.wake_waiting(&waiting, |consumer| consumer.waits_for_window = false);
+    }
+
+    /// Serves consumers again that have waited for something; `note` that they do no longer.
+    fn wake_waiting(&mut self, waiting: &Keys, note: impl Fn(&mut Consumer)) {
+        for key in waiting.iter() {
+            if let Some(consumer) = self.consumers.get_mut(key) {
+                note(consumer);
+                self.wake_consumer(key);
+            }
+        }
+    }
+
+    /// How many messages a consumer may get now by its own credit and its shared window, and how many
+    /// bytes its session's outbox has room for.
+    fn credit_of(&mut self, key: usize) -> (u32, u64) {
+        let consumer = &mut self.consumers[key];
+        let window = consumer.window();
+        let (own, all_unread) = (consumer.own_credit(), self.sessions.all_unread());
+        let session = self.sessions.get_mut(consumer.session).filter(|session| !session.has_left);
+        let Some(session) = session else { return (0, 0) };
+        let mut shared = u32::MAX;
+        if let Some(window) = window.and_then(|w| session.windows.get_mut(w)) {
+            shared = window.left();
+            if shared == 0 && !std::mem::replace(&mut consumer.waits_for_window, true) {
+                window.waiting.push_back(key);
+            }
+        }
+        let room = session.unread.room(all_unread, &self.turn.options, self.turn.clock.monotonic);
+        let credit = own.min(shared);
+        let is_paused = credit > 0 && room == 0;
+        if is_paused && !std::mem::replace(&mut consumer.waits_for_outbox, true) {
+            session.paused.push_back(key);
+        }
+        (credit, room)
+    }
+
+    /// Counts `len` deliveries of `bytes` bytes in all against the credit of a consumer.
+    pub(crate) fn spend_credit(&mut self, key: usize, len: u32, bytes: u64) {
+        let consumer = &mut self.consumers[key];
+        let window = consumer.window();
+        if consumer.mode == AttachMode::Consume {
+            consumer.unsettled += len;
+        }
+        consumer.delivered += u64::from(len);
+        if let Credit::Explicit { credit, .. } = &mut consumer.credit {
+            *credit = credit.saturating_sub(len);
+        }
+        if let Some(session) = self.sessions.add_unread(consumer.session, bytes)
+            && let Some(window) = window
+        {
+            session.windows.get_or_default(window).used += len;
+        }
+    }
+
+    /// Counts earlier deliveries as unsettled again, against the windows of their consumer.
+    pub(crate) fn count_unsettled(&mut self, key: usize, len: u32) {
+        let consumer = &mut self.consumers[key];
+        consumer.unsettled += len;
+        if let Some(window) = consumer.window()
+            && let Some(session) = self.sessions.get_mut(consumer.session)
+        {
+            session.windows.get_or_default(window).used += len;
+        }
+    }
+
+    /// Tells consumers with draining credit when it is spent, or given up because nothing is ready.
+    pub(crate) fn report_credit(&mut self, queue: QueueId) {
+        let Some(q) = self.queues.get(queue).filter(|q| q.drains) else { return };
+        let ready = q.ready.len();
+        // Nothing is there either where all groups wait for an earlier message, as far as they are
+        // known.
+        let all_wait = q.ready.groups().is_some_and(|groups| {
+            let unknown = groups.late().or_else(|| q.ready.next_from(groups.looked_upto()));
+            groups.is_empty() && (unknown.is_none() || !groups.has_room())
+        });
+        // Where messages are on their way back, there is something to wait for.
+        let is_empty = (ready == 0 && !q.waits_for_returns()) || all_wait;
+        let now = self.turn.clock.monotonic;
+        let mut drains = false;
+        for key in q.receivers() {
+            let consumer = &mut self.consumers[key];
+            let stands_by =
+                !consumer.look && self.queues.get(queue).is_some_and(|queue| !queue.serves(key));
+            let drained =
+                (is_empty || stands_by || consumer.has_seen_all) && consumer.drains_at(now);
+            let Credit::Explicit { credit, drain: drain @ true, .. } = &mut consumer.credit else {
+                continue;
+            };
+            if !drained && *credit > 0 {
+                drains = true;
+                continue;
+            }
+            // They are told once.
+            *credit = 0;
+            *drain = false;
+            let (session, consumer) = (consumer.session, consumer.id);
+            self.sessions.tell(session, Event::CreditState { consumer, credit: 0, drained, ready });
+        }
+        if let Some(q) = self.queues.get_mut(queue) {
+            q.drains = drains;
+        }
+    }
+
+    /// The next consumer that can take a message, with its credit and the bytes that its outbox has
+    /// room for. Consumers of the highest priority take turns; lower ones follow if none of them can.
+    pub(crate) fn next_consumer(&mut self, id: QueueId) -> Option<(usize, u32, u64)> {
+        loop {
+            let key = self.queues.get_mut(id)?.turns.pop()?;
+            let (credit, room) = self.credit_of(key);
+            let consumer = &mut self.consumers[key];
+            if credit > 0 && room > 0 {
+                self.queues.get_mut(id)?.turns.push(consumer.priority, key);
+                return Some((key, credit, room));
+            }
+            consumer.has_turn = false;
+        }
+    }
+
+    /// Notes deliveries that wait for their settlement.
+    pub(crate) fn check_out(&mut self, id: QueueId, checkout: Checkout) {
+        if let Some(queue) = self.queues.get_mut(id) {
+            let checkouts = queue.checkouts_mut();
+            checkouts.insert(checkout);
+            if checkouts.needs_timer(checkout.deadline) {
+                self.queues.wake_at(checkout.deadline, id);
+            }
+        }
+        self.note_checkout(checkout.holder.session, id);
+    }
+
+    /// See [`crate::Dispatcher::written`].
+    pub(crate) fn written(&mut self, id: SessionId, bytes: u64) {
+        let paused = self.sessions.written(id, bytes, self.turn.clock.monotonic);
+        self.wake_waiting(&paused, |consumer| consumer.waits_for_outbox = false);
+    }
+
+    /// Remembers that a session has deliveries of a queue. Deleted queues are forgotten as the set
+    /// grows: a session may outlive any number of them.
+    pub(crate) fn note_checkout(&mut self, id: SessionId, queue: QueueId) {
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        let CheckedOut { from, max } = &mut **session.checked_out.get_or_insert_default();
+        if from.insert(queue) && from.len() > *max {
+            from.retain(|id| self.queues.contains(*id));
+            *max = 2 * from.len() + CHECKED_OUT_MIN;
+        }
+    }
+
+    /// Gives the credit of settled deliveries back to their consumer and its shared window.
+    pub(crate) fn refund_credit(&mut self, queue: QueueId, c: &Checkout) {
+        let holder = c.holder;
+        if let Some(consumer) = self.consumers.get_mut(holder.consumer)
+            && consumer.number == holder.consumer_number
+        {
+            consumer.unsettled -= c.len;
+            self.wake_consumer(holder.consumer);
+        }
+        self.queues.mark_dirty(queue);
+        let Some(window) = holder.window else { return };
+        let Some(session) = self.sessions.get_mut(holder.session) else { return };
+        if let Some(window) = session.windows.get_mut(window) {
+            window.used = window.used.saturating_sub(c.len);
+            let waiting = std::mem::take(&mut window.waiting);
+            self.wake_waiting(&waiting, |consumer| consumer.waits_for_window = false);
+        }
+    }
+}

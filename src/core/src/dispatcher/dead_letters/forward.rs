@@ -1,0 +1,135 @@
+//! Publishing a message to the dead-letter exchange of its queue.
+
+use std::sync::Arc;
+
+use isthmus_model::{Annotations, DeathReason, DiscardReason, QueueId, Time, attributes};
+
+use super::deaths::is_cycle;
+use super::{Cause, DeadLetters};
+use crate::MessageRun;
+use crate::dispatcher::routing::{Origin, Targets};
+use crate::topology::SERVICE_QUEUE_PREFIX;
+
+/// When the next log entry has this many bytes, dead letters that would have to be copied into it
+/// wait, or are dropped if a full queue has refused them. The log takes entries of up to 1 GiB, and a
+/// larger one would end the process.
+const COPIED_BYTES_MAX: u64 = 512 << 20;
+
+impl DeadLetters<'_> {
+    /// Publishes one message to the dead-letter exchange of its queue, or to the fallback for JMS.
+    pub(crate) fn dead_letter(
+        &mut self,
+        id: QueueId,
+        run: &MessageRun,
+        from: Origin,
+        cause: Cause,
+    ) {
+        let reason = cause.reason();
+        if from != Origin::Log
+            && self.turn.proposals.bytes() + run.payload_bytes() > COPIED_BYTES_MAX
+            && self.turn.proposals.has_facts()
+        {
+            return match from {
+                Origin::Memory => self.hold_dead_letter(id, run, cause),
+                _ => self.stats.count_dropped(self.queues, id, reason.into(), 1),
+            };
+        }
+        let Some(queue) = self.queues.get(id) else { return };
+        let may_hold = from != Origin::Publisher && queue.holds_unroutable(cause);
+        let mut annotations = self.with_death(run, queue, reason);
+        let vhost = Arc::clone(&queue.vhost);
+        // CC and BCC keys count unless the queue replaces the routing key.
+        let record = &run.batch.records[run.record as usize];
+        let keeps_keys = queue.options().dead_letter_routing_key.is_none()
+            && annotations.routing_key.as_deref() == Some(run.batch.routing_key(record));
+        let keeps = self.keeps_history(id, run, reason);
+        // Each round takes a consumer then that has failed: nobody expects the message to be
+        // dropped.
+        let may_return = keeps.is_some() && reason == DeathReason::DeliveryLimit;
+        let mut routed = match annotations.exchange {
+            Some(_) => self.dead_letter_targets(&vhost, run, &annotations, keeps_keys, may_return),
+            None => Err(reason.into()),
+        };
+        if may_hold && matches!(routed, Err(DiscardReason::DeadLetterUnroutable)) {
+            return self.hold_dead_letter(id, run, cause);
+        }
+        if routed.is_err()
+            && self.fallback_takes(id, run, cause)
+            && let Some(fallback) = self.route_to_fallback(&vhost, run, &mut annotations)
+        {
+            routed = Ok(Targets { queues: vec![fallback], ..Targets::default() });
+        }
+        if let Err(why) = routed {
+            self.stats.count_dropped(self.queues, id, why, 1);
+        } else if let Some(queue) = self.queues.get_mut(id) {
+            queue.counters_mut().dead_lettered += 1;
+            self.stats.counters.dead_lettered += 1;
+        }
+        let targets = routed.unwrap_or_default();
+        let annotations = Arc::new(annotations);
+        let is_delayed = self.queues.is_holding_queue(&targets.queues);
+        self.router().move_message(id, run, from, targets, &annotations, keeps);
+        if let (Some(exchange), Some(key)) = (&annotations.exchange, &annotations.routing_key)
+            && !is_delayed
+        {
+            self.router().retain_moved(&vhost, exchange, key, run, &annotations);
+        }
+    }
+
+    /// When a dead letter came, and how often its delivery has failed, if that counts on where it goes:
+    /// where the queue has its target as an attribute, as Amazon SQS does it.
+    fn keeps_history(
+        &self,
+        id: QueueId,
+        run: &MessageRun,
+        reason: DeathReason,
+    ) -> Option<(Time, u32)> {
+        let queue = self.queues.get(id)?;
+        queue.attributes()?.get(attributes::DEAD_LETTER_QUEUE)?;
+        let has_failed = u32::from(reason == DeathReason::DeliveryLimit);
+        // In strict queues its time begins anew.
+        let is_strict = queue.ready.groups().is_some();
+        let since = if is_strict { self.turn.clock.log } else { run.enqueued_at };
+        Some((since, run.delivery_count.saturating_add(has_failed)))
+    }
+
+    /// The queues that a dead letter goes to. Queues that it came from are left out if it would go
+    /// round in a circle without any consumer, unless it `may_return`.
+    fn dead_letter_targets(
+        &mut self,
+        vhost: &str,
+        run: &MessageRun,
+        annotations: &Annotations,
+        keeps_keys: bool,
+        may_return: bool,
+    ) -> Result<Targets, DiscardReason> {
+        let (Some(exchange), Some(key)) = (&annotations.exchange, &annotations.routing_key) else {
+            return Err(DiscardReason::DeadLetterUnroutable);
+        };
+        let mut head = self.turn.routed(&run.batch, run.record);
+        let more = if keeps_keys { head.more_keys() } else { Vec::new() };
+        let keys: Vec<&str> = std::iter::once(&**key).chain(more.iter().map(|k| &**k)).collect();
+        let mut targets = Vec::new();
+        let routed = if annotations.delay_spent {
+            self.catalog.topology().route_now(vhost, exchange, &keys, &mut head, &mut targets)
+        } else {
+            self.catalog.topology().route(vhost, exchange, &keys, &mut head, &mut targets)
+        };
+        let mut why = DiscardReason::DeadLetterUnroutable;
+        routed.map_err(|_| why)?;
+        targets.retain(|id| {
+            let Some(name) = self.queues.get(*id).map(|queue| &queue.def.name) else {
+                return false;
+            };
+            // A dead letter keeps its subscription's mark, so SNS would take it for a new notification.
+            let is_forbidden = exchange.is_empty() && name.starts_with(SERVICE_QUEUE_PREFIX);
+            if !may_return && is_cycle(name, &annotations.deaths) {
+                why = DiscardReason::DeadLetterCycle;
+                return false;
+            }
+            !is_forbidden && !self.catalog.is_dying(*id)
+        });
+        let marks = self.router().end_routing(head, &targets);
+        if targets.is_empty() { Err(why) } else { Ok(Targets { marks, queues: targets }) }
+    }
+}

@@ -1,0 +1,81 @@
+//! `ActiveMQ.DLQ`: the fallback for JMS messages that no dead-letter exchange takes.
+//!
+//! Queues are shared between protocols, so the clients decide whose rules apply: the consumer for a
+//! poison message, and the publisher for an expired one. See ADR 17.
+
+use std::sync::Arc;
+
+use isthmus_model::jms::{DEAD_LETTER_QUEUE, ORIGINAL_EXPIRATION};
+use isthmus_model::{
+    Annotations, DeathReason, EncodingId, QueueId, RecordFlags, Table, Time, Value,
+};
+
+use super::{Cause, DeadLetters};
+use crate::MessageRun;
+use crate::dispatcher::queues::Queue;
+use crate::topology::SERVICE_QUEUE_PREFIX;
+
+impl DeadLetters<'_> {
+    /// Whether any message that leaves `queue` for this cause can go to the fallback.
+    pub(super) fn has_fallback(&self, queue: &Queue, cause: Cause) -> bool {
+        let applies = match cause {
+            // Whoever has set an exchange wants poison messages kept, on an upgraded broker too.
+            Cause::Poison => {
+                self.turn.jms_dead_letters || queue.options().dead_letter_exchange.is_some()
+            }
+            Cause::Plain(DeathReason::Expired) | Cause::FullWhenDue => self.turn.jms_dead_letters,
+            Cause::Plain(_) => false,
+        };
+        let name = &*queue.def.name;
+        applies && name != DEAD_LETTER_QUEUE && !name.starts_with(SERVICE_QUEUE_PREFIX)
+    }
+
+    /// Whether the fallback takes any message of `run`.
+    pub(super) fn fallback_takes(&self, id: QueueId, run: &MessageRun, cause: Cause) -> bool {
+        let Some(queue) = self.queues.get(id).filter(|queue| self.has_fallback(queue, cause))
+        else {
+            return false;
+        };
+        let (batch, ttl_ms) = (&*run.batch, queue.options().message_ttl_ms);
+        let encoding = self.turn.options.encodings.get(batch.encoding);
+        // Plain AMQP 1.0 clients show ActiveMQ's conventions only by creating queues on first use.
+        let are_all_jms = batch.encoding == EncodingId::AMQP_1_0 && queue.is_sticky();
+        // Copies for non-durable subscribers and MQTT sessions would flood the queue.
+        let keeps_copies = queue.is_durable() && !self.clients.is_held(id);
+        (0..run.len).any(|i| {
+            let record = &batch.records[(run.record + i) as usize];
+            let is_jms = || {
+                (keeps_copies || record.exchange.len == 0)
+                    && (are_all_jms || encoding.is_some_and(|e| e.is_jms(batch.head(record))))
+            };
+            record.flags.has(RecordFlags::DURABLE)
+                && match cause {
+                    Cause::Poison => true,
+                    Cause::FullWhenDue => is_jms(),
+                    // An operator sets a queue's time to live to get rid of messages.
+                    Cause::Plain(_) => {
+                        run.expires_at(i, None) == run.expires_at(i, ttl_ms) && is_jms()
+                    }
+                }
+        })
+    }
+
+    /// Addresses a dead letter to the fallback, and returns that queue. It is created if necessary.
+    pub(super) fn route_to_fallback(
+        &mut self,
+        vhost: &Arc<str>,
+        run: &MessageRun,
+        annotations: &mut Annotations,
+    ) -> Option<QueueId> {
+        let id = self.topology_editor().ensure_durable_queue(vhost, DEAD_LETTER_QUEUE)?;
+        self.catalog.ensure_policies(self.turn, self.queues, id);
+        annotations.exchange = Some("".into());
+        annotations.routing_key = Some(DEAD_LETTER_QUEUE.into());
+        let expires_at = run.expires_at(0, None);
+        if expires_at != Time::NEVER && self.turn.logs_attributes {
+            let ms = Value::Int(expires_at.as_millis().cast_signed());
+            annotations.headers.merge(&Table(vec![(ORIGINAL_EXPIRATION.to_owned(), ms)]));
+        }
+        Some(id)
+    }
+}

@@ -1,0 +1,126 @@
+//! Purging queues, over several turns if there is much to drop.
+
+use isthmus_model::{DiscardReason, QueueId, Reply, Sequence, SessionId, Token};
+
+use super::Deliverer;
+use crate::Ledger;
+use crate::dispatcher::sessions::{Request, ResumeOn};
+
+/// A purge in progress.
+#[derive(Debug)]
+pub(crate) struct PurgeProgress {
+    token: Token,
+    queue: QueueId,
+    /// Messages from this sequence on stay: they came later.
+    end: Sequence,
+    /// Messages dropped so far.
+    count: u64,
+    /// Whether messages go that somebody has taken or that are not visible yet.
+    takes_all: bool,
+    /// Whether it has waited for messages that were on their way through the log.
+    has_waited: bool,
+}
+
+impl Deliverer<'_> {
+    /// Drops every ready message of a queue, or every message if it `takes_all`.
+    pub(crate) fn purge(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        token: Token,
+        queue: &str,
+        takes_all: bool,
+    ) {
+        match self.catalog.usable_queue(self.sessions, session, queue) {
+            Ok((queue, _)) => {
+                let end = self.queues.get(queue).map_or(0, |queue| queue.next);
+                let (count, has_waited) = (0, false);
+                let purge = PurgeProgress { token, queue, end, count, takes_all, has_waited };
+                let purge = Box::new(purge);
+                match takes_all {
+                    true => self.continue_purge_all(ledger, session, purge),
+                    false => self.continue_purge(ledger, session, purge),
+                }
+            }
+            Err(error) => self.sessions.answer_committed(self.turn, session, token, Err(error)),
+        }
+    }
+
+    /// Drops as many messages as one turn may, and the rest later. Finding each run takes time, and
+    /// there are many where messages came one by one or with changing priorities.
+    pub(crate) fn continue_purge(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        mut purge: Box<PurgeProgress>,
+    ) {
+        if purge.takes_all {
+            return self.continue_purge_all(ledger, session, purge);
+        }
+        let (id, mark) = (purge.queue, self.turn.proposals.mark());
+        let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing);
+        while let Some(queue) = self.queues.get(id) {
+            let range = queue.ready.peek_below(purge.end);
+            if range.is_none() && queue.held_dead_letters().0 == 0 {
+                break;
+            }
+            if self.turn.is_budget_spent() && !all_at_once {
+                self.sessions.follow_facts_since(self.turn, mark, session);
+                self.stats.update_queue(self.turn, self.queues, id);
+                return self.sessions.suspend(session, Request::Purge(purge), ResumeOn::NextTurn);
+            }
+            let Some(queue) = self.queues.get_mut(id) else { break };
+            let (first, len) = if let Some(range) = range {
+                let Some(part) = queue.find(ledger, range.first, range.len) else {
+                    panic!("queue {id}: message {} is ready and nowhere", range.first);
+                };
+                queue.ready.take(range.priority, part.len());
+                queue.ready_bytes -= part.body_bytes();
+                (range.first, part.len())
+            } else {
+                let Some(sequence) = queue.pop_held_dead_letter(Sequence::MAX) else { break };
+                (sequence, 1)
+            };
+            self.turn.budget.add_steps(1);
+            purge.count += len;
+            self.stats.count_discards(DiscardReason::Purged, len);
+            self.queues.remove_messages(self.turn, id, first, len);
+        }
+        self.sessions.follow_facts_since(self.turn, mark, session);
+        self.stats.update_queue(self.turn, self.queues, id);
+        let PurgeProgress { token, count, .. } = *purge;
+        self.sessions.answer_committed(self.turn, session, token, Ok(Reply::Messages(count)));
+    }
+
+    /// As [`Deliverer::continue_purge`], whoever has the messages. What is on its way through the log is
+    /// dropped once it has arrived.
+    fn continue_purge_all(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        mut purge: Box<PurgeProgress>,
+    ) {
+        let (id, mark) = (purge.queue, self.turn.proposals.mark());
+        let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing);
+        let (count, is_all) = self.drop_some_below(ledger, id, purge.end, all_at_once);
+        purge.count += count;
+        self.stats.count_discards(DiscardReason::Purged, count);
+        self.sessions.follow_facts_since(self.turn, mark, session);
+        self.stats.update_queue(self.turn, self.queues, id);
+        let queue = self.queues.get(id);
+        let are_under_way = queue.is_some_and(|queue| {
+            queue.pending > 0 || queue.rare().is_some_and(|rare| rare.returning > 0)
+        });
+        if !all_at_once && (!is_all || (are_under_way && !purge.has_waited)) {
+            if is_all {
+                purge.has_waited = true;
+                self.sessions.follow_newest_entry(self.turn, session);
+            }
+            return self.sessions.suspend(session, Request::Purge(purge), ResumeOn::NextTurn);
+        }
+        self.queues.forget_all_answers(self.turn, ledger, id);
+        self.queues.mark_dirty(id);
+        let PurgeProgress { token, count, .. } = *purge;
+        self.sessions.answer_committed(self.turn, session, token, Ok(Reply::Messages(count)));
+    }
+}

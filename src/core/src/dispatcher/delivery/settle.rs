@@ -1,0 +1,350 @@
+//! Settling deliveries.
+
+use std::sync::Arc;
+
+use isthmus_model::jms::Failure;
+use isthmus_model::{
+    Command, DeathReason, DetachReason, Outcome, QueueId, Reply, Sequence, SessionId, Settlement,
+    Time, Token, Value, attributes,
+};
+
+use super::Deliverer;
+use crate::Ledger;
+use crate::dispatcher::dead_letters::Cause;
+use crate::dispatcher::queues::{Checkout, Holder, Need, QueueEffect};
+use crate::dispatcher::sessions::{Request, ResumeOn};
+use crate::dispatcher::stats::Warning;
+use crate::dispatcher::turn::check_leases;
+use crate::leases::{Lease, LeasedRun};
+use crate::policy::Retry;
+
+/// Messages that are rejected or requeued between two checks of the turn's budget.
+const SLICE: u32 = 1000;
+
+/// Runs of deliveries whose lease ends between two checks of the turn's budget.
+const LEASES_AT_ONCE: usize = 100;
+
+impl Deliverer<'_> {
+    /// Settles deliveries. Those that are settled already, or were delivered under another epoch,
+    /// are ignored.
+    pub(crate) fn settle(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        token: Token,
+        settlements: Vec<Settlement>,
+    ) {
+        let mark = self.turn.proposals.mark();
+        let Some((settlements, when)) = self.settle_slice(ledger, session, settlements) else {
+            return self.sessions.answer_since(self.turn, mark, session, token, Ok(Reply::Ok));
+        };
+        // The answer waits for what is done already.
+        self.sessions.follow_facts_since(self.turn, mark, session);
+        let rest = Command::Settle { token, settlements, transaction: None };
+        self.sessions.suspend(session, Request::Command(rest), when);
+        if when == ResumeOn::MovesAllowed && self.bring_forward(session) {
+            self.sessions.suspended.end_waiting_to_move(session);
+        }
+    }
+
+    /// Settles as much as one turn may, and returns the rest with when it goes on. Accepting costs next
+    /// to nothing; other messages are moved one by one. Rejections that wait for memory hold up none of
+    /// the others.
+    fn settle_slice(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        settlements: Vec<Settlement>,
+    ) -> Option<(Vec<Settlement>, ResumeOn)> {
+        let all_at_once = self.sessions.get(session).is_none_or(|s| s.closing)
+            || settlements.iter().all(|s| s.outcome == Outcome::Accept);
+        if all_at_once {
+            self.settle_now(ledger, session, &settlements);
+            return None;
+        }
+        // Until its consumers are gone, they keep others from their queues. That must not wait for memory.
+        let has_left = self.sessions.get(session).is_some_and(|s| s.has_left);
+        let mut held: Vec<Settlement> = Vec::new();
+        let mut left = settlements.into_iter();
+        while let Some(next) = left.next() {
+            let mut next = next;
+            while next.len > 0 {
+                let len =
+                    if next.outcome == Outcome::Accept { next.len } else { next.len.min(SLICE) };
+                let slice = [Settlement { len, ..next }];
+                let when = if self.turn.is_budget_spent() {
+                    Some(ResumeOn::NextTurn)
+                } else if !has_left
+                    && !self.turn.may_move()
+                    && self.queues.is_move(self.turn, &next)
+                {
+                    held.push(next);
+                    break;
+                } else {
+                    // What needs too many pages at once is settled page by page.
+                    let lacks_pages =
+                        self.queues.need_pages(self.turn, ledger, &slice) == Need::Awaited;
+                    lacks_pages.then_some(ResumeOn::PagesLoaded)
+                };
+                if let Some(when) = when {
+                    held.push(next);
+                    held.extend(left);
+                    return Some((held, when));
+                }
+                self.settle_now(ledger, session, &slice);
+                next.first += u64::from(len);
+                next.len -= len;
+            }
+        }
+        (!held.is_empty()).then_some((held, ResumeOn::MovesAllowed))
+    }
+
+    /// Settles deliveries at once. The session's later effects wait for the commit only if a message
+    /// is requeued or moved; an accepted message is gone for everybody already.
+    pub(crate) fn settle_now(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        settlements: &[Settlement],
+    ) {
+        let mark = self.turn.proposals.mark();
+        for s in settlements {
+            let Some(queue) = self.queues.get_mut(s.queue) else { continue };
+            let taken = queue.checkouts_mut().take(s.first, s.len, s.epoch);
+            if s.outcome == Outcome::Accept && !taken.is_empty() {
+                let len: u64 = taken.iter().map(|checkout| u64::from(checkout.len)).sum();
+                queue.counters_mut().acknowledged += len;
+            }
+            for checkout in taken {
+                self.consumer_manager().refund_credit(s.queue, &checkout);
+                self.settle_checkout(ledger, s.queue, &checkout, s.outcome);
+            }
+        }
+        if settlements.iter().any(|s| s.outcome != Outcome::Accept) {
+            self.sessions.follow_facts_since(self.turn, mark, session);
+        }
+    }
+
+    /// Moves the deadlines of deliveries that are still checked out under the epochs named.
+    pub(crate) fn extend(
+        &mut self,
+        session: SessionId,
+        token: Token,
+        deliveries: &[Settlement],
+        deadline: Time,
+    ) {
+        for d in deliveries {
+            let Some(queue) = self.queues.get_mut(d.queue) else { continue };
+            let checkouts = queue.checkouts_mut();
+            for checkout in checkouts.take(d.first, d.len, d.epoch) {
+                checkouts.insert(Checkout { deadline, ..checkout });
+            }
+            self.queues.wake_at(deadline, d.queue);
+        }
+        self.sessions.answer(self.turn, session, token, Ok(Reply::Ok));
+    }
+
+    /// Requeues deliveries whose lease has run out, as failed ones: [`LEASES_AT_ONCE`] runs at the most.
+    /// Returns whether that was all.
+    pub(crate) fn expire_leases(&mut self, ledger: &Ledger, id: QueueId) -> bool {
+        let queue = self.queues.get_mut(id);
+        let Some(checkouts) = queue.and_then(|queue| queue.checkouts.as_mut()) else { return true };
+        let due = checkouts.take_due(self.turn.clock.monotonic, LEASES_AT_ONCE);
+        if let Some(next) = checkouts.next_timer(self.turn.clock.monotonic) {
+            self.queues.wake_at(next, id);
+        }
+        for checkout in &due {
+            self.consumer_manager().refund_credit(id, checkout);
+            self.settle_checkout(ledger, id, checkout, Outcome::Requeue);
+        }
+        for Holder { consumer, consumer_number, .. } in due.iter().map(|run| run.holder) {
+            let late = self.consumers.get(consumer).filter(|c| c.number == consumer_number);
+            if late.is_some_and(|late| late.times_out) {
+                self.consumer_manager().cancel_consumer(consumer, DetachReason::TimedOut);
+                self.declarations().delete_if_abandoned(id);
+            }
+        }
+        due.len() < LEASES_AT_ONCE
+    }
+
+    fn settle_checkout(&mut self, ledger: &Ledger, id: QueueId, c: &Checkout, outcome: Outcome) {
+        let outcome = self.queues.effective_outcome(self.turn, id, outcome);
+        if matches!(outcome, Outcome::Modify { undeliverable_here: true, .. }) {
+            self.consumer_manager().decline(c);
+        }
+        self.settle_range(ledger, id, c.first, c.len.into(), outcome);
+    }
+
+    /// Settles messages that are neither ready, hidden nor checked out any more.
+    pub(crate) fn settle_range(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        first: Sequence,
+        len: u64,
+        outcome: Outcome,
+    ) {
+        if outcome != Outcome::Accept {
+            self.turn.budget.add_steps(1);
+        }
+        match outcome {
+            Outcome::Accept => {
+                self.stats.counters.acknowledged += len;
+                self.queues.remove_messages(self.turn, id, first, len);
+            }
+            Outcome::Requeue => self.requeue_failed(ledger, id, first, len),
+            Outcome::Modify { delivery_failed: true, .. } => {
+                self.requeue_failed(ledger, id, first, len);
+            }
+            Outcome::Modify { .. } => {
+                let retry = self.retry_of(ledger, id).filter(|retry| retry.returned);
+                if let Some(retry) = retry {
+                    let lease = retry.lease(self.turn.clock.log, 1);
+                    return self.queues.hide(self.turn, id, LeasedRun { first, len, lease });
+                }
+                if let Some(queue) = self.queues.get_mut(id) {
+                    queue.requeue(ledger, first, len);
+                }
+                self.queues.mark_dirty(id);
+            }
+            Outcome::Reject => {
+                self.dead_letters().discard_range(ledger, id, first, len, DeathReason::Rejected);
+            }
+            Outcome::DeadLetter(Failure::Expired) => {
+                self.stats.counters.expired += len;
+                if let Some(queue) = self.queues.get_mut(id) {
+                    queue.counters_mut().expired += len;
+                }
+                self.dead_letters().discard_range(ledger, id, first, len, DeathReason::Expired);
+            }
+            Outcome::DeadLetter(_) => {
+                self.dead_letters().discard_range(ledger, id, first, len, Cause::Poison)
+            }
+        }
+    }
+
+    /// Requeues messages with one more failed delivery, and drops or dead-letters those that exceed
+    /// the queue's delivery limit. Where the queue says so, they are tried again after some time only.
+    pub(crate) fn requeue_failed(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        first: Sequence,
+        len: u64,
+    ) {
+        let Some(queue) = self.queues.get(id) else { return };
+        let retry = self.retry_of(ledger, id).filter(|retry| retry.failed);
+        let has_limit = queue.options().delivery_limit.is_some() && !self.lacks_dead_letters(id);
+        if !has_limit && retry.is_none() {
+            return self.requeue_counted(ledger, id, first, len, None);
+        }
+        let mut at = first;
+        while at < first + len {
+            let Some(queue) = self.queues.get_mut(id) else { return };
+            let Some(part) = queue.find(ledger, at, first + len - at) else {
+                panic!("queue {id}: message {at} is checked out and nowhere");
+            };
+            let count = part.delivery_count(0);
+            let rest = (part.end() - at) as u32;
+            let alike =
+                (1..rest).take_while(|i| part.delivery_count(*i) == count).count() as u64 + 1;
+            let from = at;
+            at += alike;
+            let failed = u64::from(count) + 1;
+            if !has_limit || queue.options().delivery_limit.is_none_or(|limit| failed <= limit) {
+                let lease = retry.map(|retry| retry.lease(self.turn.clock.log, failed));
+                self.requeue_counted(ledger, id, from, alike, lease);
+                continue;
+            }
+            if queue.options().dead_letter_exchange.is_none() {
+                let undeliverable = &mut queue.rare_mut().undeliverable;
+                *undeliverable += alike;
+                let total = *undeliverable;
+                self.stats.warn(Warning::Undeliverable {
+                    vhost: Arc::clone(&queue.vhost),
+                    queue: Arc::clone(&queue.def.name),
+                    total,
+                });
+            }
+            self.dead_letters().discard_range(ledger, id, from, alike, DeathReason::DeliveryLimit);
+        }
+    }
+
+    /// Counts a failed delivery of each message and requeues it. A durable message is ready again once
+    /// the count is committed, so that no delivery shows a count that a failover could take back.
+    fn requeue_counted(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        first: Sequence,
+        len: u64,
+        lease: Option<Lease>,
+    ) {
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        for (first, len, durable) in queue.by_durability(first, len) {
+            if durable {
+                self.turn.log_failed(id, first, len);
+                if let Some(lease) = lease {
+                    self.turn.log_lease(id, LeasedRun { first, len, lease });
+                }
+                self.turn.proposals.after_next(QueueEffect::Requeue {
+                    queue: id,
+                    first,
+                    len,
+                    lease,
+                });
+                if let Some(queue) = self.queues.get_mut(id) {
+                    queue.rare_mut().returning += len;
+                    if let Some(leased) = queue.leased_if_any() {
+                        leased.returning.add(first, len);
+                    }
+                }
+            } else if let Some(queue) = self.queues.get_mut(id) {
+                queue.volatile_mut().count_failed(first, len);
+                match lease {
+                    None => queue.requeue(ledger, first, len),
+                    Some(lease) => queue.leased_mut().hidden.hide(LeasedRun { first, len, lease }),
+                }
+                self.queues.mark_dirty(id);
+            }
+        }
+    }
+
+    /// When messages of a queue are tried again that come back. Before every member of the cluster reads
+    /// what that needs, it is at once.
+    fn retry_of(&self, ledger: &Ledger, id: QueueId) -> Option<Retry> {
+        let retry = self.queues.get(id)?.rare()?.retry?;
+        check_leases(ledger).is_ok().then_some(retry)
+    }
+
+    /// Whether the queue is missing that is to get the messages which were delivered too often. They stay
+    /// where they are then: whoever set it on the queue does not want them dropped.
+    fn lacks_dead_letters(&self, id: QueueId) -> bool {
+        let Some(queue) = self.queues.get(id) else { return false };
+        let target = queue.attributes().and_then(|set| set.get(attributes::DEAD_LETTER_QUEUE));
+        let target = target.and_then(Value::as_str);
+        target.is_some_and(|target| {
+            let found = self.catalog.topology().queue(&queue.vhost, target).ok();
+            found.is_none_or(|found| self.catalog.is_dying(found.id))
+        })
+    }
+
+    /// Requeues what of a queue is delivered to a session, as failed deliveries: `max` runs at the most.
+    /// Returns whether that was all.
+    pub(crate) fn requeue_some_of(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        session: SessionId,
+        max: usize,
+    ) -> bool {
+        let queue = self.queues.get_mut(id);
+        let Some(checkouts) = queue.and_then(|queue| queue.checkouts.as_mut()) else { return true };
+        let taken = checkouts.take_of(session, max);
+        for checkout in &taken {
+            self.settle_checkout(ledger, id, checkout, Outcome::Requeue);
+        }
+        self.stats.update_queue(self.turn, self.queues, id);
+        taken.len() < max
+    }
+}

@@ -1,0 +1,129 @@
+//! The end of a turn: timers fire, and each queue that has something new is served.
+
+use isthmus_model::{QueueId, Sequence, Time};
+
+use super::Dispatcher;
+use super::delivery::Served;
+use super::turn::has_attributes;
+use crate::Ledger;
+
+impl Dispatcher {
+    /// Delivers what can be delivered, expires and drops what is due. To be called once, at the end
+    /// of every turn.
+    pub fn dispatch(&mut self, ledger: &Ledger) {
+        self.turn.logs_attributes = has_attributes(ledger);
+        self.turn.begin_slice();
+        self.fire_timers(ledger);
+        self.lease_manager().end_takes();
+        // Deliveries of one call share an epoch: no message is delivered twice within it.
+        self.turn.begin_epoch();
+        self.turn.begin_slice();
+        self.continue_queue_cleanup();
+        self.continue_queue_deletions();
+        self.client_manager().expire_clients();
+        self.clean_up_deleted_queues();
+        self.router().expire_retained();
+        self.catalog.apply_changed_policies(&self.turn, &mut self.queues);
+        self.turn.begin_slice();
+        self.turn.budget.begin_serving();
+        while !self.turn.is_budget_spent()
+            && !self.turn.budget.has_served_enough()
+            && let Some(id) = self.queues.next_to_serve()
+        {
+            self.turn.budget.add_served();
+            if let Some(queue) = self.queues.get_mut(id) {
+                queue.dirty = false;
+                self.serve(ledger, id);
+                self.stats.update_queue(&self.turn, &mut self.queues, id);
+            }
+        }
+        self.queues.end_serving();
+        // A dead letter may have replaced a dying queue.
+        self.clean_up_deleted_queues();
+        if !self.sessions.suspended.is_empty() {
+            // With a budget of their own, so that queues cannot keep them waiting for ever.
+            self.turn.begin_slice();
+            self.resume_suspended(ledger);
+        }
+        self.queues.trim_pages();
+    }
+
+    /// Delivers from one queue until it is empty or nobody has credit.
+    fn serve(&mut self, ledger: &Ledger, id: QueueId) {
+        self.catalog.ensure_policies(&self.turn, &mut self.queues, id);
+        self.dead_letters().discard_awaiting_pages(ledger, id);
+        if self.queues.get(id).is_some_and(|q| q.delays.is_some()) {
+            return self.ingress().release_due(ledger, id);
+        }
+        let rare = self.queues.get(id).and_then(|queue| queue.rare());
+        let holds_dead_letters = rare.is_some_and(|rare| rare.held_dead_letters.is_some());
+        if rare.is_some_and(|rare| rare.leased.is_some() || rare.retention.is_some()) {
+            self.lease_manager().serve_leases(ledger, id);
+        }
+        let ready = self.queues.get(id).map(|queue| &queue.ready);
+        let served = if ready.is_some_and(|r| r.groups().is_some() || r.is_chosen_from()) {
+            self.deliverer().serve_choosing(ledger, id)
+        } else {
+            self.deliverer().serve_in_order(ledger, id)
+        };
+        match (served, self.queues.get_mut(id)) {
+            (Served::Enough, _) => return self.queues.postpone_queue(id),
+            // New messages have been offered to the consumers that were waiting: they may expire now.
+            (Served::Fully, Some(queue)) if !queue.waits_for_returns() => {
+                queue.new_from = Sequence::MAX;
+            }
+            (Served::InPart, _) => self.queues.postpone_queue(id),
+            (Served::Fully, _) => {}
+        }
+        if holds_dead_letters {
+            self.dead_letters().retry_dead_letters(ledger, id);
+        }
+        self.dead_letters().expire_front(ledger, id);
+        self.dead_letters().drop_overflow(ledger, id);
+        self.consumer_manager().report_credit(id);
+        self.ingress().resume_recalls(ledger, id);
+    }
+
+    /// The monotonic time at which the dispatcher wants a turn even if nothing comes in;
+    /// [`Time::NEVER`] if it wants none.
+    pub fn next_timeout(&self) -> Time {
+        let is_reading_pages = self.queues.pages_awaited() > 0;
+        if self.queues.is_due()
+            || self.sessions.suspended.is_due(is_reading_pages)
+            || self.catalog.has_work()
+            || self.has_deleted_queues()
+        {
+            return self.turn.clock.monotonic;
+        }
+        let (in_log_time, monotonic) = self.queues.next_timers();
+        let next = in_log_time.min(self.routing.next_expiry()).min(self.clients.next_due());
+        let next = match next {
+            Time::NEVER => Time::NEVER,
+            at => self.turn.clock.monotonic + at.since(self.turn.clock.log),
+        };
+        next.min(monotonic).min(self.takes.next_end())
+    }
+
+    /// Marks the queues whose time has come. If too many leases or queues end at once, the rest does with
+    /// the next turn.
+    fn fire_timers(&mut self, ledger: &Ledger) {
+        self.queues.fire_expiry_timers(&self.turn);
+        while !self.turn.is_budget_spent()
+            && let Some((at, queue)) = self.queues.pop_due(self.turn.clock.monotonic)
+        {
+            if !self.deliverer().expire_leases(ledger, queue) {
+                self.queues.wake_at(at, queue);
+            }
+            self.declarations().delete_if_unused(queue);
+            self.clean_up_deleted_queues();
+            self.queues.mark_dirty(queue);
+        }
+    }
+
+    /// Removes as many bindings of dying queues as one turn may.
+    fn continue_queue_deletions(&mut self) {
+        while !self.turn.is_budget_spent() && self.topology_editor().step_deletion() {
+            self.clean_up_deleted_queues();
+        }
+    }
+}

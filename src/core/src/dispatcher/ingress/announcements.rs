@@ -1,0 +1,50 @@
+//! Announcements: what the broker publishes about itself.
+//!
+//! Each virtual host has a topic exchange for them. Neither the exchange nor its messages are in the
+//! log. The latest announcement of each key is retained once for all virtual hosts, so that whoever
+//! subscribes later gets it at once.
+
+use std::sync::Arc;
+
+use isthmus_model::Batch;
+
+use super::Ingress;
+use super::publish::RoutedBatch;
+use crate::Ledger;
+
+impl Ingress<'_> {
+    /// See [`crate::Dispatcher::announce`].
+    pub(crate) fn announce(&mut self, ledger: &Ledger, batch: &Batch) {
+        let Some(exchange) = self.turn.options.own_exchange else { return };
+        let Some(news) = self.routing.retain_announcements(self.turn, batch) else { return };
+        let vhosts: Vec<Arc<str>> = self.catalog.topology().vhosts().into_iter().cloned().collect();
+        for vhost in vhosts {
+            if self.catalog.topology().binding_count(&vhost, exchange) > 0 {
+                self.announce_in(ledger, &vhost, exchange, &news);
+            }
+        }
+    }
+
+    fn announce_in(&mut self, ledger: &Ledger, vhost: &str, exchange: &str, news: &Arc<Batch>) {
+        let mut routed = RoutedBatch::repeated(None);
+        for (at, record) in news.records.iter().enumerate() {
+            let mut routes = self.routing.take_buffer();
+            let mut head = self.turn.routed(news, at as u32);
+            let key = news.routing_key(record);
+            if self
+                .catalog
+                .topology()
+                .route_own(vhost, exchange, key, &mut head, &mut routes)
+                .is_ok()
+            {
+                for queue in &routes {
+                    self.enqueue(*queue, news, at as u32, 1, &mut routed);
+                }
+            }
+            self.routing.return_buffer(routes);
+        }
+        for effect in routed.into_transient() {
+            self.queues.apply(ledger, effect);
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Messages for one queue, each with a delay or an identity of its own ([`Enqueue`]).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_model::{
+    Annotations, Batch, CommandError, Enqueue, EnqueueOptions, Enqueued, PublishRefusal, QueueId,
+    Reply, Sequence, SessionId, Time,
+};
+
+use super::Ingress;
+use crate::answers::Answer;
+use crate::dedup::{DedupKey, DedupScope};
+use crate::dispatcher::queues::QueueEffect;
+use crate::dispatcher::routing::{Admission, Checks, add_placement};
+use crate::dispatcher::turn::{check_leases, storable};
+use crate::leases::{Lease, LeasedRun};
+use crate::{Fact, Ledger, MessageRun, Placement};
+
+/// Identities that a queue remembers at the most: some 300 MB of memory. Five minutes of Amazon SQS's
+/// 3,000 messages a second are half as many.
+const IDENTITIES_MAX: usize = 2_000_000;
+
+/// About how many bytes an identity has in the log.
+const ANSWER_BYTES: u64 = 50;
+
+/// What is to be written of messages that one request enqueues.
+#[derive(Default)]
+struct Draft {
+    placements: Vec<Placement>,
+    /// Their sequences: the first, how many, and the lease by which they are hidden.
+    runs: Vec<(Sequence, u64, Option<Lease>)>,
+    answers: Vec<(DedupKey, Answer)>,
+    marked: Vec<(Sequence, Arc<Annotations>)>,
+}
+
+impl Ingress<'_> {
+    /// Puts messages into one queue.
+    pub(crate) fn enqueue_each(&mut self, ledger: &Ledger, session: SessionId, enqueue: Enqueue) {
+        let token = enqueue.token;
+        let result = self.try_enqueue_each(ledger, session, enqueue);
+        // An equal message that was there before may still be on its way through the log.
+        self.sessions.answer_committed(self.turn, session, token, result);
+    }
+
+    fn try_enqueue_each(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        enqueue: Enqueue,
+    ) -> Result<Reply, CommandError> {
+        let Enqueue { queue, batch, each, .. } = enqueue;
+        check_leases(ledger)?;
+        if each.len() != batch.records.len() {
+            let text = format!("{} options for {} messages", each.len(), batch.records.len());
+            return Err(CommandError::Invalid(text));
+        }
+        let (id, _) = self.catalog.usable_queue(self.sessions, session, &queue)?;
+        let batch = storable(ledger, batch);
+        self.stats.counters.published += each.len() as u64;
+        self.stats.counters.published_bytes += batch.body_bytes(0, each.len() as u32);
+        let mut draft = Draft::default();
+        let mut enqueued = Vec::with_capacity(each.len());
+        for (record, options) in each.iter().enumerate() {
+            enqueued.push(self.enqueue_one(ledger, id, &batch, record as u32, options, &mut draft));
+        }
+        self.log_enqueued(id, &batch, draft);
+        self.queues.mark_used(self.turn, id);
+        self.queues.mark_dirty(id);
+        Ok(Reply::Enqueued(enqueued))
+    }
+
+    fn enqueue_one(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        batch: &Arc<Batch>,
+        record: u32,
+        options: &EnqueueOptions,
+        draft: &mut Draft,
+    ) -> Result<Enqueued, PublishRefusal> {
+        let now = self.turn.clock.log;
+        let message = &batch.records[record as usize];
+        let key = options.identity.as_ref().map(|identity| DedupKey::of_bytes(&identity.key));
+        if let Some(known) =
+            key.and_then(|key| self.queues.known_answer(self.turn, ledger, id, &key))
+        {
+            self.stats.count_duplicate();
+            let duplicate_of = Some(known.message_id);
+            return Ok(Enqueued { sequence: known.sequence, duplicate_of });
+        }
+        let by_header = match self.router().admit(id, batch, record, 1, Checks::All) {
+            Admission::Admitted { key, .. } => key,
+            Admission::Duplicate => {
+                self.stats.count_duplicate();
+                // Nothing is known of the first message with the same header.
+                return Ok(Enqueued { sequence: 0, duplicate_of: None });
+            }
+            Admission::Full => {
+                let run = self.one_run(batch, record);
+                self.dead_letter_refused(id, &run);
+                return Err(PublishRefusal::Full);
+            }
+            Admission::NoQueue => return Err(PublishRefusal::NoExchange),
+        };
+        if key.is_some() && self.queues.identities(ledger, id) >= IDENTITIES_MAX {
+            return Err(PublishRefusal::Full);
+        }
+
+        let until = (options.delay_ms > 0).then(|| end_of_delay(now, options.delay_ms.into()));
+        let lease = until.map(|until| Lease::of_nobody(until, false));
+        let (sequence, is_durable) = self.place_one(id, batch, record, lease, draft);
+        if is_durable && lease.is_none() {
+            self.queues.note_group(self.turn, id, batch, message, sequence);
+        }
+        if let Some(by_header) = by_header {
+            self.routing.remember(self.turn, &by_header, message);
+        }
+        if let (Some(key), Some(identity)) = (key, &options.identity) {
+            let until = now + Duration::from_millis(identity.remembered_ms.into());
+            let answer = Answer { until, message_id: identity.message_id, sequence };
+            if let Some(queue) = self.queues.get_mut(id) {
+                queue.leased_mut().answers.remember(key, answer);
+            }
+            if is_durable {
+                draft.answers.push((key, answer));
+            }
+        }
+        Ok(Enqueued { sequence, duplicate_of: None })
+    }
+
+    /// A new message, with the mark that it was forwarded with.
+    fn one_run(&self, batch: &Arc<Batch>, record: u32) -> MessageRun {
+        let annotations = batch.marks.of(record).filter(|_| self.routing.logs_stamps()).cloned();
+        MessageRun { annotations, ..self.turn.new_run(batch, record, 1) }
+    }
+
+    /// Accepts an admitted message; returns its sequence, and whether it goes into the log. If not, it is
+    /// in its queue at once.
+    fn place_one(
+        &mut self,
+        id: QueueId,
+        batch: &Arc<Batch>,
+        record: u32,
+        lease: Option<Lease>,
+        draft: &mut Draft,
+    ) -> (Sequence, bool) {
+        let run = self.one_run(batch, record);
+        let Some(queue) = self.queues.get_mut(id) else { return (0, false) };
+        let Some(placement) = queue.accept(batch, record, 1) else {
+            let first = queue.next;
+            match lease {
+                Some(lease) => queue.enqueue_volatile_hidden(run, lease),
+                None => queue.enqueue_volatile(run),
+            }
+            return (first, false);
+        };
+        let first = placement.first;
+        add_placement(&mut draft.placements, placement);
+        draft.marked.extend(run.annotations.map(|marked| (first, marked)));
+        match draft.runs.last_mut() {
+            Some((at, len, same)) if *at + *len == first && *same == lease => *len += 1,
+            _ => draft.runs.push((first, 1, lease)),
+        }
+        (first, true)
+    }
+
+    /// Writes the facts of one request, and what happens once they are committed.
+    fn log_enqueued(&mut self, id: QueueId, batch: &Arc<Batch>, draft: Draft) {
+        let Draft { placements, runs, answers, marked } = draft;
+        self.turn.log_routed(batch, placements, None, Vec::new());
+        for (sequence, annotations) in marked {
+            self.turn.log_marked(annotations, vec![(id, sequence, 1)]);
+        }
+        for (first, len, lease) in runs {
+            match lease {
+                None => {
+                    self.turn.proposals.after_next(QueueEffect::Ready { queue: id, first, len })
+                }
+                Some(lease) => {
+                    let run = LeasedRun { first, len, lease };
+                    self.turn.log_lease(id, run);
+                    self.turn.proposals.after_next(QueueEffect::Hide { queue: id, run });
+                }
+            }
+        }
+        if !answers.is_empty() {
+            let keys = answers.iter().map(|(key, _)| *key).collect();
+            let bytes = 64 + ANSWER_BYTES * answers.len() as u64;
+            let of = DedupScope::Queue(id);
+            self.turn.proposals.add(Fact::RememberAnswers { of, answers }, bytes);
+            self.turn.proposals.after_next(QueueEffect::Answered { queue: id, keys });
+        }
+    }
+}
+
+/// The end of a lease of `ms` milliseconds that nobody has taken. It may be a hundredth later, so that
+/// messages which are sent one by one end together: ten million delayed ones are some thousand runs.
+pub(super) fn end_of_delay(now: Time, ms: u64) -> Time {
+    let step = 1 << (ms / 128).clamp(1, 1024).ilog2();
+    let end = now.as_millis().saturating_add(ms).saturating_add(1);
+    Time::from_millis(end.div_ceil(step).saturating_mul(step))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delays_end_in_their_time_or_a_little_later() {
+        let now = Time(1_234_567_890_123);
+        for ms in [1, 5, 127, 1000, 30_000, 900_000, 100_000_000] {
+            let late = end_of_delay(now, ms).since(now + Duration::from_millis(ms));
+            assert!(late.as_millis() as u64 <= 1 + (ms / 64).min(1024), "{ms} ms, {late:?} late");
+            assert!(end_of_delay(now, ms) >= now + Duration::from_millis(ms));
+        }
+        assert_eq!(
+            end_of_delay(now, 900_000),
+            end_of_delay(now + Duration::from_millis(9), 900_000)
+        );
+    }
+}

@@ -1,0 +1,366 @@
+//! Publishing: a batch is routed, and its messages are enqueued.
+//!
+//! [`Ingress::route_batch`] goes through the records and collects what is to be done in a
+//! [`RoutedBatch`]; [`Ingress::apply_routed`] writes the facts and lets the rest happen in the
+//! order of the session.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isthmus_model::{
+    Annotations, Batch, DeathReason, DiscardReason, Overflow, PublishException, PublishRefusal,
+    QueueId, RecordFlags, Sequence, SessionId,
+};
+
+use super::Ingress;
+use crate::dispatcher::queues::QueueEffect;
+use crate::dispatcher::routing::{Admission, Checks, Origin, Route, add_placement};
+use crate::dispatcher::turn::{Mark, Runs};
+use crate::{Fact, Ledger, MessageRun, Placement};
+
+/// What is to be done for one batch.
+#[derive(Default)]
+pub(crate) struct RoutedBatch {
+    /// Messages for the log.
+    placements: Vec<Placement>,
+    /// How messages become ready, durable or not, in the order in which they were published.
+    effects: Vec<QueueEffect>,
+    /// Messages that were refused.
+    pub(crate) exceptions: Vec<PublishException>,
+    /// Whether a duplicate was dropped.
+    has_duplicates: bool,
+    /// What the broker writes beside the messages.
+    annotations: Option<Arc<Annotations>>,
+    /// Facts about what exchanges retain.
+    retained: Vec<Fact>,
+    /// The annotations of the copies that are being enqueued, if their binding has a mark.
+    mark: Option<Arc<Annotations>>,
+    /// The marked messages among those for the log.
+    marked: Vec<(Arc<Annotations>, Runs)>,
+    /// Which checks of the queues apply.
+    checks: Checks,
+}
+
+impl RoutedBatch {
+    /// A batch of a two-phase transaction. The limits of queues were checked when it was prepared, and
+    /// its commit must not fail.
+    pub(crate) fn promised() -> RoutedBatch {
+        RoutedBatch { checks: Checks::DuplicatesOnly, ..RoutedBatch::default() }
+    }
+
+    /// Recalled messages or announcements. They repeat earlier messages, so they are not deduplicated.
+    pub(super) fn repeated(annotations: Option<Arc<Annotations>>) -> RoutedBatch {
+        RoutedBatch { annotations, checks: Checks::LimitsOnly, ..RoutedBatch::default() }
+    }
+
+    /// The effects of a batch that has nothing for the log.
+    pub(super) fn into_transient(self) -> Vec<QueueEffect> {
+        debug_assert!(self.placements.is_empty() && self.retained.is_empty());
+        self.effects
+    }
+
+    fn make_ready(&mut self, id: QueueId, first: Sequence, len: u64) {
+        match self.effects.last_mut() {
+            // Neighbours become ready together.
+            Some(QueueEffect::Ready { queue, first: f, len: l })
+                if *queue == id && *f + *l == first =>
+            {
+                *l += len;
+            }
+            _ => self.effects.push(QueueEffect::Ready { queue: id, first, len }),
+        }
+    }
+
+    fn refuse(&mut self, batch: &Arc<Batch>, record: u32, len: u32, refusal: PublishRefusal) {
+        self.exceptions.extend((record..record + len).map(|record| PublishException {
+            batch: Arc::clone(batch),
+            record,
+            refusal,
+        }));
+    }
+}
+
+impl Ingress<'_> {
+    /// Routes a batch of a session and enqueues its messages; returns those that were refused.
+    pub(crate) fn publish_batch(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        batch: &Arc<Batch>,
+    ) -> Vec<PublishException> {
+        let mut routed = RoutedBatch::default();
+        let Ok(vhost) = self.sessions.vhost_of(session) else {
+            // The client must not believe that anything was published.
+            routed.refuse(batch, 0, batch.records.len() as u32, PublishRefusal::NoExchange);
+            return routed.exceptions;
+        };
+        self.publish_in(ledger, session, &vhost, batch, routed)
+    }
+
+    /// The same in `vhost`, which an operator's session is not in.
+    pub(crate) fn publish_in(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        vhost: &Arc<str>,
+        batch: &Arc<Batch>,
+        mut routed: RoutedBatch,
+    ) -> Vec<PublishException> {
+        let mark = self.turn.proposals.mark();
+        let skipped = self.sessions.get_mut(session).and_then(|session| session.no_local.take());
+        self.route_batch(vhost, batch, skipped.as_deref(), &mut routed);
+        if let Some(session) = self.sessions.get_mut(session) {
+            session.no_local = skipped;
+        }
+        self.apply_routed(ledger, session, mark, batch, routed)
+    }
+
+    /// Writes the facts of a routed batch and lets its effects happen in the session's order. Other
+    /// facts of the batch may have been added since `mark`. Returns the messages that were refused.
+    pub(super) fn apply_routed(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        mark: Mark,
+        batch: &Arc<Batch>,
+        mut routed: RoutedBatch,
+    ) -> Vec<PublishException> {
+        self.log_batch(batch, &mut routed);
+        self.sessions.follow_facts_since(self.turn, mark, session);
+        if routed.has_duplicates {
+            // The original may still be on its way through the log. Its duplicate is safe only when
+            // the original is.
+            self.sessions.follow_newest_entry(self.turn, session);
+        }
+        for effect in routed.effects {
+            // A transient message waits behind earlier durable ones of its session.
+            if let Some(effect) = self.sessions.behind(self.turn, session, effect) {
+                self.queues.apply(ledger, effect);
+            }
+        }
+        routed.exceptions
+    }
+
+    /// Publishes a batch that belongs to no session (a will). Returns how its messages become ready
+    /// once the facts are committed.
+    pub(crate) fn publish_internal(
+        &mut self,
+        vhost: &Arc<str>,
+        batch: &Arc<Batch>,
+    ) -> Vec<QueueEffect> {
+        let mut routed = RoutedBatch::default();
+        self.route_batch(vhost, batch, None, &mut routed);
+        self.log_batch(batch, &mut routed);
+        routed.effects
+    }
+
+    /// Adds the facts of a routed batch.
+    fn log_batch(&mut self, batch: &Arc<Batch>, routed: &mut RoutedBatch) {
+        let placements = std::mem::take(&mut routed.placements);
+        // Mostly all copies have the same mark, which then needs no fact of its own.
+        if let [(_, runs)] = &routed.marked[..]
+            && runs.iter().map(|run| run.2).sum::<u64>()
+                == placements.iter().map(|p| u64::from(p.len)).sum::<u64>()
+        {
+            routed.annotations = routed.marked.pop().map(|(annotations, _)| annotations);
+        }
+        let retained = std::mem::take(&mut routed.retained);
+        self.turn.log_routed(batch, placements, routed.annotations.take(), retained);
+        for (annotations, runs) in routed.marked.drain(..) {
+            self.turn.log_marked(annotations, runs);
+        }
+    }
+
+    /// Routes every message of a batch. Neighbours with the same address and flags are routed once
+    /// and enqueued as one run. None goes to the queues in `skipped`.
+    fn route_batch(
+        &mut self,
+        vhost: &Arc<str>,
+        batch: &Arc<Batch>,
+        skipped: Option<&BTreeSet<QueueId>>,
+        routed: &mut RoutedBatch,
+    ) {
+        let records = &batch.records;
+        self.stats.counters.published += records.len() as u64;
+        self.stats.counters.published_bytes += batch.body_bytes(0, records.len() as u32);
+        let mut first = 0;
+        while first < records.len() {
+            let record = &records[first];
+            if record.flags.has(RecordFlags::DELAYED) {
+                self.topology_editor().declare_holding_queue_of_vhost(vhost);
+            }
+            let mut queues = self.routing.take_buffer();
+            let route = self.router().route(vhost, batch, first, &mut queues);
+            if let Some(skipped) = skipped {
+                queues.retain(|queue| !skipped.contains(queue));
+            }
+            let len = route.len;
+            // What is refused for another reason was never in an exchange.
+            if matches!(route.refusal, None | Some(PublishRefusal::Unroutable)) {
+                let exchange = batch.exchange(record);
+                self.stats.count_routed(vhost, exchange, len as u64, queues.len() as u64);
+            }
+            self.enqueue_routed(&route, batch, first as u32, len as u32, &queues, routed);
+            self.routing.return_buffer(queues);
+            first += len;
+        }
+        if self.catalog.topology().has_had_filters() {
+            // The batch may stay in its queues for long.
+            batch.verdicts.replace(None);
+        }
+        routed.exceptions.sort_by_key(|e| e.record);
+        routed.exceptions.dedup_by_key(|e| e.record);
+        let refused = routed.exceptions.iter().filter(|e| e.refusal != PublishRefusal::Unroutable);
+        self.stats.count_discards(DiscardReason::Refused, refused.count() as u64);
+    }
+
+    /// Enqueues `len` records from `record` on in the queues that they were routed to.
+    fn enqueue_routed(
+        &mut self,
+        route: &Route,
+        batch: &Arc<Batch>,
+        record: u32,
+        len: u32,
+        queues: &[QueueId],
+        routed: &mut RoutedBatch,
+    ) {
+        if route.is_duplicate {
+            return self.drop_duplicate(routed);
+        }
+        // A message that no queue takes is retained all the same.
+        let target = route.retain_at.as_ref();
+        let target =
+            target.filter(|_| matches!(route.refusal, None | Some(PublishRefusal::Unroutable)));
+        if routed.checks != Checks::DuplicatesOnly
+            && target.is_some_and(|target| {
+                !self.routing.has_room_to_retain(self.turn, target, batch, record)
+            })
+        {
+            return routed.refuse(batch, record, len, PublishRefusal::Full);
+        }
+        if queues.is_empty() {
+            self.stats.counters.unroutable += u64::from(len);
+            if target.is_none() && matches!(route.refusal, None | Some(PublishRefusal::Unroutable))
+            {
+                self.stats.count_discards(DiscardReason::Unroutable, len.into());
+            }
+            if matches!(route.refusal, Some(PublishRefusal::Unroutable)) {
+                self.stats.counters.returned += u64::from(len);
+            }
+        }
+        let refused_before = routed.exceptions.len();
+        match route.refusal {
+            Some(refusal) => routed.refuse(batch, record, len, refusal),
+            None => {
+                let forwarded = batch.marks.of(record).filter(|_| self.routing.logs_stamps());
+                for queue in queues {
+                    routed.mark = route.marks.of(*queue).or(forwarded).cloned();
+                    self.enqueue(*queue, batch, record, len, routed);
+                }
+            }
+        }
+        if let Some(target) = target {
+            // A retained message is routed by itself, so if it was enqueued, it was the last.
+            let is_enqueued =
+                routed.placements.last().is_some_and(|p| p.record + p.len == record + 1);
+            let mut fact = self.routing.retain_message(self.turn, target, batch, record, None);
+            if let Some(Fact::Retain { record: number, .. }) = &mut fact {
+                *number = is_enqueued.then_some(record);
+            }
+            routed.retained.extend(fact);
+        }
+        // A refused message may be published again.
+        if let Some(entry) = &route.dedup
+            && routed.exceptions.len() == refused_before
+        {
+            let message = &batch.records[record as usize];
+            self.routing.remember(self.turn, entry, message);
+        }
+    }
+
+    fn drop_duplicate(&mut self, routed: &mut RoutedBatch) {
+        self.stats.count_duplicate();
+        routed.has_duplicates = true;
+    }
+
+    /// Enqueues `len` records from `record` on. Drops duplicates, and refuses what exceeds the limits.
+    pub(super) fn enqueue(
+        &mut self,
+        id: QueueId,
+        batch: &Arc<Batch>,
+        record: u32,
+        len: u32,
+        routed: &mut RoutedBatch,
+    ) {
+        let (mut at, end) = (record, record + len);
+        while at < end {
+            at += match self.router().admit(id, batch, at, end - at, routed.checks) {
+                Admission::Admitted { len, key } => {
+                    self.place(id, batch, at, len, routed);
+                    if let Some(key) = key {
+                        self.routing.remember(self.turn, &key, &batch.records[at as usize]);
+                    }
+                    len
+                }
+                Admission::Duplicate => {
+                    self.drop_duplicate(routed);
+                    1
+                }
+                Admission::Full => {
+                    let run = MessageRun {
+                        annotations: routed.mark.clone(),
+                        ..self.turn.new_run(batch, at, 1)
+                    };
+                    self.dead_letter_refused(id, &run);
+                    routed.refuse(batch, at, 1, PublishRefusal::Full);
+                    1
+                }
+                Admission::NoQueue => return,
+            };
+        }
+    }
+
+    /// Dead-letters a message that a full queue refuses, if the queue is to do so.
+    pub(super) fn dead_letter_refused(&mut self, id: QueueId, run: &MessageRun) {
+        let options = self.queues.get(id).map(|q| q.options());
+        if options.is_some_and(|o| {
+            o.overflow == Overflow::RejectPublishDlx && o.dead_letter_exchange.is_some()
+        }) {
+            self.dead_letters().dead_letter(
+                id,
+                run,
+                Origin::Publisher,
+                DeathReason::MaxLength.into(),
+            );
+        }
+    }
+
+    /// Accepts admitted records into a queue, and notes how they become ready.
+    fn place(
+        &mut self,
+        id: QueueId,
+        batch: &Arc<Batch>,
+        record: u32,
+        len: u32,
+        routed: &mut RoutedBatch,
+    ) {
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        let Some(placement) = queue.accept(batch, record, len) else {
+            let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
+            let run = MessageRun { annotations, ..self.turn.new_run(batch, record, len) };
+            return routed.effects.push(QueueEffect::EnqueueVolatile { queue: id, run });
+        };
+        let first = placement.first;
+        add_placement(&mut routed.placements, placement);
+        if let Some(mark) = &routed.mark {
+            let run = (id, first, u64::from(len));
+            match routed.marked.last_mut() {
+                Some((last, runs)) if (&last.mark, last.stamp) == (&mark.mark, mark.stamp) => {
+                    runs.push(run)
+                }
+                _ => routed.marked.push((Arc::clone(mark), vec![run])),
+            }
+        }
+        routed.make_ready(id, first, u64::from(len));
+    }
+}

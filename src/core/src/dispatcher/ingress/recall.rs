@@ -1,0 +1,190 @@
+//! Recalls: copies of retained messages for a new subscriber.
+
+use std::sync::Arc;
+
+use isthmus_model::{
+    Annotations, Batch, CommandError, ExchangeKind, QueueId, Recall, RecordFlags, Reply, SessionId,
+    Time, Token, TtlMs,
+};
+
+use super::Ingress;
+use super::publish::RoutedBatch;
+use crate::Ledger;
+use crate::dispatcher::sessions::{Request, ResumeOn};
+use crate::retained::{Cursor, Pattern, RetainedMessage};
+use crate::topology::{TopologyError, WORDS_MAX};
+
+/// Messages recalled in one step, to bound a turn.
+const RECALLED_MAX: usize = 2_000;
+
+/// Bytes recalled in one step, about.
+const RECALLED_BYTES_ENOUGH: usize = 4 << 20;
+
+/// Comparisons of words in one step: a pattern that begins with `#` is compared with every key.
+const WORK_MAX: u64 = 200_000;
+
+/// A recall in progress.
+#[derive(Debug)]
+pub(crate) struct RecallProgress {
+    token: Token,
+    exchange: Arc<str>,
+    pattern: Pattern,
+    queue: Arc<str>,
+    cursor: Cursor,
+    /// How many messages came into the queue.
+    count: u64,
+    /// Whether it has waited for room in the queue. Then it no longer holds up its session.
+    has_waited: bool,
+}
+
+impl RecallProgress {
+    pub(crate) fn new(recall: &Recall) -> RecallProgress {
+        RecallProgress {
+            token: recall.token,
+            exchange: Arc::clone(&recall.exchange),
+            pattern: Pattern::new(&recall.pattern),
+            queue: Arc::clone(&recall.queue),
+            cursor: Cursor::default(),
+            count: 0,
+            has_waited: false,
+        }
+    }
+}
+
+impl Ingress<'_> {
+    /// Enqueues copies of retained messages, as many as one turn may and the queue has room for, and
+    /// the rest later: the limits of a queue are for what its consumer cannot keep up with, and must
+    /// not cost a new subscriber the first half of what he asked for.
+    pub(crate) fn continue_recall(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        mut recall: Box<RecallProgress>,
+    ) {
+        let result = self.recall_some(ledger, session, &mut recall);
+        if let Ok(id) = result
+            && !recall.cursor.is_done
+        {
+            let Some(queue) = self.queues.get_mut(id) else { return };
+            let has_room = queue.room_to_recall() > 0;
+            if has_room && !recall.has_waited {
+                return self.sessions.suspend(session, Request::Recall(recall), ResumeOn::NextTurn);
+            }
+            let recalls = &mut queue.rare_mut().recalls;
+            if std::mem::replace(&mut recall.has_waited, true) {
+                recalls.push_front((session, recall));
+            } else {
+                recalls.push_back((session, recall));
+            }
+            if has_room {
+                self.queues.postpone_queue(id);
+            }
+            return;
+        }
+        let RecallProgress { token, count, .. } = *recall;
+        self.sessions.answer(self.turn, session, token, result.map(|_| Reply::Messages(count)));
+    }
+
+    /// Continues recalls that wait for room in a queue, if there is some now.
+    pub(crate) fn resume_recalls(&mut self, ledger: &Ledger, id: QueueId) {
+        while let Some(queue) = self.queues.get_mut(id)
+            && queue.resumes_recalls()
+            && let Some((session, recall)) = queue.rare_mut().recalls.pop_front()
+        {
+            // A client that is gone asks again when it is back.
+            if self.sessions.contains(session) {
+                self.continue_recall(ledger, session, recall);
+                break;
+            }
+        }
+        // If that one brought nothing, nothing else would serve the queue again for the next.
+        if self.queues.get(id).is_some_and(|queue| queue.resumes_recalls()) {
+            self.queues.postpone_queue(id);
+        }
+    }
+
+    /// Enqueues the next retained messages of a recall into its queue, which is returned.
+    fn recall_some(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        recall: &mut RecallProgress,
+    ) -> Result<QueueId, CommandError> {
+        let vhost = self.sessions.vhost_of(session)?;
+        let def = Arc::clone(self.catalog.topology().exchange(&vhost, &recall.exchange)?);
+        if def.kind != ExchangeKind::Topic {
+            return Err(CommandError::Precondition(format!(
+                "exchange '{}' in vhost '{vhost}' does not retain messages: only topic exchanges do",
+                def.name
+            )));
+        }
+        let words = recall.pattern.words();
+        if words > WORDS_MAX {
+            return Err(TopologyError::TooManyWords { words }.into());
+        }
+        let (queue, _) = self.catalog.usable_queue(self.sessions, session, &recall.queue)?;
+        let room = self.queues.get(queue).map_or(0, |queue| queue.room_to_recall());
+        if self.turn.is_budget_spent() || room == 0 {
+            return Ok(queue);
+        }
+        let len_max = usize::try_from(room).unwrap_or(usize::MAX).min(RECALLED_MAX);
+        let (now, mut found, mut bytes) = (self.turn.clock.log, Vec::new(), 0);
+        let RecallProgress { pattern, cursor, .. } = recall;
+        let (messages, place) = self.routing.retained_of(self.turn, &vhost, &def.name);
+        messages.search(place, pattern, cursor, WORK_MAX, |message| {
+            if message.expires_at() > now {
+                bytes += message.batch.chunk.len();
+                found.push(message.clone());
+            }
+            found.len() < len_max && bytes < RECALLED_BYTES_ENOUGH
+        });
+        self.turn.budget.add_steps(found.len() as u64);
+        if def.durable && !found.is_empty() {
+            // Some may not be committed yet, and nobody may see them before they are. A message that
+            // is retained later waits for its own entry, so it does not overtake these.
+            self.sessions.follow_newest_entry(self.turn, session);
+        }
+        for alike in found.chunk_by(is_alike) {
+            recall.count += self.put_recalled(ledger, session, queue, alike);
+        }
+        Ok(queue)
+    }
+
+    /// Enqueues copies of similar messages within the queue's limits; returns how many.
+    fn put_recalled(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        queue: QueueId,
+        messages: &[RetainedMessage],
+    ) -> u64 {
+        let Some(first) = messages.first() else { return 0 };
+        let parts = messages.iter().map(|message| (&*message.batch, 0, 1));
+        let mut batch = Batch::joined(first.batch.encoding, parts);
+        for (record, message) in batch.records.iter_mut().zip(messages) {
+            let expires_at = message.expires_at();
+            if expires_at != Time::NEVER {
+                // It fits: it is less than the original time to live.
+                record.ttl_ms =
+                    TtlMs::new(expires_at.since(self.turn.clock.log).as_millis() as u64);
+            }
+        }
+        let old = first.annotations.as_deref().cloned().unwrap_or_default();
+        let annotations = Arc::new(Annotations { recalled: true, ..old });
+        let (batch, len) = (Arc::new(batch), messages.len() as u32);
+        let mark = self.turn.proposals.mark();
+        let mut routed = RoutedBatch::repeated(Some(annotations));
+        self.enqueue(queue, &batch, 0, len, &mut routed);
+        let refused = self.apply_routed(ledger, session, mark, &batch, routed);
+        u64::from(len) - refused.len() as u64
+    }
+}
+
+/// Whether two messages can be enqueued in one batch.
+fn is_alike(a: &RetainedMessage, b: &RetainedMessage) -> bool {
+    let is_durable =
+        |message: &RetainedMessage| message.batch.records[0].flags.has(RecordFlags::DURABLE);
+    a.batch.encoding == b.batch.encoding
+        && is_durable(a) == is_durable(b)
+        && a.annotations == b.annotations
+}

@@ -1,0 +1,182 @@
+//! What is set on a queue and may change, unlike the arguments it was declared with.
+
+use std::sync::Arc;
+
+use isthmus_model::{CommandError, QueueDef, QueueId, Table, Value, attributes};
+
+use super::Queues;
+use super::queue::Queue;
+use crate::dispatcher::delivery::Retention;
+use crate::dispatcher::turn::{Turn, check_leases, check_nesting};
+use crate::groups::Groups;
+use crate::{Fact, Ledger};
+
+/// About how many bytes the attributes of a queue have in the log beside their values.
+const ATTRIBUTES_BYTES: u64 = 256;
+
+/// The argument that [`attributes::DELIVERY_LIMIT`] stands for.
+const DELIVERY_LIMIT_ARGUMENT: &str = "x-delivery-limit";
+
+/// Set by the broker on a queue that nobody needs any more, while its many bindings are removed: the next
+/// leader goes on with that.
+const DYING: &str = "amq.dying";
+
+/// Whether the log says that a queue is dying.
+pub(crate) fn is_dying(set: &Table) -> bool {
+    set.get(DYING).is_some()
+}
+
+/// The definition of a queue with what its attributes say beside it; `None` if they say nothing of that.
+/// What was set counts as declared.
+pub(super) fn with_attributes(def: &QueueDef, set: &Table) -> Option<QueueDef> {
+    let dead_letters = set.get(attributes::DEAD_LETTER_QUEUE).and_then(Value::as_str);
+    let limit = number(set, attributes::DELIVERY_LIMIT);
+    if dead_letters.is_none() && limit.is_none() {
+        return None;
+    }
+    let mut def = def.clone();
+    if let Some(queue) = dead_letters {
+        def.options.dead_letter_exchange = Some("".into());
+        def.options.dead_letter_routing_key = Some(queue.into());
+    }
+    if let Some(limit) = limit {
+        def.options.delivery_limit = Some(limit);
+        def.arguments.0.retain(|(name, _)| name != DELIVERY_LIMIT_ARGUMENT);
+        def.arguments.0.push((DELIVERY_LIMIT_ARGUMENT.to_owned(), Value::Uint(limit)));
+    }
+    Some(def)
+}
+
+fn number(set: &Table, name: &str) -> Option<u64> {
+    set.get(name).and_then(Value::as_i64).and_then(|number| u64::try_from(number).ok())
+}
+
+/// Refuses values that make no sense; [`Value::Null`] removes an attribute.
+fn check(set: &Table) -> Result<(), CommandError> {
+    check_nesting(set)?;
+    let wrong = |name: &str, expected: &str| {
+        Err(CommandError::Invalid(format!("the attribute '{name}' must be {expected}")))
+    };
+    for (name, value) in set.0.iter().filter(|(_, value)| *value != Value::Null) {
+        let name = name.as_str();
+        match name {
+            attributes::GROUPS if !matches!(value.as_str(), Some("strict" | "sticky" | "none")) => {
+                return wrong(name, "strict, sticky or none");
+            }
+            attributes::DEAD_LETTER_QUEUE if value.as_str().is_none_or(str::is_empty) => {
+                return wrong(name, "the name of a queue");
+            }
+            attributes::RETENTION_MS if value.as_i64().is_none_or(|ms| ms <= 0) => {
+                return wrong(name, "a number of milliseconds above 0");
+            }
+            attributes::DELIVERY_LIMIT if value.as_i64().is_none_or(|limit| limit < 0) => {
+                return wrong(name, "an integer of 0 or more");
+            }
+            DYING => return wrong(name, "left to the broker"),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Attributes after these changes; [`Value::Null`] removes one.
+pub(crate) fn after_changes(mut set: Table, changes: Table) -> Table {
+    for (name, value) in changes.0 {
+        set.0.retain(|(other, _)| *other != name);
+        if value != Value::Null {
+            set.0.push((name, value));
+        }
+    }
+    set
+}
+
+impl Queue {
+    /// Lets attributes hold, but for [`Groups::Sticky`], which concerns its consumers.
+    pub(super) fn set_attributes(&mut self, set: &Arc<Table>) {
+        if set.is_empty() && self.attributes().is_none() {
+            return;
+        }
+        self.ready.set_groups(Groups::of(set) == Groups::Strict);
+        let rare = self.rare_mut();
+        rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
+        rare.attributes = Some(Arc::clone(set));
+        let policies = self.policies().clone();
+        self.set_policies(policies);
+    }
+}
+
+impl Queues {
+    /// Gives a queue these attributes in place of those that it had. Returns whether it has gained or
+    /// lost sticky groups, which concerns its consumers.
+    pub(crate) fn replace_attributes(&mut self, turn: &mut Turn, id: QueueId, set: Table) -> bool {
+        let Some(queue) = self.table.get_mut(&id) else { return false };
+        let set = Arc::new(set);
+        queue.set_attributes(&set);
+        let is_regrouped = queue.set_sticky(Groups::of(&set) == Groups::Sticky);
+        if queue.is_durable() {
+            let text =
+                |(name, value): &(String, Value)| name.len() + value.as_str().map_or(0, str::len);
+            let bytes = set.0.iter().map(text).sum::<usize>() as u64 + ATTRIBUTES_BYTES;
+            let attributes = Arc::clone(&set);
+            turn.proposals.add(Fact::QueueAttributes { id, attributes }, bytes);
+        }
+        self.mark_dirty(id);
+        is_regrouped
+    }
+
+    /// Gives a new queue sticky groups, if the log can hold that.
+    pub(crate) fn make_sticky(&mut self, turn: &mut Turn, id: QueueId) {
+        if turn.logs_attributes {
+            let sticky = (attributes::GROUPS.to_owned(), Value::String("sticky".to_owned()));
+            self.replace_attributes(turn, id, Table(vec![sticky]));
+        }
+    }
+
+    /// Lets the log say that a queue is dying.
+    pub(crate) fn log_dying(&self, turn: &mut Turn, id: QueueId) {
+        let Some(queue) = self.table.get(&id).filter(|queue| queue.is_durable()) else { return };
+        let mut set = queue.attributes().map(|set| (**set).clone()).unwrap_or_default();
+        set.0.push((DYING.to_owned(), Value::Bool(true)));
+        let attributes = Arc::new(set);
+        turn.proposals.add(Fact::QueueAttributes { id, attributes }, ATTRIBUTES_BYTES);
+    }
+}
+
+/// Whether attributes may be set.
+///
+/// # Errors
+/// If they make no sense, or not every member of the cluster reads them.
+pub(crate) fn check_attributes(ledger: &Ledger, set: &Table) -> Result<(), CommandError> {
+    if !set.is_empty() {
+        check_leases(ledger)?;
+    }
+    check(set)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_attributes_must_make_sense() {
+        let one = |name: &str, value| Table(vec![(name.to_owned(), value)]);
+        let text = |text: &str| Value::String(text.to_owned());
+        for wrong in [
+            one(attributes::GROUPS, text("loose")),
+            one(attributes::DEAD_LETTER_QUEUE, text("")),
+            one(attributes::RETENTION_MS, Value::Int(0)),
+            one(attributes::DELIVERY_LIMIT, Value::Int(-1)),
+            one(DYING, Value::Bool(true)),
+        ] {
+            let error = check(&wrong).expect_err("refused").to_string();
+            assert!(error.contains(&wrong.0[0].0), "{error}");
+        }
+        for right in [
+            one("Policy", text("{}")),
+            one(attributes::GROUPS, text("strict")),
+            one(attributes::RETENTION_MS, Value::Null),
+        ] {
+            assert_eq!(check(&right), Ok(()));
+        }
+    }
+}

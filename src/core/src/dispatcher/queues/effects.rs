@@ -1,0 +1,79 @@
+//! What happens to a queue once a log entry is committed.
+
+use std::sync::Arc;
+
+use isthmus_model::{Annotations, QueueId, Sequence};
+
+use super::Queues;
+use crate::dedup::DedupKey;
+use crate::leases::{Lease, LeasedRun};
+use crate::{Ledger, MessageRun};
+
+/// An effect that concerns one queue and nothing else.
+#[derive(Debug)]
+pub(crate) enum QueueEffect {
+    /// Durable messages of the entry become ready.
+    Ready { queue: QueueId, first: Sequence, len: u64 },
+    /// Messages whose failed delivery the entry counts are ready again, or once their lease ends.
+    Requeue { queue: QueueId, first: Sequence, len: u64, lease: Option<Lease> },
+    /// Durable messages of the entry are in their queue, and not visible yet.
+    Hide { queue: QueueId, run: LeasedRun },
+    /// The log knows the answers to messages with these keys.
+    Answered { queue: QueueId, keys: Vec<DedupKey> },
+    /// The log has forgotten all earlier answers.
+    Forgotten { queue: QueueId },
+    /// Messages that are not in the log are enqueued.
+    EnqueueVolatile { queue: QueueId, run: MessageRun },
+    /// The ledger has these annotations of a message.
+    Annotated { message: (QueueId, Sequence), annotations: Arc<Annotations> },
+}
+
+impl Queues {
+    /// Lets an effect happen.
+    pub(crate) fn apply(&mut self, ledger: &Ledger, effect: QueueEffect) {
+        match effect {
+            QueueEffect::Ready { queue, first, len } => {
+                if let Some(q) = self.table.get_mut(&queue) {
+                    q.enqueue_committed(ledger, first, len);
+                    self.mark_dirty(queue);
+                }
+            }
+            QueueEffect::Requeue { queue, first, len, lease } => {
+                if let Some(q) = self.table.get_mut(&queue) {
+                    q.take_back(ledger, first, len, lease);
+                    self.mark_dirty(queue);
+                }
+            }
+            QueueEffect::Hide { queue, run } => {
+                if let Some(q) = self.table.get_mut(&queue) {
+                    q.hide_committed(ledger, run);
+                    self.mark_dirty(queue);
+                }
+            }
+            QueueEffect::Answered { queue, keys } => {
+                let queue = self.table.get_mut(&queue);
+                if let Some(leased) = queue.and_then(|queue| queue.leased_if_any()) {
+                    keys.iter().for_each(|key| leased.answers.forget(key));
+                }
+            }
+            QueueEffect::Forgotten { queue } => {
+                let queue = self.table.get_mut(&queue);
+                if let Some(leased) = queue.and_then(|queue| queue.leased_if_any()) {
+                    leased.forgetting -= 1;
+                }
+            }
+            QueueEffect::Annotated { message, annotations } => {
+                self.annotating.committed(message, &annotations);
+            }
+            QueueEffect::EnqueueVolatile { queue, run } => self.enqueue_volatile(queue, run),
+        }
+    }
+
+    /// Enqueues messages that are not in the log.
+    pub(crate) fn enqueue_volatile(&mut self, id: QueueId, run: MessageRun) {
+        if let Some(queue) = self.table.get_mut(&id) {
+            queue.enqueue_volatile(run);
+            self.mark_dirty(id);
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Messages that are moved to other queues (dead letters, and delayed ones that are due) no faster than
+//! memory allows.
+//!
+//! What is moved is in memory until it is written to a page, as what is published is. If a million
+//! messages were moved at once, all publishers would be held until paging has caught up. So moves wait
+//! before it comes to that.
+
+use isthmus_model::jms::{DEAD_LETTER_QUEUE, Failure};
+use isthmus_model::{Outcome, QueueId, Settlement};
+
+use super::Queues;
+use crate::dispatcher::turn::Turn;
+
+impl Queues {
+    /// What an outcome means for a message of this queue.
+    #[inline]
+    pub(crate) fn effective_outcome(&self, turn: &Turn, id: QueueId, outcome: Outcome) -> Outcome {
+        let Outcome::DeadLetter(failure) = outcome else { return outcome };
+        // A dead letter that fails again has nowhere to go, so it stays for other consumers.
+        let is_last_stop = self.table.get(&id).is_some_and(|queue| {
+            &*queue.def.name == DEAD_LETTER_QUEUE && queue.options().dead_letter_exchange.is_none()
+        });
+        match failure {
+            Failure::Undeliverable { delivery_failed }
+                if is_last_stop || !turn.jms_dead_letters =>
+            {
+                Outcome::Modify { delivery_failed, undeliverable_here: true }
+            }
+            Failure::Poison if is_last_stop && turn.jms_dead_letters => {
+                Outcome::Modify { delivery_failed: true, undeliverable_here: true }
+            }
+            _ => outcome,
+        }
+    }
+
+    /// Whether a settlement may dead-letter its messages. Dropping them takes no memory, and need not
+    /// wait.
+    pub(crate) fn is_move(&self, turn: &Turn, settlement: &Settlement) -> bool {
+        match self.effective_outcome(turn, settlement.queue, settlement.outcome) {
+            Outcome::Reject => self.moves_from(settlement.queue),
+            Outcome::DeadLetter(_) => turn.jms_dead_letters || self.moves_from(settlement.queue),
+            _ => false,
+        }
+    }
+
+    /// Whether messages that leave a queue without being accepted are moved.
+    fn moves_from(&self, id: QueueId) -> bool {
+        self.table.get(&id).is_some_and(|queue| {
+            queue.delays.is_some() || queue.options().dead_letter_exchange.is_some()
+        })
+    }
+
+    /// Whether messages may leave a queue now other than by being accepted. If not, the queue is served
+    /// again when they may.
+    pub(crate) fn may_discard(&mut self, turn: &Turn, id: QueueId) -> bool {
+        !self.moves_from(id) || self.may_move_from(turn, id)
+    }
+
+    /// As [`Queues::may_discard`], for messages that are known to be moved.
+    pub(crate) fn may_move_from(&mut self, turn: &Turn, id: QueueId) -> bool {
+        let may_move = turn.may_move();
+        if !may_move {
+            self.movers.insert(id);
+        }
+        may_move
+    }
+
+    /// Serves the queues again that wait to move messages.
+    pub(crate) fn wake_movers(&mut self) {
+        while let Some(queue) = self.movers.pop_first() {
+            self.mark_dirty(queue);
+        }
+    }
+}

@@ -1,0 +1,664 @@
+//! One queue as the dispatcher knows it.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use isthmus_model::{
+    Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
+    Table, Time,
+};
+
+use super::attributes::with_attributes;
+use super::checkouts::Checkouts;
+use super::keys::Keys;
+use super::leased::{Attempt, Leased};
+use super::ready::Ready;
+use super::turns::Turns;
+use crate::dedup::DedupOptions;
+use crate::dispatcher::consumers::{Owners, Seniority};
+use crate::dispatcher::dead_letters::{Cause, HeldDeadLetters};
+use crate::dispatcher::delivery::Retention;
+use crate::dispatcher::ingress::{Delays, RecallProgress};
+use crate::dispatcher::stats::QueueStats;
+use crate::leases::{Lease, LeasedRun};
+use crate::ledger::QueueLedger;
+use crate::policy::{Effective, Retry, is_quorum};
+use crate::{Ledger, MessageRun, Part, RunMap};
+
+/// The highest priority in a quorum queue that was declared without `x-max-priority`, as in RabbitMQ.
+const QUORUM_PRIORITY_MAX: u8 = 31;
+
+/// One queue: the order of its messages, its consumers, and the messages that are not in the log.
+#[derive(Debug)]
+pub(crate) struct Queue {
+    pub(crate) id: QueueId,
+    pub(crate) vhost: Arc<str>,
+    pub(crate) def: Arc<QueueDef>,
+    /// If policies apply to it.
+    policy_effects: Option<Box<PolicyEffects>>,
+    /// The highest priority that messages have in it, if it looks at priorities. No policy changes it.
+    priority_max: Option<u8>,
+    /// If it drops duplicates.
+    pub(crate) dedup: Option<Arc<DedupOptions>>,
+    /// The sequence of the next message.
+    pub(crate) next: Sequence,
+    /// If it is a holding queue: when its messages are due. None of them is ever ready.
+    pub(crate) delays: Option<Box<Delays>>,
+    /// Messages that are not in the log.
+    volatile: Option<Box<RunMap>>,
+    pub(crate) ready: Ready,
+    /// Bytes of bodies that are ready.
+    pub(crate) ready_bytes: u64,
+    /// Messages that are published and not ready yet: they wait for a commit.
+    pub(crate) pending: u64,
+    /// Bytes of their bodies.
+    pub(crate) pending_bytes: u64,
+    /// Unsettled deliveries, if there ever were any.
+    pub(crate) checkouts: Option<Box<Checkouts>>,
+    /// Keys in the table of consumers, oldest first.
+    pub(crate) consumers: Keys,
+    /// Consumers that may have credit, in the order of their turns. One without credit is taken out
+    /// until its credit grows, so that idle consumers cost a delivery nothing.
+    pub(crate) turns: Turns,
+    /// Whether its only consumer is an exclusive one.
+    pub(crate) is_exclusive: bool,
+    /// Whether a consumer may have draining credit, whose end it is to be told of.
+    pub(crate) drains: bool,
+    rare: Option<Box<RareState>>,
+    /// Whether it ever had a consumer; an auto-delete queue waits for its first.
+    pub(crate) had_consumer: bool,
+    /// Whether lasting sessions held it and none does any more.
+    pub(crate) was_released: bool,
+    /// Whether it ever had a message that can expire.
+    pub(crate) can_expire: bool,
+    /// Messages from this sequence on are new since the queue was last served. They are offered to
+    /// waiting consumers before they can expire, so that a time to live of zero means "to whoever is
+    /// waiting now".
+    pub(crate) new_from: Sequence,
+    /// For operators; if it was ever used.
+    pub(crate) stats: Option<Box<QueueStats>>,
+    /// When the timer for the message at its head is set.
+    pub(crate) timer_at: Time,
+    /// Whether it is among the queues to serve.
+    pub(crate) dirty: bool,
+}
+
+/// There are many queues, most of them idle. This is a size class of allocators.
+const _: () = assert!(size_of::<Queue>() <= 256);
+
+/// The policies of a queue, and their effect.
+#[derive(Debug)]
+struct PolicyEffects {
+    /// Those that apply to it.
+    policies: Effective,
+    /// Its options, if they differ from what was declared.
+    options: Option<QueueOptions>,
+}
+
+/// When an expiring queue was used.
+#[derive(Debug)]
+pub(crate) struct Expiry {
+    /// The last use.
+    pub(crate) used_at: Time,
+    /// When its timer is set; [`Time::NEVER`] if it is not.
+    pub(crate) timer_at: Time,
+}
+
+impl Default for Expiry {
+    fn default() -> Expiry {
+        Expiry { used_at: Time(0), timer_at: Time::NEVER }
+    }
+}
+
+/// What only few queues need, and most of them not for long.
+#[derive(Debug, Default)]
+pub(crate) struct RareState {
+    /// Keys of consumers that only look ([`Attach::look`](isthmus_model::Attach::look)).
+    pub(crate) looks: Vec<usize>,
+    /// Messages to be dropped or dead-lettered once their page is read: the first sequence, how many
+    /// sequences, and why.
+    pub(crate) awaiting_pages: VecDeque<(Sequence, u64, Cause)>,
+    /// Whether dead letters that reach no queue are held instead of discarded.
+    pub(crate) at_least_once: bool,
+    pub(crate) held_dead_letters: Option<Box<HeldDeadLetters>>,
+    /// Dead letters that were discarded because they reached no queue.
+    pub(crate) lost_dead_letters: u64,
+    /// Messages dropped because they reached the delivery limit.
+    pub(crate) undeliverable: u64,
+    /// The consumer that gets messages, if the queue has a single active consumer.
+    pub(super) active_consumer: Option<usize>,
+    /// The others, in the order in which their turn comes.
+    successors: BTreeSet<(Seniority, usize)>,
+    /// Consumers that want the queue for themselves ([`Attach::SOLE`](isthmus_model::Attach::SOLE)),
+    /// oldest first. While there are any, only the first is served.
+    pub(crate) sole: Keys,
+    /// Messages that are requeued once their failed delivery is committed; and one for each connection
+    /// that has ended and has not given all of its deliveries back.
+    pub(crate) returning: u64,
+    /// How many of those are connections.
+    pub(crate) departing: u64,
+    /// Whether the queue is being deleted because it was unused.
+    pub(crate) has_expired: bool,
+    /// If the queue itself expires when it is unused.
+    pub(crate) expiry: Option<Expiry>,
+    /// Recalls of retained messages that wait for room, with their sessions, in order.
+    pub(crate) recalls: VecDeque<(SessionId, Box<RecallProgress>)>,
+    /// What was set on it, if anything was.
+    pub(crate) attributes: Option<Arc<Table>>,
+    /// If messages are taken from it by leases, or hidden in it.
+    pub(crate) leased: Option<Box<Leased>>,
+    /// If groups stay with their consumers.
+    pub(crate) owners: Option<Box<Owners>>,
+    /// If its consumers may hold messages for so many milliseconds only.
+    pub(crate) consumer_timeout_ms: Option<u64>,
+    /// If messages that come back are tried again later.
+    pub(crate) retry: Option<Retry>,
+    /// If its messages are deleted after some time.
+    pub(crate) retention: Option<Retention>,
+}
+
+impl Queue {
+    pub(crate) fn new(
+        vhost: &Arc<str>,
+        def: Arc<QueueDef>,
+        id: QueueId,
+        encodings: Encodings,
+    ) -> Queue {
+        Queue {
+            id,
+            vhost: Arc::clone(vhost),
+            can_expire: def.options.message_ttl_ms.is_some(),
+            policy_effects: None,
+            priority_max: def
+                .options
+                .priority_max
+                .or_else(|| is_quorum(&def).then_some(QUORUM_PRIORITY_MAX)),
+            delays: Delays::of(&def, encodings).map(Box::new),
+            // Arguments that make no sense are refused before; an older log may hold some.
+            dedup: DedupOptions::of(&def.arguments).ok().flatten().map(Arc::new),
+            def,
+            next: 1,
+            volatile: None,
+            ready: Ready::default(),
+            ready_bytes: 0,
+            pending: 0,
+            pending_bytes: 0,
+            checkouts: None,
+            consumers: Keys::default(),
+            turns: Turns::default(),
+            is_exclusive: false,
+            drains: false,
+            rare: None,
+            had_consumer: false,
+            was_released: false,
+            new_from: Sequence::MAX,
+            stats: None,
+            timer_at: Time::NEVER,
+            dirty: false,
+        }
+    }
+
+    /// Takes over what the ledger holds, at the beginning of a term.
+    pub(crate) fn recover(&mut self, held: &QueueLedger) {
+        self.next = held.next;
+        for part in held.runs.iter() {
+            self.note_ttl(part);
+            if !held.leases.is_empty() {
+                self.recover_leased(held, part);
+                continue;
+            }
+            self.ready_bytes += part.body_bytes();
+            match part {
+                Part::Here(_) => self.make_ready(part),
+                // Only those that are left.
+                Part::Paged(run) => {
+                    run.parts().for_each(|stretch| self.make_ready(&Part::Paged(stretch)));
+                }
+            }
+        }
+    }
+
+    /// Takes over a part of a queue in which messages have leases: those are not ready.
+    fn recover_leased(&mut self, held: &QueueLedger, part: &Part) {
+        let (mut at, end) = (part.first(), part.end());
+        while at < end {
+            if let Part::Paged(run) = part {
+                let Some(next) = run.first_from(at) else { return };
+                at = next;
+            }
+            let next = held.leases.next_from(at).filter(|run| run.first < end);
+            let (len, lease) = match next {
+                Some(run) if run.first == at => (run.len, Some(run.lease)),
+                Some(run) => (run.first - at, None),
+                None => (end - at, None),
+            };
+            let Some(part) = part.part(at, len) else { return };
+            let (first, len) = (at, part.end() - at);
+            at = part.end();
+            let Some(lease) = lease else {
+                self.ready_bytes += part.body_bytes();
+                self.make_ready(&part);
+                continue;
+            };
+            let leased = self.leased_mut();
+            leased.hidden.hide(LeasedRun { first, len, lease });
+            if lease.epoch != Lease::NOBODY && lease.attempt != 0 {
+                let Lease { until, epoch, attempt } = lease;
+                leased
+                    .attempts
+                    .recover(attempt, Attempt { until, epoch, runs: vec![(first, len)] });
+            }
+        }
+    }
+
+    /// What was set on it.
+    pub(crate) fn attributes(&self) -> Option<&Arc<Table>> {
+        self.rare()?.attributes.as_ref()
+    }
+
+    /// See [`Leased`].
+    pub(crate) fn leased(&self) -> Option<&Leased> {
+        self.rare()?.leased.as_deref()
+    }
+
+    /// The same, to be changed, if there is any.
+    pub(crate) fn leased_if_any(&mut self) -> Option<&mut Leased> {
+        self.rare.as_mut()?.leased.as_deref_mut()
+    }
+
+    /// The same, to be changed.
+    pub(crate) fn leased_mut(&mut self) -> &mut Leased {
+        self.rare_mut().leased.get_or_insert_default()
+    }
+
+    /// Applies policies, unless this is a holding queue.
+    pub(crate) fn set_policies(&mut self, policies: Effective) {
+        if self.delays.is_some() {
+            return;
+        }
+        let with_attributes =
+            self.attributes().and_then(|attributes| with_attributes(&self.def, attributes));
+        let options = policies.options(with_attributes.as_ref().unwrap_or(&self.def));
+        let retry = policies.retry(&self.def);
+        let consumer_timeout_ms = policies.consumer_timeout_ms(&self.def);
+        // As in RabbitMQ: with `drop-head`, held dead letters would defeat the length limit.
+        let at_least_once =
+            options.overflow != Overflow::DropHead && policies.is_at_least_once(&self.def);
+        if retry.is_some() || consumer_timeout_ms.is_some() || at_least_once || self.rare.is_some()
+        {
+            let rare = self.rare_mut();
+            rare.at_least_once = at_least_once;
+            (rare.retry, rare.consumer_timeout_ms) = (retry, consumer_timeout_ms);
+        }
+        let options = (options != *self.def.options).then_some(options);
+        self.policy_effects = (policies.are_any() || options.is_some())
+            .then(|| Box::new(PolicyEffects { policies, options }));
+        self.can_expire |= self.options().message_ttl_ms.is_some();
+    }
+
+    /// The options in effect.
+    pub(crate) fn options(&self) -> &QueueOptions {
+        let policy_effects =
+            self.policy_effects.as_ref().and_then(|policy_effects| policy_effects.options.as_ref());
+        policy_effects.unwrap_or(&self.def.options)
+    }
+
+    /// The policies that apply to it.
+    pub(crate) fn policies(&self) -> &Effective {
+        static NONE: Effective = Effective::NONE;
+        self.policy_effects.as_ref().map_or(&NONE, |policy_effects| &policy_effects.policies)
+    }
+
+    /// Its unsettled deliveries, to be changed.
+    pub(crate) fn checkouts_mut(&mut self) -> &mut Checkouts {
+        self.checkouts.get_or_insert_default()
+    }
+
+    /// How many messages are delivered to consumers and not settled.
+    pub(crate) fn checked_out(&self) -> u64 {
+        self.checkouts.as_ref().map_or(0, |checkouts| checkouts.len())
+    }
+
+    /// How many messages are delivered or taken, and not settled.
+    pub(crate) fn unacked(&self) -> u64 {
+        self.checked_out() + self.leased().map_or(0, |leased| leased.hidden.taken())
+    }
+
+    /// The consumer that gets messages, if the queue has a single active consumer.
+    pub(super) fn active_consumer(&self) -> Option<usize> {
+        self.rare().and_then(|rare| rare.active_consumer)
+    }
+
+    /// Messages that are not in the log.
+    pub(crate) fn volatile(&self) -> &RunMap {
+        static NONE: RunMap = RunMap::EMPTY;
+        self.volatile.as_deref().unwrap_or(&NONE)
+    }
+
+    /// The same, to be changed.
+    pub(crate) fn volatile_mut(&mut self) -> &mut RunMap {
+        self.volatile.get_or_insert_default()
+    }
+
+    /// How many retained messages may be recalled into it now. A quarter of its limits is left for
+    /// what is published meanwhile.
+    pub(crate) fn room_to_recall(&self) -> u64 {
+        let room = |max: Option<u64>, used: u64| {
+            max.map_or(u64::MAX, |max| (max - max / 4).max(1).saturating_sub(used))
+        };
+        let (options, (messages, bytes)) = (self.options(), self.waiting());
+        if room(options.bytes_max, bytes) == 0 { 0 } else { room(options.length_max, messages) }
+    }
+
+    /// Whether recalls that wait go on: not for every message that leaves, but once half of the
+    /// limits are free.
+    pub(crate) fn resumes_recalls(&self) -> bool {
+        let is_free = |max: Option<u64>, used: u64| max.is_none_or(|max| used <= max / 2);
+        let (options, (messages, bytes)) = (self.options(), self.waiting());
+        self.rare().is_some_and(|rare| !rare.recalls.is_empty())
+            && is_free(options.length_max, messages)
+            && is_free(options.bytes_max, bytes)
+    }
+
+    /// Messages that are ready or will be, and bytes of their bodies.
+    pub(crate) fn waiting(&self) -> (u64, u64) {
+        (self.ready.len() + self.pending, self.ready_bytes + self.pending_bytes)
+    }
+
+    /// Takes out the messages that are not in the log, to be forgotten.
+    pub(crate) fn take_volatile(&mut self) -> Option<Box<RunMap>> {
+        self.volatile.take()
+    }
+
+    /// See [`RareState`].
+    pub(crate) fn rare(&self) -> Option<&RareState> {
+        self.rare.as_deref()
+    }
+
+    /// The same, to be changed.
+    pub(crate) fn rare_mut(&mut self) -> &mut RareState {
+        self.rare.get_or_insert_default()
+    }
+
+    /// Adds a consumer.
+    pub(crate) fn add_consumer(&mut self, key: usize, seniority: Seniority, exclusive: bool) {
+        self.consumers.push_back(key);
+        self.had_consumer = true;
+        self.is_exclusive |= exclusive;
+        if self.options().single_active_consumer {
+            let rare = self.rare_mut();
+            match rare.active_consumer {
+                None => rare.active_consumer = Some(key),
+                Some(_) => {
+                    rare.successors.insert((seniority, key));
+                }
+            }
+        }
+    }
+
+    /// Removes a consumer. Returns the next single active consumer, if it was the one before.
+    pub(crate) fn remove_consumer(&mut self, key: usize, seniority: Seniority) -> Option<usize> {
+        self.consumers.remove(key);
+        // An exclusive consumer has no others beside it.
+        self.is_exclusive = false;
+        if !self.options().single_active_consumer {
+            return None;
+        }
+        let rare = self.rare_mut();
+        if rare.active_consumer != Some(key) {
+            rare.successors.remove(&(seniority, key));
+            return None;
+        }
+        rare.active_consumer = rare.successors.pop_first().map(|(_, next)| next);
+        rare.active_consumer
+    }
+
+    /// Its consumers, and those that only look.
+    pub(crate) fn receivers(&self) -> Vec<usize> {
+        let looks = self.rare().map_or(&[][..], |rare| &rare.looks);
+        self.consumers.iter().chain(looks.iter().copied()).collect()
+    }
+
+    /// Whether a consumer of this queue may get messages.
+    pub(crate) fn serves(&self, consumer: usize) -> bool {
+        if self.options().single_active_consumer {
+            return self.active_consumer() == Some(consumer);
+        }
+        self.sole_consumer().is_none_or(|sole| sole == consumer)
+    }
+
+    /// The consumer that has the queue for itself while others stand by, if it asked for that.
+    pub(crate) fn sole_consumer(&self) -> Option<usize> {
+        self.rare()?.sole.iter().next()
+    }
+
+    /// Whether deliveries wait for messages that are being requeued. Whoever is the only one to consume,
+    /// or the only one that is served, or has a group, gets them in the queue's order: what was refused
+    /// comes next.
+    pub(crate) fn waits_for_returns(&self) -> bool {
+        self.rare().is_some_and(|rare| rare.returning > 0)
+            && (self.consumers.len() <= 1
+                || self.options().single_active_consumer
+                || self.sole_consumer().is_some()
+                || self.owners().is_some_and(Owners::keeps_order))
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        self.def.lifetime == Lifetime::Durable
+    }
+
+    /// Gives out the sequences of `len` messages; returns the first.
+    pub(crate) fn assign_sequences(&mut self, len: u32) -> Sequence {
+        let first = self.next;
+        self.next += u64::from(len);
+        first
+    }
+
+    /// Remembers that messages of a part expire, if any does.
+    fn note_ttl(&mut self, part: &Part) {
+        if self.can_expire {
+            return;
+        }
+        self.can_expire = match part {
+            Part::Here(run) => {
+                let end = (run.record + run.len) as usize;
+                run.batch.records[run.record as usize..end].iter().any(|r| r.ttl_ms != NO_TTL)
+            }
+            Part::Paged(run) => run.page.expires_from != Time::NEVER,
+        };
+    }
+
+    /// Enqueues messages that are not in the log. Their sequences are assigned here.
+    pub(crate) fn enqueue_volatile(&mut self, run: MessageRun) {
+        let part = self.take_in(run);
+        self.ready_bytes += part.body_bytes();
+        self.make_ready(&part);
+        self.volatile_mut().insert_part(part);
+    }
+
+    /// The same, for messages that are not visible yet.
+    pub(crate) fn enqueue_volatile_hidden(&mut self, run: MessageRun, lease: Lease) {
+        let part = self.take_in(run);
+        let (first, len) = (part.first(), part.len());
+        self.leased_mut().hidden.hide(LeasedRun { first, len, lease });
+        self.volatile_mut().insert_part(part);
+    }
+
+    fn take_in(&mut self, mut run: MessageRun) -> Part {
+        run.first = self.assign_sequences(run.len);
+        self.new_from = self.new_from.min(run.first);
+        self.unreserve(run.len.into(), run.body_bytes());
+        self.counters_mut().published += u64::from(run.len);
+
+        let part = Part::Here(run);
+        self.note_ttl(&part);
+        part
+    }
+
+    /// Durable messages are committed and become ready.
+    pub(super) fn enqueue_committed(&mut self, ledger: &Ledger, first: Sequence, len: u64) {
+        self.new_from = self.new_from.min(first);
+        self.pending -= len;
+        self.counters_mut().published += len;
+        let as_one = self.priority_max.is_none() && self.delays.is_none();
+        if as_one {
+            self.ready.push(0, first, len);
+        }
+        self.each_part(ledger, first, len, |queue, part| {
+            queue.note_ttl(&part);
+            if !as_one {
+                queue.make_ready(&part);
+            }
+            let bytes = part.body_bytes();
+            queue.pending_bytes -= bytes;
+            queue.ready_bytes += bytes;
+        });
+    }
+
+    /// Durable messages are committed that are not visible yet.
+    pub(super) fn hide_committed(&mut self, ledger: &Ledger, run: LeasedRun) {
+        self.pending -= run.len;
+        self.counters_mut().published += run.len;
+        self.each_part(ledger, run.first, run.len, |queue, part| {
+            queue.note_ttl(&part);
+            queue.pending_bytes -= part.body_bytes();
+        });
+        self.leased_mut().hidden.hide(run);
+    }
+
+    /// Messages that were never delivered are visible now, behind those that are ready.
+    pub(crate) fn show(&mut self, ledger: &Ledger, first: Sequence, len: u64) {
+        self.each_part(ledger, first, len, |queue, part| {
+            queue.ready_bytes += part.body_bytes();
+            queue.make_ready(&part);
+        });
+    }
+
+    /// The failed delivery of messages is committed: they are ready again, or hidden once more if
+    /// `lease` says so, all but those that were deleted or hidden meanwhile.
+    pub(crate) fn take_back(
+        &mut self,
+        ledger: &Ledger,
+        first: Sequence,
+        len: u64,
+        lease: Option<Lease>,
+    ) {
+        self.rare_mut().returning -= len;
+        let leased = self.leased_if_any();
+        let back = leased.map_or_else(|| vec![(first, len)], |leased| leased.come_back(first, len));
+        for (first, len) in back {
+            match lease {
+                None => self.requeue(ledger, first, len),
+                Some(lease) => self.leased_mut().hidden.hide(LeasedRun { first, len, lease }),
+            }
+        }
+    }
+
+    /// Delivered messages are ready again, at their old positions.
+    pub(crate) fn requeue(&mut self, ledger: &Ledger, first: Sequence, len: u64) {
+        let priority_max = self.priority_max;
+        if priority_max.is_none() {
+            self.ready.requeue(0, first, len);
+        }
+        self.each_part(ledger, first, len, |queue, part| {
+            queue.ready_bytes += part.body_bytes();
+            for (priority, first, len) in by_priority(&part, priority_max) {
+                queue.ready.requeue(priority, first, len);
+            }
+        });
+    }
+
+    /// Messages become ready, each behind those of its priority; in a holding queue, they wait until
+    /// they are due.
+    fn make_ready(&mut self, part: &Part) {
+        if let Some(delays) = &mut self.delays {
+            return delays.add(part);
+        }
+        if self.priority_max.is_none() {
+            return self.ready.push(0, part.first(), part.len());
+        }
+        for (priority, first, len) in by_priority(part, self.priority_max) {
+            self.ready.push(priority, first, len);
+        }
+    }
+
+    fn each_part(
+        &mut self,
+        ledger: &Ledger,
+        first: Sequence,
+        len: u64,
+        mut each: impl FnMut(&mut Queue, Part),
+    ) {
+        let end = first + len;
+        let mut at = first;
+        while at < end {
+            let Some(part) = self.find(ledger, at, end - at) else {
+                panic!("queue {}: message {at} is ready and nowhere", self.id);
+            };
+            at = part.end();
+            each(self, part);
+        }
+    }
+
+    /// Up to `len` messages from `first` on, as far as they lie in one run.
+    pub(crate) fn find(&self, ledger: &Ledger, first: Sequence, len: u64) -> Option<Part> {
+        if !self.volatile().is_empty()
+            && let Some(run) = self.volatile().slice(first, len)
+        {
+            return Some(Part::Here(run));
+        }
+        let stored = ledger.queue(self.id)?;
+        // A page may join messages of two terms, but a delivery has one salt.
+        let len = stored.earlier_salt(first).map_or(len, |(end, _)| len.min(end - first));
+        stored.runs.find(first, len)
+    }
+
+    /// Messages below this sequence may have been delivered in an earlier term.
+    pub(crate) fn redelivered_below(&self, ledger: &Ledger) -> Sequence {
+        ledger.queue(self.id).map_or(0, |q| q.redelivered_below)
+    }
+
+    /// `first..first + len` cut where durable and volatile messages meet.
+    pub(crate) fn by_durability(&self, first: Sequence, len: u64) -> Vec<(Sequence, u64, bool)> {
+        if self.volatile().is_empty() {
+            return vec![(first, len, self.is_durable())];
+        }
+        if !self.is_durable() {
+            return vec![(first, len, false)];
+        }
+        let end = first + len;
+        let mut parts = Vec::new();
+        let mut at = first;
+        while at < end {
+            let (part, durable) = match self.volatile().slice(at, end - at) {
+                Some(run) => (u64::from(run.len), false),
+                None => {
+                    (self.volatile().first_from(at).map_or(end, |next| next.min(end)) - at, true)
+                }
+            };
+            parts.push((at, part, durable));
+            at += part;
+        }
+        parts
+    }
+}
+
+/// A part without gaps, cut where the priority changes: (priority, first sequence, how many). Nothing if
+/// the queue has no priorities.
+fn by_priority(
+    part: &Part,
+    priority_max: Option<u8>,
+) -> impl Iterator<Item = (u8, Sequence, u64)> + '_ {
+    let len = if priority_max.is_some() { part.len() as u32 } else { 0 };
+    let max = priority_max.unwrap_or_default();
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let first = at;
+        if first == len {
+            return None;
+        }
+        let priority = part.priority(first).min(max);
+        at += part.alike_in_priority(first, max);
+        Some((priority, part.first() + u64::from(first), u64::from(at - first)))
+    })
+}

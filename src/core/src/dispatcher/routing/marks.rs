@@ -1,0 +1,75 @@
+//! What keeps a marked message the same for its receiver, wherever it is moved.
+
+use std::sync::Arc;
+
+use isthmus_model::{Annotations, QueueId, Stamp, Time};
+
+use super::Routing;
+use crate::dispatcher::queues::Queues;
+use crate::dispatcher::turn::{DispatcherOptions, Turn};
+use crate::filtering::{Marks, Routed};
+use crate::{FORMAT_4, Ledger};
+
+impl DispatcherOptions {
+    /// What the stamps of `term` follow on; `None` until the log can hold them.
+    pub(super) fn first_stamp(&self, ledger: &Ledger, term: u64) -> Option<Stamp> {
+        (ledger.format() >= FORMAT_4).then(|| Stamp { salt: self.salt(term), at: Time(0) })
+    }
+}
+
+impl Routing {
+    /// Whether the log may hold stamps, [`Annotations::marked_for`] and forwarded marks.
+    pub(crate) fn logs_stamps(&self) -> bool {
+        self.last_stamp.is_some()
+    }
+
+    /// The marks of a routed message's copies.
+    #[inline]
+    pub(super) fn marks_of(&mut self, turn: &Turn, message: Routed<'_>) -> Marks {
+        let stamp = self.last_stamp.as_mut().filter(|_| message.needs_stamp());
+        let mut marks = message.into_marks();
+        if let Some(stamp) = stamp {
+            stamp.at = turn.clock.log.max(Time(stamp.at.0 + 1));
+            marks.stamp(*stamp);
+        }
+        marks
+    }
+
+    /// The annotations of a moved message in `queue`, if a binding has marked that copy.
+    pub(super) fn remarked(
+        &self,
+        queues: &Queues,
+        marks: &Marks,
+        old: &Annotations,
+        queue: QueueId,
+    ) -> Option<Arc<Annotations>> {
+        let Annotations { mark, stamp, .. } = &**marks.of(queue)?;
+        let marked_for = self.marked_for(queues, queue);
+        Some(Arc::new(Annotations { mark: mark.clone(), marked_for, stamp: *stamp, ..old.clone() }))
+    }
+
+    /// Records the queue that a marked message leaves without a death.
+    pub(crate) fn keep_marked_for(
+        &self,
+        queues: &Queues,
+        annotations: &mut Annotations,
+        from: QueueId,
+    ) {
+        if annotations.mark.is_some()
+            && annotations.marked_for.is_none()
+            && annotations.deaths.is_empty()
+        {
+            annotations.marked_for = self.marked_for(queues, from);
+        }
+    }
+
+    fn marked_for(&self, queues: &Queues, queue: QueueId) -> Option<Arc<str>> {
+        let queue = queues.get(queue).filter(|_| self.logs_stamps())?;
+        Some(Arc::clone(&queue.def.name))
+    }
+
+    /// Begins to stamp messages once the log can hold stamps.
+    pub(crate) fn begin_stamps(&mut self, turn: &Turn, ledger: &Ledger) {
+        self.last_stamp = self.last_stamp.or_else(|| turn.options.first_stamp(ledger, turn.term));
+    }
+}

@@ -1,0 +1,96 @@
+//! Where a message goes, and whether a queue takes it.
+//!
+//! [`Routing`] owns what exchanges and queues remember of earlier messages: deduplication windows and
+//! retained messages. [`Router`] borrows the catalog and the queues as well, and knows no session and no
+//! consumer. Every message enters its queue through [`admission`].
+
+mod admission;
+mod dedup;
+mod marks;
+mod moves;
+mod retained;
+mod route;
+
+use std::sync::Arc;
+
+use isthmus_model::{QueueId, Stamp, Time};
+
+use self::dedup::DedupWindows;
+use self::retained::RetainedView;
+use super::queues::Queues;
+use super::stats::Stats;
+use super::topology::Catalog;
+use super::turn::{DispatcherOptions, Turn};
+use crate::Ledger;
+use crate::dedup::DedupScope;
+use crate::retained::Retained;
+
+pub(crate) use self::admission::{Admission, Checks, add_placement};
+pub(crate) use self::moves::{Origin, Targets};
+pub(crate) use self::route::{Route, headers_of};
+
+/// See the module's documentation.
+pub(crate) struct Routing {
+    windows: DedupWindows,
+    retained: RetainedView,
+    /// The latest announcement of each key, for all virtual hosts.
+    announced: Retained,
+    /// The latest stamp; `None` until the log can hold stamps.
+    last_stamp: Option<Stamp>,
+    /// Reused to save allocations on the hot path.
+    buffer: Vec<QueueId>,
+}
+
+/// Routes, retains and moves messages.
+pub(crate) struct Router<'a> {
+    pub(crate) turn: &'a mut Turn,
+    pub(crate) queues: &'a mut Queues,
+    pub(crate) stats: &'a mut Stats,
+    pub(crate) catalog: &'a mut Catalog,
+    pub(crate) routing: &'a mut Routing,
+}
+
+impl Routing {
+    /// The state at the beginning of a term.
+    pub(crate) fn recover(options: &DispatcherOptions, ledger: &Ledger) -> Routing {
+        Routing {
+            windows: DedupWindows::recover(ledger),
+            retained: RetainedView::recover(ledger),
+            announced: Retained::default(),
+            last_stamp: options.first_stamp(ledger, ledger.term()),
+            buffer: Vec::new(),
+        }
+    }
+
+    /// An empty vector for the queues of a route, to be returned with [`Routing::return_buffer`].
+    #[inline]
+    pub(crate) fn take_buffer(&mut self) -> Vec<QueueId> {
+        self.buffer.clear();
+        std::mem::take(&mut self.buffer)
+    }
+
+    #[inline]
+    pub(crate) fn return_buffer(&mut self, buffer: Vec<QueueId>) {
+        self.buffer = buffer;
+    }
+
+    /// The log time at which the next retained message expires.
+    pub(crate) fn next_expiry(&self) -> Time {
+        self.retained.next_expiry()
+    }
+
+    pub(crate) fn forget_queue(&mut self, id: QueueId) {
+        self.windows.forget(&DedupScope::Queue(id));
+    }
+
+    pub(crate) fn forget_exchange(&mut self, vhost: &Arc<str>, name: &Arc<str>) {
+        self.retained.forget_exchange(vhost, name);
+        let (vhost, name) = (Arc::clone(vhost), Arc::clone(name));
+        self.windows.forget(&DedupScope::Exchange { vhost, name });
+    }
+
+    pub(crate) fn forget_vhost(&mut self, vhost: &str) {
+        self.windows.forget_exchanges_of(vhost);
+        self.retained.forget_vhost(vhost);
+    }
+}

@@ -1,0 +1,298 @@
+//! Retained messages: what topic exchanges keep as the latest of each routing key.
+//!
+//! The dispatcher's view includes what is not committed yet. So a message that was published before a
+//! recall is either in the queue already or among the recalled ones, and a later one comes behind
+//! them. What exchanges retain that are not durable is in the dispatcher alone.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isthmus_model::{
+    Annotations, Batch, DiscardReason, ExchangeDef, ExchangeKind, RecordFlags, Time,
+};
+
+use super::{Router, Routing};
+use crate::dispatcher::stats::Warning;
+use crate::dispatcher::turn::Turn;
+use crate::retained::{Retained, RetainedMessage};
+use crate::{Fact, Ledger, MessageRun};
+
+/// Announcements are retained under no virtual host and no exchange.
+const NOWHERE: &str = "";
+
+/// A copy of one message that does not expire.
+fn without_ttl(batch: &Batch, record: u32) -> Batch {
+    let mut alone = batch.compacted(record, 1);
+    for record in &mut alone.records {
+        record.ttl_ms = isthmus_model::NO_TTL;
+    }
+    alone
+}
+
+/// The dispatcher's view of retained messages.
+#[derive(Debug, Default)]
+pub(super) struct RetainedView {
+    messages: Retained,
+    /// One for each retained message that expires; replaced messages leave none behind.
+    expiry: BTreeSet<Timer>,
+    /// Dead letters and delayed messages that were not retained for want of room.
+    refused: u64,
+}
+
+/// When a retained message expires.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Timer {
+    /// In log time.
+    at: Time,
+    vhost: Arc<str>,
+    exchange: Arc<str>,
+    key: Arc<str>,
+}
+
+impl Timer {
+    fn new(at: Time, vhost: &Arc<str>, exchange: &Arc<str>, key: &Arc<str>) -> Timer {
+        let (vhost, exchange) = (Arc::clone(vhost), Arc::clone(exchange));
+        Timer { at, vhost, exchange, key: Arc::clone(key) }
+    }
+}
+
+/// Where a message is to be retained.
+pub(crate) struct RetainTarget {
+    vhost: Arc<str>,
+    exchange: Arc<ExchangeDef>,
+    key: Arc<str>,
+}
+
+impl RetainTarget {
+    /// `None` if the exchange does not retain a message with such a key and flags.
+    pub(crate) fn of(
+        vhost: &Arc<str>,
+        exchange: &Arc<ExchangeDef>,
+        key: &str,
+        flags: RecordFlags,
+    ) -> Option<RetainTarget> {
+        (flags.has(RecordFlags::RETAIN) && exchange.kind == ExchangeKind::Topic).then(|| {
+            RetainTarget {
+                vhost: Arc::clone(vhost),
+                exchange: Arc::clone(exchange),
+                key: key.into(),
+            }
+        })
+    }
+}
+
+impl RetainedView {
+    /// The view at the beginning of a term.
+    pub(crate) fn recover(ledger: &Ledger) -> RetainedView {
+        let messages = ledger.retained().clone();
+        let expiring = messages.iter_expiring();
+        let timer = |(at, vhost, exchange, key): (_, _, _, String)| {
+            Timer::new(at, vhost, exchange, &key.into())
+        };
+        let expiry = expiring.map(timer).collect();
+        RetainedView { messages, expiry, refused: 0 }
+    }
+
+    fn retain(&mut self, target: &RetainTarget, message: RetainedMessage) {
+        let RetainTarget { vhost, exchange, key } = target;
+        let exchange = &exchange.name;
+        let expires_at = message.expires_at();
+        let before = self.messages.insert(vhost, exchange, key, message);
+        if let Some(before) = before {
+            self.unset_timer(vhost, exchange, key, &before);
+        }
+        if expires_at != Time::NEVER {
+            self.expiry.insert(Timer::new(expires_at, vhost, exchange, key));
+        }
+    }
+
+    /// Removes what is retained under a key; returns whether there was anything.
+    fn remove(&mut self, vhost: &Arc<str>, exchange: &Arc<str>, key: &Arc<str>) -> bool {
+        let Some(message) = self.messages.remove(vhost, exchange, key) else { return false };
+        self.unset_timer(vhost, exchange, key, &message);
+        true
+    }
+
+    fn unset_timer(
+        &mut self,
+        vhost: &Arc<str>,
+        exchange: &Arc<str>,
+        key: &Arc<str>,
+        message: &RetainedMessage,
+    ) {
+        let at = message.expires_at();
+        if at != Time::NEVER {
+            self.expiry.remove(&Timer::new(at, vhost, exchange, key));
+        }
+    }
+
+    /// Forgets a deleted exchange.
+    pub(crate) fn forget_exchange(&mut self, vhost: &str, exchange: &str) {
+        if self.messages.forget_exchange(vhost, exchange).messages > 0 {
+            self.expiry.retain(|timer| (&*timer.vhost, &*timer.exchange) != (vhost, exchange));
+        }
+    }
+
+    /// Forgets a deleted virtual host.
+    pub(crate) fn forget_vhost(&mut self, vhost: &str) {
+        self.messages.forget_vhost(vhost);
+        self.expiry.retain(|timer| &*timer.vhost != vhost);
+    }
+
+    /// The log time at which the next retained message expires; [`Time::NEVER`] if none does.
+    pub(crate) fn next_expiry(&self) -> Time {
+        self.expiry.first().map_or(Time::NEVER, |timer| timer.at)
+    }
+}
+
+impl Routing {
+    /// Where the retained messages of an exchange are.
+    pub(crate) fn retained_of<'d>(
+        &'d self,
+        turn: &Turn,
+        vhost: &'d str,
+        exchange: &'d str,
+    ) -> (&'d Retained, (&'d str, &'d str)) {
+        if turn.options.own_exchange == Some(exchange) {
+            (&self.announced, (NOWHERE, NOWHERE))
+        } else {
+            (self.retained(), (vhost, exchange))
+        }
+    }
+
+    /// Retains the announcements that differ from the last one of their key, and returns them.
+    pub(crate) fn retain_announcements(
+        &mut self,
+        turn: &Turn,
+        batch: &Batch,
+    ) -> Option<Arc<Batch>> {
+        let nowhere: Arc<str> = NOWHERE.into();
+        let before = |key: &str| self.announced.get(NOWHERE, NOWHERE, key);
+        let is_news = |record: &&isthmus_model::Record| {
+            before(batch.routing_key(record))
+                .is_none_or(|m| m.batch.body(&m.batch.records[0]) != batch.body(record))
+        };
+        let records: Vec<_> = batch.records.iter().filter(is_news).copied().collect();
+        if records.is_empty() {
+            return None;
+        }
+        let news = Batch { records, ..batch.clone() };
+        let news = Arc::new(news.compacted(0, news.records.len() as u32));
+        for (at, record) in news.records.iter().enumerate() {
+            let key = news.routing_key(record);
+            let lasting = Arc::new(without_ttl(&news, at as u32));
+            let message = RetainedMessage::new(&lasting, 0, turn.clock.log, None);
+            self.announced.insert(&nowhere, &nowhere, key, message);
+        }
+        Some(news)
+    }
+
+    /// See [`crate::Dispatcher::retained`].
+    pub(crate) fn retained(&self) -> &Retained {
+        &self.retained.messages
+    }
+
+    /// Whether a virtual host may retain one more message.
+    pub(crate) fn has_room_to_retain(
+        &self,
+        turn: &Turn,
+        target: &RetainTarget,
+        batch: &Batch,
+        record: u32,
+    ) -> bool {
+        let record = &batch.records[record as usize];
+        if record.body.len == 0 {
+            return true;
+        }
+        let RetainTarget { vhost, exchange, key } = target;
+        let messages = &self.retained.messages;
+        let before = messages.get(vhost, &exchange.name, key).map_or(0, |m| m.bytes_under(key));
+        let bytes = RetainedMessage::bytes_of(record, key);
+        let all = messages.size_of_vhost(vhost).bytes - before + bytes;
+        bytes <= before || all <= turn.options.retained_bytes_max
+    }
+
+    /// Retains a message, or removes the retained one if the body is empty. Returns the fact for the
+    /// log, if it needs one.
+    pub(crate) fn retain_message(
+        &mut self,
+        turn: &Turn,
+        target: &RetainTarget,
+        batch: &Arc<Batch>,
+        record: u32,
+        annotations: Option<&Arc<Annotations>>,
+    ) -> Option<Fact> {
+        let (vhost, exchange) = (Arc::clone(&target.vhost), Arc::clone(&target.exchange.name));
+        let key = Arc::clone(&target.key);
+        if batch.records[record as usize].body.len == 0 {
+            let is_news = self.retained.remove(&vhost, &exchange, &key) && target.exchange.durable;
+            return is_news.then_some(Fact::RemoveRetained { vhost, exchange, key });
+        }
+        let now = turn.clock.log;
+        let message = RetainedMessage::new(batch, record, now, annotations.cloned());
+        let batch = Arc::clone(&message.batch);
+        let annotations = message.annotations.clone();
+        self.retained.retain(target, message);
+        target.exchange.durable.then_some(Fact::Retain {
+            vhost,
+            exchange,
+            key,
+            batch,
+            record: None,
+            since: now,
+            annotations,
+        })
+    }
+}
+
+impl Router<'_> {
+    /// Retains a dead letter or delayed message that the broker itself publishes. No client can be told
+    /// if there is no room, so operators are.
+    pub(crate) fn retain_moved(
+        &mut self,
+        vhost: &Arc<str>,
+        exchange: &str,
+        key: &str,
+        run: &MessageRun,
+        annotations: &Arc<Annotations>,
+    ) {
+        let flags = run.batch.records[run.record as usize].flags;
+        let Ok(def) = self.catalog.topology().exchange(vhost, exchange) else { return };
+        let Some(target) = RetainTarget::of(vhost, def, key, flags) else { return };
+        if !self.routing.has_room_to_retain(self.turn, &target, &run.batch, run.record) {
+            self.routing.retained.refused += 1;
+            self.stats.count_discards(DiscardReason::RetainedLimit, 1);
+            let (vhost, exchange) = (Arc::clone(vhost), Arc::clone(&target.exchange.name));
+            return self.stats.warn(Warning::NotRetained {
+                vhost,
+                exchange,
+                total: self.routing.retained.refused,
+            });
+        }
+        if let Some(fact) = self.routing.retain_message(
+            self.turn,
+            &target,
+            &run.batch,
+            run.record,
+            Some(annotations),
+        ) {
+            self.turn.log_retained(fact);
+        }
+    }
+
+    /// Removes retained messages that have expired.
+    pub(crate) fn expire_retained(&mut self) {
+        while self.routing.retained.next_expiry() <= self.turn.clock.log
+            && !self.turn.is_budget_spent()
+        {
+            let Some(timer) = self.routing.retained.expiry.pop_first() else { return };
+            let Timer { vhost, exchange, key, .. } = timer;
+            self.turn.budget.add_steps(1);
+            self.stats.count_discards(DiscardReason::Expired, 1);
+            self.routing.retained.remove(&vhost, &exchange, &key);
+            if self.catalog.topology().exchange(&vhost, &exchange).is_ok_and(|def| def.durable) {
+                self.turn.log_retained(Fact::RemoveRetained { vhost, exchange, key });
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Where one message goes.
+
+use std::sync::Arc;
+
+use isthmus_model::{Batch, Encodings, PublishRefusal, QueueId, Record, RecordFlags, Table};
+
+use super::Router;
+use super::dedup::{DedupEntry, dedup_entry};
+use super::retained::RetainTarget;
+use crate::dedup::DedupScope;
+use crate::filtering::{Marks, Routed};
+use crate::topology::{Properties, Topology, delay_ms, holding_queue};
+
+/// Whether the virtual host delays a message. An exchange that `delays` does it itself.
+pub(super) fn is_delayed_by_vhost(
+    record: &Record,
+    properties: &mut Routed<'_>,
+    delays: bool,
+) -> bool {
+    record.flags.has(RecordFlags::DELAYED) && !delays && delay_ms(&properties.headers()).is_some()
+}
+
+/// How a message is routed, beside the queues that it goes to.
+#[derive(Default)]
+pub(crate) struct Route {
+    /// Why it goes nowhere.
+    pub(crate) refusal: Option<PublishRefusal>,
+    /// How many messages from this one on take the same route.
+    pub(crate) len: usize,
+    /// Which of its copies are marked.
+    pub(crate) marks: Marks,
+    /// Whether its exchange has seen it before.
+    pub(crate) is_duplicate: bool,
+    /// What its exchange remembers once the message is enqueued.
+    pub(crate) dedup: Option<DedupEntry>,
+    /// If its exchange retains it.
+    pub(crate) retain_at: Option<RetainTarget>,
+}
+
+impl Route {
+    fn refused(self, refusal: PublishRefusal) -> Route {
+        Route { refusal: Some(refusal), ..self }
+    }
+}
+
+impl Router<'_> {
+    /// The holding queue of a virtual host.
+    fn holding_queue_of_vhost(&self, vhost: &str) -> Option<QueueId> {
+        self.catalog.topology().queue(vhost, &holding_queue("")).ok().map(|entry| entry.id)
+    }
+
+    /// Ends the routing of a message that has reached `queues`, and returns the marks of its copies.
+    pub(crate) fn end_routing(&mut self, message: Routed<'_>, queues: &[QueueId]) -> Marks {
+        self.turn.budget.add_steps(message.steps());
+        queues
+            .iter()
+            .for_each(|queue| self.catalog.ensure_policies(self.turn, self.queues, *queue));
+        if self.turn.logs_attributes {
+            self.routing.marks_of(self.turn, message)
+        } else {
+            Marks::default()
+        }
+    }
+
+    /// Adds the queues that a message goes to to `queues`, none if it is refused or a duplicate.
+    pub(crate) fn route(
+        &mut self,
+        vhost: &Arc<str>,
+        batch: &Batch,
+        record: usize,
+        queues: &mut Vec<QueueId>,
+    ) -> Route {
+        let mut message = self.turn.routed(batch, record as u32);
+        let route = self.find_route(vhost, batch, &batch.records[record], &mut message, queues);
+        if message.needs_stamp() || !batch.marks.is_empty() {
+            message.set_apart();
+        }
+        Route { len: message.alike() as usize, marks: self.end_routing(message, queues), ..route }
+    }
+
+    fn find_route(
+        &self,
+        vhost: &Arc<str>,
+        batch: &Batch,
+        record: &Record,
+        message: &mut Routed<'_>,
+        queues: &mut Vec<QueueId>,
+    ) -> Route {
+        let exchange = batch.exchange(record);
+        let mut route = Route::default();
+        if record.flags.has(RecordFlags::FORBIDDEN) {
+            return route.refused(PublishRefusal::Forbidden);
+        }
+        let mut delays = false;
+        if !exchange.is_empty() {
+            let (def, dedup) = match self.catalog.topology().entrance(vhost, exchange) {
+                Err(_) => return route.refused(PublishRefusal::NoExchange),
+                Ok((def, _)) if def.internal => {
+                    return route.refused(PublishRefusal::InternalExchange);
+                }
+                Ok(entrance) => entrance,
+            };
+            route.retain_at = RetainTarget::of(vhost, def, batch.routing_key(record), record.flags);
+            if route.retain_at.is_some() || dedup.is_some() {
+                message.set_apart();
+            }
+            delays = def.delayed;
+            if let Some(options) = dedup {
+                let (vhost, name) = (Arc::clone(vhost), Arc::clone(&def.name));
+                let window = DedupScope::Exchange { vhost, name };
+                route.dedup = dedup_entry(self.turn, window, options, def.durable, batch, record);
+                if route.dedup.as_ref().is_some_and(|entry| self.routing.has_seen(self.turn, entry))
+                {
+                    route.is_duplicate = true;
+                    return route;
+                }
+            }
+        }
+        let key = batch.routing_key(record);
+        let is_delayed = is_delayed_by_vhost(record, message, delays);
+        let find = if is_delayed { Topology::route_now } else { Topology::route };
+        let result = if record.flags.has(RecordFlags::MORE_KEYS) {
+            let more = message.more_keys();
+            let keys: Vec<&str> = std::iter::once(key).chain(more.iter().map(|k| &**k)).collect();
+            find(self.catalog.topology(), vhost, exchange, &keys, message, queues)
+        } else {
+            find(self.catalog.topology(), vhost, exchange, &[key], message, queues)
+        };
+        if result.is_err() {
+            return route.refused(PublishRefusal::NoExchange);
+        }
+        // A dying queue is gone for publishers, too: what it took now would be lost.
+        if self.catalog.has_dying() {
+            queues.retain(|queue| !self.catalog.is_dying(*queue));
+        }
+        if queues.is_empty() && record.flags.has(RecordFlags::MANDATORY) {
+            return route.refused(PublishRefusal::Unroutable);
+        }
+        if is_delayed {
+            queues.clear();
+            queues.extend(self.holding_queue_of_vhost(vhost));
+        }
+        // A delayed message is retained once it is due.
+        if route.retain_at.is_some() && self.queues.is_holding_queue(queues) {
+            route.retain_at = None;
+        }
+        route
+    }
+}
+
+/// The user's headers of a message.
+pub(crate) fn headers_of(encodings: Encodings, batch: &Batch, record: &Record) -> Table {
+    encodings.get(batch.encoding).map(|e| e.headers(batch.head(record))).unwrap_or_default()
+}

@@ -1,0 +1,169 @@
+//! Connections: what each is told, in which order, and which of its requests wait.
+//!
+//! [`Sessions`] owns the table of sessions and their outputs. It borrows only the turn, whose log
+//! entries the replies wait for. One rule keeps the order of a session's effects: whatever must not
+//! overtake an earlier durable effect waits for the entry that holds it ([`Sessions::behind`]).
+
+mod replies;
+mod requests;
+mod session;
+mod suspended;
+mod unread;
+
+use std::sync::Arc;
+
+use isthmus_model::{CommandError, Delivery, Event, IdMap, SessionId, Time};
+
+use self::suspended::Suspended;
+use self::unread::{AllUnread, Unread};
+use super::clients::OpenClient;
+use super::queues::Keys;
+use crate::few::FewMap;
+
+pub(crate) use self::requests::{Request, Requests, ResumeOn};
+pub(crate) use self::session::{CheckedOut, Session};
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Sessions {
+    /// Boxed: the table is half empty at times.
+    table: IdMap<SessionId, Box<Session>>,
+    outputs: Vec<(SessionId, Output)>,
+    unread: AllUnread,
+    pub(crate) suspended: Suspended,
+}
+
+impl Sessions {
+    #[inline]
+    pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
+        self.table.get(&id).map(Box::as_ref)
+    }
+
+    #[inline]
+    pub(crate) fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
+        self.table.get_mut(&id).map(Box::as_mut)
+    }
+
+    pub(crate) fn contains(&self, id: SessionId) -> bool {
+        self.table.contains_key(&id)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
+        self.table.len()
+    }
+
+    /// Takes out a session that is cleaned up.
+    pub(crate) fn remove(&mut self, id: SessionId) -> Option<Box<Session>> {
+        self.table.remove(&id).inspect(|session| session.unread.end(&mut self.unread))
+    }
+
+    /// Hands messages to a session, in whose outbox they count as `bytes`.
+    pub(crate) fn deliver(&mut self, id: SessionId, delivery: Delivery, bytes: u64) {
+        self.outputs.push((id, Output::Delivery { delivery, bytes }));
+    }
+
+    pub(crate) fn all_unread(&self) -> AllUnread {
+        self.unread
+    }
+
+    /// Counts `bytes` against the outbox of a session, and returns the session.
+    #[inline]
+    pub(crate) fn add_unread(&mut self, id: SessionId, bytes: u64) -> Option<&mut Session> {
+        let session = self.table.get_mut(&id)?;
+        session.unread.add(&mut self.unread, bytes);
+        Some(session)
+    }
+
+    /// `bytes` have left the outbox of a session. Returns the consumers that waited for room in it.
+    pub(crate) fn written(&mut self, id: SessionId, bytes: u64, now: Time) -> Keys {
+        let Some(session) = self.table.get_mut(&id) else { return Keys::None };
+        session.unread.written(&mut self.unread, bytes, now);
+        std::mem::take(&mut session.paused)
+    }
+
+    /// See [`crate::Dispatcher::take_outputs`].
+    pub(crate) fn take_outputs(&mut self) -> Vec<(SessionId, Output)> {
+        std::mem::take(&mut self.outputs)
+    }
+
+    /// See [`crate::Dispatcher::give_back`].
+    pub(crate) fn give_back(&mut self, mut outputs: Vec<(SessionId, Output)>) {
+        if self.outputs.is_empty() {
+            outputs.clear();
+            self.outputs = outputs;
+        }
+    }
+
+    /// The lasting session that a connection has open.
+    pub(crate) fn open_client_of(&self, id: SessionId) -> Result<&OpenClient, CommandError> {
+        let client = self.table.get(&id).and_then(|session| session.client.as_ref());
+        client.ok_or_else(|| {
+            CommandError::Precondition("no lasting session is open on this connection".into())
+        })
+    }
+
+    /// Adds a new session.
+    pub(crate) fn open(&mut self, id: SessionId, vhost: &Arc<str>, user: &Arc<str>) {
+        let session = Session {
+            vhost: Arc::clone(vhost),
+            user: Arc::clone(user),
+            client: None,
+            has_lost_vhost: false,
+            consumers: FewMap::default(),
+            windows: FewMap::default(),
+            unread: Unread::default(),
+            paused: Keys::default(),
+            last_entry: 0,
+            waiting: None,
+            is_unfinished: false,
+            has_left: false,
+            closing: false,
+            transactions: None,
+            exclusive_queues: FewMap::default(),
+            checked_out: None,
+            no_local: None,
+        };
+        self.table.insert(id, Box::new(session));
+    }
+
+    /// The virtual host that a session may use.
+    pub(crate) fn vhost_of(&self, id: SessionId) -> Result<Arc<str>, CommandError> {
+        match self.table.get(&id) {
+            None => Err(CommandError::Invalid("the session is over".into())),
+            Some(session) if session.has_lost_vhost => {
+                Err(CommandError::NotFound(format!("vhost '{}' is deleted", session.vhost)))
+            }
+            Some(session) => Ok(Arc::clone(&session.vhost)),
+        }
+    }
+
+    /// Lets the sessions of a virtual host do nothing in it any more, and returns them.
+    pub(crate) fn exclude_from(&mut self, vhost: &str) -> Vec<SessionId> {
+        let of_vhost = self.table.iter().filter(|(_, s)| &*s.vhost == vhost && !s.has_lost_vhost);
+        let mut users: Vec<SessionId> = of_vhost.map(|(id, _)| *id).collect();
+        users.sort_unstable();
+        for user in &users {
+            if let Some(session) = self.table.get_mut(user) {
+                session.has_lost_vhost = true;
+                session.client = None;
+            }
+        }
+        users
+    }
+}
+
+/// What a session is told.
+#[derive(Debug)]
+pub enum Output {
+    /// News of any kind but deliveries.
+    Event(Event),
+    /// Messages for one of its consumers.
+    Delivery {
+        /// The messages.
+        delivery: Delivery,
+        /// What they count against the session's outbox bound, until [`crate::Dispatcher::written`]
+        /// says that they are written.
+        bytes: u64,
+    },
+}

@@ -1,0 +1,103 @@
+//! When sessions are told: never before what they are told of is committed, and in order.
+//!
+//! Each session has the number of the latest log entry that it follows (`Session::last_entry`): one
+//! that holds an effect of its own, or of which it has seen an effect. What it is told waits for that
+//! entry's commit.
+
+use isthmus_model::{CommandError, Event, Reply, SessionId, Token};
+
+use super::{Output, Sessions};
+use crate::dispatcher::turn::{Effect, Mark, Turn};
+
+impl Sessions {
+    /// Tells a session something at once.
+    pub(crate) fn tell(&mut self, session: SessionId, event: Event) {
+        self.outputs.push((session, Output::Event(event)));
+    }
+
+    /// Lets `effect` happen behind all that `session` has outstanding. If it has nothing, the effect is
+    /// returned, to happen at once. It waits for the session's own latest entry and not for the newest of
+    /// all, so that what the session does once that is committed cannot overtake it.
+    #[must_use]
+    pub(crate) fn behind<E: Into<Effect>>(
+        &self,
+        turn: &mut Turn,
+        session: SessionId,
+        effect: E,
+    ) -> Option<E> {
+        let last = self.table.get(&session).map_or(0, |s| s.last_entry);
+        turn.proposals.after(last, effect)
+    }
+
+    /// `session` follows the next entry if any facts were added to it since `mark`: it has caused
+    /// them. Extending the fact of another session counts.
+    pub(crate) fn follow_facts_since(&mut self, turn: &Turn, mark: Mark, session: SessionId) {
+        if turn.proposals.has_grown_since(mark) {
+            self.follow_next_entry(turn, session);
+        }
+    }
+
+    /// `session` follows the next entry: it has caused a fact of it.
+    pub(crate) fn follow_next_entry(&mut self, turn: &Turn, session: SessionId) {
+        assert!(turn.proposals.has_facts(), "a session waits for an entry without facts");
+        let next = turn.proposals.next_number();
+        if let Some(session) = self.table.get_mut(&session) {
+            session.last_entry = next;
+        }
+    }
+
+    /// `session` follows the newest entry, whoever caused it: it has seen what may not be committed.
+    pub(crate) fn follow_newest_entry(&mut self, turn: &Turn, session: SessionId) {
+        if let Some(session) = self.table.get_mut(&session) {
+            session.last_entry = session.last_entry.max(turn.proposals.newest_number());
+        }
+    }
+
+    /// Answers a request: behind what the session has outstanding, at once if it has nothing.
+    pub(crate) fn answer(
+        &mut self,
+        turn: &mut Turn,
+        session: SessionId,
+        token: Token,
+        result: Result<Reply, CommandError>,
+    ) {
+        if token == Token::SILENT && result.is_ok() {
+            return;
+        }
+        let tell = Effect::Tell { session, event: Event::Done { token, result } };
+        if let Some(Effect::Tell { session, event }) = self.behind(turn, session, tell) {
+            self.tell(session, event);
+        }
+    }
+
+    /// Answers a request once the facts that it has caused since `mark`, if any, are committed.
+    pub(crate) fn answer_since(
+        &mut self,
+        turn: &mut Turn,
+        mark: Mark,
+        session: SessionId,
+        token: Token,
+        result: Result<Reply, CommandError>,
+    ) {
+        if turn.proposals.has_grown_since(mark) {
+            self.answer_committed(turn, session, token, result);
+        } else {
+            self.answer(turn, session, token, result);
+        }
+    }
+
+    /// Answers a request once everything gathered or in flight is committed, whoever caused it.
+    pub(crate) fn answer_committed(
+        &mut self,
+        turn: &mut Turn,
+        session: SessionId,
+        token: Token,
+        result: Result<Reply, CommandError>,
+    ) {
+        if token == Token::SILENT && result.is_ok() {
+            return;
+        }
+        self.follow_newest_entry(turn, session);
+        self.answer(turn, session, token, result);
+    }
+}

@@ -1,0 +1,147 @@
+//! Statistics and warnings for operators.
+//!
+//! [`Stats`] owns the broker's counters, the totals of all queues and the counters of exchanges. It
+//! borrows the queues, each of which keeps its own counters. No decision depends on any of this.
+
+mod discards;
+mod exchanges;
+mod queues;
+
+use std::sync::Arc;
+
+use isthmus_model::Discards;
+
+use self::exchanges::ExchangeStats;
+use self::queues::Totals;
+use super::queues::Queue;
+
+pub use self::exchanges::ExchangeCounters;
+pub use self::queues::{QueueChanges, QueueCounters, QueueFigures, Watch};
+pub(crate) use self::queues::{QueueStats, count_delivery};
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Stats {
+    pub(crate) counters: Counters,
+    totals: Totals,
+    exchanges: ExchangeStats,
+    warnings: Vec<Warning>,
+}
+
+impl Stats {
+    pub(crate) fn warn(&mut self, warning: Warning) {
+        self.warnings.push(warning);
+    }
+
+    /// A queue is deleted; `left` others remain.
+    pub(crate) fn forget_queue(&mut self, queue: &mut Queue, left: usize) {
+        self.totals.forget(queue, left);
+    }
+
+    pub(crate) fn forget_exchange(&mut self, vhost: &str, name: &str) {
+        self.exchanges.forget(vhost, name);
+    }
+
+    pub(crate) fn forget_vhost(&mut self, vhost: &str) {
+        self.exchanges.forget_vhost(vhost);
+    }
+
+    /// See [`crate::Dispatcher::take_warnings`].
+    pub(crate) fn take_warnings(&mut self) -> Vec<Warning> {
+        std::mem::take(&mut self.warnings)
+    }
+}
+
+/// Something to tell operators in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Warning {
+    /// A message was dropped: it was delivered as often as its queue allows, and the queue has no
+    /// dead-letter target.
+    Undeliverable {
+        /// The queue's virtual host.
+        vhost: Arc<str>,
+        /// Its name.
+        queue: Arc<str>,
+        /// Messages of this queue that were dropped so since the term began.
+        total: u64,
+    },
+    /// A dead letter was discarded because it reached no queue. Reported each time `total` doubles.
+    NoDeadLetterTarget {
+        /// The virtual host of the queue that it left.
+        vhost: Arc<str>,
+        /// That queue's name.
+        queue: Arc<str>,
+        /// Dead letters of this queue that were discarded since the term began.
+        total: u64,
+    },
+    /// A dead letter or delayed message asks its exchange to retain it, and was not retained: the
+    /// virtual host has reached its limit.
+    NotRetained {
+        /// The exchange's virtual host.
+        vhost: Arc<str>,
+        /// Its name.
+        exchange: Arc<str>,
+        /// Messages of all exchanges that were not retained since the term began.
+        total: u64,
+    },
+}
+
+/// Counts since the term began; none ever goes down.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    /// Messages published, routed or not.
+    pub published: u64,
+    /// Messages that no queue was bound for.
+    pub unroutable: u64,
+    /// Those of them that their publishers wanted back.
+    pub returned: u64,
+    /// Deliveries to consumers, those below included.
+    pub delivered: u64,
+    /// Deliveries to consumers that do not acknowledge.
+    pub delivered_settled: u64,
+    /// Messages fetched without a consumer, to be acknowledged.
+    pub fetched: u64,
+    /// Messages fetched without a consumer or an acknowledgement.
+    pub fetched_settled: u64,
+    /// Deliveries of messages that had been delivered before.
+    pub redelivered: u64,
+    /// Messages accepted.
+    pub acknowledged: u64,
+    /// Duplicates that were not routed, or not enqueued.
+    pub deduplicated: u64,
+    /// Messages that expired.
+    pub expired: u64,
+    /// Messages that left a queue for a dead-letter exchange.
+    pub dead_lettered: u64,
+    /// Messages dropped: rejected, expired or over a limit, with no dead-letter target.
+    pub dropped: u64,
+    /// All messages that were neither delivered nor dead-lettered, the dropped ones included.
+    pub discarded: Discards,
+    /// Bytes of the bodies of messages published.
+    pub published_bytes: u64,
+    /// Bytes of the bodies of messages delivered.
+    pub delivered_bytes: u64,
+    /// Sessions of clients that were opened ([`OpenSession`](isthmus_model::OpenSession)).
+    pub sessions_opened: u64,
+    /// Those that ended because their client stayed away for longer than they are kept.
+    pub sessions_expired: u64,
+    /// Declarations of queues, those of existing ones included.
+    pub queues_declared: u64,
+    /// Queues that were created.
+    pub queues_created: u64,
+    /// Queues that were deleted, by whomever.
+    pub queues_deleted: u64,
+}
+
+/// What queues have together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueTotals {
+    /// How many queues there are.
+    pub queues: u64,
+    /// Messages that wait for a consumer.
+    pub ready: u64,
+    /// Bytes of bodies that are ready.
+    pub ready_bytes: u64,
+    /// Messages that are delivered and not settled.
+    pub unacked: u64,
+}

@@ -1,0 +1,293 @@
+//! Statistics of queues for operators: counters, running totals, and which queues have changed.
+//!
+//! Operators look at all queues every few seconds, and walking over 100,000 of them would hold up
+//! everybody's messages. So each queue that was served is noted ([`Stats::update_queue`]): its
+//! share of the totals is corrected, and it joins the list of changes, of which observers take as
+//! much at a time as a turn can bear ([`crate::Dispatcher::take_queue_changes`]).
+
+use isthmus_model::{AttachMode, QueueId, Time};
+
+use super::{Counters, QueueTotals, Stats};
+use crate::dispatcher::consumers::Consumer;
+use crate::dispatcher::queues::{Queue, Queues};
+use crate::dispatcher::topology::Catalog;
+use crate::dispatcher::turn::Turn;
+
+/// Changes that may be listed beyond twice the number of queues. Only deleted queues make a list
+/// longer than that, and only if nobody takes it any more.
+const LISTED_MORE: usize = 10_000;
+
+/// What happened to the messages of one queue since the term began; none ever goes down.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueCounters {
+    /// Messages that came into it.
+    pub published: u64,
+    /// Deliveries to consumers that acknowledge them.
+    pub delivered: u64,
+    /// Deliveries to consumers that do not.
+    pub delivered_settled: u64,
+    /// Messages fetched without a consumer, to be acknowledged.
+    pub fetched: u64,
+    /// Messages fetched without a consumer or an acknowledgement.
+    pub fetched_settled: u64,
+    /// Deliveries, of whatever kind, of messages that had been delivered before.
+    pub redelivered: u64,
+    /// Deliveries that were acknowledged.
+    pub acknowledged: u64,
+    /// Messages that left for a dead-letter exchange.
+    pub dead_lettered: u64,
+    /// Messages that expired.
+    pub expired: u64,
+    /// Messages rejected, expired or over a limit that no dead-letter exchange took.
+    pub dropped: u64,
+}
+
+impl QueueCounters {
+    /// Changes whenever any of them does.
+    fn sum(&self) -> u64 {
+        let delivered = self.delivered + self.delivered_settled + self.fetched;
+        let gone = self.acknowledged + self.dead_lettered + self.expired + self.dropped;
+        self.published + delivered + self.fetched_settled + self.redelivered + gone
+    }
+}
+
+/// How much is in a queue, and what happened to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueFigures {
+    /// Messages that wait for a consumer.
+    pub ready: u64,
+    /// Bytes of their bodies.
+    pub ready_bytes: u64,
+    /// Messages that are delivered and not settled.
+    pub unacked: u64,
+    /// Messages that are not visible yet, and that nobody has taken; also held dead letters.
+    pub delayed: u64,
+    /// Its consumers.
+    pub consumers: u32,
+    /// What happened to its messages.
+    pub counters: QueueCounters,
+    /// When any of these last changed, in log time; 0 if they have not since the term began.
+    pub changed_at: Time,
+}
+
+/// Names a list of changes: that of one term, as one observer began it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Watch {
+    term: u64,
+    number: u32,
+}
+
+/// Queues that have changed.
+#[derive(Clone, Debug, Default)]
+pub struct QueueChanges {
+    /// What to ask for the next ones with.
+    pub watch: Watch,
+    /// Whether the watch begins now. The observer forgets what it knew, and asks for the statistics of the
+    /// queues that there are ([`crate::Dispatcher::figures_of`]): only to list 100,000 would take a turn
+    /// a millisecond.
+    pub begins: bool,
+    /// The statistics of each; `None` if it was deleted. Queues that were never used are left out.
+    pub queues: Vec<(QueueId, Option<QueueFigures>)>,
+    /// Whether more have changed.
+    pub are_more: bool,
+}
+
+/// What changes in a queue both ways.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Amounts {
+    ready: u64,
+    ready_bytes: u64,
+    unacked: u64,
+    delayed: u64,
+    consumers: u32,
+}
+
+/// What a queue keeps for its statistics, from its first message or consumer on.
+#[derive(Debug, Default)]
+pub(crate) struct QueueStats {
+    pub(crate) counters: QueueCounters,
+    /// The sum of the counters when the queue was last noted.
+    noted_sum: u64,
+    changed_at: Time,
+    /// Its share of the totals.
+    share: Amounts,
+    /// The number of the watch that lists it; 0 for none.
+    listed_in: u32,
+}
+
+/// Totals, and the list of changes.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    ready: u64,
+    ready_bytes: u64,
+    unacked: u64,
+    consumers: u64,
+    /// The number of the latest watch; 0 before the first.
+    watch: u32,
+    /// Queues that have changed since the observer took them; `None` while nobody observes.
+    changed: Option<Vec<QueueId>>,
+}
+
+impl Totals {
+    fn replace(&mut self, old: Amounts, new: Amounts) {
+        self.ready = self.ready - old.ready + new.ready;
+        self.ready_bytes = self.ready_bytes - old.ready_bytes + new.ready_bytes;
+        self.unacked = self.unacked - old.unacked + new.unacked;
+        self.consumers = self.consumers - u64::from(old.consumers) + u64::from(new.consumers);
+    }
+
+    fn list(&mut self, id: QueueId, stats: &mut QueueStats) {
+        if let Some(changed) = &mut self.changed
+            && stats.listed_in != self.watch
+        {
+            stats.listed_in = self.watch;
+            changed.push(id);
+        }
+    }
+
+    /// A queue is gone; `left` others are there.
+    pub(crate) fn forget(&mut self, queue: &mut Queue, left: usize) {
+        let id = queue.id;
+        let Some(stats) = &mut queue.stats else { return };
+        self.replace(stats.share, Amounts::default());
+        self.list(id, stats);
+        if self.changed.as_ref().is_some_and(|changed| changed.len() > 2 * left + LISTED_MORE) {
+            self.changed = None;
+        }
+    }
+}
+
+impl Queue {
+    fn amounts(&self) -> Amounts {
+        Amounts {
+            ready: self.ready.len(),
+            ready_bytes: self.ready_bytes,
+            unacked: self.unacked(),
+            delayed: self.leased().map_or(0, |leased| leased.hidden.delayed())
+                + self.held_dead_letters().0,
+            consumers: self.consumers.len() as u32,
+        }
+    }
+
+    /// Its counters, to be changed.
+    pub(crate) fn counters_mut(&mut self) -> &mut QueueCounters {
+        &mut self.stats.get_or_insert_default().counters
+    }
+
+    /// How much is in it now.
+    pub(crate) fn stats(&self) -> QueueFigures {
+        let Amounts { ready, ready_bytes, unacked, delayed, consumers } = self.amounts();
+        let stats = self.stats.as_deref();
+        QueueFigures {
+            ready,
+            ready_bytes,
+            unacked,
+            delayed,
+            consumers,
+            counters: stats.map(|stats| stats.counters).unwrap_or_default(),
+            changed_at: stats.map_or(Time(0), |stats| stats.changed_at),
+        }
+    }
+}
+
+/// Counts a delivery of `len` messages.
+pub(crate) fn count_delivery(
+    totals: &mut Counters,
+    queue: &mut Queue,
+    to: &Consumer,
+    len: u64,
+    redelivered: bool,
+) {
+    if to.mode == AttachMode::Browse {
+        return;
+    }
+    let counters = queue.counters_mut();
+    let (count, total) = match (to.look, to.mode == AttachMode::ConsumeSettled) {
+        (false, false) => (&mut counters.delivered, None),
+        (false, true) => (&mut counters.delivered_settled, Some(&mut totals.delivered_settled)),
+        (true, false) => (&mut counters.fetched, Some(&mut totals.fetched)),
+        (true, true) => (&mut counters.fetched_settled, Some(&mut totals.fetched_settled)),
+    };
+    *count += len;
+    if let Some(total) = total {
+        *total += len;
+    }
+    if redelivered {
+        counters.redelivered += len;
+    }
+}
+
+impl Stats {
+    /// Takes the amounts of a queue into the totals, and lists it if they or its counters have
+    /// changed. Holding queues are nobody's business.
+    pub(crate) fn update_queue(&mut self, turn: &Turn, queues: &mut Queues, id: QueueId) {
+        let Some(queue) = queues.get_mut(id).filter(|queue| queue.delays.is_none()) else {
+            return;
+        };
+        let now = queue.amounts();
+        if queue.stats.is_none() && now == Amounts::default() {
+            return;
+        }
+        let stats = queue.stats.get_or_insert_default();
+        let sum = stats.counters.sum();
+        if now == stats.share && sum == stats.noted_sum {
+            return;
+        }
+        self.totals.replace(stats.share, now);
+        stats.share = now;
+        stats.noted_sum = sum;
+        stats.changed_at = turn.clock.log;
+        self.totals.list(id, stats);
+    }
+
+    /// See [`crate::Dispatcher::take_queue_changes`].
+    pub(crate) fn take_queue_changes(
+        &mut self,
+        turn: &Turn,
+        queues: &mut Queues,
+        watch: Watch,
+        max: usize,
+    ) -> QueueChanges {
+        let current = Watch { term: turn.term, number: self.totals.watch };
+        let begins = watch != current || self.totals.changed.is_none();
+        if begins {
+            self.totals.watch += 1;
+            self.totals.changed = Some(Vec::new());
+        }
+        let watch = Watch { term: turn.term, number: self.totals.watch };
+        let mut changes = QueueChanges { watch, begins, ..QueueChanges::default() };
+        let Some(changed) = &mut self.totals.changed else { return changes };
+        let taken = changed.split_off(changed.len().saturating_sub(max));
+        changes.are_more = !changed.is_empty();
+        if !changes.are_more {
+            // Room for the next ones, and not for as many as there ever were.
+            changed.shrink_to(max);
+        }
+        for id in taken {
+            let Some(queue) = queues.get_mut(id) else {
+                changes.queues.push((id, None));
+                continue;
+            };
+            if let Some(stats) = &mut queue.stats
+                && queue.delays.is_none()
+            {
+                stats.listed_in = 0;
+                changes.queues.push((id, Some(queue.stats())));
+            }
+        }
+        changes
+    }
+
+    /// See [`crate::Dispatcher::queue_totals`].
+    pub(crate) fn queue_totals(&self, catalog: &Catalog) -> QueueTotals {
+        let vhosts = catalog.topology().vhosts().into_iter();
+        let queues = vhosts.filter_map(|vhost| catalog.topology().queue_count(vhost).ok());
+        let Totals { ready, ready_bytes, unacked, .. } = self.totals;
+        QueueTotals { queues: queues.sum::<usize>() as u64, ready, ready_bytes, unacked }
+    }
+
+    /// See [`crate::Dispatcher::consumer_count`].
+    pub(crate) fn consumer_count(&self) -> usize {
+        self.totals.consumers as usize
+    }
+}

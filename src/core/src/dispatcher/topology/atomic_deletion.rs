@@ -1,0 +1,32 @@
+//! Makes the deletion of an exchange or a virtual host atomic, although it takes several entries.
+//!
+//! The first entry says that the deletion has begun. A new leader finishes it before it serves
+//! clients. Before format 4 the log cannot say so, and the whole deletion is one entry.
+
+use std::sync::Arc;
+
+use super::TopologyEditor;
+use crate::{FORMAT_4, Fact, Ledger};
+
+/// About how many bytes [`Fact::Deleting`] has.
+const FACT_BYTES: u64 = 64;
+
+/// Whether a deletion may be spread over several entries.
+pub(crate) fn may_be_sliced(ledger: &Ledger) -> bool {
+    ledger.format() >= FORMAT_4
+}
+
+impl TopologyEditor<'_> {
+    /// Logs that an exchange or a virtual host is partly deleted, unless it is gone or transient.
+    pub(crate) fn log_deleting(&mut self, vhost: &Arc<str>, exchange: Option<Arc<str>>) {
+        let is_logged = match &exchange {
+            Some(name) => self.catalog.topology.exchange(vhost, name).is_ok_and(|def| def.durable),
+            None => self.catalog.has_vhost(vhost),
+        };
+        if is_logged {
+            self.turn
+                .proposals
+                .add(Fact::Deleting { vhost: Arc::clone(vhost), exchange }, FACT_BYTES);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Adding, looking up and removing bindings.
+
+use std::sync::Arc;
+
+use isthmus_model::binding::MARK;
+use isthmus_model::{
+    BindingDef, CommandError, Destination, ExchangeKind, Reply, SessionId, TopologyChange,
+};
+
+use super::{DECLARATION_BYTES, Declarations, TopologyEditor};
+use crate::dispatcher::turn::{check_nesting, check_newest};
+use crate::topology::{Declared, TopologyError, has_filter};
+use crate::{Fact, Ledger};
+
+/// Bytes of a filter that are compiled in one step, about.
+const COMPILED_IN_A_STEP: usize = 64;
+
+/// The longest mark of a binding, in bytes.
+const MARK_BYTES_MAX: usize = 1024;
+
+impl Declarations<'_> {
+    /// Whether `change` has a filter to compile and the turn has done enough. If it has not, the
+    /// compiling is counted.
+    pub(crate) fn awaits_budget(&mut self, id: SessionId, change: &TopologyChange) -> bool {
+        let TopologyChange::Bind(def) = change else { return false };
+        if !has_filter(def) || self.sessions.get(id).is_none_or(|session| session.closing) {
+            return false;
+        }
+        if self.turn.is_budget_spent() {
+            return true;
+        }
+        let texts = def.arguments.0.iter().filter_map(|(_, value)| value.as_str());
+        self.turn
+            .budget
+            .add_steps((texts.map(str::len).sum::<usize>() / COMPILED_IN_A_STEP) as u64);
+        false
+    }
+
+    /// Refuses a filter or a mark that is wrong, or that another leader would ignore.
+    fn check_rule(
+        &self,
+        ledger: &Ledger,
+        vhost: &str,
+        def: &BindingDef,
+    ) -> Result<(), CommandError> {
+        let mark = def.arguments.get(MARK);
+        if mark.is_none() && !has_filter(def) {
+            return Ok(());
+        }
+        if mark.is_some_and(|mark| mark.as_str().is_none_or(|mark| mark.len() > MARK_BYTES_MAX)) {
+            let text =
+                format!("invalid arg '{MARK}': it must be text of up to {MARK_BYTES_MAX} bytes");
+            return Err(CommandError::Precondition(text));
+        }
+        if self.catalog.topology.exchange(vhost, &def.source)?.kind == ExchangeKind::ConsistentHash
+        {
+            let text = "bindings of a consistent hash exchange cannot have filters";
+            return Err(CommandError::Precondition(text.to_owned()));
+        }
+        if mark.is_some() || self.catalog.topology.is_durable(vhost, def)? {
+            check_newest(ledger, "filters on bindings")?;
+        }
+        self.turn
+            .options
+            .filters
+            .compile(&def.arguments)
+            .map(drop)
+            .map_err(CommandError::Precondition)
+    }
+
+    fn check_destination(&self, id: SessionId, def: &BindingDef) -> Result<(), CommandError> {
+        match &def.destination {
+            Destination::Queue(name) => {
+                self.catalog.usable_queue(self.sessions, id, name).map(drop)
+            }
+            Destination::Exchange(_) => Ok(()),
+        }
+    }
+
+    /// The arguments of the bindings that have the same ends and key as `def`.
+    pub(crate) fn look_up_bindings(
+        &self,
+        id: SessionId,
+        vhost: &str,
+        def: &BindingDef,
+    ) -> Result<Reply, CommandError> {
+        self.check_destination(id, def)?;
+        let found = self.catalog.topology.bindings_to(vhost, &def.destination)?;
+        let found = found.filter(|b| b.source == def.source && b.routing_key == def.routing_key);
+        Ok(Reply::Bindings(found.map(|b| b.arguments.clone()).collect()))
+    }
+
+    /// Adds a binding.
+    pub(crate) fn add_binding(
+        &mut self,
+        ledger: &Ledger,
+        id: SessionId,
+        vhost: &Arc<str>,
+        def: BindingDef,
+    ) -> Result<Reply, CommandError> {
+        check_nesting(&def.arguments)?;
+        self.check_destination(id, &def)?;
+        self.check_rule(ledger, vhost, &def)?;
+        let declared = self.catalog.topology.bind(vhost, &def)?;
+        if declared == Declared::New && self.catalog.topology.is_durable(vhost, &def)? {
+            let vhost = Arc::clone(vhost);
+            self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
+        }
+        Ok(Reply::Ok)
+    }
+
+    /// Removes a binding, if it is there.
+    pub(crate) fn remove_binding(
+        &mut self,
+        id: SessionId,
+        vhost: &Arc<str>,
+        def: BindingDef,
+    ) -> Result<Reply, CommandError> {
+        check_nesting(&def.arguments)?;
+        let checked = self.check_destination(id, &def);
+        let durable =
+            match checked.and_then(|()| Ok(self.catalog.topology.is_durable(vhost, &def)?)) {
+                // Its bindings went with it.
+                Err(CommandError::NotFound(_)) => return Ok(Reply::Ok),
+                durable => durable?,
+            };
+        self.topology_editor().unbind(vhost, def, durable)?;
+        Ok(Reply::Ok)
+    }
+}
+
+impl TopologyEditor<'_> {
+    pub(super) fn unbind(
+        &mut self,
+        vhost: &Arc<str>,
+        def: BindingDef,
+        durable: bool,
+    ) -> Result<(), TopologyError> {
+        let removed = self.catalog.topology.unbind(vhost, &def)?;
+        if durable && !removed.bindings.is_empty() {
+            let vhost = Arc::clone(vhost);
+            self.turn.proposals.add(Fact::Unbind { vhost, def }, DECLARATION_BYTES);
+        }
+        self.log_removed(vhost, &removed, None);
+        Ok(())
+    }
+}

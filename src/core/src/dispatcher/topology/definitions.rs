@@ -1,0 +1,230 @@
+//! Which definitions sessions change, for those who keep a record of it.
+//!
+//! Definitions are what an export of the broker has: settings, and durable exchanges, queues and
+//! bindings that clients declare by name. A change is reported once its entry is committed, before
+//! whoever made it is answered.
+
+use std::sync::Arc;
+
+use isthmus_model::{
+    BindingDef, ExchangeDef, Lifetime, QueueDef, SessionId, SettingKey, Table, TopologyChange,
+};
+
+use super::Catalog;
+use crate::Fact;
+use crate::dispatcher::queues::Queues;
+use crate::dispatcher::turn::Turn;
+use crate::topology::Removed;
+
+/// The most deleted bindings that a change keeps. A queue can have a hundred thousand.
+const BINDINGS_MAX: usize = 1000;
+
+/// The prefix of names that only the broker gives.
+const RESERVED_PREFIX: &str = "amq.";
+
+/// Something that is defined.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Definition {
+    /// A virtual host.
+    Vhost(Arc<str>),
+    /// An exchange.
+    Exchange {
+        /// Its virtual host.
+        vhost: Arc<str>,
+        /// The exchange.
+        def: Arc<ExchangeDef>,
+    },
+    /// A queue.
+    Queue {
+        /// Its virtual host.
+        vhost: Arc<str>,
+        /// The queue.
+        def: Arc<QueueDef>,
+        /// What is set on it.
+        attributes: Option<Arc<Table>>,
+    },
+    /// A binding.
+    Binding {
+        /// Its virtual host.
+        vhost: Arc<str>,
+        /// The binding.
+        def: BindingDef,
+    },
+    /// A setting.
+    Setting {
+        /// Which.
+        key: SettingKey,
+        /// Its value.
+        value: Arc<Table>,
+    },
+}
+
+/// What one command has changed.
+#[derive(Debug)]
+pub struct DefinitionChange {
+    /// Whose command it was.
+    pub session: SessionId,
+    /// What is defined since.
+    pub added: Vec<Definition>,
+    /// What was defined before, in the order in which it can be defined again. A setting or queue
+    /// that was changed is in both lists.
+    pub removed: Vec<Definition>,
+    /// Whether everything that was removed is in the list.
+    pub is_complete: bool,
+}
+
+impl DefinitionChange {
+    pub(crate) fn new(session: SessionId) -> DefinitionChange {
+        DefinitionChange { session, added: Vec::new(), removed: Vec::new(), is_complete: true }
+    }
+
+    /// Adds what was removed from `vhost`, as far as it was durable.
+    fn add_removed(&mut self, vhost: &Arc<str>, removed: &Removed, attributes: Option<Arc<Table>>) {
+        let exchanges = removed.exchanges.iter().filter(|exchange| exchange.durable);
+        let exchanges = exchanges
+            .map(|def| Definition::Exchange { vhost: Arc::clone(vhost), def: Arc::clone(def) });
+        self.removed.extend(exchanges);
+        if let Some(queue) = &removed.queue {
+            if queue.def.lifetime != Lifetime::Durable || is_own(&queue.def) {
+                return;
+            }
+            let def = Arc::clone(&queue.def);
+            self.removed.push(Definition::Queue { vhost: Arc::clone(vhost), def, attributes });
+        }
+        let bindings = removed.bindings.iter().take(BINDINGS_MAX);
+        self.is_complete &= removed.bindings.len() <= BINDINGS_MAX;
+        self.removed.extend(
+            bindings.map(|def| Definition::Binding { vhost: Arc::clone(vhost), def: def.clone() }),
+        );
+    }
+
+    /// Adds what `fact` defines.
+    fn add_declared(&mut self, fact: &Fact) {
+        if let Fact::QueueAttributes { attributes: set, .. } = fact
+            && let Some(Definition::Queue { attributes, .. }) = self.added.last_mut()
+        {
+            *attributes = Some(Arc::clone(set));
+        }
+        self.added.push(match fact {
+            Fact::DeclareVhost(name) => Definition::Vhost(Arc::clone(name)),
+            Fact::DeclareExchange { vhost, def } => {
+                Definition::Exchange { vhost: Arc::clone(vhost), def: Arc::new(def.clone()) }
+            }
+            Fact::DeclareQueue { vhost, def, .. } if !is_own(def) => Definition::Queue {
+                vhost: Arc::clone(vhost),
+                def: Arc::clone(def),
+                attributes: None,
+            },
+            Fact::Bind { vhost, def } => {
+                Definition::Binding { vhost: Arc::clone(vhost), def: def.clone() }
+            }
+            _ => return,
+        });
+    }
+}
+
+/// Whether only the broker declares this queue.
+pub(super) fn is_own(def: &QueueDef) -> bool {
+    def.name.starts_with(RESERVED_PREFIX)
+}
+
+/// Whether a change concerns definitions. Queues that the broker names, or that belong to a session,
+/// are its own affair.
+pub(crate) fn is_of_definitions(change: &TopologyChange) -> bool {
+    match change {
+        TopologyChange::DeclareExchange(_)
+        | TopologyChange::DeleteExchange { .. }
+        | TopologyChange::DeclareQueueFor { .. }
+        | TopologyChange::DeclareQueueWith { .. }
+        | TopologyChange::DeleteQueue { .. }
+        | TopologyChange::Bind(_)
+        | TopologyChange::Unbind(_) => true,
+        TopologyChange::DeclareQueue(def) => !def.name.is_empty(),
+        TopologyChange::LookUpExchange { .. }
+        | TopologyChange::DeclareOwnQueue(_)
+        | TopologyChange::MakeQueue { .. }
+        | TopologyChange::LookUpQueue { .. }
+        | TopologyChange::DescribeQueue { .. }
+        | TopologyChange::Check(_)
+        | TopologyChange::ListUses { .. }
+        | TopologyChange::FindQueues { .. }
+        | TopologyChange::LookUpBindings(_)
+        | TopologyChange::SetQueueAttributes { .. }
+        | TopologyChange::HoldQueue { .. }
+        | TopologyChange::ReleaseQueue { .. } => false,
+    }
+}
+
+impl Catalog {
+    /// Notes from now on what is removed, as the work of `session`.
+    pub(crate) fn begin_change(&mut self, session: SessionId) {
+        self.changing = Some(Box::new(DefinitionChange::new(session)));
+    }
+
+    /// Notes what was removed, if somebody's command did it.
+    pub(super) fn note_removed(
+        &mut self,
+        vhost: &Arc<str>,
+        removed: &Removed,
+        attributes: Option<Arc<Table>>,
+    ) {
+        if let Some(change) = &mut self.changing {
+            change.add_removed(vhost, removed, attributes);
+        }
+    }
+
+    /// The change that has begun is over; the next entry has its facts from number `from` on. It is
+    /// reported with that entry.
+    pub(crate) fn end_change(&mut self, turn: &mut Turn, from: usize) {
+        let Some(mut change) = self.changing.take() else { return };
+        let facts = turn.proposals.facts_since(from);
+        // Without a fact, whatever has changed was transient.
+        if !facts.is_empty() {
+            facts.iter().for_each(|fact| change.add_declared(fact));
+            turn.report_with_next(change);
+        }
+    }
+
+    /// A queue with its current attributes.
+    pub(crate) fn queue_definition(
+        &self,
+        queues: &Queues,
+        vhost: &Arc<str>,
+        name: &str,
+    ) -> Option<Definition> {
+        let entry = self.topology.queue(vhost, name).ok()?;
+        let attributes = queues.get(entry.id)?.attributes().cloned();
+        Some(Definition::Queue {
+            vhost: Arc::clone(vhost),
+            def: Arc::clone(&entry.def),
+            attributes,
+        })
+    }
+
+    /// Reports a change of attributes. They include the access policy, so transient queues count too.
+    pub(crate) fn report_attributes(
+        &mut self,
+        turn: &mut Turn,
+        session: SessionId,
+        before: Option<Definition>,
+        after: Option<Definition>,
+    ) {
+        let is_durable = match &after {
+            Some(Definition::Queue { def, .. }) if before != after => {
+                def.lifetime == Lifetime::Durable
+            }
+            _ => return,
+        };
+        let (added, removed) = (Vec::from_iter(after), Vec::from_iter(before));
+        let change = DefinitionChange { session, added, removed, is_complete: true };
+        match is_durable {
+            true => turn.report_with_next(Box::new(change)),
+            false => self.changes.push(change),
+        }
+    }
+
+    /// See [`crate::Dispatcher::take_changes`].
+    pub(crate) fn take_changes(&mut self) -> Vec<DefinitionChange> {
+        std::mem::take(&mut self.changes)
+    }
+}

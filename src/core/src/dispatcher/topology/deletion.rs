@@ -1,0 +1,290 @@
+//! Deleting queues, exchanges and virtual hosts. Those with very many bindings take several turns.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_model::{
+    BindingDef, CommandError, Destination, Lifetime, QueueId, Reply, SessionId, Table, Time,
+    TopologyChange,
+};
+
+use super::atomic_deletion::may_be_sliced;
+use super::{DECLARATION_BYTES, Declarations, TopologyEditor};
+use crate::dispatcher::turn::Effect;
+use crate::topology::{Removed, TopologyError, holding_queue};
+use crate::{Fact, Ledger};
+
+/// Steps that the deletion of a queue counts for.
+const DELETION_STEPS: u64 = 3;
+
+/// Bindings with which a queue or an exchange is deleted at once. If it has more, others need not wait
+/// for all of them: the rest is removed before, in several turns.
+const BINDINGS_AT_ONCE: usize = 200;
+
+/// Steps that the removal of a binding counts for.
+const UNBINDING_STEPS: u64 = 4;
+
+impl TopologyEditor<'_> {
+    /// Deletes a queue with what is in it. Its consumers and waiting requests are ended by whoever takes it
+    /// from [`super::Catalog::take_deleted`].
+    pub(crate) fn remove_queue(&mut self, id: QueueId) {
+        let Some(mut queue) = self.queues.remove(id) else { return };
+        self.stats.counters.queues_deleted += 1;
+        self.catalog.searches.queue_changed(&queue.def);
+        self.catalog.deleting.remove(&id);
+        self.catalog.dying.remove(&id);
+        self.stats.forget_queue(&mut queue, self.queues.len());
+        let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
+        self.routing.forget_queue(id);
+        self.turn.budget.add_steps(DELETION_STEPS);
+        self.stats.count_deleted(&queue);
+        let attributes = queue.attributes().cloned();
+        self.catalog.deleted.push_back(queue);
+        if let Ok(removed) = self.catalog.topology.delete_queue(&vhost, &name) {
+            self.log_removed(&vhost, &removed, attributes);
+        }
+    }
+
+    /// Adds the facts of a removal, as far as it was durable. Holding queues go with their exchanges.
+    pub(super) fn log_removed(
+        &mut self,
+        vhost: &Arc<str>,
+        removed: &Removed,
+        attributes: Option<Arc<Table>>,
+    ) {
+        self.catalog.note_removed(vhost, removed, attributes);
+        if let Some(queue) = &removed.queue
+            && queue.def.lifetime == Lifetime::Durable
+        {
+            self.turn.proposals.add(Fact::DeleteQueue { id: queue.id }, DECLARATION_BYTES);
+        }
+        for exchange in &removed.exchanges {
+            self.routing.forget_exchange(vhost, &exchange.name);
+            self.stats.forget_exchange(vhost, &exchange.name);
+        }
+        for exchange in removed.exchanges.iter().filter(|e| e.durable) {
+            let (vhost, name) = (Arc::clone(vhost), Arc::clone(&exchange.name));
+            self.turn.proposals.add(Fact::DeleteExchange { vhost, name }, DECLARATION_BYTES);
+        }
+        for exchange in removed.exchanges.iter().filter(|e| e.delayed) {
+            if let Ok(entry) = self.catalog.topology.queue(vhost, &holding_queue(&exchange.name)) {
+                self.remove_queue(entry.id);
+            }
+        }
+    }
+
+    /// Deletes a queue that nobody needs any more. If it has very many bindings, others need not wait for
+    /// all of them: it is gone for everybody, and they are removed in several turns.
+    fn delete_in_steps(&mut self, id: QueueId) {
+        if !self.begin_deletion(id) {
+            self.remove_queue(id);
+        }
+    }
+
+    /// If a queue has very many bindings, removes some and marks it as dying. Returns false if it is to
+    /// be deleted at once instead.
+    pub(crate) fn begin_deletion(&mut self, id: QueueId) -> bool {
+        // If the leader fails meanwhile, the next one must finish the deletion, or the queue would stay
+        // with some bindings missing. Where the log cannot say so yet, all goes in one entry.
+        let is_durable = self.queues.get(id).is_some_and(|queue| queue.is_durable());
+        let has_more = (!is_durable || self.turn.logs_attributes) && self.unbind_some_of_queue(id);
+        if has_more && self.catalog.dying.insert(id) {
+            self.queues.log_dying(self.turn, id);
+        }
+        has_more
+    }
+
+    /// Removes some bindings of a dying queue, or deletes it. Returns whether there was one.
+    pub(crate) fn step_deletion(&mut self) -> bool {
+        let Some(id) = self.catalog.dying.difference(&self.catalog.deleting).next().copied() else {
+            return false;
+        };
+        if !self.unbind_some_of_queue(id) {
+            self.remove_queue(id);
+            self.catalog.dying.remove(&id);
+        }
+        true
+    }
+
+    /// Deletes an exchange. One that does not exist counts as deleted.
+    pub(crate) fn delete_exchange(
+        &mut self,
+        vhost: &Arc<str>,
+        name: &str,
+        if_unused: bool,
+    ) -> Result<Reply, CommandError> {
+        match self.catalog.topology.delete_exchange(vhost, name, if_unused) {
+            Err(TopologyError::NotFound { .. }) => {}
+            removed => self.log_removed(vhost, &removed?, None),
+        }
+        Ok(Reply::Ok)
+    }
+
+    /// Removes some of the bindings of a queue that is going to be deleted, if it has very many. Returns
+    /// whether it is to be asked again.
+    pub(crate) fn unbind_some_of_queue(&mut self, id: QueueId) -> bool {
+        let Some(queue) = self.queues.get(id) else { return false };
+        let (vhost, name) = (Arc::clone(&queue.vhost), Arc::clone(&queue.def.name));
+        self.unbind_some_of(&vhost, &Destination::Queue(name))
+    }
+
+    fn unbind_some_of(&mut self, vhost: &Arc<str>, end: &Destination) -> bool {
+        let mut bindings: Vec<BindingDef> = Vec::new();
+        if let Ok(inbound) = self.catalog.topology.bindings_to(vhost, end) {
+            bindings.extend(inbound.take(BINDINGS_AT_ONCE + 1).cloned());
+        }
+        if let Destination::Exchange(name) = end
+            && let Ok(outbound) = self.catalog.topology.bindings_from(vhost, name)
+        {
+            bindings.extend(outbound.take(BINDINGS_AT_ONCE + 1).cloned());
+        }
+        if bindings.len() <= BINDINGS_AT_ONCE {
+            return false;
+        }
+        for def in bindings {
+            if self.turn.is_budget_spent() {
+                break;
+            }
+            self.turn.budget.add_steps(UNBINDING_STEPS);
+            let durable = self.catalog.topology.is_durable(vhost, &def).unwrap_or(false);
+            // It fails only if an end is gone, and with that the binding.
+            self.unbind(vhost, def, durable).ok();
+        }
+        true
+    }
+
+    /// Deletes a virtual host that has no queues any more; returns whether it existed.
+    pub(crate) fn remove_empty_vhost(&mut self, name: &Arc<str>) -> bool {
+        if self.catalog.topology.delete_vhost(name).is_err() {
+            return false;
+        }
+        self.turn.proposals.add(Fact::DeleteVhost(Arc::clone(name)), name.len() as u64);
+        self.routing.forget_vhost(name);
+        self.stats.forget_vhost(name);
+        self.turn.proposals.after_next(Effect::ForgetPolicies { vhost: Arc::clone(name) });
+        true
+    }
+}
+
+impl Declarations<'_> {
+    pub(crate) fn delete_queue(
+        &mut self,
+        session: SessionId,
+        vhost: &Arc<str>,
+        name: &str,
+        if_unused: bool,
+        if_empty: bool,
+    ) -> Result<Reply, CommandError> {
+        let id = match self.catalog.topology.queue_for(vhost, name, session) {
+            Err(TopologyError::NotFound { .. }) => return Ok(Reply::Messages(0)),
+            entry => entry?.id,
+        };
+        let Some(queue) = self.queues.get(id) else { return Ok(Reply::Messages(0)) };
+        let refused = |why| {
+            Err(CommandError::Precondition(format!("queue '{name}' in vhost '{vhost}' {why}")))
+        };
+        // The conditions held when its deletion began.
+        let is_alive = !self.catalog.dying.contains(&id);
+        if is_alive && if_unused && !queue.consumers.is_empty() {
+            return refused("in use");
+        }
+        if is_alive && if_empty && !queue.ready.is_empty() {
+            return refused("is not empty");
+        }
+        let messages = queue.ready.len();
+        self.topology_editor().remove_queue(id);
+        Ok(Reply::Messages(messages))
+    }
+
+    /// Deletes a queue that existed for its consumers or for lasting sessions, and has neither any more.
+    pub(crate) fn delete_if_abandoned(&mut self, id: QueueId) {
+        let abandoned = self.queues.get(id).is_some_and(|q| {
+            let was_used = q.def.auto_delete && q.had_consumer;
+            (was_used || q.was_released) && q.consumers.is_empty()
+        });
+        if abandoned && !self.clients.is_held(id) {
+            self.topology_editor().delete_in_steps(id);
+        }
+    }
+
+    /// Deletes a queue that was unused for its whole expiry time.
+    pub(crate) fn delete_if_unused(&mut self, id: QueueId) {
+        let now = self.turn.clock.monotonic;
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        let Some(expires_ms) = queue.options().expires_ms else { return };
+        let is_waited_for = queue.leased().is_some_and(|leased| !leased.takers.is_empty());
+        let is_used = !queue.consumers.is_empty() || is_waited_for || self.clients.is_held(id);
+        let expiry = queue.rare_mut().expiry.as_mut();
+        let Some(expiry) = expiry.filter(|e| e.timer_at <= now) else { return };
+        let due = expiry.used_at + Duration::from_millis(expires_ms);
+        if !is_used && due <= now {
+            queue.rare_mut().has_expired = true;
+            self.topology_editor().delete_in_steps(id);
+            return;
+        }
+        // While it has consumers or is held, no timer is needed: the end of that counts as a use.
+        let at = if is_used { Time::NEVER } else { due };
+        expiry.timer_at = at;
+        self.queues.wake_at(at, id);
+    }
+
+    /// Removes some of the bindings of what `change` is going to delete, if it has very many. Returns
+    /// whether it is to be asked again.
+    pub(crate) fn unbind_some(
+        &mut self,
+        ledger: &Ledger,
+        id: SessionId,
+        vhost: &Arc<str>,
+        change: &TopologyChange,
+    ) -> bool {
+        let all_at_once = self.sessions.get(id).is_none_or(|s| s.closing);
+        let end = self.end_to_delete(id, vhost, change).filter(|_| !all_at_once);
+        let Some(end) = end else { return false };
+        let name = match &end {
+            Destination::Queue(name) => name,
+            Destination::Exchange(name) => {
+                let has_more =
+                    may_be_sliced(ledger) && self.topology_editor().unbind_some_of(vhost, &end);
+                if has_more {
+                    self.topology_editor().log_deleting(vhost, Some(Arc::clone(name)));
+                }
+                return has_more;
+            }
+        };
+        let Ok(queue) = self.catalog.topology.queue(vhost, name).map(|entry| entry.id) else {
+            return false;
+        };
+        let has_more = self.topology_editor().begin_deletion(queue);
+        if has_more {
+            self.catalog.deleting.insert(queue);
+        }
+        has_more
+    }
+
+    /// The queue or exchange that `change` deletes, if nothing stands against it.
+    fn end_to_delete(
+        &self,
+        id: SessionId,
+        vhost: &str,
+        change: &TopologyChange,
+    ) -> Option<Destination> {
+        match change {
+            TopologyChange::DeleteQueue { name, if_unused, if_empty } => {
+                let entry = self.catalog.topology.queue_for(vhost, name, id).ok()?;
+                let queue = self.queues.get(entry.id)?;
+                let is_refused = (*if_unused && !queue.consumers.is_empty())
+                    || (*if_empty && !queue.ready.is_empty());
+                (!is_refused || self.catalog.dying.contains(&entry.id))
+                    .then(|| Destination::Queue(Arc::clone(&entry.def.name)))
+            }
+            // One with a reserved name is not deleted, nor one that is used if that matters.
+            TopologyChange::DeleteExchange { name, if_unused: false }
+                if !name.is_empty() && !name.starts_with("amq.") =>
+            {
+                let def = self.catalog.topology.exchange(vhost, name).ok()?;
+                Some(Destination::Exchange(Arc::clone(&def.name)))
+            }
+            _ => None,
+        }
+    }
+}

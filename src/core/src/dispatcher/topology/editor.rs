@@ -1,0 +1,122 @@
+//! Creating queues, virtual hosts and exchanges that the broker has decided on.
+
+use std::sync::Arc;
+
+use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table};
+
+use super::{DECLARATION_BYTES, TopologyEditor};
+use crate::dispatcher::queues::Queue;
+use crate::topology::{Declared, TopologyError, holding_queue};
+use crate::{Fact, Ledger};
+
+/// The holding queue of an exchange, which lasts as long as the exchange. For that of a virtual host,
+/// the exchange's name is empty.
+pub(super) fn holding_queue_of(exchange: &str, durable: bool) -> QueueDef {
+    QueueDef {
+        name: holding_queue(exchange).into(),
+        lifetime: if durable { Lifetime::Durable } else { Lifetime::Volatile },
+        auto_delete: false,
+        options: SharedOptions::default(),
+        arguments: Table::default(),
+    }
+}
+
+impl TopologyEditor<'_> {
+    /// Takes over the ledger's queues and policies, at the beginning of a term.
+    pub(crate) fn recover(&mut self, ledger: &Ledger) {
+        for vhost in ledger.topology().vhosts() {
+            for entry in ledger.topology().all_queues(vhost).unwrap_or_default() {
+                let (id, def) = (entry.id, Arc::clone(&entry.def));
+                let queue = Queue::new(vhost, def, id, self.turn.options.encodings);
+                if self.queues.recover(ledger, queue) {
+                    self.catalog.dying.insert(id);
+                }
+                self.queues.mark_used(self.turn, id);
+                self.catalog.serve_once_matched(self.turn, self.queues, vhost, id);
+                self.stats.update_queue(self.turn, self.queues, id);
+            }
+        }
+        self.catalog.apply_all_policies(self.turn, self.queues, ledger);
+        for vhost in ledger.topology().vhosts() {
+            self.declare_own_exchange(vhost);
+        }
+    }
+
+    /// Declares the broker's exchange in a virtual host.
+    fn declare_own_exchange(&mut self, vhost: &str) {
+        if let Some(name) = self.turn.options.own_exchange {
+            // It fails only if the virtual host is gone, and then nobody needs it.
+            self.catalog.topology.declare_own_exchange(vhost, name).ok();
+        }
+    }
+
+    /// See [`crate::Dispatcher::declare_vhost`].
+    pub(crate) fn declare_vhost(&mut self, name: &str) {
+        if self.catalog.topology.declare_vhost(name) == Declared::New {
+            self.turn.proposals.add(Fact::DeclareVhost(name.into()), name.len() as u64);
+            self.declare_own_exchange(name);
+        }
+    }
+
+    /// Adds a queue that the topology has under the next id.
+    pub(super) fn add_queue(&mut self, vhost: &Arc<str>, def: Arc<QueueDef>) {
+        let id = self.catalog.next_queue;
+        self.catalog.next_queue = QueueId(id.0 + 1);
+        self.stats.counters.queues_created += 1;
+        self.catalog.searches.queue_changed(&def);
+        if def.lifetime == Lifetime::Durable {
+            let (vhost, def) = (Arc::clone(vhost), Arc::clone(&def));
+            self.turn.proposals.add(Fact::DeclareQueue { vhost, id, def }, DECLARATION_BYTES);
+        }
+        let mut queue = Queue::new(vhost, def, id, self.turn.options.encodings);
+        queue.set_policies(self.catalog.policies.of_queue(vhost, &queue.def));
+        self.queues.insert(queue);
+        self.queues.mark_used(self.turn, id);
+    }
+
+    /// Declares the holding queue of a virtual host if it has none. It comes with the first delayed
+    /// message, in the same entry, and stays.
+    pub(crate) fn declare_holding_queue_of_vhost(&mut self, vhost: &Arc<str>) {
+        // It fails only if the virtual host does not exist; then routing refuses the message.
+        self.declare_holding(vhost, holding_queue_of("", true)).ok();
+    }
+
+    pub(super) fn declare_holding(
+        &mut self,
+        vhost: &Arc<str>,
+        def: QueueDef,
+    ) -> Result<(), TopologyError> {
+        if self.catalog.topology.queue(vhost, &def.name).is_err() {
+            let def = Arc::new(def);
+            self.catalog.topology.declare_system_queue(
+                vhost,
+                Arc::clone(&def),
+                self.catalog.next_queue,
+            )?;
+            self.add_queue(vhost, def);
+        }
+        Ok(())
+    }
+
+    /// The queue of this name, which the broker creates if it is missing. The limit on queues does not
+    /// apply: messages would be lost.
+    pub(crate) fn ensure_durable_queue(&mut self, vhost: &Arc<str>, name: &str) -> Option<QueueId> {
+        match self.catalog.topology.queue(vhost, name).map(|entry| entry.id) {
+            Ok(id) if self.catalog.dying.contains(&id) => self.remove_queue(id),
+            Ok(id) => return Some(id),
+            Err(_) => {}
+        }
+        let id = self.catalog.next_queue;
+        let def = Arc::new(QueueDef {
+            name: name.into(),
+            lifetime: Lifetime::Durable,
+            auto_delete: false,
+            options: SharedOptions::default(),
+            arguments: Table::default(),
+        });
+        self.catalog.topology.declare_queue(vhost, Arc::clone(&def), id).ok()?;
+        self.add_queue(vhost, def);
+        self.queues.make_sticky(self.turn, id);
+        Some(id)
+    }
+}

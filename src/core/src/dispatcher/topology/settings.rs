@@ -1,0 +1,114 @@
+//! Settings of operators.
+
+use std::sync::Arc;
+
+use isthmus_model::{
+    CommandError, Lifetime, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions, Reply, SessionId,
+    SettingKey, SettingKind, Table, Token, VHOST_QUEUE_TYPE, Value,
+};
+
+use super::Declarations;
+use super::definitions::{Definition, DefinitionChange};
+use crate::dispatcher::turn::{Effect, check_kind, check_nesting, check_permission, check_policy};
+use crate::policy::{Policy, is_quorum};
+use crate::{Fact, Ledger};
+
+/// The argument that says which type a queue has.
+const QUEUE_TYPE: &str = "x-queue-type";
+
+/// About how many bytes a setting has in the log.
+const SETTING_BYTES: u64 = 256;
+
+impl Declarations<'_> {
+    /// Sets a setting, or removes it.
+    pub(crate) fn set_setting(
+        &mut self,
+        ledger: &Ledger,
+        session: SessionId,
+        token: Token,
+        key: SettingKey,
+        value: Option<Arc<Table>>,
+    ) {
+        let result = self.check_setting(ledger, &key, value.as_deref()).map(|()| {
+            let is_policy = matches!(key.kind, SettingKind::Policy | SettingKind::OperatorPolicy);
+            let setting = |value| Definition::Setting { key: key.clone(), value };
+            let mut change = Box::new(DefinitionChange::new(session));
+            change.added.extend(value.clone().map(setting));
+            change.removed.extend(ledger.settings().get(&key).cloned().map(setting));
+            self.turn.report_with_next(change);
+            self.turn.proposals.add(Fact::Setting { key: key.clone(), value }, SETTING_BYTES);
+            if is_policy {
+                self.turn.proposals.after_next(Effect::ApplyPolicy { key });
+            }
+            Reply::Ok
+        });
+        self.sessions.answer_committed(self.turn, session, token, result);
+    }
+
+    fn check_setting(
+        &self,
+        ledger: &Ledger,
+        key: &SettingKey,
+        value: Option<&Table>,
+    ) -> Result<(), CommandError> {
+        check_kind(ledger, key.kind)?;
+        if key.kind.is_of_vhost() && !self.catalog.has_vhost(&key.vhost) {
+            return Err(CommandError::NotFound(format!("vhost '{}' not found", key.vhost)));
+        }
+        let Some(value) = value else { return Ok(()) };
+        check_nesting(value)?;
+        match key.kind {
+            SettingKind::Policy | SettingKind::OperatorPolicy => {
+                let policy = Policy::parse(key.kind, value)
+                    .map_err(|error| CommandError::Invalid(error.to_string()))?;
+                check_policy(ledger, key.kind, &policy)
+            }
+            SettingKind::Permission | SettingKind::TopicPermission => {
+                check_permission(ledger, key.kind, value)
+            }
+            SettingKind::VhostLimit => {
+                let is_number = |name| value.get(name).is_none_or(|v| v.as_i64().is_some());
+                match ["max-queues", "max-connections"].into_iter().find(|name| !is_number(name)) {
+                    None => Ok(()),
+                    Some(name) => {
+                        Err(CommandError::Invalid(format!("'{name}' must be an integer")))
+                    }
+                }
+            }
+            SettingKind::VhostProperties => match value.get(VHOST_QUEUE_TYPE).map(Value::as_str) {
+                None | Some(Some("classic" | "quorum")) => Ok(()),
+                Some(_) => {
+                    let text = format!("'{VHOST_QUEUE_TYPE}' must be classic or quorum");
+                    Err(CommandError::Invalid(text))
+                }
+            },
+            _ => Ok(()),
+        }
+    }
+
+    /// Fills in the queue type that a virtual host has for queues that are declared without one, as if
+    /// the application had said so. As in RabbitMQ, only where it can be: quorum queues are durable, and
+    /// of no one connection.
+    pub(super) fn fill_in_queue_type(&self, ledger: &Ledger, vhost: &str, def: &mut QueueDef) {
+        let is_open = def.lifetime == Lifetime::Durable && !def.auto_delete;
+        if !is_open || def.arguments.get(QUEUE_TYPE).is_some() {
+            return;
+        }
+        // An application gets the queue that is there, whatever type such queues had when it came.
+        let existing = self.catalog.topology.queue(vhost, &def.name).ok();
+        if existing.is_some_and(|queue| !is_quorum(&queue.def)) {
+            return;
+        }
+        let key = SettingKey::of_vhost(SettingKind::VhostProperties, vhost, "");
+        let properties = ledger.settings().get(&key);
+        let kind = properties.and_then(|properties| properties.get(VHOST_QUEUE_TYPE)?.as_str());
+        if kind != Some("quorum") {
+            return;
+        }
+        def.arguments.0.push((QUEUE_TYPE.to_owned(), Value::String("quorum".to_owned())));
+        if def.arguments.get("x-delivery-limit").is_none() {
+            let delivery_limit = Some(QUORUM_DELIVERY_LIMIT);
+            def.options = QueueOptions { delivery_limit, ..(*def.options).clone() }.into();
+        }
+    }
+}

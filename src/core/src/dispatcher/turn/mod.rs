@@ -1,0 +1,157 @@
+//! What every part needs in a turn: the clocks, the options, the work budget, and the next log entry.
+//!
+//! [`Turn`] borrows nothing.
+
+mod budget;
+mod facts;
+mod formats;
+mod proposals;
+
+use std::sync::Arc;
+
+use isthmus_model::{Batch, BindingFilters, Encodings, LeaseEpoch, Time};
+
+use self::budget::Budget;
+use crate::filtering::{Readers, Routed};
+use crate::{Ledger, MessageRun};
+
+pub(crate) use self::facts::Runs;
+pub(crate) use self::formats::{
+    check_encoding, check_kind, check_leases, check_nesting, check_newest, check_permission,
+    check_policy, has_attributes, has_jms_dead_letters, storable,
+};
+pub(crate) use self::proposals::{Effect, Mark, Proposals};
+
+/// Moved messages whose entry is not committed yet, at the most.
+const UNCOMMITTED_MOVES_MAX: u64 = 20_000;
+
+/// See the module's documentation.
+pub(crate) struct Turn {
+    pub(crate) options: DispatcherOptions,
+    pub(crate) term: u64,
+    pub(crate) clock: Clock,
+    pub(crate) budget: Budget,
+    pub(crate) proposals: Proposals,
+    /// Whether the log may hold attributes of queues, and marks and added headers of messages.
+    pub(crate) logs_attributes: bool,
+    /// Whether [`Behaviour::JmsDeadLetters`](isthmus_model::Behaviour) is enabled.
+    pub(crate) jms_dead_letters: bool,
+    /// The number of the current epoch within the term.
+    epoch: u64,
+    /// Whether memory is too short to move messages between queues.
+    holds_moves: bool,
+}
+
+impl Turn {
+    pub(crate) fn new(options: DispatcherOptions, ledger: &Ledger, clock: Clock) -> Turn {
+        Turn {
+            options,
+            term: ledger.term(),
+            clock: Clock { log: clock.log.max(ledger.time()), ..clock },
+            budget: Budget::default(),
+            proposals: Proposals::default(),
+            logs_attributes: has_attributes(ledger),
+            jms_dead_letters: has_jms_dead_letters(ledger),
+            epoch: 1,
+            holds_moves: false,
+        }
+    }
+
+    /// The epoch of deliveries that are made now.
+    pub(crate) fn epoch(&self) -> LeaseEpoch {
+        LeaseEpoch::new(self.term, self.epoch)
+    }
+
+    pub(crate) fn begin_epoch(&mut self) {
+        self.epoch += 1;
+    }
+
+    /// Begins an epoch for a take. It is even: the odd one above it marks transient messages.
+    pub(crate) fn begin_even_epoch(&mut self) -> LeaseEpoch {
+        self.epoch = (self.epoch | 1) + 1;
+        self.epoch()
+    }
+
+    /// Holds moves or lets them continue; returns whether they were held.
+    pub(crate) fn hold_moves(&mut self, is_held: bool) -> bool {
+        std::mem::replace(&mut self.holds_moves, is_held)
+    }
+
+    /// Whether messages may be moved to other queues now.
+    pub(crate) fn may_move(&self) -> bool {
+        !self.holds_moves && self.proposals.moves() < UNCOMMITTED_MOVES_MAX
+    }
+
+    /// See [`crate::Dispatcher::set_clock`].
+    pub(crate) fn set_clock(&mut self, clock: Clock) {
+        self.clock.monotonic = self.clock.monotonic.max(clock.monotonic);
+        self.clock.log = self.clock.log.max(clock.log);
+    }
+
+    pub(crate) fn begin_slice(&mut self) {
+        self.budget.begin_slice(self.proposals.bytes());
+    }
+
+    /// Whether the budget of this slice is spent: the rest is left for the next turn.
+    pub(crate) fn is_budget_spent(&self) -> bool {
+        self.budget.is_spent(self.proposals.bytes())
+    }
+
+    /// Messages that come in now, without a sequence.
+    pub(crate) fn new_run(&self, batch: &Arc<Batch>, record: u32, len: u32) -> MessageRun {
+        MessageRun {
+            first: 0,
+            len,
+            batch: Arc::clone(batch),
+            record,
+            enqueued_at: self.clock.log,
+            delivery_count: 0,
+            annotations: None,
+            logged_at: 0,
+        }
+    }
+
+    /// The message at `record` of `batch`, for routing.
+    pub(crate) fn routed<'m>(&self, batch: &'m Batch, record: u32) -> Routed<'m> {
+        let (encodings, filters) = (self.options.encodings, self.options.filters);
+        Readers { encodings, filters }.message(batch, record)
+    }
+}
+
+/// The two clocks of a turn.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Clock {
+    /// The node's monotonic time, in which sessions give deadlines.
+    pub monotonic: Time,
+    /// Log time, in which messages age. Unix time, as nearly as a clock can be that never goes
+    /// back.
+    pub log: Time,
+}
+
+/// What a dispatcher is made with.
+#[derive(Clone, Copy)]
+pub struct DispatcherOptions {
+    /// How the properties of messages are read.
+    pub encodings: Encodings,
+    /// How the filters of bindings are compiled.
+    pub filters: BindingFilters,
+    /// Bytes that may wait in a session's outbox before its consumers get no more.
+    pub outbox_bytes_max: u64,
+    /// The same for a client that is not fast.
+    pub slow_outbox_bytes_max: u64,
+    /// Bytes in all outboxes together up to which a slow client may exceed its limit.
+    pub shared_outbox_bytes_max: u64,
+    /// Bytes of pages that are kept in memory.
+    pub page_bytes_max: u64,
+    /// Bytes that the exchanges of a virtual host may retain ([`RecordFlags::RETAIN`]), about.
+    ///
+    /// [`RecordFlags::RETAIN`]: isthmus_model::RecordFlags::RETAIN
+    pub retained_bytes_max: u64,
+    /// Bytes of memory for all open and prepared transactions.
+    pub transaction_bytes_max: u64,
+    /// The key that names are made with: random, so that clients cannot guess each other's.
+    pub name_seed: [u8; 32],
+    /// The topic exchange of each virtual host that the broker publishes its own announcements to
+    /// ([`crate::Dispatcher::announce`]), if it publishes any.
+    pub own_exchange: Option<&'static str>,
+}
