@@ -1,6 +1,7 @@
 //! Writing answers, in JSON and in XML by the same calls.
 
 use bytes::Bytes;
+use isthmus_aws_mapping::text::{escaped, json_text};
 
 use crate::error::{Code, Error};
 use crate::protocol::{JSON_TO_FORM, Names, Protocol};
@@ -383,28 +384,6 @@ pub(crate) fn write_hex(bytes: &[u8], digits: &mut [u8]) {
     }
 }
 
-/// Writes a text as a JSON string, with its quotation marks.
-pub fn json_text(out: &mut Vec<u8>, text: &str) {
-    out.push(b'"');
-    escaped(
-        out,
-        text,
-        |byte| (byte < b' ') | (byte == b'"') | (byte == b'\\'),
-        |out, byte| match byte {
-            b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            _ => {
-                let mut digits = [0; 64];
-                out.extend_from_slice(b"\\u00");
-                out.extend_from_slice(hex(&[byte], &mut digits).as_bytes());
-            }
-        },
-    );
-    out.push(b'"');
-}
-
 /// Writes a text between elements.
 fn xml_text(out: &mut Vec<u8>, text: &str) {
     let is_special = |byte: u8| {
@@ -424,35 +403,6 @@ fn xml_text(out: &mut Vec<u8>, text: &str) {
     });
 }
 
-/// The position of the first special byte. Blocks are tested without a branch, which vectorises.
-#[inline]
-pub(crate) fn find_special(bytes: &[u8], is_special: impl Fn(u8) -> bool) -> Option<usize> {
-    let is_clean =
-        |block: &&[u8; 32]| !block.iter().fold(false, |any, byte| any | is_special(*byte));
-    let clean = 32 * bytes.as_chunks::<32>().0.iter().take_while(is_clean).count();
-    // Less than a block is left: the last 32 bytes cover it.
-    if bytes.len() - clean < 32 && bytes.last_chunk().is_some_and(|last| is_clean(&last)) {
-        return None;
-    }
-    bytes[clean..].iter().position(|byte| is_special(*byte)).map(|at| clean + at)
-}
-
-/// Copies `text`, but for bytes that are special, which `escape` writes.
-fn escaped(
-    out: &mut Vec<u8>,
-    text: &str,
-    is_special: impl Fn(u8) -> bool,
-    escape: impl Fn(&mut Vec<u8>, u8),
-) {
-    let mut rest = text.as_bytes();
-    while let Some(at) = find_special(rest, &is_special) {
-        out.extend_from_slice(&rest[..at]);
-        escape(out, rest[at]);
-        rest = &rest[at + 1..];
-    }
-    out.extend_from_slice(rest);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -461,17 +411,6 @@ mod tests {
         let mut answer = Answer::new(protocol, crate::sqs::SERVICE.xml, "Do", 0);
         write(&mut answer);
         String::from_utf8(answer.finish("id").to_vec()).expect("text")
-    }
-
-    #[test]
-    fn a_special_byte_is_found_at_any_place() {
-        for len in 0..100 {
-            for at in 0..=len {
-                let bytes: Vec<u8> = (0..len).map(|each| u8::from(each == at)).collect();
-                let found = find_special(&bytes, |byte| byte == 1);
-                assert_eq!(found, (at < len).then_some(at), "{len}");
-            }
-        }
     }
 
     fn write_all(answer: &mut Answer) {

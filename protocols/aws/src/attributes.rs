@@ -4,18 +4,14 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_aws_mapping::text::is_legal;
+use isthmus_aws_mapping::{ATTRIBUTES_MAX, Attribute, NAME_BYTES_MAX, is_name};
 use md5::{Digest, Md5};
 
-use crate::answer::{Answer, find_special};
+use crate::answer::Answer;
 use crate::error::{Code, Error};
 use crate::protocol::Names;
 use crate::value::Fields;
-
-/// Attributes of a message at the most.
-pub(crate) const ATTRIBUTES_MAX: usize = 10;
-
-/// Bytes of a name or a type at the most.
-const NAME_BYTES_MAX: usize = 256;
 
 /// The attributes of a message, in requests and answers.
 pub(crate) const MESSAGE_ATTRIBUTES: Names = Names("MessageAttributes", "MessageAttribute");
@@ -27,54 +23,13 @@ pub(crate) const TRACE_HEADER: &str = "AWSTraceHeader";
 /// Bytes of it at the most: it does not count towards the size of its message.
 pub(crate) const TRACE_HEADER_BYTES_MAX: usize = 4_096;
 
-/// An attribute of a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Attribute<'a> {
-    /// Its name.
-    pub name: Cow<'a, str>,
-    /// `String`, `Number` or `Binary`, with or without a label behind a dot.
-    pub kind: Cow<'a, str>,
-    /// The text, or the bytes.
-    pub value: Cow<'a, [u8]>,
-}
-
-impl<'a> Attribute<'a> {
-    /// An attribute with a text.
-    pub(crate) fn of_text(
-        name: impl Into<Cow<'a, str>>,
-        kind: &'static str,
-        value: impl Into<Cow<'a, str>>,
-    ) -> Attribute<'a> {
-        let value = match value.into() {
-            Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
-            Cow::Owned(text) => Cow::Owned(text.into_bytes()),
-        };
-        Attribute { name: name.into(), kind: Cow::Borrowed(kind), value }
+/// Writes the type and the value of an attribute.
+pub(crate) fn write(answer: &mut Answer, attribute: &Attribute<'_>) {
+    match attribute.text() {
+        Some(text) => answer.text("StringValue", text),
+        None => answer.text("BinaryValue", &STANDARD.encode(&attribute.value)),
     }
-
-    /// Whether it holds bytes and not a text.
-    pub(crate) fn is_binary(&self) -> bool {
-        self.kind.split('.').next() == Some("Binary")
-    }
-
-    /// Its text; `None` for bytes.
-    pub fn text(&self) -> Option<&str> {
-        if self.is_binary() { None } else { std::str::from_utf8(&self.value).ok() }
-    }
-
-    /// What it counts towards the size of its message.
-    pub fn bytes(&self) -> usize {
-        self.name.len() + self.kind.len() + self.value.len()
-    }
-
-    /// Writes its type and value.
-    pub(crate) fn write(&self, answer: &mut Answer) {
-        match self.text() {
-            Some(text) => answer.text("StringValue", text),
-            None => answer.text("BinaryValue", &STANDARD.encode(&self.value)),
-        }
-        answer.text("DataType", &self.kind);
-    }
+    answer.text("DataType", &attribute.kind);
 }
 
 /// Reads the attributes of a message that is sent.
@@ -185,19 +140,6 @@ fn read_one<'v>(name: Cow<'v, str>, value: Fields<'v, '_>) -> Result<Attribute<'
     Ok(Attribute { name, kind, value })
 }
 
-/// Whether an attribute of a message may have this name.
-pub(crate) fn is_name(name: &str) -> bool {
-    let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '.');
-    let begins_with = |prefix: &str| {
-        name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
-    };
-    !name.is_empty()
-        && name.len() <= NAME_BYTES_MAX
-        && name.chars().all(is_plain)
-        && !(name.starts_with('.') || name.ends_with('.') || name.contains(".."))
-        && !(begins_with("aws.") || begins_with("amazon."))
-}
-
 fn check_name(name: &str) -> Result<(), Error> {
     if is_name(name) {
         return Ok(());
@@ -208,19 +150,6 @@ fn check_name(name: &str) -> Result<(), Error> {
          period or have two in a row, and must not begin with AWS. or Amazon."
     );
     Err(Error::new(Code::InvalidParameterValue, text))
-}
-
-/// Whether a text has only characters that XML has, too: the others cannot be answered.
-pub fn is_legal(text: &str) -> bool {
-    let is_suspicious = |byte: u8| {
-        ((byte < b' ') & (byte != b'\t') & (byte != b'\n') & (byte != b'\r')) | (byte == 0xef)
-    };
-    // U+FFFE and U+FFFF begin with EF, as many others do.
-    find_special(text.as_bytes(), is_suspicious).is_none()
-        || text.chars().all(|c| match c {
-            '\t' | '\n' | '\r' => true,
-            c => c >= ' ' && !matches!(c, '\u{fffe}' | '\u{ffff}'),
-        })
 }
 
 /// The MD5 that clients compute over attributes; `None` if there are none.
@@ -252,7 +181,7 @@ fn add_to(hash: &mut Md5, bytes: &[u8]) {
 mod tests {
     use super::*;
     use crate::protocol::Protocol;
-    use crate::value::Value;
+    use isthmus_aws_mapping::json::Value;
 
     fn attribute(
         name: &'static str,
@@ -279,27 +208,6 @@ mod tests {
         let trace = b"traceparent\x1e00-774062d6c37081a5a0b9b5b88e30627c-2d2482211f6489da-01";
         assert_eq!(md5(&[attribute("attr1", "Binary", trace)]), "8cbe4db156db8a94db8b801b7addb984");
         assert_eq!(md5_of_all(&[]), None, "clients fail on the MD5 of nothing");
-    }
-
-    #[test]
-    fn names_are_those_that_aws_allows() {
-        for name in ["a", "attr.1øßä", "a-b_C.9", "awsome", "Amazonas"] {
-            assert!(is_name(name), "{name}");
-        }
-        let long = "a".repeat(257);
-        for name in ["", "!\"§(?", "aWs.x", "AMAZON.x", ".a", "a.", "a..b", "a b", &long] {
-            assert!(!is_name(name), "{name}");
-        }
-    }
-
-    #[test]
-    fn characters_are_those_of_xml() {
-        for text in ["", "a\t\r\n b", "\u{7f}é€\u{fffd}\u{10ffff}", "ﬁ"] {
-            assert!(is_legal(text), "{text:?}");
-        }
-        for text in ["\0", "a\u{1}", "\u{1f}", "\u{fffe}", "x\u{ffff}"] {
-            assert!(!is_legal(text), "{text:?}");
-        }
     }
 
     #[test]

@@ -89,7 +89,7 @@ pub(crate) fn write<T>(
 mod tests {
     use super::*;
     use crate::protocol::Protocol;
-    use crate::value::Value;
+    use isthmus_aws_mapping::json::Value;
 
     #[test]
     fn wrong_ids_fail_the_whole_request() {

@@ -4,6 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::future::BoxFuture;
+use isthmus_aws_mapping::forward::{Forwarder, Notifications};
 use isthmus_broker::{Author, Broker, Closing, Environment, Peer, ServiceRunner, Stream, User};
 use isthmus_model::CommandError;
 use isthmus_notify::Guard;
@@ -13,7 +15,7 @@ use tokio::sync::Semaphore;
 use crate::address::Accounts;
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
-use crate::sns::{self, Changed, Forwarder, ImportErrors, Reconciler, Sns, SnsOptions};
+use crate::sns::{self, Changed, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions};
 use crate::sqs::first_receives::FirstReceives;
 use crate::sqs::moves::{MoveTasks, Moves};
 use crate::sqs::queues::Queues;
@@ -141,16 +143,6 @@ impl Endpoint {
         self.0.sns.is_serving.send_replace(true);
     }
 
-    /// What a bridge forwards notifications with, or why their envelopes cannot be signed.
-    #[inline(never)]
-    pub fn forwarder(
-        &self,
-    ) -> Pin<Box<dyn Future<Output = Result<Forwarder, String>> + Send + '_>> {
-        Box::pin(async {
-            Forwarder::new(Arc::clone(&self.0)).await.map_err(|error| error.message.into_owned())
-        })
-    }
-
     /// The definitions of topics and of subscriptions, of one virtual host or of all.
     pub fn export_topics(&self, vhost: Option<&str>) -> [Vec<Value>; 2] {
         sns::export(&self.0, vhost)
@@ -192,5 +184,16 @@ impl Endpoint {
     /// The counters since the start.
     pub fn stats(&self) -> Stats {
         self.0.counts.stats()
+    }
+}
+
+impl Notifications for Endpoint {
+    fn forwarder(&self) -> BoxFuture<'_, Result<Box<dyn Forwarder>, String>> {
+        Box::pin(async {
+            match EnvelopeForwarder::new(Arc::clone(&self.0)).await {
+                Ok(forwarder) => Ok(Box::new(forwarder) as Box<dyn Forwarder>),
+                Err(error) => Err(error.message.into_owned()),
+            }
+        })
     }
 }

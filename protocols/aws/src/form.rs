@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use isthmus_aws_mapping::json::{Member, Value};
+
 use crate::error::{Code, Error};
-use crate::value::{Member, Value};
 
 /// Names of a form have no more parts than the longest, which is SNS's:
 /// `PublishBatchRequestEntries.member.1.MessageAttributes.entry.1.Value.DataType`.

@@ -7,9 +7,9 @@
 
 use std::borrow::Cow;
 
+use isthmus_aws_mapping::Attribute;
 use isthmus_model::{Batch, Delivery, EncodingId, IdSalt, Record, Sequence, Stamp};
 
-use crate::attributes::Attribute;
 use crate::body_md5::md5_of;
 
 /// The first byte.

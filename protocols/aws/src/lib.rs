@@ -50,13 +50,5 @@ pub use convert::AwsEncoding;
 pub use endpoint::{Endpoint, Options};
 pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
-pub use sns::{Forwarder, ImportErrors, SnsOptions, compile_filter_policy, preview_definitions};
+pub use sns::{ImportErrors, SnsOptions, compile_filter_policy, preview_definitions};
 pub use stats::Stats;
-
-/// Converts between properties and message attributes, for clients of SQS and SNS.
-pub mod mapping {
-    pub use crate::answer::json_text;
-    pub use crate::attributes::{Attribute, is_legal};
-    pub use crate::convert::{BASE64, BYTES_BODY, ENCODING, MORE, attributes, take};
-    pub use crate::sns::sqs_body;
-}

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_aws_mapping::{Attribute, BASE64, ENCODING};
 use isthmus_broker::Environment;
 use isthmus_model::{Batch, EncodingId, Identity, NO_TTL, Record, RecordFlags, Sequence, Span};
 
-use crate::attributes::{Attribute, md5_of_all};
+use crate::attributes::md5_of_all;
 use crate::body_md5::md5_of;
-use crate::convert::{BASE64, ENCODING};
 use crate::error::Error;
 use crate::head::{Field, Fixed, as_uuid, write_attribute, write_field};
 use crate::value::Fields;

@@ -1,9 +1,10 @@
 //! The wire protocols: what tells them apart, and how their bodies are decoded.
 
+use isthmus_aws_mapping::json::Value;
+
 use crate::error::{Code, Error};
 use crate::form::{self, Plus};
 use crate::transport::Headers;
-use crate::value::Value;
 
 /// The header that names the operation of a JSON request.
 pub(crate) const TARGET: &str = "x-amz-target";

@@ -1,13 +1,14 @@
 //! The table of services, and how a request selects its service and operation.
 
 use futures_util::future::BoxFuture;
+use isthmus_aws_mapping::json::Value;
 
 use crate::answer::{Answer, XmlStyle};
 use crate::call::Call;
 use crate::error::{Code, Error};
 use crate::protocol::{Protocol, TARGET, read_form, read_json, utf8};
 use crate::transport::Headers;
-use crate::value::{Fields, Value};
+use crate::value::Fields;
 use crate::{sns, sqs, sts};
 
 /// Every service of the endpoint. Where a form fits several, the first one gets it.

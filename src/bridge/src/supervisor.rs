@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use isthmus_aws_mapping::forward::Notifications;
 use isthmus_broker::{Broker, Environment, LeaderService, ServiceRunner, User};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -30,7 +31,7 @@ pub(crate) struct Shared {
     pub(crate) users: Users,
     pub(crate) message_bytes_max: u64,
     /// Knows the envelopes of SNS notifications.
-    pub(crate) endpoint: OnceLock<isthmus_aws::Endpoint>,
+    pub(crate) endpoint: OnceLock<Box<dyn Notifications>>,
     /// Held while a bridge's setting is read, changed and written back.
     pub(crate) changing: tokio::sync::Mutex<()>,
 }
@@ -118,8 +119,8 @@ impl Bridges {
     }
 
     /// Says who serves SNS. Only the first call has an effect.
-    pub fn set_endpoint(&self, endpoint: isthmus_aws::Endpoint) {
-        self.shared.endpoint.set(endpoint).ok();
+    pub fn set_endpoint(&self, endpoint: impl Notifications + 'static) {
+        self.shared.endpoint.set(Box::new(endpoint)).ok();
     }
 
     /// Runs the bridges whenever this node leads and `serves` clients. Before that, a bridge could

@@ -133,14 +133,6 @@ impl<'e> Envelope<'e> {
         self.write(Some(placeholder))
     }
 
-    /// The document, from the parts of its template around the placeholder.
-    pub fn from_template((before, after): (&str, &str), message: &str) -> String {
-        let mut out = String::with_capacity(before.len() + message.len() + after.len() + 2);
-        out.push_str(before);
-        quote(&mut out, message);
-        out + after
-    }
-
     fn write(&self, placeholder: Option<char>) -> String {
         let bytes: usize = self.fields.iter().map(|(_, value)| value.len() + 32).sum();
         let mut out = String::with_capacity(bytes + bytes / 8 + 96 * self.attributes.len());

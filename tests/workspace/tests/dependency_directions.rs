@@ -57,9 +57,11 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-selector",
         ],
     ),
+    ("isthmus-aws-mapping", &["isthmus-model", "isthmus-contract"]),
     (
         "isthmus-aws",
         &[
+            "isthmus-aws-mapping",
             "isthmus-filter-policy",
             "isthmus-notify",
             "isthmus-iam",
@@ -79,7 +81,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-broker",
             "isthmus-selector",
             "isthmus-outbound",
-            "isthmus-aws",
+            "isthmus-aws-mapping",
             "isthmus-amqp091",
             "isthmus-amqp10",
             "isthmus-mqtt",

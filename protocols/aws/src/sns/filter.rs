@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_aws_mapping::Attribute;
 use isthmus_contract::typed;
 use isthmus_filter_policy::{Document, FilterPolicy, Scope};
 use isthmus_model::{
@@ -9,7 +10,6 @@ use isthmus_model::{
 };
 use serde_json::{Map, Value as Json};
 
-use crate::attributes::Attribute;
 use crate::head::Head;
 
 /// The argument of a binding with the `FilterPolicyScope`.

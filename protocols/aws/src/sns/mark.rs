@@ -3,20 +3,16 @@
 //! Queues always store the message itself, for the other protocols. The mark holds everything else
 //! that the envelope needs, so the envelope outlives its subscription and is the same on every route.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_aws_mapping::forward::{BODY, BODY_BASE64, Body};
 use isthmus_model::Annotations;
 use isthmus_notify::{Envelope, SignatureVersion};
 
 use crate::body_md5::md5_of;
 use crate::head::{parse_uuid, uuid};
-
-/// Placeholders in a template: for the stored body, and for its base64.
-const BODY: char = '\u{1}';
-const BODY_BASE64: char = '\u{2}';
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark<'m> {
@@ -31,17 +27,6 @@ pub(super) enum Mark<'m> {
     Forwarded { id: [u8; 16], body: Body<'m> },
 }
 
-/// What an SQS receiver gets of a forwarded notification.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Body<'m> {
-    /// The stored message.
-    Raw,
-    /// A raw text from a JSON structure.
-    Variant(&'m str),
-    /// An envelope, as a [`template`].
-    Envelope(&'m str),
-}
-
 impl<'m> Mark<'m> {
     pub(super) fn of(annotations: &'m Annotations) -> Option<Mark<'m>> {
         let text = annotations.mark.as_deref()?;
@@ -54,10 +39,7 @@ impl<'m> Mark<'m> {
         Some(match kind {
             "v1" => subscription(SignatureVersion::Sha1),
             "v2" => subscription(SignatureVersion::Sha256),
-            "raw" => Mark::Forwarded { id, body: Body::Raw },
-            "variant" => Mark::Forwarded { id, body: Body::Variant(rest) },
-            "envelope" => Mark::Forwarded { id, body: Body::Envelope(rest) },
-            _ => return None,
+            _ => Mark::Forwarded { id, body: Body::parse(kind, rest)? },
         })
     }
 }
@@ -72,9 +54,10 @@ impl fmt::Display for Mark<'_> {
                 SignatureVersion::Sha1 => ("v1", seed, topic_arn),
                 SignatureVersion::Sha256 => ("v2", seed, topic_arn),
             },
-            Mark::Forwarded { id, body: Body::Raw } => ("raw", id, ""),
-            Mark::Forwarded { id, body: Body::Variant(text) } => ("variant", id, text),
-            Mark::Forwarded { id, body: Body::Envelope(template) } => ("envelope", id, template),
+            Mark::Forwarded { id, body } => {
+                let (kind, text) = body.parts();
+                (kind, id, text)
+            }
         };
         write!(f, "{kind} {} {rest}", uuid(&id))
     }
@@ -112,30 +95,9 @@ pub(super) fn without_attributes(template: &str, removes: impl Fn(&str) -> bool)
         .then(|| format!("{before}{KEY}{}\n}}", serde_json::Value::Object(attributes)))
 }
 
-/// The envelope that a [`template`] stands for.
-pub(super) fn fill(template: &str, body: &[u8]) -> String {
-    if let Some(parts) = template.split_once(BODY) {
-        Envelope::from_template(parts, &String::from_utf8_lossy(body))
-    } else if let Some(parts) = template.split_once(BODY_BASE64) {
-        Envelope::from_template(parts, &STANDARD.encode(body))
-    } else {
-        template.to_owned()
-    }
-}
-
-/// The body that SQS gets of a message with the annotations from a [`Forwarder`](super::Forwarder).
-pub fn sqs_body<'b>(forwarded: Option<&'b Annotations>, body: &'b [u8]) -> Cow<'b, [u8]> {
-    match forwarded.and_then(Mark::of) {
-        Some(Mark::Forwarded { body: Body::Variant(text), .. }) => text.as_bytes().into(),
-        Some(Mark::Forwarded { body: Body::Envelope(template), .. }) => {
-            fill(template, body).into_bytes().into()
-        }
-        _ => body.into(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use isthmus_aws_mapping::forward::fill;
     use proptest::prelude::*;
 
     use super::*;
@@ -156,7 +118,7 @@ mod tests {
         }
 
         #[test]
-        fn a_filled_template_is_the_envelope(text in "[\u{0}-~é]*", bytes: Vec<u8>) {
+        fn a_filled_template_is_the_envelope(text in "[\u{0}-~é\u{fffd}-\u{ffff}]*", bytes: Vec<u8>) {
             let encoded = STANDARD.encode(&bytes);
             for (message, body) in [(&text, text.as_bytes()), (&encoded, &bytes), (&text, &bytes)] {
                 let envelope = Envelope::notification("i".into(), "t", Some(&text), message, 1, vec![]);

@@ -47,11 +47,9 @@ pub use self::definitions::{ImportErrors, preview_definitions};
 pub(crate) use self::definitions::{export, import};
 pub use self::filter::compile_filter_policy;
 pub(crate) use self::management::manage;
-pub use self::mark::sqs_body;
 pub(crate) use self::notification::Notification;
 pub(crate) use self::operations::SERVICE;
-pub use self::reader::Forwarder;
-pub(crate) use self::reader::Reader;
+pub(crate) use self::reader::{EnvelopeForwarder, Reader};
 pub(crate) use self::reconciler::{Changed, Reconciler};
 use crate::error::{Code, Error};
 

@@ -5,15 +5,18 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_aws_mapping::forward::{Body, fill};
+use isthmus_aws_mapping::text::is_legal;
+use isthmus_aws_mapping::{Attribute, BASE64, ENCODING, all_attributes, within_limit};
 use isthmus_broker::Environment;
 use isthmus_model::{Delivery, Properties};
 use isthmus_notify::{Envelope, EnvelopeAttribute, Failure, SignatureVersion, Signer};
 
-use super::mark::{self, Body, Mark};
+use super::mark::{self, Mark};
 use super::subscription::Protocol;
 use super::{Sns, links};
-use crate::attributes::{Attribute, TRACE_HEADER, is_legal};
-use crate::convert::{self, BASE64, ENCODING};
+use crate::attributes::TRACE_HEADER;
+use crate::convert;
 use crate::endpoint::Shared;
 use crate::head::{Field, Head, id_of_place, id_of_stamp, uuid};
 use crate::message::{Message, message_id, sequence_number};
@@ -88,9 +91,7 @@ impl<'n> Notification<'n> {
                 let text = head.variant(protocol.name()).or(text.filter(|_| !head.fixed.is_base64));
                 (text, head.attributes().collect())
             }
-            Source::Other(properties) => {
-                (text, convert::all_attributes(properties, text.is_none()))
-            }
+            Source::Other(properties) => (text, all_attributes(properties, text.is_none())),
         };
         (text.map_or_else(|| STANDARD.encode(self.body).into(), Cow::Borrowed), attributes)
     }
@@ -138,7 +139,7 @@ impl<'n> Notification<'n> {
             Body::Raw => self.raw_message(self.content(Protocol::Sqs)),
             Body::Variant(text) => self.raw_message((text.into(), self.content(Protocol::Sqs).1)),
             Body::Envelope(template) => {
-                self.message((mark::fill(template, self.body).into(), Vec::new()))
+                self.message((fill(template, self.body).into(), Vec::new()))
             }
         }
     }
@@ -181,7 +182,7 @@ impl<'n> Notification<'n> {
         Message {
             body,
             body_md5: None,
-            attributes: convert::within_limit(attributes),
+            attributes: within_limit(attributes),
             trace_header: trace.map(|text| Attribute::of_text(TRACE_HEADER, "String", text)),
             delay_s: 0,
             group: self.text(Field::Group).map(Cow::Borrowed),

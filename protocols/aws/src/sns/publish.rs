@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use isthmus_aws_mapping::Attribute;
 use isthmus_broker::Client;
 use isthmus_model::{EnqueueOptions, PublishRefusal, Sequence};
 
@@ -10,7 +11,7 @@ use super::subscription::Protocol;
 use super::topic::{Arn, Topic};
 use super::{EXCHANGE, fifo, invalid};
 use crate::answer::Answer;
-use crate::attributes::{self, Attribute, TRACE_HEADER, TRACE_HEADER_BYTES_MAX};
+use crate::attributes::{self, TRACE_HEADER, TRACE_HEADER_BYTES_MAX};
 use crate::batch;
 use crate::call::Call;
 use crate::error::{Code, Error};
@@ -95,7 +96,7 @@ fn check_ids(message: &mut Message<'_>, topic: &Topic) -> Result<(), Error> {
 
 /// Leaves the `default` of a JSON structure in `body`, and returns the texts of protocols.
 fn split_structure(body: &mut Cow<'_, str>) -> Result<Vec<(Protocol, String)>, Error> {
-    let structure: crate::value::Value<'_> = serde_json::from_str(body)
+    let structure: isthmus_aws_mapping::json::Value<'_> = serde_json::from_str(body)
         .map_err(|_| invalid("Message Structure - JSON message body failed to parse"))?;
     let text = |name: &str| structure.member(name).map(str::to_owned);
     let variants = Protocol::ALL.into_iter().filter_map(|one| Some((one, text(one.name())?)));

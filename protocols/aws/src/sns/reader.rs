@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use isthmus_aws_mapping::forward::{Body, Forwarder};
 use isthmus_model::{Annotations, Behaviour, Delivery};
 use isthmus_notify::{Failure, SignatureVersion, Signer};
 
-use super::mark::{Body, Mark, mix, without_attributes};
+use super::mark::{Mark, mix, without_attributes};
 use super::notification::{Addressing, Notification};
 use super::subscription::Protocol;
 use crate::endpoint::Shared;
@@ -74,24 +75,31 @@ impl Reader<'_> {
 }
 
 /// Lets a bridge forward notifications so that SQS receivers behind it get the same envelope.
-pub struct Forwarder {
+pub(crate) struct EnvelopeForwarder {
     shared: Arc<Shared>,
     signer: Option<Arc<Signer>>,
 }
 
-impl Forwarder {
-    pub(crate) async fn new(shared: Arc<Shared>) -> Result<Forwarder, Error> {
+impl Forwarder for EnvelopeForwarder {
+    fn annotations(
+        &self,
+        vhost: &str,
+        queue: &str,
+        run: &Delivery,
+        removes: &dyn Fn(&str) -> bool,
+    ) -> Result<Option<Arc<Annotations>>, String> {
+        self.mark_copy(vhost, queue, run, removes).map_err(|failure| failure.to_string())
+    }
+}
+
+impl EnvelopeForwarder {
+    pub(crate) async fn new(shared: Arc<Shared>) -> Result<EnvelopeForwarder, Error> {
         shared.sns.wait_until_serving().await;
         let signer = shared.sns.signing.for_queues(&shared).await?;
-        Ok(Forwarder { shared, signer })
+        Ok(EnvelopeForwarder { shared, signer })
     }
 
-    /// The annotations for a copy of the first message of `run`, which `queue` has delivered. `None` if
-    /// SQS receivers get the message itself. The envelope lacks the attributes that the bridge `removes`.
-    ///
-    /// # Errors
-    /// If the envelope cannot be signed.
-    pub fn annotations(
+    fn mark_copy(
         &self,
         vhost: &str,
         queue: &str,

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_aws_mapping::Attribute;
+use isthmus_aws_mapping::text::is_legal;
 use isthmus_model::{
     CommandError, Delivery, EncodingId, Encodings, REPLY_QUEUE_PREFIX, Record, Sequence, Take,
     Taken, Value,
@@ -15,7 +17,7 @@ use super::handle::{Handle, Sealer};
 use super::lookup::Named;
 use super::queue::{Naming, Queue};
 use crate::answer::Answer;
-use crate::attributes::{Attribute, MESSAGE_ATTRIBUTES, TRACE_HEADER, is_legal, md5_of_all};
+use crate::attributes::{self, MESSAGE_ATTRIBUTES, TRACE_HEADER, md5_of_all};
 use crate::body_md5::md5_of;
 use crate::call::{Account, Call};
 use crate::convert;
@@ -380,7 +382,11 @@ impl<'w> Writer<'w> {
             _ => None,
         });
         if !self.shown.attributes.is_empty() {
-            self.write_attributes(answer, &convert::attributes(&properties, text.is_none()), None);
+            self.write_attributes(
+                answer,
+                &isthmus_aws_mapping::attributes(&properties, text.is_none()),
+                None,
+            );
         }
     }
 
@@ -448,7 +454,7 @@ impl<'w> Writer<'w> {
         }
         let entries = wanted.into_iter().map(|attribute| (&*attribute.name, attribute));
         answer.map(MESSAGE_ATTRIBUTES, ("Name", "Value"), entries, |answer, name, attribute| {
-            answer.object(name, |answer| attribute.write(answer));
+            answer.object(name, |answer| attributes::write(answer, attribute));
         });
     }
 }
@@ -457,7 +463,7 @@ impl<'w> Writer<'w> {
 mod tests {
     use super::*;
     use crate::form::{self, Plus};
-    use crate::value::Value as Given;
+    use isthmus_aws_mapping::json::Value as Given;
 
     #[test]
     fn the_older_parameter_counts_alone_in_a_form() {

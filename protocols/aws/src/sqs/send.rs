@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use isthmus_aws_mapping::text::is_legal;
 use isthmus_broker::Client;
 use isthmus_model::{EnqueueOptions, Enqueued, PublishRefusal};
 
 use super::lookup::Named;
 use super::queue::Queue;
 use crate::answer::Answer;
-use crate::attributes::{self, is_legal};
+use crate::attributes;
 use crate::batch;
 use crate::body_md5::md5_of_each;
 use crate::call::Call;

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use isthmus_aws::mapping::{self, Attribute, BASE64, ENCODING};
+use isthmus_aws_mapping::{self as mapping, Attribute, BASE64, ENCODING};
 use isthmus_model::{Properties, Value};
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_aws::mapping::{self, Attribute, BYTES_BODY, ENCODING, MORE};
+use isthmus_aws_mapping::{self as mapping, Attribute, BYTES_BODY, ENCODING, MORE};
 use isthmus_model::{Properties, Value};
 
 use super::shapes::{AttributeValue, Entry};
@@ -26,7 +26,7 @@ const ABOUT_BODY: [&str; 3] = [ENCODING, EMPTY_BODY, JMS_TYPE];
 /// The body that `service` gets, and whether that is base64. SQS gets a notification's envelope.
 pub(super) fn body_for<'m>(message: &'m Message, service: &Service) -> (Cow<'m, str>, bool) {
     let notification = message.notification.as_deref().filter(|_| !service.is_sns);
-    match mapping::sqs_body(notification, &message.body) {
+    match mapping::forward::sqs_body(notification, &message.body) {
         Cow::Borrowed(body) => text_of(body),
         Cow::Owned(envelope) => (text_of(&envelope).0.into_owned().into(), false),
     }
@@ -36,7 +36,7 @@ pub(super) fn body_for<'m>(message: &'m Message, service: &Service) -> (Cow<'m, 
 fn text_of(body: &[u8]) -> (Cow<'_, str>, bool) {
     match std::str::from_utf8(body) {
         Ok("") => ("-".into(), false),
-        Ok(text) if mapping::is_legal(text) => (text.into(), false),
+        Ok(text) if mapping::text::is_legal(text) => (text.into(), false),
         _ => (STANDARD.encode(body).into(), true),
     }
 }

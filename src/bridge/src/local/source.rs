@@ -32,7 +32,7 @@ struct LocalSource {
     vhost: String,
     from: Consuming,
     client: Client,
-    forwarder: Option<isthmus_aws::Forwarder>,
+    forwarder: Option<Box<dyn isthmus_aws_mapping::forward::Forwarder>>,
     consumer: Option<Consumer>,
     is_durable: bool,
     /// Goes into the ids of transient messages until the cluster has reached format 4.
@@ -167,10 +167,10 @@ impl LocalSource {
                 &self.vhost,
                 &self.from.queue.name,
                 delivered.delivery(),
-                removes,
+                &removes,
             ) {
                 Ok(annotations) => message.notification = annotations,
-                Err(failure) => message.rejection = Some(failure.to_string()),
+                Err(reason) => message.rejection = Some(reason),
             }
         }
         let settlement = delivered.settled(Outcome::Accept);
