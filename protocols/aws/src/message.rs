@@ -7,7 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_aws_mapping::{Attribute, BASE64, ENCODING};
 use isthmus_broker::Environment;
-use isthmus_model::{Batch, EncodingId, Identity, NO_TTL, Record, RecordFlags, Sequence, Span};
+use isthmus_model::{
+    Batch, BatchBuilder, EncodingId, Identity, RecordAddress, RecordFlags, Sequence,
+};
 
 use crate::attributes::md5_of_all;
 use crate::body_md5::md5_of;
@@ -84,46 +86,27 @@ pub(crate) fn sequence_number(sequence: Sequence) -> String {
     (18_850_000_000_000_000_000_u128 + u128::from(sequence)).to_string()
 }
 
-/// A batch that is being written. All its messages have the same address.
+/// Encodes messages with the same address into a batch.
 pub(crate) struct Draft {
-    exchange: Span,
-    routing_key: Span,
+    builder: BatchBuilder,
+    address: RecordAddress,
     sent_ms: u64,
-    chunk: Vec<u8>,
-    records: Vec<Record>,
 }
 
 impl Draft {
-    /// For messages of about `bytes` together.
-    pub(crate) fn new(env: &Environment, exchange: &str, routing_key: &str, bytes: usize) -> Draft {
-        let mut chunk = Vec::with_capacity(bytes + routing_key.len() + 2_048);
-        chunk.extend_from_slice(exchange.as_bytes());
-        chunk.extend_from_slice(routing_key.as_bytes());
-        let routing_key = Span::new(exchange.len(), routing_key.len());
-        let exchange = Span::new(0, exchange.len());
-        Draft { exchange, routing_key, sent_ms: env.now_ms(), chunk, records: Vec::new() }
-    }
-
-    /// Reserves room for `count` records.
-    pub(crate) fn reserve(&mut self, count: usize) {
-        self.records.reserve_exact(count);
-    }
-
-    /// Adds a message whose head `write_head` appends.
-    pub(crate) fn push(&mut self, body: &[u8], write_head: impl FnOnce(&mut Vec<u8>)) {
-        let head_at = self.chunk.len();
-        write_head(&mut self.chunk);
-        let body_at = self.chunk.len();
-        self.chunk.extend_from_slice(body);
-        self.records.push(Record {
-            exchange: self.exchange,
-            routing_key: self.routing_key,
-            head: Span::new(head_at, body_at - head_at),
-            body: Span::new(body_at, body.len()),
-            ttl_ms: NO_TTL,
-            priority: 0,
-            flags: RecordFlags::DURABLE,
-        });
+    /// For `count` messages of about `bytes` together.
+    pub(crate) fn new(
+        env: &Environment,
+        exchange: &str,
+        routing_key: &str,
+        count: usize,
+        bytes: usize,
+    ) -> Draft {
+        // The rest is room for the heads.
+        let bytes = bytes + routing_key.len() + 2_048;
+        let mut builder = BatchBuilder::with_capacity(EncodingId::AWS, count, bytes);
+        let address = builder.address(exchange, routing_key);
+        Draft { builder, address, sent_ms: env.now_ms() }
     }
 
     /// Adds a message. `write_more` can append fields to its head.
@@ -137,7 +120,7 @@ impl Draft {
         let (decoded, sent_ms) = (message.decoded(), self.sent_ms);
         let body_md5 = message.body_md5.unwrap_or_else(|| md5_of(message.body.as_bytes()));
         let attributes_md5 = md5_of_all(&message.attributes);
-        self.push(decoded.as_deref().unwrap_or(message.body.as_bytes()), |out| {
+        let write_head = |out: &mut Vec<u8>| {
             Fixed { is_base64: decoded.is_some(), message_id, body_md5, sent_ms }.write(out);
             // First, because queues with groups ask for it.
             if let Some(group) = &message.group {
@@ -155,13 +138,15 @@ impl Draft {
             }
             write_more(out);
             message.attributes.iter().for_each(|attribute| write_attribute(out, attribute));
-        });
+        };
+        let body = decoded.as_deref().unwrap_or(message.body.as_bytes());
+        self.builder.add_with(self.address, write_head, body, RecordFlags::DURABLE.into());
         let trace_md5 = md5_of_all(&message.trace_header);
         Receipt { message_id, body_md5, attributes_md5, trace_md5, sequence: None }
     }
 
     pub(crate) fn finish(self) -> Arc<Batch> {
-        Arc::new(Batch::new(EncodingId::AWS, self.chunk.into(), self.records))
+        Arc::new(self.builder.finish())
     }
 }
 

@@ -66,7 +66,7 @@ impl From<Error> for Failure {
 /// can read the outbox must not be able to confirm.
 pub(super) async fn send_confirmation(shared: &Shared, to: &Subscription) -> Result<(), Error> {
     let outbox = to.outbox();
-    let mut draft = Draft::new(&shared.env, "", &outbox, 0);
+    let mut draft = Draft::new(&shared.env, "", &outbox, 1, 0);
     draft.add(&Message::default(), message_id(&shared.env), "", |head| {
         write_field(head, Field::Confirmation, to.state.name().as_bytes());
     });

@@ -12,8 +12,8 @@ use std::time::Duration;
 use isthmus_broker::{Client, Consume, Consumer, Message};
 use isthmus_contract::{Command, Publish};
 use isthmus_model::{
-    Batch, CommandError, EnqueueOptions, Enqueued, Outcome, Reply, Sequence, Token, TransactOp,
-    TransactionId,
+    Batch, BatchBuilder, CommandError, EncodingId, EnqueueOptions, Enqueued, Outcome, RecordFlags,
+    Reply, Sequence, Token, TransactOp, TransactionId,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -24,7 +24,6 @@ use super::{Changed, EXCHANGE, QUEUE_PREFIX, service_client};
 use crate::endpoint::Shared;
 use crate::error::Error;
 use crate::head::{Field, Head, write_field};
-use crate::message::Draft;
 use crate::sqs::send;
 use crate::stats::Discard;
 
@@ -123,7 +122,7 @@ async fn pass_on(
 ) -> Result<Infallible, CommandError> {
     loop {
         let messages = consumer.next_up_to(BATCH_MAX).await?;
-        let batch = numbered(shared, topic, &messages);
+        let batch = numbered(topic, &messages);
         shared.counts.discard(Discard::NotPublished, (messages.len() - batch.records.len()) as u64);
         let settled: Vec<_> = messages.iter().map(|one| one.settled(Outcome::Accept)).collect();
         let (transaction, settlements) = (Some(TRANSACTION), settled.clone());
@@ -147,9 +146,11 @@ async fn pass_on(
 }
 
 /// The messages, addressed to the exchange and with their sequence numbers.
-fn numbered(shared: &Shared, topic: &Topic, messages: &[Message]) -> Arc<Batch> {
-    let bytes = messages.iter().map(|message| message.body().len() + 256).sum();
-    let mut draft = Draft::new(&shared.env, EXCHANGE, &topic.key.name, bytes);
+fn numbered(topic: &Topic, messages: &[Message]) -> Arc<Batch> {
+    let bytes: usize = messages.iter().map(|message| message.body().len() + 256).sum();
+    let bytes = bytes + topic.key.name.len() + 2_048;
+    let mut builder = BatchBuilder::with_capacity(EncodingId::AWS, messages.len(), bytes);
+    let address = builder.address(EXCHANGE, &topic.key.name);
     for message in messages {
         let (batch, record) = message.record();
         // Anybody may have put other messages into the queue. Only Publish writes the topic's id,
@@ -158,11 +159,12 @@ fn numbered(shared: &Shared, topic: &Topic, messages: &[Message]) -> Arc<Batch> 
             head.text(Field::Topic) == Some(&topic.id) && head.field(Field::Sequence).is_none()
         });
         if is_published {
-            draft.push(message.body(), |head| {
+            let write_head = |head: &mut Vec<u8>| {
                 head.extend_from_slice(batch.head(record));
                 write_field(head, Field::Sequence, &message.delivery().first.to_le_bytes());
-            });
+            };
+            builder.add_with(address, write_head, message.body(), RecordFlags::DURABLE.into());
         }
     }
-    draft.finish()
+    Arc::new(builder.finish())
 }

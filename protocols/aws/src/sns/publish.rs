@@ -125,7 +125,7 @@ async fn store<'v>(
     let trace = call.headers.text("x-amzn-trace-id");
     let trace = trace.filter(|header| header.len() <= TRACE_HEADER_BYTES_MAX);
     let bytes = messages.iter().map(|m| m.bytes).sum();
-    let mut draft = Draft::new(call.env(), EXCHANGE, &topic.key.name, bytes);
+    let mut draft = Draft::new(call.env(), EXCHANGE, &topic.key.name, messages.len(), bytes);
     let (ids, sender) = (message_ids(call.env(), messages.len()), call.caller.user.name());
     for (one, id) in messages.iter_mut().zip(&ids) {
         one.message.trace_header =

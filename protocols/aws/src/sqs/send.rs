@@ -121,8 +121,7 @@ struct Outgoing<'q> {
 impl<'q> Outgoing<'q> {
     /// For `count` messages of about `bytes` together.
     fn new(call: &'q Call<'_>, queue: &'q Queue, count: usize, bytes: usize) -> Outgoing<'q> {
-        let mut draft = Draft::new(call.env(), "", &queue.name, bytes);
-        draft.reserve(count);
+        let draft = Draft::new(call.env(), "", &queue.name, count, bytes);
         let (each, receipts) = (Vec::with_capacity(count), Vec::with_capacity(count));
         Outgoing { queue, sender: call.caller.user.name(), draft, each, receipts }
     }

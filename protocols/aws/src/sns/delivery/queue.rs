@@ -123,7 +123,7 @@ impl Courier {
         queue: &str,
     ) -> Result<Arc<Batch>, Failure> {
         let env = &self.shared.env;
-        let mut draft = Draft::new(env, "", queue, 0);
+        let mut draft = Draft::new(env, "", queue, notifications.len(), 0);
         for (notification, id) in notifications.iter().zip(message_ids(env, notifications.len())) {
             let message = notification.for_queue(self.subscription.protocol, to)?;
             draft.add(&message, id, notification.text(Field::Sender).unwrap_or("sns"), |_| {});
