@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use isthmus_admin::{Api, LeftOut};
+use isthmus_admin::{Api, ApiError};
 use isthmus_broker::storage::RealStorage;
 use isthmus_broker::storage::verify::has_data;
+use isthmus_definitions::{Document, LeftOut, preview};
 
 use crate::config::Config;
 
@@ -44,8 +45,8 @@ impl Definitions {
             return Ok(Definitions { file, json: None });
         }
         let read = fs::read(path).map_err(|error| error.to_string());
-        let checked = read.and_then(|json| match Api::check(&json) {
-            Ok(()) => Ok(json),
+        let checked = read.and_then(|json| match Document::parse(&json) {
+            Ok(_) => Ok(json),
             Err(error) => Err(error.to_string()),
         });
         match checked {
@@ -66,7 +67,8 @@ impl Definitions {
     pub(crate) fn log_preview(&self, config: &Config) {
         let Some(json) = &self.json else { return };
         // It was read before: there is nothing wrong with the file itself.
-        let left_out = Api::preview(json, &config.amqp.default_vhost, &|sections| {
+        let Ok(document) = Document::parse(json) else { return };
+        let left_out = preview(document, &config.amqp.default_vhost, &|sections| {
             crate::sns::preview(config, sections)
         })
         .unwrap_or_default();
@@ -93,7 +95,8 @@ impl Definitions {
     /// If the broker is stopping or does not lead.
     pub(crate) async fn import(&self, api: &Api) -> Result<(), DefinitionsError> {
         let Some(json) = &self.json else { return Ok(()) };
-        let imported = api.import(json).await.map_err(|error| DefinitionsError {
+        let importing = async { Ok(api.definitions()?.import_once(json).await?) };
+        let imported = importing.await.map_err(|error: ApiError| DefinitionsError {
             file: self.file.clone(),
             why: error.to_string(),
         })?;
@@ -139,7 +142,7 @@ pub(crate) fn administrator(file: &Path) -> Option<String> {
     if file.as_os_str().is_empty() {
         return None;
     }
-    Api::administrator(&fs::read(file).ok()?)
+    Document::parse(&fs::read(file).ok()?).ok()?.administrator()
 }
 
 /// Whether this node has started before. Where that is not known, it is taken for its first start.

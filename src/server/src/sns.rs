@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_admin::{Api, TopicErrors, TopicSections, Topics};
+use isthmus_admin::{Api, Topics};
 use isthmus_aws::notify::outbound::aws::Signer;
 use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
 use isthmus_aws::{Endpoint, SnsOptions};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
+use isthmus_definitions::{TopicDefinitions, TopicErrors, TopicSections};
 use isthmus_model::CommandError;
 use serde_json::Value;
 
@@ -160,16 +161,7 @@ impl LeaderService for OwnAddresses {
 
 struct Managed(Endpoint);
 
-impl Topics for Managed {
-    fn manage(
-        &self,
-        user: Arc<dyn User>,
-        author: Option<Author>,
-        request: Value,
-    ) -> BoxFuture<'_, Result<Value, CommandError>> {
-        self.0.manage_topics(user, author, request)
-    }
-
+impl TopicDefinitions for Managed {
     fn export(&self, vhost: Option<&str>) -> TopicSections {
         self.0.export_topics(vhost)
     }
@@ -180,6 +172,17 @@ impl Topics for Managed {
         sections: &'a TopicSections,
     ) -> BoxFuture<'a, Result<TopicErrors, CommandError>> {
         self.0.import_topics(author, sections)
+    }
+}
+
+impl Topics for Managed {
+    fn manage(
+        &self,
+        user: Arc<dyn User>,
+        author: Option<Author>,
+        request: Value,
+    ) -> BoxFuture<'_, Result<Value, CommandError>> {
+        self.0.manage_topics(user, author, request)
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {

@@ -1,10 +1,14 @@
 //! Users for tests and measurements: a broker that accepts every login.
 
+mod broker;
+
 use std::future::ready;
 use std::sync::Arc;
 
 use isthmus_broker::{Access, Authenticate, Entering, Limits, Login, Peer, Unrestricted, User};
 use isthmus_contract::Credentials;
+
+pub use crate::broker::broker_options;
 
 /// Accepts every login, with whatever password or certificate.
 #[derive(Clone, Copy)]

@@ -46,8 +46,13 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "isthmus-definitions",
+        &["isthmus-model", "isthmus-contract", "isthmus-auth", "isthmus-broker"],
+    ),
+    (
         "isthmus-admin",
         &[
+            "isthmus-definitions",
             "isthmus-model",
             "isthmus-contract",
             "isthmus-auth",
@@ -94,7 +99,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-test-cluster", &[]),
     ("isthmus-test-simulation", &["isthmus-storage"]),
     ("isthmus-test-support", &[]),
-    ("isthmus-test-users", &["isthmus-contract", "isthmus-broker"]),
+    ("isthmus-test-users", &["isthmus-model", "isthmus-contract", "isthmus-broker"]),
 ];
 const PROTOCOL_MAY_USE: &[&str] = &["isthmus-model", "isthmus-contract", "isthmus-selector"];
 const MAY_USE_EVERYTHING: &[&str] = &[

@@ -5,11 +5,13 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_auth::{AccessKeys, DEFAULT_ACCESS_KEY, GUEST, StoredAccessKey};
+use isthmus_definitions::objects::lenient::flag;
+use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::body::{Body, flag};
+use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::keys::{refused, repair};
 use super::{Api, ApiError, ApiState, set_with};
@@ -230,7 +232,7 @@ pub(super) fn of_user<'s>(
     let keys = settings.of_kind(SettingKind::AccessKey);
     // What says that the default key is revoked has no secret, and stays.
     let of_user = keys.filter(move |(key, table)| {
-        table.get("secret").is_some() && super::definitions::owner(key, table) == Some(user)
+        table.get("secret").is_some() && owner(key, table) == Some(user)
     });
     of_user.map(|(key, _)| key)
 }

@@ -10,11 +10,11 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use isthmus_broker::Topology;
 use isthmus_contract::{Command, url_encoded};
+use isthmus_definitions::objects::binding::{self, BindingBody};
 use isthmus_model::{BindingDef, Destination, Table, TopologyChange, json as convert};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
-use super::body::{Body, object};
+use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Part, Row};
 use super::view::apart;
@@ -52,19 +52,9 @@ fn is_identified_by(binding: &BindingDef, asked: &str) -> bool {
 }
 
 pub(super) fn show(vhost: &str, binding: &BindingDef) -> Value {
-    let (destination, kind) = match &binding.destination {
-        Destination::Queue(name) => (name, "queue"),
-        Destination::Exchange(name) => (name, "exchange"),
-    };
-    json!({
-        "source": &*binding.source,
-        "vhost": vhost,
-        "destination": &**destination,
-        "destination_type": kind,
-        "routing_key": &*binding.routing_key,
-        "arguments": convert::object(&binding.arguments),
-        "properties_key": properties_key(binding),
-    })
+    let mut shown = binding::to_json(vhost, binding);
+    shown["properties_key"] = properties_key(binding).into();
+    shown
 }
 
 /// A binding in a list.
@@ -93,9 +83,9 @@ fn implied(queue: &Arc<str>) -> BindingDef {
     }
 }
 
-/// Every binding of a virtual host, with `implicit` also those of the default exchange.
-pub(super) fn of_vhost(topology: &Topology, vhost: &str, implicit: bool) -> Vec<BindingDef> {
-    let mut all = if implicit { from(topology, vhost, "") } else { Vec::new() };
+/// Every binding of a virtual host, including those of the default exchange.
+fn of_vhost(topology: &Topology, vhost: &str) -> Vec<BindingDef> {
+    let mut all = from(topology, vhost, "");
     all.extend(topology.bindings(vhost).ok().into_iter().flatten().cloned());
     all
 }
@@ -144,7 +134,7 @@ pub(super) async fn list(
     part: Part,
 ) -> Result<Response, ApiError> {
     let seen = vhosts::seen_by(&caller, &api).await?;
-    listed(&api, part, seen, |topology, vhost| of_vhost(topology, vhost, true)).await
+    listed(&api, part, seen, of_vhost).await
 }
 
 pub(super) async fn list_of_vhost(
@@ -154,8 +144,7 @@ pub(super) async fn list_of_vhost(
     part: Part,
 ) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let of_it = |topology: &Topology, vhost: &str| of_vhost(topology, vhost, true);
-    listed(&api, part, vec![vhost.into()], of_it).await
+    listed(&api, part, vec![vhost.into()], of_vhost).await
 }
 
 pub(super) async fn list_of_queue(
@@ -193,13 +182,8 @@ pub(super) async fn list_to(
     listed(&api, part, vec![vhost.into()], move |t, vhost| to(t, vhost, &exchange)).await
 }
 
-/// The destination of a binding. `kind` is as in paths (`q`, `e`) or as in definitions.
 fn destination(kind: &str, name: &str) -> Result<Destination, ApiError> {
-    match kind {
-        "q" | "queue" => Ok(Destination::Queue(name.into())),
-        "e" | "exchange" => Ok(Destination::Exchange(name.into())),
-        _ => Err(ApiError::NotFound),
-    }
+    binding::destination(kind, name).ok_or(ApiError::NotFound)
 }
 
 pub(super) async fn list_between(
@@ -218,30 +202,6 @@ pub(super) async fn list_between(
     listed(&api, part, vec![vhost.into()], between).await
 }
 
-/// The body of a request for a binding.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct BindingBody {
-    #[serde(default)]
-    routing_key: String,
-    #[serde(default, deserialize_with = "object")]
-    arguments: Map<String, Value>,
-}
-
-/// The binding that `body` describes. `kind` is as for [`destination`].
-pub(super) fn definition(
-    source: &str,
-    kind: &str,
-    name: &str,
-    body: BindingBody,
-) -> Result<BindingDef, ApiError> {
-    Ok(BindingDef {
-        source: source.into(),
-        destination: destination(kind, name)?,
-        routing_key: body.routing_key.into(),
-        arguments: convert::table(body.arguments),
-    })
-}
-
 pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
@@ -250,7 +210,7 @@ pub(super) async fn post(
 ) -> Result<Response, ApiError> {
     let body = body.0?;
     let client = caller.client(&api, &vhost).await?;
-    let binding = definition(&source, &kind, &name, body)?;
+    let binding = binding::definition(&source, &kind, &name, body).ok_or(ApiError::NotFound)?;
     let change = TopologyChange::Bind(binding.clone());
     client.ask(|token| Command::Topology { token, change }).await?;
     // Relative to the request's path, whose last segment is the destination.

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::rejection::{BytesRejection, JsonRejection};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use isthmus_definitions::Error as DefinitionsError;
 use isthmus_model::CommandError;
 use serde_json::json;
 
@@ -45,6 +46,17 @@ pub enum ApiError {
     /// The broker refuses.
     #[error("{0}")]
     Broker(#[from] CommandError),
+}
+
+impl From<DefinitionsError> for ApiError {
+    fn from(error: DefinitionsError) -> ApiError {
+        match error {
+            DefinitionsError::Invalid(why) => ApiError::Invalid(why),
+            DefinitionsError::Failed(why) => ApiError::Failed(why),
+            DefinitionsError::Unavailable => ApiError::Unavailable,
+            DefinitionsError::Broker(error) => ApiError::Broker(error),
+        }
+    }
 }
 
 impl From<JsonRejection> for ApiError {

@@ -8,40 +8,18 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use isthmus_broker::ExchangeCounters;
-use isthmus_contract::{Command, declare};
-use isthmus_model::{CommandError, ExchangeDef, TopologyChange, json as convert};
+use isthmus_contract::Command;
+use isthmus_definitions::objects::exchange::{self, ExchangeBody};
+use isthmus_model::{ExchangeDef, TopologyChange};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::body::{Body, flag, object};
+use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row, field_of};
 use super::view::{View, apart};
 use super::{Api, ApiError, ApiState, stats, vhosts};
 use crate::mirror::Counted;
-
-/// The body of a request for an exchange.
-#[derive(Debug, Deserialize)]
-pub(super) struct ExchangeBody {
-    #[serde(rename = "type", default = "direct")]
-    kind: String,
-    #[serde(default = "yes", deserialize_with = "flag")]
-    durable: bool,
-    #[serde(default, deserialize_with = "flag")]
-    auto_delete: bool,
-    #[serde(default, deserialize_with = "flag")]
-    internal: bool,
-    #[serde(default, deserialize_with = "object")]
-    arguments: Map<String, Value>,
-}
-
-fn direct() -> String {
-    "direct".to_owned()
-}
-
-pub(super) fn yes() -> bool {
-    true
-}
 
 /// Exchanges whose counters are read in one turn of the broker's core.
 const SLICE: usize = 1_000;
@@ -101,24 +79,10 @@ pub(super) fn name_in_path(name: &str) -> &str {
     if name == "amq.default" { "" } else { name }
 }
 
-/// The exchanges of a virtual host.
-pub(super) fn of_vhost(view: &View, vhost: &str) -> Vec<Value> {
-    let exchanges = view.topology.exchanges(vhost).unwrap_or_default();
-    exchanges.into_iter().map(|def| show(view, vhost, def)).collect()
-}
-
 fn show(view: &View, vhost: &str, def: &ExchangeDef) -> Value {
-    let kind = if def.delayed { "x-delayed-message" } else { def.kind.name() };
-    json!({
-        "name": &*def.name,
-        "vhost": vhost,
-        "type": kind,
-        "durable": def.durable,
-        "auto_delete": def.auto_delete,
-        "internal": def.internal,
-        "arguments": convert::object(&def.arguments),
-        "policy": view.policies.of_exchange(vhost, &def.name).names().0.as_deref(),
-    })
+    let mut shown = exchange::to_json(vhost, def);
+    shown["policy"] = view.policies.of_exchange(vhost, &def.name).names().0.as_deref().into();
+    shown
 }
 
 impl Completed for Listed {
@@ -209,21 +173,9 @@ pub(super) async fn put(
     let is_new = api
         .inspect(move |shard| shard.dispatcher().topology().exchange(&vhost, &asked).is_err())
         .await?;
-    let change = TopologyChange::DeclareExchange(definition(name.into(), body)?);
+    let change = TopologyChange::DeclareExchange(exchange::definition(name.into(), body)?);
     client.ask(|token| Command::Topology { token, change }).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
-}
-
-/// The exchange that `body` describes.
-pub(super) fn definition(name: Arc<str>, body: ExchangeBody) -> Result<ExchangeDef, CommandError> {
-    if name.is_empty() {
-        let text = "operation not permitted on the default exchange";
-        return Err(CommandError::Refused(text.to_owned()));
-    }
-    let arguments = convert::table(body.arguments);
-    let (kind, delayed) = declare::exchange_kind(&body.kind, &arguments)?;
-    let ExchangeBody { durable, auto_delete, internal, .. } = body;
-    Ok(ExchangeDef { name, kind, delayed, durable, auto_delete, internal, arguments })
 }
 
 #[derive(Debug, Default, Deserialize)]

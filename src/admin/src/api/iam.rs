@@ -7,6 +7,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_auth::{FormError, iam};
 use isthmus_broker::Settings;
+use isthmus_definitions::objects::iam::all;
+use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKey, SettingKind, Table};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -35,14 +37,9 @@ fn valid<T>(result: Result<T, FormError>) -> Result<T, ApiError> {
     result.map_err(|error| ApiError::Invalid(error.to_string()))
 }
 
-/// All users with policies, or all roles.
-pub(super) fn all(settings: &Settings, kind: SettingKind) -> Vec<Value> {
-    settings.of_kind(kind).map(|(key, table)| iam::shown(key, table)).collect()
-}
-
 async fn settings(api: &Api, caller: &Caller) -> Result<Settings, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    api.inspect(|shard| shard.ledger().settings().clone()).await
+    api.settings().await
 }
 
 pub(super) async fn users(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
@@ -65,7 +62,7 @@ pub(super) async fn get(
 fn checked(api: &Api, key: &SettingKey, given: &Value) -> Result<Table, ApiError> {
     let directory = api.directory.load();
     let table = valid(iam::table(key, given, &directory))?;
-    match super::definitions::owner(key, &table).filter(|user| directory.user(user).is_none()) {
+    match owner(key, &table).filter(|user| directory.user(user).is_none()) {
         Some(user) => Err(ApiError::Invalid(format!("there is no user '{user}'"))),
         None => Ok(table),
     }

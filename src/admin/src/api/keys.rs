@@ -8,11 +8,12 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use isthmus_auth::{KeyRing, RingError, RingState};
 use isthmus_broker::Client;
+use isthmus_definitions::objects::lenient::flag;
 use isthmus_model::SettingKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::body::{Body, flag};
+use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::{Api, ApiError, ApiState, request, set_with};
 
@@ -124,7 +125,7 @@ pub(super) async fn rotate(
 
 /// Encrypts all access keys with the newest key.
 async fn renew_access_keys(api: &Api, operator: &mut Client) -> Result<(), ApiError> {
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
+    let settings = api.settings().await?;
     for (key, table) in settings.of_kind(SettingKind::AccessKey) {
         let renewed = api.access_keys.renewed(&key.name, table).map_err(refused)?;
         if renewed.is_some() {

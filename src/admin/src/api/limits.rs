@@ -32,7 +32,7 @@ async fn of_kind(
     name: Option<&str>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Monitoring)?;
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
+    let settings = api.settings().await?;
     let mut limits = Vec::new();
     for (key, table) in settings.of_kind(kind) {
         let (whose, called) = match kind {

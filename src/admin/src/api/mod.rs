@@ -56,7 +56,6 @@ mod topics;
 mod trace;
 mod transactions;
 mod users;
-mod vhost_properties;
 mod vhosts;
 mod view;
 
@@ -67,7 +66,7 @@ use axum::extract::Request;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use isthmus_auth::{AccessKeys, Hashing, SharedDirectory};
-use isthmus_broker::{Authenticate, Broker, Client, Leader};
+use isthmus_broker::{Authenticate, Broker, Client, Leader, Settings};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{SettingKey, Table};
 use tokio::sync::Mutex;
@@ -76,11 +75,10 @@ use self::activity::Activities;
 pub use self::bridges::{BridgeAction, Bridges};
 use self::caller::Logins;
 pub(crate) use self::definitions::BYTES_MAX as DEFINITIONS_BYTES_MAX;
-pub use self::definitions::{LeftOut, LeftOutCode};
 pub use self::error::ApiError;
 use self::login::{Cookies, Failures};
 pub use self::nodes::OtherNodes;
-pub use self::topics::{TopicErrors, TopicSections, Topics};
+pub use self::topics::Topics;
 use crate::mirror::Mirror;
 use crate::{Metrics, Status};
 
@@ -101,10 +99,10 @@ pub struct Api {
     metrics: OnceLock<Arc<dyn Metrics>>,
     /// `None` inside without a cluster.
     others: OnceLock<Arc<dyn OtherNodes>>,
-    topics: OnceLock<Box<dyn Topics>>,
+    topics: OnceLock<Arc<dyn Topics>>,
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
     /// request changes one entry; concurrent requests would otherwise undo each other's changes.
-    changing: Mutex<()>,
+    changing: Arc<Mutex<()>>,
     /// Held while all names are compared with the pattern of a policy that is not there yet.
     matching: Arc<Mutex<()>>,
     /// Work that goes on after its request was answered.
@@ -139,7 +137,7 @@ impl Api {
             metrics: OnceLock::new(),
             others: OnceLock::new(),
             topics: OnceLock::new(),
-            changing: Mutex::default(),
+            changing: Arc::default(),
             matching: Arc::default(),
             jobs: jobs::Jobs::default(),
             findings: findings::Watch::default(),
@@ -161,42 +159,6 @@ impl Api {
         self.metrics.set(metrics).ok();
     }
 
-    /// Checks that `file` contains definitions. What is in them is checked by [`Api::import`].
-    ///
-    /// # Errors
-    /// If it is not a JSON object in a known encoding.
-    pub fn check(file: &[u8]) -> Result<(), ApiError> {
-        definitions::check(file)
-    }
-
-    /// What an import of `file` would leave out on a new broker with the virtual host `vhost`.
-    /// `check_topics` says that for SNS.
-    ///
-    /// # Errors
-    /// As [`Api::check`].
-    pub fn preview(
-        file: &[u8],
-        vhost: &str,
-        check_topics: &dyn Fn(&TopicSections) -> TopicErrors,
-    ) -> Result<Vec<LeftOut>, ApiError> {
-        definitions::preview(file, vhost, check_topics)
-    }
-
-    /// The name of an administrator whom the definitions in `file` bring, if they do.
-    pub fn administrator(file: &[u8]) -> Option<String> {
-        definitions::administrator(file)
-    }
-
-    /// Imports all definitions in `file` that can be imported, and returns those that were left
-    /// out. Does nothing and returns `None` if the same file was imported last time: what operators
-    /// have changed since then stays.
-    ///
-    /// # Errors
-    /// If the broker has not started, is stopping, or does not lead.
-    pub async fn import(&self, file: &[u8]) -> Result<Option<Vec<LeftOut>>, ApiError> {
-        definitions::import_once(self, file).await
-    }
-
     fn broker(&self) -> Result<&Broker, ApiError> {
         self.broker.get().ok_or(ApiError::Unavailable)
     }
@@ -207,6 +169,10 @@ impl Api {
         look: impl FnOnce(&Leader<'_>) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         self.broker()?.inspect(look).await.ok_or(ApiError::Unavailable)
+    }
+
+    async fn settings(&self) -> Result<Settings, ApiError> {
+        self.inspect(|leader| leader.ledger().settings().clone()).await
     }
 
     async fn operator(&self) -> Result<Client, ApiError> {

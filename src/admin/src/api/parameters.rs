@@ -4,16 +4,16 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use isthmus_definitions::objects::parameter::{
+    BRIDGE_COMPONENT, VALUE, all, all_global, check_component, table,
+};
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::bridges::{self, BridgeAction};
 use super::caller::{Caller, Tag};
 use super::{Api, ApiError, ApiState};
-
-/// The field of a request, and of a stored parameter, that has its value.
-const VALUE: &str = "value";
 
 /// Components whose parameters are settings of their own here, and where these are set.
 const SET_ELSEWHERE: [(&str, &str); 3] = [
@@ -21,51 +21,6 @@ const SET_ELSEWHERE: [(&str, &str); 3] = [
     ("operator_policy", "/api/operator-policies"),
     ("vhost-limits", "/api/vhost-limits"),
 ];
-
-/// A parameter as it is stored.
-pub(super) fn table(value: Value) -> Table {
-    Table(vec![(VALUE.to_owned(), convert::value(value))])
-}
-
-pub(super) fn value_of(table: &Table) -> Value {
-    table.get(VALUE).map_or(Value::Null, convert::json)
-}
-
-/// Refuses components that cannot be told from the name of a parameter.
-pub(super) fn check_component(component: &str) -> Result<(), ApiError> {
-    if component.is_empty() || component.contains(char::is_control) {
-        let why = "a component's name must not be empty, nor have control characters";
-        return Err(ApiError::Invalid(why.to_owned()));
-    }
-    Ok(())
-}
-
-/// All parameters of virtual hosts. As in RabbitMQ, operator policies and limits are among them.
-pub(super) async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
-    let of = |kind, component: &'static str| {
-        settings.of_kind(kind).map(move |(key, table)| {
-            let name = if key.name.is_empty() { "limits" } else { &*key.name };
-            let value = convert::object(table);
-            json!({ "component": component, "vhost": &*key.vhost, "name": name, "value": value })
-        })
-    };
-    let kept = settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| {
-        let (component, name) = key.component_and_name()?;
-        let (vhost, value) = (&*key.vhost, value_of(table));
-        Some(json!({ "component": component, "vhost": vhost, "name": name, "value": value }))
-    });
-    let settings = of(SettingKind::OperatorPolicy, "operator_policy")
-        .chain(of(SettingKind::VhostLimit, "vhost-limits"));
-    Ok(settings.chain(kept).collect())
-}
-
-/// All global parameters.
-pub(super) async fn all_global(api: &Api) -> Result<Vec<Value>, ApiError> {
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
-    let global = settings.of_kind(SettingKind::GlobalParameter);
-    Ok(global.map(|(key, table)| json!({ "name": &*key.name, "value": value_of(table) })).collect())
-}
 
 /// The parameters that `caller` may see and whose fields are as in `wanted`.
 async fn seen(
@@ -75,7 +30,7 @@ async fn seen(
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Policymaker)?;
     let mut seen = Vec::new();
-    for parameter in all(api).await? {
+    for parameter in all(&api.settings().await?) {
         let vhost = parameter["vhost"].as_str().unwrap_or_default();
         let is_wanted = wanted.iter().all(|(field, value)| parameter[*field] == **value);
         if is_wanted && caller.sees(vhost).await {
@@ -161,7 +116,7 @@ pub(super) async fn put(
     body: Body<Map<String, Value>>,
 ) -> Result<StatusCode, ApiError> {
     let key = settable(&api, &caller, &path).await?;
-    if path.0 == bridges::COMPONENT {
+    if path.0 == BRIDGE_COMPONENT {
         let action = BridgeAction::Define(convert::value(given(body)?));
         return bridges::act(&api, &caller, (&path.1, &path.2), action).await;
     }
@@ -174,7 +129,7 @@ pub(super) async fn delete(
     Path(path): Path<(String, String, String)>,
 ) -> Result<StatusCode, ApiError> {
     let key = settable(&api, &caller, &path).await?;
-    if path.0 == bridges::COMPONENT {
+    if path.0 == BRIDGE_COMPONENT {
         return bridges::act(&api, &caller, (&path.1, &path.2), BridgeAction::Named("delete"))
             .await;
     }
@@ -186,7 +141,7 @@ pub(super) async fn list_global(
     caller: Caller,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Policymaker)?;
-    Ok(Json(Value::Array(all_global(&api).await?)))
+    Ok(Json(Value::Array(all_global(&api.settings().await?))))
 }
 
 pub(super) async fn get_global(
@@ -195,7 +150,8 @@ pub(super) async fn get_global(
     Path(name): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Policymaker)?;
-    let found = all_global(&api).await?.into_iter().find(|parameter| parameter["name"] == *name);
+    let found =
+        all_global(&api.settings().await?).into_iter().find(|parameter| parameter["name"] == *name);
     found.map(Json).ok_or(ApiError::NotFound)
 }
 

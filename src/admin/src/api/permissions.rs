@@ -4,7 +4,8 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_auth::{Permission, TopicPermission};
-use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue, json as convert};
+use isthmus_definitions::objects::permission::{all, all_topics, with_topic, without_topic};
+use isthmus_model::{SettingKey, SettingKind, Table};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -26,49 +27,9 @@ pub(super) struct TopicBody {
     read: String,
 }
 
-/// All permissions for whose key `wanted` is true.
-pub(super) async fn all(
-    api: &Api,
-    wanted: impl Fn(&SettingKey) -> bool,
-) -> Result<Vec<Value>, ApiError> {
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
-    let wanted = settings.of_kind(SettingKind::Permission).filter(|(key, _)| wanted(key));
-    let shown = wanted.map(|(key, table)| {
-        let mut shown = convert::object(table);
-        shown["user"] = (*key.name).into();
-        shown["vhost"] = (*key.vhost).into();
-        shown
-    });
-    Ok(shown.collect())
-}
-
-/// All topic permissions for whose key `wanted` is true, one for each exchange.
-pub(super) async fn all_topics(
-    api: &Api,
-    wanted: impl Fn(&SettingKey) -> bool,
-) -> Result<Vec<Value>, ApiError> {
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
-    let mut shown = Vec::new();
-    for (key, table) in settings.of_kind(SettingKind::TopicPermission) {
-        if !wanted(key) {
-            continue;
-        }
-        for (exchange, patterns) in &table.0 {
-            let mut permission = convert::json(patterns);
-            if permission.is_object() {
-                permission["user"] = (*key.name).into();
-                permission["vhost"] = (*key.vhost).into();
-                permission["exchange"] = exchange.as_str().into();
-                shown.push(permission);
-            }
-        }
-    }
-    Ok(shown)
-}
-
 pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all(&api, |_| true).await?)))
+    Ok(Json(Value::Array(all(&api.settings().await?, |_| true))))
 }
 
 pub(super) async fn list_of_vhost(
@@ -78,7 +39,7 @@ pub(super) async fn list_of_vhost(
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     caller.must_see(&api, &vhost).await?;
-    Ok(Json(Value::Array(all(&api, |key| *key.vhost == *vhost).await?)))
+    Ok(Json(Value::Array(all(&api.settings().await?, |key| *key.vhost == *vhost))))
 }
 
 pub(super) async fn list_of_user(
@@ -87,7 +48,7 @@ pub(super) async fn list_of_user(
     Path(user): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all(&api, |key| *key.name == *user).await?)))
+    Ok(Json(Value::Array(all(&api.settings().await?, |key| *key.name == *user))))
 }
 
 pub(super) async fn get(
@@ -96,7 +57,7 @@ pub(super) async fn get(
     Path((vhost, user)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let mut found = all(&api, |key| *key.vhost == *vhost && *key.name == *user).await?;
+    let mut found = all(&api.settings().await?, |key| *key.vhost == *vhost && *key.name == *user);
     found.pop().map(Json).ok_or(ApiError::NotFound)
 }
 
@@ -137,7 +98,7 @@ pub(super) async fn list_topics(
     caller: Caller,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all_topics(&api, |_| true).await?)))
+    Ok(Json(Value::Array(all_topics(&api.settings().await?, |_| true))))
 }
 
 pub(super) async fn list_topics_of_vhost(
@@ -147,7 +108,7 @@ pub(super) async fn list_topics_of_vhost(
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     caller.must_see(&api, &vhost).await?;
-    Ok(Json(Value::Array(all_topics(&api, |key| *key.vhost == *vhost).await?)))
+    Ok(Json(Value::Array(all_topics(&api.settings().await?, |key| *key.vhost == *vhost))))
 }
 
 pub(super) async fn list_topics_of_user(
@@ -156,7 +117,7 @@ pub(super) async fn list_topics_of_user(
     Path(user): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all_topics(&api, |key| *key.name == *user).await?)))
+    Ok(Json(Value::Array(all_topics(&api.settings().await?, |key| *key.name == *user))))
 }
 
 pub(super) async fn get_topics(
@@ -165,7 +126,8 @@ pub(super) async fn get_topics(
     Path((vhost, user)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let found = all_topics(&api, |key| *key.vhost == *vhost && *key.name == *user).await?;
+    let found =
+        all_topics(&api.settings().await?, |key| *key.vhost == *vhost && *key.name == *user);
     if found.is_empty() { Err(ApiError::NotFound) } else { Ok(Json(json!(found))) }
 }
 
@@ -183,20 +145,6 @@ pub(super) async fn put_topics(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Topic permissions with one exchange's entry added or replaced.
-pub(super) fn with_topic(before: Option<&Table>, entry: (String, ModelValue)) -> Option<Table> {
-    let mut table = without_topic(before, &entry.0).unwrap_or_default();
-    table.0.push(entry);
-    Some(table)
-}
-
-/// Topic permissions without one exchange's entry; `None` if none are left.
-fn without_topic(before: Option<&Table>, exchange: &str) -> Option<Table> {
-    let mut entries = before?.0.clone();
-    entries.retain(|(name, _)| name != exchange);
-    (!entries.is_empty()).then_some(Table(entries))
-}
-
 /// The topic permission of a user for one exchange.
 pub(super) async fn get_topic(
     State(api): ApiState,
@@ -204,7 +152,8 @@ pub(super) async fn get_topic(
     Path((vhost, user, exchange)): Path<(String, String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let found = all_topics(&api, |key| *key.vhost == *vhost && *key.name == *user).await?;
+    let found =
+        all_topics(&api.settings().await?, |key| *key.vhost == *vhost && *key.name == *user);
     let found = found.into_iter().find(|permission| permission["exchange"] == *exchange);
     found.map(Json).ok_or(ApiError::NotFound)
 }

@@ -6,7 +6,8 @@ use axum::Json;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use isthmus_model::{SettingKey, SettingKind, json as convert};
+use isthmus_definitions::objects::policy;
+use isthmus_model::{SettingKey, SettingKind};
 use serde_json::{Map, Value};
 
 use super::body::Body;
@@ -26,28 +27,12 @@ impl<S: Send + Sync> FromRequestParts<S> for Kind {
 }
 
 /// All policies of a kind, in virtual hosts that `caller` may see.
-pub(super) async fn all(
-    api: &Api,
-    caller: Option<&Caller>,
-    kind: SettingKind,
-) -> Result<Vec<Value>, ApiError> {
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
+async fn all(api: &Api, caller: &Caller, kind: SettingKind) -> Result<Vec<Value>, ApiError> {
+    let settings = api.settings().await?;
     let mut shown = Vec::new();
     for (key, table) in settings.of_kind(kind) {
-        let sees = match caller {
-            Some(caller) => caller.sees(&key.vhost).await,
-            None => true,
-        };
-        if sees {
-            let mut policy = convert::object(table);
-            policy["vhost"] = (*key.vhost).into();
-            policy["name"] = (*key.name).into();
-            for (field, default) in [("apply-to", Value::from("all")), ("priority", 0.into())] {
-                if policy.get(field).is_none() {
-                    policy[field] = default;
-                }
-            }
-            shown.push(policy);
+        if caller.sees(&key.vhost).await {
+            shown.push(policy::to_json(key, table));
         }
     }
     Ok(shown)
@@ -58,7 +43,7 @@ pub(super) async fn list(
     caller: Caller,
     Kind(kind): Kind,
 ) -> Result<Json<Value>, ApiError> {
-    Ok(Json(Value::Array(all(&api, Some(&caller), kind).await?)))
+    Ok(Json(Value::Array(all(&api, &caller, kind).await?)))
 }
 
 pub(super) async fn list_of_vhost(
@@ -68,7 +53,7 @@ pub(super) async fn list_of_vhost(
     Path(vhost): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let mut policies = all(&api, Some(&caller), kind).await?;
+    let mut policies = all(&api, &caller, kind).await?;
     policies.retain(|policy| policy["vhost"] == *vhost);
     Ok(Json(Value::Array(policies)))
 }
@@ -80,7 +65,7 @@ pub(super) async fn get(
     Path((vhost, name)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let policies = all(&api, Some(&caller), kind).await?;
+    let policies = all(&api, &caller, kind).await?;
     let found = policies.into_iter().find(|p| p["vhost"] == *vhost && p["name"] == *name);
     found.map(Json).ok_or(ApiError::NotFound)
 }
@@ -97,15 +82,8 @@ pub(super) async fn put(
     let key = SettingKey::of_vhost(kind, &vhost, &name);
     let asked = key.clone();
     let is_new = api.inspect(move |shard| shard.ledger().settings().get(&asked).is_none()).await?;
-    set(&api, key, body).await?;
+    api.set(key, Some(policy::table(body))).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
-}
-
-/// Sets a policy. What tells where it is is not part of it.
-async fn set(api: &Api, key: SettingKey, mut body: Map<String, Value>) -> Result<(), ApiError> {
-    body.remove("vhost");
-    body.remove("name");
-    api.set(key, Some(convert::table(body))).await
 }
 
 pub(super) async fn delete(

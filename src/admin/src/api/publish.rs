@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use isthmus_definitions::objects::lenient::object;
 use isthmus_model::{
     Batch, BatchBuilder, CommandError, EncodingId, Encodings, NO_TTL, Properties, PublishRefusal,
     RecordFlags, RecordOptions, TTL_MS_MAX, TtlMs, json as convert,
@@ -13,7 +14,7 @@ use isthmus_model::{
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::body::{Body, object};
+use super::body::Body;
 use super::caller::Caller;
 use super::{Api, ApiError, ApiState, exchanges};
 

@@ -8,17 +8,16 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use isthmus_broker::{Effective, QueueEntry, QueueFigures, Unrestricted};
-use isthmus_contract::{Command, ManageOp, declare};
+use isthmus_contract::{Command, ManageOp};
+use isthmus_definitions::objects::queue::{self, QueueBody};
 use isthmus_model::{
-    CommandError, Lifetime, QueueDef, QueueId, Time, TopologyChange, Value as ModelValue,
-    json as convert,
+    Lifetime, QueueDef, QueueId, Time, TopologyChange, Value as ModelValue, json as convert,
 };
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::body::{Body, flag, object};
+use super::body::Body;
 use super::caller::Caller;
-use super::exchanges::yes;
 use super::pages::{Key, Part, Row};
 use super::view::{View, apart};
 use super::{Api, ApiError, ApiState, consumers, stats, vhosts};
@@ -30,17 +29,6 @@ const EXACT_MAX: usize = 500;
 
 /// A queue counts as idle after this time without a change.
 const IDLE_AFTER_MS: u64 = 5_000;
-
-/// The body of a request for a queue.
-#[derive(Debug, Deserialize)]
-pub(super) struct QueueBody {
-    #[serde(default = "yes", deserialize_with = "flag")]
-    durable: bool,
-    #[serde(default, deserialize_with = "flag")]
-    auto_delete: bool,
-    #[serde(default, deserialize_with = "object")]
-    arguments: Map<String, Value>,
-}
 
 /// What the rows of one list share.
 struct Shared {
@@ -330,23 +318,9 @@ pub(super) async fn put(
     let is_new = api
         .inspect(move |shard| shard.dispatcher().topology().queue(&asked_vhost, &asked).is_err())
         .await?;
-    let change = TopologyChange::DeclareQueue(definition(name.into(), &vhost, body)?);
+    let change = TopologyChange::DeclareQueue(queue::definition(name.into(), &vhost, body)?);
     client.ask(|token| Command::Topology { token, change }).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
-}
-
-/// The queue that `body` describes.
-pub(super) fn definition(
-    name: Arc<str>,
-    vhost: &str,
-    body: QueueBody,
-) -> Result<QueueDef, CommandError> {
-    if name.is_empty() {
-        return Err(CommandError::Invalid("a queue needs a name".to_owned()));
-    }
-    let lifetime = if body.durable { Lifetime::Durable } else { Lifetime::Volatile };
-    let arguments = convert::table(body.arguments);
-    declare::queue(name, lifetime, body.auto_delete, arguments, vhost)
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -4,12 +4,13 @@ use axum::Json;
 use axum::extract::{Path, State};
 use isthmus_broker::filtering::Routed;
 use isthmus_broker::topology::{self, Rule, Step};
+use isthmus_definitions::objects::lenient::object;
 use isthmus_model::{CommandError, Destination, Table, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::bindings::show;
-use super::body::{Body, object};
+use super::body::Body;
 use super::caller::Caller;
 use super::view::{View, apart};
 use super::{ApiError, ApiState, exchanges, publish};

@@ -14,16 +14,13 @@ use axum::http::{HeaderMap, Method, Request, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_auth::{Directory, HashCost, KeyRing};
-use isthmus_broker::cluster::SingleOptions;
-use isthmus_broker::storage::{LogOptions, SimStorage, Threads, WriterOptions};
-use isthmus_broker::{
-    BrokerOptions, Closing, Combining, PagingOptions, Peer, ScrubOptions, Stream, Unrestricted,
-};
+use isthmus_broker::storage::SimStorage;
+use isthmus_broker::{BrokerOptions, Closing, Combining, Peer, Stream, Unrestricted};
 use isthmus_contract::{
     ChannelDescription, Credentials, Description, Event, Input, Outbox, Secret, Session,
 };
 use isthmus_model::{Time, Token};
-use isthmus_test_users::AcceptAll;
+use isthmus_test_users::{AcceptAll, broker_options};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
@@ -144,19 +141,8 @@ impl World {
         let key_ring = KeyRing::new(b"secret", &[], true);
         let (followed, following) = (Arc::clone(&directory), key_ring.clone());
         let options = BrokerOptions {
-            storage: Arc::new(storage),
-            node: SingleOptions {
-                log: LogOptions {
-                    segment_bytes: 1 << 20,
-                    entry_bytes_max: 1 << 20,
-                    spares: 1,
-                    spares_max: 3,
-                },
-                writer: WriterOptions::default(),
-            },
             encodings: monitoring::ENCODINGS,
             authenticate: Arc::new(EVERYBODY),
-            filters: isthmus_model::BindingFilters::default(),
             on_settings: Box::new(move |ledger| {
                 let settings = ledger.settings().iter();
                 let directory = Directory::new(settings, |key, error| {
@@ -165,24 +151,7 @@ impl World {
                 followed.store(Arc::new(directory));
                 following.follow(ledger.settings().get(&KeyRing::setting()));
             }),
-            vhosts: vec!["/".to_owned()],
-            outbox_bytes_max: 64 << 10,
-            publish_bytes_max: 1 << 20,
-            paging: PagingOptions {
-                checkpoint_after_bytes: u64::MAX,
-                unpaged_bytes_max: u64::MAX,
-                page_bytes: 64 << 10,
-                file_bytes: 1 << 20,
-                log_kept_bytes: 0,
-            },
-            scrub: ScrubOptions::default(),
-            page_bytes_max: 1 << 20,
-            retained_bytes_max: 1 << 20,
-            transaction_bytes_max: u64::MAX,
-            own_exchange: None,
-            name_seed: [1; 32],
-            on_log_failure: Box::new(|error| panic!("{error}")),
-            threads: Threads::real(),
+            ..broker_options(storage)
         };
         let broker = Broker::start(options, Combining::start).unwrap();
         let cost = HashCost {

@@ -12,6 +12,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use isthmus_broker::{Author, User};
+use isthmus_definitions::TopicDefinitions;
 use isthmus_model::CommandError;
 use serde_json::{Value, json};
 
@@ -20,14 +21,8 @@ use super::caller::Caller;
 use super::pages::{Part, Row};
 use super::{Api, ApiError, ApiState, request, vhosts};
 
-/// The sections `topics` and `subscriptions` of definitions.
-pub type TopicSections = [Vec<Value>; 2];
-
-/// For both sections: the index of each entry that cannot be imported, and why.
-pub type TopicErrors = [Vec<(usize, CommandError)>; 2];
-
 /// Serves SNS.
-pub trait Topics: Send + Sync {
+pub trait Topics: TopicDefinitions {
     /// Carries out `{"vhost": …, "name": …, "id": …, "request": {OPERATION: BODY}}`. The answer is
     /// null if there is nothing to tell.
     fn manage(
@@ -37,16 +32,6 @@ pub trait Topics: Send + Sync {
         request: Value,
     ) -> BoxFuture<'_, Result<Value, CommandError>>;
 
-    /// The definitions of one virtual host, or of all.
-    fn export(&self, vhost: Option<&str>) -> TopicSections;
-
-    /// Imports definitions whose virtual hosts and users exist.
-    fn import<'a>(
-        &'a self,
-        author: Option<Author>,
-        sections: &'a TopicSections,
-    ) -> BoxFuture<'a, Result<TopicErrors, CommandError>>;
-
     /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
     /// ceased to lead before they did.
     fn catch_up(&self) -> BoxFuture<'_, bool>;
@@ -55,7 +40,7 @@ pub trait Topics: Send + Sync {
 impl Api {
     /// Says who serves SNS. Only the first call has an effect.
     pub fn set_topics(&self, topics: Box<dyn Topics>) {
-        self.topics.set(topics).ok();
+        self.topics.set(topics.into()).ok();
     }
 }
 

@@ -5,91 +5,22 @@ use std::collections::HashSet;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use isthmus_auth::{GUEST, Hashing, PasswordHash, User};
-use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
-use serde::de::Error;
-use serde::{Deserialize, Deserializer};
-use serde_json::{Map, Value, json};
+use isthmus_definitions::objects::user::{self, UserBody};
+use isthmus_model::{SettingKey, SettingKind, json as convert};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
-use super::body::{Body, object};
+use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::{Api, ApiError, ApiState, access_keys, connections, request, set_with};
-
-/// The longest name of a user, in bytes. RabbitMQ has no limit, and distinguished names of
-/// certificates can be long; but a name that does not fit into the frame of an AMQP login is of no
-/// use.
-const NAME_BYTES_MAX: usize = 4096;
-
-/// The body of a request for a user: RabbitMQ's fields, and `loopback_only`.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct UserBody {
-    pub(super) name: Option<String>,
-    pub(super) password: Option<String>,
-    pub(super) password_hash: Option<String>,
-    pub(super) hashing_algorithm: Option<String>,
-    #[serde(default, deserialize_with = "tags")]
-    tags: Vec<String>,
-    /// If absent, it stays as it was: RabbitMQ has this in its configuration and does not export
-    /// it.
-    pub(super) loopback_only: Option<bool>,
-    #[serde(default, deserialize_with = "object")]
-    pub(super) limits: Map<String, Value>,
-}
-
-impl UserBody {
-    /// Whether this is an administrator who will be able to log in.
-    pub(super) fn is_usable_administrator(&self) -> bool {
-        let has_name = self.name.as_deref().is_some_and(|name| check_name(name).is_ok());
-        let has_password = match (self.password.as_deref(), self.stored_hash()) {
-            (Some(password), Ok(None)) => !password.is_empty(),
-            (None | Some(""), Ok(Some(hash))) => hash != PasswordHash::None,
-            _ => false,
-        };
-        has_name && has_password && self.tags.iter().any(|tag| tag == "administrator")
-    }
-
-    /// The password's hash, if the body has one.
-    ///
-    /// # Errors
-    /// Why it cannot be used.
-    pub(super) fn stored_hash(&self) -> Result<Option<PasswordHash>, String> {
-        let hash = |text| PasswordHash::read(text, self.hashing_algorithm.as_deref());
-        let hash = self.password_hash.as_deref().map(hash).transpose();
-        hash.map_err(|what| format!("password_hash {what}"))
-    }
-}
-
-/// Tags: a list, or a string separated by commas.
-fn tags<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    let tags = match Value::deserialize(deserializer)? {
-        Value::Null => Vec::new(),
-        Value::String(text) => text.split(',').map(str::to_owned).collect(),
-        list => Vec::<String>::deserialize(list).map_err(D::Error::custom)?,
-    };
-    let tags = tags.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty());
-    Ok(tags.map(str::to_owned).collect())
-}
 
 pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
     Ok(Json(Value::Array(all(&api).await?)))
 }
 
-/// All users, with their limits.
-pub(super) async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
-    let users = settings.of_kind(SettingKind::User).map(|(key, table)| {
-        let limits = SettingKey::global(SettingKind::UserLimit, &key.name);
-        show(&key.name, table, settings.get(&limits).map(|limits| &**limits))
-    });
-    Ok(users.collect())
-}
-
-fn show(name: &str, table: &Table, limits: Option<&Table>) -> Value {
-    let mut user = convert::object(table);
-    user["name"] = name.into();
-    user["limits"] = limits.map_or_else(|| Value::Object(Map::new()), convert::object);
-    user
+async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
+    Ok(user::all(&api.settings().await?))
 }
 
 pub(super) async fn get(
@@ -115,7 +46,7 @@ pub(super) async fn put(
     let limits = convert::table(std::mem::take(&mut body.limits));
     let (hashing, before) = (api.hashing.clone(), api.directory.load().user(&name).cloned());
     let is_new = before.is_none();
-    let making = move || user(&hashing, before.as_deref(), &name, body);
+    let making = move || user::definition(&hashing, before.as_deref(), &name, body);
     let user = tokio::task::spawn_blocking(making).await.map_err(|_| ApiError::Unavailable)??;
     // First, so that invalid limits do not leave a user without any.
     if !limits.is_empty() {
@@ -123,42 +54,6 @@ pub(super) async fn put(
     }
     api.set(key, Some(user.table())).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
-}
-
-fn check_name(name: &str) -> Result<(), ApiError> {
-    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-        return Err(ApiError::Invalid(format!(
-            "a user's name must be 1 to {NAME_BYTES_MAX} bytes without control characters"
-        )));
-    }
-    Ok(())
-}
-
-/// The user that `body` describes, who was `before`. Hashes the password, which blocks for about 20
-/// ms.
-pub(super) fn user(
-    hashing: &Hashing,
-    before: Option<&User>,
-    name: &str,
-    body: UserBody,
-) -> Result<User, ApiError> {
-    check_name(name)?;
-    let stored = body.stored_hash().map_err(ApiError::Invalid)?;
-    let password_hash = match (body.password, stored) {
-        (Some(_), Some(_)) => {
-            let text = "give password or password_hash, not both";
-            return Err(ApiError::Invalid(text.to_owned()));
-        }
-        (Some(password), None) => hashing
-            .hash(password.as_bytes())
-            .map_err(|error| ApiError::Invalid(error.to_string()))?,
-        (None, Some(hash)) => hash,
-        // As in RabbitMQ, such a user can log in only by other means.
-        (None, None) => PasswordHash::None,
-    };
-    let before = before.map(|user| user.loopback_only);
-    let loopback_only = body.loopback_only.or(before).unwrap_or(name == GUEST);
-    Ok(User { password_hash, tags: body.tags, loopback_only })
 }
 
 #[derive(Debug, Deserialize)]
@@ -193,7 +88,7 @@ pub(super) async fn list_without_permissions(
     caller: Caller,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
+    let settings = api.settings().await?;
     let permissions = settings.of_kind(SettingKind::Permission);
     let entering: HashSet<&str> = permissions.map(|(key, _)| &*key.name).collect();
     let mut users = all(&api).await?;
@@ -235,7 +130,7 @@ async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
     if api.directory.load().user(name).is_none() {
         return Err(ApiError::NotFound);
     }
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
+    let settings = api.settings().await?;
     let mut operator = api.operator().await?;
     // A later user of the same name must not inherit these. They are removed first: if this is
     // interrupted, the request can be repeated as long as the user exists.
@@ -250,7 +145,7 @@ async fn remove(api: &Api, name: &str) -> Result<(), ApiError> {
     // After the keys, which would be allowed more without the policies.
     for kind in [SettingKind::Subscription, SettingKind::Role, SettingKind::IdentityPolicy] {
         for (key, table) in settings.of_kind(kind) {
-            if super::definitions::owner(key, table) == Some(name) {
+            if user::owner(key, table) == Some(name) {
                 set_with(&mut operator, key.clone(), None).await?;
             } else if let Some(changed) = isthmus_auth::iam::without_user(table, name) {
                 set_with(&mut operator, key.clone(), Some(changed)).await?;

@@ -7,17 +7,15 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_contract::{Command, ManageOp};
+use isthmus_definitions::objects::vhost;
 use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, VHOST_PROTECTED};
 use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::view::{View, apart};
-use super::{Api, ApiError, ApiState, vhost_properties};
+use super::{Api, ApiError, ApiState};
 use crate::mirror::{Marks, Wanted, now_ms};
-
-/// The longest name of a virtual host, in bytes: the length of a short string in AMQP.
-const NAME_BYTES_MAX: usize = 255;
 
 pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
     let seen = seen_by(&caller, &api).await?;
@@ -53,8 +51,8 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiErro
     let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     let View { topology, settings, .. } = api.view().await?;
     let status = move |name: &Arc<str>, (ready, unacked): (u64, u64)| {
-        let properties = settings.get(&vhost_properties::key(name));
-        let mut shown = vhost_properties::shown(name, properties.map(|table| &**table));
+        let properties = settings.get(&vhost::key(name));
+        let mut shown = vhost::to_json(name, properties.map(|table| &**table));
         shown.extend([
             ("messages".to_owned(), (ready + unacked).into()),
             ("messages_ready".to_owned(), ready.into()),
@@ -87,7 +85,7 @@ pub(super) async fn put(
     caller.must_be(Tag::Administrator)?;
     let body = body.0?.unwrap_or_default();
     // Nothing is created if a property is invalid.
-    vhost_properties::merged(&vhost, None, &body)?;
+    vhost::merged(&vhost, None, &body)?;
     let is_new = declare(&api, &vhost).await?;
     let creator = caller.user.name();
     if is_new && api.directory.load().user(creator).is_some() {
@@ -114,14 +112,14 @@ fn or_later(vhost: &str, described: Result<(), ApiError>) -> Result<(), ApiError
 
 /// Sets the properties of a virtual host that `given` has.
 async fn describe(api: &Api, vhost: &str, given: &Map<String, Value>) -> Result<(), ApiError> {
-    let key = vhost_properties::key(vhost);
+    let key = vhost::key(vhost);
     let asked = key.clone();
     let before = api.inspect(move |shard| shard.ledger().settings().get(&asked).cloned()).await?;
     let before = before.as_deref();
-    if vhost_properties::merged(vhost, before, given)?.as_ref() == before {
+    if vhost::merged(vhost, before, given)?.as_ref() == before {
         return Ok(());
     }
-    api.change(key, |before| vhost_properties::merged(vhost, before, given)).await.map(drop)
+    api.change(key, |before| Ok(vhost::merged(vhost, before, given)?)).await.map(drop)
 }
 
 async fn set_protection(
@@ -153,20 +151,9 @@ pub(super) async fn unprotect(
     set_protection(&api, &caller, &vhost, false).await
 }
 
-/// Refuses names that virtual hosts cannot have.
-pub(super) fn check_name(vhost: &str) -> Result<(), ApiError> {
-    if vhost.is_empty() || vhost.len() > NAME_BYTES_MAX || vhost.contains(char::is_control) {
-        return Err(ApiError::Invalid(format!(
-            "the name of a virtual host must be 1 to {NAME_BYTES_MAX} bytes without control \
-             characters"
-        )));
-    }
-    Ok(())
-}
-
 /// Creates a virtual host; returns `false` if it exists.
 pub(super) async fn declare(api: &Api, vhost: &str) -> Result<bool, ApiError> {
-    check_name(vhost)?;
+    vhost::check_name(vhost)?;
     let name: Arc<str> = vhost.into();
     let asked = Arc::clone(&name);
     let there = api.inspect(move |shard| shard.dispatcher().has_vhost(&asked)).await?;

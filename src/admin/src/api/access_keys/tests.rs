@@ -154,7 +154,7 @@ async fn keys_outlive_changes_of_the_ring() {
     }
 
     // A node with another secret, as after the restore of a backup.
-    let settings = world.api.inspect(|shard| shard.ledger().settings().clone()).await.unwrap();
+    let settings = world.api.settings().await.unwrap();
     let lost = KeyRing::new(b"another", &[], true);
     lost.follow(settings.get(&KeyRing::setting()));
     let keys = AccessKeys::new(Arc::clone(&world.api.directory), lost, world.api.hashing.clone());

@@ -14,6 +14,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use isthmus_broker::{Author, Change, Definition, NewChanges};
+use isthmus_definitions::objects::user::owner;
 use isthmus_model::SettingKind;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ use tokio::sync::watch;
 
 use self::change::{Action, Changed};
 use super::caller::{Caller, Tag};
-use super::{ApiError, ApiState, definitions, request};
+use super::{ApiError, ApiState, request};
 
 /// Activities that are remembered.
 const REMEMBERED_MAX: usize = 1000;
@@ -146,8 +147,7 @@ impl Last {
                 Definition::Setting { key, value } => Some((key, value)),
                 _ => None,
             });
-            let has_rights =
-                settings.clone().any(|(key, value)| definitions::owner(key, value) == Some(user));
+            let has_rights = settings.clone().any(|(key, value)| owner(key, value) == Some(user));
             let has_user =
                 settings.any(|(key, _)| key.kind == SettingKind::User && *key.name == *user);
             if has_rights && !has_user {
@@ -264,7 +264,9 @@ pub(super) async fn undo(
         std::mem::take(&mut activity.deleted)
     };
     let (working, kept) = (Arc::clone(&api), deleted.clone());
-    let restoring = request::spawn(async move { definitions::restore(&working, deleted).await });
+    let restoring = request::spawn(async move {
+        Ok(working.definitions()?.restore(deleted, &working.access_keys).await?)
+    });
     let restored = restoring.await.unwrap_or(Err(ApiError::Unavailable));
     let left_out = restored.inspect_err(|_| {
         // It can be tried again.

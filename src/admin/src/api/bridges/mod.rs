@@ -18,9 +18,6 @@ use super::body::Body;
 use super::caller::Caller;
 use super::{Api, ApiError, ApiState, stats};
 
-/// The component of the parameters that define bridges.
-pub(super) const COMPONENT: &str = "shovel";
-
 /// Something to do to a bridge.
 pub enum BridgeAction<'a> {
     /// Create or replace it with this value of its parameter.

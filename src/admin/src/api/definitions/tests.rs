@@ -8,7 +8,6 @@ use axum::http::Method;
 use serde_json::{Value, json};
 
 use super::super::tests::{Answer, World};
-use super::{LeftOut, administrator};
 
 async fn import(world: &World, path: &str, document: &Value) -> Answer {
     world.ask(Method::POST, path, document).await
@@ -326,52 +325,4 @@ async fn many_changes_share_a_sync_of_the_log() {
     let syncs = world.syncs.load(Ordering::Relaxed) - before;
     assert!(syncs < 300, "{syncs} syncs for 3000 changes");
     assert_eq!(export(&world).await["bindings"].as_array().unwrap().len(), 1000);
-}
-
-#[test]
-fn a_preview_names_what_would_be_left_out() {
-    let policy = |name: &str, definition: Value| json!({ "vhost": "/", "name": name, "pattern": "x", "definition": definition });
-    let document = json!({
-        "users": [{ "name": "anna" }],
-        "permissions": [{ "user": "bert", "vhost": "/", "configure": "", "write": "", "read": "" }],
-        "policies": [
-            policy("good", json!({ "max-length": 1 })),
-            policy("both", json!({ "federation-upstream-set": "all", "max-length": 5 })),
-            policy("bad", json!({ "max-length": "many" })),
-        ],
-        "queues": [{ "name": "log", "vhost": "/", "arguments": { "x-queue-type": "stream" } }],
-    });
-    let left_out =
-        super::preview(document.to_string().as_bytes(), "/", &|_| Default::default()).unwrap();
-    let described: Vec<String> = left_out.iter().map(LeftOut::described).collect();
-    let expected = [
-        "permissions: user 'bert', vhost '/'",
-        "queues: name 'log', vhost '/'",
-        "policies: name 'both', vhost '/', definition.federation-upstream-set",
-        "policies: name 'bad', vhost '/'",
-    ];
-    assert_eq!(described, expected);
-    assert!(super::preview(b"{", "/", &|_| Default::default()).is_err());
-}
-
-#[test]
-fn an_administrator_counts_only_if_he_can_log_in() {
-    let hash = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR";
-    for (fields, is_usable) in [
-        (json!({ "password": "secret" }), true),
-        (json!({ "password_hash": hash }), true),
-        (json!({ "password": "", "password_hash": hash }), true),
-        (json!({}), false),
-        (json!({ "password": "" }), false),
-        (json!({ "password_hash": "" }), false),
-        (json!({ "password": "secret", "password_hash": "" }), false),
-        (json!({ "password_hash": "?" }), false),
-    ] {
-        let mut user = fields;
-        user["name"] = "boss".into();
-        user["tags"] = "administrator".into();
-        let file = json!({ "users": [user] }).to_string();
-        let expected = is_usable.then(|| "boss".to_owned());
-        assert_eq!(administrator(file.as_bytes()), expected, "{file}");
-    }
 }

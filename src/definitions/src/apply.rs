@@ -1,4 +1,4 @@
-//! Carries out a plan, many changes at a time.
+//! Executes a plan, many changes at a time.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -6,35 +6,33 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use isthmus_broker::{Client, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{CommandError, Reply, SettingKey, Table, Token, TopologyChange, Value};
 
-use super::super::{Api, ApiError, request};
-use super::left_out::{LeftOut, LeftOutCode};
-use super::plan::{Change, Job, Stage};
+use crate::plan::{Change, Job, Stage};
+use crate::{Definitions, Error, LeftOut, LeftOutCode};
 
 /// Changes in one input of the broker. They share a turn, during which everybody else waits, and a sync
 /// of the log.
 const BATCH: usize = 100;
 
 /// Batches at the same time: while the log syncs one, the next is on its way.
-const AT_ONCE: usize = 3;
+const BATCHES_IN_FLIGHT: usize = 3;
 
 /// How often a long import reports its progress in the log.
 const PROGRESS: Duration = Duration::from_secs(5);
 
-/// Carries out `stages` in order. Returns what the broker refused.
+/// Executes `stages` in order. Returns what the broker refused.
 ///
 /// # Errors
 /// If the broker stops or no longer leads. Importing the definitions again completes the import.
-pub(super) async fn apply(api: &Api, stages: Vec<Stage>) -> Result<Vec<LeftOut>, ApiError> {
+pub(crate) async fn apply(target: &Definitions, stages: Vec<Stage>) -> Result<Vec<LeftOut>, Error> {
     let total = stages.iter().map(Vec::len).sum();
     let done = AtomicUsize::new(0);
     let applying = async {
         let mut left_out = Vec::new();
         for stage in stages {
-            left_out.extend(apply_stage(api, stage, &done).await?);
+            left_out.extend(apply_stage(target, stage, &done).await?);
         }
         Ok(left_out)
     };
@@ -53,10 +51,10 @@ async fn report_progress(done: &AtomicUsize, total: usize) -> Infallible {
 }
 
 async fn apply_stage(
-    api: &Api,
+    target: &Definitions,
     stage: Stage,
     done: &AtomicUsize,
-) -> Result<Vec<LeftOut>, ApiError> {
+) -> Result<Vec<LeftOut>, Error> {
     let mut jobs = stage.into_iter();
     let batches = std::iter::from_fn(|| {
         let batch: Vec<Job> = jobs.by_ref().take(BATCH).collect();
@@ -64,16 +62,16 @@ async fn apply_stage(
     });
     let applied = batches.map(|batch| async move {
         let len = batch.len();
-        let left_out = apply_batch(api, batch).await;
+        let left_out = apply_batch(target, batch).await;
         done.fetch_add(len, Ordering::Relaxed);
         left_out
     });
-    let applied = stream::iter(applied).buffered(AT_ONCE).try_collect::<Vec<_>>();
+    let applied = stream::iter(applied).buffered(BATCHES_IN_FLIGHT).try_collect::<Vec<_>>();
     Ok(applied.await?.into_iter().flatten().collect())
 }
 
-/// Carries out jobs in as few inputs as possible: one for neighbours in the same virtual host.
-async fn apply_batch(api: &Api, batch: Vec<Job>) -> Result<Vec<LeftOut>, ApiError> {
+/// Executes jobs in as few inputs as possible: one for neighbours in the same virtual host.
+async fn apply_batch(target: &Definitions, batch: Vec<Job>) -> Result<Vec<LeftOut>, Error> {
     let mut left_out = Vec::new();
     let mut batch = batch.into_iter().peekable();
     while let Some(first) = batch.next() {
@@ -83,28 +81,28 @@ async fn apply_batch(api: &Api, batch: Vec<Job>) -> Result<Vec<LeftOut>, ApiErro
             jobs.push(next);
         }
         let client = match &vhost {
-            None => api.operator().await,
-            Some(vhost) => in_vhost(api, vhost).await,
+            None => target.operator().await,
+            Some(vhost) => target.client(vhost).await,
         };
         let answers = match client {
             Ok(client) => {
                 let commands: Vec<_> = jobs.iter().map(|job| command(&job.change)).collect();
                 client.ask_all(commands).await
             }
-            Err(ApiError::Broker(error)) if error != CommandError::NotLeader => {
+            Err(Error::Broker(error)) if error != CommandError::NotLeader => {
                 Ok(jobs.iter().map(|_| Err(error.clone())).collect())
             }
             Err(error) => return Err(error),
         };
-        let answers = answers.map_err(|_| ApiError::Unavailable)?;
+        let answers = answers.map_err(|_| Error::Unavailable)?;
         for (job, answer) in jobs.into_iter().zip(answers) {
             match answer {
                 Ok(Reply::Queue { is_new: false, .. }) => {
-                    left_out.extend(other_attribute(api, &job).await?)
+                    left_out.extend(other_attribute(target, &job).await?)
                 }
                 Ok(_) => {}
-                Err(CommandError::NotLeader) => return Err(ApiError::Unavailable),
-                Err(error) => left_out.extend(refused(api, job, error).await?),
+                Err(CommandError::NotLeader) => return Err(Error::Unavailable),
+                Err(error) => left_out.extend(refused(target, job, error).await?),
             }
         }
     }
@@ -112,12 +110,12 @@ async fn apply_batch(api: &Api, batch: Vec<Job>) -> Result<Vec<LeftOut>, ApiErro
 }
 
 /// A queue that exists keeps its attributes. Reports the first that `job` would have changed.
-async fn other_attribute(api: &Api, job: &Job) -> Result<Option<LeftOut>, ApiError> {
+async fn other_attribute(target: &Definitions, job: &Job) -> Result<Option<LeftOut>, Error> {
     let Change::Topology(vhost, TopologyChange::DeclareQueueWith { def, attributes }) = &job.change
     else {
         return Ok(None);
     };
-    let has = in_vhost(api, vhost).await?.describe_queue(&def.name).await?.attributes;
+    let has = target.client(vhost).await?.describe_queue(&def.name).await?.attributes;
     let mut wanted = attributes.0.iter().filter(|(name, _)| !name.ends_with("Timestamp"));
     Ok(wanted.find(|(name, value)| has.get(name) != Some(value)).map(|(name, _)| {
         let (reason, action) =
@@ -135,11 +133,6 @@ fn vhost_of(change: &Change) -> Option<Arc<str>> {
     }
 }
 
-async fn in_vhost(api: &Api, vhost: &Arc<str>) -> Result<Client, ApiError> {
-    let client = api.broker()?.client(Arc::clone(vhost), Box::new(Unrestricted)).await?;
-    Ok(request::sign(client))
-}
-
 fn command(change: &Change) -> impl FnOnce(Token) -> Command {
     move |token| match change {
         Change::Manage(op) => Command::Manage { token, op: op.clone() },
@@ -154,7 +147,11 @@ fn set(key: &SettingKey, table: &Table) -> ManageOp {
 
 /// What is left out because the broker has refused `job` with `error`. A policy is tried again without
 /// the settings that are refused.
-async fn refused(api: &Api, job: Job, mut error: CommandError) -> Result<Vec<LeftOut>, ApiError> {
+async fn refused(
+    target: &Definitions,
+    job: Job,
+    mut error: CommandError,
+) -> Result<Vec<LeftOut>, Error> {
     let Job { section, entry, change } = job;
     let mut left_out = Vec::new();
     if let Change::Policy(key, mut table) = change {
@@ -162,9 +159,9 @@ async fn refused(api: &Api, job: Job, mut error: CommandError) -> Result<Vec<Lef
             let field = format!("definition.{setting}");
             left_out.push(LeftOut::refused(section, &entry, &error).field(field));
             let op = set(&key, &table);
-            match api.operator().await?.ask(|token| Command::Manage { token, op }).await {
+            match target.operator().await?.ask(|token| Command::Manage { token, op }).await {
                 Ok(_) => return Ok(left_out),
-                Err(CommandError::NotLeader) => return Err(ApiError::Unavailable),
+                Err(CommandError::NotLeader) => return Err(Error::Unavailable),
                 Err(next) => error = next,
             }
         }
@@ -174,7 +171,7 @@ async fn refused(api: &Api, job: Job, mut error: CommandError) -> Result<Vec<Lef
 }
 
 /// Removes the setting that `error` names from the definition of a policy, unless it is the only one.
-pub(super) fn remove_refused(policy: &mut Table, error: &CommandError) -> Option<String> {
+pub(crate) fn remove_refused(policy: &mut Table, error: &CommandError) -> Option<String> {
     let CommandError::Invalid(why) = error else { return None };
     let (named, _) = why.strip_prefix('\'')?.split_once('\'')?;
     let definition = policy.0.iter_mut().find(|(field, _)| field == "definition");

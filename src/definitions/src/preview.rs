@@ -7,32 +7,34 @@ use isthmus_auth::{Directory, HashCost, Hashing};
 use isthmus_broker::Policy;
 use isthmus_model::CommandError;
 
-use super::super::{ApiError, TopicErrors, TopicSections};
-use super::apply::remove_refused;
-use super::left_out::LeftOut;
-use super::plan::{Change, Job, Known, Plan};
-use super::{document, sns};
+use crate::apply::remove_refused;
+use crate::check::{Existing, check};
+use crate::plan::{Change, Job, Plan};
+use crate::{Document, Error, LeftOut, TopicErrors, TopicSections, sns};
 
 /// The cheapest hashes: they are thrown away.
 const COST: HashCost =
     HashCost { memory_kib: 8, iterations: 1, lanes: 1, password_bytes_max: 1024, give_back: || {} };
 
-/// What would be left out of `file` by a broker that has nothing but the virtual host `vhost`. Blocks
-/// for as long as it takes to compile patterns.
-pub(in crate::api) fn preview(
-    file: &[u8],
+/// What a new broker that has only the virtual host `vhost` would leave out of `document`.
+/// `check_topics` checks the sections of SNS. Blocks while it compiles patterns.
+///
+/// # Errors
+/// If password hashing cannot be set up.
+pub fn preview(
+    document: Document,
     vhost: &str,
     check_topics: &dyn Fn(&TopicSections) -> TopicErrors,
-) -> Result<Vec<LeftOut>, ApiError> {
-    let known = Known {
+) -> Result<Vec<LeftOut>, Error> {
+    let existing = Existing {
         parameters: Default::default(),
         vhosts: HashSet::from([Arc::from(vhost)]),
         directory: Arc::new(Directory::default()),
         topic_permissions: Default::default(),
         vhost_properties: Default::default(),
-        hashing: Hashing::new(COST).map_err(|error| ApiError::Failed(error.to_string()))?,
+        hashing: Hashing::new(COST).map_err(|error| Error::Failed(error.to_string()))?,
     };
-    let Plan { settings, topics, mut left_out, .. } = Plan::new(document::read(file)?, None, known);
+    let Plan { settings, topics, mut left_out, .. } = check(document, None, existing);
     settings.into_iter().flatten().for_each(|job| left_out.extend(refused_policy(job)));
     left_out.extend(sns::left_out(&topics, &check_topics(&topics)));
     Ok(left_out)

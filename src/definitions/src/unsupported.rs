@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::left_out::{LeftOut, LeftOutCode};
+use crate::{LeftOut, LeftOutCode};
 
 /// Global parameters that describe the cluster that the definitions were exported from.
 const OF_EXPORTED_CLUSTER: [&str; 2] = ["cluster_name", "internal_cluster_id"];
@@ -14,14 +14,14 @@ fn without_effect(section: &str, entry: &Value, reason: &str, action: &str) -> L
 }
 
 /// What a virtual host asks for in vain, if it does.
-pub(super) fn tracing(entry: &Value) -> Option<LeftOut> {
+pub(crate) fn tracing(entry: &Value) -> Option<LeftOut> {
     let is_traced = entry.get("tracing").and_then(Value::as_bool).unwrap_or(false);
     let (reason, action) = ("messages cannot be traced", "nothing: it has no effect on clients");
     is_traced.then(|| without_effect("vhosts", entry, reason, action))
 }
 
 /// What a parameter of a plugin asks for in vain. The parameter itself is kept.
-pub(super) fn parameter(component: &str, entry: &Value) -> Option<LeftOut> {
+pub(crate) fn parameter(component: &str, entry: &Value) -> Option<LeftOut> {
     let (reason, action) = match component {
         "shovel" => (
             "the shovel is imported as a bridge, and paused",
@@ -37,12 +37,12 @@ pub(super) fn parameter(component: &str, entry: &Value) -> Option<LeftOut> {
 }
 
 /// Whether a global parameter only describes the exported cluster.
-pub(super) fn is_of_exported_cluster(name: &str) -> bool {
+pub(crate) fn is_of_exported_cluster(name: &str) -> bool {
     OF_EXPORTED_CLUSTER.contains(&name)
 }
 
 /// What a global parameter asks for in vain. The parameter itself is kept.
-pub(super) fn global_parameter(name: &str, entry: &Value) -> Option<LeftOut> {
+pub(crate) fn global_parameter(name: &str, entry: &Value) -> Option<LeftOut> {
     let is_of_mqtt = ["mqtt_port_to_vhost_mapping", "mqtt_default_vhosts"].contains(&name);
     let reason = "the parameter is kept, but MQTT does not use it";
     let action = "have MQTT clients log in as VHOST:USER to choose their virtual host";

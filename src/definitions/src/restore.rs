@@ -1,8 +1,9 @@
-//! Defines again what was deleted.
+//! Restores deleted definitions.
 
 use std::sync::Arc;
 
-use isthmus_auth::StoredAccessKey;
+use futures_util::future::BoxFuture;
+use isthmus_auth::{AccessKeys, StoredAccessKey};
 use isthmus_broker::{Definition, Settings};
 use isthmus_contract::ManageOp;
 use isthmus_model::{
@@ -11,23 +12,35 @@ use isthmus_model::{
 };
 use serde_json::{Value, json};
 
-use super::super::{Api, ApiError, vhost_properties};
-use super::apply;
-use super::left_out::{LeftOut, LeftOutCode};
-use super::plan::{Change, Job, Stage};
+use crate::objects::user::owner;
+use crate::objects::vhost;
+use crate::plan::{Change, Job, Stage};
+use crate::{Definitions, Error, LeftOut, LeftOutCode, apply, export};
 
-/// Defines `deleted` again, as far as it is not there already. Returns what cannot be, because there
-/// is another one by now, or because it belongs to something that does not exist.
-///
-/// # Errors
-/// If the broker stops or no longer leads.
-pub(in crate::api) async fn restore(
-    api: &Api,
+impl Definitions {
+    /// Creates `deleted` again, as far as it is missing. Returns what cannot be restored: because a
+    /// new object has its name, it belongs to something that does not exist, or it is an access key
+    /// that `access_keys` can no longer decrypt.
+    ///
+    /// # Errors
+    /// If the broker stops or no longer leads.
+    pub fn restore<'a>(
+        &'a self,
+        deleted: Vec<Definition>,
+        access_keys: &'a AccessKeys,
+    ) -> BoxFuture<'a, Result<Vec<LeftOut>, Error>> {
+        Box::pin(restore(self, deleted, access_keys))
+    }
+}
+
+async fn restore(
+    target: &Definitions,
     deleted: Vec<Definition>,
-) -> Result<Vec<LeftOut>, ApiError> {
-    // Nobody may define a setting between the look at those that are there and the change.
-    let _guard = api.changing.lock().await;
-    let settings = api.inspect(|shard| shard.ledger().settings().clone()).await?;
+    access_keys: &AccessKeys,
+) -> Result<Vec<LeftOut>, Error> {
+    // Settings must not change between the check and the restore.
+    let _guard = target.settings_lock.lock().await;
+    let settings = target.inspect(|shard| shard.ledger().settings().clone()).await?;
     let users: Vec<(SettingKey, Arc<Table>)> = deleted.iter().filter_map(user).collect();
     let mut left_out = Vec::new();
     let [mut first, mut exchanges, mut queues, mut bindings] = [const { Stage::new() }; 4];
@@ -41,7 +54,7 @@ pub(in crate::api) async fn restore(
             Definition::Setting { key, value } if settings.get(&key) == Some(&value) => continue,
             Definition::Setting { key, value } => {
                 let why = why_not(&settings, &key, &value, &users)
-                    .or_else(|| why_of_no_use(api, &key, &value));
+                    .or_else(|| why_unusable(access_keys, &key, &value));
                 if let Some((code, reason, action)) = why {
                     left_out.push(LeftOut::new(section, &entry, code, reason, action));
                     continue;
@@ -55,7 +68,7 @@ pub(in crate::api) async fn restore(
             Definition::Queue { vhost, def, attributes } => {
                 let mut def = (*def).clone();
                 keep_type(&settings, &vhost, &mut def);
-                let attributes = super::export::without_state(attributes);
+                let attributes = export::without_state(attributes);
                 let change = TopologyChange::DeclareQueueWith { def, attributes };
                 (&mut queues, Change::Topology(vhost, change))
             }
@@ -65,14 +78,14 @@ pub(in crate::api) async fn restore(
         };
         stage.push(Job { section, entry, change });
     }
-    left_out.extend(apply::apply(api, vec![first, exchanges, queues, bindings]).await?);
+    left_out.extend(apply::apply(target, vec![first, exchanges, queues, bindings]).await?);
     Ok(left_out)
 }
 
 /// Says that a queue without a type is a classic one, if it would get another type by now.
 fn keep_type(settings: &Settings, vhost: &str, def: &mut QueueDef) {
     const QUEUE_TYPE: &str = "x-queue-type";
-    let properties = settings.get(&vhost_properties::key(vhost));
+    let properties = settings.get(&vhost::key(vhost));
     let default = properties.and_then(|properties| properties.get(VHOST_QUEUE_TYPE)?.as_str());
     if def.arguments.get(QUEUE_TYPE).is_none() && default.is_some_and(|kind| kind != "classic") {
         let classic = ModelValue::String("classic".to_owned());
@@ -86,18 +99,6 @@ fn user(definition: &Definition) -> Option<(SettingKey, Arc<Table>)> {
         Definition::Setting { key, value } if key.kind == SettingKind::User => {
             Some((key.clone(), Arc::clone(value)))
         }
-        _ => None,
-    }
-}
-
-/// The user to whom a setting belongs, and with whom it goes.
-pub(in crate::api) fn owner<'s>(key: &'s SettingKey, value: &'s Table) -> Option<&'s str> {
-    match key.kind {
-        SettingKind::Permission
-        | SettingKind::TopicPermission
-        | SettingKind::UserLimit
-        | SettingKind::IdentityPolicy => Some(&key.name),
-        SettingKind::AccessKey | SettingKind::Role => value.get("user")?.as_str(),
         _ => None,
     }
 }
@@ -136,14 +137,14 @@ fn why_not(
 }
 
 /// Why an access key would not work any more, if so: the key ring may have got other keys since.
-fn why_of_no_use(api: &Api, key: &SettingKey, value: &Table) -> Option<WhyNot> {
+fn why_unusable(access_keys: &AccessKeys, key: &SettingKey, value: &Table) -> Option<WhyNot> {
     if key.kind != SettingKind::AccessKey {
         return None;
     }
     let stored = StoredAccessKey::read(value).ok()?;
-    let is_of_use = stored.is_revoked() || api.access_keys.is_readable(&key.name, &stored);
+    let is_usable = stored.is_revoked() || access_keys.is_readable(&key.name, &stored);
     let why = "the key ring no longer has the key that encrypted it";
-    (!is_of_use).then_some((LeftOutCode::NotFound, why, "make a new access key"))
+    (!is_usable).then_some((LeftOutCode::NotFound, why, "make a new access key"))
 }
 
 /// The section that a definition has in a document, and the fields that identify it there.

@@ -12,14 +12,14 @@ use isthmus_model::{
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::super::bindings::{self, BindingBody};
-use super::super::exchanges::{self, ExchangeBody};
-use super::super::permissions::with_topic;
-use super::super::queues::{self, QueueBody};
-use super::super::users::{self, UserBody};
-use super::super::{TopicSections, behaviours, parameters, vhost_properties, vhosts};
-use super::left_out::{CORRECT, LeftOut, LeftOutCode};
-use super::{RESERVED_PREFIX, unsupported};
+use crate::left_out::{CORRECT, LeftOut, LeftOutCode};
+use crate::objects::binding::{self, BindingBody};
+use crate::objects::exchange::{self, ExchangeBody};
+use crate::objects::queue::{self, QueueBody};
+use crate::objects::user::{self, UserBody};
+use crate::objects::{behaviour, parameter, permission, policy, vhost};
+use crate::plan::{Change, Job, Plan, Stage};
+use crate::{Document, RESERVED_PREFIX, TopicSections, unsupported};
 
 /// Sections that do not belong to a virtual host.
 const OF_BROKER: [&str; 8] = [
@@ -34,79 +34,47 @@ const OF_BROKER: [&str; 8] = [
 ];
 
 /// What a document is checked against.
-pub(super) struct Known {
-    pub(super) vhosts: HashSet<Arc<str>>,
-    pub(super) directory: Arc<Directory>,
-    pub(super) topic_permissions: BTreeMap<SettingKey, Arc<Table>>,
-    pub(super) vhost_properties: BTreeMap<SettingKey, Arc<Table>>,
-    pub(super) parameters: BTreeMap<SettingKey, Arc<Table>>,
-    pub(super) hashing: Hashing,
+pub(crate) struct Existing {
+    pub(crate) vhosts: HashSet<Arc<str>>,
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) topic_permissions: BTreeMap<SettingKey, Arc<Table>>,
+    pub(crate) vhost_properties: BTreeMap<SettingKey, Arc<Table>>,
+    pub(crate) parameters: BTreeMap<SettingKey, Arc<Table>>,
+    pub(crate) hashing: Hashing,
 }
 
-/// A change, with the object in the document that asks for it.
-pub(super) struct Job {
-    pub(super) section: &'static str,
-    pub(super) entry: Value,
-    pub(super) change: Change,
-}
-
-/// A change of the broker.
-pub(super) enum Change {
-    Manage(ManageOp),
-    /// A policy or an operator policy.
-    Policy(SettingKey, Table),
-    /// In this virtual host.
-    Topology(Arc<str>, TopologyChange),
-}
-
-/// Changes that do not depend on each other, only on earlier stages.
-pub(super) type Stage = Vec<Job>;
-
-/// The changes that import a document.
-#[derive(Default)]
-pub(super) struct Plan {
-    /// Virtual hosts, users and other settings.
-    pub(super) settings: Vec<Stage>,
-    /// Exchanges, queues and bindings.
-    pub(super) topology: Vec<Stage>,
-    /// Topics and subscriptions, which SNS checks further.
-    pub(super) topics: TopicSections,
-    pub(super) left_out: Vec<LeftOut>,
-}
-
-impl Plan {
-    /// The plan for a document of a whole broker, or for one virtual host if `vhost` is given. Blocks for
-    /// as long as it takes to compile patterns and to hash passwords.
-    pub(super) fn new(mut document: Map<String, Value>, vhost: Option<&str>, known: Known) -> Plan {
-        // In exports of one virtual host the objects do not name it. Since 4.0 the document does.
-        let original = document.get("original_vhost_name").and_then(Value::as_str);
-        let default_vhost = vhost.or(original).map(str::to_owned);
-        let mut own = None;
-        if let Some(name) = &default_vhost {
-            let entry = json!({ "name": name, "metadata": document.remove("metadata") });
-            let vhosts = document.entry("vhosts").or_insert_with(|| json!([]));
-            match vhosts {
-                _ if vhost.is_some() => own = Some(entry),
-                Value::Array(vhosts) => vhosts.push(entry),
-                _ => {}
-            }
+/// The plan for a document of a whole broker, or for one virtual host if `vhost` is given. Blocks for
+/// as long as it takes to compile patterns and to hash passwords.
+pub(crate) fn check(document: Document, vhost: Option<&str>, existing: Existing) -> Plan {
+    let mut document = document.0;
+    // In exports of one virtual host the objects do not name it. Since 4.0 the document does.
+    let original = document.get("original_vhost_name").and_then(Value::as_str);
+    let default_vhost = vhost.or(original).map(str::to_owned);
+    let mut own = None;
+    if let Some(name) = &default_vhost {
+        let entry = json!({ "name": name, "metadata": document.remove("metadata") });
+        let vhosts = document.entry("vhosts").or_insert_with(|| json!([]));
+        match vhosts {
+            _ if vhost.is_some() => own = Some(entry),
+            Value::Array(vhosts) => vhosts.push(entry),
+            _ => {}
         }
-        let checker = Checker {
-            known,
-            default_vhost,
-            is_one_vhost: vhost.is_some(),
-            users: HashSet::new(),
-            further: Vec::new(),
-            properties: Vec::new(),
-            topics: TopicSections::default(),
-            left_out: Vec::new(),
-        };
-        checker.check(document, own)
     }
+    let checker = Checker {
+        existing,
+        default_vhost,
+        is_one_vhost: vhost.is_some(),
+        users: HashSet::new(),
+        further: Vec::new(),
+        properties: Vec::new(),
+        topics: TopicSections::default(),
+        left_out: Vec::new(),
+    };
+    checker.check(document, own)
 }
 
 struct Checker {
-    known: Known,
+    existing: Existing,
     /// The virtual host of objects that name none.
     default_vhost: Option<String>,
     /// Only `default_vhost` is imported to, whatever the objects say.
@@ -172,7 +140,7 @@ impl Checker {
     fn check(mut self, mut document: Map<String, Value>, own: Option<Value>) -> Plan {
         let mut plan = Plan::default();
         if let Some(own) = own {
-            self.pass_over_others(&mut document);
+            self.skip_broker_sections(&mut document);
             let checked = self.describe(&own);
             self.left_out.extend(checked.err());
             plan.settings = vec![mem::take(&mut self.properties)];
@@ -227,7 +195,7 @@ impl Checker {
         };
         let mut stage = Stage::with_capacity(entries.len());
         for mut entry in entries {
-            let checked = match self.settle_vhost(section, &mut entry) {
+            let checked = match self.resolve_vhost(section, &mut entry) {
                 Ok(()) => check(self, &entry),
                 Err(left_out) => Err(left_out),
             };
@@ -241,8 +209,8 @@ impl Checker {
         stage
     }
 
-    /// Sees to it that an object names a virtual host that exists, if it belongs to one.
-    fn settle_vhost(&self, section: &str, entry: &mut Value) -> Result<(), LeftOut> {
+    /// Ensures that an object names a virtual host that exists, if it belongs to one.
+    fn resolve_vhost(&self, section: &str, entry: &mut Value) -> Result<(), LeftOut> {
         if ["vhosts", "users", "global_parameters", "iam_users", "behaviours"].contains(&section) {
             return Ok(());
         }
@@ -257,7 +225,7 @@ impl Checker {
             let reason = "it names no virtual host";
             return Err(LeftOut::new(section, entry, LeftOutCode::Invalid, reason, action));
         };
-        if self.known.vhosts.contains(vhost) {
+        if self.existing.vhosts.contains(vhost) {
             return Ok(());
         }
         let error = CommandError::NotFound(format!("vhost '{vhost}' not found"));
@@ -266,11 +234,11 @@ impl Checker {
 
     fn vhost(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         let name: Arc<str> = name("vhosts", entry)?.into();
-        vhosts::check_name(&name).map_err(|error| {
+        vhost::check_name(&name).map_err(|error| {
             LeftOut::new("vhosts", entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
         // One that is there need not be declared again.
-        let is_new = self.known.vhosts.insert(Arc::clone(&name));
+        let is_new = self.existing.vhosts.insert(Arc::clone(&name));
         // It is declared also if a property is wrong.
         let described = self.describe(entry);
         self.left_out.extend(described.err());
@@ -282,9 +250,9 @@ impl Checker {
         const SECTION: &str = "vhosts";
         self.left_out.extend(unsupported::tracing(entry));
         let (name, Value::Object(given)) = (name(SECTION, entry)?, entry) else { return Ok(()) };
-        let key = vhost_properties::key(name);
-        let before = self.known.vhost_properties.get(&key).map(|table| &**table);
-        let merged = vhost_properties::merged(name, before, given).map_err(|error| {
+        let key = vhost::key(name);
+        let before = self.existing.vhost_properties.get(&key).map(|table| &**table);
+        let merged = vhost::merged(name, before, given).map_err(|error| {
             LeftOut::new(SECTION, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
         if merged.as_ref() != before {
@@ -301,13 +269,13 @@ impl Checker {
         let mut body: UserBody = fields("users", entry)?;
         body.password = body.password.filter(|password| !password.is_empty());
         let limits = mem::take(&mut body.limits);
-        let before = self.known.directory.user(name).cloned();
+        let before = self.existing.directory.user(name).cloned();
         // Without a usable hash the user still gets permissions, tags and limits.
         let unusable = body.stored_hash().err();
         if unusable.is_some() {
             body.password_hash = None;
         }
-        let user = users::user(&self.known.hashing, before.as_deref(), name, body);
+        let user = user::definition(&self.existing.hashing, before.as_deref(), name, body);
         let mut user = user.map_err(|error| invalid(error.to_string()))?;
         if let Some(reason) = unusable {
             if let Some(before) = before {
@@ -353,7 +321,7 @@ impl Checker {
     }
 
     fn must_exist(&self, section: &str, entry: &Value, user: &str) -> Result<(), LeftOut> {
-        if self.users.contains(user) || self.known.directory.user(user).is_some() {
+        if self.users.contains(user) || self.existing.directory.user(user).is_some() {
             return Ok(());
         }
         // Whoever gets this name later must not find permissions that nobody gave them.
@@ -381,10 +349,10 @@ impl Checker {
         entry: &Value,
         key: SettingKey,
     ) -> Result<Change, LeftOut> {
-        let table = iam::table(&key, entry, &self.known.directory).map_err(|error| {
+        let table = iam::table(&key, entry, &self.existing.directory).map_err(|error| {
             LeftOut::new(section, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
-        if let Some(user) = super::owner(&key, &table) {
+        if let Some(user) = user::owner(&key, &table) {
             self.must_exist(section, entry, user)?;
         }
         Checker::setting(section, entry, key, table)
@@ -396,7 +364,7 @@ impl Checker {
         self.must_exist(SECTION, entry, &key.name)?;
         match self.iam_setting(SECTION, entry, key.clone()) {
             // A mistake in a policy must not leave its user unrestricted.
-            Err(left_out) if self.known.directory.identity(&key.name).is_none() => {
+            Err(left_out) if self.existing.directory.identity(&key.name).is_none() => {
                 self.left_out.push(left_out.field("policies"));
                 Checker::setting(SECTION, entry, key, Table::default()).map(Some)
             }
@@ -429,7 +397,7 @@ impl Checker {
                 let table = Table(vec![TopicPermission::entry(exchange, write, read)]);
                 Checker::setting(SECTION, entry, key.clone(), table).map(Some)
             };
-            let stored = checker.known.topic_permissions.get(&key);
+            let stored = checker.existing.topic_permissions.get(&key);
             match setting(write, read) {
                 // A mistake in a pattern must not leave the exchange unrestricted.
                 Err(left_out) if stored.is_none_or(|table| table.get(exchange).is_none()) => {
@@ -444,10 +412,10 @@ impl Checker {
             let Change::Manage(ManageOp::Set { key, value: Some(own) }) = change else { continue };
             let mut table = match merged.remove(&key) {
                 Some((_, table)) => Some(table),
-                None => self.known.topic_permissions.get(&key).map(|table| (**table).clone()),
+                None => self.existing.topic_permissions.get(&key).map(|table| (**table).clone()),
             };
             for exchange in &own.0 {
-                table = with_topic(table.as_ref(), exchange.clone());
+                table = permission::with_topic(table.as_ref(), exchange.clone());
             }
             merged.insert(key, (entry, table.unwrap_or_default()));
         }
@@ -460,7 +428,7 @@ impl Checker {
 
     fn behaviour(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         const SECTION: &str = "behaviours";
-        let (key, value) = behaviours::setting(name(SECTION, entry)?, entry)
+        let (key, value) = behaviour::setting(name(SECTION, entry)?, entry)
             .map_err(|why| LeftOut::refused(SECTION, entry, &CommandError::Invalid(why)))?;
         Ok(Some(Change::Manage(ManageOp::Set { key, value: value.map(Arc::new) })))
     }
@@ -473,7 +441,7 @@ impl Checker {
         self.left_out.extend(unsupported::global_parameter(name, entry));
         let value = entry.get("value").cloned().unwrap_or_default();
         let key = SettingKey::global(SettingKind::GlobalParameter, name);
-        let value = Some(Arc::new(parameters::table(value)));
+        let value = Some(Arc::new(parameter::table(value)));
         Ok(Some(Change::Manage(ManageOp::Set { key, value })))
     }
 
@@ -488,7 +456,7 @@ impl Checker {
         match component {
             "operator_policy" => {
                 let key = SettingKey::of_vhost(SettingKind::OperatorPolicy, vhost, name);
-                Ok(Some(Change::Policy(key, policy(object(value)))))
+                Ok(Some(Change::Policy(key, policy::table(object(value)))))
             }
             "vhost-limits" => {
                 let key = SettingKey::of_vhost(SettingKind::VhostLimit, vhost, "");
@@ -496,18 +464,18 @@ impl Checker {
                 Checker::setting(SECTION, entry, key, limits).map(Some)
             }
             _ => {
-                parameters::check_component(component).map_err(|error| {
+                parameter::check_component(component).map_err(|error| {
                     LeftOut::new(SECTION, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
                 })?;
                 let key = SettingKey::parameter(vhost, component, name);
                 // An unchanged bridge keeps its owner, and goes on running.
                 let before =
-                    self.known.parameters.get(&key).map(|table| parameters::value_of(table));
-                if component == crate::api::bridges::COMPONENT && before.as_ref() == Some(&value) {
+                    self.existing.parameters.get(&key).map(|table| parameter::value_of(table));
+                if component == parameter::BRIDGE_COMPONENT && before.as_ref() == Some(&value) {
                     return Ok(None);
                 }
                 self.left_out.extend(unsupported::parameter(component, entry));
-                let value = Some(Arc::new(parameters::table(value)));
+                let value = Some(Arc::new(parameter::table(value)));
                 Ok(Some(Change::Manage(ManageOp::Set { key, value })))
             }
         }
@@ -517,7 +485,7 @@ impl Checker {
         let name = name("policies", entry)?;
         let vhost = entry.get("vhost").and_then(Value::as_str).unwrap_or_default();
         let key = SettingKey::of_vhost(SettingKind::Policy, vhost, name);
-        Ok(Some(Change::Policy(key, policy(fields("policies", entry)?))))
+        Ok(Some(Change::Policy(key, policy::table(fields("policies", entry)?))))
     }
 
     /// The name of an exchange or a queue, unless only the broker gives such names.
@@ -534,7 +502,7 @@ impl Checker {
     fn exchange(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         let name = Checker::object_name("exchanges", entry)?;
         let body: ExchangeBody = fields("exchanges", entry)?;
-        let def = exchanges::definition(name.into(), body)
+        let def = exchange::definition(name.into(), body)
             .map_err(|error| LeftOut::refused("exchanges", entry, &error))?;
         Ok(Some(topology(entry, TopologyChange::DeclareExchange(def))))
     }
@@ -543,7 +511,7 @@ impl Checker {
         let name = Checker::object_name("queues", entry)?;
         let body: QueueBody = fields("queues", entry)?;
         let vhost = entry.get("vhost").and_then(Value::as_str).unwrap_or_default();
-        let def = queues::definition(name.into(), vhost, body)
+        let def = queue::definition(name.into(), vhost, body)
             .map_err(|error| LeftOut::refused("queues", entry, &error))?;
         iam::check_queue_policy(&entry["attributes"]["Policy"]).map_err(|error| {
             LeftOut::new("queues", entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
@@ -563,8 +531,8 @@ impl Checker {
         if source.is_empty() {
             return Ok(None);
         }
-        let def = bindings::definition(source, destination_type, destination, body);
-        let def = def.map_err(|_| {
+        let def = binding::definition(source, destination_type, destination, body);
+        let def = def.ok_or_else(|| {
             let reason = "'destination_type' must be queue or exchange";
             LeftOut::new("bindings", entry, LeftOutCode::Invalid, reason, CORRECT)
         })?;
@@ -590,7 +558,7 @@ impl Checker {
     }
 
     /// Names the sections that an import of one virtual host does not include.
-    fn pass_over_others(&mut self, document: &mut Map<String, Value>) {
+    fn skip_broker_sections(&mut self, document: &mut Map<String, Value>) {
         for section in OF_BROKER {
             let is_empty = |value: &Value| value.as_array().is_none_or(Vec::is_empty);
             if document.remove(section).is_none_or(|value| is_empty(&value)) {
@@ -613,13 +581,6 @@ impl Checker {
             }
         }
     }
-}
-
-/// A policy as a setting, without what is in its key.
-fn policy(mut fields: Map<String, Value>) -> Table {
-    fields.remove("vhost");
-    fields.remove("name");
-    convert::table(fields)
 }
 
 fn topology(entry: &Value, change: TopologyChange) -> Change {

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 /// What to do about most mistakes.
-pub(super) const CORRECT: &str = "correct it in the definitions and import them again";
+pub(crate) const CORRECT: &str = "correct it in the definitions and import them again";
 
 /// The sections of a document, with the fields that identify an object in each.
 const IDENTIFIED_BY: [(&str, &[&str]); 16] = [
@@ -68,7 +68,7 @@ pub enum LeftOutCode {
 
 impl LeftOut {
     /// An object that was left out as a whole.
-    pub(super) fn new(
+    pub(crate) fn new(
         section: &str,
         entry: &Value,
         code: LeftOutCode,
@@ -89,12 +89,12 @@ impl LeftOut {
     }
 
     /// The rest of the object was imported.
-    pub(super) fn field(self, field: impl Into<Box<str>>) -> LeftOut {
+    pub(crate) fn field(self, field: impl Into<Box<str>>) -> LeftOut {
         LeftOut { field: Some(field.into()), ..self }
     }
 
     /// An object that the broker refused.
-    pub(super) fn refused(section: &str, entry: &Value, error: &CommandError) -> LeftOut {
+    pub(crate) fn refused(section: &str, entry: &Value, error: &CommandError) -> LeftOut {
         let reason = error.to_string();
         let (code, action) = match error {
             // RabbitMQ's words, by which clients recognise this case as well.

@@ -1,11 +1,16 @@
-//! What operators say of a virtual host: its description and tags, which type queues have that are
-//! declared without one, and whether it is protected from deletion.
+//! Virtual hosts and their properties: description, tags, default queue type, and protection from
+//! deletion.
 
-use isthmus_model::{SettingKey, SettingKind, Table, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
-use isthmus_model::{Value as ModelValue, json as convert};
+use isthmus_model::{
+    SettingKey, SettingKind, Table, VHOST_PROTECTED, VHOST_QUEUE_TYPE, Value as ModelValue,
+    json as convert,
+};
 use serde_json::{Map, Value, json};
 
-use super::ApiError;
+use crate::Error;
+
+/// The longest name of a virtual host, in bytes: the length of a short string in AMQP.
+const NAME_BYTES_MAX: usize = 255;
 
 const DESCRIPTION: &str = "description";
 const TAGS: &str = "tags";
@@ -16,7 +21,22 @@ const METADATA: &str = "metadata";
 /// The type of queues that are declared without one, unless the virtual host says another.
 const CLASSIC: &str = "classic";
 
-pub(super) fn key(vhost: &str) -> SettingKey {
+/// Refuses names that virtual hosts cannot have.
+///
+/// # Errors
+/// If the name is empty, too long, or has control characters.
+pub fn check_name(vhost: &str) -> Result<(), Error> {
+    if vhost.is_empty() || vhost.len() > NAME_BYTES_MAX || vhost.contains(char::is_control) {
+        return Err(Error::Invalid(format!(
+            "the name of a virtual host must be 1 to {NAME_BYTES_MAX} bytes without control \
+             characters"
+        )));
+    }
+    Ok(())
+}
+
+/// The setting that has the properties of `vhost`.
+pub fn key(vhost: &str) -> SettingKey {
     SettingKey::of_vhost(SettingKind::VhostProperties, vhost, "")
 }
 
@@ -30,11 +50,11 @@ fn default_description(vhost: &str) -> &'static str {
 ///
 /// # Errors
 /// If one has a wrong type or value.
-pub(super) fn merged(
+pub fn merged(
     vhost: &str,
     before: Option<&Table>,
     given: &Map<String, Value>,
-) -> Result<Option<Table>, ApiError> {
+) -> Result<Option<Table>, Error> {
     let mut table = before.cloned().unwrap_or_default();
     for name in [DESCRIPTION, TAGS, VHOST_QUEUE_TYPE, VHOST_PROTECTED] {
         let value = given.get(name).or_else(|| given.get(METADATA)?.get(name));
@@ -47,8 +67,8 @@ pub(super) fn merged(
 }
 
 /// A property as it is stored; `None` for the default.
-fn read(vhost: &str, name: &str, value: &Value) -> Result<Option<ModelValue>, ApiError> {
-    let invalid = |expected: &str| Err(ApiError::Invalid(format!("'{name}' must be {expected}")));
+fn read(vhost: &str, name: &str, value: &Value) -> Result<Option<ModelValue>, Error> {
+    let invalid = |expected: &str| Err(Error::Invalid(format!("'{name}' must be {expected}")));
     match (name, value) {
         (DESCRIPTION, Value::String(text)) => {
             let is_default = text.is_empty() || text == default_description(vhost);
@@ -87,7 +107,7 @@ fn tags(value: &Value) -> Option<Vec<ModelValue>> {
 }
 
 /// The properties as RabbitMQ shows them, and exports them.
-pub(super) fn shown(vhost: &str, table: Option<&Table>) -> Map<String, Value> {
+pub fn to_json(vhost: &str, table: Option<&Table>) -> Map<String, Value> {
     let get = |name: &str| table.and_then(|table| table.get(name)).map(convert::json);
     let description = get(DESCRIPTION).unwrap_or_else(|| default_description(vhost).into());
     let tags = get(TAGS).unwrap_or_else(|| json!([]));
@@ -129,7 +149,7 @@ mod tests {
             "protected_from_deletion": "true",
         });
         let table = merge(None, given).expect("properties");
-        let shown = shown("v", Some(&table));
+        let shown = to_json("v", Some(&table));
         assert_eq!(shown["tags"], json!(["a", "b"]));
         assert_eq!(shown["metadata"]["default_queue_type"], "quorum");
         assert_eq!(merge(None, shown.into()), Some(table.clone()));
@@ -142,14 +162,14 @@ mod tests {
     fn other_properties_stay() {
         let before = merge(None, json!({ "description": "x", "tags": ["a"] }));
         let after = merge(before.as_ref(), json!({ "tags": [] })).expect("a description");
-        assert_eq!(shown("v", Some(&after))["description"], "x");
+        assert_eq!(to_json("v", Some(&after))["description"], "x");
         assert_eq!(merge(Some(&after), json!({ "description": "" })), None);
     }
 
     #[test]
     fn defaults_are_not_stored() {
         for vhost in ["/", "v"] {
-            let defaults = shown(vhost, None);
+            let defaults = to_json(vhost, None);
             assert_eq!(merged(vhost, None, &defaults).expect("valid"), None, "{vhost}");
         }
     }

@@ -1,0 +1,61 @@
+//! The handle through which definitions are read from a broker and written to it.
+
+use std::sync::Arc;
+
+use isthmus_auth::{Hashing, SharedDirectory};
+use isthmus_broker::{Author, Broker, Client, Leader, Unrestricted};
+use tokio::sync::Mutex;
+
+use crate::{Error, TopicDefinitions};
+
+/// The definitions of a running broker. All operations need this node to be the leader.
+#[derive(Clone)]
+pub struct Definitions {
+    /// The broker.
+    pub broker: Broker,
+    /// Its users, which must follow its settings.
+    pub directory: SharedDirectory,
+    /// Hashes the passwords that a document has in plain text.
+    pub hashing: Hashing,
+    /// Held between checking settings and changing them. Share it with everything else that reads
+    /// a setting and writes it back.
+    pub settings_lock: Arc<Mutex<()>>,
+    /// Handles SNS. Without it, exports have no topics, and an import of topics fails.
+    pub topics: Option<Arc<dyn TopicDefinitions>>,
+    /// Whom the audit log names for changes; `None` for the broker itself.
+    pub author: Option<Author>,
+}
+
+impl Definitions {
+    /// Runs `read` on the broker's state, between two commands.
+    pub(crate) async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Leader<'_>) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        self.broker.inspect(read).await.ok_or(Error::Unavailable)
+    }
+
+    /// A client that changes settings and virtual hosts.
+    pub(crate) async fn operator(&self) -> Result<Client, Error> {
+        Ok(self.with_author(self.broker.operator().await?))
+    }
+
+    /// A client that changes the topology of `vhost`.
+    pub(crate) async fn client(&self, vhost: &Arc<str>) -> Result<Client, Error> {
+        Ok(self.with_author(self.broker.client(Arc::clone(vhost), Box::new(Unrestricted)).await?))
+    }
+
+    fn with_author(&self, client: Client) -> Client {
+        if let Some(author) = &self.author {
+            client.act_for(author.clone());
+        }
+        client
+    }
+}
+
+/// Runs CPU-bound work off the runtime's workers.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Unavailable)
+}

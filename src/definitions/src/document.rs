@@ -1,0 +1,176 @@
+//! A document of definitions, and the encodings and forms in which tools save it.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::Error;
+use crate::objects::user::UserBody;
+
+/// Parameters that are objects. `rabbitmqctl export_definitions` writes them as lists of pairs, like
+/// `[["max-queues", 50]]`.
+const OBJECTS: [&str; 5] = [
+    "operator_policy",
+    "vhost-limits",
+    "cluster_tags",
+    "mqtt_default_vhosts",
+    "mqtt_port_to_vhost_mapping",
+];
+
+/// Definitions as JSON: sections such as `queues`, each a list of objects. The objects are checked
+/// only by an import or a [`preview`](crate::preview).
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(transparent)]
+pub struct Document(pub(crate) Map<String, Value>);
+
+impl Document {
+    /// Parses a file in UTF-8 or UTF-16, as exported by Isthmus or by RabbitMQ.
+    ///
+    /// # Errors
+    /// If it is not a JSON object.
+    pub fn parse(bytes: &[u8]) -> Result<Document, Error> {
+        let invalid = |why: String| Error::Invalid(format!("definitions: {why}"));
+        let text = decode(bytes).map_err(invalid)?;
+        if text.trim().is_empty() {
+            return Err(invalid("the document is empty".to_owned()));
+        }
+        match serde_json::from_str(&text) {
+            Ok(Value::Object(mut document)) => {
+                restore_objects(&mut document);
+                Ok(Document(document))
+            }
+            Ok(_) => Err(invalid("the document must be a JSON object".to_owned())),
+            Err(error) => Err(invalid(format!("the document is not valid JSON: {error}"))),
+        }
+    }
+
+    /// The objects of a section; empty if it is missing or not a list.
+    pub fn section(&self, name: &str) -> &[Value] {
+        self.0.get(name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    }
+
+    /// Appends an object to a section. A section that is not a list is replaced.
+    pub fn push(&mut self, section: &str, object: Value) {
+        match self.0.get_mut(section) {
+            Some(Value::Array(objects)) => objects.push(object),
+            _ => self.set(section, vec![object]),
+        }
+    }
+
+    /// Replaces a section, or a field such as `product_name`.
+    pub fn set(&mut self, name: &str, value: impl Into<Value>) {
+        self.0.insert(name.to_owned(), value.into());
+    }
+
+    /// The first administrator who will be able to log in once the document is imported.
+    pub fn administrator(&self) -> Option<String> {
+        let entries = self.section("users").iter();
+        let mut users = entries.filter_map(|entry| UserBody::deserialize(entry).ok());
+        users.find(UserBody::is_usable_administrator)?.name
+    }
+}
+
+fn restore_objects(document: &mut Map<String, Value>) {
+    for (section, kind) in [("parameters", "component"), ("global_parameters", "name")] {
+        let Some(Value::Array(entries)) = document.get_mut(section) else { continue };
+        for entry in entries {
+            let kind = entry.get(kind).and_then(Value::as_str);
+            if !kind.is_some_and(|kind| OBJECTS.contains(&kind)) {
+                continue;
+            }
+            let Some(value) = entry.get_mut("value") else { continue };
+            restore_object(value);
+            if let Some(definition) = value.get_mut("definition") {
+                restore_object(definition);
+            }
+        }
+    }
+}
+
+/// Makes an object of a list of pairs, and leaves other values as they are.
+fn restore_object(value: &mut Value) {
+    let Value::Array(pairs) = &*value else { return };
+    let pair = |pair: &Value| match pair.as_array()?.as_slice() {
+        [Value::String(name), value] => Some((name.clone(), value.clone())),
+        _ => None,
+    };
+    let object: Option<Map<String, Value>> = pairs.iter().map(pair).collect();
+    if let Some(object) = object {
+        *value = Value::Object(object);
+    }
+}
+
+/// The text of a file in UTF-8 or UTF-16, with or without a byte-order mark.
+fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+    match bytes {
+        [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        // JSON starts with an ASCII character: a zero byte beside it means UTF-16 without a mark.
+        [1..=0xff, 0, ..] => utf16(bytes, u16::from_le_bytes),
+        [0, 1..=0xff, ..] => utf16(bytes, u16::from_be_bytes),
+        _ => utf8(bytes),
+    }
+}
+
+fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+    std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
+        let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
+        // A code page cannot be detected, and a wrong guess would change names.
+        format!("line {line} contains bytes that are not UTF-8; save the file as UTF-8")
+    })
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, String> {
+    let units = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
+    let text: Result<String, _> = char::decode_utf16(units).collect();
+    match text {
+        Ok(text) if bytes.len().is_multiple_of(2) => Ok(Cow::Owned(text)),
+        _ => Err("the document is damaged UTF-16; save the file as UTF-8".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const TEXT: &str = "{\"vhosts\": [{\"name\": \"café\"}]}\r\n";
+
+    fn expected() -> Value {
+        json!({ "vhosts": [{ "name": "café" }] })
+    }
+
+    fn refusal(bytes: &[u8]) -> String {
+        Document::parse(bytes).expect_err("refused").to_string()
+    }
+
+    #[test]
+    fn all_usual_encodings_are_read() {
+        let le: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let be: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [
+            TEXT.as_bytes().to_vec(),
+            [b"\xef\xbb\xbf", TEXT.as_bytes()].concat(),
+            [b"\xff\xfe", &le[..]].concat(),
+            [b"\xfe\xff", &be[..]].concat(),
+            le,
+            be,
+        ] {
+            assert_eq!(json!(Document::parse(&bytes).expect("read")), expected(), "{bytes:x?}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_cause() {
+        let latin1 = b"{\"vhosts\":\n[{\"name\": \"caf\xe9\"}]}";
+        assert!(refusal(latin1).contains("line 2 contains bytes that are not UTF-8"));
+        assert!(refusal(b"\xff\xfe{").contains("damaged UTF-16"));
+        assert!(refusal(b"\xff\xfe{\0\0\xd8").contains("damaged UTF-16"));
+        assert!(refusal(b"{\"a\": 1,}").contains("line 1 column 9"));
+        assert!(refusal(b" \n").contains("is empty"));
+        assert!(refusal(b"[]").contains("must be a JSON object"));
+    }
+}

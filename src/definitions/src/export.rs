@@ -1,0 +1,170 @@
+//! Exports definitions.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use isthmus_broker::{Settings, Topology};
+use isthmus_model::binding::MARK;
+use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKind, Table, json};
+use serde_json::Value;
+
+use crate::definitions::blocking;
+use crate::objects::{
+    behaviour, binding, exchange, iam, parameter, permission, policy, queue, user, vhost,
+};
+use crate::{Definitions, Document, Error, RESERVED_PREFIX, sns};
+
+/// Queues whose attributes are looked up in one turn of the broker.
+const SLICE: usize = 1_000;
+
+impl Definitions {
+    /// Exports the whole broker. The document names `version` as the broker's release.
+    ///
+    /// # Errors
+    /// If the broker stops or no longer leads.
+    pub fn export<'a>(&'a self, version: &'a str) -> BoxFuture<'a, Result<Document, Error>> {
+        Box::pin(async move {
+            let (topology, settings) = self.snapshot().await?;
+            let vhosts: Vec<Arc<str>> = topology.vhosts().into_iter().cloned().collect();
+            let mut document = self.export_topology(topology, vhosts.clone()).await?;
+            document.set("product_name", "Isthmus");
+            document.set("product_version", version);
+            add_settings(&mut document, &settings, &vhosts);
+            sns::export(self, None, &mut document).await?;
+            Ok(document)
+        })
+    }
+
+    /// Exports one virtual host, without users and permissions.
+    ///
+    /// # Errors
+    /// If the broker stops or no longer leads.
+    pub fn export_vhost<'a>(&'a self, vhost: &'a str) -> BoxFuture<'a, Result<Document, Error>> {
+        Box::pin(async move {
+            let (topology, settings) = self.snapshot().await?;
+            let mut document = self.export_topology(topology, vec![vhost.into()]).await?;
+            for (section, mut objects) in [
+                ("parameters", parameter::all(&settings)),
+                ("policies", policy::all(&settings, SettingKind::Policy)),
+            ] {
+                objects.retain(|object| object["vhost"] == *vhost);
+                document.set(section, objects);
+            }
+            sns::export(self, Some(vhost.to_owned()), &mut document).await?;
+            Ok(document)
+        })
+    }
+
+    /// Both are persistent structures, so the copy does not hold up the broker.
+    async fn snapshot(&self) -> Result<(Topology, Settings), Error> {
+        self.inspect(|leader| {
+            (leader.dispatcher().topology().clone(), leader.ledger().settings().clone())
+        })
+        .await
+    }
+
+    /// A document with the exchanges, queues and bindings of `vhosts`.
+    async fn export_topology(
+        &self,
+        topology: Topology,
+        vhosts: Vec<Arc<str>>,
+    ) -> Result<Document, Error> {
+        let [exchanges, mut queues, bindings] = blocking(move || {
+            let mut all = [Vec::new(), Vec::new(), Vec::new()];
+            for name in vhosts {
+                for (all, found) in all.iter_mut().zip(objects_of(&topology, &name)) {
+                    all.extend(found);
+                }
+            }
+            all
+        })
+        .await?;
+        for slice in queues.chunks_mut(SLICE) {
+            add_attributes(self, slice).await?;
+        }
+        let mut document = Document::default();
+        document.set("exchanges", exchanges);
+        document.set("queues", queues);
+        document.set("bindings", bindings);
+        Ok(document)
+    }
+}
+
+fn add_settings(document: &mut Document, settings: &Settings, vhosts: &[Arc<str>]) {
+    let properties = |name: &str| settings.get(&vhost::key(name)).map(|table| &**table);
+    let vhosts = vhosts.iter().map(|name| Value::Object(vhost::to_json(name, properties(name))));
+    document.set("vhosts", vhosts.collect::<Value>());
+    document.set("users", user::all(settings));
+    document.set("permissions", permission::all(settings, |_| true));
+    document.set("topic_permissions", permission::all_topics(settings, |_| true));
+    document.set("parameters", parameter::all(settings));
+    document.set("global_parameters", parameter::all_global(settings));
+    document.set("policies", policy::all(settings, SettingKind::Policy));
+    for (section, objects) in [
+        ("iam_users", iam::all(settings, SettingKind::IdentityPolicy)),
+        ("iam_roles", iam::all(settings, SettingKind::Role)),
+        ("behaviours", behaviour::disabled(settings)),
+    ] {
+        // Without these the document is what tools for RabbitMQ expect.
+        if !objects.is_empty() {
+            document.set(section, objects);
+        }
+    }
+}
+
+/// Adds what was set on queues beside their arguments. Without it a FIFO queue of SQS would be
+/// imported as a standard one, and without its policy.
+async fn add_attributes(source: &Definitions, queues: &mut [Value]) -> Result<(), Error> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let names: Vec<_> =
+        queues.iter().map(|queue| (text(&queue["vhost"]), text(&queue["name"]))).collect();
+    let found = source.inspect(move |shard| {
+        let attributes = |(vhost, name): &(String, String)| {
+            let id = shard.dispatcher().topology().queue(vhost, name).ok()?.id;
+            Some(Arc::clone(&shard.ledger().queue(id)?.attributes))
+        };
+        names.iter().map(attributes).collect::<Vec<_>>()
+    });
+    for (queue, found) in queues.iter_mut().zip(found.await?) {
+        let attributes = without_state(found);
+        if !attributes.is_empty() {
+            queue["attributes"] = json::object(&attributes);
+        }
+    }
+    Ok(())
+}
+
+/// The attributes that define a queue. The others are work under way, which a copy must not resume.
+pub(crate) fn without_state(attributes: Option<Arc<Table>>) -> Table {
+    let mut attributes = attributes.map(Arc::unwrap_or_clone).unwrap_or_default();
+    attributes.0.retain(|(name, _)| name != "MoveTasks" && !name.starts_with(RESERVED_PREFIX));
+    attributes
+}
+
+/// Whether a queue can be imported again. Queues of a connection end with it, and only the broker gives
+/// names with the reserved prefix.
+fn is_exported(def: &QueueDef) -> bool {
+    !matches!(def.lifetime, Lifetime::Exclusive(_)) && !def.name.starts_with(RESERVED_PREFIX)
+}
+
+fn objects_of(topology: &Topology, vhost: &str) -> [Vec<Value>; 3] {
+    let exchanges = topology.exchanges(vhost).unwrap_or_default().into_iter();
+    let exchanges =
+        exchanges.filter(|def| !def.name.is_empty() && !def.name.starts_with(RESERVED_PREFIX));
+    let queues = topology.queues(vhost).unwrap_or_default().into_iter();
+    let queues = queues.filter(|queue| is_exported(&queue.def));
+    let has_exported_ends = |binding: &&BindingDef| match &binding.destination {
+        // It belongs to a subscription of SNS, and nobody else can make it.
+        _ if binding.arguments.get(MARK).is_some() => false,
+        Destination::Queue(name) => {
+            topology.queue(vhost, name).is_ok_and(|queue| is_exported(&queue.def))
+        }
+        Destination::Exchange(_) => true,
+    };
+    let bindings = topology.bindings(vhost).ok().into_iter().flatten().filter(has_exported_ends);
+    [
+        exchanges.map(|def| exchange::to_json(vhost, def)).collect(),
+        queues.map(|entry| queue::to_json(vhost, &entry.def)).collect(),
+        bindings.map(|def| binding::to_json(vhost, def)).collect(),
+    ]
+}

@@ -1,0 +1,113 @@
+//! The steps of an import.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use isthmus_contract::{Command, ManageOp};
+use isthmus_model::{SettingKey, SettingKind, Table, Value};
+use sha2::{Digest, Sha256};
+
+use crate::check::{Existing, check};
+use crate::definitions::blocking;
+use crate::{Definitions, Document, Error, LeftOut, Plan, apply, sns};
+
+/// The parameter that remembers which document was imported at a start.
+const IMPORTED: &str = "definitions.file";
+
+/// How long an import at a start waits for the newest format of the log, without which parameters
+/// and properties of virtual hosts cannot be stored. Clients wait longer for a new leader.
+const FORMAT_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Definitions {
+    /// Checks `document` against the broker, and changes nothing. With `vhost`, all objects go to
+    /// that virtual host, and sections that belong to none are left out.
+    ///
+    /// The plan holds [`Definitions::settings_lock`] until it is applied or dropped.
+    ///
+    /// # Errors
+    /// If the broker stops or no longer leads.
+    pub fn plan(
+        &self,
+        document: Document,
+        vhost: Option<String>,
+    ) -> BoxFuture<'_, Result<Plan, Error>> {
+        Box::pin(async move {
+            let guard = Arc::clone(&self.settings_lock).lock_owned().await;
+            let existing = self.existing().await?;
+            let plan = blocking(move || check(document, vhost.as_deref(), existing)).await?;
+            Ok(Plan { guard: Some(guard), ..plan })
+        })
+    }
+
+    /// Executes `plan`. Returns what was left out: by the plan, and then by the broker.
+    ///
+    /// # Errors
+    /// If the broker stops or no longer leads. Importing the document again completes the import.
+    pub fn apply(&self, plan: Plan) -> BoxFuture<'_, Result<Vec<LeftOut>, Error>> {
+        Box::pin(async move {
+            let Plan { settings, topology, topics, mut left_out, guard } = plan;
+            left_out.extend(apply::apply(self, settings).await?);
+            drop(guard);
+            left_out.extend(apply::apply(self, topology).await?);
+            left_out.extend(sns::import(self, &topics).await?);
+            Ok(left_out)
+        })
+    }
+
+    /// Imports all that can be imported, and returns the rest.
+    ///
+    /// # Errors
+    /// As [`Definitions::plan`] and [`Definitions::apply`].
+    pub async fn import(
+        &self,
+        document: Document,
+        vhost: Option<String>,
+    ) -> Result<Vec<LeftOut>, Error> {
+        self.apply(self.plan(document, vhost).await?).await
+    }
+
+    /// Imports the document in `file`. Does nothing and returns `None` if the previous call
+    /// imported the same file, so that what operators have changed since then stays.
+    ///
+    /// # Errors
+    /// As [`Document::parse`] and [`Definitions::import`].
+    pub fn import_once<'a>(
+        &'a self,
+        file: &'a [u8],
+    ) -> BoxFuture<'a, Result<Option<Vec<LeftOut>>, Error>> {
+        Box::pin(async move {
+            let key = || SettingKey::global(SettingKind::Parameter, IMPORTED);
+            let last = self.inspect(move |shard| shard.ledger().settings().get(&key()).cloned());
+            let last = last.await?;
+            let digest = Value::String(format!("{:x}", Sha256::digest(file)));
+            if last.is_some_and(|last| last.get("sha256") == Some(&digest)) {
+                return Ok(None);
+            }
+            // It is not imported again, so nothing should be left out that can be stored in a moment.
+            self.broker.wait_for_newest_format(FORMAT_TIMEOUT).await;
+            let left_out = self.import(Document::parse(file)?, None).await?;
+            let value = Some(Arc::new(Table(vec![("sha256".to_owned(), digest)])));
+            let op = ManageOp::Set { key: key(), value };
+            self.operator().await?.ask(|token| Command::Manage { token, op }).await?;
+            Ok(Some(left_out))
+        })
+    }
+
+    async fn existing(&self) -> Result<Existing, Error> {
+        let (vhosts, topic_permissions, vhost_properties, parameters) = self
+            .inspect(|shard| {
+                let vhosts = shard.dispatcher().topology().vhosts().into_iter().cloned().collect();
+                let of_kind = |kind| {
+                    let settings = shard.ledger().settings().of_kind(kind);
+                    settings.map(|(key, table)| (key.clone(), Arc::clone(table))).collect()
+                };
+                let [topics, properties] =
+                    [SettingKind::TopicPermission, SettingKind::VhostProperties].map(of_kind);
+                (vhosts, topics, properties, of_kind(SettingKind::ComponentParameter))
+            })
+            .await?;
+        let (directory, hashing) = (self.directory.load_full(), self.hashing.clone());
+        Ok(Existing { vhosts, directory, topic_permissions, vhost_properties, parameters, hashing })
+    }
+}

@@ -1,0 +1,58 @@
+//! Definitions: everything that operators and applications have declared, as one JSON document in
+//! RabbitMQ's format (<https://www.rabbitmq.com/docs/definitions>). It includes users and their
+//! password hashes.
+//!
+//! | to | use |
+//! |---|---|
+//! | parse or build a document | [`Document::parse`], [`Document::push`] |
+//! | check it without a broker | [`preview`] |
+//! | check it against a broker | [`Definitions::plan`] |
+//! | import it | [`Definitions::apply`], or [`Definitions::import`] for both steps |
+//! | export | [`Definitions::export`], [`Definitions::export_vhost`] |
+//! | undo a deletion | [`Definitions::restore`] |
+//!
+//! An object that cannot be imported does not stop an import; it is reported as [`LeftOut`]. This
+//! crate checks no permissions: its callers must admit only administrators.
+//!
+//! ```
+//! use isthmus_definitions::{Definitions, Document, Error};
+//! use serde_json::json;
+//!
+//! async fn migrate(file: &[u8], target: &Definitions) -> Result<(), Error> {
+//!     let mut document = Document::parse(file)?;
+//!     document.push("queues", json!({ "vhost": "/", "name": "migration.errors" }));
+//!     let plan = target.plan(document, None).await?;
+//!     if plan.left_out().is_empty() {
+//!         for refused in target.apply(plan).await? {
+//!             eprintln!("{}: {}", refused.described(), refused.reason);
+//!         }
+//!     }
+//!     Ok(())
+//! }
+//! ```
+
+mod apply;
+mod check;
+mod definitions;
+mod document;
+mod error;
+mod export;
+mod import;
+mod left_out;
+pub mod objects;
+mod plan;
+mod preview;
+mod restore;
+mod sns;
+mod unsupported;
+
+pub use definitions::Definitions;
+pub use document::Document;
+pub use error::Error;
+pub use left_out::{LeftOut, LeftOutCode};
+pub use plan::Plan;
+pub use preview::preview;
+pub use sns::{TopicDefinitions, TopicErrors, TopicSections};
+
+/// The prefix of names that only the broker gives.
+const RESERVED_PREFIX: &str = "amq.";

@@ -1,0 +1,58 @@
+//! Exchanges.
+
+use std::sync::Arc;
+
+use isthmus_contract::declare;
+use isthmus_model::{CommandError, ExchangeDef, json as convert};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::lenient::{flag, object, yes};
+
+/// An exchange, without its name and virtual host.
+#[derive(Debug, Deserialize)]
+pub struct ExchangeBody {
+    #[serde(rename = "type", default = "direct")]
+    kind: String,
+    #[serde(default = "yes", deserialize_with = "flag")]
+    durable: bool,
+    #[serde(default, deserialize_with = "flag")]
+    auto_delete: bool,
+    #[serde(default, deserialize_with = "flag")]
+    internal: bool,
+    #[serde(default, deserialize_with = "object")]
+    arguments: Map<String, Value>,
+}
+
+fn direct() -> String {
+    "direct".to_owned()
+}
+
+/// The exchange that `body` describes.
+///
+/// # Errors
+/// If the name is empty, or the type is unknown.
+pub fn definition(name: Arc<str>, body: ExchangeBody) -> Result<ExchangeDef, CommandError> {
+    if name.is_empty() {
+        let text = "operation not permitted on the default exchange";
+        return Err(CommandError::Refused(text.to_owned()));
+    }
+    let arguments = convert::table(body.arguments);
+    let (kind, delayed) = declare::exchange_kind(&body.kind, &arguments)?;
+    let ExchangeBody { durable, auto_delete, internal, .. } = body;
+    Ok(ExchangeDef { name, kind, delayed, durable, auto_delete, internal, arguments })
+}
+
+/// An exchange as JSON.
+pub fn to_json(vhost: &str, def: &ExchangeDef) -> Value {
+    let kind = if def.delayed { "x-delayed-message" } else { def.kind.name() };
+    json!({
+        "name": &*def.name,
+        "vhost": vhost,
+        "type": kind,
+        "durable": def.durable,
+        "auto_delete": def.auto_delete,
+        "internal": def.internal,
+        "arguments": convert::object(&def.arguments),
+    })
+}

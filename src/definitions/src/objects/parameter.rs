@@ -1,0 +1,59 @@
+//! Parameters of virtual hosts, and global parameters.
+
+use isthmus_broker::Settings;
+use isthmus_model::{SettingKind, Table, json as convert};
+use serde_json::{Value, json};
+
+use crate::Error;
+
+/// The component of the parameters that define bridges.
+pub const BRIDGE_COMPONENT: &str = "shovel";
+
+/// The field of a request, and of a stored parameter, that has its value.
+pub const VALUE: &str = "value";
+
+/// A parameter as it is stored.
+pub fn table(value: Value) -> Table {
+    Table(vec![(VALUE.to_owned(), convert::value(value))])
+}
+
+pub(crate) fn value_of(table: &Table) -> Value {
+    table.get(VALUE).map_or(Value::Null, convert::json)
+}
+
+/// Refuses components that cannot be told from the name of a parameter.
+///
+/// # Errors
+/// If the name is empty or has control characters.
+pub fn check_component(component: &str) -> Result<(), Error> {
+    if component.is_empty() || component.contains(char::is_control) {
+        let why = "a component's name must not be empty, nor have control characters";
+        return Err(Error::Invalid(why.to_owned()));
+    }
+    Ok(())
+}
+
+/// All parameters of virtual hosts. As in RabbitMQ, operator policies and limits are among them.
+pub fn all(settings: &Settings) -> Vec<Value> {
+    let of = |kind, component: &'static str| {
+        settings.of_kind(kind).map(move |(key, table)| {
+            let name = if key.name.is_empty() { "limits" } else { &*key.name };
+            let value = convert::object(table);
+            json!({ "component": component, "vhost": &*key.vhost, "name": name, "value": value })
+        })
+    };
+    let kept = settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| {
+        let (component, name) = key.component_and_name()?;
+        let (vhost, value) = (&*key.vhost, value_of(table));
+        Some(json!({ "component": component, "vhost": vhost, "name": name, "value": value }))
+    });
+    let settings = of(SettingKind::OperatorPolicy, "operator_policy")
+        .chain(of(SettingKind::VhostLimit, "vhost-limits"));
+    settings.chain(kept).collect()
+}
+
+/// All global parameters.
+pub fn all_global(settings: &Settings) -> Vec<Value> {
+    let global = settings.of_kind(SettingKind::GlobalParameter);
+    global.map(|(key, table)| json!({ "name": &*key.name, "value": value_of(table) })).collect()
+}

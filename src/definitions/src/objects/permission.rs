@@ -1,0 +1,51 @@
+//! Permissions and topic permissions.
+
+use isthmus_broker::Settings;
+use isthmus_model::{SettingKey, SettingKind, Table, Value as ModelValue, json as convert};
+use serde_json::Value;
+
+/// All permissions for whose key `wanted` is true.
+pub fn all(settings: &Settings, wanted: impl Fn(&SettingKey) -> bool) -> Vec<Value> {
+    let wanted = settings.of_kind(SettingKind::Permission).filter(|(key, _)| wanted(key));
+    let shown = wanted.map(|(key, table)| {
+        let mut shown = convert::object(table);
+        shown["user"] = (*key.name).into();
+        shown["vhost"] = (*key.vhost).into();
+        shown
+    });
+    shown.collect()
+}
+
+/// All topic permissions for whose key `wanted` is true, one for each exchange.
+pub fn all_topics(settings: &Settings, wanted: impl Fn(&SettingKey) -> bool) -> Vec<Value> {
+    let mut shown = Vec::new();
+    for (key, table) in settings.of_kind(SettingKind::TopicPermission) {
+        if !wanted(key) {
+            continue;
+        }
+        for (exchange, patterns) in &table.0 {
+            let mut permission = convert::json(patterns);
+            if permission.is_object() {
+                permission["user"] = (*key.name).into();
+                permission["vhost"] = (*key.vhost).into();
+                permission["exchange"] = exchange.as_str().into();
+                shown.push(permission);
+            }
+        }
+    }
+    shown
+}
+
+/// Topic permissions with one exchange's entry added or replaced.
+pub fn with_topic(before: Option<&Table>, entry: (String, ModelValue)) -> Option<Table> {
+    let mut table = without_topic(before, &entry.0).unwrap_or_default();
+    table.0.push(entry);
+    Some(table)
+}
+
+/// Topic permissions without one exchange's entry; `None` if none are left.
+pub fn without_topic(before: Option<&Table>, exchange: &str) -> Option<Table> {
+    let mut entries = before?.0.clone();
+    entries.retain(|(name, _)| name != exchange);
+    (!entries.is_empty()).then_some(Table(entries))
+}

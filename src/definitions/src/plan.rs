@@ -1,0 +1,60 @@
+//! The changes that import a document.
+
+use std::sync::Arc;
+
+use isthmus_contract::ManageOp;
+use isthmus_model::{SettingKey, Table, TopologyChange};
+use serde_json::Value;
+use tokio::sync::OwnedMutexGuard;
+
+use crate::{LeftOut, TopicSections, sns};
+
+/// A change, with the object in the document that asks for it.
+pub(crate) struct Job {
+    pub(crate) section: &'static str,
+    pub(crate) entry: Value,
+    pub(crate) change: Change,
+}
+
+/// A change of the broker.
+pub(crate) enum Change {
+    Manage(ManageOp),
+    /// A policy or an operator policy.
+    Policy(SettingKey, Table),
+    /// In this virtual host.
+    Topology(Arc<str>, TopologyChange),
+}
+
+/// Changes that do not depend on each other, only on earlier stages.
+pub(crate) type Stage = Vec<Job>;
+
+/// A checked document, ready for [`Definitions::apply`](crate::Definitions::apply).
+#[derive(Default)]
+pub struct Plan {
+    /// Virtual hosts, users and other settings.
+    pub(crate) settings: Vec<Stage>,
+    /// Exchanges, queues and bindings.
+    pub(crate) topology: Vec<Stage>,
+    /// Topics and subscriptions, which SNS checks further.
+    pub(crate) topics: TopicSections,
+    pub(crate) left_out: Vec<LeftOut>,
+    /// Settings must not change between the check and the import.
+    pub(crate) guard: Option<OwnedMutexGuard<()>>,
+}
+
+impl Plan {
+    /// The section and the document's entry behind each change, in the order of the import. An
+    /// entry can cause several changes, and the object may exist already.
+    pub fn changes(&self) -> impl Iterator<Item = (&'static str, &Value)> {
+        let jobs = self.settings.iter().chain(&self.topology).flatten();
+        let topics = sns::SECTIONS.into_iter().zip(&self.topics);
+        let topics = topics.flat_map(|(name, entries)| entries.iter().map(move |one| (name, one)));
+        jobs.map(|job| (job.section, &job.entry)).chain(topics)
+    }
+
+    /// What will not be imported. The broker may refuse more, for example a queue that exists with
+    /// other arguments.
+    pub fn left_out(&self) -> &[LeftOut] {
+        &self.left_out
+    }
+}

@@ -1,0 +1,49 @@
+//! The options of a small broker for tests.
+
+use std::sync::Arc;
+
+use isthmus_broker::cluster::SingleOptions;
+use isthmus_broker::storage::{LogOptions, SimStorage, Threads, WriterOptions};
+use isthmus_broker::{BrokerOptions, PagingOptions, ScrubOptions};
+use isthmus_model::{BindingFilters, Encodings};
+
+use crate::AcceptAll;
+
+/// A single node on `storage`, with the virtual host `/`. It accepts every login and knows no
+/// encodings.
+pub fn broker_options(storage: SimStorage) -> BrokerOptions {
+    BrokerOptions {
+        storage: Arc::new(storage),
+        node: SingleOptions {
+            log: LogOptions {
+                segment_bytes: 1 << 20,
+                entry_bytes_max: 1 << 20,
+                spares: 1,
+                spares_max: 3,
+            },
+            writer: WriterOptions::default(),
+        },
+        encodings: Encodings(&[]),
+        authenticate: Arc::new(AcceptAll::default()),
+        filters: BindingFilters::default(),
+        on_settings: Box::new(|_| {}),
+        vhosts: vec!["/".to_owned()],
+        outbox_bytes_max: 64 << 10,
+        publish_bytes_max: 1 << 20,
+        paging: PagingOptions {
+            checkpoint_after_bytes: u64::MAX,
+            unpaged_bytes_max: u64::MAX,
+            page_bytes: 64 << 10,
+            file_bytes: 1 << 20,
+            log_kept_bytes: 0,
+        },
+        scrub: ScrubOptions::default(),
+        page_bytes_max: 1 << 20,
+        retained_bytes_max: 1 << 20,
+        transaction_bytes_max: u64::MAX,
+        own_exchange: None,
+        name_seed: [1; 32],
+        on_log_failure: Box::new(|error| panic!("{error}")),
+        threads: Threads::real(),
+    }
+}
