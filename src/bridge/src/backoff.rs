@@ -38,7 +38,8 @@ mod tests {
     #[test]
     fn pauses_double_up_to_the_longest_and_differ() {
         let mut backoff = Backoff::default();
-        let pauses: Vec<_> = (0..100).map(|_| backoff.pause(&Failure::passing(""), None)).collect();
+        let pauses: Vec<_> =
+            (0..100).map(|_| backoff.pause(&Failure::temporary(""), None)).collect();
         assert!(pauses[0] <= FIRST && pauses[4] >= FIRST * 8);
         assert!(pauses[10..].iter().all(|pause| (LONGEST / 2..=LONGEST).contains(pause)));
         assert!(pauses[11..].iter().any(|pause| *pause != pauses[10]));

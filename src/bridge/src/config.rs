@@ -9,7 +9,9 @@ use isthmus_outbound::aws::CredentialSource;
 use serde::Deserialize;
 
 use crate::context::Trust;
-use crate::definition::{Credentials, Definition, Input, Output, Password, Service, Spelling, Uri};
+use crate::definition::{
+    Credentials, Definition, EndKinds, Input, Output, Password, Service, Spelling, Uri,
+};
 use crate::message::matches_any;
 
 /// See the module's documentation.
@@ -21,6 +23,8 @@ pub struct Config {
     pub secrets: BTreeMap<String, Secret>,
     /// `[[bridge_grants]]`
     pub grants: Vec<AwsGrant>,
+    /// The kinds of ends that definitions may name.
+    pub kinds: EndKinds,
 }
 
 /// A password that definitions name as `${secret.NAME}`. It has one of `value`, `file` and `env`.
@@ -164,8 +168,8 @@ impl Config {
         }
         let mut earlier = Vec::new();
         for (at, Configured { vhost, name, value }) in self.bridges.iter().enumerate() {
-            let checked =
-                Definition::read(vhost, name, value, Spelling::File).and_then(|definition| {
+            let checked = Definition::read(vhost, name, value, Spelling::File, &self.kinds)
+                .and_then(|definition| {
                     if self.bridges[..at]
                         .iter()
                         .any(|other| other.name == *name && other.vhost == *vhost)
@@ -180,6 +184,16 @@ impl Config {
             problems.extend(checked.err().map(|problem| ("bridges", format!("{name}: {problem}"))));
         }
         problems
+    }
+
+    /// Reads the `shovel` parameter of the bridge `name`.
+    pub(crate) fn read(
+        &self,
+        vhost: &str,
+        name: &str,
+        value: &Value,
+    ) -> Result<Definition, String> {
+        Definition::read(vhost, name, value, Spelling::Parameter, &self.kinds)
     }
 
     /// Checks that a bridge of `vhost` may use the secrets, credentials and files that it names.

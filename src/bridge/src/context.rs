@@ -9,7 +9,7 @@ use isthmus_model::{Action, CommandError, Resource};
 use isthmus_outbound::{Connector, Tls};
 use rand::seq::SliceRandom;
 
-use crate::definition::{Definition, Password, Place, Spelling, Uri};
+use crate::definition::{Definition, Password, Place, Uri};
 use crate::end::{Failure, Work};
 use crate::message::hash;
 use crate::meter::Meter;
@@ -52,7 +52,7 @@ pub(crate) struct Context {
     /// Whether the ends are only tried: then they declare nothing and subscribe to nothing.
     pub(crate) is_test: bool,
     owner: Arc<dyn User>,
-    trust: Trust,
+    pub(crate) trust: Trust,
 }
 
 impl Context {
@@ -65,7 +65,7 @@ impl Context {
         meter: Arc<Meter>,
     ) -> Result<Context, CommandError> {
         let Key { vhost, name } = key.clone();
-        let definition = Definition::read(&vhost, &name, &plan.value, Spelling::Parameter);
+        let definition = shared.config.read(&vhost, &name, &plan.value);
         let definition = definition.map_err(CommandError::Invalid)?;
         let trust = shared.trust(&plan.owner).ok_or_else(|| {
             CommandError::Refused(format!(

@@ -5,21 +5,18 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_model::CommandError;
 
-use crate::context::Context;
-use crate::definition::{Input, Output};
 use crate::message::{Id, Message, Receipt};
 use crate::meter::State;
-use crate::{amqp10, amqp091, aws, local, mqtt};
 
 /// Characters of an error that are kept: the other side chooses some of them.
 const TEXT_MAX: usize = 500;
 
-/// Work of an end.
-pub(crate) type Work<'a, T = ()> = BoxFuture<'a, Result<T, Failure>>;
+/// The future that an end returns.
+pub type Work<'a, T = ()> = BoxFuture<'a, Result<T, Failure>>;
 
-/// What a failure to send is put down to.
+/// What a failure to send is attributed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// The destination: any other message would have failed too.
     Outage,
     /// The destination or a message. Isolation finds out which.
@@ -30,7 +27,7 @@ pub(crate) enum Cause {
 
 /// Why something cannot be done now. The bridge tries again after every failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub struct Failure {
     /// The state that operators see meanwhile.
     pub(crate) state: State,
     /// For operators. It must not hold a secret.
@@ -39,7 +36,8 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    pub(crate) fn new(state: State, text: impl AsRef<str>) -> Failure {
+    /// A failure during which the bridge shows `state`. `text` must not contain a secret.
+    pub fn new(state: State, text: impl AsRef<str>) -> Failure {
         let printable = text.as_ref().chars().map(|c| if c.is_control() { ' ' } else { c });
         Failure {
             state,
@@ -48,17 +46,19 @@ impl Failure {
         }
     }
 
-    /// A failure that may pass by itself.
-    pub(crate) fn passing(text: impl AsRef<str>) -> Failure {
+    /// A failure that may clear by itself.
+    pub fn temporary(text: impl AsRef<str>) -> Failure {
         Failure::new(State::Retrying, text)
     }
 
-    /// A failure that an operator must mend.
-    pub(crate) fn refused(text: impl AsRef<str>) -> Failure {
+    /// A failure that an operator must fix.
+    pub fn refused(text: impl AsRef<str>) -> Failure {
         Failure::new(State::Refused, text)
     }
 
-    pub(crate) fn caused_by(self, cause: Cause) -> Failure {
+    /// Sets the cause, which is [`Cause::Unknown`] otherwise.
+    #[must_use]
+    pub fn caused_by(self, cause: Cause) -> Failure {
         Failure { cause, ..self }
     }
 
@@ -73,7 +73,7 @@ impl Failure {
     }
 
     /// No queue is bound for `message`.
-    pub(crate) fn unroutable(message: &Message) -> Failure {
+    pub fn unroutable(message: &Message) -> Failure {
         let Message { exchange, routing_key, .. } = message;
         let text = match exchange.as_str() {
             "" => format!("there is no queue '{routing_key}'"),
@@ -87,9 +87,9 @@ impl From<CommandError> for Failure {
     fn from(error: CommandError) -> Failure {
         match error {
             _ if error.is_temporary() => {
-                Failure::passing(error.to_string()).caused_by(Cause::Outage)
+                Failure::temporary(error.to_string()).caused_by(Cause::Outage)
             }
-            CommandError::Limit(_) => Failure::passing(error.to_string()),
+            CommandError::Limit(_) => Failure::temporary(error.to_string()),
             _ => Failure::refused(error.to_string()),
         }
     }
@@ -100,13 +100,13 @@ impl From<isthmus_outbound::Error> for Failure {
         use isthmus_outbound::Error::{Forbidden, Invalid};
         match error {
             Forbidden(text) | Invalid(text) => Failure::refused(text),
-            other => Failure::passing(other.to_string()),
+            other => Failure::temporary(other.to_string()),
         }
     }
 }
 
-/// News from a source.
-pub(crate) enum Received {
+/// What [`Source::next`] returns.
+pub enum Received {
     /// At least one message.
     Messages(Vec<Message>),
     /// The source has processed the settlements of these messages, so they will not come again.
@@ -115,14 +115,16 @@ pub(crate) enum Received {
 
 /// How many unsettled messages a source asks its server for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Window {
+pub enum Window {
     /// The prefetch count.
     Full,
+    /// At most this many.
     Reduced(u16),
 }
 
 impl Window {
-    pub(crate) fn size(self, prefetch: u16) -> u16 {
+    /// The number of messages, for a bridge with this prefetch count.
+    pub fn size(self, prefetch: u16) -> u16 {
         match self {
             Window::Full => prefetch,
             Window::Reduced(size) => size.min(prefetch),
@@ -132,7 +134,7 @@ impl Window {
 
 /// Where messages come from. After a failure it is closed and opened again; what was not accepted
 /// must then be delivered again.
-pub(crate) trait Source: Send {
+pub trait Source: Send {
     /// Asks for deliveries. Called once, when the destination has answered.
     fn start(&mut self) -> Work<'_>;
 
@@ -140,7 +142,7 @@ pub(crate) trait Source: Send {
     /// `start` and before each `next`.
     fn set_window(&mut self, _window: Window) {}
 
-    /// Waits for news, with at most `room` messages. Also called with no room and before `start`, so
+    /// Waits for confirmations, or for at most `room` messages. Also called with no room and before `start`, so
     /// that the connection stays alive. Must be cancel safe.
     fn next(&mut self, room: usize) -> Work<'_, Received>;
 
@@ -168,7 +170,7 @@ pub(crate) trait Source: Send {
 
 /// What a destination made of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// It was not sent, and goes into the next batch.
     Unsent,
     /// It was sent, and no answer came.
@@ -187,7 +189,7 @@ pub(crate) enum Verdict {
 
 impl Verdict {
     /// The destination will never accept one of the messages in doubt, and has not said which.
-    pub(crate) fn blame(verdicts: &mut [Verdict], failure: &Failure) {
+    pub fn blame(verdicts: &mut [Verdict], failure: &Failure) {
         let is_alone = verdicts.len() == 1;
         for verdict in verdicts.iter_mut().filter(|verdict| **verdict == Verdict::InDoubt) {
             *verdict = if is_alone {
@@ -200,7 +202,7 @@ impl Verdict {
 }
 
 /// Where messages go. After a failure it is dropped and opened again.
-pub(crate) trait Destination: Send {
+pub trait Destination: Send {
     /// Sends a batch in order and waits for the answers. `verdicts` has one for each message and
     /// begins as all [`Verdict::Unsent`]. They count after a failure too.
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a>;
@@ -210,7 +212,8 @@ pub(crate) trait Destination: Send {
         Box::pin(std::future::pending())
     }
 
-    /// Another handle, if several batches may be under way at once.
+    /// Another handle, if several batches may be under way at once. The pump sends several only to
+    /// AWS.
     fn share(&self) -> Option<Box<dyn Destination>> {
         None
     }
@@ -218,65 +221,8 @@ pub(crate) trait Destination: Send {
     /// The source will not deliver these messages again.
     fn forget(&mut self, _ids: &[Id]) {}
 
-    /// Says goodbye.
+    /// Closes the connection gracefully.
     fn close(self: Box<Self>) -> Work<'static> {
         Box::pin(async { Ok(()) })
     }
-}
-
-/// Opens the source of a bridge.
-pub(crate) async fn open_source(cx: &Arc<Context>) -> Result<Box<dyn Source>, Failure> {
-    within_time(match &cx.definition.input {
-        Input::Local(place, queue) => Box::pin(local::source::open(cx, place, queue)),
-        Input::Amqp091(uris, queue) => Box::pin(amqp091::source::open(cx, uris, queue)),
-        Input::Amqp10(uris, address) => Box::pin(amqp10::source::open(cx, uris, address)),
-        Input::Mqtt(server, topics) => Box::pin(mqtt::source::open(cx, server, topics)),
-        Input::Sqs(service, how) => Box::pin(aws::source::open(cx, service, how)),
-    })
-    .await
-}
-
-/// Opens the destination of a bridge.
-pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destination>, Failure> {
-    within_time(match &cx.definition.output {
-        Output::Local(place, queue) => {
-            Box::pin(local::destination::open(cx, place, queue.as_ref()))
-        }
-        Output::Amqp091(uris, queue) => {
-            Box::pin(amqp091::destination::open(cx, uris, queue.as_ref()))
-        }
-        Output::Amqp10(uris, address) => Box::pin(amqp10::destination::open(cx, uris, address)),
-        Output::Mqtt(server) => Box::pin(mqtt::destination::open(cx, server)),
-        Output::Aws(service, how) => Box::pin(aws::destination::open(cx, service, how)),
-    })
-    .await
-}
-
-/// Removes what a bridge has made at its source for itself. If the bridge goes on with the source
-/// `next`, it only ends the subscriptions that are no longer wanted.
-pub(crate) async fn retire_source(cx: &Arc<Context>, next: Option<&Input>) -> Result<(), Failure> {
-    let input = &cx.definition.input;
-    if next.is_some_and(|next| next.binding().is_some() && next.binding() == input.binding()) {
-        return Ok(());
-    }
-    within_time(match input {
-        Input::Local(place, queue) => {
-            Box::pin(local::source::retire(cx, place, queue, next.is_none()))
-        }
-        Input::Amqp091(uris, queue) => {
-            Box::pin(amqp091::source::retire(cx, uris, queue, next.is_none()))
-        }
-        Input::Mqtt(server, topics) => Box::pin(mqtt::source::retire(cx, server, topics, next)),
-        // Attaching to another topic replaces the subscription.
-        Input::Amqp10(uris, address) if input.subscribes() && next.is_none() => {
-            Box::pin(amqp10::source::retire(cx, uris, address))
-        }
-        _ => return Ok(()),
-    })
-    .await
-}
-
-async fn within_time<T>(work: Work<'_, T>) -> Result<T, Failure> {
-    let done = tokio::time::timeout(std::time::Duration::from_secs(60), work).await;
-    done.unwrap_or_else(|_| Err(Failure::passing("no answer within 60 s")))
 }

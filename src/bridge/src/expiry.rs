@@ -37,8 +37,9 @@ impl Expiry {
 }
 
 impl Message {
-    /// Starts the clock for a message that has just arrived from a remote source.
-    pub(crate) fn start_expiry(&mut self) {
+    /// Starts the clock for a message that has just arrived from a remote source. Call it after
+    /// setting `properties` and `waited_ms`.
+    pub fn start_expiry(&mut self) {
         let Some(ttl_ms) = self.properties.expiry_ms else { return };
         let now = Instant::now();
         self.expiry = Expiry::new(now, Some(ttl_ms.saturating_sub(self.waited_ms)), None);

@@ -8,7 +8,8 @@ use crate::amqp091::decode::{Decoder, Event};
 use crate::aws::errors::Error;
 use crate::aws::inbound::Inbound;
 use crate::aws::shapes::{BatchResult, QueueResponse};
-use crate::definition::{Definition, Spelling};
+use crate::config::Config;
+use crate::definition::Definition;
 
 /// Feeds `bytes` to every parser of this crate: as frames, as responses of AWS, and as a definition
 /// with one `key=value` in each line.
@@ -33,7 +34,7 @@ pub(crate) fn definition(lines: &str) -> Result<Definition, String> {
     let table = Table(
         pairs.map(|(key, value)| (key.to_owned(), Value::String(value.to_owned()))).collect(),
     );
-    Definition::read("/", "name", &Value::Map(table), Spelling::Parameter)
+    Config::default().read("/", "name", &Value::Map(table))
 }
 
 fn events(bytes: &[u8], piece_bytes: usize) -> Vec<Event> {

@@ -4,8 +4,12 @@
 //! messages from a source, sorts them into `lanes`, and sends them to a destination in batches. It
 //! settles a message at the source only after the destination has accepted that message.
 //!
-//! Each protocol implements the two traits in `end`: `local` (this broker), `amqp091`, `amqp10`,
-//! `mqtt`, `aws`.
+//! Each kind of end implements [`Source`] and [`Destination`]. Built in are `local` (this broker),
+//! `amqp091`, `amqp10`, `mqtt` and `aws`.
+//!
+//! Another crate adds a kind by implementing [`EndKind`] and registering it in [`Config::kinds`].
+//! Definitions then name it as `src-protocol` or `dest-protocol`, and its bridges get what all have:
+//! retries, dead letters, filters, status and failover. `tests/main.rs` has an example.
 
 mod amqp091;
 mod amqp10;
@@ -16,6 +20,7 @@ mod context;
 mod definition;
 mod end;
 mod expiry;
+mod extension;
 #[doc(hidden)]
 pub mod fuzzing;
 mod lanes;
@@ -24,6 +29,7 @@ mod manage;
 mod message;
 mod meter;
 mod mqtt;
+mod open;
 mod pump;
 mod random;
 mod status;
@@ -35,5 +41,10 @@ mod wire;
 mod worker;
 
 pub use config::{AwsGrant, Config, Configured, Secret};
+pub use definition::{EndKinds, Keys};
+pub use end::{Cause, Destination, Failure, Received, Source, Verdict, Window, Work};
+pub use extension::{DestinationFactory, EndContext, EndKind, SourceFactory};
 pub use manage::Action;
+pub use message::{Id, Message, Receipt};
+pub use meter::State;
 pub use supervisor::{Bridges, Users};

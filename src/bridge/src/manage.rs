@@ -11,10 +11,11 @@ use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
 
 use crate::context::{Context, Trust, check_access};
-use crate::definition::{Definition, Input, Output, Spelling};
-use crate::end::{Failure, open_destination, open_source};
+use crate::definition::{Input, Output};
+use crate::end::Failure;
 use crate::message::text_of;
 use crate::meter::Meter;
+use crate::open::{open_destination, open_source};
 use crate::stored::{Key, Mode, Owner, Plan, store};
 use crate::supervisor::Bridges;
 use crate::transform::{self, Fate, unix_ms};
@@ -170,7 +171,7 @@ impl Bridges {
             .iter()
             .filter(|(_, other)| plan.mode.moves_messages() && other.mode.moves_messages());
         let read = |(key, other): (&Key, &Plan)| {
-            Definition::read(&key.vhost, &key.name, &other.value, Spelling::Parameter).ok()
+            self.shared.config.read(&key.vhost, &key.name, &other.value).ok()
         };
         cx.definition
             .check_loop(&moving.filter_map(read).collect::<Vec<_>>())

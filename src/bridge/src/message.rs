@@ -26,51 +26,62 @@ const UNREAD_BYTES_MAX: usize = 16 << 20;
 pub(crate) const OVERSIZED_BYTES_MAX: u64 = 128 << 20;
 
 /// Identifies a message at its source: a redelivery has the same id.
-pub(crate) type Id = u128;
+pub type Id = u128;
 
 /// What a source needs to settle a message.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Receipt {
+pub struct Receipt {
     /// The source's number for the delivery. Later deliveries have higher numbers.
-    pub(crate) tag: u64,
+    pub tag: u64,
     /// `None` if the source cannot recognise the message again.
-    pub(crate) id: Option<Id>,
+    pub id: Option<Id>,
 }
 
 /// A message. Sources fill in what they know and leave the rest at its default.
 #[derive(Debug, Default)]
-pub(crate) struct Message {
-    pub(crate) receipt: Receipt,
+pub struct Message {
+    /// Settles it at the source.
+    pub receipt: Receipt,
     /// The address that it was published to; after the transform, the address that it goes to.
-    pub(crate) exchange: String,
-    pub(crate) routing_key: String,
-    pub(crate) properties: Properties,
+    pub exchange: String,
+    /// The second part of the address.
+    pub routing_key: String,
+    /// Properties and headers.
+    pub properties: Properties,
     /// The properties as the publisher encoded them, which may be more exact.
     pub(crate) head: Option<(EncodingId, Bytes)>,
     /// Whether `head` can be stored in place of `properties`: it comes from this broker, and nothing
     /// has changed.
     pub(crate) keeps_head: bool,
-    /// The size of the properties, if there is no `head`.
-    pub(crate) property_bytes: usize,
-    pub(crate) body: Bytes,
+    /// The size of the properties, for the bridge's memory limit. Ignored if there is a `head`.
+    pub property_bytes: usize,
+    /// The body.
+    pub body: Bytes,
     /// Holds the envelope of an SNS notification, which only SQS receivers get.
     pub(crate) notification: Option<std::sync::Arc<isthmus_model::Annotations>>,
-    pub(crate) retain: bool,
-    pub(crate) redelivered: bool,
+    /// Whether it is a retained message, as in MQTT.
+    pub retain: bool,
+    /// Whether the source, or the bridge, may have delivered it before.
+    pub redelivered: bool,
     /// Whether its source may deliver a message again without saying so.
     pub(crate) may_be_unflagged: bool,
     pub(crate) expiry: Expiry,
     /// How long it has waited at the source.
-    pub(crate) waited_ms: u64,
+    pub waited_ms: u64,
     /// Why it goes to the dead-letter queue.
-    pub(crate) rejection: Option<String>,
+    pub rejection: Option<String>,
     /// The id by which destinations recognise a retry: that of the receipt, or a random one.
-    pub(crate) retry_id: Id,
+    pub retry_id: Id,
     /// Whether it is sent in a batch of its own, to find out if the destination refuses it.
     pub(crate) is_suspect: bool,
 }
 
 impl Message {
+    /// A message without address and properties.
+    pub fn new(receipt: Receipt, body: Bytes) -> Message {
+        Message { receipt, body, ..Message::default() }
+    }
+
     /// Adds a header, or replaces it.
     pub(crate) fn set_header(&mut self, name: &str, value: Value) {
         self.remove_headers(|other| other == name);

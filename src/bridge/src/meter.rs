@@ -18,20 +18,33 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// What a bridge is doing; `docs/operations/bridges.md` explains each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum State {
+pub enum State {
+    /// Connecting.
     #[default]
     Starting,
+    /// Moving messages.
     Running,
+    /// No messages are waiting.
     Idle,
+    /// The other side limits the request rate.
     Throttled,
+    /// Messages are in flight, and none is confirmed.
     Stalled,
+    /// The destination has an alarm.
     Blocked,
+    /// A temporary failure.
     Retrying,
+    /// A failure that an operator must fix.
     Refused,
+    /// The destination routes a message to no queue.
     Unroutable,
+    /// A destination queue is full.
     Full,
+    /// Stopped until it is resumed.
     Paused,
+    /// Moving the backlog, before it pauses.
     Draining,
+    /// Paused after a drain.
     Drained,
 }
 

@@ -7,7 +7,7 @@ use isthmus_broker::Unrestricted;
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
-use crate::definition::{Definition, Input, Spelling};
+use crate::definition::{Definition, Input};
 use crate::local;
 use crate::meter::{Figures, Meter, REQUEST_BUCKETS_S};
 use crate::stored::{Key, Owner, Plan};
@@ -24,7 +24,8 @@ fn seconds(duration: Duration) -> f64 {
 /// An end in a few words, such as `queue orders at billing.example`.
 fn in_words(status: &Json, end: &str) -> String {
     let field = |name: &str| status[format!("{end}_{name}")].as_str();
-    let uri = field("uri").unwrap_or_default();
+    // Only registered kinds have no URI.
+    let Some(uri) = field("uri") else { return field("protocol").unwrap_or_default().to_owned() };
     if let Some(service @ ("sqs" | "sns")) = field("protocol") {
         return format!(
             "{} {}",
@@ -70,7 +71,7 @@ impl Bridges {
     }
 
     async fn status(&self, key: &Key, plan: &Plan, meter: &Meter) -> Json {
-        let definition = Definition::read(&key.vhost, &key.name, &plan.value, Spelling::Parameter);
+        let definition = self.shared.config.read(&key.vhost, &key.name, &plan.value);
         let mut figures = meter.lock().clone();
         // Nobody has checked what a bridge without an owner may read.
         if let Some(definition) = definition.as_ref().ok().filter(|_| plan.owner != Owner::Nobody) {

@@ -88,12 +88,12 @@ impl Wire {
         }
         match timeout_at(self.heartbeat_at, poll_fn(|cx| self.poll_io(cx, reads))).await {
             Ok(moved) => {
-                moved.map_err(|error| Failure::passing(format!("connection lost: {error}")))
+                moved.map_err(|error| Failure::temporary(format!("connection lost: {error}")))
             }
             Err(_) if self.read_at.elapsed() < self.silence_max => Ok(()),
             Err(_) => {
                 let seconds = self.silence_max.as_secs();
-                Err(Failure::passing(format!("the server has been silent for {seconds} s")))
+                Err(Failure::temporary(format!("the server has been silent for {seconds} s")))
             }
         }
     }
@@ -116,7 +116,7 @@ impl Wire {
         if self.progress_at.elapsed() < CONFIRM_TIMEOUT {
             return Ok(());
         }
-        Err(Failure::passing(format!("no confirmation within {} s", CONFIRM_TIMEOUT.as_secs())))
+        Err(Failure::temporary(format!("no confirmation within {} s", CONFIRM_TIMEOUT.as_secs())))
     }
 
     fn poll_io(&mut self, cx: &mut Context<'_>, reads: bool) -> Poll<io::Result<()>> {

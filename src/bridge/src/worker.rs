@@ -10,10 +10,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::backoff::Backoff;
 use crate::context::Context;
-use crate::definition::{Definition, Input, Output, Spelling};
-use crate::end::{Failure, open_source, retire_source};
+use crate::definition::{Definition, Input, Output};
+use crate::end::Failure;
 use crate::local::destination::end_session;
 use crate::meter::{Meter, Part};
+use crate::open::{open_source, retire_source};
 use crate::pump::{Goal, Pump};
 use crate::stored::{Key, Mode, Owner, Plan, store};
 use crate::supervisor::Shared;
@@ -146,7 +147,7 @@ impl Worker {
             return;
         }
         let (Key { vhost, name }, next_plan) = (&self.key, next);
-        let next = next.map(|next| Definition::read(vhost, name, &next.value, Spelling::Parameter));
+        let next = next.map(|next| self.shared.config.read(vhost, name, &next.value));
         // An invalid import must not cost the messages in the bridge's own queue.
         let Ok(next) = next.transpose() else { return };
         let cleaning = async {
@@ -177,7 +178,7 @@ impl Worker {
             retire_source(&cx, next.as_ref().map(|next| &next.input)).await
         };
         let cleaned = timeout(RETIRE_TIMEOUT, cleaning).await;
-        if let Err(failure) = cleaned.unwrap_or_else(|_| Err(Failure::passing("timed out"))) {
+        if let Err(failure) = cleaned.unwrap_or_else(|_| Err(Failure::temporary("timed out"))) {
             tracing::warn!(error = %failure.text, "cannot remove the bridge's own queue, binding or session; remove it by hand");
         }
     }

@@ -141,7 +141,7 @@ impl Connection {
                 return Err(if is_refusal {
                     Failure::refused(text)
                 } else {
-                    Failure::passing(text)
+                    Failure::temporary(text)
                 });
             }
             Some(Event::Blocked(reason)) => self.blocked.clone_from(reason),

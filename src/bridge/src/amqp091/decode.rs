@@ -53,7 +53,7 @@ pub(crate) struct Decoder {
 
 impl From<Malformed> for Failure {
     fn from(malformed: Malformed) -> Failure {
-        Failure::passing(format!("the server sent a {malformed}"))
+        Failure::temporary(format!("the server sent a {malformed}"))
     }
 }
 

@@ -171,7 +171,7 @@ fn mark_returned(
         verdicts[*at] = Verdict::Retry(Failure::unroutable(&batch[*at]));
     }
     if marked.is_empty() {
-        Err(Failure::passing("the server returned an unknown message"))
+        Err(Failure::temporary("the server returned an unknown message"))
     } else {
         Ok(())
     }

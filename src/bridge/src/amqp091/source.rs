@@ -138,7 +138,8 @@ impl AmqpSource {
     fn deliver(&mut self, content: Content) -> Result<(), Failure> {
         let Content { tag, redelivered, exchange, routing_key, head, body } = content;
         let tag = tag.filter(|tag| *tag > self.last_tag);
-        self.last_tag = tag.ok_or_else(|| Failure::passing("the server reused a delivery tag"))?;
+        self.last_tag =
+            tag.ok_or_else(|| Failure::temporary("the server reused a delivery tag"))?;
         let mut message = Message {
             exchange,
             routing_key,
@@ -229,7 +230,7 @@ impl Source for AmqpSource {
                         return Ok(Received::Confirmed(self.confirming.take().unwrap_or_default()));
                     }
                     Some(Event::Method(method::CANCEL, _)) => {
-                        return Err(Failure::passing(
+                        return Err(Failure::temporary(
                             "the server cancelled the consumer; its queue was deleted or has moved",
                         ));
                     }

@@ -33,19 +33,19 @@ const SASL_AUTH: u8 = 1;
 
 impl From<Malformed> for Failure {
     fn from(error: Malformed) -> Failure {
-        Failure::passing(format!("the server sent invalid AMQP 1.0: {error}"))
+        Failure::temporary(format!("the server sent invalid AMQP 1.0: {error}"))
     }
 }
 
 /// The failure that an error of the server stands for.
 pub(super) fn failure(what: &str, error: Option<Error<'_>>) -> Failure {
-    let Some(error) = error else { return Failure::passing(format!("the server {what}")) };
+    let Some(error) = error else { return Failure::temporary(format!("the server {what}")) };
     let text = format!("the server {what}: {error}");
     match error.condition.0 {
         "amqp:unauthorized-access" | "amqp:not-found" | "amqp:invalid-field" => {
             Failure::refused(text)
         }
-        _ => Failure::passing(text),
+        _ => Failure::temporary(text),
     }
 }
 
@@ -147,7 +147,7 @@ impl Connection {
         match SaslOutcome::from_list(outcome.performative()?.fields)?.code {
             0 => Ok(()),
             SASL_AUTH => Err(Failure::refused(format!("the server refused the {mechanism} login"))),
-            _ => Err(Failure::passing("the server cannot check logins at the moment")),
+            _ => Err(Failure::temporary("the server cannot check logins at the moment")),
         }
     }
 
@@ -291,7 +291,7 @@ impl Connection {
         let arrived = loop {
             let frame = Frame::read(&self.wire.input, FRAME_BYTES_MAX);
             let frame =
-                frame.map_err(|error| Failure::passing(format!("invalid frame: {error}")))?;
+                frame.map_err(|error| Failure::temporary(format!("invalid frame: {error}")))?;
             let Some(Frame { channel, body, len, .. }) = frame else { return Ok(None) };
             let body_len = body.len();
             self.wire.input.advance(len - body_len);

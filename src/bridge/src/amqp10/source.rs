@@ -177,7 +177,7 @@ impl Receiver {
                 Vec::new()
             }
             (None, None) => {
-                return Err(Failure::passing("the server sent a delivery without an id"));
+                return Err(Failure::temporary("the server sent a delivery without an id"));
             }
         };
         let bytes_max = self.cx.shared.message_bytes_max;

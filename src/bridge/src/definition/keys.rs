@@ -24,17 +24,20 @@ pub(crate) enum Spelling {
     File,
 }
 
-/// See the module's documentation.
-pub(super) struct Keys<'t> {
+/// The keys of a definition, spelt as in a `shovel` parameter: `src-queue`, `dest-uri`.
+///
+/// A key that nobody reads makes the definition invalid. Getters return `None` or an empty value for
+/// a key that is not set, and an error that names the key for a value of the wrong type.
+pub struct Keys<'t> {
     table: &'t Table,
     spelling: Spelling,
-    /// The keys that were asked for. Any other is unknown, or does not apply.
-    asked: RefCell<Vec<String>>,
+    /// The keys that were read. Any other is unknown, or does not apply.
+    requested: RefCell<Vec<String>>,
 }
 
 impl<'t> Keys<'t> {
     pub(super) fn new(table: &'t Table, spelling: Spelling) -> Keys<'t> {
-        Keys { table, spelling, asked: RefCell::default() }
+        Keys { table, spelling, requested: RefCell::default() }
     }
 
     pub(super) fn spelt(&self, key: &str) -> String {
@@ -47,7 +50,8 @@ impl<'t> Keys<'t> {
         }
     }
 
-    pub(super) fn error(&self, key: &str, problem: impl Display) -> String {
+    /// An error that names `key` as its author spelt it.
+    pub fn error(&self, key: &str, problem: impl Display) -> String {
         format!("{}: {problem}", self.spelt(key))
     }
 
@@ -55,16 +59,17 @@ impl<'t> Keys<'t> {
     pub(super) fn raw(&self, key: &str) -> Option<&'t Value> {
         let older = OLDER.iter().find(|(newer, _)| *newer == key).map(|(_, older)| *older);
         let names = std::iter::once(key).chain(older);
-        self.asked.borrow_mut().extend(names.clone().map(str::to_owned));
+        self.requested.borrow_mut().extend(names.clone().map(str::to_owned));
         names.filter_map(|name| self.table.get(name)).find(|value| **value != Value::Null)
     }
 
     /// The value of `key`. Tools write an empty text for what is not set.
-    pub(super) fn get(&self, key: &str) -> Option<&'t Value> {
+    pub fn get(&self, key: &str) -> Option<&'t Value> {
         self.raw(key).filter(|value| value.as_str() != Some(""))
     }
 
-    pub(super) fn text(&self, key: &str) -> Result<Option<&'t str>, String> {
+    /// A string.
+    pub fn text(&self, key: &str) -> Result<Option<&'t str>, String> {
         let text =
             |value: &'t Value| value.as_str().ok_or_else(|| self.error(key, "must be a string"));
         self.get(key).map(text).transpose()
@@ -78,7 +83,8 @@ impl<'t> Keys<'t> {
         }
     }
 
-    pub(super) fn parsed<T>(
+    /// A string, as `parse` reads it.
+    pub fn parsed<T>(
         &self,
         key: &str,
         parse: impl Fn(&str) -> Result<T, String>,
@@ -87,7 +93,7 @@ impl<'t> Keys<'t> {
     }
 
     /// One text, or a list of them.
-    pub(super) fn texts(&self, key: &str) -> Result<Vec<String>, String> {
+    pub fn texts(&self, key: &str) -> Result<Vec<String>, String> {
         let items = match self.get(key) {
             None => &[],
             Some(Value::List(items)) => items.as_slice(),
@@ -97,7 +103,8 @@ impl<'t> Keys<'t> {
         texts.ok_or_else(|| self.error(key, "must be a string or a list of strings"))
     }
 
-    pub(super) fn flag(&self, key: &str) -> Result<bool, String> {
+    /// A boolean; false if it is not set.
+    pub fn flag(&self, key: &str) -> Result<bool, String> {
         match self.get(key) {
             None => Ok(false),
             Some(Value::Bool(flag)) => Ok(*flag),
@@ -105,11 +112,8 @@ impl<'t> Keys<'t> {
         }
     }
 
-    pub(super) fn number(
-        &self,
-        key: &str,
-        range: RangeInclusive<u64>,
-    ) -> Result<Option<u64>, String> {
+    /// An integer in `range`, which may be written as a string.
+    pub fn number(&self, key: &str, range: RangeInclusive<u64>) -> Result<Option<u64>, String> {
         let Some(value) = self.get(key) else { return Ok(None) };
         let number = value.as_i64().or_else(|| value.as_str()?.parse().ok());
         match number.and_then(|number| u64::try_from(number).ok()) {
@@ -119,11 +123,8 @@ impl<'t> Keys<'t> {
         }
     }
 
-    pub(super) fn word<T: Copy>(
-        &self,
-        key: &str,
-        words: &[(&str, T)],
-    ) -> Result<Option<T>, String> {
+    /// The meaning of one of `words`.
+    pub fn word<T: Copy>(&self, key: &str, words: &[(&str, T)]) -> Result<Option<T>, String> {
         self.parsed(key, |text| {
             words.iter().find(|(word, _)| *word == text).map(|(_, meaning)| *meaning).ok_or_else(
                 || {
@@ -134,7 +135,8 @@ impl<'t> Keys<'t> {
         })
     }
 
-    pub(super) fn table(&self, key: &str) -> Result<Table, String> {
+    /// An object.
+    pub fn table(&self, key: &str) -> Result<Table, String> {
         match self.get(key) {
             Some(Value::Map(table)) => Ok(table.clone()),
             // RabbitMQ exports an empty object as an empty list.
@@ -143,16 +145,17 @@ impl<'t> Keys<'t> {
         }
     }
 
-    /// Refuses keys that nobody asked for: a misspelt key would silently change what is moved.
+    /// Refuses keys that nobody has read: a misspelt key would silently change what is moved.
     pub(super) fn finish(&self) -> Result<(), String> {
-        let asked = self.asked.borrow();
+        let requested = self.requested.borrow();
         let mut given = self.table.0.iter();
-        let Some((key, _)) = given.find(|(key, value)| !asked.contains(key) && !is_unset(value))
+        let Some((key, _)) =
+            given.find(|(key, value)| !requested.contains(key) && !is_unset(value))
         else {
             return Ok(());
         };
         let key: String = key.chars().take(100).collect();
-        let nearest = asked.iter().map(|known| (strsim::levenshtein(known, &key), known)).min();
+        let nearest = requested.iter().map(|known| (strsim::levenshtein(known, &key), known)).min();
         Err(match nearest {
             Some((..=3, known)) => {
                 self.error(&key, format!("unknown key; did you mean {}?", self.spelt(known)))

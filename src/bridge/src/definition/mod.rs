@@ -3,6 +3,7 @@
 mod amqp10;
 mod aws;
 mod keys;
+mod kinds;
 mod read;
 mod template;
 #[cfg(test)]
@@ -16,9 +17,12 @@ use isthmus_mqtt::codec::Version;
 use isthmus_selector::Selector;
 
 pub(crate) use self::aws::{Bucket, Credentials, Overflow, Receiving, Sending, Service};
+pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
+pub use self::kinds::EndKinds;
 pub(crate) use self::template::Template;
 pub(crate) use self::uri::{Password, Uri};
+use crate::extension::{DestinationFactory, SourceFactory};
 use crate::pump::Goal;
 
 /// A checked definition.
@@ -55,6 +59,8 @@ pub(crate) enum Input {
     /// With topic filters.
     Mqtt(MqttServer, Vec<String>),
     Sqs(Box<Service>, Receiving),
+    /// Of a kind that another crate has added.
+    Registered(Box<dyn SourceFactory>),
 }
 
 /// The destination. [`Changes`] gives each message its address there.
@@ -65,6 +71,8 @@ pub(crate) enum Output {
     Amqp10(Vec<Uri>, String),
     Mqtt(MqttServer),
     Aws(Box<Service>, Sending),
+    /// Of a kind that another crate has added.
+    Registered(Box<dyn DestinationFactory>),
 }
 
 /// A virtual host of this broker.
@@ -217,13 +225,13 @@ impl Definition {
             Input::Amqp091(uris, _)
             | Input::Amqp10(uris, _)
             | Input::Mqtt(MqttServer { uris, .. }, _) => uris.as_slice(),
-            Input::Local(..) | Input::Sqs(..) => &[],
+            Input::Local(..) | Input::Sqs(..) | Input::Registered(_) => &[],
         };
         let to = match &self.output {
             Output::Amqp091(uris, _)
             | Output::Amqp10(uris, _)
             | Output::Mqtt(MqttServer { uris, .. }) => uris.as_slice(),
-            Output::Local(..) | Output::Aws(..) => &[],
+            Output::Local(..) | Output::Aws(..) | Output::Registered(_) => &[],
         };
         from.iter().chain(to)
     }

@@ -10,6 +10,7 @@ use isthmus_mqtt::convert::topic::swapped_text;
 use isthmus_selector::Selector;
 
 use super::keys::{Keys, Spelling};
+use super::kinds::{EndKinds, Kind};
 use super::uri::{AMQP, MQTT, Scheme};
 use super::{
     Changes, Consuming, Definition, Input, MqttServer, Order, Output, Place, Queue, Receiving,
@@ -34,24 +35,8 @@ const IGNORED: [&str; 2] = ["internal", "internal_owner"];
 /// Keys that the status shows, for each end.
 const SHOWN: [&str; 6] = ["queue", "exchange", "exchange-key", "address", "topic", "topics"];
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Protocol {
-    Amqp091,
-    Amqp10,
-    Local,
-    Mqtt,
-    Sqs,
-    Sns,
-}
-
-const PROTOCOLS: &[(&str, Protocol)] = &[
-    ("amqp091", Protocol::Amqp091),
-    ("amqp10", Protocol::Amqp10),
-    ("local", Protocol::Local),
-    ("mqtt", Protocol::Mqtt),
-    ("sqs", Protocol::Sqs),
-    ("sns", Protocol::Sns),
-];
+/// The kind of an end that names none.
+const DEFAULT_KIND: &str = "amqp091";
 
 /// Where an end of AMQP 0-9-1 is.
 enum Broker {
@@ -59,8 +44,9 @@ enum Broker {
     Other(Vec<Uri>),
 }
 
-struct Reader<'t> {
-    keys: Keys<'t>,
+/// Reads one definition.
+pub(super) struct Reader<'t> {
+    pub(super) keys: Keys<'t>,
     vhost: &'t str,
     name: &'t str,
     shown: Vec<(String, String)>,
@@ -73,6 +59,7 @@ impl Definition {
         name: &str,
         value: &Value,
         spelling: Spelling,
+        kinds: &EndKinds,
     ) -> Result<Definition, String> {
         let Value::Map(table) = value else { return Err("a bridge must be an object".to_owned()) };
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
@@ -82,7 +69,7 @@ impl Definition {
         }
         let mut reader =
             Reader { keys: Keys::new(table, spelling), vhost, name, shown: Vec::new() };
-        let mut definition = reader.definition()?;
+        let mut definition = reader.definition(kinds)?;
         reader.keys.finish()?;
         if definition.queues().is_some_and(|[from, to]| from == to) {
             return Err("source and destination are the same queue".to_owned());
@@ -102,10 +89,10 @@ impl Definition {
 }
 
 impl Reader<'_> {
-    fn definition(&mut self) -> Result<Definition, String> {
-        let input = self.input()?;
+    fn definition(&mut self, kinds: &EndKinds) -> Result<Definition, String> {
+        let input = (self.kind("src", kinds)?.source)(self)?;
         let mut changes = self.changes(&input)?;
-        let output = self.output(&input, &mut changes)?;
+        let output = (self.kind("dest", kinds)?.destination)(self, &input, &mut changes)?;
         let keys = &self.keys;
         for key in IGNORED {
             keys.get(key);
@@ -200,60 +187,59 @@ impl Reader<'_> {
         Ok(goal)
     }
 
-    fn protocol(&mut self, end: &str) -> Result<Protocol, String> {
+    fn kind<'k>(&mut self, end: &str, kinds: &'k EndKinds) -> Result<&'k Kind, String> {
         let key = format!("{end}-protocol");
-        let protocol = self.keys.word(&key, PROTOCOLS)?.unwrap_or(Protocol::Amqp091);
-        let name = self.keys.text(&key)?.unwrap_or("amqp091").to_owned();
-        self.shown.push((key, name));
-        Ok(protocol)
+        let name = self.keys.text(&key)?.unwrap_or(DEFAULT_KIND);
+        let kind = kinds.find(name).map_err(|problem| self.keys.error(&key, problem))?;
+        self.shown.push((key, name.to_owned()));
+        Ok(kind)
     }
 
-    fn input(&mut self) -> Result<Input, String> {
-        Ok(match self.protocol("src")? {
-            protocol @ (Protocol::Amqp091 | Protocol::Local) => {
-                match self.broker("src", protocol)? {
-                    Broker::This(place) => {
-                        let mut from = self.consuming(true)?;
-                        // Bridges of several virtual hosts may have one name.
-                        if from.binding.is_some() && place.vhost != self.vhost {
-                            from.queue.name +=
-                                &format!(".{:08x}", hash(&[self.vhost.as_bytes()]) >> 96);
-                        }
-                        Input::Local(place, from)
-                    }
-                    Broker::Other(uris) => Input::Amqp091(uris, self.consuming(false)?),
+    /// A source of AMQP 0-9-1. It is at this broker if `is_local`, or if its URIs name no host.
+    pub(super) fn amqp091_source(&mut self, is_local: bool) -> Result<Input, String> {
+        Ok(match self.broker("src", is_local)? {
+            Broker::This(place) => {
+                let mut from = self.consuming(true)?;
+                // Bridges of several virtual hosts may have one name.
+                if from.binding.is_some() && place.vhost != self.vhost {
+                    from.queue.name += &format!(".{:08x}", hash(&[self.vhost.as_bytes()]) >> 96);
                 }
+                Input::Local(place, from)
             }
-            Protocol::Amqp10 => self.amqp10("src", Input::Amqp10)?,
-            Protocol::Mqtt => Input::Mqtt(self.mqtt_server("src")?, self.topics()?),
-            Protocol::Sqs => Input::Sqs(self.service("src", false)?, Receiving::read(&self.keys)?),
-            Protocol::Sns => {
-                let problem =
-                    "SNS cannot be a source; subscribe an SQS queue to the topic and read that";
-                return Err(self.keys.error("src-protocol", problem));
-            }
+            Broker::Other(uris) => Input::Amqp091(uris, self.consuming(false)?),
         })
     }
 
-    fn output(&mut self, input: &Input, changes: &mut Changes) -> Result<Output, String> {
-        Ok(match self.protocol("dest")? {
-            protocol @ (Protocol::Amqp091 | Protocol::Local) => match self
-                .broker("dest", protocol)?
-            {
-                Broker::This(place) => Output::Local(place, self.address(input, changes, true)?),
-                Broker::Other(uris) => Output::Amqp091(uris, self.address(input, changes, false)?),
-            },
-            Protocol::Amqp10 => self.amqp10("dest", Output::Amqp10)?,
-            Protocol::Mqtt => {
-                changes.routing_key = self.keys.parsed("dest-topic", Template::parse_topic)?;
-                Output::Mqtt(self.mqtt_server("dest")?)
-            }
-            protocol @ (Protocol::Sqs | Protocol::Sns) => {
-                let service = self.service("dest", protocol == Protocol::Sns)?;
-                let sending = Sending::read(&self.keys, &service)?;
-                Output::Aws(service, sending)
-            }
+    /// As [`Reader::amqp091_source`].
+    pub(super) fn amqp091_destination(
+        &mut self,
+        is_local: bool,
+        input: &Input,
+        changes: &mut Changes,
+    ) -> Result<Output, String> {
+        Ok(match self.broker("dest", is_local)? {
+            Broker::This(place) => Output::Local(place, self.address(input, changes, true)?),
+            Broker::Other(uris) => Output::Amqp091(uris, self.address(input, changes, false)?),
         })
+    }
+
+    pub(super) fn mqtt_source(&mut self) -> Result<Input, String> {
+        Ok(Input::Mqtt(self.mqtt_server("src")?, self.topics()?))
+    }
+
+    pub(super) fn mqtt_destination(&mut self, changes: &mut Changes) -> Result<Output, String> {
+        changes.routing_key = self.keys.parsed("dest-topic", Template::parse_topic)?;
+        Ok(Output::Mqtt(self.mqtt_server("dest")?))
+    }
+
+    pub(super) fn sqs_source(&mut self) -> Result<Input, String> {
+        Ok(Input::Sqs(self.service("src", false)?, Receiving::read(&self.keys)?))
+    }
+
+    pub(super) fn aws_destination(&mut self, is_sns: bool) -> Result<Output, String> {
+        let service = self.service("dest", is_sns)?;
+        let sending = Sending::read(&self.keys, &service)?;
+        Ok(Output::Aws(service, sending))
     }
 
     fn uris(&mut self, end: &str, scheme: Scheme) -> Result<Vec<Uri>, String> {
@@ -273,9 +259,9 @@ impl Reader<'_> {
         Ok(uris)
     }
 
-    fn broker(&mut self, end: &str, protocol: Protocol) -> Result<Broker, String> {
+    fn broker(&mut self, end: &str, is_local: bool) -> Result<Broker, String> {
         let uris = self.uris(end, AMQP)?;
-        if protocol != Protocol::Local && uris.iter().any(|uri| !uri.host.is_empty()) {
+        if !is_local && uris.iter().any(|uri| !uri.host.is_empty()) {
             return self.remote(end, uris).map(Broker::Other);
         }
         let vhost = uris.first().map_or(self.vhost, Uri::vhost).to_owned();
@@ -361,7 +347,11 @@ impl Reader<'_> {
         }
     }
 
-    fn amqp10<T>(&mut self, end: &str, make: fn(Vec<Uri>, String) -> T) -> Result<T, String> {
+    pub(super) fn amqp10<T>(
+        &mut self,
+        end: &str,
+        make: fn(Vec<Uri>, String) -> T,
+    ) -> Result<T, String> {
         let (uris, key) = (self.uris(end, AMQP)?, format!("{end}-address"));
         let missing = || self.keys.error(&key, "is needed with amqp10, such as \"orders\"");
         let address = self.keys.name(&key)?.ok_or_else(missing)?;

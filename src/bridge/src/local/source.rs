@@ -55,7 +55,7 @@ pub(crate) async fn open(
     }
     ensure_queue(&client, &place.vhost, &from.queue, cx.is_test).await?;
     let forwarder = match cx.shared.endpoint.get() {
-        Some(endpoint) => Some(endpoint.forwarder().await.map_err(Failure::passing)?),
+        Some(endpoint) => Some(endpoint.forwarder().await.map_err(Failure::temporary)?),
         None => None,
     };
     Ok(Box::new(LocalSource {
@@ -240,7 +240,7 @@ impl Source for LocalSource {
                     Ok(Received::Confirmed(ids.unwrap_or_default()))
                 }
                 Some(delivered) = async { Some(consumer?.next_up_to(room).await) } => {
-                    let delivered = delivered.map_err(|end| Failure::passing(end.to_string()))?;
+                    let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
                     Ok(Received::Messages(delivered.iter().map(|each| self.take(each)).collect()))
                 }
                 else => pending().await,

@@ -40,7 +40,7 @@ fn verdict(reason: ReasonCode, message: &Message) -> Verdict {
         | ReasonCode::PAYLOAD_FORMAT_INVALID => Verdict::Rejected(text),
         ReasonCode::QUOTA_EXCEEDED => Verdict::Retry(Failure::new(State::Full, text)),
         ReasonCode::NOT_AUTHORIZED => Verdict::Retry(Failure::refused(text)),
-        _ => Verdict::Retry(Failure::passing(text)),
+        _ => Verdict::Retry(Failure::temporary(text)),
     }
 }
 
@@ -150,7 +150,7 @@ impl Destination for MqttDestination {
                     "{}; '{name}' has a line break or another character that MQTT servers may refuse",
                     failure.text
                 );
-                return Err(Failure::passing(text).caused_by(Cause::Message));
+                return Err(Failure::temporary(text).caused_by(Cause::Message));
             }
             result
         })

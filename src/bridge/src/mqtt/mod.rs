@@ -57,7 +57,7 @@ struct Connection {
 
 impl From<Fault> for Failure {
     fn from(fault: Fault) -> Failure {
-        Failure::passing(format!("the server sent an invalid packet: {fault}"))
+        Failure::temporary(format!("the server sent an invalid packet: {fault}"))
     }
 }
 
@@ -73,7 +73,7 @@ impl Terms {
         match connack.reason {
             ReasonCode::SUCCESS => {}
             ReasonCode::SERVER_UNAVAILABLE | ReasonCode::SERVER_BUSY => {
-                return Err(Failure::passing(refusal));
+                return Err(Failure::temporary(refusal));
             }
             _ => return Err(Failure::refused(refusal)),
         }
@@ -159,7 +159,7 @@ impl Connection {
             }
             let terms = this.poll(|packet| match packet {
                 Packet::ConnAck(connack) => Terms::read(&connack, version, uri.heartbeat_s()),
-                _ => Err(Failure::passing("the server did not begin with CONNACK")),
+                _ => Err(Failure::temporary("the server did not begin with CONNACK")),
             });
             if let Some(terms) = terms? {
                 this.wire.keep_alive(&PINGREQ, Duration::from_secs(terms.keep_alive_s.into()));
@@ -198,7 +198,7 @@ impl Connection {
                         | ReasonCode::PACKET_TOO_LARGE
                         | ReasonCode::PAYLOAD_FORMAT_INVALID
                 );
-                Err(Failure::passing(format!("the server disconnected: {reason}")))
+                Err(Failure::temporary(format!("the server disconnected: {reason}")))
             }
             packet => read(packet),
         };

@@ -232,7 +232,7 @@ mod tests {
                         attempt.accepted.push(tag);
                         arrived.extend(waiting.take(&tag));
                     } else {
-                        attempt.failed.push((tag, Failure::passing("lost"), false));
+                        attempt.failed.push((tag, Failure::temporary("lost"), false));
                     }
                     isolation.record(attempt, now);
                 }

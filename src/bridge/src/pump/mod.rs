@@ -23,11 +23,12 @@ use self::pace::Pace;
 use crate::backoff;
 use crate::context::Context;
 use crate::definition::{Output, Unroutable};
-use crate::end::{Destination, Failure, Received, Source, Verdict, open_destination};
+use crate::end::{Destination, Failure, Received, Source, Verdict};
 use crate::lanes::{Closed, Lanes};
 use crate::local::dead_letters;
 use crate::message::{Id, Message, Receipt};
 use crate::meter::{Part, State};
+use crate::open::open_destination;
 use crate::transform::{self, Fate};
 
 /// The pump takes no more messages while it holds this many bytes.

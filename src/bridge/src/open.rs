@@ -1,0 +1,68 @@
+//! Opens and retires the ends that a definition names.
+
+use std::sync::Arc;
+
+use crate::context::Context;
+use crate::definition::{Input, Output};
+use crate::end::{Destination, Failure, Source, Work};
+use crate::extension::EndContext;
+use crate::{amqp10, amqp091, aws, local, mqtt};
+
+/// Opens the source of a bridge.
+pub(crate) async fn open_source(cx: &Arc<Context>) -> Result<Box<dyn Source>, Failure> {
+    within_time(match &cx.definition.input {
+        Input::Local(place, queue) => Box::pin(local::source::open(cx, place, queue)),
+        Input::Amqp091(uris, queue) => Box::pin(amqp091::source::open(cx, uris, queue)),
+        Input::Amqp10(uris, address) => Box::pin(amqp10::source::open(cx, uris, address)),
+        Input::Mqtt(server, topics) => Box::pin(mqtt::source::open(cx, server, topics)),
+        Input::Sqs(service, how) => Box::pin(aws::source::open(cx, service, how)),
+        Input::Registered(factory) => factory.open(EndContext(cx)),
+    })
+    .await
+}
+
+/// Opens the destination of a bridge.
+pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destination>, Failure> {
+    within_time(match &cx.definition.output {
+        Output::Local(place, queue) => {
+            Box::pin(local::destination::open(cx, place, queue.as_ref()))
+        }
+        Output::Amqp091(uris, queue) => {
+            Box::pin(amqp091::destination::open(cx, uris, queue.as_ref()))
+        }
+        Output::Amqp10(uris, address) => Box::pin(amqp10::destination::open(cx, uris, address)),
+        Output::Mqtt(server) => Box::pin(mqtt::destination::open(cx, server)),
+        Output::Aws(service, how) => Box::pin(aws::destination::open(cx, service, how)),
+        Output::Registered(factory) => factory.open(EndContext(cx)),
+    })
+    .await
+}
+
+/// Removes what a bridge has made at its source for itself. If the bridge goes on with the source
+/// `next`, it only ends the subscriptions that are no longer wanted.
+pub(crate) async fn retire_source(cx: &Arc<Context>, next: Option<&Input>) -> Result<(), Failure> {
+    let input = &cx.definition.input;
+    if next.is_some_and(|next| next.binding().is_some() && next.binding() == input.binding()) {
+        return Ok(());
+    }
+    within_time(match input {
+        Input::Local(place, queue) => {
+            Box::pin(local::source::retire(cx, place, queue, next.is_none()))
+        }
+        Input::Amqp091(uris, queue) => {
+            Box::pin(amqp091::source::retire(cx, uris, queue, next.is_none()))
+        }
+        Input::Mqtt(server, topics) => Box::pin(mqtt::source::retire(cx, server, topics, next)),
+        // Attaching to another topic replaces the subscription.
+        Input::Amqp10(uris, address) if input.subscribes() && next.is_none() => {
+            Box::pin(amqp10::source::retire(cx, uris, address))
+        }
+        _ => return Ok(()),
+    })
+    .await
+}
+
+async fn within_time<T>(work: Work<'_, T>) -> Result<T, Failure> {
+    let done = tokio::time::timeout(std::time::Duration::from_secs(60), work).await;
+    done.unwrap_or_else(|_| Err(Failure::temporary("no answer within 60 s")))
+}
