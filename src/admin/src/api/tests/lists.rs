@@ -29,6 +29,9 @@ async fn pages_of_queues_are_parts_of_the_whole_list() {
             assert_eq!(world.ask(Method::POST, &publish, &body).await.status, 200);
         }
     }
+    // Before the many requests below: rates fall to 0 after some seconds.
+    let growing = "queues?having=messages_details.rate&page=1&page_size=1";
+    assert_eq!(world.get(growing).await.json["filtered_count"], 9);
     let sorts = ["", "name", "vhost", "messages", "message_bytes_ready", "consumers", "durable"];
     let filters = ["", "having=messages", "without=message_stats.publish", "having=consumers"];
     let queries = sorts.into_iter().flat_map(|sort| filters.map(|filter| (sort, filter)));
@@ -44,8 +47,6 @@ async fn pages_of_queues_are_parts_of_the_whole_list() {
             assert_eq!(counts, (&json!(24), &json!(whole.len())), "{query}");
         }
     }
-    let growing = "queues?having=messages_details.rate&page=1&page_size=1";
-    assert_eq!(world.get(growing).await.json["filtered_count"], 9);
     let sums = pairs(&world.get("vhosts").await.json, ["name", "messages"]);
     assert_eq!(sums, [(json!("/"), json!(8)), (json!("other"), json!(6))]);
 }
