@@ -3,8 +3,7 @@
 
 use crate::common::{Rig, delivery};
 use isthmus_contract::Event;
-use isthmus_model::{Delivery, Encoding};
-use isthmus_stomp::StompEncoding;
+use isthmus_model::Delivery;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -61,8 +60,6 @@ fn sends_of_one_length() -> impl Strategy<Value = Vec<String>> {
 fn published(rig: &Rig) -> Vec<String> {
     let mut messages = Vec::new();
     for (_, batch) in &rig.published {
-        let has_group = |record| StompEncoding.properties(batch.head(record)).group_id.is_some();
-        assert_eq!(batch.lacks_groups, !batch.records.iter().any(has_group));
         for record in &batch.records {
             let head = batch.head(record).escape_ascii();
             let (exchange, key) = (batch.exchange(record), batch.routing_key(record));

@@ -94,11 +94,6 @@ impl BrokerOptions {
     fn slow_outbox_bytes_max(&self) -> u64 {
         self.outbox_bytes_max.min(96 << 10)
     }
-
-    /// The most that all slow clients together may hold beyond their limits: 8 MiB by default.
-    fn shared_outbox_bytes_max(&self) -> u64 {
-        self.outbox_bytes_max.saturating_mul(16)
-    }
 }
 
 /// Figures for operators.

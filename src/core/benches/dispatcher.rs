@@ -34,7 +34,6 @@ impl Core {
             filters: isthmus_model::BindingFilters::default(),
             outbox_bytes_max: u64::MAX,
             slow_outbox_bytes_max: u64::MAX,
-            shared_outbox_bytes_max: 0,
             page_bytes_max: u64::MAX,
             retained_bytes_max: 0,
             transaction_bytes_max: u64::MAX,

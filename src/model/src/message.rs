@@ -180,9 +180,6 @@ pub struct Batch {
     pub chunk: Bytes,
     /// The messages, in the order of their publishing.
     pub records: Vec<Record>,
-    /// Set by a protocol that has seen that no message names a group. It saves looking at each
-    /// head again, and is not stored.
-    pub lacks_groups: bool,
     /// What protocols have made of it.
     pub forms: Forms,
     /// What the filters of bindings decided about it, until it is routed.
@@ -198,7 +195,6 @@ impl Batch {
             encoding,
             chunk,
             records,
-            lacks_groups: false,
             forms: Forms::default(),
             verdicts: BatchVerdicts::default(),
             marks: BatchMarks::default(),

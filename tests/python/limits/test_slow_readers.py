@@ -117,8 +117,7 @@ class Measured:
 
 @pytest.fixture
 def measured(tmp_path):
-    """A new broker: a busy one keeps up to 72 MiB that earlier subscribers have freed, which is as
-    much as the next ones take."""
+    """A new broker, whose memory holds nothing of earlier subscribers."""
     with Broker(tmp_path / "data") as broker:
         yield Measured(broker)
         assert broker.stop() == 0, broker.log()

@@ -5,16 +5,13 @@ use std::sync::Arc;
 
 use isthmus_contract::jms::{SCHEDULED_PREFIX, TOPIC_EXCHANGE};
 use isthmus_contract::{Command as Ask, Input, Publish};
-use isthmus_model::{
-    Action, Batch, Encoding, NO_TTL, RecordFlags, Span, TopologyChange, TransactionId, TtlMs, Use,
-};
+use isthmus_model::{Action, NO_TTL, RecordFlags, Span, TopologyChange, TransactionId, TtlMs, Use};
 
 use super::StompSession;
 use super::pending::{Purpose, Receipt};
 use super::queues::number;
 use super::repeated::Template;
 use crate::codec::{Frame, Headers, Raw, frame, header, truth};
-use crate::convert::StompEncoding;
 use crate::convert::properties::DELAY;
 use crate::convert::stored::{Draft, Drafts, place_of};
 use crate::destination::{Destination, split_destinations, written};
@@ -42,8 +39,6 @@ struct Run {
     transaction: Option<Option<TransactionId>>,
     /// Bytes of the messages of SENDs that go to several destinations.
     copies_bytes: u64,
-    /// Whether a SEND may name a group. A repeated one has the same names as one that was read.
-    may_have_groups: bool,
 }
 
 impl Run {
@@ -171,7 +166,6 @@ impl StompSession {
                     break;
                 }
             }
-            run.may_have_groups |= StompEncoding.may_have_group(&bytes[..frame.body_at]);
             let is_one = run.drafts.len() == before + 1;
             template = is_one.then(|| Template::of(&frame, &known, bytes, at)).flatten();
             self.gate.count();
@@ -188,8 +182,7 @@ impl StompSession {
 
     fn publish(&mut self, input: &mut Input, end: usize, run: Run) {
         let last = run.drafts.len() as u32 - 1;
-        let batch = run.drafts.seal(input.take(end), self.peer.version);
-        let batch = Arc::new(Batch { lacks_groups: !run.may_have_groups, ..batch });
+        let batch = Arc::new(run.drafts.seal(input.take(end), self.peer.version));
         let frame = self.pending.add(run.receipts, last);
         let transaction = run.transaction.flatten();
         self.ask(frame, |token| Ask::Publish(Publish { token, batch, transaction, apart: false }));

@@ -151,7 +151,6 @@ impl Assembly {
                 filters: options.filters,
                 outbox_bytes_max: options.outbox_bytes_max,
                 slow_outbox_bytes_max: options.slow_outbox_bytes_max(),
-                shared_outbox_bytes_max: options.shared_outbox_bytes_max(),
                 page_bytes_max: options.page_bytes_max,
                 retained_bytes_max: options.retained_bytes_max,
                 transaction_bytes_max: options.transaction_bytes_max,

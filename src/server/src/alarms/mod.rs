@@ -57,9 +57,6 @@ impl Alarms {
                 "no memory alarm: the system does not report how much memory it has; set alarms.memory to a size"
             );
         }
-        if let Some(limit) = memory_limit {
-            memory::stay_below(limit);
-        }
         let state = State::new(memory_limit, config.disk_free.0);
         Self {
             state: Arc::new(Mutex::new(state)),

@@ -87,7 +87,7 @@ impl ConsumerManager<'_> {
     fn credit_of(&mut self, key: usize) -> (u32, u64) {
         let consumer = &mut self.consumers[key];
         let window = consumer.window();
-        let (own, all_unread) = (consumer.own_credit(), self.sessions.all_unread());
+        let own = consumer.own_credit();
         let session = self.sessions.get_mut(consumer.session).filter(|session| !session.has_left);
         let Some(session) = session else { return (0, 0) };
         let mut shared = u32::MAX;
@@ -97,7 +97,7 @@ impl ConsumerManager<'_> {
                 window.waiting.push_back(key);
             }
         }
-        let room = session.unread.room(all_unread, &self.turn.options, self.turn.clock.monotonic);
+        let room = session.unread.room(&self.turn.options, self.turn.clock.monotonic);
         let credit = own.min(shared);
         let is_paused = credit > 0 && room == 0;
         if is_paused && !std::mem::replace(&mut consumer.waits_for_outbox, true) {

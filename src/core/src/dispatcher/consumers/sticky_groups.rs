@@ -111,9 +111,6 @@ impl Queue {
 impl ConsumerManager<'_> {
     /// The groups of messages stay with the consumer that gets them, if its queue does that.
     pub(crate) fn give_groups(&mut self, id: QueueId, key: usize, run: &MessageRun) {
-        if run.batch.lacks_groups {
-            return;
-        }
         let encodings = self.turn.options.encodings;
         let consumer = &self.consumers[key];
         // Whoever fetches single messages does not stay.

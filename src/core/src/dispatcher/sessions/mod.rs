@@ -15,7 +15,7 @@ use std::sync::Arc;
 use isthmus_model::{CommandError, Delivery, Event, IdMap, SessionId, Time};
 
 use self::suspended::Suspended;
-use self::unread::{AllUnread, Unread};
+use self::unread::Unread;
 use super::clients::OpenClient;
 use super::queues::Keys;
 use crate::few::FewMap;
@@ -29,7 +29,6 @@ pub(crate) struct Sessions {
     /// Boxed: the table is half empty at times.
     table: IdMap<SessionId, Box<Session>>,
     outputs: Vec<(SessionId, Output)>,
-    unread: AllUnread,
     pub(crate) suspended: Suspended,
 }
 
@@ -55,7 +54,7 @@ impl Sessions {
 
     /// Takes out a session that is cleaned up.
     pub(crate) fn remove(&mut self, id: SessionId) -> Option<Box<Session>> {
-        self.table.remove(&id).inspect(|session| session.unread.end(&mut self.unread))
+        self.table.remove(&id)
     }
 
     /// Hands messages to a session, in whose outbox they count as `bytes`.
@@ -63,22 +62,18 @@ impl Sessions {
         self.outputs.push((id, Output::Delivery { delivery, bytes }));
     }
 
-    pub(crate) fn all_unread(&self) -> AllUnread {
-        self.unread
-    }
-
     /// Counts `bytes` against the outbox of a session, and returns the session.
     #[inline]
     pub(crate) fn add_unread(&mut self, id: SessionId, bytes: u64) -> Option<&mut Session> {
         let session = self.table.get_mut(&id)?;
-        session.unread.add(&mut self.unread, bytes);
+        session.unread.add(bytes);
         Some(session)
     }
 
     /// `bytes` have left the outbox of a session. Returns the consumers that waited for room in it.
     pub(crate) fn written(&mut self, id: SessionId, bytes: u64, now: Time) -> Keys {
         let Some(session) = self.table.get_mut(&id) else { return Keys::None };
-        session.unread.written(&mut self.unread, bytes, now);
+        session.unread.written(bytes, now);
         std::mem::take(&mut session.paused)
     }
 

@@ -289,7 +289,7 @@ fn large_bodies_count_in_part_against_the_outbox() {
 #[test]
 fn fast_client_gets_the_larger_outbox() {
     // Each message counts a little more than 256 KiB.
-    let mut rig = Rig::with_outboxes(256 << 10, 1 << 20, 0);
+    let mut rig = Rig::with_outboxes(256 << 10, 1 << 20);
     let anna = rig.open("anna");
     rig.declare("anna", queue("q"));
     rig.attach("anna", taking(1, "q"));
@@ -304,38 +304,6 @@ fn fast_client_gets_the_larger_outbox() {
     assert_eq!(read(&mut rig), 4);
     rig.advance_ms(2_000);
     assert_eq!(read(&mut rig), 1);
-}
-
-#[test]
-fn slow_clients_share_what_exceeds_their_limit() {
-    // Each message counts a little less than 4 KiB: limits of 1, 4 and 6 messages.
-    let mut rig = Rig::with_outboxes(4000, 4 * 4096, 6 * 4096);
-    let consume = |rig: &mut Rig, name: &str| {
-        let session = rig.open(name);
-        rig.declare(name, queue(name));
-        rig.publish(name, ["a"; 10].map(|body| transient(name, body.repeat(4000))));
-        rig.attach(name, taking(1, name));
-        rig.run();
-        (session, rig.got(name).len())
-    };
-    let (anna, got) = consume(&mut rig, "anna");
-    assert_eq!((got, consume(&mut rig, "bert").1, consume(&mut rig, "cleo").1), (4, 2, 1));
-    rig.dispatcher.written(anna, u64::MAX);
-    rig.run();
-    assert_eq!(rig.got("anna").len(), 1, "it has not caught up");
-    rig.close("anna");
-    rig.close("bert");
-    rig.run();
-    assert_eq!(consume(&mut rig, "dave").1, 4, "ended sessions hold none");
-    rig.close("dave");
-    rig.open("emil");
-    rig.declare("emil", queue("e"));
-    rig.attach("emil", taking(1, "e"));
-    for _ in 0..3 {
-        rig.publish("emil", [transient("e", "a".repeat(4000))]);
-        rig.run();
-    }
-    assert_eq!(rig.got("emil").len(), 1, "only the run that reaches the limit may exceed it");
 }
 
 #[test]

@@ -120,21 +120,16 @@ impl Rig {
 
     /// A rig whose sessions' outboxes hold so many bytes.
     pub(super) fn with_outbox(bytes: u64) -> Rig {
-        Rig::with_outboxes(bytes, bytes, 0)
+        Rig::with_outboxes(bytes, bytes)
     }
 
-    /// The same with one limit for slow clients, one for fast ones, and one for all together.
-    pub(super) fn with_outboxes(
-        slow_outbox_bytes_max: u64,
-        outbox_bytes_max: u64,
-        shared_outbox_bytes_max: u64,
-    ) -> Rig {
+    /// The same with one limit for slow clients and one for fast ones.
+    pub(super) fn with_outboxes(slow_outbox_bytes_max: u64, outbox_bytes_max: u64) -> Rig {
         let options = DispatcherOptions {
             encodings: ENCODINGS,
             filters: super::filters::FILTERS,
             outbox_bytes_max,
             slow_outbox_bytes_max,
-            shared_outbox_bytes_max,
             page_bytes_max: u64::MAX,
             retained_bytes_max: 100_000,
             transaction_bytes_max: u64::MAX,

@@ -139,8 +139,6 @@ pub struct DispatcherOptions {
     pub outbox_bytes_max: u64,
     /// The same for a client that is not fast.
     pub slow_outbox_bytes_max: u64,
-    /// Bytes in all outboxes together up to which a slow client may exceed its limit.
-    pub shared_outbox_bytes_max: u64,
     /// Bytes of pages that are kept in memory.
     pub page_bytes_max: u64,
     /// Bytes that the exchanges of a virtual host may retain ([`RecordFlags::RETAIN`]), about.
