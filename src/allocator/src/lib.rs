@@ -9,6 +9,8 @@
 //! bytes and those of 16 and more at multiples of 16, which is all that nearly everything needs. So
 //! [`Allocator`] asks for an alignment only beyond that.
 
+#![allow(unsafe_code, reason = "an allocator calls C and hands out raw memory")]
+
 use std::alloc::{GlobalAlloc, Layout};
 
 use libmimalloc_sys as mi;

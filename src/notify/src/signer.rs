@@ -3,6 +3,8 @@
 //! Version 1, the default of SNS, uses SHA-1. aws-lc-rs verifies such signatures but does not make
 //! them, so this module calls AWS-LC itself.
 
+#![allow(unsafe_code, reason = "aws-lc-rs has no safe RSA signing with SHA-1")]
+
 use std::collections::HashMap;
 use std::ptr::NonNull;
 

@@ -1,5 +1,7 @@
 //! Counts what a piece of code allocates, and what it keeps.
 
+#![allow(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
