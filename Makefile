@@ -3,6 +3,7 @@
 # make check        read-only gate: format, clippy (fuzz targets too), dependency directions,
 #                   licences, tsc for the console, ruff and mypy
 # make fix          fixes what a tool can fix of that
+# make check-macos  clippy for macOS on Apple silicon; tools/build/check-macos says what it needs
 # make audit        known vulnerabilities in dependencies; needs the network
 # make optimised    a faster broker in target/optimised, by profile-guided optimisation; needs
 #                   llvm-profdata and takes about 25 minutes on two cores
@@ -39,7 +40,7 @@ FUZZ_SECONDS ?= 60
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
 
 .PHONY: test test-rust test-doc test-clients test-aws test-bridges tools check fix audit pictures
-.PHONY: bench soak sim fuzz build optimised deb
+.PHONY: check-macos bench soak sim fuzz build optimised deb
 
 test: test-rust test-doc test-clients test-aws test-bridges
 
@@ -149,6 +150,9 @@ check: tools
 	tools/build/cargo-deny --locked check licenses
 	tests/clients/node/node_modules/.bin/tsc --project src/admin/tsconfig.json
 	tools/build/lint-python
+
+check-macos:
+	tools/build/check-macos
 
 audit:
 	tools/build/cargo-deny --locked check advisories
