@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use isthmus_broker::Environment;
+
 use crate::end::Failure;
 use crate::meter::State;
-use crate::random;
 
 pub(crate) const FIRST: Duration = Duration::from_millis(50);
 
@@ -22,12 +23,19 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     /// The pause after `failure`: between half and all of a span that doubles from `first` on.
-    pub(crate) fn pause(&mut self, failure: &Failure, first: Option<Duration>) -> Duration {
+    pub(crate) fn pause(
+        &mut self,
+        env: &Environment,
+        failure: &Failure,
+        first: Option<Duration>,
+    ) -> Duration {
         let usual = if failure.state == State::Refused { FIRST_AFTER_REFUSAL } else { FIRST };
         let first = first.unwrap_or(usual);
         let span = first.saturating_mul(1 << self.failures.min(16)).min(LONGEST.max(first));
         self.failures = self.failures.saturating_add(1);
-        span.mul_f64(0.5 + 0.5 * (random::number() as f64 / u64::MAX as f64))
+        span.mul_f64(
+            0.5 + 0.5 * (f64::from(u32::from_le_bytes(env.random())) / f64::from(u32::MAX)),
+        )
     }
 }
 
@@ -38,8 +46,9 @@ mod tests {
     #[test]
     fn pauses_double_up_to_the_longest_and_differ() {
         let mut backoff = Backoff::default();
-        let pauses: Vec<_> =
-            (0..100).map(|_| backoff.pause(&Failure::temporary(""), None)).collect();
+        let pauses: Vec<_> = (0..100)
+            .map(|_| backoff.pause(&Environment::system(), &Failure::temporary(""), None))
+            .collect();
         assert!(pauses[0] <= FIRST && pauses[4] >= FIRST * 8);
         assert!(pauses[10..].iter().all(|pause| (LONGEST / 2..=LONGEST).contains(pause)));
         assert!(pauses[11..].iter().any(|pause| *pause != pauses[10]));

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
 
-use isthmus_broker::{Client, Denied, Entering, Limits, Peer, Unrestricted, User};
+use isthmus_broker::{Client, Denied, Entering, Environment, Limits, Peer, Unrestricted, User};
 use isthmus_model::{Action, CommandError, Resource};
 use isthmus_outbound::{Connector, Tls};
 use rand::seq::SliceRandom;
@@ -93,6 +93,11 @@ impl Context {
             owner,
             trust,
         })
+    }
+
+    /// The clock and random numbers.
+    pub(crate) fn env(&self) -> &Environment {
+        &self.shared.env
     }
 
     /// Checks that a policymaker may still enter the bridge's virtual host, whose secrets it uses.

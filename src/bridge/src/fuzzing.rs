@@ -22,7 +22,7 @@ pub fn parse(bytes: &[u8]) {
     BatchResult::of_sns(bytes).ok();
     let response: QueueResponse = serde_json::from_slice(bytes).unwrap_or_default();
     for received in response.messages.unwrap_or_default() {
-        let mut inbound = Inbound::new(received, "queue", true);
+        let mut inbound = Inbound::new(received, "queue", true, 0);
         inbound.pointer();
         inbound.decode();
     }

@@ -31,7 +31,6 @@ mod meter;
 mod mqtt;
 mod open;
 mod pump;
-mod random;
 mod status;
 mod stored;
 mod stream;

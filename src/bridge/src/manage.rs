@@ -2,10 +2,10 @@
 
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_broker::{Client, User};
+use isthmus_broker::{Client, Environment, User};
 use isthmus_model::Action::{Read, Write};
 use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
@@ -18,7 +18,7 @@ use crate::meter::Meter;
 use crate::open::{open_destination, open_source};
 use crate::stored::{Key, Mode, Owner, Plan, store};
 use crate::supervisor::Bridges;
-use crate::transform::{self, Fate, unix_ms};
+use crate::transform::{self, Fate};
 use crate::{aws, local};
 
 /// Bridges that a broker may have.
@@ -67,7 +67,7 @@ fn not_found(Key { vhost, name }: &Key) -> CommandError {
 }
 
 /// A new running bridge of `user`.
-fn plan_of(user: &dyn User, value: Value) -> Result<Plan, CommandError> {
+fn plan_of(env: &Environment, user: &dyn User, value: Value) -> Result<Plan, CommandError> {
     let name = user.name().to_string();
     let owner = match Trust::of(user) {
         _ if user.is_internal() => Owner::User(name),
@@ -82,7 +82,7 @@ fn plan_of(user: &dyn User, value: Value) -> Result<Plan, CommandError> {
         value,
         owner,
         mode: Mode::Running,
-        since_ms: Some(unix_ms(SystemTime::now())),
+        since_ms: Some(env.now_ms()),
         remaining: None,
         resumed_after: None,
     })
@@ -146,7 +146,7 @@ impl Bridges {
                 return Err(CommandError::Precondition(text));
             }
             (Action::Define(value), old) => {
-                let new = plan_of(user, value)?;
+                let new = plan_of(&self.shared.env, user, value)?;
                 match old.filter(|old| old.owner != Owner::Nobody) {
                     Some(old) if old.value == new.value && old.owner == new.owner => old,
                     Some(old) => Plan { mode: old.mode, resumed_after: old.resumed_after, ..new },
@@ -159,7 +159,11 @@ impl Bridges {
             (action @ (Action::Resume | Action::Drain), Some(old)) => Plan {
                 mode: if matches!(action, Action::Drain) { Mode::Draining } else { Mode::Running },
                 resumed_after: self.shared.restore_pause(),
-                ..if old.owner == Owner::Nobody { plan_of(user, old.value)? } else { old }
+                ..if old.owner == Owner::Nobody {
+                    plan_of(&self.shared.env, user, old.value)?
+                } else {
+                    old
+                }
             },
         };
         let cx = self.checked(key, &plan, "").await?;
@@ -181,7 +185,13 @@ impl Bridges {
 
     /// Checks `plan`, and the permissions of those who will act at its local ends.
     async fn checked(&self, key: &Key, plan: &Plan, origin: &str) -> Result<Context, CommandError> {
-        let cx = Context::new(&self.shared, key, plan, origin, Arc::new(Meter::new()))?;
+        let cx = Context::new(
+            &self.shared,
+            key,
+            plan,
+            origin,
+            Arc::new(Meter::new(self.shared.env.clone())),
+        )?;
         let mut ends = Vec::new();
         if let Input::Local(place, from) = &cx.definition.input {
             let mut needed = vec![(Read, Resource::Queue(&from.queue.name))];
@@ -221,7 +231,7 @@ impl Bridges {
         Box::pin(async move {
             let plan = match (value, self.shared.plan(&key)) {
                 (Some(value), _) | (None, Some(Plan { owner: Owner::Nobody, value, .. })) => {
-                    plan_of(user, value)?
+                    plan_of(&self.shared.env, user, value)?
                 }
                 (None, plan) => plan.ok_or_else(|| not_found(&key))?,
             };

@@ -1,7 +1,8 @@
 //! The state and the figures of a bridge.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use isthmus_broker::Environment;
 use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -82,8 +83,8 @@ pub(crate) struct Counts {
 pub(crate) struct LastError {
     pub(crate) failure: Failure,
     /// The first of the failures in a row, the latest, and their number.
-    pub(crate) since: SystemTime,
-    pub(crate) at: SystemTime,
+    pub(crate) since_ms: u64,
+    pub(crate) at_ms: u64,
     pub(crate) count: u64,
     pub(crate) retry_at: Instant,
 }
@@ -118,15 +119,21 @@ pub(crate) struct Figures {
 /// The figures of a bridge, shared between its worker and those who list it.
 #[derive(Debug)]
 pub(crate) struct Meter {
-    pub(crate) since: SystemTime,
+    env: Environment,
+    pub(crate) since_ms: u64,
     /// Kept here because it must outlive connections and workers.
     pub(crate) recent: Mutex<Recent>,
     figures: Mutex<Figures>,
 }
 
 impl Meter {
-    pub(crate) fn new() -> Meter {
-        Meter { since: SystemTime::now(), recent: Mutex::default(), figures: Mutex::default() }
+    pub(crate) fn new(env: Environment) -> Meter {
+        Meter { since_ms: env.now_ms(), env, recent: Mutex::default(), figures: Mutex::default() }
+    }
+
+    /// The time since the bridge was started.
+    pub(crate) fn age(&self) -> Duration {
+        Duration::from_millis(self.env.now_ms().saturating_sub(self.since_ms))
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Figures> {
@@ -142,7 +149,7 @@ impl Meter {
 
     /// Shows and logs an error. It `continues` a row of failures, or begins one.
     pub(crate) fn note_error(&self, failure: Failure, continues: bool, pause: Duration) {
-        let (mut figures, now, at) = (self.lock(), Instant::now(), SystemTime::now());
+        let (mut figures, now, at_ms) = (self.lock(), Instant::now(), self.env.now_ms());
         let before = figures.last_error.take();
         let is_new = before.as_ref().is_none_or(|before| before.failure != failure);
         let quiet = if is_new { Duration::from_secs(1) } else { LOG_INTERVAL };
@@ -151,8 +158,9 @@ impl Meter {
             tracing::warn!(error = %failure.text, "bridge error");
         }
         let row = before.filter(|_| continues);
-        let (since, count) = row.map_or((at, 1), |row| (row.since, row.count + 1));
-        figures.last_error = Some(LastError { failure, since, at, count, retry_at: now + pause });
+        let (since_ms, count) = row.map_or((at_ms, 1), |row| (row.since_ms, row.count + 1));
+        figures.last_error =
+            Some(LastError { failure, since_ms, at_ms, count, retry_at: now + pause });
     }
 
     /// `part` works again.

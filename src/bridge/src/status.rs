@@ -12,7 +12,6 @@ use crate::local;
 use crate::meter::{Figures, Meter, REQUEST_BUCKETS_S};
 use crate::stored::{Key, Owner, Plan};
 use crate::supervisor::Bridges;
-use crate::transform::unix_ms;
 
 const NO_OWNER: &str =
     "imported, or stored by an earlier release; resume it to run it with your permissions";
@@ -84,15 +83,13 @@ impl Bridges {
         let last_error = figures.last_error.as_ref().map(|last| {
             json!({
                 "text": &*last.failure.text,
-                "since": unix_ms(last.since),
-                "at": unix_ms(last.at),
+                "since": last.since_ms,
+                "at": last.at_ms,
                 "count": last.count,
                 "retry_in_seconds": failure.map(|_| seconds(last.retry_at - Instant::now())),
             })
         });
-        let without_progress = figures
-            .progress_at
-            .map_or(meter.since.elapsed().unwrap_or_default(), |at| at.elapsed());
+        let without_progress = figures.progress_at.map_or(meter.age(), |at| at.elapsed());
         let buckets: Vec<_> = REQUEST_BUCKETS_S.iter().zip(figures.request_buckets).collect();
         let mut status = json!({
             "name": &*key.name,
@@ -102,7 +99,7 @@ impl Bridges {
             "state": failure.map_or(figures.state, |failure| failure.state),
             "reason": reason,
             "last_error": last_error,
-            "since": unix_ms(meter.since),
+            "since": meter.since_ms,
             "backlog": figures.backlog,
             "in_flight": figures.in_flight,
             "oldest_seconds": figures.oldest.map(seconds),

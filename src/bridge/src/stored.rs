@@ -225,7 +225,7 @@ impl Shared {
         {
             return Ok(id);
         }
-        let id = format!("{:032x}", crate::random::id());
+        let id = format!("{:032x}", u128::from_le_bytes(self.env.random()));
         let table = Table(vec![(VALUE.to_owned(), Value::String(id.clone()))]);
         set(&self.broker.operator().await?, key, Some(table)).await?;
         Ok(id)

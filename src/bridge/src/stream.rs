@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::time::SystemTime;
 
 use isthmus_broker::{Answer, Client, Unrestricted};
 use isthmus_model::{CommandError, Note, Value};
@@ -14,7 +13,6 @@ use tokio::time::Instant;
 use crate::context::Context;
 use crate::local;
 use crate::message::{Id, Message, Receipt, hash, text_of};
-use crate::transform::unix_ms;
 
 /// The consumer argument, and the header of each delivery.
 pub(crate) const OFFSET: &str = "x-stream-offset";
@@ -87,7 +85,7 @@ impl Position {
             [since_ms] => this.start = Value::Timestamp(i64::from_be_bytes(since_ms)),
             // The end has no known offset until a message comes, so the time stands for it.
             _ if this.start.as_str() == Some("next") => {
-                let now_ms = unix_ms(SystemTime::now()).cast_signed();
+                let now_ms = cx.env().now_ms().cast_signed();
                 this.write(&[now_ms]).await?;
                 (this.start, this.created_at) = (Value::Timestamp(now_ms), Some(Instant::now()));
             }

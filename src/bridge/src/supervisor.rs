@@ -27,6 +27,7 @@ pub type Users = Box<dyn Fn(&str) -> Arc<dyn User> + Send + Sync>;
 /// What all bridges share.
 pub(crate) struct Shared {
     pub(crate) broker: Broker,
+    pub(crate) env: Environment,
     pub(crate) config: Config,
     pub(crate) users: Users,
     pub(crate) message_bytes_max: u64,
@@ -102,9 +103,16 @@ pub struct Bridges {
 
 impl Bridges {
     /// Nothing runs before [`Bridges::start`]. No message may be larger than `message_bytes_max`.
-    pub fn new(broker: Broker, config: Config, users: Users, message_bytes_max: u64) -> Bridges {
+    pub fn new(
+        broker: Broker,
+        env: Environment,
+        config: Config,
+        users: Users,
+        message_bytes_max: u64,
+    ) -> Bridges {
         let shared = Shared {
             broker,
+            env,
             config,
             users,
             message_bytes_max,
@@ -178,7 +186,10 @@ impl Bridges {
     /// The new worker waits for the old one, so that a bridge never runs twice.
     fn replace(&self, key: &Key, old: Option<Slot>, plan: Option<Plan>) -> Slot {
         let kept = old.as_ref().filter(|old| old.plan.is_some());
-        let meter = kept.map_or_else(|| Arc::new(Meter::new()), |old| Arc::clone(&old.meter));
+        let meter = kept.map_or_else(
+            || Arc::new(Meter::new(self.shared.env.clone())),
+            |old| Arc::clone(&old.meter),
+        );
         let state = match plan.as_ref().map(|plan| plan.mode) {
             Some(Mode::Paused) => State::Paused,
             Some(Mode::Drained) => State::Drained,

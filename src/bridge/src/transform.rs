@@ -48,7 +48,11 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     // A destination drops whatever repeats this id, and publishers may repeat a message id on purpose.
     let is_unique = matches!(input, Input::Local(..) | Input::Sqs(..))
         || message.properties.headers.get(DEDUPLICATION).is_some();
-    message.retry_id = message.receipt.id.filter(|_| is_unique).unwrap_or_else(crate::random::id);
+    message.retry_id = message
+        .receipt
+        .id
+        .filter(|_| is_unique)
+        .unwrap_or_else(|| u128::from_le_bytes(cx.env().random()));
     let is_local = matches!((input, output), (Input::Local(..), Output::Local(..)));
     // Within this broker, the notes tell for sure whether a durable message was stored.
     if message.redelivered && !(is_local && message.properties.durable) {
@@ -132,10 +136,7 @@ fn add_shovel_headers(cx: &Context, message: &mut Message) {
         message.set_header("x-shovelled", Value::List(all));
     }
     if changes.adds_timestamp {
-        message.set_header(
-            "x-shovelled-timestamp",
-            Value::Int((unix_ms(SystemTime::now()) / 1000) as i64),
-        );
+        message.set_header("x-shovelled-timestamp", Value::Int(cx.env().now_s()));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use isthmus_model::CommandError;
 use tokio::sync::watch;
@@ -18,7 +18,6 @@ use crate::open::{open_source, retire_source};
 use crate::pump::{Goal, Pump};
 use crate::stored::{Key, Mode, Owner, Plan, store};
 use crate::supervisor::Shared;
-use crate::transform::unix_ms;
 
 /// A source that has lasted this long starts its back-off anew.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
@@ -59,7 +58,7 @@ impl Worker {
             if progressed || began.elapsed() > STABLE_AFTER {
                 backoff.failures = 0;
             }
-            let pause = backoff.pause(&failure, first_pause);
+            let pause = backoff.pause(&self.shared.env, &failure, first_pause);
             self.meter.let_go();
             self.meter.fail(Part::Source, &failure, pause);
             timeout(pause, stop.changed()).await.ok();
@@ -101,11 +100,11 @@ impl Worker {
 
     /// Stores the progress of a bridge that deletes itself every second, for the next leader.
     async fn keep_record(&self, cx: &Context, plan: &Plan) -> Infallible {
-        let since_ms = plan.since_ms.unwrap_or(unix_ms(self.meter.since));
+        let since_ms = plan.since_ms.unwrap_or(self.meter.since_ms);
         let end_ms = cx.definition.lifetime.map(|lifetime| since_ms + lifetime.as_millis() as u64);
         loop {
             sleep(Duration::from_secs(1)).await;
-            let is_over = end_ms.is_some_and(|end_ms| unix_ms(SystemTime::now()) >= end_ms);
+            let is_over = end_ms.is_some_and(|end_ms| cx.env().now_ms() >= end_ms);
             let remaining = if is_over { Some(0) } else { self.meter.lock().remaining };
             // A failure is tried again in a second.
             self.record(plan, remaining, false).await.ok();

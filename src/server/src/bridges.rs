@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_admin::{Api, BridgeAction};
 use isthmus_bridge::{Action, Bridges};
-use isthmus_broker::{Broker, Client, User};
+use isthmus_broker::{Broker, Client, Environment, User};
 use isthmus_model::{CommandError, Value};
 use serde_json::Value as Json;
 
@@ -17,7 +17,13 @@ pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api
     let directory = Arc::clone(&users.directory);
     let users = Box::new(move |name: &str| isthmus_auth::Internal::without_login(&directory, name));
     let bytes_max = config.limits.message_bytes_max.0;
-    let bridges = Arc::new(Bridges::new(broker.clone(), config.bridges.clone(), users, bytes_max));
+    let bridges = Arc::new(Bridges::new(
+        broker.clone(),
+        Environment::system(),
+        config.bridges.clone(),
+        users,
+        bytes_max,
+    ));
     api.set_bridges(Arc::new(Managed(Arc::clone(&bridges))));
     bridges
 }

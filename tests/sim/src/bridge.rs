@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_bridge::{Bridges, Config, Configured};
-use isthmus_broker::{Broker, ServiceRunner};
+use isthmus_broker::{Broker, Environment, ServiceRunner};
 use isthmus_contract::{Command, Publish};
 use isthmus_model::{Table, Value};
 use isthmus_storage::fs::Rng;
@@ -24,7 +24,7 @@ const DESTINATION: &str = "bridge destination";
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs the bridge whenever `broker` leads.
-pub(crate) fn start(broker: &Broker, runner: &mut ServiceRunner) {
+pub(crate) fn start(broker: &Broker, env: Environment, runner: &mut ServiceRunner) {
     let text = |text: &str| Value::String(text.to_owned());
     let keys = [
         ("name", text("sim")),
@@ -37,7 +37,7 @@ pub(crate) fn start(broker: &Broker, runner: &mut ServiceRunner) {
     let bridges = vec![Configured::new(&table).expect("it has a name")];
     let users = Box::new(|name: &str| AcceptAll::default().user(name));
     let bridges =
-        Bridges::new(broker.clone(), Config { bridges, ..Config::default() }, users, 1 << 20);
+        Bridges::new(broker.clone(), env, Config { bridges, ..Config::default() }, users, 1 << 20);
     Arc::new(bridges).start(runner, watch::channel(true).1);
 }
 

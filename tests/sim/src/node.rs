@@ -279,14 +279,14 @@ impl Node {
         let env = Environment::simulated(simulation, !seed);
         let mut runner = ServiceRunner::new(broker.leads(), env.clone());
         let serves_aws = setup.serves_aws && !incarnation.is_old;
-        let aws = serves_aws.then(|| crate::aws::endpoint(&broker, env));
+        let aws = serves_aws.then(|| crate::aws::endpoint(&broker, env.clone()));
         if let Some(endpoint) = &aws {
             endpoint.start_topic_routing(&mut runner);
             endpoint.enable_deliveries();
             endpoint.start_move_tasks(&mut runner);
         }
         if setup.bridges && !incarnation.is_old {
-            crate::bridge::start(&broker, &mut runner);
+            crate::bridge::start(&broker, env, &mut runner);
         }
         let services = Mutex::new(Some(runner));
         let this = Node { broker, aws, driver, serving, directory, listening, clients, services };

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use isthmus_amqp10::codec::frame::{Performative, TransferHead};
 use isthmus_amqp10::codec::{
@@ -21,7 +21,6 @@ use crate::end::{Destination, Failure, Verdict, Work};
 use crate::expiry::TOLERANCE;
 use crate::message::Message;
 use crate::meter::{Part, State};
-use crate::transform::unix_ms;
 
 /// After so long without credit the bridge shows as blocked.
 const BLOCKED_AFTER: Duration = Duration::from_secs(5);
@@ -102,7 +101,7 @@ impl Sender {
         let sent = self.cx.shared.broker.encodings().get(*id)?.properties(head);
         let fixed = sent.timestamp_ms?.checked_add_unsigned(sent.expiry_ms?)?;
         // A delay or the bridge's definition may have changed it.
-        let actual = unix_ms(SystemTime::now()).saturating_add(left_ms).cast_signed();
+        let actual = self.cx.env().now_ms().saturating_add(left_ms).cast_signed();
         (Duration::from_millis(fixed.abs_diff(actual)) <= 3 * TOLERANCE).then_some(fixed)
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use isthmus_amqp10::Amqp10Encoding;
 use isthmus_amqp10::codec::frame::Performative;
@@ -21,7 +20,6 @@ use crate::definition::Uri;
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Message, OVERSIZED_BYTES_MAX, Receipt, Unread};
 use crate::stream::{self, OFFSET, Position};
-use crate::transform::unix_ms;
 
 struct Receiver {
     connection: Connection,
@@ -126,7 +124,7 @@ pub(crate) async fn retire(cx: &Context, uris: &[Uri], address: &str) -> Result<
 }
 
 /// A delivery from `address`. One that cannot be read is dead-lettered with all its bytes as body.
-fn message(bytes: Vec<u8>, address: &str, sets_first_acquirer: bool) -> Message {
+fn message(bytes: Vec<u8>, address: &str, sets_first_acquirer: bool, now_ms: u64) -> Message {
     let bytes = bytes::Bytes::from(bytes);
     let sections = Sections::read(&bytes).unwrap_or_default();
     let annotation = |name| sections.annotations.get(name).as_str();
@@ -139,7 +137,7 @@ fn message(bytes: Vec<u8>, address: &str, sets_first_acquirer: bool) -> Message 
             || sets_first_acquirer && !sections.header.first_acquirer,
         ..Message::default()
     };
-    let now = unix_ms(SystemTime::now()).cast_signed();
+    let now = now_ms.cast_signed();
     match batch_of(bytes.clone(), &Destination::queue(""), now) {
         Err(why) => {
             Message { rejection: Some(format!("it is invalid: {why}")), body: bytes, ..message }
@@ -194,7 +192,8 @@ impl Receiver {
         if !transfer.aborted {
             // ActiveMQ and Artemis do not mark first deliveries; they only count failed ones.
             let sets_first_acquirer = self.connection.product == Product::RabbitMq;
-            let mut message = message(bytes, &self.address, sets_first_acquirer);
+            let mut message =
+                message(bytes, &self.address, sets_first_acquirer, self.cx.env().now_ms());
             message.receipt = Receipt { tag: self.last_tag, id: message.publishers_id() };
             if !sets_first_acquirer {
                 let prefetch = self.cx.definition.prefetch;

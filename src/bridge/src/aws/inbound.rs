@@ -1,7 +1,5 @@
 //! Turns what SQS delivers into a message.
 
-use std::time::SystemTime;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -12,7 +10,6 @@ use tokio::time::Instant;
 use super::shapes::{AttributeValue, Notification, Pointer, SqsMessage};
 use super::{EMPTY_BODY, JMS_TYPE, PAYLOAD_SIZE};
 use crate::message::{DEDUPLICATION, Message, Receipt, hash};
-use crate::transform::unix_ms;
 
 /// The attributes that mark a pointer to S3, in newer and older extended clients.
 const POINTER_MARKS: [&str; 2] = [PAYLOAD_SIZE, "SQSLargePayloadSize"];
@@ -28,7 +25,12 @@ pub(crate) struct Inbound {
 }
 
 impl Inbound {
-    pub(crate) fn new(received: SqsMessage, queue: &str, unwraps_sns: bool) -> Inbound {
+    pub(crate) fn new(
+        received: SqsMessage,
+        queue: &str,
+        unwraps_sns: bool,
+        now_ms: u64,
+    ) -> Inbound {
         let SqsMessage { message_id, receipt_handle, mut body, attributes, message_attributes } =
             received;
         let (mut system, mut attributes) =
@@ -82,8 +84,7 @@ impl Inbound {
             property_bytes,
             body: body.into(),
             redelivered: system.get("ApproximateReceiveCount").is_some_and(|count| count != "1"),
-            waited_ms: sent_ms
-                .map_or(0, |ms| unix_ms(SystemTime::now()).saturating_sub(ms.unsigned_abs())),
+            waited_ms: sent_ms.map_or(0, |ms| now_ms.saturating_sub(ms.unsigned_abs())),
             ..Message::default()
         };
         Inbound {

@@ -35,7 +35,7 @@ pub(super) async fn retry(client: &Client, inbound: &mut Inbound) {
             inbound.message.rejection = Some(format!("it failed repeatedly: {}", failure.text));
             return;
         }
-        let pause = backoff.pause(&failure, Some(crate::backoff::FIRST));
+        let pause = backoff.pause(client.cx.env(), &failure, Some(crate::backoff::FIRST));
         client.cx.meter.fail(Part::Source, &failure, pause);
         tokio::time::sleep(pause).await;
     }

@@ -128,7 +128,7 @@ async fn poll(client: &Client, how: Receiving, max: usize) -> Result<Vec<Inbound
         client.sqs("ReceiveMessage", &request, Duration::from_secs(how.wait_s)).await?;
     let (queue, mut all) = (url.rsplit('/').next().unwrap_or_default(), Vec::new());
     for received in response.messages.unwrap_or_default().into_iter().take(max) {
-        all.push(Inbound::new(received, queue, how.unwraps_sns));
+        all.push(Inbound::new(received, queue, how.unwraps_sns, client.cx.env().now_ms()));
     }
     all.iter_mut().for_each(|inbound| inbound.message.start_expiry());
     payloads::fetch_all(client, &mut all).await;
@@ -311,7 +311,7 @@ impl SqsSource {
             }
             _ if now < self.resume_at => {}
             Err(failure) => {
-                let pause = self.backoff.pause(&failure, None);
+                let pause = self.backoff.pause(self.client.cx.env(), &failure, None);
                 (self.resume_at, self.polls_wanted) = (now + pause, self.polls_wanted.div_ceil(2));
                 meter.fail(Part::Source, &failure, pause);
             }

@@ -32,7 +32,7 @@ pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<R
     let queue = Queue { name, arguments: Table::default(), is_predeclared: false };
     let (mut left, mut backoff) = (messages.iter().collect(), Backoff::default());
     while let Err(failure) = publish(&cx, &queue, &mut left).await {
-        let pause = backoff.pause(&failure, None);
+        let pause = backoff.pause(cx.env(), &failure, None);
         cx.meter.fail(Part::DeadLetters, &failure, pause);
         tokio::time::sleep(pause).await;
     }

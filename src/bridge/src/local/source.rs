@@ -67,7 +67,7 @@ pub(crate) async fn open(
         client,
         consumer: None,
         is_durable: false,
-        salt: crate::random::number().to_le_bytes(),
+        salt: cx.env().random(),
         last_tag: 0,
         unsettled: BTreeMap::new(),
         settling: VecDeque::new(),

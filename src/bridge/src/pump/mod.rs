@@ -514,7 +514,7 @@ impl<'g> Pump<'g> {
     }
 
     fn pause(&mut self, failure: &Failure, first: Option<Duration>) {
-        let pause = self.pace.fail(failure, first);
+        let pause = self.pace.fail(self.cx.env(), failure, first);
         self.cx.meter.fail(Part::Destination, failure, pause);
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use isthmus_broker::Environment;
 use tokio::time::Instant;
 
 use crate::backoff::Backoff;
@@ -61,11 +62,16 @@ impl Pace {
     }
 
     /// Slows down after a failure, and returns the pause.
-    pub(super) fn fail(&mut self, failure: &Failure, first: Option<Duration>) -> Duration {
+    pub(super) fn fail(
+        &mut self,
+        env: &Environment,
+        failure: &Failure,
+        first: Option<Duration>,
+    ) -> Duration {
         let now = Instant::now();
         // Requests that were under way together fail together, and count as one failure.
         if now >= self.resume_at {
-            self.resume_at = now + self.backoff.pause(failure, first);
+            self.resume_at = now + self.backoff.pause(env, failure, first);
             if failure.state == State::Throttled {
                 (self.requests, self.was_throttled) = (self.requests.div_ceil(2), true);
             }
