@@ -112,6 +112,6 @@ def test_an_idle_broker_gives_freed_memory_back(own_isthmus):
         assert full_kib - settled(own_isthmus.rss_kib, within_s=20, still_s=STILL_S) > 20_000
 
 
-def test_no_huge_pages_are_taken_before_main(own_isthmus):
-    with open(f"/proc/{own_isthmus.pid}/smaps_rollup") as lines:
-        assert ["AnonHugePages:", "0", "kB"] in [line.split() for line in lines]
+def test_huge_pages_are_off(own_isthmus):
+    with open(f"/proc/{own_isthmus.pid}/status") as lines:
+        assert ["THP_enabled:", "0"] in [line.split() for line in lines]
