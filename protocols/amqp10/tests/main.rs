@@ -1,4 +1,4 @@
-//! The codec, the conversions and the session in memory. `tests/python/test_amqp10*.py` test them
+//! The codec, the conversions and the session in memory. `tests/python/amqp10` test them
 //! with a broker and real clients.
 
 mod convert;
