@@ -14,6 +14,7 @@ from botocore.client import BaseClient
 
 from broker import Broker
 from helpers import eventually
+from namespace import has_namespaces
 from wire import connect, refused
 
 from .objects import Queue, Topic, attribute, fetch, retries, verify
@@ -128,6 +129,7 @@ def test_internal_addresses_are_refused(broker: Broker, topic: Topic) -> None:
         assert inside.received.empty()
 
 
+@pytest.mark.skipif(not has_namespaces(), reason="needs a mount namespace for its own /etc/hosts")
 def test_a_name_that_changes_its_address(tmp_path: Path, hook: Hook) -> None:
     hosts = tmp_path / "hosts"
     hosts.write_text("127.0.0.1 hook.test\n")
