@@ -33,6 +33,9 @@ def unexpected_skips(report: Path) -> Iterator[str]:
 
 def main(directory: str) -> int:
     reports = sorted(Path(directory).glob("*.xml"))
+    if not reports:
+        print(f"{directory} has no JUnit files")
+        return 1
     skips = [skip for report in reports for skip in unexpected_skips(report)]
     for skip in skips:
         print(f"unexpected skip: {skip}")

@@ -74,7 +74,6 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-contract",
             "isthmus-broker",
             "isthmus-front",
-            "isthmus-outbound",
         ],
     ),
     // A bridge is a client of other brokers, with the codecs and conversions of the server side.
@@ -92,10 +91,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-mqtt",
         ],
     ),
-    (
-        "isthmus-bench",
-        &["isthmus-allocator", "isthmus-ciphers", "isthmus-model", "isthmus-platform"],
-    ),
+    ("isthmus-bench", &["isthmus-allocator", "isthmus-ciphers", "isthmus-platform"]),
     ("isthmus-test-cluster", &[]),
     ("isthmus-test-simulation", &["isthmus-storage"]),
     ("isthmus-test-support", &[]),
