@@ -124,7 +124,9 @@ fn alerts_and_dashboards_find_their_metrics() {
     let served = loop {
         let answer = program.get("/metrics");
         let (_, page) = answer.split_once("\r\n\r\n").expect("a body");
-        if page.contains("\nisthmus_cluster_leader 1\n") {
+        // A new leader knows no member's lag until its first entry is written.
+        let has_lags = page.contains("\nisthmus_cluster_lag_entries{");
+        if page.contains("\nisthmus_cluster_leader 1\n") && has_lags {
             break served(page);
         }
         assert!(begun.elapsed() < Duration::from_secs(20), "{page}");
