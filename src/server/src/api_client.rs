@@ -51,6 +51,9 @@ pub(crate) enum ApiError {
     /// The URL cannot be used.
     #[error("--url {0}: it must begin with http:// or https://, and https needs --ca")]
     Url(String),
+    /// The URL is that of a page, to which the API's paths cannot be appended.
+    #[error("--url {0}: leave out everything from '#' or '?' on")]
+    PageUrl(String),
     /// The broker does not answer.
     #[error("{url}: {error}")]
     Ask {
@@ -205,6 +208,10 @@ pub(crate) fn http_client(url: &str, ca: Option<&Path>) -> Result<BlockingClient
     if !(url.starts_with("http://") || is_https && ca.is_some()) {
         return Err(ApiError::Url(url.to_owned()));
     }
+    // The console would answer every request with its start page.
+    if url.contains(['#', '?']) {
+        return Err(ApiError::PageUrl(url.to_owned()));
+    }
     let tls = match ca {
         Some(path) => trusting(path)
             .map_err(|reason| ApiError::Authority { path: path.display().to_string(), reason })?,
@@ -310,6 +317,14 @@ mod tests {
     fn segments_are_encoded() {
         assert_eq!(segment("/"), "%2F");
         assert_eq!(segment("a b?é~"), "a%20b%3F%C3%A9~");
+    }
+
+    #[test]
+    fn urls_of_console_pages_are_refused() {
+        for url in ["http://127.0.0.1:15672/#/queues", "http://127.0.0.1:15672/?a=b"] {
+            assert!(matches!(http_client(url, None), Err(ApiError::PageUrl(_))), "{url}");
+        }
+        assert!(http_client("http://127.0.0.1:15672/broker/", None).is_ok());
     }
 
     #[test]
