@@ -134,7 +134,8 @@ fn listed(document: &str) -> [BTreeSet<String>; 2] {
 #[test]
 fn every_statement_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let document = fs::read_to_string(here.join("../../docs/protocols/conformance/mqtt.md")).unwrap();
+    let document =
+        fs::read_to_string(here.join("../../docs/protocols/conformance/mqtt.md")).unwrap();
     for (version, sections, listed) in ["5.0", "3.1.1"]
         .iter()
         .zip([V5, V3_1_1])
@@ -162,7 +163,8 @@ fn every_named_test_exists() {
 #[test]
 fn every_statement_test_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let document = fs::read_to_string(here.join("../../docs/protocols/conformance/mqtt.md")).unwrap();
+    let document =
+        fs::read_to_string(here.join("../../docs/protocols/conformance/mqtt.md")).unwrap();
     let tables = ["refused_v5", "refused_v3"];
     let sessions =
         ["session", "subscriptions", "exactly_once", "lasting", "flow", "losses", "statements"];
