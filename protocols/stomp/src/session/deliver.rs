@@ -98,6 +98,12 @@ struct Before<'a> {
     /// The last exchange and routing key, and the line with the destination.
     place: Option<(&'a [u8], &'a [u8])>,
     destination: Vec<u8>,
+    /// The frame up to the message's own headers; empty if one of its parts has changed.
+    start: Vec<u8>,
+    /// The number in its id, divided by ten: `start` serves all messages that have the same.
+    tens: u64,
+    /// Where it has the last digit of that number, in `message-id` and in `ack`.
+    last_digits: [usize; 2],
     /// The last head that came by STOMP and has no layout, with the length of the body, and its
     /// lines.
     head: Option<(&'a [u8], u32)>,
@@ -115,6 +121,7 @@ impl<'a> Before<'a> {
         write_id_of(&mut self.id, id_prefix, consumer);
         self.history.clear();
         shared.write_history(&mut self.history);
+        self.start.clear();
         self.head = None;
     }
 
@@ -129,23 +136,39 @@ impl<'a> Before<'a> {
             let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
             let destination = written(text(exchange), text(key));
             header::write(&mut self.destination, rules, "destination", &destination);
+            self.start.clear();
         }
         self.place = Some((exchange, key));
     }
 
     /// Writes a frame up to the message's own headers.
     #[inline]
-    fn write_start(&self, out: &mut Vec<u8>, prefix: &[u8], tag: u64, has_ack: bool) {
+    fn write_start(&mut self, out: &mut Vec<u8>, prefix: &[u8], tag: u64, has_ack: bool) {
+        if self.start.is_empty() || self.tens != tag / 10 {
+            self.make_start(prefix, tag, has_ack);
+        }
+        let at = out.len();
+        out.extend_from_slice(&self.start);
+        for last_digit in self.last_digits {
+            out[at + last_digit] = b'0' + (tag % 10) as u8;
+        }
+    }
+
+    fn make_start(&mut self, prefix: &[u8], tag: u64, has_ack: bool) {
+        let start = &mut self.start;
+        start.clear();
         for part in [prefix, &self.destination, b"message-id:", &self.id] {
-            out.extend_from_slice(part);
+            start.extend_from_slice(part);
         }
-        write_number(out, tag);
+        write_number(start, tag);
+        let in_message_id = start.len() - 1;
         if has_ack {
-            out.extend_from_slice(b"\nack:");
-            out.extend_from_slice(&self.id);
-            write_number(out, tag);
+            start.extend_from_slice(b"\nack:");
+            start.extend_from_slice(&self.id);
+            write_number(start, tag);
         }
-        out.extend_from_slice(&self.history);
+        (self.tens, self.last_digits) = (tag / 10, [in_message_id, start.len() - 1]);
+        start.extend_from_slice(&self.history);
     }
 }
 
