@@ -16,6 +16,7 @@ import pika
 import pytest
 
 from broker import Broker, binary
+from java import ActiveMq, Java
 from helpers import VIA
 
 EXTERNAL = os.environ.get("ISTHMUS_TEST_AMQP")
@@ -204,3 +205,21 @@ def queue(channel, name):
     """The name of an empty queue that goes with its connection."""
     channel.queue_declare(name, exclusive=True)
     return name
+
+
+@pytest.fixture(scope="session")
+def classes(tmp_path_factory):
+    return tmp_path_factory.mktemp("classes")
+
+
+@pytest.fixture(scope="session")
+def java(classes):
+    java = Java(classes)
+    yield java
+    java.stop()
+
+
+@pytest.fixture(scope="session")
+def activemq(classes, tmp_path_factory):
+    with ActiveMq(classes, tmp_path_factory.mktemp("activemq")) as activemq:
+        yield activemq

@@ -9,9 +9,10 @@ import java.util.UUID;
 import java.util.concurrent.Callable;
 import javax.jms.*;
 import org.apache.activemq.ActiveMQConnectionFactory;
+import org.apache.activemq.broker.BrokerService;
 
 /**
- * Runs scenarios with ActiveMQ's client for tests/python/openwire/test_jms.py, all in one JVM.
+ * Runs scenarios with ActiveMQ's client for tests/python/support/java.py, all in one JVM.
  *
  * <p>Each line of input is "CLASS METHOD URL". The output is "ok", or a stack trace and "failed". A
  * scenario has the test act on the broker by {@link #ask}.
@@ -46,6 +47,14 @@ public class Jms {
         }
         System.exit(0);
     }
+
+    /** Runs the reference broker in this JVM, instead of a scenario. */
+    public final void restartActiveMq() throws Exception {
+        Reference.restart(this);
+    }
+
+    /** Gives the reference broker what these scenarios need from activemq.xml. */
+    void configure(BrokerService broker) throws Exception {}
 
     void closeAll() {
         while (!opened.isEmpty()) {

@@ -1,8 +1,6 @@
 """ActiveMQ's Java client and Spring JMS, from Debian. The scenarios are in tests/clients/java."""
 
 import os
-import re
-import subprocess
 import urllib.parse
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -14,82 +12,15 @@ import pytest
 import jms_messages
 from broker import Broker
 from cluster import Cluster
+from java import ActiveMq, Java, scenarios
 from ports import Ports
 from test_mqtt import api
 
 pytestmark = [pytest.mark.jms, pytest.mark.timeout(120)]
 
-SOURCES = Path(__file__).parents[2] / "clients" / "java"
-JARS = [
-    "activemq-broker",
-    "activemq-client",
-    "activemq-openwire-legacy",
-    "geronimo-jms_1.1_spec",
-    "hawtbuf",
-    "slf4j-api",
-    "slf4j-nop",
-    "geronimo-j2ee-management-1.1-spec",
-    "commons-logging",
-    "spring3-jms",
-    "spring3-core",
-    "spring3-beans",
-    "spring3-transaction",
-    "spring3-context",
-    "spring3-aop",
-    "spring3-messaging",
-]
-QUICK_START = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
-SCENARIOS = [
-    f"{group} {method}"
-    for group in ("Messages", "Queues", "Topics", "DeadLetters", "Spring", "Xa")
-    for method in re.findall(r"public void (\w+)\(\)", (SOURCES / f"{group}.java").read_text())
-]
+SCENARIOS = scenarios("Messages", "Queues", "Topics", "DeadLetters", "Spring", "Xa")
 KILLS = int(os.environ.get("ISTHMUS_TEST_KILLS", "20"))
 SEED = int(os.environ.get("ISTHMUS_SEED", "1"))
-
-
-class Java:
-    """One JVM for all scenarios. It is replaced only after a scenario that hangs."""
-
-    def __init__(self, classes: Path) -> None:
-        self.path = ":".join([str(classes), *(f"/usr/share/java/{jar}.jar" for jar in JARS)])
-        options = [*(f"-J{option}" for option in QUICK_START), "-proc:none", "-cp", self.path]
-        subprocess.run(["javac", *options, "-d", classes, *SOURCES.glob("*.java")], check=True)
-        self.process: subprocess.Popen[str] | None = None
-
-    def run(self, scenario: str, url: str, **actions: Callable[..., object]) -> None:
-        """Runs a scenario, and the actions that it asks for."""
-        self.process = self.process or subprocess.Popen(
-            ["java", *QUICK_START, "-cp", self.path, "Jms"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-            bufsize=1,
-        )
-        try:
-            print(scenario, url, file=self.process.stdin)
-            while (line := self.process.stdout.readline()) not in ("ok\n", "failed\n", ""):
-                print(line, end="")
-                if line.startswith("ask "):
-                    action, *arguments = line.split()[1:]
-                    print(actions[action](*arguments), file=self.process.stdin)
-        except BaseException:
-            self.stop()
-            raise
-        assert line == "ok\n", scenario
-
-    def stop(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.communicate()
-        self.process = None
-
-
-@pytest.fixture(scope="module")
-def java(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Java]:
-    java = Java(tmp_path_factory.mktemp("classes"))
-    yield java
-    java.stop()
 
 
 @pytest.fixture(scope="module")
@@ -140,19 +71,9 @@ def test_scenario(java: Java, broker: Broker, scenario: str) -> None:
     java.run(scenario, f"tcp://127.0.0.1:{broker.ports['any']}", **actions(broker))
 
 
-@pytest.fixture(scope="module")
-def activemq(java: Java, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """The URL of an ActiveMQ, which ends with the JVM."""
-    ports = Ports()
-    url = f"tcp://127.0.0.1:{ports.take(1)[0]}"
-    java.run("Reference start", url, directory=lambda: tmp_path_factory.mktemp("activemq"))
-    yield url
-    ports.release()
-
-
 @pytest.mark.parametrize("scenario", [each for each in SCENARIOS if each.startswith("DeadLetters")])
-def test_activemq_agrees(java: Java, activemq: str, scenario: str) -> None:
-    java.run(scenario, activemq)
+def test_activemq_agrees(java: Java, activemq: ActiveMq, scenario: str) -> None:
+    java.run(scenario, activemq.url)
 
 
 def run_generated(
@@ -164,11 +85,11 @@ def run_generated(
 
 
 def test_generated_messages_reach_java_and_its_dead_letter_queue(
-    java: Java, broker: Broker, activemq: str, name: str, tmp_path: Path
+    java: Java, broker: Broker, activemq: ActiveMq, name: str, tmp_path: Path
 ) -> None:
     samples = jms_messages.generate(SEED, name)
     samples[0].properties["half \ud83d"] = ("string", "a name that is not valid Unicode")
-    for url in (activemq, f"tcp://127.0.0.1:{broker.ports['any']}"):
+    for url in (activemq.url, f"tcp://127.0.0.1:{broker.ports['any']}"):
         for method in ("produce", "consume"):
             run_generated(java, method, url, name, samples, tmp_path)
 
