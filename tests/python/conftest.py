@@ -16,8 +16,8 @@ import pika
 import pytest
 
 from broker import Broker, binary
-from java import ActiveMq, Java
 from helpers import VIA
+from java import ActiveMq, Java
 
 EXTERNAL = os.environ.get("ISTHMUS_TEST_AMQP")
 

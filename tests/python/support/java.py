@@ -4,6 +4,7 @@ import re
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
+from typing import Self
 
 from ports import Ports
 
@@ -105,7 +106,7 @@ class ActiveMq:
             stomp=lambda: f"stomp://127.0.0.1:{self.stomp_port}",
         )
 
-    def __enter__(self) -> "ActiveMq":
+    def __enter__(self) -> Self:
         self.restart()
         return self
 
