@@ -6,6 +6,7 @@ mod entry;
 mod rare;
 mod recheck;
 mod refusal;
+mod requests;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -29,6 +30,7 @@ use self::busy::Demand;
 use self::ending::Goodbye;
 use self::rare::Rare;
 use self::recheck::RECHECK;
+use self::requests::SERVICE;
 use crate::access::{Access, Asking, Authenticate, Refused, User, check};
 use crate::changes::Changes;
 use crate::clock::monotonic;
@@ -126,8 +128,8 @@ pub(crate) struct Connection {
     access: Option<Box<dyn Access>>,
     /// Queues that need no permission.
     owned: Owned,
-    /// A command that waits until it is known whether it is allowed; what comes after it waits
-    /// with it.
+    /// A command that waits until it is known whether it is allowed, or a request that is being
+    /// served; what comes after it waits with it.
     held: Option<Box<(Command, Asking)>>,
     registered: Registered,
     /// What it shares with other connections, once it has entered.
@@ -260,6 +262,10 @@ impl Connection {
         for event in events.drain(..) {
             if let Event::Done { token: RECHECK, result } = event {
                 self.uses_listed(result);
+                continue;
+            }
+            if let Event::Done { token: SERVICE, result } = event {
+                self.service_answered(result);
                 continue;
             }
             match &event {
@@ -468,7 +474,7 @@ impl Connection {
             }
             moved = true;
             if let Some(held) = self.held.take() {
-                self.check(held.0, true);
+                self.resume_held(held.0);
             }
         }
         while self.held.is_none()
@@ -504,7 +510,8 @@ impl Connection {
             return;
         }
         let Some(access) = &mut self.access else { return };
-        if let (Command::Publish(publish), Some(share)) = (&command, &self.share)
+        if let (Command::Publish(publish) | Command::Request(publish), Some(share)) =
+            (&command, &self.share)
             && !again
         {
             share.charge(&publish.batch);
@@ -522,7 +529,10 @@ impl Connection {
         let encodings = self.common.encodings;
         let checked = check(&mut **access, &mut self.owned, encodings, command);
         self.held = checked.waiting.map(Box::new);
-        self.commands.extend(checked.command);
+        match checked.command {
+            Some(Command::Request(request)) => self.begin_request(request),
+            command => self.commands.extend(command),
+        }
         if let Some((token, error)) = checked.forbidden {
             self.request_refused(token, RefusalKind::Permission, &error);
             if token == Token::SILENT {

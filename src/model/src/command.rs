@@ -71,6 +71,9 @@ pub enum Command {
     ///
     /// [`Reply::Published`]: crate::Reply::Published
     Publish(Publish),
+    /// One message that the broker itself answers, at its reply address. The connection serves it,
+    /// and answers as for [`Command::Publish`].
+    Request(Publish),
     /// Begin to receive.
     Attach(Attach),
     /// Stop receiving. What is checked out stays so.

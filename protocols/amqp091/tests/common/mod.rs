@@ -305,7 +305,9 @@ impl Broker {
             | Command::Take(_)
             | Command::GiveUp { .. }
             | Command::ChangeLeases(_) => panic!("AMQP 0-9-1 has no leases"),
-            Command::Annotate { .. } | Command::TwoPhase { .. } => panic!("not of AMQP 0-9-1"),
+            Command::Annotate { .. } | Command::TwoPhase { .. } | Command::Request(_) => {
+                panic!("not of AMQP 0-9-1")
+            }
             Command::OpenSession(_)
             | Command::CloseSession { .. }
             | Command::Note { .. }

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use isthmus_contract::jms::Destination;
-use isthmus_contract::{Command, CommandError, Input, Publish};
+use isthmus_contract::jms::{Destination, SERVICE_IN_COMPOSITE, Service};
+use isthmus_contract::{CommandError, Input, Publish};
 use isthmus_model::TransactionId;
 
 use super::attach::prepare_target;
@@ -159,7 +159,7 @@ impl Amqp10Session {
                 let (spans, mandatory) = match (route, to, &router.address.nodes[..]) {
                     _ if draft.stored_len() > self.config.message_bytes_max => break,
                     (Route::Same, Some(to), _) => to,
-                    (Route::Same | Route::Changed, _, [node]) => {
+                    (Route::Same | Route::Changed, _, [node]) if node.service().is_none() => {
                         *to.insert((drafts.place(node), router.is_mandatory(node, &received)))
                     }
                     _ => break,
@@ -204,7 +204,7 @@ impl Amqp10Session {
             permit.published(received.len.into(), !received.settled);
         }
         self.ask(Pending::Publish(received), |token| {
-            Command::Publish(Publish { token, batch, transaction, apart })
+            Service::command(Publish { token, batch, transaction, apart })
         });
     }
 
@@ -329,6 +329,9 @@ impl Amqp10Session {
         };
         let route = router.route(&draft, &mut self.known_queues)?;
         let nodes = &router.address.nodes;
+        if nodes.len() > 1 && nodes.iter().any(|node| node.service().is_some()) {
+            return Err(Fault::new(INVALID_FIELD, SERVICE_IN_COMPOSITE));
+        }
         let stored = draft.stored_len().saturating_mul(nodes.len());
         if stored > self.config.message_bytes_max {
             return Err(Fault::too_large(stored, self.config.message_bytes_max));

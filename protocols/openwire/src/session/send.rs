@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use isthmus_contract::Command;
-use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Setup};
+use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Service, Setup};
 use isthmus_model::{
     Action, BatchBuilder, EncodingId, NO_TTL, NotesOf, Publish, PublishException, PublishRefusal,
     RecordAddress, RecordFlags, RecordOptions, Reply, Span, TransactOp, TransactionId, TtlMs,
@@ -45,6 +45,8 @@ pub(super) struct Sending {
     /// The destination of the last message, and its parts.
     last: Option<Named>,
     parts: Vec<Destination>,
+    /// Whether that is a [`Service`].
+    is_request: bool,
     /// Why the queue for the message at the front of the input could not be created.
     pub(super) refusal: Option<Fault>,
     /// Producers that wait for a `ProducerAck`.
@@ -73,6 +75,12 @@ impl Sending {
         if let Some(pattern) = parts.iter().find(|part| part.is_queue_pattern()) {
             let text = format!("{pattern} has a wildcard: only consumers may use wildcards");
             return Err(Exception::InvalidDestination.with(text));
+        }
+        if parts.iter().any(|part| part.service().is_some()) {
+            return match parts {
+                [_] => Ok(None),
+                _ => Err(Exception::InvalidDestination.with(jms::SERVICE_IN_COMPOSITE)),
+            };
         }
         Ok(parts.iter().find(|part| part.kind() == Kind::Queue && !self.known.contains(&part.key)))
     }
@@ -172,7 +180,10 @@ impl OpenWireSession {
                 false => run.sent.push(Sent::Window(ack.into())),
             }
         }
-        if run.addresses.len() > 1 || run.batch.chunk_bytes() >= BATCH_BYTES {
+        if run.addresses.len() > 1
+            || self.sending.is_request
+            || run.batch.chunk_bytes() >= BATCH_BYTES
+        {
             self.publish(run);
         }
         true
@@ -199,8 +210,9 @@ impl OpenWireSession {
             self.set_up(Setup::producer(queue).among(&parts, Action::Write), AfterSetup::Send);
             return Ok(false);
         }
-        // A message to a composite destination is a batch of its own.
-        if parts.len() > 1 {
+        // A request, and a message to a composite destination, is a batch of its own.
+        self.sending.is_request = matches!(&parts[..], [only] if only.service().is_some());
+        if parts.len() > 1 || self.sending.is_request {
             self.publish(run);
         }
         run.addresses.clear();
@@ -258,7 +270,7 @@ impl OpenWireSession {
         if request.waits {
             run.sent.push(Sent::Response { id: request.id, first, end: run.batch.len() as u32 });
         }
-        if is_noted && self.sessions.contains_key(&session) {
+        if is_noted && !self.sending.is_request && self.sessions.contains_key(&session) {
             run.last_of.insert(session, (message.id.fingerprint(), first));
         }
         Ok(())
@@ -325,7 +337,7 @@ impl OpenWireSession {
         let (batch, last) = (Arc::new(run.batch.take()), self.tokens.make());
         self.waits.insert(last, Wait::Published(std::mem::take(&mut run.sent)));
         if run.last_of.is_empty() {
-            self.commands.push_back(Command::Publish(Publish {
+            self.commands.push_back(Service::command(Publish {
                 token: last,
                 batch,
                 transaction,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use isthmus_contract::jms::{SCHEDULED_PREFIX, TOPIC_EXCHANGE};
+use isthmus_contract::jms::{SCHEDULED_PREFIX, SERVICE_IN_COMPOSITE, Service, TOPIC_EXCHANGE};
 use isthmus_contract::{Command as Ask, Input, Publish};
 use isthmus_model::{Action, NO_TTL, RecordFlags, Span, TopologyChange, TransactionId, TtlMs, Use};
 
@@ -39,6 +39,8 @@ struct Run {
     transaction: Option<Option<TransactionId>>,
     /// Bytes of the messages of SENDs that go to several destinations.
     copies_bytes: u64,
+    /// Whether it is a message to a [`Service`], which is a run of its own.
+    is_request: bool,
 }
 
 impl Run {
@@ -120,7 +122,7 @@ impl StompSession {
         let (mut end, mut run) = (0, Run::default());
         let (mut failed, mut checked) = (Ok(()), None);
         let mut template: Option<Template<'_>> = None;
-        while end < CHUNK_BYTES_MAX && run.copies_bytes < COPIES_BYTES_ENOUGH {
+        while end < CHUNK_BYTES_MAX && run.copies_bytes < COPIES_BYTES_ENOUGH && !run.is_request {
             let rest = &input.bytes()[end..];
             let at = end + frame::line_ends(rest);
             let bytes = &input.bytes()[at..];
@@ -185,7 +187,9 @@ impl StompSession {
         let batch = Arc::new(run.drafts.seal(input.take(end), self.peer.version));
         let frame = self.pending.add(run.receipts, last);
         let transaction = run.transaction.flatten();
-        self.ask(frame, |token| Ask::Publish(Publish { token, batch, transaction, apart: false }));
+        self.ask(frame, |token| {
+            Service::command(Publish { token, batch, transaction, apart: false })
+        });
     }
 
     /// Declares the queue that a SEND needs; what comes from the client waits for that.
@@ -239,7 +243,15 @@ impl StompSession {
         if *checked != Some(destination) || is_multicast {
             for one in split_destinations(&text) {
                 let destination = Destination::parse_as(one, is_multicast)?;
-                if let Destination::Queue(name) = destination
+                if destination.route().is_some_and(|(to, key)| Service::at(to, key).is_some()) {
+                    if split_destinations(&text).count() > 1 {
+                        return Err(Fault::header("destination", SERVICE_IN_COMPOSITE));
+                    }
+                    if !run.drafts.is_empty() {
+                        return Ok(AddResult::EndsRun);
+                    }
+                    run.is_request = true;
+                } else if let Destination::Queue(name) = destination
                     && !self.queues.knows(&name)
                 {
                     let uses = uses(&text, is_multicast)?;

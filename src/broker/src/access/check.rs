@@ -122,6 +122,10 @@ fn look_at(
             let (rest, token) = (up_to(publish, at), publish.token);
             return Checked::denied(rest, command, token, denied);
         }
+        Command::Request(Publish { token, batch, .. }) => {
+            let mut records = 0..batch.records.len();
+            (*token, records.try_for_each(|at| check_record(access, encodings, batch, at)))
+        }
         Command::OpenSession(open) if open.client.starts_with(BRIDGE_CLIENT_PREFIX) => {
             let text = format!(
                 "client ids that begin with '{BRIDGE_CLIENT_PREFIX}' are reserved for bridges"

@@ -9,6 +9,7 @@ use isthmus_contract::Event;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
+use super::requests::SERVICE;
 use super::{Connection, ROUNDS_MAX};
 use crate::shard::Input;
 
@@ -179,6 +180,9 @@ impl Connection {
         for event in &self.events {
             if let Event::Done { token, result } = event {
                 self.owned.answered(*token, result.is_ok());
+                if *token == SERVICE {
+                    self.service_answered(result.clone());
+                }
             }
         }
         let any = !self.events.is_empty();

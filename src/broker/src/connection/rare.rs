@@ -11,6 +11,7 @@ use super::Connection;
 use super::entry::LoggingIn;
 use super::recheck::Recheck;
 use super::refusal::Pending;
+use super::requests::Serving;
 use crate::access::Entering;
 use crate::read_line::Ticket;
 
@@ -20,6 +21,7 @@ pub(super) struct Rare {
     pub(super) login: Option<Box<LoggingIn>>,
     pub(super) entering: Option<Box<(Token, Arc<str>, Entering)>>,
     pub(super) recheck: Option<Box<Recheck>>,
+    pub(super) serving: Option<Box<Serving>>,
     /// When what the client has logged in with runs out.
     pub(super) expiry: Option<Pin<Box<Sleep>>>,
     /// What the client was refused and is not logged yet.
@@ -61,6 +63,7 @@ impl Connection {
                 login: None,
                 entering: None,
                 recheck: None,
+                serving: None,
                 expiry: None,
                 refusal: None,
                 broken: None,

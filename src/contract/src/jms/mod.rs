@@ -4,10 +4,12 @@
 //! - [`binding_key`], [`is_pattern`], [`virtual_topic`]: wildcards and virtual topics.
 //! - [`Subscription`], [`SubscriptionName`]: durable and shared subscriptions.
 //! - [`Setup`]: what a session looks up, declares and binds before it publishes or consumes.
+//! - [`Service`]: destinations at which the broker itself answers.
 //! - [`delay_ms`]: scheduled delivery.
 
 mod destination;
 mod names;
+mod service;
 mod setup;
 mod subscription;
 #[cfg(test)]
@@ -21,6 +23,7 @@ pub use names::{
     NAME_BYTES_MAX, TOPIC_EXCHANGE, binding_key, is_pattern, percent_decoded, percent_encoded,
     session_name, virtual_topic,
 };
+pub use service::{SERVICE_IN_COMPOSITE, Service};
 pub use setup::{Setup, Step};
 pub use subscription::{Subscription, SubscriptionName};
 

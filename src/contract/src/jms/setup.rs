@@ -105,8 +105,11 @@ impl Setup {
         Setup { declaration, ..Setup::new(&destination.key, tasks) }
     }
 
-    /// For publishing: creates a missing queue, unless it is a temporary one.
+    /// For publishing: creates a missing queue, unless it is a temporary one or a service.
     pub fn producer(to: &Destination) -> Setup {
+        if to.service().is_some() {
+            return Setup::new(&to.key, []);
+        }
         Setup::by_use(to, Action::Write)
     }
 

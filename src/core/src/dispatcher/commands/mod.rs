@@ -191,6 +191,10 @@ impl Dispatcher {
         match command {
             // Whoever accepts the connection answers these.
             Command::Authenticate { .. } | Command::Enter { .. } => {}
+            Command::Request(Publish { token, .. }) => {
+                let text = "only connections can send requests to the broker".to_owned();
+                self.refuse_now(id, token, CommandError::NotImplemented(text), None);
+            }
             Command::Publish(Publish { token, batch, transaction, apart: _ }) => {
                 self.publish(ledger, id, token, storable(ledger, batch), transaction);
             }

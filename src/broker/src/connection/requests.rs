@@ -1,0 +1,137 @@
+//! Requests that the broker itself answers ([`Service`]).
+//!
+//! A service is an `async fn` that gets a [`Requester`]. It runs in the connection's task and acts in
+//! the client's session, so it sees what the client sent before. The client's later commands wait.
+
+use std::sync::Arc;
+
+use isthmus_contract::jms::Service;
+use isthmus_contract::{Command, Publish};
+use isthmus_model::{Batch, CommandError, Properties, Reply, SessionId, Token};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{Common, Connection};
+use crate::access::Access;
+use crate::refusals::RefusalKind;
+use crate::shard::Input;
+
+/// Marks the answers to a service's own commands. Sessions count their tokens up from 1.
+pub(super) const SERVICE: Token = Token(u64::MAX - 1);
+
+type Answer = Result<Reply, CommandError>;
+
+/// The connection's end of a request that is being served.
+pub(super) struct Serving {
+    answers: mpsc::UnboundedSender<Answer>,
+    outcome: oneshot::Receiver<Result<(), CommandError>>,
+}
+
+/// The client for which a service acts.
+#[expect(dead_code, reason = "no service is implemented yet")]
+pub(crate) struct Requester {
+    pub(crate) common: Arc<Common>,
+    pub(crate) vhost: Arc<str>,
+    /// The properties of the request.
+    pub(crate) request: Properties,
+    session: SessionId,
+    answers: mpsc::UnboundedReceiver<Answer>,
+}
+
+impl Requester {
+    /// Executes a command in the client's session. It does not check permissions.
+    #[expect(dead_code, reason = "no service is implemented yet")]
+    pub(crate) async fn ask(&mut self, command: impl FnOnce(Token) -> Command) -> Answer {
+        let commands = vec![command(SERVICE)];
+        self.common.driver.submit(Input::Commands { session: self.session, commands });
+        self.answers.recv().await.unwrap_or(Err(CommandError::NotLeader))
+    }
+}
+
+/// Serves a request. An error fails the client's send.
+async fn serve(
+    service: Service,
+    _requester: Requester,
+    _access: Box<dyn Access>,
+    _request: Arc<Batch>,
+) -> Result<(), CommandError> {
+    match service {
+        Service::Scheduler => {
+            Err(CommandError::NotImplemented("scheduled messages cannot be managed".to_owned()))
+        }
+    }
+}
+
+impl Connection {
+    /// Begins to serve a request that the user may send, and holds it until that is done.
+    pub(super) fn begin_request(&mut self, publish: Publish) {
+        let (Some(service), Some(user), Some(vhost)) =
+            (Service::of(&publish), &self.user, &self.vhost)
+        else {
+            // The dispatcher refuses it.
+            return self.commands.push(Command::Request(publish));
+        };
+        let batch = Arc::clone(&publish.batch);
+        let encoding = self.common.encodings.get(batch.encoding);
+        let request = encoding.map(|e| e.properties(batch.head(&batch.records[0])));
+        let ((answers, answered), (done, outcome)) =
+            (mpsc::unbounded_channel(), oneshot::channel());
+        let requester = Requester {
+            common: Arc::clone(&self.common),
+            vhost: Arc::clone(vhost),
+            request: request.unwrap_or_default(),
+            session: self.id(),
+            answers: answered,
+        };
+        let (entering, client) = (user.enter(vhost), self.owned.client().cloned());
+        let serving = async move {
+            let mut access = entering.await?;
+            if let Some(client) = client {
+                access.identify(&client);
+            }
+            serve(service, requester, access, batch).await
+        };
+        let serving = async move { drop(done.send(serving.await)) };
+        self.rare().serving = Some(Box::new(Serving { answers, outcome }));
+        self.held = Some(Box::new((Command::Request(publish), Box::pin(serving))));
+        // Nothing has polled it yet.
+        self.registered.connection.mailbox.wake();
+    }
+
+    /// Passes on the answer to a command of the running service.
+    pub(super) fn service_answered(&self, answer: Answer) {
+        if let Some(serving) = self.rare.as_ref().and_then(|rare| rare.serving.as_ref()) {
+            // The service may have been dropped with the session.
+            let _ = serving.answers.send(answer);
+        }
+    }
+
+    /// Continues with a command that was held: a request that has been served, or a command whose
+    /// permission is known now.
+    pub(super) fn resume_held(&mut self, command: Command) {
+        let serving = self.rare.as_mut().and_then(|rare| rare.serving.take());
+        let (Some(mut serving), Command::Request(publish)) = (serving, &command) else {
+            return self.check(command, true);
+        };
+        let token = publish.token;
+        // Through the dispatcher, which keeps the order of the session's answers.
+        match serving.outcome.try_recv().unwrap_or(Err(CommandError::NotLeader)) {
+            Ok(()) => {
+                let batch = Arc::new(publish.batch.compacted(0, 0));
+                let nothing = Publish { token, batch, transaction: None, apart: false };
+                self.commands.push(Command::Publish(nothing));
+            }
+            Err(error) => {
+                if matches!(error, CommandError::Refused(_)) {
+                    self.request_refused(token, RefusalKind::Permission, &error);
+                }
+                let session = self.id();
+                self.common.driver.submit(Input::Refuse {
+                    session,
+                    token,
+                    error,
+                    transaction: None,
+                });
+            }
+        }
+    }
+}
