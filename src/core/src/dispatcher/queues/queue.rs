@@ -321,7 +321,9 @@ impl Queue {
 
     /// How many messages are delivered or taken, and not settled.
     pub(crate) fn unacked(&self) -> u64 {
-        self.checked_out() + self.leased().map_or(0, |leased| leased.hidden.taken())
+        // A requeued durable message is ready only once its failed delivery is committed.
+        let returning = self.rare().map_or(0, |rare| rare.returning - rare.departing);
+        self.checked_out() + returning + self.leased().map_or(0, |leased| leased.hidden.taken())
     }
 
     /// The consumer that gets messages, if the queue has a single active consumer.

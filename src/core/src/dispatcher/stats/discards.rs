@@ -46,7 +46,6 @@ impl Stats {
         let mut count = stats.ready + stats.unacked + stats.delayed + queue.pending;
         count += queue.delays.as_ref().map_or(0, |delays| delays.count());
         if let Some(rare) = queue.rare() {
-            count += rare.returning - rare.departing;
             count += rare.awaiting_pages.iter().map(|(_, len, _)| len).sum::<u64>();
         }
         let reason = if queue.rare().is_some_and(|rare| rare.has_expired) {
