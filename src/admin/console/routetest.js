@@ -15,6 +15,7 @@ import { argumentsOf } from './binding.js'
  * @property {string} type
  * @property {number} bindings_total
  * @property {Binding[]} bindings
+ * @property {boolean} random
  * @property {string | null} alternate
  * @property {number | null} delay_ms
  */
@@ -34,6 +35,7 @@ function taken(vhost, step) {
   const skipped = step.bindings_total - step.bindings.length
   return el('li', {}, el('b', {}, name), ' ', el('small', {}, step.type),
     step.delay_ms !== null && el('p', {}, `Waits here for ${step.delay_ms} ms first.`),
+    step.random && step.bindings.length > 1 && el('p', {}, 'Follows one of these bindings, at random.'),
     el('ul', {}, ...step.bindings.map((binding) => followed(vhost, binding)),
       step.exchange !== '' && skipped > 0 && el('li', { class: 'muted' },
         `${counted(skipped, 'other binding')} ${skipped === 1 ? 'does' : 'do'} not match`),
@@ -57,9 +59,10 @@ export function routeTest(vhost, exchange) {
       /** @type {{ queues: string[], steps: Step[], reason: string | null }} */
       const { queues, steps, reason } = await change('POST',
         `${path`exchanges/${vhost}/${exchange || 'amq.default'}`}/route`, body)
+      const isRandom = queues.length > 1 && steps.some((step) => step.random)
       fill(answer,
         el('p', { class: reason ? 'verdict bad' : 'verdict' }, reason ? `It would reach no queue: ${reason}.`
-          : `It would reach ${queues.length === 1 ? queues[0] : counted(queues.length, 'queue')}.`),
+          : `It ${isRandom ? 'could' : 'would'} reach ${queues.length === 1 ? queues[0] : counted(queues.length, 'queue')}.`),
         el('ol', { class: 'steps' }, ...steps.map((step) => taken(vhost, step))))
     } catch (failure) {
       fill(answer, el('p', { class: 'error' }, failure instanceof Error ? failure.message : String(failure)))

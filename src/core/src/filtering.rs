@@ -14,7 +14,7 @@ use isthmus_model::{
     QueueId, RecordFlags, Stamp, Table,
 };
 
-use crate::topology::{Properties, Rule, Topology};
+use crate::topology::{Properties, Rule, Topology, spread};
 
 /// Bytes of a message that a filter parses in one step of a turn's budget, about.
 const PARSED_IN_A_STEP: u64 = 256;
@@ -37,6 +37,7 @@ impl Readers {
             message: Filtered::new(self.encodings, batch, &batch.records[record as usize]),
             record,
             alike_until: u32::MAX,
+            chance: Chance::Recorded,
             verdicts: None,
             evaluated: Vec::new(),
             marks: Vec::new(),
@@ -88,6 +89,17 @@ fn add_verdicts(all: &mut Vec<Verdicts>, first: u32, mut evaluated: Vec<Verdict>
     all.push(Verdicts { first, filters, passed });
 }
 
+/// Where the number comes from by which random exchanges route a message.
+#[derive(Clone, Copy)]
+pub(crate) enum Chance {
+    /// From its batch, if the dispatcher has routed that already.
+    Recorded,
+    /// From its batch, which first gets a seed from this counter if it has none.
+    Published(u64),
+    /// From this counter: a dead letter that comes round again may take another way.
+    Fresh(u64),
+}
+
 /// A message that is being routed. It is decoded only as far as routing asks.
 pub struct Routed<'m> {
     filters: BindingFilters,
@@ -95,6 +107,7 @@ pub struct Routed<'m> {
     record: u32,
     /// Up to this record, messages with the same address and flags take the same route.
     alike_until: u32,
+    pub(crate) chance: Chance,
     /// The batch's verdicts, and which of them are on this message.
     verdicts: Option<(Arc<Vec<Verdicts>>, usize)>,
     /// The filters that were asked, as there was no verdict.
@@ -204,6 +217,17 @@ impl Properties for Routed<'_> {
 
     fn property(&mut self, name: &str) -> Option<String> {
         self.read(|encoding, head| encoding.property(head, name))
+    }
+
+    fn seed(&mut self) -> u32 {
+        self.set_apart();
+        let of_batch = &self.message.batch.seed;
+        let seed = match self.chance {
+            Chance::Recorded => of_batch.get().unwrap_or(0),
+            Chance::Published(counter) => of_batch.get_or_set(spread(counter) as u32),
+            Chance::Fresh(counter) => spread(counter) as u32,
+        };
+        seed.wrapping_add(self.record)
     }
 
     fn follows(&mut self, rule: &Rule) -> bool {

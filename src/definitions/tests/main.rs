@@ -46,7 +46,7 @@ fn shop() -> Document {
         ("bindings", binding),
         ("queues", json!({ "vhost": "shop", "name": "jobs" })),
         ("exchanges", json!({ "vhost": "shop", "name": "events", "type": "topic" })),
-        ("exchanges", json!({ "vhost": "shop", "name": "dice", "type": "x-random" })),
+        ("exchanges", json!({ "vhost": "shop", "name": "dice", "type": "x-recent-history" })),
         ("users", json!({ "name": "app", "password": "secret" })),
         ("vhosts", json!({ "name": "shop" })),
     ] {

@@ -4,13 +4,17 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::{Batch, Encodings, Properties, Record, Table};
+use crate::{Batch, Encodings, ExchangeKind, Properties, Record, Table};
 
 /// The argument with a JMS message selector.
 pub const SELECTOR: &str = "x-jms-selector";
 
 /// The argument with an SNS filter policy.
 pub const FILTER_POLICY: &str = "x-sns-filter-policy";
+
+/// The argument with a selector that RabbitMQ's JMS client has compiled. It is a filter only at
+/// [`ExchangeKind::JmsTopic`], where every binding has it.
+pub const COMPILED_SELECTOR: &str = "rjms_erlang_selector";
 
 /// The arguments that hold a filter. A binding has one of them at most.
 pub const FILTER_ARGUMENTS: [&str; 2] = [SELECTOR, FILTER_POLICY];
@@ -28,17 +32,24 @@ pub trait BindingFilter: fmt::Debug + Send + Sync {
 /// Compiles the filter in the arguments of a binding, or says what is wrong with it.
 pub type CompileFilter = fn(&Table) -> Result<Arc<dyn BindingFilter>, String>;
 
-/// The compiler for each of [`FILTER_ARGUMENTS`].
+/// The compiler for each of [`FILTER_ARGUMENTS`], and for [`COMPILED_SELECTOR`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BindingFilters(pub &'static [(&'static str, CompileFilter)]);
 
 impl BindingFilters {
-    /// Compiles the filter of a binding with these arguments; `None` if it has none.
+    /// Compiles the filter of a binding with these arguments at an exchange of this `kind`; `None` if
+    /// it has none.
     ///
     /// # Errors
     /// Which argument is wrong, and why.
-    pub fn compile(&self, arguments: &Table) -> Result<Option<Arc<dyn BindingFilter>>, String> {
-        let mut given = FILTER_ARGUMENTS.into_iter().filter(|name| arguments.get(name).is_some());
+    pub fn compile(
+        &self,
+        kind: ExchangeKind,
+        arguments: &Table,
+    ) -> Result<Option<Arc<dyn BindingFilter>>, String> {
+        let required = (kind == ExchangeKind::JmsTopic).then_some(COMPILED_SELECTOR);
+        let optional = FILTER_ARGUMENTS.into_iter().filter(|name| arguments.get(name).is_some());
+        let mut given = required.into_iter().chain(optional);
         let Some(name) = given.next() else { return Ok(None) };
         if let Some(other) = given.next() {
             return Err(format!("a binding has one filter: use '{name}' or '{other}'"));

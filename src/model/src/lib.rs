@@ -28,6 +28,7 @@ mod outcome;
 mod properties;
 mod reply;
 mod request;
+mod seed;
 mod setting;
 pub mod shape;
 mod time;
@@ -67,6 +68,7 @@ pub use outcome::{Outcome, Settlement};
 pub use properties::Properties;
 pub use reply::{CommandError, DetachReason, NOT_YET, PublishException, PublishRefusal, Reply};
 pub use request::{Attach, AttachMode, Credit, Recall, TopologyChange};
+pub use seed::BatchSeed;
 pub use setting::{SettingKey, SettingKind, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
 pub use time::Time;
 pub use topology::{

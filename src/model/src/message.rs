@@ -186,6 +186,8 @@ pub struct Batch {
     pub verdicts: BatchVerdicts,
     /// The marks of forwarded messages.
     pub marks: BatchMarks,
+    /// What random exchanges route it by.
+    pub seed: crate::BatchSeed,
 }
 
 impl Batch {
@@ -198,6 +200,7 @@ impl Batch {
             forms: Forms::default(),
             verdicts: BatchVerdicts::default(),
             marks: BatchMarks::default(),
+            seed: crate::BatchSeed::default(),
         }
     }
 

@@ -32,6 +32,14 @@ pub enum ExchangeKind {
     ConsistentHash,
     /// Every binding, for messages that were not seen before.
     Deduplication,
+    /// Every binding whose [compiled selector](crate::binding::COMPILED_SELECTOR) matches.
+    JmsTopic,
+    /// One of the bindings, picked by a hash of the routing key modulo their number.
+    ModulusHash,
+    /// One of the bindings, picked at random.
+    Random,
+    /// The same for queues on the publisher's node, which all queues are.
+    LocalRandom,
 }
 
 impl ExchangeKind {
@@ -44,6 +52,10 @@ impl ExchangeKind {
             "headers" => ExchangeKind::Headers,
             "x-consistent-hash" => ExchangeKind::ConsistentHash,
             "x-message-deduplication" => ExchangeKind::Deduplication,
+            "x-jms-topic" => ExchangeKind::JmsTopic,
+            "x-modulus-hash" => ExchangeKind::ModulusHash,
+            "x-random" => ExchangeKind::Random,
+            "x-local-random" => ExchangeKind::LocalRandom,
             _ => return None,
         })
     }
@@ -57,7 +69,21 @@ impl ExchangeKind {
             ExchangeKind::Headers => "headers",
             ExchangeKind::ConsistentHash => "x-consistent-hash",
             ExchangeKind::Deduplication => "x-message-deduplication",
+            ExchangeKind::JmsTopic => "x-jms-topic",
+            ExchangeKind::ModulusHash => "x-modulus-hash",
+            ExchangeKind::Random => "x-random",
+            ExchangeKind::LocalRandom => "x-local-random",
         }
+    }
+
+    /// Whether it picks a binding at random.
+    pub fn is_random(self) -> bool {
+        matches!(self, ExchangeKind::Random | ExchangeKind::LocalRandom)
+    }
+
+    /// Whether a message follows one binding only, which no filter is asked about.
+    pub fn picks_one(self) -> bool {
+        self.is_random() || matches!(self, ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash)
     }
 }
 

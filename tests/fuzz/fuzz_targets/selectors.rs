@@ -2,10 +2,17 @@
 
 #![no_main]
 
-use isthmus_selector::{Selector, Value};
+use std::collections::HashMap;
+
+use isthmus_model::Value as Header;
+use isthmus_selector::{CompiledSelector, Selector, Value};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {
+    if let Ok(compiled) = CompiledSelector::parse(text) {
+        let headers = [("n", Header::Int(i64::MIN)), ("s", Header::String("%_a".into()))];
+        compiled.matches(&HashMap::from(headers.map(|(name, value)| (name.to_owned(), value))));
+    }
     let Ok(selector) = Selector::parse(text) else { return };
     selector.matches(&|_| None);
     for value in [

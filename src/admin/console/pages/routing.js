@@ -31,6 +31,11 @@ const ROUTES = {
   fanout: 'Messages go to everything that is bound.',
   topic: 'Messages go to what is bound with a pattern that matches their routing key.',
   headers: 'Messages go to what is bound with arguments that match their headers.',
+  'x-consistent-hash': 'Each message goes to one binding, by a hash. A binding key is a weight.',
+  'x-modulus-hash': 'Each message goes to one binding, by a hash of its routing key.',
+  'x-random': 'Each message goes to one binding, picked at random.',
+  'x-local-random': 'Each message goes to one bound queue, picked at random.',
+  'x-jms-topic': 'Messages go to what is bound with a JMS selector that matches their headers.',
 }
 
 /** @param {Exchange} exchange */
@@ -61,7 +66,7 @@ export function exchanges(route) {
 async function newExchange() {
   const vhost = await vhostSelect()
   const name = el('input', { required: true, maxlength: 255, spellcheck: 'false' })
-  const type = select({}, ['direct', 'fanout', 'topic', 'headers'])
+  const type = select({}, Object.keys(ROUTES))
   const durable = el('input', { type: 'checkbox', checked: true })
   const alternate = el('input', { placeholder: 'None', spellcheck: 'false' })
   ask({

@@ -31,13 +31,17 @@ pub trait OtherNodes: Send + Sync + 'static {
 const HEARD_WITHIN: Duration = Duration::from_secs(3);
 
 /// The exchange types, with what RabbitMQ says of them.
-pub(super) const EXCHANGE_TYPES: [(&str, &str); 6] = [
+pub(super) const EXCHANGE_TYPES: [(&str, &str); 10] = [
     ("direct", "routes to the queues bound with the message's routing key"),
     ("fanout", "routes to every queue that is bound"),
     ("headers", "routes by the message's headers"),
     ("topic", "routes by patterns of words in the routing key"),
     ("x-consistent-hash", "spreads messages over queues by a hash of the routing key"),
     ("x-delayed-message", "delays messages for as long as their header x-delay says"),
+    ("x-jms-topic", "routes by the selectors of RabbitMQ's JMS client"),
+    ("x-local-random", "routes to one of the bound queues, picked at random"),
+    ("x-modulus-hash", "routes to one binding by a hash of the routing key modulo their number"),
+    ("x-random", "routes to one of the bindings, picked at random"),
 ];
 
 impl Api {

@@ -105,6 +105,7 @@ fn answer(vhost: &str, key: &str, steps: &[Step]) -> Value {
                 "type": kind,
                 "bindings_total": step.bindings_total,
                 "bindings": step.bindings.iter().map(|b| show(vhost, b)).collect::<Vec<_>>(),
+                "random": exchange.kind.is_random(),
                 "alternate": step.alternate.as_deref(),
                 "delay_ms": step.delay_ms,
             })

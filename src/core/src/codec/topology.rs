@@ -17,6 +17,10 @@ pub(super) fn put_exchange(out: &mut Vec<u8>, def: &ExchangeDef) {
         ExchangeKind::Headers => 3,
         ExchangeKind::ConsistentHash => 4,
         ExchangeKind::Deduplication => 5,
+        ExchangeKind::JmsTopic => 6,
+        ExchangeKind::ModulusHash => 7,
+        ExchangeKind::Random => 8,
+        ExchangeKind::LocalRandom => 9,
     });
     out.extend([u8::from(def.auto_delete), u8::from(def.internal), u8::from(def.delayed)]);
     put_table(out, &def.arguments);
@@ -32,6 +36,10 @@ pub(super) fn exchange(r: &mut Reader<'_>) -> Result<ExchangeDef, DecodeError> {
             3 => ExchangeKind::Headers,
             4 => ExchangeKind::ConsistentHash,
             5 => ExchangeKind::Deduplication,
+            6 => ExchangeKind::JmsTopic,
+            7 => ExchangeKind::ModulusHash,
+            8 => ExchangeKind::Random,
+            9 => ExchangeKind::LocalRandom,
             _ => return Err(r.error("an unknown kind of exchange")),
         },
         // The log holds durable exchanges only.

@@ -9,6 +9,7 @@ use super::by_text::ByText;
 use super::hash::{self, Hash, HashOn, HashRoutes};
 use super::headers::HeaderRoutes;
 use super::rule::Rule;
+use super::slots::{self, Slots};
 use super::targets::{Reached, Target, Targets};
 use super::trie::{self, Trie, WORDS_MAX};
 use super::{Message, TopologyError, headers};
@@ -43,6 +44,8 @@ enum Routes {
     Topic(Trie),
     Headers(HeaderRoutes),
     Hash(HashOn, HashRoutes),
+    Modulus(Slots),
+    Random(Slots),
 }
 
 impl Exchange {
@@ -52,11 +55,13 @@ impl Exchange {
         let routes = match def.kind {
             _ if def.name.is_empty() => Routes::Implicit,
             ExchangeKind::Direct => Routes::Direct(ByText::default()),
-            ExchangeKind::Fanout | ExchangeKind::Deduplication => {
+            ExchangeKind::Fanout | ExchangeKind::Deduplication | ExchangeKind::JmsTopic => {
                 Routes::Fanout(Targets::default())
             }
             ExchangeKind::Topic => Routes::Topic(Trie::default()),
             ExchangeKind::Headers => Routes::Headers(HeaderRoutes::default()),
+            ExchangeKind::ModulusHash => Routes::Modulus(Slots::default()),
+            ExchangeKind::Random | ExchangeKind::LocalRandom => Routes::Random(Slots::default()),
             ExchangeKind::ConsistentHash => {
                 let on = HashOn::of(&def).unwrap_or(HashOn::RoutingKey);
                 Routes::Hash(on, HashRoutes::default())
@@ -126,7 +131,12 @@ impl Exchange {
     pub(super) fn check(&self, def: &BindingDef) -> Result<(), TopologyError> {
         match &self.routes {
             Routes::Implicit => Err(TopologyError::DefaultExchange),
-            Routes::Direct(_) | Routes::Fanout(_) => Ok(()),
+            Routes::Random(_) if self.def.kind == ExchangeKind::LocalRandom => {
+                slots::check_local(def)
+            }
+            Routes::Direct(_) | Routes::Fanout(_) | Routes::Modulus(_) | Routes::Random(_) => {
+                Ok(())
+            }
             Routes::Topic(_) => match trie::words(&def.routing_key) {
                 words if words > WORDS_MAX => Err(TopologyError::TooManyWords { words }),
                 _ => Ok(()),
@@ -136,9 +146,9 @@ impl Exchange {
         }
     }
 
-    /// `target`, behind the rule of its binding if that has one. A hash picks one binding and asks none.
+    /// `target`, behind the rule of its binding if that has one.
     fn with_rule(&self, binding: &Arc<Binding>, target: &Target) -> Target {
-        let rule = Rule::of(binding, target).filter(|_| !matches!(self.routes, Routes::Hash(..)));
+        let rule = Rule::of(self.def.kind, binding, target).filter(|_| !self.def.kind.picks_one());
         rule.map_or_else(|| target.clone(), |rule| Target::Rule(Arc::new(rule)))
     }
 
@@ -160,6 +170,7 @@ impl Exchange {
             Routes::Topic(trie) => trie.add(&def.routing_key, target),
             Routes::Headers(routes) => routes.add(&def.arguments, target),
             Routes::Hash(_, routes) => routes.add(def, target),
+            Routes::Modulus(slots) | Routes::Random(slots) => slots.add(binding, target),
         }
         self.outbound.insert(binding.clone());
     }
@@ -181,6 +192,7 @@ impl Exchange {
             Routes::Topic(trie) => trie.remove(&def.routing_key, target),
             Routes::Headers(routes) => routes.remove(&def.arguments, target),
             Routes::Hash(_, routes) => routes.remove(def, target),
+            Routes::Modulus(slots) | Routes::Random(slots) => slots.remove(binding),
         }
         let was_there = self.outbound.remove(binding);
         assert!(was_there, "a binding is listed as long as it routes");
@@ -202,6 +214,10 @@ impl Exchange {
             Routes::Fanout(targets) => targets.reach(reached),
             Routes::Topic(trie) => message.keys.iter().for_each(|key| trie.reach(key, reached)),
             Routes::Headers(routes) => routes.reach(message.headers(), reached),
+            Routes::Modulus(routes) => routes.reach(slots::phash2(message.keys).into(), reached),
+            Routes::Random(routes) => {
+                routes.reach(hash::random_draw(&self.def.name, message.properties.seed()), reached);
+            }
             Routes::Hash(on, routes) => {
                 let hash = match on {
                     // Of several keys only the message's own counts: it goes to one place.

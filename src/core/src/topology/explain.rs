@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
-use isthmus_model::{BindingDef, Destination, ExchangeDef, ExchangeKind};
+use isthmus_model::{BindingDef, Destination, ExchangeDef};
 
 use super::bindings::Binding;
 use super::exchange::Exchange;
@@ -20,6 +20,7 @@ pub struct Step {
     /// How many bindings it has.
     pub bindings_total: usize,
     /// Those that the message follows; the default exchange has one for each queue, by its name.
+    /// Of a random exchange: all that it may follow.
     pub bindings: Vec<BindingDef>,
     /// The exchange that the message goes to instead, as it follows no binding.
     pub alternate: Option<Arc<str>>,
@@ -71,6 +72,8 @@ impl Topology {
 fn step(vhost: &VirtualHost, exchange: &Exchange, message: &mut Message<'_>) -> Step {
     let (bindings, bindings_total) = if exchange.is_default() {
         (by_name(vhost, message.keys), vhost.queue_count())
+    } else if exchange.def.kind.is_random() {
+        (exchange.outbound.iter().map(|b| b.def.clone()).collect(), exchange.outbound.len())
     } else {
         (followed(vhost, exchange, message), exchange.outbound.len())
     };
@@ -124,8 +127,8 @@ fn followed(
     for binding in exchange.outbound.iter() {
         let Some(target) = target(binding) else { continue };
         // A hash leads to one place, whichever of its bindings one looks at.
-        let is_followed = exchange.def.kind == ExchangeKind::ConsistentHash
-            || leads_alone(&exchange.def, binding, &target, message);
+        let is_followed =
+            exchange.def.kind.picks_one() || leads_alone(&exchange.def, binding, &target, message);
         if is_followed {
             bindings.push(binding.def.clone());
         }
@@ -151,7 +154,7 @@ fn leads_alone(
 
 #[cfg(test)]
 mod tests {
-    use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table, Value};
+    use isthmus_model::{ExchangeKind, Lifetime, QueueDef, QueueId, SharedOptions, Table, Value};
 
     use super::*;
 

@@ -106,8 +106,14 @@ impl Hash {
     }
 }
 
+/// What the random exchange called `name` draws for a message. The name keeps the draws of exchanges
+/// that are bound to each other independent.
+pub(super) fn random_draw(name: &str, seed: u32) -> u64 {
+    Hash(spread(seed.into())).draw(Hash::of(name.as_bytes()))
+}
+
 /// Spreads every bit of `n` over the whole number.
-fn spread(n: u64) -> u64 {
+pub(crate) fn spread(n: u64) -> u64 {
     let n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let n = (n ^ (n >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     n ^ (n >> 31)

@@ -16,7 +16,7 @@
 //! | `explain` | why a message goes where it goes |
 //! | `rule` | bindings with a filter or a mark |
 //! | `holding` | which messages are delayed, and where they wait |
-//! | `trie`, `headers`, `hash`, `targets` | those structures |
+//! | `trie`, `headers`, `hash`, `slots`, `targets` | those structures |
 //! | `bindings`, `by_text`, `tree` | sets of bindings, maps by name, and the map that they and `targets` are made of |
 //! | `equivalence`, `values` | when two declarations, or two values, mean the same |
 
@@ -30,6 +30,7 @@ mod hash;
 mod headers;
 mod holding;
 mod rule;
+mod slots;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -45,6 +46,7 @@ use rpds::HashTrieMapSync;
 
 pub use error::{ResourceKind, TopologyError};
 pub use explain::Step;
+pub(crate) use hash::spread;
 pub use rule::Rule;
 pub(crate) use rule::has_filter;
 pub(crate) use trie::KeyPattern;
@@ -71,6 +73,11 @@ pub trait Properties {
     /// Whether it follows a binding that has a filter or a mark, and whose key matches.
     fn follows(&mut self, _rule: &Rule) -> bool {
         true
+    }
+
+    /// The number that random exchanges route it by; neighbouring messages may have consecutive ones.
+    fn seed(&mut self) -> u32 {
+        0
     }
 }
 

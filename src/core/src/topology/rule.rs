@@ -3,8 +3,10 @@
 use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use isthmus_model::binding::{FILTER_ARGUMENTS, MARK};
-use isthmus_model::{Annotations, BindingDef, BindingFilter, BindingFilters, QueueId, Value};
+use isthmus_model::binding::{COMPILED_SELECTOR, FILTER_ARGUMENTS, MARK};
+use isthmus_model::{
+    Annotations, BindingDef, BindingFilter, BindingFilters, ExchangeKind, QueueId, Value,
+};
 
 use super::bindings::Binding;
 use super::targets::Target;
@@ -13,6 +15,8 @@ use super::targets::Target;
 #[derive(Debug)]
 pub struct Rule {
     binding: Arc<Binding>,
+    /// Of the binding's source.
+    kind: ExchangeKind,
     pub(super) target: Target,
     /// The annotations of new messages that follow it, if it has a mark.
     marked: Option<Arc<Annotations>>,
@@ -20,18 +24,22 @@ pub struct Rule {
     filter: OnceLock<Option<Arc<dyn BindingFilter>>>,
 }
 
-/// Whether a binding has a filter.
+/// Whether a binding has an argument that holds a filter.
 pub(crate) fn has_filter(def: &BindingDef) -> bool {
-    FILTER_ARGUMENTS.iter().any(|name| def.arguments.get(name).is_some())
+    FILTER_ARGUMENTS
+        .iter()
+        .chain([&COMPILED_SELECTOR])
+        .any(|name| def.arguments.get(name).is_some())
 }
 
 impl Rule {
     /// The rule of a binding that leads to `target`; `None` for an ordinary binding.
-    pub(super) fn of(binding: &Arc<Binding>, target: &Target) -> Option<Rule> {
+    pub(super) fn of(kind: ExchangeKind, binding: &Arc<Binding>, target: &Target) -> Option<Rule> {
         let mark = binding.def.arguments.get(MARK).and_then(Value::as_str);
         let marked = |mark: &str| Annotations { mark: Some(mark.into()), ..Annotations::default() };
         (mark.is_some() || has_filter(&binding.def)).then(|| Rule {
             binding: Arc::clone(binding),
+            kind,
             target: target.clone(),
             marked: mark.map(marked).map(Arc::new),
             filter: OnceLock::new(),
@@ -41,7 +49,7 @@ impl Rule {
     /// The binding's filter. One that does not compile lets everything pass: only a release that
     /// ignored the argument can have stored it.
     pub fn filter(&self, filters: BindingFilters) -> Option<&Arc<dyn BindingFilter>> {
-        let compile = || filters.compile(&self.binding.def.arguments).ok().flatten();
+        let compile = || filters.compile(self.kind, &self.binding.def.arguments).ok().flatten();
         self.filter.get_or_init(compile).as_ref()
     }
 

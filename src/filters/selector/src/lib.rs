@@ -20,6 +20,7 @@
 //! Beyond the specification, names may be in double quotes (`"content-type" = 'a/b'`), as in
 //! SQL-92: header names are not always identifiers.
 
+mod compiled;
 mod eval;
 mod like;
 mod message;
@@ -29,6 +30,7 @@ mod value;
 
 use thiserror::Error;
 
+pub use compiled::CompiledSelector;
 pub use message::{Selected, binding_filter, matches};
 pub use value::Value;
 

@@ -31,6 +31,7 @@ const TRANSACTION_MEMORY_PERCENT: u64 = 40;
 /// The languages of filters on bindings.
 const FILTERS: BindingFilters = BindingFilters(&[
     (binding::SELECTOR, isthmus_selector::binding_filter),
+    (binding::COMPILED_SELECTOR, isthmus_selector::CompiledSelector::binding_filter),
     (binding::FILTER_POLICY, isthmus_aws::compile_filter_policy),
 ]);
 

@@ -143,7 +143,7 @@ async fn what_has_no_counterpart_is_named_and_the_rest_imported() {
             policy("federated", json!({ "federation-upstream-set": "all" })),
             policy("both", json!({ "federation-upstream-set": "all", "max-length": 5 })),
         ],
-        "exchanges": [{ "vhost": "v", "name": "dice", "type": "x-random" }],
+        "exchanges": [{ "vhost": "v", "name": "dice", "type": "x-recent-history" }],
         "queues": [queue("log", json!({ "x-max-age": "7D", "x-queue-type": "stream" })), queue("jobs", json!([]))],
         "qeues": [{}],
         "remark": "nothing",

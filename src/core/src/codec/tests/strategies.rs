@@ -55,8 +55,22 @@ fn table() -> impl Strategy<Value = Table> {
 }
 
 fn exchange_def() -> impl Strategy<Value = ExchangeDef> {
-    use ExchangeKind::{ConsistentHash, Deduplication, Direct, Fanout, Headers, Topic};
-    let kinds = vec![Direct, Fanout, Topic, Headers, ConsistentHash, Deduplication];
+    use ExchangeKind::{
+        ConsistentHash, Deduplication, Direct, Fanout, Headers, JmsTopic, LocalRandom, ModulusHash,
+        Random, Topic,
+    };
+    let kinds = vec![
+        Direct,
+        Fanout,
+        Topic,
+        Headers,
+        ConsistentHash,
+        Deduplication,
+        JmsTopic,
+        ModulusHash,
+        Random,
+        LocalRandom,
+    ];
     let kind = prop::sample::select(kinds);
     (name(), kind, any::<(bool, bool, bool)>(), table()).prop_map(
         |(name, kind, flags, arguments)| {

@@ -64,6 +64,7 @@ impl Dispatcher {
     ) -> Result<Reply, CommandError> {
         match change {
             TopologyChange::DeclareExchange(def) => {
+                crate::dispatcher::turn::check_exchange(ledger, &def)?;
                 self.declarations().declare_exchange(vhost, def)
             }
             TopologyChange::LookUpExchange { name } => {

@@ -72,7 +72,8 @@ impl Ingress<'_> {
             if first < next {
                 let records = batch.records[first as usize..next as usize].to_vec();
                 let part = Batch::new(batch.encoding, batch.chunk.clone(), records);
-                let part = Arc::new(Batch { marks: batch.marks.part(first..next), ..part });
+                let (marks, seed) = (batch.marks.part(first..next), batch.seed.part(first));
+                let part = Arc::new(Batch { marks, seed, ..part });
                 let of_part = self.publish_batch(ledger, session, &part);
                 exceptions.extend(of_part.into_iter().map(|e| PublishException {
                     batch: Arc::clone(batch),

@@ -8,7 +8,7 @@ use super::Router;
 use super::dedup::{DedupEntry, dedup_entry};
 use super::retained::RetainTarget;
 use crate::dedup::DedupScope;
-use crate::filtering::{Marks, Routed};
+use crate::filtering::{Chance, Marks, Routed};
 use crate::topology::{Properties, Topology, delay_ms, holding_queue};
 
 /// Whether the virtual host delays a message. An exchange that `delays` does it itself.
@@ -52,6 +52,7 @@ impl Router<'_> {
     /// Ends the routing of a message that has reached `queues`, and returns the marks of its copies.
     pub(crate) fn end_routing(&mut self, message: Routed<'_>, queues: &[QueueId]) -> Marks {
         self.turn.budget.add_steps(message.steps());
+        self.turn.routings = self.turn.routings.wrapping_add(1);
         queues
             .iter()
             .for_each(|queue| self.catalog.ensure_policies(self.turn, self.queues, *queue));
@@ -71,6 +72,7 @@ impl Router<'_> {
         queues: &mut Vec<QueueId>,
     ) -> Route {
         let mut message = self.turn.routed(batch, record as u32);
+        message.chance = Chance::Published(self.turn.routings);
         let route = self.find_route(vhost, batch, &batch.records[record], &mut message, queues);
         if message.needs_stamp() || !batch.marks.is_empty() {
             message.set_apart();

@@ -44,7 +44,8 @@ impl Declarations<'_> {
         def: &BindingDef,
     ) -> Result<(), CommandError> {
         let mark = def.arguments.get(MARK);
-        if mark.is_none() && !has_filter(def) {
+        let kind = self.catalog.topology.exchange(vhost, &def.source)?.kind;
+        if mark.is_none() && !has_filter(def) && kind != ExchangeKind::JmsTopic {
             return Ok(());
         }
         if mark.is_some_and(|mark| mark.as_str().is_none_or(|mark| mark.len() > MARK_BYTES_MAX)) {
@@ -52,10 +53,9 @@ impl Declarations<'_> {
                 format!("invalid arg '{MARK}': it must be text of up to {MARK_BYTES_MAX} bytes");
             return Err(CommandError::Precondition(text));
         }
-        if self.catalog.topology.exchange(vhost, &def.source)?.kind == ExchangeKind::ConsistentHash
-        {
-            let text = "bindings of a consistent hash exchange cannot have filters";
-            return Err(CommandError::Precondition(text.to_owned()));
+        if kind.picks_one() {
+            let text = format!("bindings of an {} exchange cannot have filters", kind.name());
+            return Err(CommandError::Precondition(text));
         }
         if mark.is_some() || self.catalog.topology.is_durable(vhost, def)? {
             check_newest(ledger, "filters on bindings")?;
@@ -63,7 +63,7 @@ impl Declarations<'_> {
         self.turn
             .options
             .filters
-            .compile(&def.arguments)
+            .compile(kind, &def.arguments)
             .map(drop)
             .map_err(CommandError::Precondition)
     }

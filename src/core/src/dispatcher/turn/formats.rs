@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Batch, Behaviour, CommandError, EncodingId, NO_TTL, NOT_YET, Record, RecordFlags, SettingKind,
-    Table, TtlMs, Value,
+    Batch, Behaviour, CommandError, EncodingId, ExchangeDef, ExchangeKind, NO_TTL, NOT_YET, Record,
+    RecordFlags, SettingKind, Table, TtlMs, Value,
 };
 use isthmus_pattern::Pattern;
 
@@ -74,6 +74,15 @@ pub(crate) fn check_encoding(ledger: &Ledger, batch: &Batch) -> Result<(), Comma
         return check_newest(ledger, "durable messages of this protocol");
     }
     Ok(())
+}
+
+/// Refuses a durable exchange of a type that some members of the cluster do not read yet.
+pub(crate) fn check_exchange(ledger: &Ledger, def: &ExchangeDef) -> Result<(), CommandError> {
+    use ExchangeKind::{JmsTopic, LocalRandom, ModulusHash, Random};
+    if !def.durable || !matches!(def.kind, JmsTopic | ModulusHash | Random | LocalRandom) {
+        return Ok(());
+    }
+    check_format(ledger, FORMAT_4, &format!("exchanges of the type {}", def.kind.name()))
 }
 
 /// Whether the log may hold attributes of queues.
@@ -190,6 +199,26 @@ mod tests {
         ledger.apply(&LogEntry { time: Time(0), facts });
         assert!(Arc::ptr_eq(&storable(&ledger, Arc::clone(&long)), &long));
         assert_eq!(check_kind(&ledger, kind), Ok(()));
+    }
+
+    #[test]
+    fn new_exchange_types_are_stored_from_format_4_on() {
+        let mut ledger = Ledger::new();
+        let random = |durable| ExchangeDef {
+            name: "dice".into(),
+            kind: ExchangeKind::Random,
+            durable,
+            auto_delete: false,
+            internal: false,
+            delayed: false,
+            arguments: Table::default(),
+        };
+        assert_eq!(check_exchange(&ledger, &random(false)), Ok(()));
+        let refused = check_exchange(&ledger, &random(true)).expect_err("refused").to_string();
+        assert!(refused.ends_with(NOT_YET), "{refused}");
+        let facts = ledger.newest_format().into_iter().collect();
+        ledger.apply(&LogEntry { time: Time(0), facts });
+        assert_eq!(check_exchange(&ledger, &random(true)), Ok(()));
     }
 
     #[test]

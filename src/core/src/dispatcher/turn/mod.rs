@@ -12,13 +12,13 @@ use std::sync::Arc;
 use isthmus_model::{Batch, BindingFilters, Encodings, LeaseEpoch, Time};
 
 use self::budget::Budget;
-use crate::filtering::{Readers, Routed};
+use crate::filtering::{Chance, Readers, Routed};
 use crate::{Ledger, MessageRun};
 
 pub(crate) use self::facts::Runs;
 pub(crate) use self::formats::{
-    check_encoding, check_kind, check_leases, check_nesting, check_newest, check_permission,
-    check_policy, has_attributes, has_jms_dead_letters, storable,
+    check_encoding, check_exchange, check_kind, check_leases, check_nesting, check_newest,
+    check_permission, check_policy, has_attributes, has_jms_dead_letters, storable,
 };
 pub(crate) use self::proposals::{Effect, Mark, Proposals};
 
@@ -36,6 +36,8 @@ pub(crate) struct Turn {
     pub(crate) logs_attributes: bool,
     /// Whether [`Behaviour::JmsDeadLetters`](isthmus_model::Behaviour) is enabled.
     pub(crate) jms_dead_letters: bool,
+    /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
+    pub(crate) routings: u64,
     /// The number of the current epoch within the term.
     epoch: u64,
     /// Whether memory is too short to move messages between queues.
@@ -52,6 +54,7 @@ impl Turn {
             proposals: Proposals::default(),
             logs_attributes: has_attributes(ledger),
             jms_dead_letters: has_jms_dead_letters(ledger),
+            routings: options.salt(ledger.term()).0,
             epoch: 1,
             holds_moves: false,
         }
@@ -114,7 +117,9 @@ impl Turn {
     /// The message at `record` of `batch`, for routing.
     pub(crate) fn routed<'m>(&self, batch: &'m Batch, record: u32) -> Routed<'m> {
         let (encodings, filters) = (self.options.encodings, self.options.filters);
-        Readers { encodings, filters }.message(batch, record)
+        let mut message = Readers { encodings, filters }.message(batch, record);
+        message.chance = Chance::Fresh(self.routings);
+        message
     }
 }
 

@@ -184,7 +184,11 @@ impl Model {
         match self.exchanges[&binding.source].kind {
             ExchangeKind::Direct => *binding.routing_key == *key,
             ExchangeKind::Fanout | ExchangeKind::Deduplication => true,
-            ExchangeKind::ConsistentHash => unreachable!("it is tested in a file of its own"),
+            ExchangeKind::ConsistentHash
+            | ExchangeKind::JmsTopic
+            | ExchangeKind::ModulusHash
+            | ExchangeKind::Random
+            | ExchangeKind::LocalRandom => unreachable!("it is tested in a file of its own"),
             ExchangeKind::Topic => naive_match(&binding.routing_key, key),
             ExchangeKind::Headers => {
                 let how = binding.arguments.get("x-match").and_then(Value::as_str);
