@@ -46,13 +46,10 @@ fn mqtt5_3_2_0_1_connack_comes_first_and_tells_capabilities() {
 
 #[test]
 fn refused_clients_are_told_why_in_their_version() {
-    let long = "c".repeat(226);
-    let long4 = p(0x10, &[&s("MQTT"), &[4, 0xC2, 0, 0], &s(&long), &s("u"), &s("p")]);
-    let long5 = p(0x10, &[&s("MQTT"), &[5, 0xC2, 0, 0, 0], &s(&long), &s("u"), &s("p")]);
     for (bytes, answer) in [
-        (long4, &[0x20, 2, 0, 2][..]),
-        (long5, &[0x20, 3, 0, 0x85, 0]),
-        (connect5(2, &[], &[]), &[0x20, 3, 0, 0x87, 0]),
+        (connect5(2, &[], &[]), &[0x20, 3, 0, 0x87, 0][..]),
+        (p(0x10, &[&s("MQTX"), &[4, 2, 0, 0], &s("")]), &[]),
+        (p(0x10, &[&s("MQIsdp"), &[4, 2, 0, 0], &s("")]), &[0x20, 2, 0, 1]),
         (connect4(2, &[]), &[0x20, 2, 0, 5]),
         (connect5(3, &[], &[]), &[0x20, 3, 0, 0x81, 0]),
         (connect4(3, &[]), &[]),
@@ -96,7 +93,7 @@ fn wrong_passwords_and_forbidden_vhosts_are_refused() {
 
 #[test]
 fn close_reason_is_what_the_client_was_told() {
-    let anonymous = "Not authorized: no user name and password; nobody is let in anonymously, so give it a user";
+    let anonymous = "Not authorized: no user name and password; give it a user, or set listeners.anonymous_users";
     let text =
         "Protocol Error: PINGRESP: packet type: this side does not send such packets in MQTT 5.0";
     for (connect, then, reason) in [

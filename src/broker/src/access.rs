@@ -1,5 +1,6 @@
 //! Who a client is, and what he may do: what authentication backends implement.
 
+mod at_delivery;
 mod check;
 mod needs;
 mod revocation;
@@ -13,6 +14,8 @@ use std::time::SystemTime;
 use isthmus_contract::Credentials;
 use isthmus_model::{Action, CommandError, Resource};
 
+pub use self::at_delivery::DeliveryChecks;
+pub(crate) use self::at_delivery::with_delivery_checks;
 pub(crate) use self::check::{Checked, Refused, check};
 pub(crate) use self::needs::check_later;
 pub(crate) use self::revocation::watch_permissions;
@@ -127,6 +130,15 @@ pub trait Access: Send {
     /// # Errors
     /// [`Denied`]
     fn check_topic(&mut self, action: Action, exchange: &str, key: &str) -> Result<(), Denied>;
+
+    /// Whether a message of `exchange` with the routing key `key` may be delivered, where
+    /// [`DeliveryChecks`] apply.
+    ///
+    /// # Errors
+    /// [`Denied`]
+    fn check_delivery(&mut self, exchange: &str, key: &str) -> Result<(), Denied> {
+        self.check_topic(Action::Read, exchange, key)
+    }
 
     /// Applies a topic permission on the default exchange to a send that reaches `queue` by its
     /// name without a publish, such as SQS's.

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(crate) use self::assembly::Assembly;
-use crate::access::{Access, Authenticate, User};
+use crate::access::{Access, Authenticate, DeliveryChecks, User};
 use crate::backup::{Backup, BackupError, Backups};
 use crate::changes::NewChanges;
 use crate::checkpointer::{PagingOptions, ask};
@@ -56,6 +56,8 @@ pub struct BrokerOptions {
     pub filters: BindingFilters,
     /// Who may log in.
     pub authenticate: Arc<dyn Authenticate>,
+    /// Where read permissions are checked at delivery, if anywhere.
+    pub delivery_checks: Option<DeliveryChecks>,
     /// Told the ledger at the start, and again whenever its settings have changed, in a turn:
     /// before anybody is told that they have.
     pub on_settings: OnSettings,

@@ -7,6 +7,7 @@ mod rare;
 mod recheck;
 mod refusal;
 mod requests;
+mod screening;
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -31,7 +32,7 @@ use self::ending::Goodbye;
 use self::rare::Rare;
 use self::recheck::RECHECK;
 use self::requests::SERVICE;
-use crate::access::{Access, Asking, Authenticate, Refused, User, check};
+use crate::access::{Access, Asking, Authenticate, DeliveryChecks, Refused, User, check};
 use crate::changes::Changes;
 use crate::clock::monotonic;
 use crate::closing::Requested;
@@ -76,6 +77,7 @@ const SLICES_MAX: usize = 64;
 pub(crate) struct Common {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) authenticate: Arc<dyn Authenticate>,
+    pub(crate) delivery_checks: Option<Arc<DeliveryChecks>>,
     pub(crate) registry: Arc<Registry>,
     /// Bytes published and not confirmed at which a connection is read no further.
     pub(crate) publish_bytes_max: u64,
@@ -285,12 +287,18 @@ impl Connection {
                 Event::Done { token, .. } if self.has_refusal() => Some(*token),
                 _ => None,
             };
-            self.session.handle_event(now, event);
+            match event {
+                Event::Deliveries(deliveries) if self.screens_deliveries() => {
+                    self.screen(cx, deliveries)
+                }
+                event => self.session.handle_event(now, event),
+            }
             if let Some(token) = answer {
                 self.answer_heard(token);
             }
         }
         self.events = events;
+        moved |= self.poll_screening(cx);
         moved |= self.poll_recheck(cx, delivered > 0);
         if let Some(rare) = &mut self.rare
             && let Some(expiry) = &mut rare.expiry
@@ -587,6 +595,7 @@ impl Connection {
         // Once a good part is written, the dispatcher may hand over more.
         if self.unreported >= self.common.report_bytes
             && (outbox.len() as u64) < self.common.report_bytes
+            && !self.is_screening()
         {
             let bytes = std::mem::take(&mut self.unreported);
             self.common.driver.submit(Input::Written { session: self.id(), bytes });

@@ -66,7 +66,8 @@ pub use isthmus_core::{branches, filtering, policy, topology};
 pub use isthmus_storage as storage;
 
 pub use access::{
-    Access, Asking, Authenticate, Denied, Entering, Limits, Login, Rates, Unrestricted, User,
+    Access, Asking, Authenticate, DeliveryChecks, Denied, Entering, Limits, Login, Rates,
+    Unrestricted, User,
 };
 pub use backup::{Backup, BackupError};
 pub use blocking::blocking;

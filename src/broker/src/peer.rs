@@ -10,12 +10,14 @@ pub struct Peer {
     pub address: SocketAddr,
     /// What its TLS says; `None` in plain text.
     pub tls: Option<Arc<TlsPeer>>,
+    /// The user that its listener gives clients without credentials.
+    pub anonymous_user: Option<Arc<str>>,
 }
 
 impl Peer {
     /// A client that connects in plain text.
     pub fn plain(address: SocketAddr) -> Peer {
-        Peer { address, tls: None }
+        Peer { address, tls: None, anonymous_user: None }
     }
 }
 

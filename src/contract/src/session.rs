@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use isthmus_model::Time;
 
-use crate::{ChannelQuota, Command, Description, Event, Input, Outbox};
+use crate::{ChannelQuota, Command, Description, Event, Input, Outbox, TopicSubscriber};
 
 /// The least time that a client has to finish its handshake after a successful login. The driver
 /// suspends a session's timer during the login, which may outlast the handshake timeout.
@@ -87,6 +87,11 @@ pub trait Session: Send {
     fn poll_shared(&mut self, cx: &mut Context<'_>) -> bool {
         let _ = cx;
         false
+    }
+
+    /// The session as a subscriber whose read permissions can be checked at delivery, if it is one.
+    fn topic_subscriber(&mut self) -> Option<&mut dyn TopicSubscriber> {
+        None
     }
 
     /// Whether the client closes the connection first after the end of the conversation. Until it

@@ -190,6 +190,8 @@ pub enum Credentials {
     },
     /// The client certificate that the connection's TLS has verified (SASL EXTERNAL).
     Certificate,
+    /// None: the client acts as the anonymous user of its listener.
+    Anonymous,
 }
 
 /// Messages to route and store.

@@ -39,12 +39,14 @@ pub enum DiscardReason {
     TooLarge,
     /// Its routing key is not a valid MQTT topic name.
     InvalidTopic,
+    /// Its subscriber may not read its topic.
+    Forbidden,
     /// Its consumer does not acknowledge messages, and was closed before it could be sent.
     ConsumerClosed,
 }
 
 /// The value of each reason in metrics.
-const LABELS: [(DiscardReason, &str); 18] = [
+const LABELS: [(DiscardReason, &str); 19] = [
     (DiscardReason::Expired, "expired"),
     (DiscardReason::Rejected, "rejected"),
     (DiscardReason::MaxLength, "maxlen"),
@@ -62,6 +64,7 @@ const LABELS: [(DiscardReason, &str); 18] = [
     (DiscardReason::RetainedLimit, "retained_limit"),
     (DiscardReason::TooLarge, "too_large"),
     (DiscardReason::InvalidTopic, "invalid_topic"),
+    (DiscardReason::Forbidden, "forbidden"),
     (DiscardReason::ConsumerClosed, "consumer_closed"),
 ];
 

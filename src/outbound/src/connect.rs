@@ -80,7 +80,7 @@ impl Connector {
             return Ok(Box::new(socket));
         }
         let failed = |reason: &dyn Display| {
-            Error::Connect(format!("TLS handshake with {host}:{port} failed: {reason}"))
+            Error::Connect(format!("TLS handshake with {} failed: {reason}", authority(host, port)))
         };
         let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
         let handshake = TlsConnector::from(self.tls.config()).connect(name, socket);
@@ -93,7 +93,7 @@ impl Connector {
 
     async fn dial(&self, host: &str, port: u16) -> Result<TcpStream, Error> {
         let failed = |reason: &dyn Display| {
-            Error::Connect(format!("cannot connect to {host}:{port}: {reason}"))
+            Error::Connect(format!("cannot connect to {}: {reason}", authority(host, port)))
         };
         let mut failure = None;
         let addresses = lookup_host((host, port)).await.map_err(|error| failed(&error))?;
@@ -119,4 +119,9 @@ impl Connector {
         }
         Err(failure.unwrap_or_else(|| failed(&"the name has no address")))
     }
+}
+
+/// Host and port as URLs write them.
+fn authority(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

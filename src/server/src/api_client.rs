@@ -48,6 +48,9 @@ pub(crate) enum ApiError {
         /// Why.
         reason: String,
     },
+    /// The client certificate cannot be used.
+    #[error("--client-cert: {0}")]
+    Identity(String),
     /// The URL cannot be used.
     #[error("--url {0}: it must begin with http:// or https://, and https needs --ca")]
     Url(String),
@@ -77,6 +80,17 @@ pub(crate) enum ApiError {
 /// An answer that is read while it comes.
 pub(crate) type Lines = io::Lines<BufReader<BlockingBody>>;
 
+/// The PEM files for https.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TlsFiles<'a> {
+    /// The CA of the broker's certificate.
+    pub(crate) ca: Option<&'a Path>,
+    /// The client certificate.
+    pub(crate) certificate: Option<&'a Path>,
+    /// Its private key, unless that is in the same file.
+    pub(crate) key: Option<&'a Path>,
+}
+
 /// A broker's management API, and who asks.
 pub(crate) struct ApiClient {
     client: BlockingClient,
@@ -85,20 +99,20 @@ pub(crate) struct ApiClient {
 }
 
 impl ApiClient {
-    /// The API at `url`, whose certificate `ca` has issued if it is `https`.
+    /// The API at `url`.
     ///
     /// # Errors
     /// If the URL or the file cannot be used.
     pub(crate) fn new(
         url: &str,
-        ca: Option<&Path>,
+        files: TlsFiles<'_>,
         user: &str,
         password: &str,
     ) -> Result<ApiClient, ApiError> {
         let credentials =
             base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
         Ok(ApiClient {
-            client: http_client(url, ca)?,
+            client: http_client(url, files)?,
             base: url.trim_end_matches('/').to_owned(),
             authorization: format!("Basic {credentials}"),
         })
@@ -202,8 +216,9 @@ fn refused(what: &'static str, status: u16, answer: &Value) -> ApiError {
 /// An HTTP client for the broker at `url`.
 ///
 /// # Errors
-/// If the URL or the CA file cannot be used.
-pub(crate) fn http_client(url: &str, ca: Option<&Path>) -> Result<BlockingClient, ApiError> {
+/// If the URL or a file cannot be used.
+pub(crate) fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClient, ApiError> {
+    let TlsFiles { ca, certificate, key } = files;
     let is_https = url.starts_with("https://");
     if !(url.starts_with("http://") || is_https && ca.is_some()) {
         return Err(ApiError::Url(url.to_owned()));
@@ -217,6 +232,14 @@ pub(crate) fn http_client(url: &str, ca: Option<&Path>) -> Result<BlockingClient
             .map_err(|reason| ApiError::Authority { path: path.display().to_string(), reason })?,
         // The URL is plain HTTP.
         None => Tls::system(),
+    };
+    let unusable = |why: &str| ApiError::Identity(why.to_owned());
+    let tls = match (certificate, key) {
+        (None, None) => tls,
+        (None, Some(_)) => return Err(unusable("--client-key needs it")),
+        (Some(_), _) if !is_https => return Err(unusable("it needs a --url with https://")),
+        (Some(certificate), key) => Tls::new(ca, Some((certificate, key.unwrap_or(certificate))))
+            .map_err(|error| unusable(&error.to_string()))?,
     };
     BlockingClient::new(Connector::new(tls).with_timeout(CONNECT_TIMEOUT), ANSWER_BYTES_MAX)
         .map_err(|error| ApiError::Ask { url: url.to_owned(), error })
@@ -322,9 +345,12 @@ mod tests {
     #[test]
     fn urls_of_console_pages_are_refused() {
         for url in ["http://127.0.0.1:15672/#/queues", "http://127.0.0.1:15672/?a=b"] {
-            assert!(matches!(http_client(url, None), Err(ApiError::PageUrl(_))), "{url}");
+            assert!(
+                matches!(http_client(url, TlsFiles::default()), Err(ApiError::PageUrl(_))),
+                "{url}"
+            );
         }
-        assert!(http_client("http://127.0.0.1:15672/broker/", None).is_ok());
+        assert!(http_client("http://127.0.0.1:15672/broker/", TlsFiles::default()).is_ok());
     }
 
     #[test]

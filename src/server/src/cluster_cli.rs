@@ -97,7 +97,7 @@ pub(crate) enum ClusterCliError {
 pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliError> {
     let url = args.address.url(config).ok_or(ClusterCliError::NoUrl)?;
     let node = Node {
-        client: http_client(&url, args.address.ca.as_deref())?,
+        client: http_client(&url, args.address.tls_files())?,
         base: url.trim_end_matches('/').to_owned(),
         token: config.cluster.token.0.reveal().to_owned(),
     };

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use isthmus_admin::Api;
 use isthmus_auth::{
     AccessKeys, Authenticator, Backend as Asked, Directory, FormError, GUEST, HashCost, HashError,
-    Hashing, Internal, KeyRing, Ldap, Logins, OAuth2, Permission, SharedDirectory, StartError,
-    User,
+    Hashing, Internal, KeyRing, Ldap, Logins, OAuth2, Permission, Rehashed, SharedDirectory,
+    StartError, User,
 };
 use isthmus_broker::OnSettings;
 use isthmus_contract::model::{CommandError, SettingKey, SettingKind, Table};
 use isthmus_contract::{Command, ManageOp};
+use tokio::sync::{Mutex, mpsc};
 
 use crate::config::{Auth, Backend, Config};
 use crate::definitions;
@@ -23,6 +25,9 @@ const BEGUN: &str = "auth.guest";
 /// A short `limits.handshake_timeout` is meant for slow clients, not for a busy broker.
 const LOGIN_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
+/// Replacements for imported password hashes that may wait to be stored.
+const REHASHED_MAX: usize = 4096;
+
 /// What logins need.
 #[derive(Clone)]
 pub(crate) struct Users {
@@ -31,6 +36,7 @@ pub(crate) struct Users {
     pub(crate) logins: Arc<Logins>,
     /// The keys of internal users for signed requests, and the key ring that encrypts them.
     pub(crate) access_keys: AccessKeys,
+    rehashed: Arc<Mutex<mpsc::Receiver<Rehashed>>>,
 }
 
 /// Why nobody could log in.
@@ -61,6 +67,7 @@ fn backends(
     auth: &Auth,
     directory: &SharedDirectory,
     hashing: &Hashing,
+    rehashed: &mpsc::Sender<Rehashed>,
 ) -> Result<Vec<Box<dyn Asked>>, UsersError> {
     let mut backends: Vec<Box<dyn Asked>> = Vec::new();
     for backend in &auth.backends.0 {
@@ -68,6 +75,7 @@ fn backends(
         backends.push(match backend {
             Backend::Internal => {
                 let users = Authenticator::new(Arc::clone(&directory), hashing.clone())?;
+                let users = users.with_rehashing(rehashed.clone());
                 Box::new(Internal::new(Arc::new(users), directory, auth.certificate_user.0))
             }
             Backend::OAuth2 => {
@@ -100,7 +108,9 @@ impl Users {
         };
         let hashing = Hashing::new(cost)?;
         let directory = SharedDirectory::new(ArcSwap::default());
-        let backends = backends(auth, &directory, &hashing)?;
+        let (sender, rehashed) = mpsc::channel(REHASHED_MAX);
+        let rehashed = Arc::new(Mutex::new(rehashed));
+        let backends = backends(auth, &directory, &hashing, &sender)?;
         let logins =
             Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
         let key_ring = ring_secret::key_ring(config)?;
@@ -110,7 +120,15 @@ impl Users {
             false => SharedDirectory::default(),
         };
         let access_keys = AccessKeys::new(signing, key_ring, hashing.clone());
-        Ok(Users { directory, hashing, logins: Arc::new(logins), access_keys })
+        Ok(Users { directory, hashing, logins: Arc::new(logins), access_keys, rehashed })
+    }
+
+    /// Stores the hashes that logins compute in place of imported ones.
+    pub(crate) async fn store_rehashed(self, api: Arc<Api>) {
+        let mut rehashed = self.rehashed.lock().await;
+        while let Some(next) = rehashed.recv().await {
+            api.store_rehashed(next).await;
+        }
     }
 
     /// Updates the directory and the key ring whenever the broker's settings change.

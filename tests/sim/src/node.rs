@@ -160,6 +160,7 @@ fn broker_options(
         encodings: ENCODINGS,
         authenticate: Arc::new(AcceptAll::default()),
         filters: isthmus_model::BindingFilters::default(),
+        delivery_checks: None,
         on_settings: Box::new(|_| {}),
         vhosts: vec![VHOST.to_owned()],
         outbox_bytes_max: 64 << 10,

@@ -26,6 +26,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         encodings: Encodings(&[]),
         authenticate: Arc::new(AcceptAll::default()),
         filters: BindingFilters::default(),
+        delivery_checks: None,
         on_settings: Box::new(|_| {}),
         vhosts: vec!["/".to_owned()],
         outbox_bytes_max: 64 << 10,

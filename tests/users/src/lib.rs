@@ -39,6 +39,7 @@ impl Authenticate for AcceptAll {
         let name = match &credentials {
             Credentials::Password { user, .. } => user,
             Credentials::Certificate => "certificate",
+            Credentials::Anonymous => "anonymous",
         };
         Box::pin(ready(Ok(self.user(name))))
     }

@@ -252,7 +252,9 @@ impl Broker {
                             user: user.into(),
                         })
                     }
-                    Credentials::Password { .. } => Err(CommandError::Refused("no".to_owned())),
+                    Credentials::Password { .. } | Credentials::Anonymous => {
+                        Err(CommandError::Refused("no".to_owned()))
+                    }
                     Credentials::Certificate => {
                         Ok(Reply::Authenticated { user: "certified".into(), impersonates: false })
                     }

@@ -119,7 +119,7 @@ impl Amqp10Session {
         self.outbox.buf().extend_from_slice(answer);
         if header == AMQP_HEADER && !is_amqp {
             let text = "the client did not log in: give it a user name and a password, or set \
-                        amqp.anonymous_user";
+                        listeners.anonymous_users";
             return Err(Fault::new(UNAUTHORIZED, text));
         }
         if header != answer {

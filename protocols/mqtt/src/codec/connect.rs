@@ -72,6 +72,12 @@ pub fn announces_bridge(frame: &Frame<'_>) -> bool {
     read_name_and_level(&mut r).is_ok_and(|(_, level)| level & BRIDGE != 0)
 }
 
+/// Whether a CONNECT has a protocol name that no version of MQTT has.
+pub fn names_other_protocol(frame: &Frame<'_>) -> bool {
+    let name = Reader::new(frame.body, Kind::Connect).binary("Protocol Name");
+    name.is_ok_and(|name| !matches!(name, b"MQTT" | b"MQIsdp"))
+}
+
 fn read_name_and_level<'a>(r: &mut Reader<'a>) -> Result<(&'a [u8], u8), Fault> {
     Ok((r.binary("Protocol Name")?, r.u8("Protocol Level")?))
 }

@@ -18,7 +18,7 @@ pub mod topic;
 
 pub use ack::{Ack, AckKind};
 pub use connack::ConnAck;
-pub use connect::{Connect, Will, announced_version, announces_bridge};
+pub use connect::{Connect, Will, announced_version, announces_bridge, names_other_protocol};
 pub use control::{Auth, Disconnect};
 pub use frame::{Frame, Kind};
 pub use packet::Packet;

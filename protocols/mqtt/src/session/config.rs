@@ -53,6 +53,8 @@ pub struct SessionConfig {
     pub shared_expires_ms: u64,
     /// Whether the client has shown a certificate that was verified.
     pub has_certificate: bool,
+    /// Whether the listener has an anonymous user.
+    pub allows_anonymous: bool,
     /// Client identifiers for clients without one are made from it. It must be unpredictable and
     /// unique to this session.
     pub name_secret: u128,
@@ -72,6 +74,8 @@ pub struct OwnConfig {
     pub connect_timeout: Duration,
     /// See [`SessionConfig::has_certificate`].
     pub has_certificate: bool,
+    /// See [`SessionConfig::allows_anonymous`].
+    pub allows_anonymous: bool,
     /// See [`SessionConfig::name_secret`].
     pub name_secret: u128,
 }
@@ -79,8 +83,15 @@ pub struct OwnConfig {
 impl OwnConfig {
     /// Those of `config`.
     pub fn of(config: &SessionConfig) -> OwnConfig {
-        let SessionConfig { id, connect_timeout, has_certificate, name_secret, .. } = *config;
-        OwnConfig { id, connect_timeout, has_certificate, name_secret }
+        let SessionConfig {
+            id,
+            connect_timeout,
+            has_certificate,
+            allows_anonymous,
+            name_secret,
+            ..
+        } = *config;
+        OwnConfig { id, connect_timeout, has_certificate, allows_anonymous, name_secret }
     }
 }
 
@@ -93,7 +104,7 @@ impl SessionConfig {
             exchange: Arc::from("amq.topic"),
             system_exchange: Arc::from("amq.mqtt.system"),
             packet_bytes_max: 16 * 1024 * 1024,
-            connect_bytes_max: 64 * 1024,
+            connect_bytes_max: 128 * 1024,
             connect_timeout: Duration::from_secs(10),
             keep_alive_s_max: 0,
             session_expiry_ms_max: NEVER_EXPIRES,
@@ -109,6 +120,7 @@ impl SessionConfig {
             qos0_bytes_max: 64 << 20,
             shared_expires_ms: 60 * 60 * 1000,
             has_certificate: false,
+            allows_anonymous: false,
             name_secret: 0,
             elsewhere: None,
             encodings: Encodings(&[]),

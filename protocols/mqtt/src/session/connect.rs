@@ -11,13 +11,13 @@ use isthmus_model::{IfOpen, NEVER_EXPIRES, Time, Token, Will};
 use super::MqttSession;
 use super::aliases::AssignedAliases;
 use super::authenticate::{self, Method, Proof};
+use super::client_id::session_name;
 use super::incoming::{is_system, retaining};
-use super::lanes::Lane;
-use super::login::{Login, Refusal};
+use super::login::{ImplicitLogin, Login, Refusal};
 use crate::ReasonCode;
 use crate::codec::{
     self, ConnAck, Connect, Disconnect, Frame, Kind, Packet, PropertiesBuf, Property, Version,
-    announced_version, announces_bridge,
+    announced_version, announces_bridge, names_other_protocol,
 };
 use crate::convert::stored::{Message, store};
 use crate::fault::{Fault, Problem, TooLong};
@@ -80,7 +80,7 @@ impl Peer {
 /// What is known of the client, whose session may outlive the connection.
 #[derive(Debug)]
 pub(super) struct Client {
-    /// The client identifier.
+    /// The client identifier, shortened by [`session_name`] if it is long.
     pub(super) id: Arc<str>,
     /// Whether the server has made it.
     is_assigned: bool,
@@ -117,6 +117,11 @@ fn expiry_ms(s: u32) -> u64 {
 impl MqttSession {
     /// Takes the CONNECT.
     pub(super) fn first_packet(&mut self, frame: &Frame<'_>) {
+        if names_other_protocol(frame) {
+            // [MQTT-3.1.2-1 of 3.1.1] forbids going on with the packet, so there is no CONNACK.
+            self.phase = Phase::Closed(Some("the CONNECT's protocol name is not MQTT".into()));
+            return;
+        }
         self.peer.version = announced_version(frame).unwrap_or(Version::V3_1_1);
         self.peer.is_bridge = announces_bridge(frame);
         match Connect::read(frame) {
@@ -134,10 +139,6 @@ impl MqttSession {
             Ok(login) => login,
             Err(Refusal { reason, why }) => return self.refuse(reason, why),
         };
-        if connect.client_id.len() > Lane::CLIENT_ID_BYTES_MAX {
-            let why = format!("it is longer than {} bytes", Lane::CLIENT_ID_BYTES_MAX);
-            return self.refuse(ReasonCode::CLIENT_IDENTIFIER_NOT_VALID, &why);
-        }
         if let Some(vhost) = login.vhost {
             // Few clients name a virtual host, so few need settings of their own.
             Arc::make_mut(&mut self.config).vhost = vhost.into();
@@ -169,10 +170,13 @@ impl MqttSession {
     fn login<'a>(&self, connect: &Connect<'a>) -> Result<(Option<Method>, Login<'a>), Refusal> {
         let Some(Proof { method, user, password }) = authenticate::proof(connect.properties)?
         else {
-            return Ok((None, Login::of(connect, self.has_certificate)?));
+            return Ok((None, Login::of(connect, self.implicit_login)?));
         };
         let password = Some(password.as_bytes());
-        let login = Login::of(&Connect { user_name: Some(user), password, ..*connect }, false)?;
+        let login = Login::of(
+            &Connect { user_name: Some(user), password, ..*connect },
+            ImplicitLogin::None,
+        )?;
         Ok((Some(method), login))
     }
 
@@ -192,7 +196,7 @@ impl MqttSession {
         let id = if is_assigned {
             format!("isthmus-{:032x}", u128::from_le_bytes(self.name_secret)).into()
         } else {
-            connect.client_id.into()
+            session_name(connect.client_id)
         };
         let max = self.config.session_expiry_ms_max;
         let asked = match connect.version {

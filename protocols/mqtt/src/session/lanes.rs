@@ -130,18 +130,14 @@ impl MqttSession {
     }
 
     /// The exchange that messages for `filter`, which has no share name, come from.
-    pub(super) fn source_of(&self, filter: &str) -> Arc<str> {
-        if filter.starts_with('$') {
-            self.config.system_exchange.clone()
-        } else {
-            self.config.exchange.clone()
-        }
+    pub(super) fn source_of(&self, filter: &str) -> &Arc<str> {
+        if filter.starts_with('$') { &self.config.system_exchange } else { &self.config.exchange }
     }
 
     /// `filter`, which has no share name, as a binding of `queue`.
     pub(super) fn binding(&self, filter: &str, queue: Arc<str>) -> BindingDef {
         BindingDef {
-            source: self.source_of(filter),
+            source: self.source_of(filter).clone(),
             destination: Destination::Queue(queue),
             routing_key: swapped_text(filter).into(),
             arguments: Table::default(),

@@ -1,11 +1,12 @@
 //! Who a client says it is, and where it wants to go (section 3.1.3.5, 3.1.3.6).
 //!
 //! MQTT has no field for a virtual host. As in RabbitMQ a user name may begin with one, before its
-//! last colon: `things:sensor` is the user `sensor` in the virtual host `things`. A client whom its
-//! certificate logs in gives no password, and no user name, or a virtual host alone (`things:`).
+//! last colon: `things:sensor` is the user `sensor` in the virtual host `things`. An anonymous client,
+//! or one with a certificate, gives no password, and no user name or a virtual host alone (`things:`).
 
 use isthmus_contract::{Credentials, Secret};
 
+use super::OwnConfig;
 use crate::ReasonCode;
 use crate::codec::Connect;
 
@@ -18,6 +19,24 @@ pub(super) struct Refusal {
     pub(super) why: &'static str,
 }
 
+/// How a client without user name and password is logged in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ImplicitLogin {
+    None,
+    Certificate,
+    Anonymous,
+}
+
+impl ImplicitLogin {
+    pub(super) fn of(config: &OwnConfig) -> ImplicitLogin {
+        match (config.has_certificate, config.allows_anonymous) {
+            (true, _) => ImplicitLogin::Certificate,
+            (false, true) => ImplicitLogin::Anonymous,
+            (false, false) => ImplicitLogin::None,
+        }
+    }
+}
+
 /// What a CONNECT says of its client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Login<'a> {
@@ -27,8 +46,8 @@ pub(super) struct Login<'a> {
 }
 
 impl<'a> Login<'a> {
-    /// Reads `connect`, of a client that has shown a certificate or has not.
-    pub(super) fn of(connect: &Connect<'a>, has_certificate: bool) -> Result<Self, Refusal> {
+    /// Reads `connect`.
+    pub(super) fn of(connect: &Connect<'a>, implicit: ImplicitLogin) -> Result<Self, Refusal> {
         let (vhost, user) = match connect.user_name.map(|name| (name, name.rsplit_once(':'))) {
             None => (None, None),
             Some((_, Some((vhost, user)))) => (Some(vhost), Some(user)),
@@ -37,7 +56,13 @@ impl<'a> Login<'a> {
         // Before the colon stands a name, if anything does.
         let vhost = vhost.filter(|vhost| !vhost.is_empty());
         let credentials = match (user, connect.password) {
-            (None | Some(""), None) if has_certificate => Credentials::Certificate,
+            // Some libraries send empty strings for what is not set.
+            (None | Some(""), None | Some([])) if implicit == ImplicitLogin::Certificate => {
+                Credentials::Certificate
+            }
+            (None | Some(""), None | Some([])) if implicit == ImplicitLogin::Anonymous => {
+                Credentials::Anonymous
+            }
             (Some(user), Some(password)) => {
                 let password = std::str::from_utf8(password).map_err(|_| Refusal {
                     reason: ReasonCode::BAD_USER_NAME_OR_PASSWORD,
@@ -51,7 +76,7 @@ impl<'a> Login<'a> {
             (user, password) => {
                 let why = match (user, password) {
                     (None | Some(""), None) => {
-                        "no user name and password; nobody is let in anonymously, so give it a user"
+                        "no user name and password; give it a user, or set listeners.anonymous_users"
                     }
                     (None, Some(_)) => "a password without a user name",
                     (Some(_), _) => "a user name without a password",
@@ -83,10 +108,12 @@ mod tests {
             user_name,
             password,
         };
-        let login = Login::of(&connect, has_certificate).map_err(|refusal| refusal.reason)?;
+        let implicit =
+            if has_certificate { ImplicitLogin::Certificate } else { ImplicitLogin::None };
+        let login = Login::of(&connect, implicit).map_err(|refusal| refusal.reason)?;
         let user = match login.credentials {
             Credentials::Password { user, .. } => Some(user),
-            Credentials::Certificate => None,
+            Credentials::Certificate | Credentials::Anonymous => None,
         };
         Ok((login.vhost.map(str::to_owned), user))
     }

@@ -3,13 +3,14 @@
 //! | | |
 //! |-|-|
 //! | [`connect`] | how a connection begins and ends |
-//! | [`login`], [`authenticate`] | who the client is |
+//! | [`login`], [`authenticate`], [`client_id`] | who the client is |
 //! | [`resume`], [`notes`] | restoring a session when its client comes back |
 //! | [`incoming`], [`in_use`] | messages that clients publish |
 //! | [`subscribe`], [`lanes`], [`shared`] | subscriptions, and the queues behind them |
 //! | [`filters`], [`by_filter`] | which subscriptions a message matches |
 //! | [`outgoing`], [`packet_ids`], [`claims`] | deliveries, and how far each of them is |
 //! | [`neighbours`], [`encode_once`] | deliveries that are written together |
+//! | [`withhold`] | deliveries that the user may not read |
 //! | [`gather`] | commands that take effect as a whole, and their answers |
 //! | [`aliases`] | topic aliases |
 //! | [`compact_queue`] | a queue that takes little memory while it is empty |
@@ -21,6 +22,7 @@ mod aliases;
 mod authenticate;
 mod by_filter;
 mod claims;
+mod client_id;
 mod compact_queue;
 mod config;
 mod connect;
@@ -38,12 +40,14 @@ mod packet_ids;
 mod resume;
 mod shared;
 mod subscribe;
+mod withhold;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use isthmus_contract::{
-    Command, Description, Event, Input, Outbox, PublishGate, Session, TokenCounter, is_congested,
+    Command, Description, Event, Input, Outbox, PublishGate, Session, TokenCounter,
+    TopicSubscriber, is_congested,
 };
 use isthmus_model::{SessionId, Table, Time, Value};
 
@@ -56,6 +60,7 @@ pub use config::{OwnConfig, SessionConfig};
 use connect::{Client, Peer, Phase};
 use gather::{Gathered, Pendings};
 use incoming::Incoming;
+use login::ImplicitLogin;
 use outgoing::Waiting;
 use packet_ids::Flights;
 use resume::ByToken;
@@ -65,9 +70,9 @@ use subscribe::Subscriptions;
 /// ordered maps: an empty one is half as large as an empty hash map.
 pub struct MqttSession {
     config: Arc<SessionConfig>,
-    /// See [`SessionConfig::id`], as the following two.
+    /// See [`SessionConfig::id`].
     id: SessionId,
-    has_certificate: bool,
+    implicit_login: ImplicitLogin,
     /// As bytes: a `u128` would be aligned to 16 and waste space.
     name_secret: [u8; 16],
     /// The time of the call that is being handled.
@@ -130,7 +135,7 @@ impl MqttSession {
             eof: false,
             config,
             id: own.id,
-            has_certificate: own.has_certificate,
+            implicit_login: ImplicitLogin::of(&own),
             name_secret: own.name_secret.to_le_bytes(),
         }
     }
@@ -278,6 +283,10 @@ impl Session for MqttSession {
 
     fn is_closed(&self) -> bool {
         matches!(self.phase, Phase::Closed(_))
+    }
+
+    fn topic_subscriber(&mut self) -> Option<&mut dyn TopicSubscriber> {
+        Some(self)
     }
 
     fn reset_idle_timer(&mut self, now: Time) {

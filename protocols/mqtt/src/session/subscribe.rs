@@ -408,7 +408,7 @@ impl MqttSession {
                 if recalls {
                     self.commands.push_back(Command::Recall(Recall {
                         token: Token::SILENT,
-                        exchange: self.source_of(&filter),
+                        exchange: self.source_of(&filter).clone(),
                         pattern: swapped_text(&filter).into(),
                         queue: self.lane_queue(options.lane()),
                     }));

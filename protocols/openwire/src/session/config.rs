@@ -27,6 +27,8 @@ pub struct SessionConfig {
     pub populate_user_id: bool,
     /// Whether the client has shown a certificate that was verified.
     pub has_certificate: bool,
+    /// Whether the listener has an anonymous user.
+    pub allows_anonymous: bool,
     /// Unpredictable and unique to this session, for the names of its subscriptions' queues.
     pub name_secret: u128,
     /// Milliseconds from 1970 to the zero of the session's time.
@@ -49,6 +51,7 @@ impl SessionConfig {
             prioritized_messages: false,
             populate_user_id: false,
             has_certificate: false,
+            allows_anonymous: false,
             name_secret: 0,
             unix_ms_at_zero: 0,
             encodings: Encodings(&[]),

@@ -183,7 +183,11 @@ impl OpenWireSession {
         self.peer.connection_id = info.id.decode().into();
         self.peer.client_id =
             info.client_id.filter(|id| !id.0.is_empty()).unwrap_or(info.id).decode().into();
-        let mechanism = if credentials == Credentials::Certificate { "EXTERNAL" } else { "PLAIN" };
+        let mechanism = match credentials {
+            Credentials::Password { .. } => "PLAIN",
+            Credentials::Certificate => "EXTERNAL",
+            Credentials::Anonymous => "ANONYMOUS",
+        };
         self.peer.description.auth_mechanism = Some(mechanism.to_owned());
         self.peer.description.client_name = Some(self.peer.client_id.clone());
         self.failover.connect(info);
@@ -211,6 +215,9 @@ impl OpenWireSession {
             }
             (user, _) if user.is_empty() && self.config.has_certificate => {
                 Ok(Credentials::Certificate)
+            }
+            (user, _) if user.is_empty() && self.config.allows_anonymous => {
+                Ok(Credentials::Anonymous)
             }
             _ => Err(Exception::Security.with(
                 "a user name and a password are required: set them on the connection factory, or \

@@ -32,6 +32,8 @@ pub struct SessionConfig {
     pub transactions_max: usize,
     /// Whether the client has shown a certificate that was verified.
     pub has_certificate: bool,
+    /// Whether the listener has an anonymous user.
+    pub allows_anonymous: bool,
     /// Queue names that nobody may guess are made from it. It must be unpredictable and unique to
     /// this session.
     pub name_secret: u128,
@@ -58,6 +60,7 @@ impl SessionConfig {
             subscriptions_max: 10_000,
             transactions_max: 100,
             has_certificate: false,
+            allows_anonymous: false,
             name_secret: 0,
             id_prefix: id.0,
             unix_ms_at_zero: 0,

@@ -11,7 +11,7 @@ use isthmus_contract::{
 };
 use isthmus_model::{Time, Token, TopologyChange};
 
-use super::StompSession;
+use super::{SessionConfig, StompSession};
 use crate::codec::{Command, Frame, Headers, Rules, Version, write_frame};
 use crate::fault::Fault;
 
@@ -79,11 +79,15 @@ fn heart_beat(headers: Headers<'_>) -> Result<(u64, u64), Fault> {
     Ok((can.into(), wants.into()))
 }
 
-/// The credentials of a CONNECT. Clients without any are refused.
-fn credentials(headers: Headers<'_>, has_certificate: bool) -> Result<Credentials, Fault> {
+/// The credentials of a CONNECT.
+fn credentials(headers: Headers<'_>, config: &SessionConfig) -> Result<Credentials, Fault> {
     let (login, passcode) = (headers.get("login"), headers.get("passcode"));
+    // Some libraries send empty headers for what is not set.
+    let has_none =
+        [&login, &passcode].iter().all(|header| header.as_deref().is_none_or(str::is_empty));
     match (login, passcode) {
-        (None, None) if has_certificate => Ok(Credentials::Certificate),
+        _ if has_none && config.has_certificate => Ok(Credentials::Certificate),
+        _ if has_none && config.allows_anonymous => Ok(Credentials::Anonymous),
         (login, Some(passcode)) => Ok(Credentials::Password {
             user: login.unwrap_or_default().into_owned(),
             password: Secret(passcode.into_owned()),
@@ -93,8 +97,7 @@ fn credentials(headers: Headers<'_>, has_certificate: bool) -> Result<Credential
         }
         (None, None) => Err(Fault::new(
             "Access refused",
-            "headers 'login' and 'passcode' are missing, and no certificate was shown: there is no \
-             user for clients who do not say who they are",
+            "headers 'login' and 'passcode' are missing, and this listener has no anonymous user",
         )),
     }
 }
@@ -130,7 +133,7 @@ impl StompSession {
         self.peer.idle.set_timeout(agreed(can) * 2);
         // Earlier than agreed, since the timer may be late.
         self.peer.heartbeat_interval = agreed(wants) * 3 / 4;
-        let credentials = credentials(trimmed, self.config.has_certificate)?;
+        let credentials = credentials(trimmed, &self.config)?;
         if let Credentials::Password { user, .. } = &credentials {
             self.peer.user = user.clone();
         }

@@ -187,6 +187,7 @@ impl Rig {
 
     fn login(&mut self, credentials: Credentials) -> Result<Reply, CommandError> {
         match credentials {
+            Credentials::Anonymous => self.asked.push("anonymous login".to_owned()),
             Credentials::Certificate => self.asked.push("login by certificate".to_owned()),
             Credentials::Password { user, password } => {
                 self.asked.push(format!("login {user} {}", password.0));

@@ -70,7 +70,7 @@ impl Caller {
                 (String::new(), password.0.clone())
             }
             Credentials::Password { user, .. } => (user.clone(), user.clone()),
-            Credentials::Certificate => (String::new(), String::new()),
+            Credentials::Certificate | Credentials::Anonymous => (String::new(), String::new()),
         };
         // Until it has started, nobody is known, and the right password would be refused, too.
         let broker = api.broker()?;

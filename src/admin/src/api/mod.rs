@@ -43,6 +43,7 @@ mod permissions;
 mod policies;
 mod publish;
 mod queues;
+mod rehash;
 mod request;
 mod retained;
 mod route;

@@ -23,6 +23,7 @@ pub struct Access {
     /// The client's identifier, once the protocol session has told it.
     client: Option<Box<str>>,
     writes_everything: bool,
+    is_anonymous: bool,
     /// Names already found to be allowed; the flag is true for queues and false for exchanges.
     allowed: Vec<(Action, bool, Box<str>)>,
 }
@@ -47,19 +48,35 @@ impl Access {
             topics: None,
             client: None,
             writes_everything: false,
+            is_anonymous: false,
             allowed: Vec::new(),
         };
         access.load(seen);
-        if access.permission.is_none() {
-            let Access { user, vhost, .. } = access;
-            return Err(crate::backend::vhost_refused(&user, &vhost));
+        access.if_permitted()
+    }
+
+    /// The access of an anonymous client: it has no permissions while its user has a management tag.
+    pub(crate) fn anonymous(mut self) -> Result<Access, CommandError> {
+        self.is_anonymous = true;
+        self.load(Arc::clone(&self.seen));
+        self.if_permitted()
+    }
+
+    fn if_permitted(self) -> Result<Access, CommandError> {
+        match self.permission {
+            Some(_) => Ok(self),
+            None => Err(crate::backend::vhost_refused(&self.user, &self.vhost)),
         }
-        Ok(access)
     }
 
     /// Reads the user's permissions from `directory`.
     fn load(&mut self, directory: Arc<Directory>) {
         self.permission = directory.permission(&self.user, &self.vhost).cloned();
+        if self.is_anonymous
+            && directory.user(&self.user).is_some_and(|user| user.has_management_tag())
+        {
+            self.permission = None;
+        }
         self.topics = directory.topics(&self.user, &self.vhost).cloned();
         if let (Some(topics), Some(client)) = (&self.topics, &self.client)
             && let Some(own) = topics.of_client(client)

@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 use blake2::Blake2sMac256;
 use blake2::digest::{KeyInit, Mac};
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use crate::admission::{Admission, LoginClass};
 use crate::hashers::Hashers;
-use crate::{AuthError, Hashing, SharedDirectory, User};
+use crate::{AuthError, Hashing, PasswordHash, SharedDirectory, User};
 
 /// Concurrent verifications. Each takes a CPU and the hash's memory, and a flood of logins must
 /// leave enough of both for messaging.
@@ -37,6 +38,17 @@ pub enum StartError {
     Threads(#[from] io::Error),
 }
 
+/// An argon2id hash of the password that has just matched an imported hash.
+#[derive(Debug)]
+pub struct Rehashed {
+    /// The user's name.
+    pub user: String,
+    /// The imported hash.
+    pub old: PasswordHash,
+    /// Its replacement.
+    pub new: PasswordHash,
+}
+
 /// Verifies logins against the users of a directory.
 pub struct Authenticator {
     directory: SharedDirectory,
@@ -44,6 +56,7 @@ pub struct Authenticator {
     cache: Arc<Mutex<Cache>>,
     hashers: Hashers,
     admission: Admission,
+    rehashed: Option<mpsc::Sender<Rehashed>>,
 }
 
 impl Authenticator {
@@ -58,7 +71,14 @@ impl Authenticator {
             cache: Arc::new(Mutex::new(Cache::new()?)),
             hashers: Hashers::start(concurrency())?,
             admission: Admission::new(concurrency()),
+            rehashed: None,
         })
+    }
+
+    /// Sends replacements for imported hashes to `rehashed`, whose receiver stores them.
+    #[must_use]
+    pub fn with_rehashing(self, rehashed: mpsc::Sender<Rehashed>) -> Authenticator {
+        Authenticator { rehashed: Some(rehashed), ..self }
     }
 
     /// The user called `name`, if the password is right and the user may log in from `peer`. A
@@ -91,11 +111,22 @@ impl Authenticator {
         let user = self.directory.load().user(name).cloned();
         let (hashing, password) = (self.hashing.clone(), password.to_owned());
         let cache = Arc::clone(&self.cache);
+        let is_imported =
+            |user: &Arc<User>| matches!(user.password_hash, PasswordHash::Imported(_));
+        let rehashed = self.rehashed.as_ref().filter(|_| user.as_ref().is_some_and(is_imported));
+        let rehashed = rehashed.map(|sender| (sender.clone(), name.to_owned()));
         let verification = self.hashers.run(move |memory| {
             // The permit lives as long as the work: dropping the future does not stop a thread.
             let _permit = permit;
             hashing.verify(&password, user.as_ref().map(|user| &user.password_hash), memory)?;
             let user = user.ok_or(AuthError::Refused)?;
+            // If the channel is full, a later login tries again.
+            if let Some((sender, name)) = rehashed
+                && let Ok(slot) = sender.try_reserve()
+                && let Ok(new) = hashing.hash(&password)
+            {
+                slot.send(Rehashed { user: name, old: user.password_hash.clone(), new });
+            }
             // Cached even if the client has timed out, so that its retry succeeds at once. Failures
             // are not cached: guesses would evict successful logins.
             cache.lock().insert(key, Arc::clone(&user), Instant::now());

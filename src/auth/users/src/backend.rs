@@ -19,6 +19,13 @@ pub trait Backend: Send + Sync + 'static {
     /// Its name in the configuration and in the log.
     fn name(&self) -> &'static str;
 
+    /// Logs the client at `peer` in as the anonymous user of its listener; `None` if this backend has
+    /// no such users.
+    fn log_in_anonymously(&self, peer: &Peer) -> Option<Result<Arc<dyn User>, Refusal>> {
+        let _ = peer;
+        None
+    }
+
     /// Verifies `credentials` of the client at `peer`. Dropping the attempt cancels it.
     fn log_in(&self, credentials: &Credentials, peer: &Peer, class: LoginClass) -> Attempt;
 }

@@ -169,6 +169,10 @@ impl Backend for Internal {
         "internal"
     }
 
+    fn log_in_anonymously(&self, peer: &Peer) -> Option<Result<Arc<dyn LoggedIn>, Refusal>> {
+        Some(crate::anonymous::log_in(&self.directory, peer))
+    }
+
     fn log_in(&self, credentials: &Credentials, peer: &Peer, class: LoginClass) -> Attempt {
         let Credentials::Password { user: name, password } = credentials else {
             return Box::pin(ready(self.by_certificate(peer)));

@@ -2,7 +2,7 @@
 //!
 //! - [`User`], [`Permission`], [`TopicPermission`], [`Limits`]: what operators define, with their
 //!   form as settings of the broker ([`isthmus_model::SettingKey`]).
-//! - [`Hashing`], [`PasswordHash`]: how passwords are kept.
+//! - [`Hashing`], [`PasswordHash`]: how passwords are kept; [`PasswordFile`]: how other brokers keep them.
 //! - [`Directory`]: a snapshot of all of these, indexed for look-ups.
 //! - [`Authenticator`]: verifies passwords, on one or two dedicated threads.
 //! - [`Logins`]: authenticates a client by asking one [`Backend`] after the other: [`Internal`]
@@ -14,6 +14,7 @@
 mod access;
 mod access_key;
 mod admission;
+mod anonymous;
 mod authenticator;
 mod backend;
 mod cipher;
@@ -27,12 +28,13 @@ mod logins;
 mod may;
 mod oauth2;
 mod password;
+mod password_file;
 mod user;
 
 pub use access::Access;
 pub use access_key::{AccessKey, AccessKeys, DEFAULT_ACCESS_KEY, StoredAccessKey};
 pub use admission::LoginClass;
-pub use authenticator::{Authenticator, StartError};
+pub use authenticator::{Authenticator, Rehashed, StartError};
 pub use backend::{Attempt, Backend, Refusal, RefusalKind};
 pub use directory::{Directory, SharedDirectory};
 pub use internal::{CertificateName, Internal};
@@ -42,6 +44,7 @@ pub use logins::Logins;
 pub use may::{Question, Rule, Verdict};
 pub use oauth2::OAuth2;
 pub use password::{HashCost, HashError, HashMemory, Hashing, PasswordHash};
+pub use password_file::{FilePassword, LineError, PasswordFile};
 pub use user::{FormError, GUEST, Limits, Patterns, Permission, TopicPermission, User};
 
 /// Why a login is refused.

@@ -55,7 +55,9 @@ async fn ask_all(
 ) -> Result<Arc<dyn User>, CommandError> {
     let mut reasons = String::new();
     let mut is_unavailable = false;
-    for backend in backends {
+    // As in Mosquitto, a certificate that names no user still admits an anonymous client.
+    let mut may_be_anonymous = !matches!(credentials, Credentials::Password { .. });
+    for backend in backends.iter().filter(|_| *credentials != Credentials::Anonymous) {
         let Refusal { why, kind } = match backend.log_in(credentials, peer, class).await {
             Ok(user) => return Ok(user),
             Err(refusal) => refusal,
@@ -65,8 +67,18 @@ async fn ask_all(
         }
         reasons.extend([backend.name(), ": ", &why]);
         is_unavailable |= kind == RefusalKind::Unavailable;
+        may_be_anonymous &= kind == RefusalKind::Unknown;
         if kind == RefusalKind::Forbidden {
             break;
+        }
+    }
+    if may_be_anonymous && peer.anonymous_user.is_some() {
+        match backends.iter().find_map(|backend| backend.log_in_anonymously(peer)) {
+            Some(Ok(user)) => return Ok(user),
+            Some(Err(Refusal { why, .. })) => {
+                reasons.extend([if reasons.is_empty() { "" } else { "; " }, &why]);
+            }
+            None => {}
         }
     }
     let (user, peer): (_, IpAddr) = (shown(credentials), peer.address.ip());
@@ -84,6 +96,7 @@ fn shown(credentials: &Credentials) -> String {
     match credentials {
         Credentials::Password { user, .. } => user.escape_debug().to_string(),
         Credentials::Certificate => "(certificate)".to_owned(),
+        Credentials::Anonymous => "(anonymous)".to_owned(),
     }
 }
 

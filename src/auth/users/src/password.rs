@@ -1,5 +1,7 @@
 //! Password hashes. Hashing and verifying block for as long as a hash takes.
 
+pub(crate) mod imported;
+
 use std::fmt;
 
 use argon2::password_hash::{self, Output, PasswordHash as Phc, PasswordHasher, Salt, SaltString};
@@ -8,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256, Sha512};
 
+use self::imported::{ImportedHash, Scheme};
 use crate::AuthError;
 
 /// The most memory that verifying a hash may take, in KiB, and the most passes: a hash from
@@ -28,6 +31,8 @@ pub enum PasswordHash {
     RabbitSha256(Vec<u8>),
     /// The same with SHA-512.
     RabbitSha512(Vec<u8>),
+    /// Mosquitto's or Artemis's, until the user's first login.
+    Imported(Box<ImportedHash>),
     /// No password is accepted: the user logs in by other means, such as a certificate.
     None,
 }
@@ -45,28 +50,38 @@ impl PasswordHash {
             PasswordHash::Argon2id(_) => "argon2id",
             PasswordHash::RabbitSha256(_) => "rabbit_password_hashing_sha256",
             PasswordHash::RabbitSha512(_) => "rabbit_password_hashing_sha512",
+            PasswordHash::Imported(hash) => hash.scheme.name(),
             PasswordHash::None => "none",
         }
     }
 
-    /// The hash as text: a PHC string, or RabbitMQ's base64.
+    /// The hash as text: a PHC string, RabbitMQ's base64, or what was imported.
     pub fn text(&self) -> String {
         match self {
             PasswordHash::Argon2id(phc) => phc.clone(),
             PasswordHash::RabbitSha256(bytes) | PasswordHash::RabbitSha512(bytes) => {
                 STANDARD.encode(bytes)
             }
+            PasswordHash::Imported(hash) => hash.text.clone(),
             PasswordHash::None => String::new(),
         }
     }
 
-    /// Reads a hash of `algorithm`, which may be left out for argon2id and RabbitMQ's SHA-256.
+    /// Reads a hash of `algorithm`, which may be left out except for RabbitMQ's SHA-512.
     ///
     /// # Errors
     /// What is wrong with it, as the end of a sentence, without quoting it.
     pub fn read(text: &str, algorithm: Option<&str>) -> Result<PasswordHash, String> {
         if text.is_empty() {
             return Ok(PasswordHash::None);
+        }
+        let is_it = |scheme: &Scheme| match algorithm {
+            Some(name) => name == scheme.name(),
+            None => text.starts_with(scheme.prefix()),
+        };
+        if let Some(scheme) = Scheme::ALL.into_iter().find(is_it) {
+            return ImportedHash::read(scheme, text)
+                .map(|hash| PasswordHash::Imported(hash.into()));
         }
         let default =
             if text.starts_with('$') { "argon2id" } else { "rabbit_password_hashing_sha256" };
@@ -84,7 +99,8 @@ impl PasswordHash {
             "rabbit_password_hashing_sha512" => rabbit(64).map(PasswordHash::RabbitSha512),
             other => Err(format!(
                 "has the unknown hashing_algorithm '{other}'; supported are argon2id, \
-                 rabbit_password_hashing_sha256 and rabbit_password_hashing_sha512"
+                 rabbit_password_hashing_sha256, rabbit_password_hashing_sha512, {}",
+                Scheme::ALL.map(Scheme::name).join(", ")
             )),
         }
     }
@@ -213,6 +229,9 @@ impl Hashing {
             PasswordHash::Argon2id(phc) => self.verify_phc(password, phc, memory)?,
             PasswordHash::RabbitSha256(bytes) => is_rabbit::<Sha256>(password, bytes),
             PasswordHash::RabbitSha512(bytes) => is_rabbit::<Sha512>(password, bytes),
+            PasswordHash::Imported(hash) if hash.matches(password) => true,
+            // A quick refusal would show that the user exists, and speed up guessing.
+            PasswordHash::Imported(_) => return self.verify(password, None, memory),
             PasswordHash::None => false,
         };
         if right && known.is_some() { Ok(()) } else { Err(AuthError::Refused) }

@@ -71,6 +71,13 @@ impl User {
         Ok(User { password_hash, tags, loopback_only })
     }
 
+    /// Whether a tag lets the user into the management API.
+    pub(crate) fn has_management_tag(&self) -> bool {
+        self.tags.iter().any(|tag| {
+            matches!(&**tag, "administrator" | "management" | "monitoring" | "policymaker")
+        })
+    }
+
     /// The user as a setting.
     pub fn table(&self) -> Table {
         Table(vec![

@@ -1,4 +1,4 @@
-//! Tells connections when the permissions of their user have changed.
+//! Tells connections when the permissions or tags of their user have changed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use tokio::sync::watch;
 
 use crate::registry::Registry;
 
-const KINDS: [SettingKind; 2] = [SettingKind::Permission, SettingKind::TopicPermission];
+const KINDS: [SettingKind; 3] =
+    [SettingKind::Permission, SettingKind::TopicPermission, SettingKind::User];
 
 /// Runs until the broker stops. It is a task, so that no turn iterates over the connections.
 pub(crate) fn watch_permissions(mut settings: watch::Receiver<Settings>, registry: Arc<Registry>) {
@@ -28,5 +29,13 @@ fn changed_users<'s>(before: &'s Settings, now: &'s Settings) -> HashSet<&'s str
         let all = KINDS.into_iter().flat_map(|kind| before.of_kind(kind).chain(now.of_kind(kind)));
         all.map(|(key, _)| key).filter(|key| before.get(key) != now.get(key)).collect()
     });
-    keys.into_iter().filter(|key| KINDS.contains(&key.kind)).map(|key| &*key.name).collect()
+    // A management tag locks anonymous clients out. A new password changes nothing.
+    let matters = |key: &&SettingKey| match key.kind {
+        SettingKind::User => {
+            let (before, now) = (before.get(key), now.get(key));
+            before.zip(now).is_some_and(|(before, now)| before.get("tags") != now.get("tags"))
+        }
+        kind => KINDS.contains(&kind),
+    };
+    keys.into_iter().filter(matters).map(|key| &*key.name).collect()
 }

@@ -224,6 +224,7 @@ impl Assembly {
         let connections = Arc::new(Common {
             driver: Arc::clone(&driver),
             authenticate: options.authenticate,
+            delivery_checks: options.delivery_checks.map(Arc::new),
             registry,
             publish_bytes_max: options.publish_bytes_max,
             report_bytes,

@@ -12,7 +12,7 @@ use tokio::task::AbortHandle;
 
 use super::inbox::{AfterSorting, Answer, Inbox, State};
 use super::leased::give_back;
-use crate::access::{Access, Checked, Refused, User, check};
+use crate::access::{Access, Checked, Refused, User, check, with_delivery_checks};
 use crate::changes::Author;
 use crate::connection::Common;
 use crate::mailbox::Mailbox;
@@ -141,6 +141,8 @@ impl ClientSession {
                 (Some(vhost), name, Some(access), Some(Box::new(limited)))
             }
         };
+        let checks = common.delivery_checks.as_ref();
+        let access = access.map(|access| with_delivery_checks(checks, access, false));
         let mailbox = limited.as_ref().map_or_else(Arc::<Mailbox>::default, |limited| {
             Arc::clone(&limited.registered.connection.mailbox)
         });

@@ -7,7 +7,7 @@ use isthmus_model::{CommandError, Reply, Token};
 
 use super::Connection;
 use super::refusal::claimed_name;
-use crate::access::{Access, Login, User};
+use crate::access::{Access, Login, User, with_delivery_checks};
 use crate::shard::{Input, MailboxHandle};
 
 /// The tag of users who may send messages that say they are from somebody else: RabbitMQ's.
@@ -103,6 +103,9 @@ impl Connection {
     pub(super) fn may_enter(&mut self, result: Result<Box<dyn Access>, CommandError>) {
         let entering = self.rare.as_mut().and_then(|rare| rare.entering.take());
         let Some((token, vhost, _)) = entering.map(|entering| *entering) else { return };
+        let is_subscriber = self.screens_deliveries();
+        let checks = self.common.delivery_checks.as_ref();
+        let result = result.map(|access| with_delivery_checks(checks, access, is_subscriber));
         let Some(user) = &self.user else { return };
         if self.entered {
             // Refreshed: he is in already, and stays with what he may do now.

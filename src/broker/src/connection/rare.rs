@@ -12,6 +12,7 @@ use super::entry::LoggingIn;
 use super::recheck::Recheck;
 use super::refusal::Pending;
 use super::requests::Serving;
+use super::screening::Screening;
 use crate::access::Entering;
 use crate::read_line::Ticket;
 
@@ -21,6 +22,7 @@ pub(super) struct Rare {
     pub(super) login: Option<Box<LoggingIn>>,
     pub(super) entering: Option<Box<(Token, Arc<str>, Entering)>>,
     pub(super) recheck: Option<Box<Recheck>>,
+    pub(super) screening: Option<Box<Screening>>,
     pub(super) serving: Option<Box<Serving>>,
     /// When what the client has logged in with runs out.
     pub(super) expiry: Option<Pin<Box<Sleep>>>,
@@ -63,6 +65,7 @@ impl Connection {
                 login: None,
                 entering: None,
                 recheck: None,
+                screening: None,
                 serving: None,
                 expiry: None,
                 refusal: None,

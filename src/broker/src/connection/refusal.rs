@@ -27,6 +27,7 @@ pub(super) struct Pending {
 pub(super) fn claimed_name(credentials: &Credentials, peer: &Peer) -> Option<Arc<str>> {
     match credentials {
         Credentials::Password { user, .. } => Some(user.as_str().into()),
+        Credentials::Anonymous => peer.anonymous_user.clone(),
         Credentials::Certificate => {
             let certificate = peer.tls.as_ref()?.certificate.as_ref()?;
             Some(certificate.subject.as_str().into())

@@ -19,7 +19,7 @@ use super::{
 ///
 /// ```text
 /// u16 length, the listener's name; u16 length, the client's address; u16 length, the address it
-/// connected to; u32 length, what is known from TLS
+/// connected to; u32 length, what is known from TLS; if there is one: u16 length, the anonymous user
 /// ```
 ///
 /// Later versions may add fields, which are ignored. The size is limited to 64 KiB.
@@ -33,6 +33,8 @@ pub struct ClientHeader {
     pub local: String,
     /// Information from TLS, encoded by the embedder; empty without TLS.
     pub tls: Bytes,
+    /// The anonymous user of the listener that accepted the client.
+    pub anonymous_user: Option<String>,
 }
 
 impl ClientHeader {
@@ -44,6 +46,9 @@ impl ClientHeader {
         // The caller checks the total length, which is far below 4 GiB.
         out.put_u32_le(self.tls.len().try_into().unwrap_or(u32::MAX));
         out.put_slice(&self.tls);
+        if let Some(user) = &self.anonymous_user {
+            out.put_text(user);
+        }
         out
     }
 
@@ -54,6 +59,12 @@ impl ClientHeader {
             client: reader.text()?,
             local: reader.text()?,
             tls: reader.long()?,
+            // A later field is preceded by an empty name where there is no user.
+            anonymous_user: if reader.is_at_end() {
+                None
+            } else {
+                Some(reader.text()?).filter(|user| !user.is_empty())
+            },
         })
     }
 }
@@ -108,13 +119,15 @@ mod tests {
             client: "[2001:db8::1]:40000".to_owned(),
             local: "192.0.2.1:5671".to_owned(),
             tls: Bytes::from_static(b"TLS"),
+            anonymous_user: None,
         };
         let bytes = Bytes::from(header.encode());
         assert_eq!(ClientHeader::decode(bytes.clone()), Ok(header.clone()));
         for end in 0..bytes.len() {
             assert_eq!(ClientHeader::decode(bytes.slice(..end)), Err(Malformed::Short));
         }
-        let longer = [&bytes[..], b"more"].concat();
+        let header = ClientHeader { anonymous_user: Some("devices".to_owned()), ..header };
+        let longer = [&header.encode()[..], b"more"].concat();
         assert_eq!(ClientHeader::decode(longer.into()), Ok(header));
     }
 }

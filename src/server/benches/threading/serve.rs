@@ -158,6 +158,7 @@ fn options(dir: &Path, durable: bool) -> io::Result<BrokerOptions> {
         // A password's hash costs more than many a run.
         authenticate: Arc::new(AcceptAll::default()),
         filters: isthmus_model::BindingFilters::default(),
+        delivery_checks: None,
         on_settings: Box::new(|_| {}),
         vhosts: vec!["/".to_owned()],
         outbox_bytes_max: 256 << 10,

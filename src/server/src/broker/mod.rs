@@ -109,6 +109,7 @@ impl Broker {
         }
         let is_tls = peer.tls.is_some();
         let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
+        let allows_anonymous = peer.anonymous_user.is_some();
         let handshake_timeout = self.handshake_timeout.saturating_sub(spent);
         let new = move |id| NewClient {
             id,
@@ -116,6 +117,7 @@ impl Broker {
             nonce: u128::from_le_bytes(random[1]) as u64,
             is_tls,
             has_certificate,
+            allows_anonymous,
             handshake_timeout,
             subprotocol,
             refer_to: elsewhere,

@@ -112,6 +112,7 @@ pub(super) fn start(
         encodings,
         filters: FILTERS,
         authenticate: users.logins.clone(),
+        delivery_checks: crate::protocols::delivery_checks(config),
         on_settings: users.follow(),
         vhosts: vec![config.amqp.default_vhost.clone()],
         outbox_bytes_max: config.limits.outbox_bytes_max.0,

@@ -79,8 +79,9 @@ pub(super) fn run(args: &AuthorityArgs) -> Result<(), CertsError> {
     say(&format!(
         "{} and its key are valid for {} days.\n\n\
          # The broker accepts its certificates with these settings:\n\
+         [listeners]\n\
+         client_auth = {{ amqps = \"required\", mqtts = \"required\", stomps = \"required\" }}\n\
          [tls]\n\
-         client_auth = \"required\"\n\
          client_ca = {:?}\n\
          crls = {:?}",
         dir.join(CERTIFICATE).display(),

@@ -172,6 +172,7 @@ impl Way {
             client: peer.address.to_string(),
             local: String::new(),
             tls: encode_tls(peer.tls.as_deref()),
+            anonymous_user: peer.anonymous_user.as_deref().map(str::to_owned),
         };
         let check_descriptors = || match crate::descriptors::are_available(listener) {
             true => Ok(()),
@@ -352,7 +353,7 @@ pub(super) fn peer_of(address: SocketAddr, tls: &[u8]) -> Peer {
         let certificate = tls.certificate.map(CertificateIdentity::from);
         Arc::new(TlsPeer { version: tls.version, cipher: tls.cipher, certificate })
     });
-    Peer { address, tls }
+    Peer { tls, ..Peer::plain(address) }
 }
 
 #[cfg(test)]

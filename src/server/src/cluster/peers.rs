@@ -284,7 +284,9 @@ impl Handler for Handling {
             let _passed = Passed::new(self, &header.client);
             match header.client.parse::<SocketAddr>() {
                 Ok(address) => {
-                    let peer = peer_of(address, &header.tls);
+                    let mut peer = peer_of(address, &header.tls);
+                    // Like TLS, this is a setting of the node that accepted the client.
+                    peer.anonymous_user = header.anonymous_user.as_deref().map(Arc::from);
                     serve(&header.listener, Box::new(stream), peer).await;
                 }
                 Err(_) => {

@@ -36,7 +36,7 @@ const ELSEWHERE: [(&str, &str); 40] = [
     ("management.ssl", "`listeners.https`, like \"0.0.0.0:15671\""),
     ("management.tcp", "`listeners.http`, like \"0.0.0.0:15672\""),
     ("max_message_size", "`limits.message_bytes_max`"),
-    ("mqtt.allow_anonymous", "users: there are no anonymous clients (docs/operations/mqtt.md)"),
+    ("mqtt.allow_anonymous", "`listeners.anonymous_users` (docs/operations/listeners.md)"),
     ("mqtt.listeners", "`listeners.mqtt`, like \"0.0.0.0:1883\""),
     ("persistence", "`data_dir`"),
     ("port", "`listeners.amqp`, like \"0.0.0.0:5672\""),

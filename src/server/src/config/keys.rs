@@ -13,6 +13,7 @@ use super::aws::sns;
 use super::elsewhere::instead_of;
 use super::listen::{ListenAddrs, Listeners, ServerNames};
 use super::mqtt::topic_prefix;
+use super::per_listener::PerListener;
 use super::traces;
 use super::units::{ByteSize, TimeSpan};
 use super::value::{Setting, Value, read_word};
@@ -95,6 +96,25 @@ fn listener_keys(protocols: Protocols) -> Vec<Key> {
     let key = |name: &str, apply: Apply| Key { path: format!("listeners.{name}"), apply };
     let mut keys = vec![
         plain("listeners.proxy_protocol_from", |c| &mut c.listeners.proxy_protocol_from),
+        key(
+            "anonymous_users",
+            Box::new(|config, value| {
+                // Those of AWS have `aws.anonymous_user`.
+                let applies = |name: &str| !crate::aws::is_listener(name);
+                config.listeners.anonymous_users =
+                    PerListener::read(value, &config.listeners, applies)?;
+                Ok(())
+            }),
+        ),
+        key(
+            "client_auth",
+            Box::new(|config, value| {
+                let applies = |name: &str| config.listeners.is_tls(name);
+                config.listeners.client_auth =
+                    PerListener::read(value, &config.listeners, applies)?;
+                Ok(())
+            }),
+        ),
         key(
             "server_names",
             Box::new(|config, value| {
@@ -232,6 +252,7 @@ fn mqtt_keys() -> Vec<Key> {
     vec![
         checked("mqtt.vhost", |c| &mut c.mqtt.vhost, |name| empty_or(name, vhost_name)),
         checked("mqtt.exchange", |c| &mut c.mqtt.exchange, |name| vhost_name(name)),
+        plain("mqtt.authorize_deliveries", |c| &mut c.mqtt.authorize_deliveries),
         ranged(
             "mqtt.packet_bytes_max",
             |c| &mut c.mqtt.packet_bytes_max,

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use super::per_listener::PerListener;
+use super::tls::ClientAuth;
 use super::value::{Setting, Value};
 use crate::any::WEBSOCKET;
 use crate::aws::AWS;
@@ -55,6 +57,10 @@ pub(crate) struct Listeners {
     pub(crate) server_names: ServerNames,
     /// Proxies whose PROXY headers are trusted, at every listener.
     pub(crate) proxy_protocol_from: Networks,
+    /// The users of clients that send no credentials.
+    pub(crate) anonymous_users: PerListener<Arc<str>>,
+    /// Exceptions to `tls.client_auth`.
+    pub(crate) client_auth: PerListener<ClientAuth>,
 }
 
 impl Default for Listeners {
@@ -79,6 +85,8 @@ impl Listeners {
             all: all.map(configured).collect(),
             server_names: ServerNames::default(),
             proxy_protocol_from: Networks::default(),
+            anonymous_users: PerListener::default(),
+            client_auth: PerListener::default(),
         }
     }
 

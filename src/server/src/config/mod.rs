@@ -16,6 +16,7 @@ mod keys;
 mod listen;
 mod mqtt;
 mod openwire;
+mod per_listener;
 mod sources;
 mod structured;
 mod tls;
@@ -461,8 +462,16 @@ impl Config {
                 report(key, message);
             }
         }
-        for (key, message) in
-            self.tls.check().into_iter().chain(self.cluster.check()).chain(self.bridges.check())
+        let has_anonymous_users = self.listeners.anonymous_users.values().next().is_some();
+        if has_anonymous_users && !self.auth.backends.0.contains(&Backend::Internal) {
+            report("listeners.anonymous_users", "needs \"internal\" in auth.backends".to_owned());
+        }
+        for (key, message) in self
+            .tls
+            .check(&self.listeners)
+            .into_iter()
+            .chain(self.cluster.check())
+            .chain(self.bridges.check())
         {
             report(key, message);
         }

@@ -16,6 +16,8 @@ pub(crate) struct Mqtt {
     pub(crate) vhost: String,
     /// The topic exchange that clients publish to and subscribe at.
     pub(crate) exchange: String,
+    /// Whether topic permissions are checked for each delivery instead of each subscription.
+    pub(crate) authorize_deliveries: bool,
     /// The largest packet.
     pub(crate) packet_bytes_max: ByteSize,
     /// The largest CONNECT.
@@ -59,8 +61,10 @@ impl Default for Mqtt {
         Self {
             vhost: String::new(),
             exchange: "amq.topic".to_owned(),
+            authorize_deliveries: false,
             packet_bytes_max: ByteSize::mib(16),
-            connect_bytes_max: ByteSize::kib(64),
+            // Room for the longest client identifier.
+            connect_bytes_max: ByteSize::kib(128),
             topic_alias_max: 16,
             inflight_max: 1000,
             receive_max: 1000,

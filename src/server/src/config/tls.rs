@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use super::listen::Listeners;
 use super::units::TimeSpan;
 use super::value::{Setting, Value, read_word};
 
@@ -14,7 +15,7 @@ pub(crate) struct Tls {
     pub(crate) certificate: Paths,
     /// The private keys in PEM, in the same order.
     pub(crate) key: Paths,
-    /// Whether clients must have certificates.
+    /// Whether clients must have certificates, unless `listeners.client_auth` says otherwise.
     pub(crate) client_auth: ClientAuth,
     /// The authorities of client certificates, in PEM.
     pub(crate) client_ca: Paths,
@@ -59,7 +60,7 @@ impl Tls {
     }
 
     /// A contradiction between settings, with the key that it is reported for.
-    pub(super) fn check(&self) -> Vec<(&'static str, String)> {
+    pub(super) fn check(&self, listeners: &Listeners) -> Vec<(&'static str, String)> {
         let mut problems = Vec::new();
         let (certificates, keys) = (self.certificate.0.len(), self.key.0.len());
         if certificates != keys {
@@ -70,11 +71,13 @@ impl Tls {
                 ),
             ));
         }
-        let asks = self.client_auth != ClientAuth::Off;
+        let asks_by_default = self.client_auth != ClientAuth::Off;
+        let asks =
+            asks_by_default || listeners.client_auth.values().any(|auth| *auth != ClientAuth::Off);
         let names_some = !self.client_ca.0.is_empty() || !self.crls.0.is_empty();
         if asks && self.client_ca.0.is_empty() {
             problems.push((
-                "tls.client_auth",
+                if asks_by_default { "tls.client_auth" } else { "listeners.client_auth" },
                 "needs tls.client_ca, the authorities whose certificates are accepted".to_owned(),
             ));
         }

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use super::idle::{IdleConnection, IdleConnections};
 use super::{Proxies, accept_into, handshake};
+use crate::config::{Config, HTTP};
 use crate::connections::Connections;
 use crate::tls::Tls;
 
@@ -38,8 +39,11 @@ impl HttpServer {
         secure: Vec<TcpListener>,
         tls: Option<&Tls>,
         router: &Router,
-        proxies: &Proxies,
+        config: &Config,
     ) -> Self {
+        let proxies = &Proxies::new(config);
+        // For WebSockets only: the management API always asks for credentials.
+        let anonymous_user = |name| config.listeners.anonymous_users.get(name).cloned();
         // One of its own: HTTP is served before there is a broker.
         let refusals = Arc::new(RefusalLog::default());
         let connections = Connections::new(connections_max());
@@ -48,6 +52,7 @@ impl HttpServer {
         let idle = IdleConnections::default();
         for listener in listeners {
             let (router, open, idle) = (router.clone(), connections.clone(), idle.clone());
+            let user = anonymous_user(HTTP.plain.name);
             accept_into(
                 &mut accepting,
                 "http",
@@ -57,7 +62,8 @@ impl HttpServer {
                 &refusals,
                 move |stream, peer, closing| {
                     let connection = make_room(&open, &idle);
-                    let (peer, router) = (Peer::plain(peer), router.clone());
+                    let peer = Peer { anonymous_user: user.clone(), ..Peer::plain(peer) };
+                    let router = router.clone();
                     let place = Some(Arc::clone(&connection));
                     until_evicted(connection, serve(stream.into(), peer, router, place, closing))
                 },
@@ -67,7 +73,7 @@ impl HttpServer {
         for listener in secure {
             let Some(tls) = tls.cloned() else { break };
             let (router, open, idle) = (router.clone(), secure_connections.clone(), idle.clone());
-            let log = Arc::clone(&refusals);
+            let (log, user) = (Arc::clone(&refusals), anonymous_user(HTTP.tls.name));
             accept_into(
                 &mut accepting,
                 "https",
@@ -79,9 +85,11 @@ impl HttpServer {
                     let connection = make_room(&open, &idle);
                     let (tls, router, log) = (tls.clone(), router.clone(), Arc::clone(&log));
                     let place = Some(Arc::clone(&connection));
+                    let anonymous_user = user.clone();
                     until_evicted(connection, async move {
                         let secured = handshake(&tls, "https", stream, peer, &log).await;
                         if let Some((stream, peer)) = secured {
+                            let peer = Peer { anonymous_user, ..peer };
                             serve(Stream::new(stream), peer, router, place, closing).await;
                         }
                     })

@@ -26,7 +26,7 @@ pub(crate) use proxies::Proxies;
 use crate::any;
 use crate::broker::Broker;
 use crate::cluster::{self, Clients, Serve, Taken};
-use crate::config::{ANY, Config, Configured, HTTP, ListenAddrs, ServerNames};
+use crate::config::{ANY, Config, Configured, HTTP, ListenAddrs, Listeners, ServerNames};
 use crate::connections::{Connections, Next, NotAccepted};
 use crate::net::{ListenError, Reserved, accept_loop, local_addrs};
 use crate::protocols::Served;
@@ -133,7 +133,7 @@ pub(crate) struct Accepting {
     clients: Clients,
     connections: Connections,
     proxies: Proxies,
-    server_names: ServerNames,
+    settings: Listeners,
 }
 
 impl Accepting {
@@ -144,9 +144,9 @@ impl Accepting {
         clients: Clients,
         connections: Connections,
         proxies: Proxies,
-        server_names: ServerNames,
+        settings: Listeners,
     ) -> Self {
-        Self { tasks: JoinSet::new(), broker, clients, connections, proxies, server_names }
+        Self { tasks: JoinSet::new(), broker, clients, connections, proxies, settings }
     }
 
     /// The tasks that accept clients. They never end.
@@ -158,8 +158,10 @@ impl Accepting {
     fn plain(&mut self, name: &'static str, listeners: Vec<TcpListener>) {
         for listener in listeners {
             let (broker, clients) = (self.broker.clone(), self.clients.clone());
+            let anonymous_user = self.settings.anonymous_users.get(name).cloned();
             let serve = move |mut stream, peer, closing: Closing| {
                 let (broker, clients) = (broker.clone(), clients.clone());
+                let anonymous_user = anonymous_user.clone();
                 async move {
                     let started = Instant::now();
                     let timeout = broker.handshake_timeout();
@@ -174,7 +176,8 @@ impl Accepting {
                         return Next::END;
                     }
                     let stream = Stream::from(stream).preceded_by(begun);
-                    let client = (stream, Peer::plain(peer), started.elapsed());
+                    let client =
+                        (stream, Peer { anonymous_user, ..Peer::plain(peer) }, started.elapsed());
                     take(broker, clients, name, client, closing).await
                 }
             };
@@ -186,10 +189,11 @@ impl Accepting {
     fn secure(&mut self, name: &'static str, listeners: Vec<TcpListener>, tls: &Tls) {
         for listener in listeners {
             let (broker, clients) = (self.broker.clone(), self.clients.clone());
-            let (tls, server_names) = (tls.clone(), self.server_names.clone());
+            let (tls, server_names) = (tls.clone(), self.settings.server_names.clone());
+            let anonymous_user = self.settings.anonymous_users.get(name).cloned();
             let serve = move |stream, peer, closing| {
                 let (broker, clients, tls) = (broker.clone(), clients.clone(), tls.clone());
-                let server_names = server_names.clone();
+                let (server_names, anonymous_user) = (server_names.clone(), anonymous_user.clone());
                 async move {
                     let refusals = broker.inner().refusals();
                     let Some((stream, peer)) = handshake(&tls, name, stream, peer, refusals).await
@@ -200,7 +204,8 @@ impl Accepting {
                         true => requested_protocol(&stream, broker.protocols(), &server_names),
                         false => None,
                     };
-                    let client = (Stream::new(stream), peer, Duration::ZERO);
+                    let client =
+                        (Stream::new(stream), Peer { anonymous_user, ..peer }, Duration::ZERO);
                     take(broker, clients, requested.unwrap_or(name), client, closing).await
                 }
             };
@@ -308,9 +313,9 @@ async fn handshake(
     peer: SocketAddr,
     refusals: &RefusalLog,
 ) -> Option<(TlsStream<TcpStream>, Peer)> {
-    match tls.accept(stream, name == ANY.tls.name).await {
+    match tls.accept(stream, name).await {
         Ok((stream, secured)) => {
-            Some((stream, Peer { address: peer, tls: Some(Arc::new(secured)) }))
+            Some((stream, Peer { tls: Some(Arc::new(secured)), ..Peer::plain(peer) }))
         }
         Err(Failure::Disconnected) => {
             tracing::debug!(listener = name, %peer, "client disconnected during the TLS handshake");

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::objects::{arguments, list_path};
 use super::table::cell;
+use super::user_import::{ImportArgs, import};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{password_from_file, password_from_terminal, segment};
 
@@ -36,8 +37,8 @@ enum UsersCommand {
         /// Tags like administrator or monitoring, separated by commas
         #[arg(long, value_name = "TAGS", default_value = "")]
         tags: String,
-        /// They log in with certificates and have no password
-        #[arg(long)]
+        /// They have no password: for certificates, and for anonymous clients
+        #[arg(long, visible_alias = "no-password")]
         certificate: bool,
         /// A file with the password, which only its owner may read
         #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
@@ -46,6 +47,8 @@ enum UsersCommand {
         #[arg(long, value_name = "NAME")]
         full_access: Option<String>,
     },
+    /// Import users from a password file of Mosquitto, Artemis or ActiveMQ
+    Import(ImportArgs),
     /// Delete a user, and close his connections
     Delete {
         /// The name
@@ -205,6 +208,7 @@ pub(super) fn users(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError
                 names => format!("{} users are added", names.len()),
             });
         }
+        Some(UsersCommand::Import(args)) => import(broker, args)?,
         Some(UsersCommand::Delete { name }) => {
             broker.delete(&format!("/api/users/{}", segment(name)))?;
             say(&format!("user {name} is deleted"));

@@ -2,6 +2,7 @@
 //! its management API.
 
 mod access;
+mod address;
 mod backup;
 mod behaviours;
 mod bridges;
@@ -13,6 +14,7 @@ mod table;
 mod topics;
 mod trace;
 mod transactions;
+mod user_import;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -20,6 +22,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
+pub(crate) use self::address::Address;
 use crate::api_client::{
     ApiClient, ApiError, PASSWORD_VARIABLE, password_from_file, password_from_terminal,
 };
@@ -27,24 +30,6 @@ use crate::config::{Config, HTTP};
 
 /// The user and password of a broker that is new. The broker accepts them from its own machine only.
 const GUEST: &str = "guest";
-
-/// Selects the broker, for every command.
-#[derive(Debug, Args)]
-pub(crate) struct Address {
-    /// The URL of the broker's management API; by default the address in the configuration
-    #[arg(long, value_name = "URL", env = "ISTHMUS_URL", global = true)]
-    url: Option<String>,
-    /// For https: the CA of the broker's certificate, in PEM
-    #[arg(long, value_name = "FILE", global = true)]
-    pub(crate) ca: Option<PathBuf>,
-}
-
-impl Address {
-    /// The URL of the management API; `None` if none is given and `listeners.http` is off.
-    pub(crate) fn url(&self, config: &Config) -> Option<String> {
-        self.url.clone().or_else(|| local_url(config))
-    }
-}
 
 /// The broker that is asked, and who asks.
 #[derive(Debug, Args)]
@@ -66,7 +51,15 @@ pub(crate) struct Target {
 
 impl Target {
     fn user(&self) -> &str {
-        self.user.as_deref().unwrap_or(GUEST)
+        let in_url = self.address.url.as_ref().and_then(|url| url.user.as_deref());
+        self.user.as_deref().or(in_url).unwrap_or(GUEST)
+    }
+
+    /// The password in the URL, unless it belongs to another user than `--user`.
+    fn password_in_url(&self) -> Option<&str> {
+        let url =
+            self.address.url.as_ref().filter(|url| url.user.as_deref() == Some(self.user()))?;
+        url.password.as_ref().map(|password| &*password.0)
     }
 }
 
@@ -84,7 +77,7 @@ pub(crate) enum ManageCommand {
     Consumers(objects::ConsumersArgs),
     /// List prepared XA transactions, and commit or roll back abandoned ones
     Transactions(transactions::TransactionsArgs),
-    /// List, add and delete users
+    /// List, add, import and delete users
     Users(access::UsersArgs),
     /// List, make and revoke access keys, with which programs sign their requests as AWS' SDKs do
     AccessKeys(keys::AccessKeysArgs),
@@ -197,7 +190,7 @@ impl Broker {
         password: &str,
     ) -> Result<Broker, ManageError> {
         let url = target.address.url(config).ok_or(ManageError::NoUrl)?;
-        let api = ApiClient::new(&url, target.address.ca.as_deref(), target.user(), password)?;
+        let api = ApiClient::new(&url, target.address.tls_files(), target.user(), password)?;
         Ok(Broker { api, json: target.json })
     }
 
@@ -243,6 +236,9 @@ pub(crate) fn local_url(config: &Config) -> Option<String> {
 fn password(target: &Target) -> Result<String, ManageError> {
     if let Some(file) = &target.password_file {
         return Ok(password_from_file(file)?);
+    }
+    if let Some(password) = target.password_in_url() {
+        return Ok(password.to_owned());
     }
     if let Ok(password) = std::env::var(PASSWORD_VARIABLE) {
         return Ok(password);

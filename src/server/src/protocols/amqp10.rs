@@ -33,7 +33,10 @@ pub(super) const ROW: Protocol = Protocol {
     sessions: |config, encodings| {
         let shared = settings(config, encodings);
         Arc::new(move |client, now| {
+            // The listener's anonymous user comes before `amqp.anonymous_user`.
+            let anonymous = client.allows_anonymous.then_some(Credentials::Anonymous);
             let config = SessionConfig {
+                anonymous: anonymous.or_else(|| shared.anonymous.clone()),
                 id: client.id,
                 name_secret: client.name_secret,
                 has_certificate: client.has_certificate,

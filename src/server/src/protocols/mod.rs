@@ -23,7 +23,7 @@ use isthmus_front::first::FirstBytes;
 use isthmus_front::upgrade::Subprotocol;
 
 use crate::config::Config;
-pub(crate) use mqtt::SYSTEM_EXCHANGE;
+pub(crate) use mqtt::{SYSTEM_EXCHANGE, delivery_checks};
 
 /// The protocols of this version, in the order of the `ready` line.
 static ROWS: [Protocol; 5] = [amqp091::ROW, amqp10::ROW, mqtt::ROW, stomp::ROW, openwire::ROW];
@@ -103,6 +103,8 @@ pub(crate) struct NewClient {
     pub(crate) is_tls: bool,
     /// Whether it has shown a client certificate, by which it may log in.
     pub(crate) has_certificate: bool,
+    /// Whether its listener has an anonymous user.
+    pub(crate) allows_anonymous: bool,
     /// What is left of `limits.handshake_timeout` for its login.
     pub(crate) handshake_timeout: Duration,
     /// The WebSocket subprotocol that was agreed on.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_broker::DeliveryChecks;
 use isthmus_contract::Session;
 use isthmus_contract::model::{EncodingId, Encodings, NEVER_EXPIRES, SessionId, Time};
 use isthmus_front::first::FirstBytes;
@@ -42,6 +43,7 @@ pub(super) const ROW: Protocol = Protocol {
                     id: client.id,
                     connect_timeout: client.handshake_timeout,
                     has_certificate: client.has_certificate,
+                    allows_anonymous: client.allows_anonymous,
                     name_secret: client.name_secret,
                 };
                 Box::new(MqttSession::sharing(Arc::clone(&shared), own, now))
@@ -49,6 +51,14 @@ pub(super) const ROW: Protocol = Protocol {
         })
     },
 };
+
+/// What `mqtt.authorize_deliveries` asks of the broker.
+pub(crate) fn delivery_checks(config: &Config) -> Option<DeliveryChecks> {
+    config.mqtt.authorize_deliveries.then(|| DeliveryChecks {
+        exchanges: vec![config.mqtt.exchange.clone(), SYSTEM_EXCHANGE.to_owned()],
+        queue_prefixes: &["mqtt-subscription-", "mqtt-shared-"],
+    })
+}
 
 /// Where clients reach the nodes of a cluster.
 struct Servers {

@@ -33,6 +33,7 @@ pub(super) const ROW: Protocol = Protocol {
                 id: client.id,
                 name_secret: client.name_secret,
                 has_certificate: client.has_certificate,
+                allows_anonymous: client.allows_anonymous,
                 connect_timeout: client.handshake_timeout,
                 unix_ms_at_zero: unix_ms_at_zero(now),
                 ..shared.clone()

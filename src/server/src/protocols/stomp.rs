@@ -32,6 +32,7 @@ pub(super) const ROW: Protocol = Protocol {
                 name_secret: client.name_secret,
                 id_prefix: client.nonce,
                 has_certificate: client.has_certificate,
+                allows_anonymous: client.allows_anonymous,
                 connect_timeout: client.handshake_timeout,
                 unix_ms_at_zero: unix_ms_at_zero(now),
                 versions: versions(client.subprotocol),

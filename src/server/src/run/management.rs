@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::cluster::{self, Certificates, Clients, Operations, Peers};
 use crate::config::Config;
 use crate::connections::Connections;
-use crate::listeners::{HttpServer, Proxies};
+use crate::listeners::HttpServer;
 use crate::tls::{Dated, Tls};
 use crate::traces::{Outbox, Traces};
 use crate::users::Users;
@@ -78,7 +78,7 @@ impl Management {
         // every client is.
         let websockets = Gate::new(Detection::new(config), connections);
         let router = router.merge(any::router(websockets.clone()));
-        let server = HttpServer::start(http, https, tls, &router, &Proxies::new(config));
+        let server = HttpServer::start(http, https, tls, &router, config);
         Management { server, api, router, figures, operations, websockets }
     }
 

@@ -116,6 +116,7 @@ impl Server {
         let mut background = JoinSet::new();
         let api = Arc::clone(&management.api);
         background.spawn(async move { match api.keep_key_ring().await {} });
+        background.spawn(users.clone().store_rehashed(Arc::clone(&management.api)));
         let mut server = Server {
             config,
             status,
@@ -205,9 +206,9 @@ impl Server {
     ) -> Result<(), RunError> {
         self.management.set_clients(&self.broker, &clients);
         let proxies = Proxies::new(&self.config);
-        let server_names = self.config.listeners.server_names.clone();
+        let settings = self.config.listeners.clone();
         let (broker, connections) = (self.broker.clone(), self.connections.clone());
-        let mut accepting = Accepting::new(broker, clients, connections, proxies, server_names);
+        let mut accepting = Accepting::new(broker, clients, connections, proxies, settings);
         let mut listening = listeners.open(&mut accepting, self.tls.as_ref())?;
         listening.extend(std::mem::take(&mut self.listening));
         self.listening = listening;

@@ -74,7 +74,9 @@ fn explain(error: &io::Error, certificate: Option<Refused>) -> Failure {
         ),
         Some(Error::NoCertificatesPresented) => refused(
             "no client certificate",
-            Some("give the client a certificate, or set tls.client_auth to \"wanted\""),
+            Some(
+                "give the client a certificate, or set tls.client_auth or listeners.client_auth to \"wanted\"",
+            ),
         ),
         Some(Error::InvalidCertificate(error)) => {
             let (what, remedy) = match &certificate {
@@ -139,11 +141,13 @@ fn explain_certificate(error: &CertificateError) -> (String, Option<&'static str
 }
 
 /// Verifies client certificates, and notes those that it refuses.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Verifier {
     /// Verifies everything but revocation.
     pub(super) chains: Arc<dyn ClientCertVerifier>,
     pub(super) revocations: Arc<Revocations>,
+    /// Whether clients without a certificate are refused.
+    pub(super) is_mandatory: bool,
 }
 
 impl ClientCertVerifier for Verifier {
@@ -170,7 +174,7 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.chains.client_auth_mandatory()
+        self.is_mandatory
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

@@ -16,7 +16,7 @@ use super::dates::{Dated, Kind};
 use super::failure::Verifier;
 use super::resolver::BySni;
 use super::revocation::Revocations;
-use crate::config::{ClientAuth, ExpiredCrls, Tls as TlsConfig, TlsVersion};
+use crate::config::{ClientAuth, ExpiredCrls, Listeners, Tls as TlsConfig, TlsVersion};
 
 /// A file that cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
@@ -36,8 +36,8 @@ impl TlsError {
 
 /// What the files contain.
 pub(super) struct Loaded {
-    /// The configuration of handshakes.
-    pub(super) config: Arc<ServerConfig>,
+    /// The configuration of handshakes at each TLS listener.
+    pub(super) configs: Vec<(&'static str, ServerConfig)>,
     /// `None` if clients are not asked for certificates.
     pub(super) revocations: Option<Arc<Revocations>>,
     /// When each file expires.
@@ -49,7 +49,7 @@ pub(super) struct Loaded {
 /// # Errors
 ///
 /// [`TlsError`] for the first file that cannot be used.
-pub(super) fn load(config: &TlsConfig) -> Result<Loaded, TlsError> {
+pub(super) fn load(config: &TlsConfig, listeners: &Listeners) -> Result<Loaded, TlsError> {
     let provider = isthmus_ciphers::provider();
     let mut certificates = Vec::new();
     let mut dates = Vec::new();
@@ -69,23 +69,34 @@ pub(super) fn load(config: &TlsConfig) -> Result<Loaded, TlsError> {
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)
         .map_err(|e| TlsError::new("tls.min_version", Path::new("-"), e))?;
-    let mut revocations = None;
-    let builder = match config.client_auth {
-        ClientAuth::Off => builder.with_no_client_auth(),
-        ClientAuth::Wanted | ClientAuth::Required => {
-            let verifier = client_verifier(config, provider, &mut dates)?;
-            revocations = Some(Arc::clone(&verifier.revocations));
-            builder.with_client_cert_verifier(Arc::new(verifier))
+    let has_authorities = !config.client_ca.0.is_empty();
+    let verifier =
+        has_authorities.then(|| client_verifier(config, provider, &mut dates)).transpose()?;
+    let resolver = Arc::new(resolver);
+    // Each listener has its own session cache, so that no client skips the certificate by resuming
+    // a session of another listener.
+    let for_listener = |name: &'static str| {
+        let client_auth = listeners.client_auth.get(name).copied().unwrap_or(config.client_auth);
+        let verifier = verifier.clone().filter(|_| client_auth != ClientAuth::Off);
+        let is_mandatory = client_auth == ClientAuth::Required;
+        let builder = match verifier {
+            Some(verifier) => builder
+                .clone()
+                .with_client_cert_verifier(Arc::new(Verifier { is_mandatory, ..verifier })),
+            None => builder.clone().with_no_client_auth(),
+        };
+        let mut server = builder.with_cert_resolver(resolver.clone());
+        if client_auth != ClientAuth::Off && config.expired_crls == ExpiredCrls::Refuse {
+            // The certificate of a client that resumes its session is not looked at again, but its
+            // list may have expired since.
+            server.session_storage = Arc::new(NoServerSessionStorage {});
+            server.send_tls13_tickets = 0;
         }
+        (name, server)
     };
-    let mut server = builder.with_cert_resolver(Arc::new(resolver));
-    if revocations.is_some() && config.expired_crls == ExpiredCrls::Refuse {
-        // The certificate of a client that resumes its session is not looked at again, but its list
-        // may have expired since.
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
-    }
-    Ok(Loaded { config: Arc::new(server), revocations, dates })
+    let secure = listeners.iter().filter(|each| each.is_tls);
+    let configs = secure.map(|each| for_listener(each.listener.name)).collect();
+    Ok(Loaded { configs, revocations: verifier.map(|verifier| verifier.revocations), dates })
 }
 
 fn first(paths: &[PathBuf]) -> PathBuf {
@@ -122,14 +133,10 @@ fn client_verifier(
     let revocations = Revocations::new(&lists, &authorities, config.expired_crls)
         .map_err(|(path, why)| TlsError::new("tls.crls", &path, why))?;
     dates.extend(revocations.dates());
-    let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-    if config.client_auth == ClientAuth::Wanted {
-        builder = builder.allow_unauthenticated();
-    }
-    let chains = builder
+    let chains = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
         .build()
         .map_err(|e| TlsError::new("tls.client_ca", &first(&config.client_ca.0), e))?;
-    Ok(Verifier { chains, revocations: Arc::new(revocations) })
+    Ok(Verifier { chains, revocations: Arc::new(revocations), is_mandatory: true })
 }
 
 fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -15,6 +15,7 @@ mod reload;
 mod resolver;
 mod revocation;
 
+use std::collections::HashMap;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,7 @@ pub(crate) use reload::{Files, at_each_change, reload, reload_at_change};
 
 use self::files::Loaded;
 use self::revocation::Revocations;
-use crate::config::Config;
+use crate::config::{ANY, Config};
 
 /// One signature may be made at a time for so many cores. With RSA one takes about a millisecond of
 /// a core, and a flood of handshakes must not take all cores from messaging.
@@ -55,10 +56,8 @@ pub(crate) struct Tls {
 
 /// The configurations of handshakes.
 struct Current {
-    config: Arc<ServerConfig>,
-    /// The same for `anys`, where the client may select its protocol (ALPN), and is refused if it
-    /// offers only unknown ones (RFC 7301, section 3.2).
-    with_alpn: Arc<ServerConfig>,
+    /// By the name of the listener.
+    configs: HashMap<&'static str, Arc<ServerConfig>>,
     /// `None` if clients are not asked for certificates.
     revocations: Option<Arc<Revocations>>,
     dates: Vec<Dated>,
@@ -66,11 +65,17 @@ struct Current {
 
 impl Current {
     fn load(config: &Config) -> Result<Current, TlsError> {
-        let Loaded { config: loaded, revocations, dates } = files::load(&config.tls)?;
-        let mut with_alpn = ServerConfig::clone(&loaded);
-        let names = config.protocols.alpn().chain([ALPN_HTTP]);
-        with_alpn.alpn_protocols = names.map(|name| name.as_bytes().to_vec()).collect();
-        Ok(Current { config: loaded, with_alpn: Arc::new(with_alpn), revocations, dates })
+        let Loaded { configs, revocations, dates } = files::load(&config.tls, &config.listeners)?;
+        let finish = |(listener, mut server): (&'static str, ServerConfig)| {
+            // Only at `anys` may the client select its protocol. It is refused if it offers only
+            // unknown ones (RFC 7301, section 3.2).
+            if listener == ANY.tls.name {
+                let names = config.protocols.alpn().chain([ALPN_HTTP]);
+                server.alpn_protocols = names.map(|name| name.as_bytes().to_vec()).collect();
+            }
+            (listener, Arc::new(server))
+        };
+        Ok(Current { configs: configs.into_iter().map(finish).collect(), revocations, dates })
     }
 }
 
@@ -127,7 +132,7 @@ impl Tls {
         }
     }
 
-    /// Does the server's part of a handshake within the configured time, `with_alpn` or without.
+    /// Does the server's part of a handshake at `listener` within the configured time.
     ///
     /// # Errors
     ///
@@ -135,13 +140,13 @@ impl Tls {
     pub(crate) async fn accept(
         &self,
         stream: TcpStream,
-        with_alpn: bool,
+        listener: &str,
     ) -> Result<(TlsStream<TcpStream>, TlsPeer), Failure> {
         let handshake = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
             let permit = self.signatures.acquire().await.map_err(io::Error::other)?;
             let current = self.current.load_full();
-            let config = if with_alpn { &current.with_alpn } else { &current.config };
+            let config = current.configs.get(listener).ok_or(io::ErrorKind::Unsupported)?;
             // This answers the client's hello, for which it signs.
             let answered = hello.into_stream(Arc::clone(config));
             drop(permit);

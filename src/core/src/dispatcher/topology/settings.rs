@@ -9,7 +9,9 @@ use isthmus_model::{
 
 use super::Declarations;
 use super::definitions::{Definition, DefinitionChange};
-use crate::dispatcher::turn::{Effect, check_kind, check_nesting, check_permission, check_policy};
+use crate::dispatcher::turn::{
+    Effect, check_kind, check_nesting, check_password_hash, check_permission, check_policy,
+};
 use crate::policy::{Policy, is_quorum};
 use crate::{Fact, Ledger};
 
@@ -66,6 +68,7 @@ impl Declarations<'_> {
             SettingKind::Permission | SettingKind::TopicPermission => {
                 check_permission(ledger, key.kind, value)
             }
+            SettingKind::User => check_password_hash(ledger, value),
             SettingKind::VhostLimit => {
                 let is_number = |name| value.get(name).is_none_or(|v| v.as_i64().is_some());
                 match ["max-queues", "max-connections"].into_iter().find(|name| !is_number(name)) {

@@ -109,6 +109,16 @@ pub(crate) fn check_kind(ledger: &Ledger, kind: SettingKind) -> Result<(), Comma
     Err(CommandError::Precondition(format!("{what} cannot be stored yet: {NOT_YET}")))
 }
 
+/// Refuses a password hash that some members of the cluster do not read yet. If one of them led, the
+/// user would not exist.
+pub(crate) fn check_password_hash(ledger: &Ledger, user: &Table) -> Result<(), CommandError> {
+    let algorithm = user.get("hashing_algorithm").and_then(Value::as_str).unwrap_or_default();
+    if algorithm.starts_with("mosquitto_") || algorithm.starts_with("artemis_") {
+        return check_format(ledger, FORMAT_4, "password hashes of Mosquitto and Artemis");
+    }
+    Ok(())
+}
+
 /// Refuses a policy that some members of the cluster do not read yet. If one of them led, nothing
 /// of the policy would apply: no limit, and no dead-letter exchange.
 pub(crate) fn check_policy(

@@ -18,7 +18,8 @@ use crate::{Ledger, MessageRun};
 pub(crate) use self::facts::Runs;
 pub(crate) use self::formats::{
     check_encoding, check_exchange, check_kind, check_leases, check_nesting, check_newest,
-    check_permission, check_policy, has_attributes, has_jms_dead_letters, storable,
+    check_password_hash, check_permission, check_policy, has_attributes, has_jms_dead_letters,
+    storable,
 };
 pub(crate) use self::proposals::{Effect, Mark, Proposals};
 

@@ -1,0 +1,35 @@
+//! Messages that the client's user may not read, where permissions are checked at delivery.
+
+use isthmus_contract::{CommandError, Delivery, TopicSubscriber};
+use isthmus_model::{DiscardReason, Outcome};
+
+use super::MqttSession;
+use super::lanes::Lane;
+use super::packet_ids::Held;
+use crate::ReasonCode;
+
+impl TopicSubscriber for MqttSession {
+    fn exchange_of(&self, routing_key: &str) -> &str {
+        self.source_of(routing_key)
+    }
+
+    fn withhold(&mut self, delivery: &Delivery) {
+        let lane = Lane::from_number(delivery.consumer.0);
+        // Otherwise anybody could join a group and destroy the messages of its other members.
+        let for_others = Outcome::Modify { delivery_failed: false, undeliverable_here: true };
+        let outcome = if lane.is_some() { Outcome::Accept } else { for_others };
+        for sequence in delivery.first..delivery.first + u64::from(delivery.len) {
+            if lane.is_some() {
+                self.report_discard(DiscardReason::Forbidden);
+            }
+            if lane.is_none_or(Lane::is_acknowledged) {
+                let held = Held { queue: delivery.queue, sequence, epoch: delivery.epoch };
+                self.settle(held, 1, outcome);
+            }
+        }
+    }
+
+    fn check_failed(&mut self, error: &CommandError) {
+        self.disconnect(ReasonCode::SERVER_BUSY, Some(&error.to_string()));
+    }
+}

@@ -1,0 +1,107 @@
+//! Checks the topic of each delivery against the user's read permissions: see
+//! [`DeliveryChecks`](crate::DeliveryChecks).
+
+use std::collections::VecDeque;
+use std::task::Context;
+
+use isthmus_contract::Event;
+use isthmus_model::Delivery;
+
+use super::Connection;
+use crate::access::{Asking, Denied};
+
+/// Deliveries that are not checked yet, in order.
+#[derive(Default)]
+pub(super) struct Screening {
+    deliveries: VecDeque<Delivery>,
+    /// A query to the backend about the first message.
+    asking: Option<Asking>,
+}
+
+impl Connection {
+    /// Whether deliveries must pass [`Connection::screen`].
+    pub(super) fn screens_deliveries(&mut self) -> bool {
+        self.common.delivery_checks.is_some() && self.session.topic_subscriber().is_some()
+    }
+
+    /// Whether deliveries wait for a backend.
+    pub(super) fn is_screening(&self) -> bool {
+        self.rare.as_ref().is_some_and(|rare| rare.screening.is_some())
+    }
+
+    /// Hands the session the messages that its user may read, and has it settle the others.
+    pub(super) fn screen(&mut self, cx: &mut Context<'_>, deliveries: Vec<Delivery>) {
+        self.rare().screening.get_or_insert_default().deliveries.extend(deliveries);
+        self.poll_screening(cx);
+    }
+
+    /// Continues with the deliveries that wait. Returns whether any were decided.
+    pub(super) fn poll_screening(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(mut screening) = self.rare.as_mut().and_then(|rare| rare.screening.take()) else {
+            return false;
+        };
+        let (mut allowed, mut moved) = (Vec::new(), false);
+        while screening.asking.as_mut().is_none_or(|asking| asking.as_mut().poll(cx).is_ready()) {
+            screening.asking = None;
+            let (Some(access), Some(subscriber), Some(delivery)) = (
+                &mut self.access,
+                self.session.topic_subscriber(),
+                screening.deliveries.front_mut(),
+            ) else {
+                break;
+            };
+            let key = topic_of(delivery, 0);
+            let checked = match access.check_delivery(subscriber.exchange_of(key), key) {
+                Ok(()) => Ok(()),
+                Err(Denied::Refused(error)) => Err(error),
+                Err(Denied::Asking(asking)) => {
+                    screening.asking = Some(asking);
+                    continue;
+                }
+            };
+            // A command that waits for the backend still needs the answers that it has.
+            if self.held.is_none() {
+                access.decided();
+            }
+            moved = true;
+            let len = 1 + (1..delivery.len).take_while(|at| topic_of(delivery, *at) == key).count();
+            let run = split_off(delivery, len as u32);
+            if delivery.len == 0 {
+                screening.deliveries.pop_front();
+            }
+            match checked {
+                Ok(()) => allowed.push(run),
+                // Neither lost nor leaked: unsettled messages return to their queues.
+                Err(error) if error.is_temporary() => {
+                    subscriber.check_failed(&error);
+                    return true;
+                }
+                Err(_) => subscriber.withhold(&run),
+            }
+        }
+        if screening.asking.is_some() {
+            self.rare().screening = Some(screening);
+        }
+        if !allowed.is_empty() {
+            let now = self.now();
+            self.session.handle_event(now, Event::Deliveries(allowed));
+        }
+        moved
+    }
+}
+
+/// The routing key under which the message at `offset` is delivered.
+fn topic_of(delivery: &Delivery, offset: u32) -> &str {
+    let Delivery { batch, annotations, record, .. } = delivery;
+    let moved = annotations.as_deref().and_then(|annotations| annotations.routing_key.as_deref());
+    moved.unwrap_or_else(|| batch.routing_key(&batch.records[(record + offset) as usize]))
+}
+
+/// Takes the first `len` messages off `delivery`.
+fn split_off(delivery: &mut Delivery, len: u32) -> Delivery {
+    let run = Delivery { len, ..delivery.clone() };
+    delivery.first += u64::from(len);
+    delivery.record += len;
+    delivery.len -= len;
+    run
+}

@@ -1,0 +1,16 @@
+//! Sessions whose read permissions can be checked at delivery.
+
+use isthmus_model::{CommandError, Delivery};
+
+/// A session that receives only from subscriptions to topics. The driver may then check topic
+/// permissions for each message instead of for each subscription.
+pub trait TopicSubscriber {
+    /// The exchange whose topic permissions apply to a message with `routing_key`.
+    fn exchange_of(&self, routing_key: &str) -> &str;
+
+    /// Settles messages that the user may not read, without sending them.
+    fn withhold(&mut self, delivery: &Delivery);
+
+    /// Ends the connection because a permission cannot be checked now.
+    fn check_failed(&mut self, error: &CommandError);
+}

@@ -1,0 +1,125 @@
+//! `isthmus users import`: the password files of Mosquitto, Artemis and ActiveMQ.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use isthmus_auth::{FilePassword, PasswordFile};
+use serde_json::{Value, json};
+
+use super::table::cell;
+use super::{Broker, ManageError, say};
+use crate::api_client::segment;
+
+/// Bad lines that are shown: a file of the wrong kind has nothing else.
+const ERRORS_SHOWN: usize = 20;
+
+#[derive(Debug, Args)]
+pub(super) struct ImportArgs {
+    /// Mosquitto's password file, artemis-users.properties or ActiveMQ's users.properties
+    file: PathBuf,
+    /// The file's format; by default it is detected
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// Replace the passwords of existing users instead of skipping them; their tags stay
+    #[arg(long)]
+    overwrite: bool,
+    /// Give the new users all permissions in this virtual host
+    #[arg(long, value_name = "NAME")]
+    full_access: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    /// NAME:HASH
+    Mosquitto,
+    /// Java properties
+    Properties,
+}
+
+pub(super) fn import(broker: &Broker, args: &ImportArgs) -> Result<(), ManageError> {
+    let in_file = read(args)?;
+    if let Some(vhost) = &args.full_access {
+        let path = format!("/api/vhosts/{}", segment(vhost));
+        broker.api.ask("virtual host of --full-access", "GET", &path, None)?;
+    }
+    let existing = broker.get("/api/users")?;
+    let tags: HashMap<&str, &Value> = (existing.as_array().into_iter().flatten())
+        .filter_map(|user| Some((user["name"].as_str()?, &user["tags"])))
+        .collect();
+    let (mut users, mut permissions, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, password) in in_file {
+        let tags = tags.get(&*name);
+        if tags.is_some() && !args.overwrite {
+            skipped.push(name);
+            continue;
+        }
+        if let (Some(vhost), None) = (&args.full_access, tags) {
+            permissions.push(json!({
+                "user": name, "vhost": vhost, "configure": ".*", "write": ".*", "read": ".*",
+            }));
+        }
+        let (field, value) = match password {
+            FilePassword::Hash(hash) => ("password_hash", hash.text()),
+            FilePassword::Plain(password) => ("password", password),
+        };
+        users.push(json!({ "name": name, "tags": tags, field: value }));
+    }
+    let imported = users.len();
+    let definitions = json!({ "users": users, "permissions": permissions });
+    let answer = broker.post("/api/definitions", &definitions)?;
+    let left_out = answer["left_out"].as_array().into_iter().flatten();
+    let refusals: Vec<String> = left_out
+        .filter(|one| one["section"] == "users")
+        .map(|one| format!("user '{}': {}", cell(&one["object"]["name"]), cell(&one["reason"])))
+        .collect();
+    if !refusals.is_empty() {
+        let summary = format!("the broker refused {} of {imported} users", refusals.len());
+        return Err(failed(args, listed(&summary, &refusals)));
+    }
+    if broker.json {
+        say(&format!("{:#}", json!({ "imported": imported, "skipped": skipped })));
+        return Ok(());
+    }
+    for name in &skipped {
+        say(&format!("skipped {name}: the user exists; --overwrite replaces its password"));
+    }
+    say(&format!("imported {imported} of {} users", imported + skipped.len()));
+    Ok(())
+}
+
+fn read(args: &ImportArgs) -> Result<Vec<(String, FilePassword)>, ManageError> {
+    let content = std::fs::read(&args.file).map_err(|error| failed(args, error.to_string()))?;
+    let is_properties = args.file.extension().is_some_and(|ending| ending == "properties");
+    let format = match args.format {
+        Some(Format::Mosquitto) => PasswordFile::Mosquitto,
+        Some(Format::Properties) => PasswordFile::Properties,
+        None if is_properties => PasswordFile::Properties,
+        None => PasswordFile::detect(&content).ok_or_else(|| {
+            let why = "it has no password hash of Mosquitto or Artemis; for Java properties with \
+                       plain passwords, add --format properties";
+            failed(args, why.to_owned())
+        })?,
+    };
+    let users = format.read(&content).map_err(|errors| {
+        let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        failed(args, listed("nothing was imported", &errors))
+    })?;
+    if users.is_empty() {
+        return Err(failed(args, "it has no users".to_owned()));
+    }
+    Ok(users)
+}
+
+fn listed(summary: &str, problems: &[String]) -> String {
+    let shown = &problems[..problems.len().min(ERRORS_SHOWN)];
+    let text = format!("{summary}:\n  {}", shown.join("\n  "));
+    match problems.len() - shown.len() {
+        0 => text,
+        more => format!("{text}\n  and {more} more"),
+    }
+}
+
+fn failed(args: &ImportArgs, what: String) -> ManageError {
+    ManageError::File { path: args.file.display().to_string(), what }
+}
