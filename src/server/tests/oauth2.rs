@@ -184,8 +184,8 @@ fn configuration_errors_are_named() {
             "FILE:2: auth.oauth2.jwks_fil: unknown key; did you mean `auth.oauth2.jwks_file`?",
         ),
         (
-            "[auth.oauth2]\nalgorithms = [\"HS256\"]".to_owned(),
-            "auth.oauth2.algorithms: unknown word `HS256`; did you mean `",
+            "[auth.oauth2]\nalgorithms = [\"RS255\"]".to_owned(),
+            "auth.oauth2.algorithms: unknown word `RS255`; did you mean `",
         ),
         (format!("{ldap}starttls = true"), "auth.ldap.servers: servers is empty"),
         (

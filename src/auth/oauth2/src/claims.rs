@@ -13,6 +13,8 @@ type Claims = Map<String, Value>;
 
 const MAX_SCOPES: usize = 2048;
 const DEFAULT_USERNAME_CLAIMS: [&str; 2] = ["sub", "client_id"];
+/// RabbitMQ's name for the user of a token that names none.
+const UNKNOWN_USER: &str = "unknown";
 /// Where Keycloak puts the permissions of a requesting party token.
 const REQUESTING_PARTY: &str = "authorization.permissions.scopes";
 
@@ -28,7 +30,7 @@ pub(crate) fn grant(config: &Config, claims: &Claims, now: SystemTime) -> Result
     if config.verify_aud {
         audience(config, claims)?;
     }
-    let user = user(config, claims)?;
+    let user = user(config, claims);
     let scopes = scopes(config, claims)?;
     Ok(Grant::new(user, expires_at, scopes, claims))
 }
@@ -83,16 +85,11 @@ fn audience(config: &Config, claims: &Claims) -> Result<(), Error> {
     if named { Ok(()) } else { Err(Error::Audience(id.to_owned())) }
 }
 
-fn user(config: &Config, claims: &Claims) -> Result<String, Error> {
-    let names = || {
-        let preferred = config.preferred_username_claims.iter().map(String::as_str);
-        preferred.chain(DEFAULT_USERNAME_CLAIMS)
-    };
-    names()
-        .filter_map(|name| claims.get(name).and_then(Value::as_str))
-        .find(|user| !user.is_empty())
-        .map(str::to_owned)
-        .ok_or_else(|| Error::NoUser(names().collect::<Vec<_>>().join(", ")))
+fn user(config: &Config, claims: &Claims) -> String {
+    let preferred = config.preferred_username_claims.iter().map(String::as_str);
+    let names = preferred.chain(DEFAULT_USERNAME_CLAIMS);
+    let mut users = names.filter_map(|name| claims.get(name).and_then(Value::as_str));
+    users.find(|user| !user.is_empty()).unwrap_or(UNKNOWN_USER).to_owned()
 }
 
 /// The scopes for this broker, without prefix.

@@ -9,9 +9,8 @@ use crate::error::ConfigError;
 
 /// A signature algorithm of RFC 7518 or RFC 8037.
 ///
-/// All are asymmetric. With a shared secret, everybody who can verify tokens could also create
-/// them; and if HMAC were accepted beside these, an attacker could sign with the public key as the
-/// secret. `none` is not supported.
+/// HMAC is off by default: with a shared secret, everybody who can verify tokens can also create
+/// them. `none` is not supported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[allow(missing_docs)]
 pub enum Algorithm {
@@ -24,6 +23,9 @@ pub enum Algorithm {
     ES256,
     ES384,
     EdDSA,
+    HS256,
+    HS384,
+    HS512,
 }
 
 impl From<Algorithm> for jsonwebtoken::Algorithm {
@@ -38,6 +40,9 @@ impl From<Algorithm> for jsonwebtoken::Algorithm {
             Algorithm::ES256 => Self::ES256,
             Algorithm::ES384 => Self::ES384,
             Algorithm::EdDSA => Self::EdDSA,
+            Algorithm::HS256 => Self::HS256,
+            Algorithm::HS384 => Self::HS384,
+            Algorithm::HS512 => Self::HS512,
         }
     }
 }
@@ -152,6 +157,12 @@ impl Config {
         }
     }
 
+    /// Whether tokens may be signed with a shared secret.
+    pub(crate) fn accepts_hmac(&self) -> bool {
+        use Algorithm::{HS256, HS384, HS512};
+        self.algorithms.iter().any(|algorithm| matches!(algorithm, HS256 | HS384 | HS512))
+    }
+
     /// Checks the settings, without reading files.
     ///
     /// # Errors
@@ -168,6 +179,7 @@ impl Config {
             (None, Some(url)) if !(url.starts_with("https://") || url.starts_with("http://")) => {
                 Err(ConfigError::Url(url.clone()))
             }
+            (None, Some(_)) if self.accepts_hmac() => Err(ConfigError::SecretAtUrl),
             _ => Ok(()),
         }
     }

@@ -14,6 +14,11 @@ pub enum ConfigError {
     /// No source of keys is set, or both.
     #[error("set one of jwks_file and jwks_url")]
     KeySource,
+    /// Shared secrets would come from a URL, where others can read them too.
+    #[error(
+        "HS256, HS384 and HS512 need jwks_file: a shared secret must not be published at a URL"
+    )]
+    SecretAtUrl,
     /// The URL is neither http nor https.
     #[error("jwks_url {0:?} must begin with https:// or http://")]
     Url(String),
@@ -110,9 +115,6 @@ pub enum Error {
     /// The token is for another resource server.
     #[error("the audience does not name {0:?}")]
     Audience(String),
-    /// No claim contains the user name.
-    #[error("none of the claims {0} contains a user name")]
-    NoUser(String),
     /// The token has too many scopes.
     #[error("the token has more than {0} scopes")]
     TooManyScopes(usize),

@@ -31,7 +31,7 @@ pub(crate) struct KeySet {
 
 impl KeySet {
     /// Parses a JWKS. Keys of unknown kinds and keys for encryption are left out, as RFC 7517
-    /// section 5 asks; so are symmetric ones.
+    /// section 5 asks.
     pub(crate) fn parse(json: &[u8], from: &str) -> Result<Self, KeysError> {
         #[derive(Deserialize)]
         struct Raw {
@@ -95,6 +95,10 @@ fn key(value: Value) -> Option<Key> {
             _ => return None,
         },
         AlgorithmParameters::OctetKeyPair(_) => vec![Algorithm::EdDSA],
+        // Each type of key has its own algorithms, so a public key never serves as a shared secret.
+        AlgorithmParameters::OctetKey(key) if !key.value.is_empty() => {
+            vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512]
+        }
         _ => return None,
     };
     if let Some(only) = jwk.common.key_algorithm {

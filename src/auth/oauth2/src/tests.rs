@@ -166,7 +166,7 @@ async fn the_user_name_comes_from_the_first_claim_that_has_one() {
     assert_eq!(verify("", &changes).await.expect("accepted").user, "ann");
     let changes = json!({ "sub": null, "client_id": "app" });
     assert_eq!(verify("", &changes).await.expect("accepted").user, "app");
-    assert!(matches!(verify("", &json!({ "sub": 7 })).await, Err(Error::NoUser(_))));
+    assert_eq!(verify("", &json!({ "sub": 7 })).await.expect("accepted").user, "unknown");
 }
 
 #[tokio::test]
@@ -234,6 +234,10 @@ async fn tokens_without_or_with_a_confused_algorithm_are_refused() {
     let hmac = Signer { key: secret, jwk: None, algorithm: Algorithm::HS256, id: "two" };
     let error = verifier.verify(&hmac.token(&claims(&json!({})))).await.expect_err("HMAC");
     assert!(matches!(error, Error::Algorithm(Algorithm::HS256)), "{error}");
+    let mixed =
+        Verifier::new(config(&file, "algorithms = ['HS256', 'ES256']")).expect("a verifier");
+    let error = mixed.verify(&hmac.token(&claims(&json!({})))).await.expect_err("a public key");
+    assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");
     let other = Signer { id: "two", ..one };
     let error = verifier.verify(&other.token(&claims(&json!({})))).await.expect_err("mismatch");
     assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");
@@ -399,7 +403,7 @@ fn contradictory_settings_are_refused() {
         let error = Verifier::new(config).expect_err(settings).to_string();
         assert!(error.contains(expected), "{settings}: {error}");
     }
-    for wrong in ["algorithms = ['HS256']", "algorithms = ['none']", "resource_server = 'x'"] {
+    for wrong in ["algorithms = ['HS1']", "algorithms = ['none']", "resource_server = 'x'"] {
         assert!(toml::from_str::<Config>(wrong).is_err(), "{wrong}");
     }
 }
