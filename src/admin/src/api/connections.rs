@@ -353,7 +353,9 @@ pub(super) async fn list_of_user(
 
 /// The connection of this name, if `caller` may see it.
 fn find(api: &Api, caller: &Caller, wanted: &str) -> Result<ConnectionStatus, ApiError> {
-    let id = wanted.rsplit_once('#').and_then(|(_, id)| id.parse().ok()).map(SessionId);
+    // Earlier releases separated the id with `#`.
+    let wanted = wanted.replace('#', "-");
+    let id = wanted.rsplit_once('-').and_then(|(_, id)| id.parse().ok()).map(SessionId);
     let found = api.broker()?.connection(id.ok_or(ApiError::NotFound)?);
     let is_it = |one: &ConnectionStatus| sees(caller)(one.user.as_ref()) && name(one) == wanted;
     found.filter(is_it).ok_or(ApiError::NotFound)

@@ -492,7 +492,7 @@ fn names(queues: &[Arc<str>]) -> Value {
 
 /// The name of a client in the list of connections; `None` for the broker itself.
 fn connection_name(client: &TracedClient) -> Option<String> {
-    client.address.map(|address| format!("{address}#{}", client.session))
+    client.address.map(|address| crate::mirror::session_name(address, client.session))
 }
 
 fn since_1970_ms(at: SystemTime) -> u64 {

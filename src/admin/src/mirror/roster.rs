@@ -3,6 +3,7 @@
 //! To read 10,000 connections from the broker and write their names takes 10 ms. Here each is read
 //! until it has entered a virtual host, and then no more.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -14,7 +15,12 @@ use crate::pace;
 
 /// The name by which the API identifies a connection.
 pub(crate) fn connection_name(connection: &ConnectionStatus) -> String {
-    format!("{}#{}", connection.peer.address, connection.id.0)
+    session_name(connection.peer.address, connection.id)
+}
+
+/// The same for the session of a client at `address`. Tools put it into URLs without escaping it.
+pub(crate) fn session_name(address: SocketAddr, id: SessionId) -> String {
+    format!("{address}-{id}")
 }
 
 /// A connection.

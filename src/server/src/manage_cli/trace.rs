@@ -217,11 +217,11 @@ mod tests {
         let publish = json!({
             "timestamp": 1_766_275_201_007_u64, "event": "publish", "exchange": "orders",
             "routing_key": "eu\u{1b}", "queues": ["a", "b"], "user": "anna",
-            "connection": "[::1]:5#7", "payload": "x\ny",
+            "connection": "[::1]:5-7", "payload": "x\ny",
         });
         assert_eq!(
             text(&publish),
-            "00:00:01.007  publish      orders/eu\\u{1b} → a,b  by anna [::1]:5#7\n    x\\ny"
+            "00:00:01.007  publish      orders/eu\\u{1b} → a,b  by anna [::1]:5-7\n    x\\ny"
         );
         let deliver = json!({
             "timestamp": 0, "event": "deliver", "exchange": "", "routing_key": "a", "queue": "a",

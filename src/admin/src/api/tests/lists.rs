@@ -90,7 +90,7 @@ async fn without_the_tag_monitoring_only_ones_own_connections_are_seen() {
     let world = World::start();
     let _clients = (world.connect("anna").await, world.connect("root").await);
     let of_anna = world.get("connections/username/anna").await.json;
-    let of_anna = of_anna[0]["name"].as_str().unwrap().replace('#', "%23");
+    let of_anna = of_anna[0]["name"].as_str().unwrap();
     let world = world.with_tags(&["management"]);
     for list in ["connections?sort=name", "connections?sort=recv_oct", "vhosts/%2F/connections"] {
         let seen = world.get(list).await.json;
