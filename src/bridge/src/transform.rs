@@ -74,6 +74,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
 fn add_shape(message: &mut Message) {
     if let Some((EncodingId::AMQP_1_0, head)) = &message.head
         && let Some(body) = Amqp10Encoding.typed_body(head, &message.body)
+        && !matches!(body, isthmus_model::Typed::Binary(_))
     {
         message.set_header(SHAPE, Value::String(shape::of(&body)));
     }

@@ -64,7 +64,7 @@ pub trait Encoding: Send + Sync {
     }
 
     /// The body with its types, if the publisher sent a map ([`Typed::Map`]) or a stream
-    /// ([`Typed::List`]).
+    /// ([`Typed::List`]); [`Typed::Binary`] for a value that only its own encoding can hold.
     fn typed_body(&self, _head: &[u8], _body: &[u8]) -> Option<Typed> {
         None
     }

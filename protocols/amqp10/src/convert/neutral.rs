@@ -174,6 +174,10 @@ impl Encoding for Amqp10Encoding {
 
     fn typed_body(&self, head: &[u8], _body: &[u8]) -> Option<Typed> {
         let body = Sections::read(head).ok()?.body;
+        if body.kind().is_some_and(|(_, code)| code == code::DESCRIBED) {
+            // JMS has no such type, and JSON would lose the descriptor.
+            return Some(Typed::Binary(Encoded::of(&{ body }.take().ok()?.1).0));
+        }
         let typed = (content(body) == Content::Json).then(|| typed_body(body));
         typed.filter(|typed| matches!(typed, Typed::Map(_) | Typed::List(_)))
     }

@@ -11,6 +11,7 @@ use crate::codec::{
 };
 
 const DEATHS: &str = "x-opt-deaths";
+const DELIVERY_COUNT: &str = "x-delivery-count";
 
 /// Who receives messages.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +58,12 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
         let mut map = Compound::map(out);
         map.insert(&Symbol(EXCHANGE), exchange.unwrap_or_else(|| batch.exchange(record)));
         map.insert(&Symbol(ROUTING_KEY), key.unwrap_or_else(|| batch.routing_key(record)));
-        annotate(&mut map, sections.annotations, added);
+        // RabbitMQ counts released messages here too, for which the broker has only the flag.
+        let is_counted = to.is_rabbitmq && delivery.redelivered;
+        if is_counted {
+            map.insert(&Symbol(DELIVERY_COUNT), &i64::from(delivery.delivery_count.max(1)));
+        }
+        annotate(&mut map, sections.annotations, added, is_counted);
         map.end();
     } else {
         write_section(out, descriptor::MESSAGE_ANNOTATIONS, sections.annotations);
@@ -150,11 +156,13 @@ pub(super) fn write_section(out: &mut Vec<u8>, descriptor: u64, section: Item<'_
 }
 
 /// Adds the publisher's annotations, and those of the broker and of consumers, which replace them.
-fn annotate(map: &mut Compound<'_>, own: Item<'_>, added: Option<&Annotations>) {
+fn annotate(map: &mut Compound<'_>, own: Item<'_>, added: Option<&Annotations>, is_counted: bool) {
     let is_dead = added.is_some_and(|added| !added.deaths.is_empty());
     let is_brokers = |name: &str| {
         let of_death = name.starts_with("x-first-death-") || name.starts_with("x-last-death-");
-        matches!(name, EXCHANGE | ROUTING_KEY) || is_dead && (of_death || name == DEATHS)
+        matches!(name, EXCHANGE | ROUTING_KEY)
+            || is_dead && (of_death || name == DEATHS)
+            || is_counted && name == DELIVERY_COUNT
     };
     let was_delayed = added.is_some_and(|added| added.delay_spent);
     for (key, value) in own.entries() {
@@ -162,7 +170,6 @@ fn annotate(map: &mut Compound<'_>, own: Item<'_>, added: Option<&Annotations>) 
             name if is_brokers(name) => {}
             name if added.is_some_and(|added| added.headers.get(name).is_some()) => {}
             // Whoever sends the message on must not have it delayed again.
-            "x-opt-delivery-delay" if was_delayed => {}
             DELAY if was_delayed => match to_value(value).held_for_ms() {
                 Some(ms) => map.insert(&key, &-i64::from(ms)),
                 None => map.insert(&key, &value),

@@ -17,13 +17,15 @@ use crate::codec::{
     Attach, Coordinator, Decode, Described, Encoded, Item, MODE_MIXED, Map, RECEIVER, SENDER,
     Source, Symbol, Symbols, Target, descriptor,
 };
-use crate::fault::{Fault, HANDLE_IN_USE, INVALID_FIELD, LIMIT_EXCEEDED};
+use crate::fault::{Fault, HANDLE_IN_USE, INVALID_FIELD, LIMIT_EXCEEDED, NOT_FOUND};
 
 /// The most links of one connection.
 const LINKS_MAX: usize = 10_000;
 
 /// The longest name of a link, which is kept for as long as the link.
 const NAME_BYTES_MAX: usize = 2048;
+
+pub(super) const DELAYED_DELIVERY: &str = "DELAYED_DELIVERY";
 
 const TRANSACTION_CAPABILITIES: [&str; 3] =
     ["amqp:local-transactions", "amqp:multi-txns-per-ssn", "amqp:multi-ssns-per-txn"];
@@ -124,6 +126,28 @@ impl Amqp10Session {
         node
     }
 
+    /// Refuses a temporary topic that no connection can have created, or that this one has deleted.
+    /// Temporary topics are only routing keys, so those of other connections cannot be looked up.
+    fn check_temporary_topic(&self, node: &Destination) -> Result<(), Fault> {
+        let Some(unique) = node.unique().filter(|_| node.kind() == Kind::TemporaryTopic) else {
+            return Ok(());
+        };
+        let may_exist = match unique.strip_prefix(&self.name_prefix()) {
+            Some(link) => link.parse().map(ConsumerId).is_ok_and(|link| {
+                let of_publisher = self.publishers.get(&link).map(|link| &link.temporary);
+                let of_consumer = self.consumers.get(&link).map(|link| &link.temporary);
+                of_publisher.or(of_consumer).is_some_and(|its| its.as_ref() == Some(node))
+            }),
+            // Every protocol begins these names with 128 bits in hexadecimal.
+            None => unique.split_once('.').is_some_and(|(owner, _)| {
+                owner.len() == 32 && owner.bytes().all(|digit| digit.is_ascii_hexdigit())
+            }),
+        };
+        let text =
+            || format!("temporary topic '{unique}' does not exist: create one with a dynamic link");
+        if may_exist { Ok(()) } else { Err(Fault::new(NOT_FOUND, text())) }
+    }
+
     fn plan_publisher(
         &self,
         place: Place,
@@ -158,6 +182,7 @@ impl Amqp10Session {
             Some(MANAGEMENT) => Node::Management(request.name.into()),
             Some(text) => {
                 let address = Address::parse(text, kind_of_terminus(target.capabilities))?;
+                address.nodes.iter().try_for_each(|node| self.check_temporary_topic(node))?;
                 prepare_target(&address, tasks);
                 Node::Messages(Router::fixed(address))
             }
@@ -201,6 +226,8 @@ impl Amqp10Session {
     fn send_attach(&mut self, place: Place, request: &Attach<'_>, terminus: Item<'_>) {
         let paired = Encoded::of(&Map(&[(Symbol("paired"), &true)]));
         let is_paired = request.properties.get("paired").as_bool() == Some(true);
+        let wants_delays = request.desired_capabilities.contains(DELAYED_DELIVERY);
+        let offered = Encoded::of(&Symbols(wants_delays.then_some(DELAYED_DELIVERY).as_slice()));
         let common = Attach {
             name: request.name,
             handle: place.handle,
@@ -223,6 +250,7 @@ impl Amqp10Session {
                 rcv_settle_mode: Some(0),
                 source: request.source,
                 target: terminus,
+                offered_capabilities: offered.item(),
                 max_message_size: Some(self.config.message_bytes_max as u64),
                 ..common
             },

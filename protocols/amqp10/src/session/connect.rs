@@ -10,6 +10,7 @@ use isthmus_contract::{
 use isthmus_model::{IfOpen, Time};
 
 use super::Amqp10Session;
+use super::attach::DELAYED_DELIVERY;
 use super::detach::Ending;
 use super::operation::{Goal, Task};
 use crate::codec::frame::{self, AMQP_HEADER, HEARTBEAT, MIN_MAX_BYTES, SASL_HEADER};
@@ -26,7 +27,7 @@ const COMPATIBLE_VERSION: &str = "4.2.0";
 
 const SOLE_CONNECTION: &str = "sole-connection-for-container";
 const CAPABILITIES: [&str; 5] =
-    ["ANONYMOUS-RELAY", "DELAYED_DELIVERY", "SHARED-SUBS", SOLE_CONNECTION, "LINK_PAIR_V1_0"];
+    ["ANONYMOUS-RELAY", DELAYED_DELIVERY, "SHARED-SUBS", SOLE_CONNECTION, "LINK_PAIR_V1_0"];
 
 /// The value of `sole-connection-enforcement-policy` that closes the existing connection.
 const CLOSE_EXISTING: u64 = 1;
@@ -59,6 +60,8 @@ pub(super) struct Peer {
     pub(super) container_id: String,
     pub(super) properties: Encoded,
     pub(super) is_jms: bool,
+    /// Whether it names its virtual host as RabbitMQ's clients do, and is not known to be another.
+    expects_rabbitmq: bool,
     /// The largest frame that it accepts.
     pub(super) frame_bytes_max: usize,
     pub(super) handshake_deadline: Time,
@@ -75,6 +78,7 @@ impl Peer {
             container_id: String::new(),
             properties: Encoded::default(),
             is_jms: false,
+            expects_rabbitmq: false,
             frame_bytes_max: MIN_MAX_BYTES as usize,
             handshake_deadline: now + handshake_timeout,
             idle: IdleTimer::new(now),
@@ -207,6 +211,7 @@ impl Amqp10Session {
         self.config.channel_max = self.config.channel_max.min(open.channel_max.unwrap_or(u16::MAX));
         if let Some(vhost) = open.hostname.and_then(|name| name.strip_prefix("vhost:")) {
             self.config.vhost = vhost.into();
+            self.peer.expects_rabbitmq = product.is_empty() || product.contains("rabbitmq");
         }
 
         let login = self.implicit_credentials().filter(|_| self.peer.mechanism.is_none());
@@ -239,6 +244,11 @@ impl Amqp10Session {
             Some(CommandError::Locked(text)) => {
                 let info = Encoded::of(&Map(&[(Symbol("invalid-field"), &Symbol("container-id"))]));
                 self.fail(&Fault { info, ..Fault::new(INVALID_FIELD, text) });
+            }
+            // RabbitMQ hangs up without an `open`. After one, its Python client reconnects for ever.
+            Some(error) if self.peer.expects_rabbitmq && !error.is_temporary() => {
+                self.close_reason = Some(Fault::from(error).to_string());
+                self.phase = Phase::Closed;
             }
             Some(error) => self.fail(&error.into()),
         }

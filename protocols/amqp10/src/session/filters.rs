@@ -75,7 +75,8 @@ impl<'a> Filters<'a> {
                     wanted.is_sql = kind == descriptor::SQL_FILTER;
                     filters.selector = Some(text);
                 }
-                (descriptor::NO_LOCAL_FILTER, _) if !is_queue => filters.no_local = true,
+                // JMS gives it no meaning for queues; ActiveMQ returns it for them too.
+                (descriptor::NO_LOCAL_FILTER, _) => filters.no_local = !is_queue,
                 (descriptor::PROPERTIES_FILTER, _) if is_queue => {
                     wanted.add(to_table(value), true)?
                 }

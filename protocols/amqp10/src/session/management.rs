@@ -22,7 +22,7 @@ use super::publish::Incoming;
 use super::{Amqp10Session, LinkId};
 use crate::codec::{
     ACCEPTED, Compound, Decode, Described, Encode, Encoded, Item, Map, Properties, Sections,
-    Strings, descriptor,
+    Strings, code, descriptor,
 };
 use crate::convert::value::to_table;
 use crate::fault::{Fault, LIMIT_EXCEEDED, PRECONDITION_FAILED};
@@ -292,6 +292,11 @@ impl Amqp10Session {
     /// Responds to a request, or takes its second step.
     pub(super) fn managed(&mut self, mut request: Request, result: Result<Reply, CommandError>) {
         let (status, body) = match (std::mem::replace(&mut request.next, Next::Respond), result) {
+            // A missing queue has no bindings.
+            (Next::ListBindings(def), Err(CommandError::NotFound(_))) => {
+                (200, binding_list(&def, &[]))
+            }
+            (Next::Unbind(..), Err(CommandError::NotFound(_))) => (204, Encoded::default()),
             (_, Err(error)) => (status_of(&error), Encoded::of(&error.to_string().as_str())),
             (Next::Describe(name, status), Ok(Reply::QueueDescription(queue))) => {
                 (status, self.queue_info(&name, &queue))
@@ -328,12 +333,14 @@ impl Amqp10Session {
     fn queue_info(&self, name: &str, queue: &QueueDescription) -> Encoded {
         let kind = queue.arguments.get("x-queue-type").and_then(Value::as_str);
         let node = &*self.config.node;
+        // RabbitMQ's JavaScript client compares these with 1, which only this encoding gives it.
+        let flag = |is_set| Item { code: code::BOOLEAN, data: if is_set { &[1] } else { &[0] } };
         Encoded::of(&Map(&[
             ("name", &name),
             ("vhost", &&*self.config.vhost),
-            ("durable", &queue.is_durable),
-            ("exclusive", &queue.is_exclusive),
-            ("auto_delete", &queue.auto_delete),
+            ("durable", &flag(queue.is_durable)),
+            ("exclusive", &flag(queue.is_exclusive)),
+            ("auto_delete", &flag(queue.auto_delete)),
             ("type", &kind.unwrap_or("classic")),
             ("arguments", &queue.arguments),
             ("message_count", &queue.ready),

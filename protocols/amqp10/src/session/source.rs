@@ -111,13 +111,20 @@ impl Plan<'_> {
 /// The source of a subscription that a client has asked for by its name alone.
 pub(super) fn stored_source(found: &Subscription) -> Encoded {
     let topics: Vec<String> = found.topics.iter().map(Destination::name).collect();
+    // The keys are those of ActiveMQ and Artemis.
     let mut filter = Encoded::default();
     let mut map = Compound::map(&mut filter.0);
     if let Some(selector) = &found.selector {
-        map.insert(&Symbol("jms-selector"), &Described(descriptor::SELECTOR_FILTER, &**selector));
+        map.insert(
+            &Symbol("apache.org:selector-filter:string"),
+            &Described(descriptor::SELECTOR_FILTER, &**selector),
+        );
     }
     if found.no_local {
-        map.insert(&Symbol("no-local"), &Described(descriptor::NO_LOCAL_FILTER, Item::EMPTY_LIST));
+        map.insert(
+            &Symbol("apache.org:no-local-filter:list"),
+            &Described(descriptor::NO_LOCAL_FILTER, Item::EMPTY_LIST),
+        );
     }
     map.end();
     let capabilities = Encoded::of(&Symbols(&["topic", "shared"][..=usize::from(found.shared)]));

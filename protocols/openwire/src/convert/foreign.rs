@@ -23,6 +23,10 @@ use crate::codec::{EndpointId, Fields, MessageId, Text, WireDestination, types};
 /// ActiveMQ's property for why a message was dead-lettered.
 pub(crate) const FAILURE_CAUSE: &str = "dlqDeliveryFailureCause";
 
+/// Properties that only repeat a JMS sender's `JMSDestination`, `JMSExpiration` and `JMSMessageID`.
+/// Their names are no JMS identifiers, so an application that copies all properties would fail.
+const IN_JMS_HEADERS: [&str; 3] = ["isthmus-to", "isthmus-absolute-expiry-time", MESSAGE_ID];
+
 const DEFAULT_PRIORITY: u8 = 4;
 const PRIORITY_MAX: u8 = 9;
 
@@ -98,6 +102,9 @@ pub(crate) fn converted(
     let number = |value: &Value| value.as_i64().or_else(|| value.as_str()?.parse().ok());
     let group_sequence = neutral.headers.get(GROUP_SEQUENCE).and_then(number).unwrap_or(0);
     let mut entries = properties_of(&mut neutral, encoding.and_then(|e| e.typed_headers(stored)));
+    if encoding.is_some_and(|encoding| encoding.is_jms(stored)) {
+        entries.retain(|(name, _)| !IN_JMS_HEADERS.contains(&&**name));
+    }
     if let Some(annotations) = annotations {
         let added = added_properties(annotations);
         entries.retain(|(name, _)| !is_replaced(name, &added, annotations));
@@ -160,7 +167,7 @@ fn unsalted_id(delivery: &Delivery, record: &Record, sequence: Sequence) -> Stri
     format!("ID:isthmus-{hash:x}:{}:1:{sequence}", delivery.queue)
 }
 
-/// The type of JMS message for a body, and its content if that is a map or a stream. A content type
+/// The type of JMS message for a body, and its content if that is not the body itself. A content type
 /// that only says what the type says is removed.
 fn body_of(neutral: &mut Properties, body: &[u8], typed: Option<Typed>) -> (u8, Option<Vec<u8>>) {
     let shape = neutral.headers.get(SHAPE).and_then(Value::as_str);
@@ -178,6 +185,7 @@ fn body_of(neutral: &mut Properties, body: &[u8], typed: Option<Typed>) -> (u8, 
             items.iter().for_each(|item| values::write(&mut content, item));
             (types::STREAM_MESSAGE, Some(content))
         }
+        Some(Typed::Binary(bytes)) => (types::BYTES_MESSAGE, Some(bytes)),
         _ if media == JAVA_OBJECT => (types::OBJECT_MESSAGE, None),
         _ if body.is_empty() && shape == Some(shape::NO_BODY) => return (types::MESSAGE, None),
         _ if neutral.body_is_text.unwrap_or(looks_textual) && str::from_utf8(body).is_ok() => {
