@@ -398,6 +398,11 @@ impl Broker {
         self.0.connections.encodings
     }
 
+    /// The types of exchanges. From this call on, turns keep a copy of the topology for it.
+    pub fn exchange_kinds(&self) -> crate::ExchangeKinds {
+        crate::ExchangeKinds::new(&self.0.connections.prefilter)
+    }
+
     /// What routing needs to look into messages.
     pub fn readers(&self) -> Readers {
         self.0.connections.prefilter.readers

@@ -85,6 +85,7 @@ pub use leader_services::{LeaderService, ServiceRunner};
 pub use logins::{LoginCount, LoginCounts, LoginSource};
 pub use member::{ClusterOptions, HandOverError, Membership};
 pub use peer::{CertificateIdentity, Peer, TlsPeer};
+pub use prefilter::ExchangeKinds;
 pub use recovery::RecoveryError;
 pub use refusals::{Refusal, RefusalKind, RefusalLog};
 pub use registry::ConnectionStatus;

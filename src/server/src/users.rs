@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use isthmus_admin::Api;
 use isthmus_auth::{
     AccessKeys, Authenticator, Backend as Asked, Directory, FormError, GUEST, HashCost, HashError,
-    Hashing, Internal, KeyRing, Ldap, Logins, OAuth2, Permission, Rehashed, SharedDirectory,
+    Hashing, Http, Internal, KeyRing, Ldap, Logins, OAuth2, Permission, Rehashed, SharedDirectory,
     StartError, User,
 };
 use isthmus_broker::OnSettings;
@@ -34,6 +34,8 @@ pub(crate) struct Users {
     pub(crate) directory: SharedDirectory,
     pub(crate) hashing: Hashing,
     pub(crate) logins: Arc<Logins>,
+    /// The HTTP backend among them, if it is used.
+    pub(crate) http: Option<Http>,
     /// The keys of internal users for signed requests, and the key ring that encrypts them.
     pub(crate) access_keys: AccessKeys,
     rehashed: Arc<Mutex<mpsc::Receiver<Rehashed>>>,
@@ -57,9 +59,21 @@ pub(crate) enum UsersError {
     /// The directory cannot be asked.
     #[error("auth.ldap: {0}")]
     Ldap(#[from] isthmus_ldap::ConfigError),
+    /// The HTTP service cannot be asked.
+    #[error("auth.http: {0}")]
+    Http(#[from] isthmus_auth_http::ConfigError),
     /// The broker refuses to create the first user.
     #[error("cannot create the user {GUEST}: {0}")]
     First(CommandError),
+}
+
+/// The HTTP backend, if it is used.
+fn http_backend(auth: &Auth, directory: &SharedDirectory) -> Result<Option<Http>, UsersError> {
+    if !auth.backends.0.contains(&Backend::Http) {
+        return Ok(None);
+    }
+    let service = isthmus_auth_http::Service::new(auth.http.config())?;
+    Ok(Some(Http::new(service, auth.http.cache.0, Arc::clone(directory), auth.certificate_user.0)))
 }
 
 /// The authentication backends, in the order in which a login tries them.
@@ -67,6 +81,7 @@ fn backends(
     auth: &Auth,
     directory: &SharedDirectory,
     hashing: &Hashing,
+    http: Option<&Http>,
     rehashed: &mpsc::Sender<Rehashed>,
 ) -> Result<Vec<Box<dyn Asked>>, UsersError> {
     let mut backends: Vec<Box<dyn Asked>> = Vec::new();
@@ -82,6 +97,7 @@ fn backends(
                 let verifier = isthmus_oauth2::Verifier::new(auth.oauth2.config())?;
                 Box::new(OAuth2::new(verifier, directory))
             }
+            Backend::Http => Box::new(http.expect("it was created for this entry").clone()),
             Backend::Ldap => {
                 let ldap = isthmus_ldap::Directory::new(auth.ldap.config())?;
                 Box::new(Ldap::new(ldap, directory))
@@ -110,7 +126,8 @@ impl Users {
         let directory = SharedDirectory::new(ArcSwap::default());
         let (sender, rehashed) = mpsc::channel(REHASHED_MAX);
         let rehashed = Arc::new(Mutex::new(rehashed));
-        let backends = backends(auth, &directory, &hashing, &sender)?;
+        let http = http_backend(auth, &directory)?;
+        let backends = backends(auth, &directory, &hashing, http.as_ref(), &sender)?;
         let logins =
             Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
         let key_ring = ring_secret::key_ring(config)?;
@@ -120,7 +137,7 @@ impl Users {
             false => SharedDirectory::default(),
         };
         let access_keys = AccessKeys::new(signing, key_ring, hashing.clone());
-        Ok(Users { directory, hashing, logins: Arc::new(logins), access_keys, rehashed })
+        Ok(Users { directory, hashing, http, logins: Arc::new(logins), access_keys, rehashed })
     }
 
     /// Stores the hashes that logins compute in place of imported ones.

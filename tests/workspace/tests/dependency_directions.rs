@@ -20,6 +20,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-iam", &[]),
     ("isthmus-core", &["isthmus-model", "isthmus-pattern"]),
     ("isthmus-storage", &[]),
+    ("isthmus-auth-http", &["isthmus-outbound"]),
     ("isthmus-oauth2", &["isthmus-outbound"]),
     ("isthmus-ldap", &["isthmus-ciphers", "isthmus-pattern"]),
     ("isthmus-cluster", &["isthmus-ciphers", "isthmus-platform", "isthmus-storage"]),
@@ -43,6 +44,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-iam",
             "isthmus-oauth2",
             "isthmus-ldap",
+            "isthmus-auth-http",
         ],
     ),
     (

@@ -39,7 +39,7 @@ impl CertificateName {
         }
     }
 
-    fn of(self, certificate: &CertificateIdentity) -> Option<&str> {
+    pub(crate) fn of(self, certificate: &CertificateIdentity) -> Option<&str> {
         match self {
             CertificateName::CommonName => certificate.common_name.as_deref(),
             CertificateName::DistinguishedName => Some(&certificate.subject),

@@ -6,7 +6,7 @@
 //! - [`Directory`]: a snapshot of all of these, indexed for look-ups.
 //! - [`Authenticator`]: verifies passwords, on one or two dedicated threads.
 //! - [`Logins`]: authenticates a client by asking one [`Backend`] after the other: [`Internal`]
-//!   (the users above, by password or certificate), [`OAuth2`] (access tokens), [`Ldap`].
+//!   (the users above, by password or certificate), [`OAuth2`] (access tokens), [`Ldap`], [`Http`].
 //! - [`KeyRing`]: the keys that all nodes share; [`AccessKeys`]: the users' keys for signed requests.
 //! - [`iam`]: the IAM policies of users, and roles.
 //! - [`Access`]: what an internal user may do in one virtual host; checked for every action.
@@ -20,6 +20,7 @@ mod backend;
 mod cipher;
 mod directory;
 mod hashers;
+mod http;
 pub mod iam;
 mod internal;
 mod key_ring;
@@ -29,6 +30,7 @@ mod may;
 mod oauth2;
 mod password;
 mod password_file;
+mod remote;
 mod user;
 
 pub use access::Access;
@@ -37,6 +39,7 @@ pub use admission::LoginClass;
 pub use authenticator::{Authenticator, Rehashed, StartError};
 pub use backend::{Attempt, Backend, Refusal, RefusalKind};
 pub use directory::{Directory, SharedDirectory};
+pub use http::Http;
 pub use internal::{CertificateName, Internal};
 pub use key_ring::{KeyRing, RingError, RingState};
 pub use ldap::Ldap;

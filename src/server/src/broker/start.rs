@@ -144,6 +144,9 @@ pub(super) fn start(
         Some(peers) => peers.start_broker(options, log),
         None => isthmus_broker::Broker::start(options, Combining::start),
     };
+    if let (Ok(broker), Some(http)) = (&started, &users.http) {
+        http.set_exchanges(broker.exchange_kinds());
+    }
     started.map_err(|source| {
         let path = config.data_dir().display().to_string();
         BrokerError::Recovery { path, source }

@@ -21,10 +21,16 @@ pub(crate) enum Backend {
     OAuth2,
     /// An LDAP directory.
     Ldap,
+    /// An HTTP service.
+    Http,
 }
 
-const BACKENDS: [(&str, Backend); 3] =
-    [("internal", Backend::Internal), ("oauth2", Backend::OAuth2), ("ldap", Backend::Ldap)];
+const BACKENDS: [(&str, Backend); 4] = [
+    ("internal", Backend::Internal),
+    ("oauth2", Backend::OAuth2),
+    ("ldap", Backend::Ldap),
+    ("http", Backend::Http),
+];
 
 /// The backends, in the order in which a login tries them.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,7 +51,9 @@ impl Setting for Backends {
                 return Err(match nearest(&name, names) {
                     Some(nearest) => format!("unknown backend `{name}`; did you mean `{nearest}`?"),
                     None => {
-                        format!("unknown backend `{name}`; there are internal, oauth2 and ldap")
+                        format!(
+                            "unknown backend `{name}`; there are internal, oauth2, ldap and http"
+                        )
                     }
                 });
             };
@@ -158,7 +166,7 @@ impl OAuth2 {
         let error = self.config().validate().err()?;
         let key = match error {
             ConfigError::NoResourceServer => "auth.oauth2.resource_server_id",
-            ConfigError::NoAlgorithm => "auth.oauth2.algorithms",
+            ConfigError::NoAlgorithm | ConfigError::SecretAtUrl => "auth.oauth2.algorithms",
             ConfigError::Url(_) => "auth.oauth2.jwks_url",
             ConfigError::KeySource | ConfigError::Keys(_) => "auth.oauth2.jwks_file",
         };
@@ -346,11 +354,11 @@ impl Setting for Password {
     }
 }
 
-fn text(text: &str) -> Option<String> {
+pub(super) fn text(text: &str) -> Option<String> {
     Some(text).filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
-fn path(path: &PathBuf) -> Option<PathBuf> {
+pub(super) fn path(path: &PathBuf) -> Option<PathBuf> {
     Some(path).filter(|path| !path.as_os_str().is_empty()).cloned()
 }
 

@@ -2,8 +2,10 @@
 
 /// Keys and sections of `rabbitmq.conf` and the like, each with what to use instead. A section
 /// stands for everything in it.
-const ELSEWHERE: [(&str, &str); 40] = [
+const ELSEWHERE: [(&str, &str); 42] = [
     ("auth_backends", "`auth.backends`"),
+    ("auth_cache", "`auth.http.cache` or `auth.ldap.cache`"),
+    ("auth_http", "[auth.http]"),
     ("auth_ldap", "[auth.ldap]"),
     ("auth_oauth2", "[auth.oauth2]"),
     ("channel_max", "`limits.channels_max`"),

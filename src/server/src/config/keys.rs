@@ -46,6 +46,7 @@ impl Keys {
         keys.extend(cluster_keys());
         keys.extend(oauth2_keys());
         keys.extend(ldap_keys());
+        keys.extend(auth_http_keys());
         Self(keys)
     }
 
@@ -416,6 +417,30 @@ fn oauth2_keys() -> Vec<Key> {
         plain("auth.oauth2.resource_server_type", |c| &mut c.auth.oauth2.resource_server_type),
         plain("auth.oauth2.scope_prefix", |c| &mut c.auth.oauth2.scope_prefix),
         plain("auth.oauth2.scope_aliases", |c| &mut c.auth.oauth2.scope_aliases),
+    ]
+}
+
+fn auth_http_keys() -> Vec<Key> {
+    vec![
+        plain("auth.http.http_method", |c| &mut c.auth.http.http_method),
+        plain("auth.http.user_path", |c| &mut c.auth.http.user_path),
+        plain("auth.http.vhost_path", |c| &mut c.auth.http.vhost_path),
+        plain("auth.http.resource_path", |c| &mut c.auth.http.resource_path),
+        plain("auth.http.topic_path", |c| &mut c.auth.http.topic_path),
+        plain("auth.http.ca_file", |c| &mut c.auth.http.ca_file),
+        plain("auth.http.certificate", |c| &mut c.auth.http.certificate),
+        plain("auth.http.key", |c| &mut c.auth.http.key),
+        ranged(
+            "auth.http.connection_timeout",
+            |c| &mut c.auth.http.connection_timeout,
+            REQUEST_TIMEOUT,
+        ),
+        ranged("auth.http.request_timeout", |c| &mut c.auth.http.request_timeout, REQUEST_TIMEOUT),
+        ranged(
+            "auth.http.cache",
+            |c| &mut c.auth.http.cache,
+            TimeSpan::secs(0)..=TimeSpan::secs(86_400),
+        ),
     ]
 }
 

@@ -7,6 +7,7 @@
 //! concerns several keys. Every step reports all the problems it finds.
 
 mod alarms;
+mod auth_http;
 mod aws;
 mod backends;
 mod bridges;
@@ -203,6 +204,8 @@ pub(crate) struct Auth {
     pub(crate) oauth2: OAuth2,
     /// `[auth.ldap]`
     pub(crate) ldap: Ldap,
+    /// `[auth.http]`
+    pub(crate) http: auth_http::AuthHttp,
     /// Memory argon2id uses for a new password hash.
     pub(crate) argon2_memory_bytes: ByteSize,
     /// Passes argon2id makes over that memory.
@@ -255,6 +258,7 @@ impl Default for Auth {
             secret_file: PathBuf::new(),
             oauth2: OAuth2::default(),
             ldap: Ldap::default(),
+            http: auth_http::AuthHttp::default(),
             // OWASP's recommendation for argon2id, about 20 ms on a server core.
             argon2_memory_bytes: ByteSize::mib(19),
             argon2_iterations: 2,
@@ -457,6 +461,7 @@ impl Config {
                 Backend::Internal => None,
                 Backend::OAuth2 => self.auth.oauth2.check(),
                 Backend::Ldap => self.auth.ldap.check(),
+                Backend::Http => self.auth.http.check(),
             };
             if let Some((key, message)) = problem {
                 report(key, message);

@@ -1,0 +1,208 @@
+//! Permissions that a remote server decides: an LDAP directory or an HTTP service. Only the
+//! connection that asks waits for it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use isthmus_broker::{Access, Denied, Entering};
+use isthmus_model::{Action, Resource};
+use parking_lot::Mutex;
+
+use crate::access::refused_action;
+use crate::backend;
+
+/// Cached answers per session, not counting those that the current command still needs.
+const ANSWERS_MAX: usize = 1024;
+
+/// The shortest interval at which open consumers are checked again, however short the cache is.
+const RECHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// A permission check in a virtual host.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Question {
+    /// For the virtual host itself.
+    Vhost,
+    /// For a queue or an exchange: its [kind](Resource::kind) and name.
+    Resource(Action, &'static str, Box<str>),
+    /// For an exchange and a routing key.
+    Topic(Action, Box<str>, Box<str>),
+}
+
+/// Why a question has no answer. Access is refused either way.
+pub(crate) struct Failure {
+    pub(crate) why: String,
+    /// Whether the client is told to retry.
+    pub(crate) is_outage: bool,
+}
+
+/// Decides what one user may do.
+pub(crate) trait Authority: Send + Sync + 'static {
+    /// What the log calls a request to it.
+    const NAME: &str;
+
+    /// `client` is the client's identifier, or empty.
+    fn ask(
+        &self,
+        vhost: &str,
+        client: &str,
+        question: &Question,
+    ) -> impl Future<Output = Result<bool, Failure>> + Send;
+
+    fn cache_lifetime(&self) -> Duration;
+
+    /// The answer for every queue and exchange, if it needs no request.
+    fn knows_resources(&self) -> Option<bool> {
+        None
+    }
+
+    /// The answer for every routing key of `exchange`, if it needs no request.
+    fn knows_topic(&self, vhost: &str, exchange: &str) -> Option<bool>;
+
+    /// Whether every publish is allowed without a request.
+    fn writes_everything(&self) -> bool {
+        false
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Answer {
+    /// `None` if the server is unavailable.
+    allowed: Option<bool>,
+    /// `None` if the request failed: the next command asks again.
+    at: Option<Instant>,
+}
+
+/// A user in a virtual host; shared with the requests in progress, which add their answers.
+struct Subject<A> {
+    authority: Arc<A>,
+    user: Arc<str>,
+    vhost: Arc<str>,
+    answers: Mutex<HashMap<Question, Answer>>,
+}
+
+impl<A: Authority> Subject<A> {
+    /// Asks the server and caches its answer.
+    async fn ask(&self, client: &str, question: Question) -> Option<bool> {
+        let answer = match self.authority.ask(&self.vhost, client, &question).await {
+            Ok(allowed) => Answer { allowed: Some(allowed), at: Some(Instant::now()) },
+            Err(Failure { why: error, is_outage }) => {
+                let (user, vhost) = (self.user.escape_debug(), self.vhost.escape_debug());
+                tracing::warn!(%user, %vhost, %error, "{} failed; access refused", A::NAME);
+                Answer { allowed: (!is_outage).then_some(false), at: None }
+            }
+        };
+        self.answers.lock().insert(question, answer);
+        answer.allowed
+    }
+}
+
+/// Asks whether `user` may enter `vhost`.
+pub(crate) fn enter<A: Authority>(authority: Arc<A>, user: Arc<str>, vhost: Arc<str>) -> Entering {
+    let lifetime = authority.cache_lifetime();
+    let subject = Arc::new(Subject { authority, user, vhost, answers: Mutex::default() });
+    Box::pin(async move {
+        if !subject.ask("", Question::Vhost).await.ok_or_else(backend::unavailable)? {
+            return Err(backend::vhost_refused(&subject.user, &subject.vhost));
+        }
+        let (client, checked_at) = (Arc::default(), Instant::now());
+        let access = RemoteAccess { subject, client, lifetime, is_asking: false, checked_at };
+        Ok(Box::new(access) as Box<dyn Access>)
+    })
+}
+
+/// What a user may do in a virtual host. Answers of the server are cached.
+struct RemoteAccess<A> {
+    subject: Arc<Subject<A>>,
+    /// The client's identifier; empty until the protocol session has told it.
+    client: Arc<str>,
+    lifetime: Duration,
+    /// A command waits for answers. Until it is decided, none expires: a command that needs several
+    /// would otherwise ask for ever.
+    is_asking: bool,
+    /// When open consumers were last checked.
+    checked_at: Instant,
+}
+
+impl<A: Authority> RemoteAccess<A> {
+    /// The cached answer, or the request that will add it to the cache.
+    fn ask(&mut self, question: Question) -> Result<bool, Denied> {
+        let known = self.subject.answers.lock().get(&question).copied();
+        if let Some(answer) = known
+            && (self.is_asking || self.is_fresh(&answer))
+        {
+            return answer.allowed.ok_or_else(|| backend::unavailable().into());
+        }
+        if !std::mem::replace(&mut self.is_asking, true) {
+            // Nothing expires from here on, so what has expired must not be found.
+            self.subject.answers.lock().retain(|_, answer| self.is_fresh(answer));
+        }
+        let (subject, client) = (Arc::clone(&self.subject), Arc::clone(&self.client));
+        Err(Denied::Asking(Box::pin(async move {
+            subject.ask(&client, question).await;
+        })))
+    }
+
+    fn is_fresh(&self, answer: &Answer) -> bool {
+        answer.at.is_some_and(|at| at.elapsed() < self.lifetime)
+    }
+
+    fn refused(&self, action: Action, what: &str) -> Denied {
+        refused_action(action, what, &self.subject.vhost, &self.subject.user).into()
+    }
+}
+
+impl<A: Authority> Access for RemoteAccess<A> {
+    fn check(&mut self, action: Action, resource: Resource<'_>) -> Result<(), Denied> {
+        // So that consumers end when their user loses the whole virtual host.
+        if action == Action::Read && !self.ask(Question::Vhost)? {
+            return Err(backend::vhost_refused(&self.subject.user, &self.subject.vhost).into());
+        }
+        let (kind, name) = (resource.kind(), resource.name());
+        let known = self.subject.authority.knows_resources();
+        if known.map_or_else(|| self.ask(Question::Resource(action, kind, name.into())), Ok)? {
+            return Ok(());
+        }
+        Err(self.refused(action, &format!("{kind} '{name}'")))
+    }
+
+    fn check_topic(&mut self, action: Action, exchange: &str, key: &str) -> Result<(), Denied> {
+        let known = self.subject.authority.knows_topic(&self.subject.vhost, exchange);
+        let exchange = Resource::Exchange(exchange).name();
+        if known
+            .map_or_else(|| self.ask(Question::Topic(action, exchange.into(), key.into())), Ok)?
+        {
+            return Ok(());
+        }
+        Err(self.refused(action, &format!("topic '{key}' in exchange '{exchange}'")))
+    }
+
+    fn take_recheck_due(&mut self) -> bool {
+        let is_due = self.checked_at.elapsed() >= self.lifetime.max(RECHECK_INTERVAL_MIN);
+        if is_due {
+            self.checked_at = Instant::now();
+        }
+        is_due
+    }
+
+    fn writes_everything(&mut self) -> bool {
+        self.subject.authority.writes_everything()
+    }
+
+    fn identify(&mut self, client: &str) {
+        if *self.client != *client {
+            self.client = client.into();
+            self.subject.answers.lock().clear();
+        }
+    }
+
+    fn decided(&mut self) {
+        if !std::mem::take(&mut self.is_asking) {
+            return;
+        }
+        let mut answers = self.subject.answers.lock();
+        if answers.len() > ANSWERS_MAX {
+            answers.clear();
+        }
+    }
+}
