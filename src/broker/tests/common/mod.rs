@@ -127,6 +127,7 @@ impl Setup {
             encodings: self.encodings,
             authenticate: Arc::clone(&self.authenticate),
             filters: isthmus_model::BindingFilters::default(),
+            delivery_checks: None,
             on_settings: Box::new(|_| {}),
             vhosts: vec![VHOST.to_owned()],
             outbox_bytes_max: self.outbox_bytes_max,
