@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::advisory::AdvisoryOp;
 use crate::{
     Attach, Batch, BranchKey, ChangeLeases, ConsumerId, Credit, DiscardReason, Enqueue, Note,
     NotesOf, OpenSession, Recall, Resolution, SettingKey, Settlement, Table, Take, Time, Token,
@@ -159,6 +160,8 @@ pub enum Command {
         /// Which step.
         op: TwoPhaseOp,
     },
+    /// Register a producer, or enqueue advisories. It is not answered.
+    Advisory(AdvisoryOp),
     /// Act on a queue as an operator would.
     Manage {
         /// Names the answer.

@@ -6,6 +6,7 @@
 //! never copied on its way from one connection to any number of others.
 
 mod access;
+pub mod advisory;
 mod batch_builder;
 mod behaviour;
 pub mod binding;

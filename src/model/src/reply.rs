@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::advisory::Reports;
 use crate::{
     Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Table, Taken, Use, Xid,
 };
@@ -65,6 +66,8 @@ pub enum Reply {
     Branch(BranchState),
     /// Branches that wait for their coordinator.
     Xids(Vec<Xid>),
+    /// Events for an advisory subscription, with the token [`REPORTS`](crate::advisory::REPORTS).
+    Advisories(Box<Reports>),
 }
 
 /// A message that no queue took.

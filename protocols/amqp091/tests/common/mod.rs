@@ -307,7 +307,10 @@ impl Broker {
             | Command::Take(_)
             | Command::GiveUp { .. }
             | Command::ChangeLeases(_) => panic!("AMQP 0-9-1 has no leases"),
-            Command::Annotate { .. } | Command::TwoPhase { .. } | Command::Request(_) => {
+            Command::Advisory(_)
+            | Command::Annotate { .. }
+            | Command::TwoPhase { .. }
+            | Command::Request(_) => {
                 panic!("not of AMQP 0-9-1")
             }
             Command::OpenSession(_)

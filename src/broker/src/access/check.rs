@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use isthmus_contract::{Command, ManageOp, Publish};
+use isthmus_model::advisory::AdvisoryOp;
 use isthmus_model::{
     BRIDGE_CLIENT_PREFIX, Batch, CommandError, Encodings, RecordFlags, Span, Token, TopologyChange,
     TransactionId,
 };
 
 use super::needs::{
-    check_change, check_read, check_recall, check_record, check_transfer, check_write,
+    check_change, check_later, check_read, check_recall, check_record, check_transfer, check_write,
 };
 use super::{Access, Asking, Denied};
 use crate::owned::Owned;
@@ -142,6 +143,15 @@ fn look_at(
             let check = |at| check_record(access, encodings, &will?.batch, at).err();
             (open.token, (0..records).find_map(check).map_or(Ok(()), Err))
         }
+        Command::Advisory(AdvisoryOp::OpenProducer(_, to)) => {
+            match check_later(access, owned, &to.writing()) {
+                // Its client is told when it sends.
+                Err(Denied::Refused(_)) => {
+                    return Checked { command: None, ..Checked::allowed(command) };
+                }
+                result => (Token::SILENT, result),
+            }
+        }
         Command::Recall(recall) => (recall.token, check_recall(access, owned, recall)),
         Command::Topology { token, change } => (*token, check_change(access, owned, change)),
         Command::Attach(attach) => (attach.token, check_read(access, owned, &attach.queue)),
@@ -170,6 +180,7 @@ fn look_at(
         | Command::GiveUp { .. }
         | Command::Annotate { .. }
         | Command::Discarded { .. }
+        | Command::Advisory(_)
         | Command::TwoPhase { .. }
         | Command::Transact { .. } => return Checked::allowed(command),
     };

@@ -45,6 +45,7 @@ impl Dispatcher {
             self.turn.begin_slice();
             self.resume_suspended(ledger);
         }
+        self.report_advisories();
         self.queues.trim_pages();
     }
 
@@ -101,7 +102,9 @@ impl Dispatcher {
             Time::NEVER => Time::NEVER,
             at => self.turn.clock.monotonic + at.since(self.turn.clock.log),
         };
-        next.min(monotonic).min(self.takes.next_end())
+        next.min(monotonic)
+            .min(self.takes.next_end())
+            .min(self.stats.advisories.next_due().max(self.turn.clock.monotonic))
     }
 
     /// Marks the queues whose time has come. If too many leases or queues end at once, the rest does with

@@ -18,7 +18,7 @@
 //! | into a queue | [`topology`], [`routing`], [`dead_letters`], [`ingress`] |
 //! | out of a queue | [`consumers`], [`delivery`], [`leases`] |
 //! | built on both | [`clients`], [`transactions`] |
-//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`] |
+//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`] |
 //!
 //! # A turn
 //!
@@ -38,6 +38,7 @@
 //!    [`take_wanted_pages`](Dispatcher::take_wanted_pages), to read them;
 //!    [`take_outputs`](Dispatcher::take_outputs), to pass them on to the sessions.
 
+mod advisories;
 mod cleanup;
 mod clients;
 mod commands;
@@ -75,6 +76,7 @@ use self::turn::{Effect, Turn, has_attributes, has_jms_dead_letters};
 use crate::paging::{PageContent, PageKey};
 use crate::{FormatsHeard, Ledger, LogEntry};
 
+pub use self::advisories::ConsumerStatistics;
 pub use self::clients::ClientStatus;
 pub use self::sessions::Output;
 pub use self::stats::{
@@ -212,6 +214,7 @@ impl Dispatcher {
         // Every publish reads the name. One that all sessions share stays in the cache.
         let vhost = self.catalog.topology().vhost_name(vhost).unwrap_or(vhost);
         self.sessions.open(id, vhost, user);
+        self.stats.advisories.note_arrival(vhost, id, self.turn.clock.monotonic);
     }
 
     /// Sets the time of this turn; clocks that go back are held still.

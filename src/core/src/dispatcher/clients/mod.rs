@@ -69,6 +69,11 @@ impl ClientSessions {
         self.open.get(key).copied()
     }
 
+    /// The connection id that the client of an open session gave.
+    pub(crate) fn connection_id(&self, key: &ClientKey) -> Option<&Arc<str>> {
+        self.connection_ids.get(key)
+    }
+
     /// Whether any lasting session holds a queue.
     pub(crate) fn is_held(&self, queue: QueueId) -> bool {
         self.lasting.is_held(queue)

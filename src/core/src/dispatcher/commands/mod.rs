@@ -10,6 +10,7 @@ mod vhosts;
 
 use std::sync::Arc;
 
+use isthmus_model::advisory;
 use isthmus_model::{
     Batch, Command, CommandError, ManageOp, Publish, Reply, SessionId, Token, TopologyChange,
     TransactOp, TransactionId, Will,
@@ -226,6 +227,11 @@ impl Dispatcher {
                 self.declarations().find_queues(id, token, &pattern);
             }
             Command::Topology { token, change } => self.change_topology(ledger, id, token, change),
+            // Only clients can have retained a message there.
+            Command::Recall(recall) if advisory::is_topic(&recall.exchange, &recall.pattern) => {
+                self.sessions.answer(&mut self.turn, id, recall.token, Ok(Reply::Messages(0)));
+            }
+            Command::Advisory(op) => self.execute_advisory_op(ledger, id, op),
             Command::Recall(recall) => {
                 self.ingress().continue_recall(ledger, id, Box::new(RecallProgress::new(&recall)));
             }
@@ -235,6 +241,7 @@ impl Dispatcher {
                     Will { batch, ..will }
                 });
                 self.open_client(ledger, id, &open);
+                self.note_client(id);
             }
             Command::CloseSession { token, expiry_ms, publish_will, is_last } => {
                 self.close_client(

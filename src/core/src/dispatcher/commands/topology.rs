@@ -43,7 +43,8 @@ impl Dispatcher {
                     let rest = Request::Command(Command::Topology { token, change });
                     return self.sessions.suspend(id, rest, ResumeOn::NextTurn);
                 }
-                self.try_topology(ledger, id, &vhost, change)
+                self.subscribe_to_advisories(id, &vhost, &change)
+                    .unwrap_or_else(|| self.try_topology(ledger, id, &vhost, change))
             }
             Err(error) => Err(error),
         };

@@ -8,6 +8,7 @@ use isthmus_model::{
 
 use super::ConsumerManager;
 use super::consumer::Consumer;
+use crate::dispatcher::advisories::{Change, Source};
 use crate::dispatcher::queues::Checkout;
 use crate::policy::{CONSUMER_TIMEOUT, milliseconds};
 
@@ -101,6 +102,9 @@ impl ConsumerManager<'_> {
         }
 
         session.consumers.insert(attach.consumer, key);
+        if !attach.look {
+            self.stats.advisories.note(&session.vhost, || Change::Consumer(key, number));
+        }
         if attach.no_local {
             session.no_local.get_or_insert_default().insert(queue_id);
         }
@@ -177,6 +181,10 @@ impl ConsumerManager<'_> {
     pub(crate) fn remove_consumer(&mut self, key: usize) -> QueueId {
         self.stop_waiting(key);
         let consumer = self.consumers.table.remove(key);
+        if let Some(session) = self.sessions.get(consumer.session).filter(|_| !consumer.look) {
+            let ended = || Change::Ended(Source::Consumer(consumer.number));
+            self.stats.advisories.note(&session.vhost, ended);
+        }
         if consumer.waits_for_outbox
             && let Some(session) = self.sessions.get_mut(consumer.session)
         {

@@ -3,6 +3,7 @@
 use isthmus_model::{DeathReason, Overflow, QueueId, Sequence};
 
 use super::{Cause, DeadLetters};
+use crate::dispatcher::advisories::Fate;
 use crate::dispatcher::routing::Origin;
 use crate::{Ledger, MessageRun, Part};
 
@@ -60,6 +61,9 @@ impl DeadLetters<'_> {
     /// Drops or dead-letters messages that are neither ready nor checked out.
     pub(crate) fn discard(&mut self, id: QueueId, run: &MessageRun, cause: impl Into<Cause>) {
         let cause = cause.into();
+        if cause.reason() == DeathReason::Expired {
+            self.stats.note_messages(self.queues, id, run, Fate::Expired);
+        }
         if !self.dead_letters_any(id, run, cause) {
             return self.drop_range(id, run.first, u64::from(run.len), cause.reason());
         }

@@ -3,6 +3,7 @@
 use isthmus_model::{DeathReason, QueueId, Time};
 
 use super::DeadLetters;
+use crate::dispatcher::advisories::Fate;
 use crate::{Ledger, MessageRun, Part};
 
 impl DeadLetters<'_> {
@@ -53,6 +54,10 @@ impl DeadLetters<'_> {
             let taken =
                 self.drop_from_front(ledger, id, priority, expired.len.into(), reason, moves);
             let Some(taken) = taken else { return true };
+            if !moves {
+                let dropped = MessageRun { len: taken as u32, ..expired };
+                self.stats.note_messages(self.queues, id, &dropped, Fate::Expired);
+            }
             self.stats.counters.expired += taken;
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.counters_mut().expired += taken;

@@ -7,6 +7,7 @@ use isthmus_model::{Annotations, DeathReason, DiscardReason, QueueId, Time, attr
 use super::deaths::is_cycle;
 use super::{Cause, DeadLetters};
 use crate::MessageRun;
+use crate::dispatcher::advisories::Fate;
 use crate::dispatcher::routing::{Origin, Targets};
 use crate::topology::SERVICE_QUEUE_PREFIX;
 
@@ -64,6 +65,7 @@ impl DeadLetters<'_> {
         } else if let Some(queue) = self.queues.get_mut(id) {
             queue.counters_mut().dead_lettered += 1;
             self.stats.counters.dead_lettered += 1;
+            self.stats.note_messages(self.queues, id, run, Fate::DeadLettered);
         }
         let targets = routed.unwrap_or_default();
         let annotations = Arc::new(annotations);

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::Batch;
+use isthmus_model::{Annotations, Batch, QueueId, advisory};
 
 use super::Ingress;
 use super::publish::RoutedBatch;
@@ -22,6 +22,21 @@ impl Ingress<'_> {
             if self.catalog.topology().binding_count(&vhost, exchange) > 0 {
                 self.announce_in(ledger, &vhost, exchange, &news);
             }
+        }
+    }
+
+    /// Puts advisories into a subscription's queue, marked as the broker's own.
+    pub(crate) fn enqueue_advisories(
+        &mut self,
+        ledger: &Ledger,
+        queue: QueueId,
+        batch: &Arc<Batch>,
+    ) {
+        let mark = Annotations { mark: Some(advisory::MARK.into()), ..Annotations::default() };
+        let mut routed = RoutedBatch::repeated(Some(Arc::new(mark)));
+        self.enqueue(queue, batch, 0, batch.records.len() as u32, &mut routed);
+        for effect in routed.into_transient() {
+            self.queues.apply(ledger, effect);
         }
     }
 

@@ -133,11 +133,17 @@ impl Sessions {
         }
     }
 
+    /// The sessions of a virtual host, oldest first.
+    pub(crate) fn in_vhost(&self, vhost: &str) -> Vec<SessionId> {
+        let of_vhost = self.table.iter().filter(|(_, s)| &*s.vhost == vhost && !s.has_lost_vhost);
+        let mut ids: Vec<SessionId> = of_vhost.map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
+    }
+
     /// Lets the sessions of a virtual host do nothing in it any more, and returns them.
     pub(crate) fn exclude_from(&mut self, vhost: &str) -> Vec<SessionId> {
-        let of_vhost = self.table.iter().filter(|(_, s)| &*s.vhost == vhost && !s.has_lost_vhost);
-        let mut users: Vec<SessionId> = of_vhost.map(|(id, _)| *id).collect();
-        users.sort_unstable();
+        let users = self.in_vhost(vhost);
         for user in &users {
             if let Some(session) = self.table.get_mut(user) {
                 session.has_lost_vhost = true;

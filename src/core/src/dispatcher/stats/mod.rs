@@ -9,11 +9,13 @@ mod queues;
 
 use std::sync::Arc;
 
-use isthmus_model::Discards;
+use isthmus_model::{DiscardReason, Discards, QueueId};
 
 use self::exchanges::ExchangeStats;
 use self::queues::Totals;
-use super::queues::Queue;
+use super::advisories::{Advisories, Fate};
+use super::queues::{Queue, Queues};
+use crate::MessageRun;
 
 pub use self::exchanges::ExchangeCounters;
 pub use self::queues::{QueueChanges, QueueCounters, QueueFigures, Watch};
@@ -23,6 +25,7 @@ pub(crate) use self::queues::{QueueStats, count_delivery};
 #[derive(Default)]
 pub(crate) struct Stats {
     pub(crate) counters: Counters,
+    pub(crate) advisories: Advisories,
     totals: Totals,
     exchanges: ExchangeStats,
     warnings: Vec<Warning>,
@@ -36,6 +39,20 @@ impl Stats {
     /// A queue is deleted; `left` others remain.
     pub(crate) fn forget_queue(&mut self, queue: &mut Queue, left: usize) {
         self.totals.forget(queue, left);
+        self.advisories.forget_queue(queue);
+    }
+
+    /// Tells subscribers of advisories what has happened to messages of a queue.
+    pub(crate) fn note_messages(
+        &mut self,
+        queues: &Queues,
+        id: QueueId,
+        run: &MessageRun,
+        fate: Fate,
+    ) {
+        let left_out =
+            queues.get(id).map_or(0, |queue| self.advisories.note_messages(queue, run, fate));
+        self.count_discards(DiscardReason::MaxLength, left_out);
     }
 
     pub(crate) fn forget_exchange(&mut self, vhost: &str, name: &str) {

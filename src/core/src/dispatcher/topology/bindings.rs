@@ -8,6 +8,7 @@ use isthmus_model::{
 };
 
 use super::{DECLARATION_BYTES, Declarations, TopologyEditor};
+use crate::dispatcher::advisories::Change;
 use crate::dispatcher::turn::{check_nesting, check_newest};
 use crate::topology::{Declared, TopologyError, has_filter};
 use crate::{Fact, Ledger};
@@ -102,6 +103,7 @@ impl Declarations<'_> {
         self.check_destination(id, &def)?;
         self.check_rule(ledger, vhost, &def)?;
         let declared = self.catalog.topology.bind(vhost, &def)?;
+        self.stats.advisories.note_binding(vhost, &def, Change::Bound);
         if declared == Declared::New && self.catalog.topology.is_durable(vhost, &def)? {
             let vhost = Arc::clone(vhost);
             self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
@@ -137,6 +139,9 @@ impl TopologyEditor<'_> {
         durable: bool,
     ) -> Result<(), TopologyError> {
         let removed = self.catalog.topology.unbind(vhost, &def)?;
+        if !removed.bindings.is_empty() {
+            self.stats.advisories.note_binding(vhost, &def, Change::Unbound);
+        }
         if durable && !removed.bindings.is_empty() {
             let vhost = Arc::clone(vhost);
             self.turn.proposals.add(Fact::Unbind { vhost, def }, DECLARATION_BYTES);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table};
 
 use super::{DECLARATION_BYTES, TopologyEditor};
+use crate::dispatcher::advisories::Change;
 use crate::dispatcher::queues::Queue;
 use crate::topology::{Declared, TopologyError, holding_queue};
 use crate::{Fact, Ledger};
@@ -63,6 +64,7 @@ impl TopologyEditor<'_> {
         let id = self.catalog.next_queue;
         self.catalog.next_queue = QueueId(id.0 + 1);
         self.stats.counters.queues_created += 1;
+        self.stats.advisories.note(vhost, || Change::Queue(id));
         self.catalog.searches.queue_changed(&def);
         if def.lifetime == Lifetime::Durable {
             let (vhost, def) = (Arc::clone(vhost), Arc::clone(&def));
