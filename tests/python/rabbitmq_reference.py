@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from with_rabbitmq import RabbitMq
+from with_rabbitmq import EXCHANGE_PLUGINS, RabbitMq
 
 HERE = Path(__file__).resolve().parent
 # What `sha256sum --check` reads as well.
@@ -46,7 +46,7 @@ def run(files, arguments):
     """Runs the AMQP tests of these files against a server of their own; returns the exit code."""
     subprocess.run([HERE.parents[1] / "tools/build/apt-install", "rabbitmq-server"], check=True)
     with tempfile.TemporaryDirectory(prefix="isthmus-rabbitmq-") as directory:
-        server = RabbitMq(directory).start()
+        server = RabbitMq(directory, plugins=EXCHANGE_PLUGINS).start()
         try:
             environment = os.environ | {"ISTHMUS_TEST_AMQP": "{}:{}".format(*server.amqp)}
             return subprocess.run([*PYTEST, "-n", "4", *arguments, *files], cwd=HERE, check=False,

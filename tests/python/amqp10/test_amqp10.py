@@ -93,7 +93,7 @@ def test_open_states_product_capabilities_and_own_limits(port: int) -> None:
 @pytest.mark.parametrize(
     ("fields", "error"),
     [
-        ({"hostname": "vhost:missing"}, "missing"),
+        ({"hostname": "vhost:missing", "properties": {"product": "QpidJMS"}}, "missing"),
         ({"max_frame_size": 511}, "at least 512"),
         ({"idle_time_out": 1}, "at least 100"),
     ],

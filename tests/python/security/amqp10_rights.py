@@ -122,8 +122,8 @@ def amqp10_stream(stage: Stage, user: str | None, password: str | None, vhost: s
 
 
 def amqp10_refusal(answer: bytes) -> str | None:
-    """The answer, if it asks for SASL, fails the login or refuses the `open`."""
+    """The answer, if it asks for SASL, fails the login or ends before an `open`."""
     login_failed = answer.endswith(b"\0\x53\x44\xc0\3\1\x50\1")
-    if answer == SASL or login_failed or b"amqp:connection-establishment-failed" in answer:
+    if answer == SASL or login_failed or answer.endswith(AMQP):
         return repr(answer)
     return None

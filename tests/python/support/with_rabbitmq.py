@@ -3,7 +3,8 @@
     with_rabbitmq.py COMMAND [ARGUMENT…]
 
 The server is Debian's (package rabbitmq-server), as a plain process: loopback only, ports the
-system picks, all state in a temporary folder.
+system picks, all state in a temporary folder. For RabbitMQ 4, set RABBITMQ_PREFIX to a conda
+environment with rabbitmq-server.
 """
 
 import contextlib
@@ -20,6 +21,10 @@ from pathlib import Path
 
 READY_WITHIN_S = 90
 STOPPED_WITHIN_S = 30
+PREFIX = os.environ.get("RABBITMQ_PREFIX")
+# The plugins for the exchange types that Isthmus has built in.
+EXCHANGE_PLUGINS = ("rabbitmq_consistent_hash_exchange", "rabbitmq_jms_topic_exchange",
+                    "rabbitmq_random_exchange", "rabbitmq_sharding")
 
 
 def free_ports(count):
@@ -36,6 +41,8 @@ def free_ports(count):
 
 def installed(program):
     """A program of Debian's package, without the wrapper that changes the user."""
+    if PREFIX:
+        return f"{PREFIX}/lib/rabbitmq/sbin/{program}"
     found = glob.glob(f"/usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin/{program}")
     return max(found) if found else sys.exit("rabbitmq-server is not installed")
 
@@ -79,10 +86,12 @@ class RabbitMq:
         home = self.directory
         return os.environ | {
             "HOME": str(self.home),
+            "PATH": (f"{PREFIX}/bin:" if PREFIX else "") + os.environ["PATH"],
             "RABBITMQ_NODENAME": self.name,
             "RABBITMQ_MNESIA_BASE": str(home / "data"),
             "RABBITMQ_LOG_BASE": str(home / "log"),
             "RABBITMQ_CONFIG_FILE": str(home / "rabbitmq.conf"),
+            "RABBITMQ_ADVANCED_CONFIG_FILE": str(home / "advanced.config"),
             "RABBITMQ_CONF_ENV_FILE": "/dev/null",
             "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "plugins"),
             "RABBITMQ_PID_FILE": str(home / "pid"),
@@ -186,7 +195,7 @@ class RabbitMqCluster:
 
 def main():
     with tempfile.TemporaryDirectory(prefix="isthmus-rabbitmq-") as directory:
-        server = RabbitMq(directory).start()
+        server = RabbitMq(directory, plugins=EXCHANGE_PLUGINS).start()
         try:
             address = "{}:{}".format(*server.amqp)
             return subprocess.run(sys.argv[1:], check=False,
