@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_contract::{
-    CloseReason, Command, CommandError, HANDSHAKE_GRACE, IdleTimer, OpenSession, Reply, Session,
+    CloseReason, Command, CommandError, Credentials, HANDSHAKE_GRACE, IdleTimer, OpenSession,
+    Reply, Session,
 };
 use isthmus_model::{IfOpen, NEVER_EXPIRES, Time, Token, Will};
 
@@ -28,7 +29,7 @@ pub(super) enum Phase {
     /// The CONNECT is to come.
     Connect { deadline: Time },
     /// The broker looks at the credentials.
-    Authenticating { token: Token, deadline: Time },
+    Authenticating { token: Token, deadline: Time, is_anonymous: bool },
     /// The broker opens the virtual host.
     Entering { token: Token, deadline: Time },
     /// The broker opens the session.
@@ -161,8 +162,9 @@ impl MqttSession {
         }
         self.client = self.client_of(connect);
         let token = self.tokens.make();
-        self.phase = Phase::Authenticating { token, deadline };
         let credentials = login.credentials;
+        let is_anonymous = credentials == Credentials::Anonymous;
+        self.phase = Phase::Authenticating { token, deadline, is_anonymous };
         self.commands.push_back(Command::Authenticate { token, credentials });
     }
 
@@ -470,21 +472,24 @@ impl MqttSession {
 
     pub(super) fn done(&mut self, token: Token, result: Result<Reply, CommandError>) {
         match self.phase {
-            Phase::Authenticating { token: asked, deadline } if asked == token => match result {
-                Ok(_) => {
-                    let token = self.tokens.make();
-                    let deadline = deadline.max(self.now + HANDSHAKE_GRACE);
-                    self.phase = Phase::Entering { token, deadline };
-                    let vhost = self.config.vhost.clone();
-                    self.commands.push_back(Command::Enter { token, vhost });
+            Phase::Authenticating { token: asked, deadline, is_anonymous } if asked == token => {
+                match result {
+                    Ok(_) => {
+                        let token = self.tokens.make();
+                        let deadline = deadline.max(self.now + HANDSHAKE_GRACE);
+                        self.phase = Phase::Entering { token, deadline };
+                        let vhost = self.config.vhost.clone();
+                        self.commands.push_back(Command::Enter { token, vhost });
+                    }
+                    Err(error) if error.is_temporary() => {
+                        self.refuse(ReasonCode::SERVER_UNAVAILABLE, &error.to_string())
+                    }
+                    Err(error) if is_anonymous => self.refuse_session(&error),
+                    Err(error) => {
+                        self.refuse(ReasonCode::BAD_USER_NAME_OR_PASSWORD, &error.to_string());
+                    }
                 }
-                Err(error) if error.is_temporary() => {
-                    self.refuse(ReasonCode::SERVER_UNAVAILABLE, &error.to_string())
-                }
-                Err(error) => {
-                    self.refuse(ReasonCode::BAD_USER_NAME_OR_PASSWORD, &error.to_string());
-                }
-            },
+            }
             Phase::Entering { token: asked, deadline } if asked == token => match result {
                 Ok(_) => self.open(deadline),
                 Err(error) if error.is_temporary() => {

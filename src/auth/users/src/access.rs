@@ -254,6 +254,7 @@ mod tests {
         access.identify("x.1");
         for _ in 0..2 {
             assert!(write(&mut access, "c.x.1").is_ok());
+            assert!(write(&mut access, "c.x/1").is_ok(), "the MQTT topic c/x.1");
             assert!(write(&mut access, "c.x21").is_err(), "the identifier is matched literally");
             assert!(read(&mut access, "anna.x.1").is_ok() && read(&mut access, "all").is_ok());
             assert!(read(&mut access, "bert.x.1").is_err());

@@ -223,6 +223,23 @@ const NO_CLIENT: &str = "[^\\s\\S]";
 /// The variables for the client's identifier.
 const CLIENT_VARIABLES: [&str; 2] = ["{client_id}", "%c"];
 
+/// A pattern for `name` as part of a routing key. MQTT swaps `.` with `/` and `*` with `+`, so the
+/// name `a.b` in an MQTT topic is `a/b` there.
+fn in_routing_key(name: &str) -> String {
+    let swap = |c| match c {
+        '.' => '/',
+        '/' => '.',
+        '*' => '+',
+        '+' => '*',
+        other => other,
+    };
+    let from_mqtt: String = name.chars().map(swap).collect();
+    if from_mqtt == name {
+        return regex::escape(name);
+    }
+    format!("(?:{}|{})", regex::escape(name), regex::escape(&from_mqtt))
+}
+
 impl Templates {
     fn has_clients(&self) -> bool {
         CLIENT_VARIABLES.iter().any(|v| self.write.contains(v) || self.read.contains(v))
@@ -231,8 +248,8 @@ impl Templates {
     /// Fills in the variables, in one pass: a value that looks like a variable is not replaced
     /// again.
     fn fill(&self, template: &str, client: Option<&str>) -> String {
-        let client = client.map_or_else(|| NO_CLIENT.to_owned(), regex::escape);
-        let (user, vhost) = (regex::escape(&self.user), regex::escape(&self.vhost));
+        let client = client.map_or_else(|| NO_CLIENT.to_owned(), in_routing_key);
+        let (user, vhost) = (in_routing_key(&self.user), regex::escape(&self.vhost));
         let [long, short] = CLIENT_VARIABLES;
         let variables = [
             ("{username}", &user),
