@@ -1,10 +1,13 @@
-//! ActiveMQ's dead-letter conventions, which the core and the JMS protocols share.
+//! ActiveMQ's conventions that the core and the JMS protocols share.
 
 /// The queue for poison and expired JMS messages that no dead-letter exchange takes.
 pub const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
 
 /// The property that keeps a dead letter's expiration time, in milliseconds since 1970.
 pub const ORIGINAL_EXPIRATION: &str = "originalExpiration";
+
+/// The queue argument that is true if a subscription leaves out its own connection's messages.
+pub const NO_LOCAL: &str = "x-jms-no-local";
 
 /// Why a consumer of a JMS destination gives up on a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -69,6 +69,8 @@ pub(crate) struct ConsumerInfo<'a> {
     pub(crate) browses: bool,
     pub(crate) destination: WireDestination<'a>,
     pub(crate) prefetch: i32,
+    /// `maximumPendingMessageLimit`.
+    pub(crate) pending_max: Option<u64>,
     pub(crate) selector: Option<Text<'a>>,
     pub(crate) subscription: Option<Text<'a>>,
     pub(crate) no_local: bool,
@@ -229,7 +231,8 @@ fn connection<'a>(r: &mut Reader<'a>, version: u8) -> Result<ConnectionInfo<'a>,
 fn consumer<'a>(r: &mut Reader<'a>, version: u8) -> Result<ConsumerInfo<'a>, Malformed> {
     let (id, browses) = (endpoint(r, types::CONSUMER_ID)?, r.bool()?);
     let (destination, prefetch) = (WireDestination::read(r)?.ok_or(Malformed::Null)?, r.i32()?);
-    r.take(5)?; // maximumPendingMessageLimit, dispatchAsync
+    let pending_max = u64::try_from(r.i32()?).ok().filter(|limit| *limit > 0);
+    r.take(1)?; // dispatchAsync
     let selector = r.text()?;
     if version >= 10 {
         r.text()?; // clientId: the connection's own counts
@@ -239,6 +242,7 @@ fn consumer<'a>(r: &mut Reader<'a>, version: u8) -> Result<ConsumerInfo<'a>, Mal
         browses,
         destination,
         prefetch,
+        pending_max,
         selector: selector.filter(|text| !text.0.trim_ascii().is_empty()),
         subscription: r.text()?.filter(|name| !name.0.is_empty()),
         no_local: r.bool()?,

@@ -44,7 +44,7 @@ pub(super) struct Peer {
     pub(super) version: u8,
     pub(super) user: Arc<str>,
     pub(super) client_id: String,
-    connection_id: Arc<str>,
+    pub(super) connection_id: Arc<str>,
     /// The user name that the client gave. With a token or a certificate, `user` may differ.
     login_name: String,
     has_entered: bool,

@@ -15,6 +15,7 @@ mod deliver;
 mod destinations;
 mod failover;
 mod input;
+mod not_local;
 mod poison;
 mod send;
 mod subscribe;

@@ -19,6 +19,7 @@ use super::OpenWireSession;
 use super::advisory::{ADVISORY_PREFIX, TEMPORARY_QUEUES};
 use super::answers::{AfterSetup, Answer, Wait};
 use super::consumer::{BROWSER_BIT, Consumer, Flow, Origin, Source, in_runs, returned};
+use super::not_local::NotLocal;
 use crate::codec::{ConsumerInfo, Put, Request, types};
 use crate::fault::{Exception, Fault};
 
@@ -188,10 +189,11 @@ impl OpenWireSession {
             None => {
                 let unique =
                     format!("{:032x}.{}", self.config.name_secret, self.consumers.make_number());
-                setups.push_back((
-                    Setup::subscriber(self.config.id, &unique, &wanted),
-                    Origin::Subscription,
-                ));
+                let mut setup = Setup::subscriber(self.config.id, &unique, &wanted);
+                if let Some(messages) = info.pending_max {
+                    setup.limit_pending(messages);
+                }
+                setups.push_back((setup, Origin::Subscription));
             }
         }
         Ok(Opening { request, id: info.id.key(), setups, origin: Origin::Queue, patterns, recalls })
@@ -264,7 +266,10 @@ impl OpenWireSession {
         let consumer = &mut self.consumers.all[key];
         consumer.sources.push(id);
         consumer.tried.insert(Arc::clone(queue));
-        let attach = consumer.attach.clone();
+        let mut attach = consumer.attach.clone();
+        if attach.no_local && !is_topic {
+            attach.filter = Some(NotLocal::filter(&self.peer.connection_id, attach.filter));
+        }
         Attach {
             consumer: id,
             queue: Arc::clone(queue),

@@ -218,6 +218,13 @@ impl Setup {
         }
     }
 
+    /// Lets a subscription that is not durable drop its oldest messages beyond so many waiting ones.
+    pub fn limit_pending(&mut self, messages: u64) {
+        if let Some(TopologyChange::DeclareOwnQueue(def)) = &mut self.declaration {
+            def.options.length_max = Some(messages);
+        }
+    }
+
     /// The subscription that [`Setup::find_subscription`] has found.
     pub fn found(&self) -> Option<&Subscription> {
         self.found.as_ref()

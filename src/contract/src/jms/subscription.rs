@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::jms::NO_LOCAL;
 use isthmus_model::{BindingDef, CommandError, Destination as BoundTo, Table, Value, binding};
 
 use super::{Destination, NAME_BYTES_MAX, TOPIC_EXCHANGE, binding_key};
@@ -14,7 +15,6 @@ use super::{Destination, NAME_BYTES_MAX, TOPIC_EXCHANGE, binding_key};
 pub(super) const QUEUE_PREFIX: &str = isthmus_model::JMS_SUBSCRIPTION_PREFIX;
 
 const TOPICS: &str = "x-jms-topics";
-const NO_LOCAL: &str = "x-jms-no-local";
 const SHARED: &str = "x-jms-shared";
 /// The user whom a subscription with a client id belongs to.
 pub(super) const OWNER: &str = isthmus_model::JMS_SUBSCRIPTION_OWNER;

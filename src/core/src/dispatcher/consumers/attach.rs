@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value,
+    Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value, jms,
 };
 
 use super::ConsumerManager;
@@ -216,9 +216,17 @@ impl ConsumerManager<'_> {
     }
 
     /// Messages of a session are enqueued in the queue of its consumer `gone` again, unless another of
-    /// its consumers there has `no_local`.
+    /// its consumers there has `no_local`, or the queue is a JMS subscription that has.
     fn end_no_local(&mut self, gone: &Consumer) {
         let Some(session) = self.sessions.get_mut(gone.session) else { return };
+        let recorded = self.queues.get(gone.queue).and_then(|q| q.def.arguments.get(jms::NO_LOCAL));
+        if recorded == Some(&Value::Bool(true)) {
+            // Nothing else removes the subscriptions that were deleted since.
+            if let Some(no_local) = &mut session.no_local {
+                no_local.retain(|queue| self.queues.get(*queue).is_some());
+            }
+            return;
+        }
         let mut others = session.consumers.values().filter_map(|key| self.consumers.get(*key));
         if !others.any(|other| other.no_local && other.queue == gone.queue)
             && let Some(no_local) = &mut session.no_local
