@@ -382,12 +382,16 @@ class Client:
         """Status and body of a request to the management node."""
         if not hasattr(self, "pair"):
             link = {"name": "pair", "snd_settle_mode": 1, "properties": {"paired": True}}
+            link |= {"rcv_settle_mode": 0, "target": make("target", address="/management")}
+            source = make("source", address="/management")
             self.pair = (
-                self.attach(role=False, target=make("target", address="/management"), **link),
+                self.attach(role=False, source=source, initial_delivery_count=0, **link),
                 self.receiver("/management", 1000, link),
             )
         request = Message(body, id=self.next_id, subject=method, address=path, reply_to="$me")
-        self.transfer(self.pair[0], request, settled=True)
+        # Proton leaves out a null body, which RabbitMQ requires.
+        null = section(0x77, None) if body is None else b""
+        self.transfer(self.pair[0], bytes(request.encode()) + null, settled=True)
         response = self.receive(self.pair[1])
         assert response.message.correlation_id == request.id
         return int(response.message.subject), response.body
