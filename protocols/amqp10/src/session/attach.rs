@@ -208,6 +208,7 @@ impl Amqp10Session {
             }
         };
         self.send_attach(place, &request, terminus.item());
+        self.register(&link);
         match link {
             Link::Consumer(consumer) => drop(self.consumers.insert(place.id, consumer)),
             Link::Publisher(publisher) => {

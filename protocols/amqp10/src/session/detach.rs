@@ -119,6 +119,7 @@ impl Amqp10Session {
                     self.commands.push_back(Command::Topology { token: Token::SILENT, change });
                 }
             } else if let Some(publisher) = self.publishers.remove(id) {
+                self.unregister_publisher(&publisher);
                 if publisher.is_coordinator() {
                     self.abandon_transactions(*id);
                 }
@@ -155,6 +156,7 @@ impl Amqp10Session {
     }
 
     pub(super) fn delete_temporary(&mut self, node: Option<Destination>) {
+        self.unregister_temporary(node.as_ref());
         if let Some(Destination { key: name, .. }) = node.filter(Destination::is_queue) {
             let change = TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
             self.commands.push_back(Command::Topology { token: Token::SILENT, change });

@@ -19,6 +19,7 @@ mod filters;
 mod management;
 mod operation;
 mod publish;
+mod registrations;
 mod routes;
 mod settle;
 mod source;

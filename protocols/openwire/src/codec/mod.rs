@@ -8,6 +8,7 @@ mod command;
 mod ids;
 mod message;
 mod reader;
+pub(crate) mod structure;
 mod text;
 pub(crate) mod values;
 mod writer;

@@ -1,4 +1,5 @@
-//! Advisories about temporary destinations.
+//! Advisories for the client library's own consumer, which watches temporary destinations. Those of
+//! applications are ordinary subscriptions, and only need their data structure ([`data_structure`]).
 //!
 //! A client refuses to send to a temporary destination that no advisory has named. ActiveMQ tells
 //! every client about all of them. Here a client is told only about those that it may need:
@@ -15,15 +16,16 @@ use std::task::Waker;
 
 use isthmus_contract::OUTBOX_BYTES_MAX;
 use isthmus_contract::jms::{Destination, Kind};
-use isthmus_model::SessionId;
+use isthmus_model::{Delivery, SessionId, advisory};
 use parking_lot::Mutex;
 
 use super::OpenWireSession;
 use super::deliver::write_dispatch;
-use crate::codec::{EndpointId, Fields, Message, MessageId, Put, Text, WireDestination, types};
+use crate::codec::{
+    EndpointId, Fields, Message, MessageId, Text, WireDestination, structure, types,
+};
+use crate::convert::stored::{Content, Head};
 
-/// The prefix of all advisory topics.
-pub(super) const ADVISORY_PREFIX: &str = "ActiveMQ.Advisory.";
 pub(super) const TEMPORARY_QUEUES: &str = "ActiveMQ.Advisory.TempQueue";
 const TEMPORARY_TOPICS: &str = "ActiveMQ.Advisory.TempTopic";
 
@@ -117,6 +119,14 @@ impl Advisories {
     }
 }
 
+/// The data structure of a message, if that is an advisory of the broker.
+#[inline]
+pub(super) fn data_structure(delivery: &Delivery, head: &Head<'_>, version: u8) -> Option<Vec<u8>> {
+    delivery.annotations.as_deref().filter(|annotations| advisory::is_genuine(annotations))?;
+    let Content::Original(map, _) = head.content else { return None };
+    structure::of_advisory(map, version)
+}
+
 impl OpenWireSession {
     fn board(&mut self) -> &Mutex<Board> {
         let user = || (Arc::clone(&self.peer.user), Arc::clone(&self.config.vhost));
@@ -179,12 +189,8 @@ impl OpenWireSession {
         let Some(key) = self.advisories.consumer.and_then(|id| self.consumers.key_of(id)) else {
             return;
         };
-        let mut info = Vec::new();
-        info.put_object(types::DESTINATION_INFO);
-        info.put_unset(6); // commandId, responseRequired, connectionId
-        WireDestination::write(Some(self.destinations.name(destination).wire()), &mut info);
-        info.push(is_removed.into());
-        info.put_unset(9); // timeout, brokerPath
+        let info =
+            structure::destination_info(self.destinations.name(destination).wire(), is_removed);
         let topic = if destination.is_queue() { TEMPORARY_QUEUES } else { TEMPORARY_TOPICS };
         let producer = EndpointId { connection: Text(b"ID:isthmus"), session: 0, value: 0 };
         let message = Message {

@@ -126,6 +126,9 @@ impl OpenWireSession {
         match after {
             AfterSetup::Respond(request) => self.tell(request, result),
             AfterSetup::Producer(request) => {
+                if result.is_ok() {
+                    self.register_producer();
+                }
                 let result = result.map(|queue| self.sending.remember(queue));
                 self.tell(request, result);
             }
@@ -134,6 +137,9 @@ impl OpenWireSession {
                 Err(error) => self.sending.refusal = Some(error.into()),
             },
             AfterSetup::Temporary(request, is_removed) => {
+                if let Ok(key) = &result {
+                    self.register_temporary(key, is_removed);
+                }
                 let own = &mut self.destinations.own;
                 let result =
                     result.map(|key| if is_removed { own.remove(&key) } else { own.insert(key) });

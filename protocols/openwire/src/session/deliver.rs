@@ -8,6 +8,7 @@ use isthmus_model::{Batch, Delivery, EncodingId, Record, Settlement, Span};
 use rustc_hash::FxBuildHasher;
 
 use super::OpenWireSession;
+use super::advisory::data_structure;
 use super::consumer::{BROWSER_BIT, Consumer, Entry, returned};
 use super::destinations::Named;
 use crate::codec::{Fields, Message, MessageId, Put, Request, Text, WireDestination, types};
@@ -172,7 +173,10 @@ impl OpenWireSession {
         let Delivery { consumer: source, queue, epoch, .. } = *delivery;
         consumer.unacked.push_back(Entry { tag, fingerprint, source, queue, sequence, epoch });
         let (batch, mut text) = (&*delivery.batch, Vec::new());
+        let advisory = data_structure(delivery, head, self.peer.version);
+        let kind = if advisory.is_some() { types::MESSAGE } else { head.kind };
         let (content, body) = match head.content {
+            _ if advisory.is_some() => (None, None),
             Content::Null => (None, None),
             Content::Original(bytes, _) => (Some(bytes), None),
             Content::Body
@@ -198,6 +202,7 @@ impl OpenWireSession {
             properties: head.properties,
             redeliveries: i32::try_from(redeliveries).unwrap_or(i32::MAX),
             user: head.user,
+            advisory: advisory.as_deref(),
             first_of_group: consumer.is_first_of_group(&head.fields),
             ..Message::default()
         };
@@ -205,7 +210,7 @@ impl OpenWireSession {
             &mut self.outbox,
             self.peer.version,
             &consumer.wire_id,
-            head.kind,
+            kind,
             &message,
             body,
         );

@@ -141,6 +141,7 @@ impl OpenWireSession {
 
     pub(super) fn delete_temporaries(&mut self) {
         for key in std::mem::take(&mut self.destinations.own) {
+            self.register_temporary(&key, true);
             let queue = Destination::queue(&key);
             if queue.kind() == Kind::TemporaryQueue
                 && let Step::Ask(change) = Setup::delete_temporary(&queue).start()
@@ -150,19 +151,21 @@ impl OpenWireSession {
         }
     }
 
-    /// Takes a `ProducerInfo`. `windowed` is the producer's id if it waits for `ProducerAck`s.
+    /// Takes a `ProducerInfo`. A producer with a window waits for `ProducerAck`s.
     pub(super) fn add_producer(
         &mut self,
         request: Request,
-        windowed: Option<(i64, i64)>,
+        id: (i64, i64),
+        has_window: bool,
         wire: Option<WireDestination<'_>>,
     ) -> Result<(), Fault> {
         let parts =
             wire.map(|wire| self.destinations.resolve(wire)).transpose()?.unwrap_or_default();
-        if windowed.is_some() && self.sending.windowed.len() >= self.config.consumers_max {
+        if has_window && self.sending.windowed.len() >= self.config.consumers_max {
             return Err(Fault::limit(self.config.consumers_max, "producers with a window"));
         }
-        self.sending.windowed.extend(windowed);
+        self.sending.windowed.extend(has_window.then_some(id));
+        self.begin_producer(id, &parts);
         match &parts[..] {
             [] => self.read_board(),
             [to] if to.kind().is_temporary() => self.advise(to),
@@ -173,7 +176,10 @@ impl OpenWireSession {
                 Setup::producer(queue).among(&parts, Action::Write),
                 AfterSetup::Producer(request),
             ),
-            None => self.respond(request),
+            None => {
+                self.register_producer();
+                self.respond(request);
+            }
         }
         Ok(())
     }

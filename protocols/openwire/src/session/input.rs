@@ -160,7 +160,7 @@ impl OpenWireSession {
             Command::Consumer(info) => self.subscribe(request, &info)?,
             Command::Unsubscribe(name) => self.unsubscribe(request, &name.decode())?,
             Command::Producer { id, destination, has_window } => {
-                self.add_producer(request, has_window.then(|| id.key()), destination)?;
+                self.add_producer(request, id.key(), has_window, destination)?;
             }
             Command::Destination { destination, is_removed } => {
                 self.change_destination(request, destination, is_removed)?;
@@ -183,16 +183,19 @@ impl OpenWireSession {
         match removed {
             Removed::Producer(id) => {
                 self.sending.windowed.remove(&id);
+                self.unregister_producers(id..=id);
             }
             Removed::Consumer(id) => self.close_consumers(id..=id, last_seen),
             Removed::Session(number) => {
                 self.close_consumers((number, i64::MIN)..=(number, i64::MAX), last_seen);
                 self.sending.windowed.retain(|(session, _)| *session != number);
+                self.unregister_producers((number, i64::MIN)..=(number, i64::MAX));
                 self.sessions.remove(&number);
                 self.forget_sends_of(number);
             }
             Removed::Connection => {
                 self.close_consumers(.., last_seen);
+                self.unregister_producers((i64::MIN, i64::MIN)..=(i64::MAX, i64::MAX));
                 return self.disconnect(request);
             }
         }

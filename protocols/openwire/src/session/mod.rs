@@ -17,6 +17,7 @@ mod failover;
 mod input;
 mod not_local;
 mod poison;
+mod registrations;
 mod send;
 mod subscribe;
 mod transaction;
@@ -60,6 +61,7 @@ pub struct OpenWireSession {
     consumers: consumer::Consumers,
     transactions: transaction::Transactions,
     advisories: advisory::Advisories,
+    registrations: registrations::Registrations,
     failover: failover::Failover,
     /// The client will send no more.
     eof: bool,
@@ -88,6 +90,7 @@ impl OpenWireSession {
             consumers: consumer::Consumers::new(unix_ms),
             transactions: transaction::Transactions::default(),
             advisories: advisory::Advisories::default(),
+            registrations: registrations::Registrations::default(),
             failover: failover::Failover::default(),
             eof: false,
             close_reason: None,

@@ -16,7 +16,7 @@ use isthmus_model::{
 use isthmus_selector::{Selected, Selector};
 
 use super::OpenWireSession;
-use super::advisory::{ADVISORY_PREFIX, TEMPORARY_QUEUES};
+use super::advisory::TEMPORARY_QUEUES;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::consumer::{BROWSER_BIT, Consumer, Flow, Origin, Source, in_runs, returned};
 use super::not_local::NotLocal;
@@ -68,8 +68,8 @@ impl OpenWireSession {
         // The client library's own consumer is in no session of the application.
         if info.id.session < 0 && parts.iter().any(|part| &*part.key == TEMPORARY_QUEUES) {
             self.advisories.set_consumer(id);
+            parts.clear();
         }
-        parts.retain(|part| part.is_queue() || !part.key.starts_with(ADVISORY_PREFIX));
         let attach = self.attach_of(info)?;
         let opening = self.plan(request, info, &parts)?;
         let (consumers, max) = (&mut self.consumers, self.config.consumers_max);

@@ -3,14 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use isthmus_model::advisory::{TEMPORARY_TOPIC_PREFIX, Target};
 use isthmus_model::{CommandError, REPLY_QUEUE_PREFIX};
 
 use super::names::{
     NAME_BYTES_MAX, TOPIC_EXCHANGE, is_pattern, percent_decoded, percent_encoded, virtual_topic,
 };
-
-/// The prefix of the routing keys of temporary topics.
-const TEMPORARY_TOPIC_PREFIX: &str = "jms-temp-topic.";
 
 /// The most parts of a composite destination.
 const PARTS_MAX: usize = 100;
@@ -105,6 +103,11 @@ impl Destination {
     /// Whether it is a queue, temporary or not.
     pub fn is_queue(&self) -> bool {
         self.exchange.is_empty()
+    }
+
+    /// What advisories and statistics know it as; `None` if they leave it out.
+    pub fn target(&self) -> Option<Target> {
+        Target::at(&self.exchange, &self.key).filter(|_| self.service().is_none())
     }
 
     /// Whether it stands for all queues whose names match.
