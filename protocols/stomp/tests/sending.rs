@@ -217,14 +217,11 @@ fn a_send_reaches_all_its_destinations_or_none() {
 #[test]
 fn unsupported_requests_are_refused_with_a_hint() {
     for (frame, said) in [
-        ("SEND\ndestination:/queue/a\nAMQ_SCHEDULED_DELAY:soon\n\n\0", "'soon' is not a number"),
-        ("SEND\ndestination:/topic/a\nAMQ_SCHEDULED_DELAY:4294967296\n\n\0", "are too long"),
+        ("SEND\ndestination:/queue/a\nAMQ_SCHEDULED_DELAY:soon\n\n\0", "must be a number"),
+        ("SEND\ndestination:/topic/a\nAMQ_SCHEDULED_DELAY:4294967296000\n\n\0", "100 years"),
         ("SEND\ndestination:/exchange/x\nAMQ_SCHEDULED_CRON:1\n\n\0", "AMQ_SCHEDULED_CRON"),
-        (
-            "SEND\ndestination:/queue/a\nAMQ_SCHEDULED_DELAY:1\nAMQ_SCHEDULED_REPEAT:2\n\n\0",
-            "header 'AMQ_SCHEDULED_REPEAT': a message is delivered once",
-        ),
-        ("SEND\ndestination:/queue/a\nAMQ_SCHEDULED_PERIOD:9\n\n\0", "AMQ_SCHEDULED_PERIOD"),
+        ("SEND\ndestination:/queue/a\nAMQ_SCHEDULED_REPEAT:2\n\n\0", "needs AMQ_SCHEDULED_PERIOD"),
+        ("SEND\ndestination:/queue/a\nAMQ_SCHEDULED_PERIOD:-9\n\n\0", "AMQ_SCHEDULED_PERIOD"),
         ("SEND\ndestination:/temp-queue/a\n\n\0", "/temp-queue/a is a queue of the connection"),
         ("SEND\ndestination:/topic/a,/temp-queue/a\n\n\0", "/temp-queue/a is a queue of the conn"),
         ("SEND\ndestination:/nowhere\n\n\0", "destinations begin with /queue/"),

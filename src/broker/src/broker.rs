@@ -77,6 +77,8 @@ pub struct BrokerOptions {
     pub retained_bytes_max: u64,
     /// Bytes of memory for all open and prepared transactions.
     pub transaction_bytes_max: u64,
+    /// The time zone of cron schedules.
+    pub cron_zone: isthmus_model::CronZone,
     /// The key of names that the broker makes up: random, so that nobody can guess them.
     pub name_seed: [u8; 32],
     /// The topic exchange of each virtual host by which the broker tells of itself
@@ -109,6 +111,8 @@ pub struct Figures {
     pub consumers: usize,
     /// What exchanges keep.
     pub retained: Size,
+    /// Scheduled messages.
+    pub scheduled: u64,
     /// Connections that have a lasting session open.
     pub sessions_open: usize,
     /// Lasting sessions that are kept for clients that are away.
@@ -500,6 +504,7 @@ impl Broker {
                 queues: dispatcher.queue_totals(),
                 consumers: dispatcher.consumer_count(),
                 retained: dispatcher.retained().size(),
+                scheduled: dispatcher.scheduled_count(),
                 sessions_open: dispatcher.open_clients(),
                 sessions_kept: dispatcher.kept_clients(),
                 log_entries: shard.entries_proposed(),

@@ -7,6 +7,7 @@ mod rare;
 mod recheck;
 mod refusal;
 mod requests;
+mod scheduler;
 mod screening;
 
 use std::collections::VecDeque;

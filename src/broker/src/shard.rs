@@ -270,6 +270,7 @@ impl Shard {
             !self.paging_fails && is_beyond(unpaged_bytes, moves_bound, self.are_moves_held);
         if !is_frozen && let Role::Leading(leading) = &mut self.role {
             leading.dispatcher.hold_moves(self.are_moves_held);
+            leading.dispatcher.set_alarm(self.pressure.shortage().is_lasting());
             leading.dispatcher.dispatch(&self.replica.ledger);
             timeout = leading.dispatcher.next_timeout();
             match leading.wait_until(now) {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::advisory::AdvisoryOp;
+use crate::jobs::JobOp;
 use crate::{
     Attach, Batch, BranchKey, ChangeLeases, ConsumerId, Credit, DiscardReason, Enqueue, Note,
     NotesOf, OpenSession, Recall, Resolution, SettingKey, Settlement, Table, Take, Time, Token,
@@ -267,6 +268,13 @@ pub enum ManageOp {
         branch: BranchKey,
         /// How.
         resolution: Resolution,
+    },
+    /// List, copy or remove scheduled messages.
+    Jobs {
+        /// Their virtual host.
+        vhost: Arc<str>,
+        /// What to do.
+        op: JobOp,
     },
     /// End the lasting session of a client, whoever has it open.
     EndSession {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::jobs::JobCopy;
 use crate::{Properties, Table, Typed, Value};
 
 /// The encoding of a message's head. The number is stored with each message, so it never changes. A
@@ -84,6 +85,11 @@ pub trait Encoding: Send + Sync {
     /// [`DEAD_LETTER_QUEUE`](crate::jms::DEAD_LETTER_QUEUE).
     fn is_jms(&self, _head: &[u8]) -> bool {
         false
+    }
+
+    /// The head of a copy of a scheduled message; `None` if the protocol schedules none.
+    fn job_head(&self, _head: &[u8], _copy: &JobCopy) -> Option<Vec<u8>> {
+        None
     }
 
     /// A head with these properties, for messages that come from no client of the protocol; `None` if

@@ -21,6 +21,7 @@ mod forms;
 mod id_map;
 mod ids;
 pub mod jms;
+pub mod jobs;
 pub mod json;
 mod leased;
 mod marks;
@@ -29,6 +30,7 @@ mod outcome;
 mod properties;
 mod reply;
 mod request;
+mod schedule;
 mod seed;
 mod setting;
 pub mod shape;
@@ -69,6 +71,9 @@ pub use outcome::{Outcome, Settlement};
 pub use properties::Properties;
 pub use reply::{CommandError, DetachReason, NOT_YET, PublishException, PublishRefusal, Reply};
 pub use request::{Attach, AttachMode, Credit, Recall, TopologyChange};
+pub use schedule::{
+    CronZone, SCHEDULED_ANNOTATION_PREFIX, SCHEDULED_DELAY, SCHEDULED_PREFIX, Schedule,
+};
 pub use seed::BatchSeed;
 pub use setting::{SettingKey, SettingKind, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
 pub use time::Time;

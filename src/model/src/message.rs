@@ -71,9 +71,8 @@ impl RecordFlags {
     /// To be kept by its exchange as the latest message of its routing key, for those who ask for
     /// it later ([`Recall`](crate::Recall)); one with an empty body removes what is kept.
     pub const RETAIN: RecordFlags = RecordFlags(16);
-    /// To be held by its virtual host for as long as its header `x-delay` says
-    /// ([`Value::held_for_ms`](crate::Value::held_for_ms)), whatever it is published to: exchanges
-    /// that delay look at the header alone.
+    /// To be held by its virtual host as its [`Schedule`](crate::Schedule) says, whatever it is
+    /// published to: exchanges that delay look at the header `x-delay` alone.
     pub const DELAYED: RecordFlags = RecordFlags(32);
     /// Not allowed to its publisher, who is to be told of it beside its neighbours
     /// ([`PublishRefusal::Forbidden`](crate::PublishRefusal::Forbidden)). Never stored.
@@ -90,6 +89,13 @@ impl RecordFlags {
     #[must_use]
     pub fn with(self, other: RecordFlags) -> RecordFlags {
         RecordFlags(self.0 | other.0)
+    }
+
+    /// These flags, except those of `other`.
+    #[inline]
+    #[must_use]
+    pub fn without(self, other: RecordFlags) -> RecordFlags {
+        RecordFlags(self.0 & !other.0)
     }
 
     /// The flags as they are stored.

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::advisory::Reports;
+use crate::jobs::Job;
 use crate::{
-    Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Table, Taken, Use, Xid,
+    Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Sequence, Table, Taken, Use,
+    Xid,
 };
 
 /// The good outcome of a command.
@@ -60,6 +62,13 @@ pub enum Reply {
     Bindings(Vec<Table>),
     /// The names of the queues that were found, in order.
     Names(Vec<Arc<str>>),
+    /// Scheduled messages.
+    Jobs {
+        /// Those that were found.
+        jobs: Vec<Job>,
+        /// The sequence at which to continue, if there may be more.
+        next: Option<Sequence>,
+    },
     /// The permissions that a session is using.
     Uses(Vec<Use>),
     /// The state of a branch of a two-phase transaction.

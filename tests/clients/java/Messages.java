@@ -110,8 +110,8 @@ public class Messages extends Jms {
         producer.send(late);
         equal(false, expect(session.createConsumer(queue), "late").propertyExists("AMQ_SCHEDULED_DELAY"));
         equal(true, System.currentTimeMillis() - late.getJMSTimestamp() >= 450);
-        late.setStringProperty("AMQ_SCHEDULED_CRON", "* * * * *");
-        refused(JMSException.class, "cron schedules are not supported", () -> producer.send(late));
+        late.setStringProperty("AMQ_SCHEDULED_CRON", "0 0 30 2 *");
+        refused(JMSException.class, "it never matches", () -> producer.send(late));
     }
 
     public void aProducerWindowIsRefilled() throws Exception {

@@ -267,8 +267,8 @@ def test_delayed_delivery(client: Client, name: str) -> None:
     assert time.time() - started > 0.35
     got += [client.receive(link), client.receive(link)]
     assert sorted(str(each.body) for each in got) == ["['after']", "at", "scheduled"]
-    with refused("rejected amqp:not-implemented"):
-        client.put(name, Message("often", properties={"AMQ_SCHEDULED_CRON": "* * * * *"}))
+    with refused("rejected amqp:invalid-field"):
+        client.put(name, Message("often", properties={"AMQ_SCHEDULED_CRON": "* * * *"}))
 
 
 @pytest.mark.parametrize(

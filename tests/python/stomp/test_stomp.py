@@ -493,7 +493,7 @@ def test_a_delay_holds_messages_back_whatever_the_destination(amqp, port, name, 
 
 
 def test_what_cannot_be_scheduled_is_refused(port, name):
-    for header in ["PERIOD:1000", "REPEAT:3", "CRON:0 * * * *"]:
+    for header in ["PERIOD:-1000", "REPEAT:often", "CRON:0 * * *"]:
         with Stomp(port) as client:
             client.write(f"SEND\ndestination:/queue/{name}\nAMQ_SCHEDULED_DELAY:5\n"
                          f"AMQ_SCHEDULED_{header}\n\nm\0".encode())

@@ -176,6 +176,7 @@ fn broker_options(
         page_bytes_max: 64 << 10,
         retained_bytes_max: 1 << 20,
         transaction_bytes_max: u64::MAX,
+        cron_zone: Default::default(),
         own_exchange: None,
         name_seed: [1; 32],
         on_log_failure: fail,

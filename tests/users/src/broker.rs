@@ -42,6 +42,7 @@ pub fn broker_options(storage: SimStorage) -> BrokerOptions {
         page_bytes_max: 1 << 20,
         retained_bytes_max: 1 << 20,
         transaction_bytes_max: u64::MAX,
+        cron_zone: Default::default(),
         own_exchange: None,
         name_seed: [1; 32],
         on_log_failure: Box::new(|error| panic!("{error}")),

@@ -6,6 +6,7 @@
 //! is a copy for other protocols: the joined bytes, or JSON.
 
 mod foreign;
+mod job;
 mod neutral;
 mod outgoing;
 mod stored;

@@ -2,6 +2,7 @@
 
 use isthmus_contract::jms::SCHEDULED_DELAY;
 use isthmus_contract::typed::as_text;
+use isthmus_model::jobs::JobCopy;
 use isthmus_model::{Encoding, Properties as Neutral, Table, Typed, Value};
 
 use super::stored::typed_body;
@@ -185,6 +186,10 @@ impl Encoding for Amqp10Encoding {
     fn typed_headers(&self, head: &[u8]) -> Option<Vec<(String, Typed)>> {
         let (sections, properties) = read(head);
         Some(headers(&sections, &properties))
+    }
+
+    fn job_head(&self, head: &[u8], copy: &JobCopy) -> Option<Vec<u8>> {
+        super::job::job_head(head, copy)
     }
 
     fn is_jms(&self, head: &[u8]) -> bool {

@@ -1,8 +1,11 @@
 //! From the bytes of a transfer to the records of a batch.
 
 use bytes::{Bytes, BytesMut};
-use isthmus_contract::jms::{self, Destination};
-use isthmus_model::{Batch, EncodingId, NO_TTL, Record, RecordFlags, Span, TtlMs, Typed};
+use isthmus_contract::jms::{Destination, SCHEDULED_DELAY, SCHEDULED_PREFIX, Schedule};
+use isthmus_model::{
+    Batch, EncodingId, NO_TTL, Record, RecordFlags, SCHEDULED_ANNOTATION_PREFIX, Span, TtlMs,
+    Typed, Value,
+};
 
 use super::DELAY;
 use super::outgoing::write_section;
@@ -10,7 +13,7 @@ use super::value::{Tree, count, to_value};
 use crate::codec::{
     Body, Described, Encode, Map, Properties, Sections, Symbol, Timestamp, code, descriptor,
 };
-use crate::fault::{Fault, INVALID_FIELD, MESSAGE_TOO_LARGE};
+use crate::fault::{Fault, MESSAGE_TOO_LARGE};
 
 /// The most bytes before the body. Routing and selectors decode them while other clients wait.
 const HEAD_BYTES_MAX: usize = 256 * 1024;
@@ -30,7 +33,8 @@ pub(crate) struct Draft<'a> {
     /// The record's body, if that is not the rest of `bytes`.
     converted: Option<Vec<u8>>,
     ttl_ms: TtlMs,
-    delay_ms: u32,
+    /// Set if it is scheduled.
+    schedule: Option<Box<Schedule>>,
 }
 
 impl<'a> Draft<'a> {
@@ -54,20 +58,25 @@ impl<'a> Draft<'a> {
         let left =
             relative.into_iter().chain(absolute.map(|at| at.0.saturating_sub(unix_ms))).min();
         let ttl_ms = left.map_or(NO_TTL, |ms| TtlMs::new(ms.max(0).cast_unsigned()));
-        Ok(Draft { bytes, sections, properties, head_len, converted, ttl_ms, delay_ms: 0 })
+        Ok(Draft { bytes, sections, properties, head_len, converted, ttl_ms, schedule: None })
     }
 
-    /// Applies the delay that the message asks for, if any.
+    /// Applies the schedule that the message asks for, if any.
     #[inline]
     pub(crate) fn schedule(&mut self, unix_ms: i64) -> Result<(), Fault> {
         if self.sections.annotations.is_null() && self.sections.application.is_null() {
             return Ok(());
         }
-        self.delay_ms = delay_ms(&self.sections, unix_ms)?;
+        let schedule = schedule_of(&self.sections, unix_ms)?;
+        if schedule.plain_delay_ms() == Some(0) {
+            return Ok(());
+        }
         // The core counts the time to live from the end of the delay.
         if let Some(ms) = self.ttl_ms.get().filter(|_| !self.has_lifetime()) {
-            self.ttl_ms = TtlMs::new(ms.saturating_sub(self.delay_ms.into()));
+            let delay_ms = schedule.plain_delay_ms().unwrap_or(0);
+            self.ttl_ms = TtlMs::new(ms.saturating_sub(delay_ms.into()));
         }
+        self.schedule = Some(Box::new(schedule));
         Ok(())
     }
 
@@ -89,22 +98,23 @@ impl<'a> Draft<'a> {
     pub(crate) fn shape(&self) -> Option<Shape<'a>> {
         let is_binary = matches!(self.sections.body.kind()?, (_, code::BINARY8 | code::BINARY32));
         let shape = Shape { head: &self.bytes[..self.head_len], len: self.bytes.len(), is_binary };
-        (self.converted.is_none() && self.delay_ms == 0).then_some(shape)
+        (self.converted.is_none() && self.schedule.is_none()).then_some(shape)
     }
 
     /// Writes its head with the delay as the only delivery annotation. Receivers never get those.
-    fn write_delayed_head(&self, out: &mut Vec<u8>) {
+    fn write_delayed_head(&self, schedule: &Schedule, out: &mut Vec<u8>) {
         let sections = &self.sections;
         sections.header.encode(out);
-        let ms = i64::from(self.delay_ms);
+        let ms = schedule.delay_ms.cast_signed();
         Described(descriptor::DELIVERY_ANNOTATIONS, Map(&[(Symbol(DELAY), &ms)])).encode(out);
         write_section(out, descriptor::MESSAGE_ANNOTATIONS, sections.annotations);
         match self.properties.absolute_expiry_time.filter(|at| at.0 > 0 && self.has_lifetime()) {
-            Some(at) => {
+            // The expiry of other schedules moves with each firing.
+            Some(at) if schedule.plain_delay_ms().is_some() => {
                 let absolute_expiry_time = Some(Timestamp(at.0.saturating_add(ms)));
                 Properties { absolute_expiry_time, ..self.properties }.encode(out);
             }
-            None => write_section(out, descriptor::PROPERTIES, sections.properties),
+            _ => write_section(out, descriptor::PROPERTIES, sections.properties),
         }
         write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
         write_section(out, descriptor::FOOTER, sections.early_footer);
@@ -130,29 +140,24 @@ impl Shape<'_> {
     }
 }
 
-/// How long a message asks to be held, in any of the ways that ActiveMQ and Artemis know.
-fn delay_ms(sections: &Sections<'_>, unix_ms: i64) -> Result<u32, Fault> {
-    let mut ms = 0;
+/// The schedule that a message asks for, in any of the ways that ActiveMQ and Artemis know.
+fn schedule_of(sections: &Sections<'_>, unix_ms: i64) -> Result<Schedule, Fault> {
+    let mut schedule = Schedule::default();
     for (key, value) in sections.annotations.entries() {
-        ms = ms.max(match key.data {
-            b"x-opt-delivery-time" => value.as_i64().map_or(0, |at| at.saturating_sub(unix_ms)),
-            b"x-opt-delivery-delay" => value.as_i64().unwrap_or(0),
-            b"x-opt-delivery-repeat" | b"x-opt-delivery-period" | b"x-opt-delivery-cron" => {
-                jms::delay_ms("AMQ_SCHEDULED_REPEAT", &to_value(value))?.map_or(0, i64::from)
-            }
-            _ => 0,
-        });
-    }
-    for (key, value) in sections.application.entries() {
-        if key.data.starts_with(jms::SCHEDULED_PREFIX.as_bytes()) {
-            let asked = jms::delay_ms(key.as_str().unwrap_or_default(), &to_value(value))?;
-            ms = ms.max(asked.map_or(0, i64::from));
+        if key.data == b"x-opt-delivery-time" {
+            let ms = value.as_i64().map_or(0, |at| at.saturating_sub(unix_ms));
+            schedule.set(SCHEDULED_DELAY, &Value::Int(ms))?;
+        } else if key.data.starts_with(SCHEDULED_ANNOTATION_PREFIX.as_bytes()) {
+            schedule.set(key.as_str().unwrap_or_default(), &to_value(value))?;
         }
     }
-    u32::try_from(ms).map_err(|_| {
-        let text = format!("a delivery delay of {ms} ms is too long: the maximum is 49 days");
-        Fault::new(INVALID_FIELD, text)
-    })
+    for (key, value) in sections.application.entries() {
+        if key.data.starts_with(SCHEDULED_PREFIX.as_bytes()) {
+            schedule.set(key.as_str().unwrap_or_default(), &to_value(value))?;
+        }
+    }
+    schedule.check()?;
+    Ok(schedule)
 }
 
 /// What other protocols get of a body that is not plain.
@@ -242,11 +247,11 @@ impl Drafts {
             record.body = self.append(body);
             self.appended_bodies.push(self.records.len());
         }
-        if draft.delay_ms > 0 {
+        if let Some(schedule) = &draft.schedule {
             let start = self.appended.len();
-            draft.write_delayed_head(&mut self.appended);
+            draft.write_delayed_head(schedule, &mut self.appended);
             record.head = Span::new(start, self.appended.len() - start);
-            record.flags = record.flags.with(RecordFlags::DELAYED);
+            record.flags = record.flags.with(schedule.flags());
             self.appended_heads.push(self.records.len());
         }
         self.records.push(record);

@@ -5,6 +5,7 @@
 //! from JSON.
 
 pub(crate) mod foreign;
+mod job;
 mod neutral;
 pub(crate) mod stored;
 

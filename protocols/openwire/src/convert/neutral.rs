@@ -1,6 +1,7 @@
 //! The properties of stored OpenWire messages, for the broker and for other protocols.
 
-use isthmus_contract::jms::{Destination, SCHEDULED_DELAY, delay_ms};
+use isthmus_contract::jms::{Destination, SCHEDULED_DELAY, Schedule};
+use isthmus_model::jobs::JobCopy;
 use isthmus_model::{Encoding, Properties, Table, Typed, Value};
 
 use super::foreign::id_text;
@@ -71,6 +72,10 @@ impl Encoding for OpenWireEncoding {
         Some(split(&Head::read(head).ok()?).1)
     }
 
+    fn job_head(&self, head: &[u8], copy: &JobCopy) -> Option<Vec<u8>> {
+        super::job::job_head(head, copy)
+    }
+
     fn is_jms(&self, _head: &[u8]) -> bool {
         true
     }
@@ -112,7 +117,7 @@ fn split(head: &Head<'_>) -> (Properties, Vec<(String, Typed)>) {
         body_is_text,
         ..Properties::default()
     };
-    let (mut headers, mut delay) = (Vec::new(), None);
+    let (mut headers, mut schedule) = (Vec::new(), Schedule::default());
     if fields.group_sequence != 0 {
         headers.push((GROUP_SEQUENCE.to_owned(), Typed::Int(fields.group_sequence)));
     }
@@ -129,13 +134,13 @@ fn split(head: &Head<'_>) -> (Properties, Vec<(String, Typed)>) {
                     Some(to_value(id)).filter(|id| id_text(id) == owned(fields.correlation_id));
                 neutral.correlation_id = id.or(neutral.correlation_id.take());
             }
-            (SCHEDULED_DELAY, ms) => delay = delay_ms(&name, &to_value(ms)).ok().flatten(),
+            (SCHEDULED_DELAY, ms) => drop(schedule.set(&name, &to_value(ms))),
             (_, value) => headers.push((name, value)),
         }
     }
-    if let Some(ms) = delay {
+    if schedule.delay_ms > 0 {
         headers.retain(|(name, _)| name != DELAY);
-        headers.push((DELAY.to_owned(), Typed::Long(ms.into())));
+        headers.push((DELAY.to_owned(), Typed::Long(schedule.delay_ms.cast_signed())));
     }
     (neutral, headers)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use isthmus_contract::Command;
-use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Service, Setup};
+use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Schedule, Service, Setup};
 use isthmus_model::{
     Action, BatchBuilder, EncodingId, NO_TTL, NotesOf, Publish, PublishException, PublishRefusal,
     RecordAddress, RecordFlags, RecordOptions, Reply, Span, TransactOp, TransactionId, TtlMs,
@@ -130,21 +130,21 @@ pub(super) fn producer_ack(producer: &EndpointId<'_>, bytes: usize) -> Vec<u8> {
     ack
 }
 
-/// Checks a message's properties, and returns the delay that they ask for, in milliseconds.
-fn check_properties(properties: &[u8]) -> Result<u32, Fault> {
+/// Checks a message's properties, and returns the schedule that they ask for.
+fn check_properties(properties: &[u8]) -> Result<Schedule, Fault> {
     if properties.len() > PROPERTIES_BYTES_MAX {
         let text = format!("the message's properties have more than {PROPERTIES_BYTES_MAX} bytes");
         return Err(Exception::MessageFormat.with(text));
     }
-    let mut delay_ms = None;
+    let mut schedule = Schedule::default();
     values::visit_map::<Fault>(properties, |name, value| {
         if name.0.starts_with(SCHEDULED_PREFIX.as_bytes()) {
-            delay_ms =
-                jms::delay_ms(&name.decode(), &values::to_value(value.decode()))?.or(delay_ms);
+            schedule.set(&name.decode(), &values::to_value(value.decode()))?;
         }
         Ok(())
     })?;
-    Ok(delay_ms.unwrap_or(0))
+    schedule.check()?;
+    Ok(schedule)
 }
 
 impl OpenWireSession {
@@ -241,7 +241,9 @@ impl OpenWireSession {
             self.respond(request);
             return Ok(());
         }
-        let delay_ms = message.properties.map_or(Ok(0), check_properties)?;
+        let schedule = message.properties.map(check_properties).transpose()?.unwrap_or_default();
+        // The times of other schedules move with each firing.
+        let delay_ms = schedule.plain_delay_ms().unwrap_or(0);
         let (mut message, mut postponed) = (message, None);
         if delay_ms > 0 {
             let fields = fields.postponed(delay_ms);
@@ -253,8 +255,7 @@ impl OpenWireSession {
             at => TtlMs::new(at.saturating_sub(self.unix_ms() + i64::from(delay_ms)).max(0) as u64),
         };
         let flag = |is_set: bool, flag| if is_set { flag } else { RecordFlags::default() };
-        let flags = flag(fields.persistent, RecordFlags::DURABLE)
-            .with(flag(delay_ms > 0, RecordFlags::DELAYED));
+        let flags = flag(fields.persistent, RecordFlags::DURABLE).with(schedule.flags());
         if run.addresses.is_empty() {
             for part in &self.sending.parts {
                 run.addresses.push((run.batch.address(&part.exchange, &part.key), part.kind()));

@@ -1,5 +1,6 @@
 //! The heads of STOMP messages, for whoever must see a property of one.
 
+use isthmus_model::jobs::JobCopy;
 use isthmus_model::{Encoding, Properties, Table};
 
 use super::properties::{DELAY, GROUP_ID, header_of, timestamp_ms, to_neutral, user_headers};
@@ -36,6 +37,10 @@ impl Encoding for StompEncoding {
             "reply_to" => Some(address_of(&headers.get("reply-to")?).into_owned()),
             name => Some(headers.get(header_of(name)?)?.into_owned()),
         }
+    }
+
+    fn job_head(&self, head: &[u8], copy: &JobCopy) -> Option<Vec<u8>> {
+        super::job::job_head(head, copy)
     }
 
     fn is_jms(&self, head: &[u8]) -> bool {

@@ -5,6 +5,7 @@
 //! lets the broker read them.
 
 mod encoding;
+mod job;
 pub mod properties;
 pub mod stored;
 

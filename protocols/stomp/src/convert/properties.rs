@@ -65,7 +65,7 @@ const OF_PROPERTIES: [&str; 17] = [
     DELAY,
 ];
 
-const MESSAGE_ID: &str = "amqp-message-id";
+pub(super) const MESSAGE_ID: &str = "amqp-message-id";
 const CORRELATION_ID: &str = "correlation-id";
 pub(super) const GROUP_ID: &str = "JMSXGroupID";
 const TIMESTAMP: &str = "isthmus-timestamp";

@@ -3,16 +3,19 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use isthmus_contract::jms::{SCHEDULED_PREFIX, SERVICE_IN_COMPOSITE, Service, TOPIC_EXCHANGE};
+use isthmus_contract::jms::{
+    SCHEDULED_PREFIX, SERVICE_IN_COMPOSITE, Schedule, Service, TOPIC_EXCHANGE,
+};
 use isthmus_contract::{Command as Ask, Input, Publish};
-use isthmus_model::{Action, NO_TTL, RecordFlags, Span, TopologyChange, TransactionId, TtlMs, Use};
+use isthmus_model::{
+    Action, NO_TTL, RecordFlags, Span, TopologyChange, TransactionId, TtlMs, Use, Value,
+};
 
 use super::StompSession;
 use super::pending::{Purpose, Receipt};
 use super::queues::number;
 use super::repeated::Template;
 use crate::codec::{Frame, Headers, Raw, frame, header, truth};
-use crate::convert::properties::DELAY;
 use crate::convert::stored::{Draft, Drafts, place_of};
 use crate::destination::{Destination, split_destinations, written};
 use crate::fault::Fault;
@@ -26,9 +29,6 @@ const COPIES_BYTES_MAX: u64 = 64 << 20;
 
 /// Bytes of such messages at which a run ends, so that the next goes into another entry.
 const COPIES_BYTES_ENOUGH: u64 = 4 << 20;
-
-/// The longest delay, in milliseconds: 49 days.
-const DELAY_MS_MAX: i64 = u32::MAX as i64;
 
 /// A run of SENDs in the making.
 #[derive(Default)]
@@ -75,7 +75,7 @@ pub(super) struct KnownHeaders<'a> {
     destination_type: Option<&'a str>,
     has_priority: bool,
     expires: bool,
-    scheduled: Option<&'a str>,
+    is_scheduled: bool,
 }
 
 impl<'a> KnownHeaders<'a> {
@@ -104,10 +104,7 @@ impl<'a> KnownHeaders<'a> {
                 return;
             }
             name if name.starts_with(SCHEDULED_PREFIX) => {
-                // An unsupported header must be found even if a supported one comes first.
-                if self.scheduled.is_none_or(|known| known == DELAY) {
-                    self.scheduled = Some(name);
-                }
+                self.is_scheduled = true;
                 return;
             }
             _ => return,
@@ -233,7 +230,8 @@ impl StompSession {
             return Err(Fault::header("destination", detail));
         };
         let text = headers.unescaped(destination);
-        let delay_ms = delay_ms(headers, known.scheduled)?;
+        let scheduled =
+            if known.is_scheduled { schedule(headers)?.flags() } else { RecordFlags::default() };
         let ttl_ms = self.ttl_ms(headers, known.expires)?;
         let priority = match known.has_priority {
             true => number(headers, "priority")?.unwrap_or_default(),
@@ -279,13 +277,8 @@ impl StompSession {
             }
             _ => None,
         };
-        let mut flags = RecordFlags::default();
         let persistent = known.persistent.and_then(truth) == Some(true);
-        for (is_asked, flag) in
-            [(persistent, RecordFlags::DURABLE), (delay_ms > 0, RecordFlags::DELAYED)]
-        {
-            flags = if is_asked { flags.with(flag) } else { flags };
-        }
+        let flags = if persistent { scheduled.with(RecordFlags::DURABLE) } else { scheduled };
         let copies = split_destinations(&text).count() as u64;
         if copies > 1 {
             let bytes = copies * frame.wire_len as u64;
@@ -414,25 +407,14 @@ fn with_reply_to(headers: Headers<'_>, address: &str) -> Vec<u8> {
     out
 }
 
-/// For how long a message is to be held back, in milliseconds; `header` is the one that says so.
-fn delay_ms(headers: Headers<'_>, header: Option<&str>) -> Result<u32, Fault> {
-    match header {
-        None => Ok(0),
-        Some(DELAY) => {
-            let ms = number::<i64>(headers, DELAY)?.unwrap_or_default();
-            if ms > DELAY_MS_MAX {
-                let detail = format!("{ms} ms are too long: {DELAY_MS_MAX} (49 days) at the most");
-                return Err(Fault::header(DELAY, detail));
-            }
-            // As with ActiveMQ, nothing else is held.
-            Ok(u32::try_from(ms).unwrap_or(0))
-        }
-        Some(other) => Err(Fault::new(
-            "Not implemented",
-            format!(
-                "header '{other}': a message is delivered once, after {DELAY} milliseconds; SEND it \
-                 again for every other time"
-            ),
-        )),
-    }
+/// The schedule that a message asks for.
+fn schedule(headers: Headers<'_>) -> Result<Schedule, Fault> {
+    let mut schedule = Schedule::default();
+    let names = ["DELAY", "PERIOD", "REPEAT", "CRON"].map(|name| [SCHEDULED_PREFIX, name].concat());
+    let set = names.iter().try_for_each(|name| match headers.get(name) {
+        Some(value) => schedule.set(name, &Value::String(value.into_owned())),
+        None => Ok(()),
+    });
+    set.and_then(|()| schedule.check()).map_err(|error| Fault::refused(&error))?;
+    Ok(schedule)
 }

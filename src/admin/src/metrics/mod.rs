@@ -96,6 +96,8 @@ pub struct Snapshot {
     pub messages_ready: u64,
     /// Messages delivered and not yet acknowledged.
     pub messages_unacked: u64,
+    /// Scheduled messages.
+    pub scheduled_messages: u64,
     /// Retained messages.
     pub retained_messages: u64,
     /// Approximate memory used by them, in bytes.

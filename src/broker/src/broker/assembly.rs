@@ -154,6 +154,7 @@ impl Assembly {
                 page_bytes_max: options.page_bytes_max,
                 retained_bytes_max: options.retained_bytes_max,
                 transaction_bytes_max: options.transaction_bytes_max,
+                cron_zone: options.cron_zone,
                 name_seed: options.name_seed,
                 own_exchange: options.own_exchange,
             },

@@ -27,7 +27,6 @@ pub(super) struct Serving {
 }
 
 /// The client for which a service acts.
-#[expect(dead_code, reason = "no service is implemented yet")]
 pub(crate) struct Requester {
     pub(crate) common: Arc<Common>,
     pub(crate) vhost: Arc<str>,
@@ -39,7 +38,6 @@ pub(crate) struct Requester {
 
 impl Requester {
     /// Executes a command in the client's session. It does not check permissions.
-    #[expect(dead_code, reason = "no service is implemented yet")]
     pub(crate) async fn ask(&mut self, command: impl FnOnce(Token) -> Command) -> Answer {
         let commands = vec![command(SERVICE)];
         self.common.driver.submit(Input::Commands { session: self.session, commands });
@@ -50,14 +48,12 @@ impl Requester {
 /// Serves a request. An error fails the client's send.
 async fn serve(
     service: Service,
-    _requester: Requester,
-    _access: Box<dyn Access>,
+    requester: Requester,
+    access: Box<dyn Access>,
     _request: Arc<Batch>,
 ) -> Result<(), CommandError> {
     match service {
-        Service::Scheduler => {
-            Err(CommandError::NotImplemented("scheduled messages cannot be managed".to_owned()))
-        }
+        Service::Scheduler => super::scheduler::serve(requester, access).await,
     }
 }
 

@@ -143,6 +143,7 @@ impl Setup {
             page_bytes_max: 4 << 10,
             retained_bytes_max: 1 << 20,
             transaction_bytes_max: u64::MAX,
+            cron_zone: Default::default(),
             own_exchange: None,
             name_seed: [1; 32],
             on_log_failure: Box::new(move |error| heard.lock().push(error)),

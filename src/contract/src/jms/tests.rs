@@ -1,4 +1,4 @@
-use isthmus_model::{QueueDescription, QueueId, Reply, Table, TopologyChange};
+use isthmus_model::{CommandError, QueueDescription, QueueId, Reply, Table, TopologyChange};
 
 use super::*;
 
@@ -101,14 +101,4 @@ fn a_subscription_is_replaced_only_by_its_owner_and_only_if_it_differs() {
     assert!(matches!(unsubscribe(other), Err(CommandError::Refused(_))));
     assert_eq!(unsubscribe(NAME).expect("its owner"), ["delete"]);
     assert!(matches!(unsubscribe(NAME), Err(CommandError::NotFound(_))));
-}
-
-#[test]
-fn delays_are_read_and_repeats_refused() {
-    assert_eq!(delay_ms(SCHEDULED_DELAY, &Value::String("20".into())), Ok(Some(20)));
-    assert_eq!(delay_ms(SCHEDULED_DELAY, &Value::Int(-1)), Ok(None));
-    assert_eq!(delay_ms("AMQ_SCHEDULED_REPEAT", &Value::Int(0)), Ok(None));
-    assert!(delay_ms(SCHEDULED_DELAY, &Value::Int(1 << 32)).is_err());
-    assert!(delay_ms("AMQ_SCHEDULED_REPEAT", &Value::Int(2)).is_err());
-    assert!(delay_ms("AMQ_SCHEDULED_CRON", &Value::String("0 * * * *".into())).is_err());
 }

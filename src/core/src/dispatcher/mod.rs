@@ -201,6 +201,11 @@ impl Dispatcher {
         }
     }
 
+    /// Pauses recurring jobs while a memory or disk alarm blocks publishers.
+    pub fn set_alarm(&mut self, has_alarm: bool) {
+        self.turn.has_alarm = has_alarm;
+    }
+
     /// Resumes what waits to move messages, if they may be moved again.
     fn resume_moves(&mut self) {
         if self.turn.may_move() {

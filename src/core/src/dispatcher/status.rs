@@ -11,7 +11,7 @@ use super::stats::{Counters, ExchangeCounters, QueueChanges, QueueFigures, Queue
 use crate::clients::{ClientKey, Clients};
 use crate::policy::{Effective, Policies};
 use crate::retained::Retained;
-use crate::topology::Topology;
+use crate::topology::{Topology, holding_queue};
 use crate::{Ledger, MessageRun, Part};
 
 /// How a queue is, for operators.
@@ -214,6 +214,15 @@ impl Dispatcher {
     /// How many consumers there are, as of the end of the last turn.
     pub fn consumer_count(&self) -> usize {
         self.stats.consumer_count()
+    }
+
+    /// How many scheduled messages wait, in all virtual hosts.
+    pub fn scheduled_count(&self) -> u64 {
+        let (topology, name) = (self.catalog.topology(), holding_queue(""));
+        let delays = |vhost: &Arc<str>| {
+            self.queues.get(topology.queue(vhost, &name).ok()?.id)?.delays.as_deref()
+        };
+        topology.vhosts().into_iter().filter_map(delays).map(|delays| delays.count()).sum()
     }
 
     /// How many pages are being read.

@@ -8,7 +8,7 @@ use isthmus_model::{Annotations, Encodings, NO_TTL, QueueId, RecordFlags, Sequen
 use super::{Column, Page, PageContent, PageKey, PagedRun};
 use crate::codec::{self, DecodeError};
 use crate::groups::group_of;
-use crate::topology::delay_ms;
+use crate::topology::{NOT_IN_COLUMN, delay_ms, needs_scheduler};
 use crate::{Fact, LogEntry, MessageRun, Part};
 
 /// Messages enqueued within the same millisecond may be written as one run with the time of the first.
@@ -177,7 +177,8 @@ impl Columns {
                         .unwrap_or_default();
                     let waited = run.enqueued_at.since(columns.enqueued_from).as_millis() as u64;
                     let ms = delay_ms(&headers).unwrap_or(0).saturating_add(waited);
-                    delays[at] = u32::try_from(ms).unwrap_or(u32::MAX);
+                    let ms = u32::try_from(ms).ok().filter(|_| !needs_scheduler(record, &headers));
+                    delays[at] = ms.unwrap_or(NOT_IN_COLUMN);
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Delayed messages, and the names of the holding queues in which they wait.
 
-use isthmus_model::Table;
+use isthmus_model::{Record, RecordFlags, Schedule, Table};
 
 /// The prefix of holding queues. The name of the exchange follows, or nothing for the holding queue of
 /// the virtual host. Clients do not see these queues.
@@ -17,6 +17,15 @@ pub(crate) fn holding_queue(exchange: &str) -> String {
 /// The delay that a message with these headers asks for, in milliseconds; `None` if it asks for none.
 pub(crate) fn delay_ms(headers: &Table) -> Option<u64> {
     headers.get(DELAY)?.held_for_ms().map(u64::from)
+}
+
+/// In a page's column of delays: the message must be read to know when it is due.
+pub(crate) const NOT_IN_COLUMN: u32 = u32::MAX;
+
+/// Whether a message asks for more than a plain delay, which only its virtual host can provide.
+pub(crate) fn needs_scheduler(record: &Record, headers: &Table) -> bool {
+    record.flags.has(RecordFlags::DELAYED)
+        && Schedule::of_headers(headers).plain_delay_ms().is_none()
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ pub use trie::WORDS_MAX;
 pub(crate) use values::write_value;
 use vhost::{Declarer, VirtualHost};
 
-pub(crate) use holding::{HOLDING_PREFIX, delay_ms, holding_queue};
+pub(crate) use holding::{HOLDING_PREFIX, NOT_IN_COLUMN, delay_ms, holding_queue, needs_scheduler};
 
 use crate::dedup::DedupOptions;
 

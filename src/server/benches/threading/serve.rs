@@ -174,6 +174,7 @@ fn options(dir: &Path, durable: bool) -> io::Result<BrokerOptions> {
         page_bytes_max: 64 << 20,
         retained_bytes_max: 64 << 20,
         transaction_bytes_max: u64::MAX,
+        cron_zone: Default::default(),
         own_exchange: None,
         name_seed: [0; 32],
         on_log_failure: Box::new(|error| {

@@ -47,6 +47,7 @@ impl Broker {
             messages_discarded_total: counters.discarded,
             messages_ready: figures.queues.ready,
             messages_unacked: figures.queues.unacked,
+            scheduled_messages: figures.scheduled,
             retained_messages: figures.retained.messages,
             retained_bytes: figures.retained.bytes,
             is_paused_after_restore: RestorePause::of(&self.broker.settings().borrow()).is_some(),

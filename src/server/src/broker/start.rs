@@ -135,6 +135,7 @@ pub(super) fn start(
         page_bytes_max: cache_bytes / 4,
         retained_bytes_max: config.limits.retained_bytes.0,
         transaction_bytes_max: memory_limit / 100 * TRANSACTION_MEMORY_PERCENT,
+        cron_zone: config.openwire.cron_time_zone,
         name_seed,
         own_exchange: Some(SYSTEM_EXCHANGE),
         on_log_failure: Box::new(|error| end_process(&error)),

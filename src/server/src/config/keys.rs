@@ -331,6 +331,7 @@ fn openwire_keys() -> Vec<Key> {
     vec![
         checked("openwire.vhost", |c| &mut c.openwire.vhost, |name| empty_or(name, vhost_name)),
         ranged("openwire.consumers_max", |c| &mut c.openwire.consumers_max, 2..=1_000_000),
+        plain("openwire.cron_time_zone", |c| &mut c.openwire.cron_time_zone),
         plain("openwire.prioritized_messages", |c| &mut c.openwire.prioritized_messages),
         plain("openwire.populate_user_id", |c| &mut c.openwire.populate_user_id),
     ]

@@ -1,5 +1,9 @@
 //! `[openwire]`
 
+use isthmus_model::CronZone;
+
+use super::value::{Setting, Value};
+
 /// Settings for ActiveMQ's clients.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct OpenWire {
@@ -11,6 +15,8 @@ pub(crate) struct OpenWire {
     pub(crate) prioritized_messages: bool,
     /// Whether their messages get the sender's login as `JMSXUserID`.
     pub(crate) populate_user_id: bool,
+    /// The time zone of cron schedules, also those of STOMP and AMQP 1.0.
+    pub(crate) cron_time_zone: CronZone,
 }
 
 impl Default for OpenWire {
@@ -20,6 +26,13 @@ impl Default for OpenWire {
             consumers_max: 10_000,
             prioritized_messages: false,
             populate_user_id: false,
+            cron_time_zone: CronZone::default(),
         }
+    }
+}
+
+impl Setting for CronZone {
+    fn read(value: &Value) -> Result<Self, String> {
+        CronZone::named(&String::read(value)?)
     }
 }

@@ -97,6 +97,7 @@ impl Dispatcher {
             | Command::Manage { op: ManageOp::Purge { .. } | ManageOp::PurgeAll { .. }, .. } => {
                 true
             }
+            Command::Manage { op: ManageOp::Jobs { .. }, .. } => true,
             // Its copies lie behind what its session has published.
             Command::Recall(_) => true,
             _ => false,
@@ -292,6 +293,9 @@ impl Dispatcher {
                 let result = self.coordinator().resolve(ledger, id, &branch, resolution);
                 self.sessions.answer_committed(&mut self.turn, id, token, result);
             }
+            ManageOp::Jobs { vhost, op } => {
+                self.ingress().manage_jobs(ledger, id, token, vhost, op)
+            }
             ManageOp::EndSession { vhost, client } => {
                 self.end_session_of(ledger, id, token, &ClientKey { vhost, client });
             }
@@ -307,7 +311,8 @@ impl Dispatcher {
         batch: Arc<Batch>,
         transaction: Option<TransactionId>,
     ) {
-        if let Err(error) = check_encoding(ledger, &batch) {
+        let checked = check_encoding(ledger, &batch);
+        if let Err(error) = checked.and_then(|()| self.ingress().check_schedules(ledger, &batch)) {
             return self.refuse_now(session, token, error, transaction);
         }
         if let Some(transaction) = transaction {

@@ -6,113 +6,72 @@
 //!
 //! A virtual host has a holding queue of its own once it needs one, for messages that are delayed
 //! whatever exchange they are published to ([`RecordFlags::DELAYED`]). These are routed at once as
-//! well, so that their publisher is told if no queue would take them.
+//! well, so that their publisher is told if no queue would take them. They are jobs, which may fire
+//! more than once ([`super::firing`]).
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::{Annotations, DiscardReason, Encodings, QueueDef, QueueId, Sequence, Time};
+use isthmus_model::{Annotations, DiscardReason, QueueId};
 
-use super::Ingress;
+use super::{Delays, Ingress};
 use crate::dispatcher::dead_letters::Cause;
 use crate::dispatcher::routing::{Admission, Checks, Origin, Targets, headers_of};
-use crate::topology::{HOLDING_PREFIX, delay_ms};
-use crate::{Ledger, MessageRun, Part};
+use crate::topology::delay_ms;
+use crate::{Ledger, MessageRun};
 
-/// The timetable of a holding queue.
-pub(crate) struct Delays {
-    /// Empty for the holding queue of the virtual host.
-    exchange: Arc<str>,
-    encodings: Encodings,
-    /// When each message is due, in log time; those due at the same time leave in their order.
-    due: BinaryHeap<Reverse<(Time, Sequence)>>,
-    /// Messages whose page must be read to know when they are due: the first sequence, how many.
-    unread: Vec<(Sequence, u64)>,
-}
-
-impl std::fmt::Debug for Delays {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} messages of exchange {}", self.due.len(), self.exchange)
-    }
-}
-
-impl Delays {
-    /// `None` if the queue is not a holding queue.
-    pub(crate) fn of(def: &QueueDef, encodings: Encodings) -> Option<Delays> {
-        let exchange = def.name.strip_prefix(HOLDING_PREFIX)?.into();
-        Some(Delays { exchange, encodings, due: BinaryHeap::new(), unread: Vec::new() })
-    }
-
-    /// Adds messages that were enqueued. Their delay counts from then.
-    pub(crate) fn add(&mut self, part: &Part) {
-        let paged = match part {
-            Part::Here(run) => return self.add_run(run),
-            Part::Paged(paged) => paged,
-        };
-        let is_moved = paged.over.as_ref().is_some_and(|over| over.moved.is_some());
-        let (false, Some(delays)) = (is_moved, &paged.page.delays) else {
-            return self.unread.push((paged.first, part.len()));
-        };
-        for (offset, sequence) in (paged.first..paged.end()).enumerate() {
-            let ms = delays.get(paged.position + offset as u32);
-            let due = paged.page.enqueued_from + Duration::from_millis(ms.into());
-            self.due.push(Reverse((due, sequence)));
-        }
-    }
-
-    fn add_run(&mut self, run: &MessageRun) {
-        let records = &run.batch.records[run.record as usize..(run.record + run.len) as usize];
-        for (sequence, record) in (run.first..).zip(records) {
-            let ms = delay_ms(&headers_of(self.encodings, &run.batch, record)).unwrap_or(0);
-            self.due.push(Reverse((run.enqueued_at + Duration::from_millis(ms), sequence)));
-        }
-    }
-
-    /// How many messages wait.
-    pub(crate) fn count(&self) -> u64 {
-        self.due.len() as u64 + self.unread.iter().map(|(_, len)| len).sum::<u64>()
-    }
-
-    fn first(&self) -> Option<(Time, Sequence)> {
-        self.due.peek().map(|Reverse(first)| *first)
-    }
-}
+/// How often paused jobs check whether the alarm has ended.
+const ALARM_CHECK: Duration = Duration::from_secs(1);
 
 impl Ingress<'_> {
-    /// Learns when messages are due whose pages have been read since.
-    fn read_delays(&mut self, ledger: &Ledger, id: QueueId) {
-        loop {
-            let Some(queue) = self.queues.get_mut(id) else { return };
-            let Some(delays) = &mut queue.delays else { return };
-            let Some((first, len)) = delays.unread.pop() else { return };
-            let Some(part) = queue.find(ledger, first, len) else { continue };
-            let run = self.queues.fetch(id, part);
-            let delays = self.queues.get_mut(id).and_then(|q| q.delays.as_mut());
-            let Some(delays) = delays else { return };
-            let Some(run) = run else { return delays.unread.push((first, len)) };
-            delays.add_run(&run);
-            if run.end() < first + len {
-                delays.unread.push((run.end(), first + len - run.end()));
+    pub(super) fn delays(&mut self, id: QueueId) -> Option<&mut Delays> {
+        self.queues.get_mut(id)?.delays.as_deref_mut()
+    }
+
+    /// Learns when the unread messages are due. Returns false if some need their page or another turn.
+    pub(super) fn read_delays(&mut self, ledger: &Ledger, id: QueueId) -> bool {
+        while let Some((first, len)) = self.delays(id).and_then(|d| d.unread.last().copied()) {
+            if self.turn.is_budget_spent() {
+                return false;
             }
+            let Some(part) = self.queues.get(id).and_then(|q| q.find(ledger, first, 1)) else {
+                panic!("queue {id}: message {first} is delayed and nowhere");
+            };
+            let Some(run) = self.queues.fetch(id, part) else { return false };
+            let due = if self.delays(id).is_some_and(|delays| delays.exchange.is_empty()) {
+                self.due_of(&run)
+            } else {
+                self.turn.budget.add_steps(1);
+                let record = &run.batch.records[run.record as usize];
+                let ms = delay_ms(&headers_of(self.turn.options.encodings, &run.batch, record));
+                run.enqueued_at + Duration::from_millis(ms.unwrap_or(0))
+            };
+            let Some(delays) = self.delays(id) else { break };
+            delays.set(first, due);
+            delays.unread.pop();
+            delays.unread.extend((len > 1).then_some((first + 1, len - 1)));
         }
+        true
     }
 
     /// Publishes the due messages of a holding queue, and sets the timer for the next.
     pub(crate) fn release_due(&mut self, ledger: &Ledger, id: QueueId) {
         self.read_delays(ledger, id);
+        let (now, has_alarm) = (self.turn.clock.log, self.turn.has_alarm);
+        self.delays(id).filter(|_| !has_alarm).into_iter().for_each(Delays::resume_paused);
         loop {
             if self.turn.is_budget_spent() {
                 return self.queues.postpone_queue(id);
             }
-            let Some(queue) = self.queues.get_mut(id) else { return };
-            let Some(delays) = &mut queue.delays else { return };
-            let Some((due, sequence)) = delays.first() else { return };
-            if due > self.turn.clock.log {
+            let Some(delays) = self.delays(id) else { return };
+            let (first, exchange) = (delays.first(), Arc::clone(&delays.exchange));
+            if delays.has_paused() {
+                self.queues.serve_by(id, now + ALARM_CHECK);
+            }
+            let Some((due, sequence)) = first else { return };
+            if due > now {
                 return self.queues.serve_by(id, due);
             }
-            let exchange = Arc::clone(&delays.exchange);
             if !self.queues.may_discard(self.turn, id) {
                 return;
             }
@@ -121,26 +80,36 @@ impl Ingress<'_> {
                 panic!("queue {id}: message {sequence} is due and nowhere");
             };
             let Some(run) = self.queues.fetch(id, part) else { return };
-            let Some(queue) = self.queues.get_mut(id) else { return };
-            if let Some(delays) = &mut queue.delays {
-                delays.due.pop();
+            self.delays(id).into_iter().for_each(Delays::pop);
+            if exchange.is_empty() {
+                self.fire(ledger, id, &run, due);
+                continue;
             }
+            let Some(queue) = self.queues.get_mut(id) else { return };
             queue.ready_bytes -= run.body_bytes();
-            self.release(id, &exchange, &run);
+            let is_volatile = queue.volatile().run(sequence).is_some();
+            let from = if is_volatile { Origin::Memory } else { Origin::Log };
+            let old = run.annotations.as_deref().cloned().unwrap_or_default();
+            self.release(id, &exchange, &run, from, Annotations { delay_spent: true, ..old });
         }
     }
 
-    /// Routes one due message and moves it; it is dropped if no queue takes it.
-    fn release(&mut self, id: QueueId, exchange: &str, run: &MessageRun) {
+    /// Routes one message of a holding queue, or a copy of one, and moves it with `annotations`; it is
+    /// dropped if no queue takes it.
+    pub(super) fn release(
+        &mut self,
+        id: QueueId,
+        exchange: &str,
+        run: &MessageRun,
+        from: Origin,
+        annotations: Annotations,
+    ) {
         let Some(queue) = self.queues.get(id) else { return };
-        let vhost = Arc::clone(&queue.vhost);
-        let is_volatile = queue.volatile().run(run.first).is_some();
-        let old = run.annotations.as_deref().cloned().unwrap_or_default();
+        let (vhost, annotations) = (Arc::clone(&queue.vhost), Arc::new(annotations));
         let record = &run.batch.records[run.record as usize];
-        let exchange = if exchange.is_empty() { run.batch.exchange(record) } else { exchange };
         let mut head = self.turn.routed(&run.batch, run.record);
         let own = run.batch.routing_key(record);
-        let key = old.routing_key.as_deref().unwrap_or(own);
+        let key = annotations.routing_key.as_deref().unwrap_or(own);
         // As with dead letters, a replaced routing key is the only one.
         let more = if key == own { head.more_keys() } else { Vec::new() };
         let keys: Vec<&str> = std::iter::once(key).chain(more.iter().map(|k| &**k)).collect();
@@ -152,8 +121,6 @@ impl Ingress<'_> {
             self.stats.counters.unroutable += 1;
             self.stats.count_discards(DiscardReason::Unroutable, 1);
         }
-        let from = if is_volatile { Origin::Memory } else { Origin::Log };
-        let annotations = Arc::new(Annotations { delay_spent: true, ..old.clone() });
         let late = MessageRun {
             annotations: Some(Arc::clone(&annotations)),
             enqueued_at: self.turn.clock.log,

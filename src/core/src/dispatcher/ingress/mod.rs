@@ -1,4 +1,4 @@
-//! New messages: publishes, direct enqueues, delayed messages that are due, recalls of retained messages,
+//! New messages: publishes, direct enqueues, delayed and scheduled messages, recalls of retained messages,
 //! and the broker's announcements.
 //!
 //! This part owns only the timetables of holding queues. [`Ingress`] borrows what routing needs, and the
@@ -8,9 +8,12 @@
 mod announcements;
 mod delayed;
 mod enqueue;
+mod firing;
+mod jobs;
 mod publish;
 mod recall;
 mod refusals;
+mod timetable;
 
 use super::clients::ClientSessions;
 use super::queues::Queues;
@@ -20,9 +23,9 @@ use super::stats::Stats;
 use super::topology::Catalog;
 use super::turn::Turn;
 
-pub(crate) use self::delayed::Delays;
 pub(crate) use self::publish::RoutedBatch;
 pub(crate) use self::recall::RecallProgress;
+pub(crate) use self::timetable::Delays;
 
 /// Puts new messages into queues.
 pub(crate) struct Ingress<'a> {

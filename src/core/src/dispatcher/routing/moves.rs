@@ -21,6 +21,8 @@ pub(crate) enum Origin {
     Memory,
     /// Not in the queue, which refused it.
     Publisher,
+    /// Not in the queue: a copy of a durable job, whose next state is in the same entry.
+    Job,
 }
 
 /// The queues that a message is moved to.
@@ -69,7 +71,7 @@ impl Router<'_> {
                         },
                     }
                 }
-                Origin::Memory | Origin::Publisher => Fact::Enqueue {
+                Origin::Memory | Origin::Publisher | Origin::Job => Fact::Enqueue {
                     batch: Arc::new(run.batch.compacted(run.record, 1)),
                     placements: to
                         .iter()
@@ -112,7 +114,7 @@ impl Router<'_> {
         let leaves = match from {
             Origin::Log => to.is_empty(), // else the move says so
             Origin::Memory => true,
-            Origin::Publisher => false,
+            Origin::Publisher | Origin::Job => false,
         };
         if leaves {
             self.queues.remove_messages(self.turn, id, run.first, 1);
@@ -129,7 +131,7 @@ impl Router<'_> {
             };
 
             // A durable message leaves its queue when that is committed, and not before.
-            if from == Origin::Log {
+            if matches!(from, Origin::Log | Origin::Job) {
                 self.turn.proposals.after_next(QueueEffect::EnqueueVolatile { queue, run });
             } else {
                 self.queues.enqueue_volatile(queue, run);

@@ -9,15 +9,18 @@ use super::dedup::{DedupEntry, dedup_entry};
 use super::retained::RetainTarget;
 use crate::dedup::DedupScope;
 use crate::filtering::{Chance, Marks, Routed};
-use crate::topology::{Properties, Topology, delay_ms, holding_queue};
+use crate::topology::{Properties, Topology, delay_ms, holding_queue, needs_scheduler};
 
-/// Whether the virtual host delays a message. An exchange that `delays` does it itself.
+/// Whether the virtual host delays a message. An exchange that `delays` does a plain delay itself.
 pub(super) fn is_delayed_by_vhost(
     record: &Record,
     properties: &mut Routed<'_>,
     delays: bool,
 ) -> bool {
-    record.flags.has(RecordFlags::DELAYED) && !delays && delay_ms(&properties.headers()).is_some()
+    record.flags.has(RecordFlags::DELAYED) && {
+        let headers = properties.headers();
+        !delays && delay_ms(&headers).is_some() || needs_scheduler(record, &headers)
+    }
 }
 
 /// How a message is routed, beside the queues that it goes to.

@@ -31,6 +31,7 @@ mod publish;
 mod restart;
 mod retained;
 mod rig;
+mod scheduler;
 mod settle;
 mod single_active;
 mod stats;

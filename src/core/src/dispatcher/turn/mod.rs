@@ -9,7 +9,7 @@ mod proposals;
 
 use std::sync::Arc;
 
-use isthmus_model::{Batch, BindingFilters, Encodings, LeaseEpoch, Time};
+use isthmus_model::{Batch, BindingFilters, CronZone, Encodings, LeaseEpoch, Time};
 
 use self::budget::Budget;
 use crate::filtering::{Chance, Readers, Routed};
@@ -39,6 +39,8 @@ pub(crate) struct Turn {
     pub(crate) jms_dead_letters: bool,
     /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
     pub(crate) routings: u64,
+    /// Whether a memory or disk alarm blocks publishers.
+    pub(crate) has_alarm: bool,
     /// The number of the current epoch within the term.
     epoch: u64,
     /// Whether memory is too short to move messages between queues.
@@ -56,6 +58,7 @@ impl Turn {
             logs_attributes: has_attributes(ledger),
             jms_dead_letters: has_jms_dead_letters(ledger),
             routings: options.salt(ledger.term()).0,
+            has_alarm: false,
             epoch: 1,
             holds_moves: false,
         }
@@ -153,6 +156,8 @@ pub struct DispatcherOptions {
     pub retained_bytes_max: u64,
     /// Bytes of memory for all open and prepared transactions.
     pub transaction_bytes_max: u64,
+    /// The time zone of cron schedules.
+    pub cron_zone: CronZone,
     /// The key that names are made with: random, so that clients cannot guess each other's.
     pub name_seed: [u8; 32],
     /// The topic exchange of each virtual host that the broker publishes its own announcements to
