@@ -18,6 +18,7 @@ import { policies } from './pages/policies.js'
 import { queue } from './pages/queue.js'
 import { queues } from './pages/queues.js'
 import { exchange, exchanges } from './pages/routing.js'
+import { scheduled } from './pages/scheduled.js'
 import { start } from './pages/start.js'
 import { topic, topics } from './pages/topics.js'
 import { transactions } from './pages/transactions.js'
@@ -48,6 +49,7 @@ const PAGES = [
     open: (r) => r.names.length ? connection(r) : connections(r) },
   { page: 'mqtt', label: 'MQTT', open: mqtt },
   { page: 'topics', label: 'SNS topics', open: (r) => r.names.length > 1 ? topic(r) : topics(r) },
+  { page: 'scheduled', label: 'Scheduled', open: scheduled },
   { page: 'transactions', label: 'Transactions', open: transactions },
   { page: 'bridges', label: 'Bridges', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },
   { page: 'policies', label: 'Policies', begins: true, open: policies },

@@ -74,6 +74,7 @@ const FILES: &[(&str, &[u8])] = embedded![
     "pages/queue.js",
     "pages/queues.js",
     "pages/routing.js",
+    "pages/scheduled.js",
     "pages/start.js",
     "pages/topics.js",
     "pages/transactions.js",

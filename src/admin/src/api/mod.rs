@@ -48,6 +48,7 @@ mod request;
 mod retained;
 mod route;
 mod routes;
+mod scheduled;
 mod search;
 mod sessions;
 mod stats;

@@ -18,8 +18,8 @@ use super::{
     Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, checks,
     columns, connection_groups, connections, consumers, definitions, exchanges, fetch, findings,
     fixed, iam, jobs, keys, limits, login, matches, may, messages, nodes, openapi, overview,
-    parameters, permissions, policies, publish, queues, retained, route, sessions, topics, trace,
-    transactions, users, vhosts,
+    parameters, permissions, policies, publish, queues, retained, route, scheduled, sessions,
+    topics, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -131,6 +131,11 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/channels/{channel}" management connections::get_channel "A channel";
     get    "/api/consumers" management consumers::list "All consumers";
     get    "/api/consumers/{vhost}" management consumers::list_of_vhost "The consumers in a virtual host";
+
+    // Scheduled messages.
+    get    "/api/scheduled/{vhost}" management scheduled::list "Scheduled messages, a page at a time";
+    delete "/api/scheduled/{vhost}" management scheduled::remove_all "Remove scheduled messages";
+    delete "/api/scheduled/{vhost}/{id}" management scheduled::remove "Remove a scheduled message";
 
     // Two-phase transactions.
     get    "/api/transactions" management transactions::list "Prepared XA transactions";

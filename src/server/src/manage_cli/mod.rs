@@ -10,6 +10,7 @@ mod iam;
 mod keys;
 mod messages;
 mod objects;
+mod scheduled;
 mod table;
 mod topics;
 mod trace;
@@ -75,6 +76,8 @@ pub(crate) enum ManageCommand {
     Connections(objects::ConnectionsArgs),
     /// List consumers
     Consumers(objects::ConsumersArgs),
+    /// List and remove scheduled messages
+    Scheduled(scheduled::ScheduledArgs),
     /// List prepared XA transactions, and commit or roll back abandoned ones
     Transactions(transactions::TransactionsArgs),
     /// List, add, import and delete users
@@ -154,6 +157,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Topics(args) => topics::topics(&to(&args.target)?, args),
         ManageCommand::Connections(args) => objects::connections(&to(&args.target)?, args),
         ManageCommand::Consumers(args) => objects::consumers(&to(&args.target)?, args),
+        ManageCommand::Scheduled(args) => scheduled::run(&to(&args.target)?, args),
         ManageCommand::Transactions(args) => transactions::run(&to(&args.target)?, args),
         ManageCommand::Users(args) => access::users(&to(&args.target)?, args),
         ManageCommand::AccessKeys(args) => keys::access_keys(&to(&args.target)?, args),

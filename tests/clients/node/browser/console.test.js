@@ -12,7 +12,7 @@ const MARKED = encodeURIComponent(MARKUP)
 const PAGES = ['start', 'queues', 'queues/%2F/seen', `queues/%2F/${MARKED}`,
   `queues/%2F/${MARKED}/messages`, 'exchanges', 'exchanges/%2F/amq.topic', 'exchanges/%2F/',
   'connections', 'connections?group=user', 'mqtt', 'bridges', 'policies', 'users', 'cluster', 'activity',
-  'definitions', 'transactions', 'topics', 'connect']
+  'definitions', 'scheduled', 'transactions', 'topics', 'connect']
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
 let browser
