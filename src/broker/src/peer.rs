@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use isthmus_contract::LoginTarget;
+
 /// The other end of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
@@ -12,12 +14,14 @@ pub struct Peer {
     pub tls: Option<Arc<TlsPeer>>,
     /// The user that its listener gives clients without credentials.
     pub anonymous_user: Option<Arc<str>>,
+    /// Set only for a login, and only if the protocol tells it by then.
+    pub login_target: Option<Box<LoginTarget>>,
 }
 
 impl Peer {
     /// A client that connects in plain text.
     pub fn plain(address: SocketAddr) -> Peer {
-        Peer { address, tls: None, anonymous_user: None }
+        Peer { address, tls: None, anonymous_user: None, login_target: None }
     }
 }
 

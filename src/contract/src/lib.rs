@@ -63,7 +63,7 @@ pub use isthmus_model::{
 };
 pub use keep_alive::{HeartbeatTimer, IdleTimer};
 pub use outbox::Outbox;
-pub use session::{HANDSHAKE_GRACE, Session};
+pub use session::{HANDSHAKE_GRACE, LoginTarget, Session};
 pub use stencil::{Stencil, Stencils};
 pub use tokens::TokenCounter;
 pub use topic_subscriber::TopicSubscriber;

@@ -143,6 +143,11 @@ pub trait Session: Send {
     /// it waits.
     fn release_memory(&mut self) {}
 
+    /// What the client has asked for together with its credentials, if its protocol sends both at once.
+    fn login_target(&self) -> Option<LoginTarget> {
+        None
+    }
+
     /// What the session knows of its client, for the management API.
     fn describe(&self) -> Description {
         Description::default()
@@ -150,4 +155,13 @@ pub trait Session: Send {
 
     /// Protocol and version, for the log and the management API.
     fn protocol(&self) -> &'static str;
+}
+
+/// What a client logs in to. An authentication backend may base its decision on it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoginTarget {
+    /// The virtual host.
+    pub vhost: Arc<str>,
+    /// The client's identifier.
+    pub client: Arc<str>,
 }

@@ -46,7 +46,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use isthmus_contract::{
-    Command, Description, Event, Input, Outbox, PublishGate, Session, TokenCounter,
+    Command, Description, Event, Input, LoginTarget, Outbox, PublishGate, Session, TokenCounter,
     TopicSubscriber, is_congested,
 };
 use isthmus_model::{SessionId, Table, Time, Value};
@@ -318,6 +318,11 @@ impl Session for MqttSession {
         }
         self.subscriptions.release_memory();
         self.resuming.take_if(|resuming| resuming.is_empty());
+    }
+
+    fn login_target(&self) -> Option<LoginTarget> {
+        let (vhost, client) = (Arc::clone(&self.config.vhost), Arc::clone(&self.client.id));
+        Some(LoginTarget { vhost, client })
     }
 
     fn describe(&self) -> Description {

@@ -1,7 +1,6 @@
 //! Users of an HTTP service, which verifies their passwords and decides what they may do.
 
 use std::future::ready;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,8 +66,7 @@ impl Backend for Http {
         let Some(name) = name else {
             return Box::pin(ready(Err(Refusal::unknown("no client certificate names a user"))));
         };
-        let address = peer.address.ip().to_canonical();
-        Box::pin(log_in(Arc::clone(&self.0), name.into(), password, address, class))
+        Box::pin(log_in(Arc::clone(&self.0), name.into(), password, peer.clone(), class))
     }
 }
 
@@ -77,16 +75,19 @@ async fn log_in(
     shared: Arc<Shared>,
     name: Arc<str>,
     password: Option<Secret>,
-    address: IpAddr,
+    peer: Peer,
     class: LoginClass,
 ) -> Result<Arc<dyn User>, Refusal> {
     let _permit = shared.admission.acquire(class).await;
     let mut parameters = vec![("username", &*name)];
     parameters.extend(password.as_ref().map(|password| ("password", &*password.0)));
+    if let Some(target) = &peer.login_target {
+        parameters.extend([("vhost", &*target.vhost), ("client_id", &*target.client)]);
+    }
     let verdict = shared.service.ask(Endpoint::User, &parameters).await;
     match verdict {
         Ok(Verdict::Allow(tags)) => {
-            Ok(Arc::new(HttpUser(Arc::new(Identity { name, tags, address, shared }))))
+            Ok(Arc::new(HttpUser(Arc::new(Identity { name, tags, peer, shared }))))
         }
         Ok(Verdict::Deny(why)) => {
             Err(Refusal::unknown(format!("denied by the service {why}").trim_end()))
@@ -101,7 +102,7 @@ struct HttpUser(Arc<Identity>);
 struct Identity {
     name: Arc<str>,
     tags: Vec<String>,
-    address: IpAddr,
+    peer: Peer,
     shared: Arc<Shared>,
 }
 
@@ -117,7 +118,7 @@ impl User for HttpUser {
     fn refresh(&self, secret: &str) -> Option<Login> {
         let (shared, name) = (Arc::clone(&self.0.shared), Arc::clone(&self.0.name));
         let (password, class) = (Some(Secret(secret.to_owned())), LoginClass::Messaging);
-        let attempt = log_in(shared, Arc::clone(&name), password, self.0.address, class);
+        let attempt = log_in(shared, Arc::clone(&name), password, self.0.peer.clone(), class);
         Some(Box::pin(async move {
             attempt.await.map_err(|refusal| {
                 let error = &refusal.why;
@@ -145,7 +146,9 @@ impl Authority for Identity {
     const NAME: &str = "HTTP authorization";
 
     async fn ask(&self, vhost: &str, client: &str, question: &Question) -> Result<bool, Failure> {
-        let (tags, address) = (self.tags.join(" "), self.address.to_string());
+        let (tags, address) =
+            (self.tags.join(" "), self.peer.address.ip().to_canonical().to_string());
+        let client = self.peer.login_target.as_ref().map_or(client, |target| &*target.client);
         let mut parameters = vec![("username", &*self.name), ("vhost", vhost), ("tags", &*tags)];
         let (endpoint, client_parameter) = match question {
             Question::Vhost => {

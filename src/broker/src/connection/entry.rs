@@ -8,6 +8,7 @@ use isthmus_model::{CommandError, Reply, Token};
 use super::Connection;
 use super::refusal::claimed_name;
 use crate::access::{Access, Login, User, with_delivery_checks};
+use crate::peer::Peer;
 use crate::shard::{Input, MailboxHandle};
 
 /// The tag of users who may send messages that say they are from somebody else: RabbitMQ's.
@@ -33,7 +34,10 @@ impl Connection {
                     Box::pin(std::future::ready(Ok(Arc::clone(user))))
                 })
             }
-            _ => self.common.authenticate.login(credentials, peer),
+            _ => {
+                let login_target = self.session.login_target().map(Box::new);
+                self.common.authenticate.login(credentials, &Peer { login_target, ..peer.clone() })
+            }
         };
         self.rare().login = Some(Box::new(LoggingIn { token, login, claimed_name }));
     }
