@@ -364,7 +364,7 @@ def test_a_durable_subscription_from_start_to_end(port: int, client: Client, nam
     client.detach(changed, closed=False)
     found = client.attach(role=True, **link)
     source = client.attached.source
-    assert (source.address, source.filter["jms-selector"].value) == (name, "n > 0")
+    assert (source.address, [each.value for each in source.filter.values()]) == (name, ["n > 0"])
     client.detach(found)
     with refused("detach amqp:not-found"):
         client.attach(role=True, **link)
