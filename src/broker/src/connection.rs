@@ -1,5 +1,6 @@
 //! A connection: a socket and a protocol's session, driven by one task.
 
+mod advisories;
 mod busy;
 mod ending;
 mod entry;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use isthmus_contract::{
     CloseReason, Command, Event, Input as Bytes, OUTBOX_BYTES_MAX, Session, Shortage,
 };
+use isthmus_model::advisory::REPORTS;
 use isthmus_model::{CommandError, Encodings, SessionId, Time, Token};
 use isthmus_storage::Threads;
 use tokio::io::AsyncWrite;
@@ -32,6 +34,7 @@ use self::busy::Demand;
 use self::ending::Goodbye;
 use self::rare::Rare;
 use self::recheck::RECHECK;
+pub(crate) use self::requests::Requester;
 use self::requests::SERVICE;
 use crate::access::{Access, Asking, Authenticate, DeliveryChecks, Refused, User, check};
 use crate::changes::Changes;
@@ -263,6 +266,10 @@ impl Connection {
         moved |= !self.events.is_empty();
         let mut events = std::mem::take(&mut self.events);
         for event in events.drain(..) {
+            if let Event::Done { token: REPORTS, result } = event {
+                self.take_reports(result);
+                continue;
+            }
             if let Event::Done { token: RECHECK, result } = event {
                 self.uses_listed(result);
                 continue;
@@ -299,6 +306,7 @@ impl Connection {
             }
         }
         self.events = events;
+        moved |= self.poll_advisories(cx);
         moved |= self.poll_screening(cx);
         moved |= self.poll_recheck(cx, delivered > 0);
         if let Some(rare) = &mut self.rare

@@ -13,6 +13,7 @@
 //!   `docs/development/adr/0002-threading.md`.
 
 mod access;
+mod activemq;
 mod backup;
 mod blocking;
 mod broker;
@@ -70,6 +71,7 @@ pub use access::{
     Access, Asking, Authenticate, DeliveryChecks, Denied, Entering, Limits, Login, Rates,
     Unrestricted, User,
 };
+pub use activemq::{DestinationStatistics, Destinations};
 pub use backup::{Backup, BackupError};
 pub use blocking::blocking;
 pub use broker::{Broker, BrokerOptions, Figures};

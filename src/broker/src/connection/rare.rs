@@ -8,6 +8,7 @@ use isthmus_model::Token;
 use tokio::time::Sleep;
 
 use super::Connection;
+use super::advisories::Unencoded;
 use super::entry::LoggingIn;
 use super::recheck::Recheck;
 use super::refusal::Pending;
@@ -22,6 +23,7 @@ pub(super) struct Rare {
     pub(super) login: Option<Box<LoggingIn>>,
     pub(super) entering: Option<Box<(Token, Arc<str>, Entering)>>,
     pub(super) recheck: Option<Box<Recheck>>,
+    pub(super) advisories: Option<Box<Unencoded>>,
     pub(super) screening: Option<Box<Screening>>,
     pub(super) serving: Option<Box<Serving>>,
     /// When what the client has logged in with runs out.
@@ -65,6 +67,7 @@ impl Connection {
                 login: None,
                 entering: None,
                 recheck: None,
+                advisories: None,
                 screening: None,
                 serving: None,
                 expiry: None,

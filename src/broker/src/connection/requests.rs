@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Common, Connection};
 use crate::access::Access;
+use crate::activemq::serve_statistics;
 use crate::refusals::RefusalKind;
 use crate::shard::Input;
 
@@ -50,9 +51,10 @@ async fn serve(
     service: Service,
     requester: Requester,
     access: Box<dyn Access>,
-    _request: Arc<Batch>,
+    request: Arc<Batch>,
 ) -> Result<(), CommandError> {
     match service {
+        Service::Statistics => serve_statistics(requester, access, &request).await,
         Service::Scheduler => super::scheduler::serve(requester, access).await,
     }
 }

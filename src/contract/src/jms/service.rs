@@ -9,6 +9,8 @@ use super::{Destination, TOPIC_EXCHANGE};
 pub enum Service {
     /// Browses or removes scheduled messages.
     Scheduler,
+    /// Answers with statistics.
+    Statistics,
 }
 
 impl Service {
@@ -18,6 +20,10 @@ impl Service {
         let name = key.strip_prefix("ActiveMQ.")?;
         if !matches!(exchange, "" | TOPIC_EXCHANGE) {
             return None;
+        }
+        if let Some(kind) = name.strip_prefix("Statistics.") {
+            let mut kinds = ["Broker", "Destination", "Subscription"].into_iter();
+            return kinds.any(|known| kind.starts_with(known)).then_some(Service::Statistics);
         }
         name.starts_with("Scheduler.Management").then_some(Service::Scheduler)
     }
