@@ -41,7 +41,7 @@ impl PasswordFile {
     pub fn detect(content: &[u8]) -> Option<PasswordFile> {
         let text = decode(content);
         text.lines().filter(|line| !line.trim_start().starts_with('#')).find_map(|line| {
-            if ["$6$", "$7$", "$argon2id$"].iter().any(|prefix| line.contains(prefix)) {
+            if has_mosquitto_hash(line) {
                 return Some(PasswordFile::Mosquitto);
             }
             line.contains("ENC(").then_some(PasswordFile::Properties)
@@ -60,8 +60,8 @@ impl PasswordFile {
                 PasswordFile::Properties => properties_user(&text),
             };
             let user = user.and_then(|(name, password)| {
-                if name.is_empty() || name.contains(char::is_control) {
-                    return Err("the user name is empty or has control characters".to_owned());
+                if name.is_empty() || name.trim() != name || name.contains(char::is_control) {
+                    return Err("the user name is empty or has invisible characters".to_owned());
                 }
                 match seen.insert(name.clone(), line) {
                     Some(first) => {
@@ -116,6 +116,10 @@ fn decode(content: &[u8]) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
+fn has_mosquitto_hash(text: &str) -> bool {
+    ["$6$", "$7$", "$argon2id$"].iter().any(|prefix| text.contains(prefix))
+}
+
 fn hashed(text: &str) -> Result<FilePassword, String> {
     let hash = PasswordHash::read(text, None).map_err(|what| format!("the hash {what}"))?;
     Ok(FilePassword::Hash(hash))
@@ -141,6 +145,11 @@ fn properties_user(line: &str) -> Result<(String, FilePassword), String> {
     let (value, _) = unescape(&mut rest.chars(), |_| false)?;
     let password = if value.starts_with("ENC(") {
         hashed(value.trim_end())?
+    } else if value.contains("ENC(") || has_mosquitto_hash(&value) {
+        // Otherwise the hash would become the password.
+        return Err(
+            "expected NAME = ENC(…); remove quotes and other characters around it".to_owned()
+        );
     } else if value.is_empty() {
         return Err("the password is missing".to_owned());
     } else if value.split(',').any(|part| part.trim_start().starts_with("CN=")) {
@@ -236,7 +245,8 @@ mod tests {
     fn every_bad_line_is_reported_without_its_password() {
         let six = HASHES[1].1;
         let mosquitto = format!("hush\nb:hush\nc:$7$hush\nd:{six}\nd:{six}\n:{six}");
-        let properties = "a=ENC(hush)\nb\nc=\\uhush\nd=O=hush, CN=hush";
+        let properties =
+            "a=ENC(hush)\nb\nc=\\uhush\nd=O=hush, CN=hush\ne=\"ENC(hush)\"\nf\u{a0}=hush";
         for (file, text, expected) in [
             (
                 PasswordFile::Mosquitto,
@@ -246,7 +256,14 @@ mod tests {
             (
                 PasswordFile::Properties,
                 properties,
-                &["1: the hash", "2: the password", "3: malformed", "4: this is a certificate"],
+                &[
+                    "1: the hash",
+                    "2: the password",
+                    "3: malformed",
+                    "4: this is a certificate",
+                    "5: expected",
+                    "6: the user name",
+                ],
             ),
         ] {
             let errors = read(file, text.as_bytes());
