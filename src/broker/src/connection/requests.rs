@@ -11,7 +11,7 @@ use isthmus_model::{Batch, CommandError, Properties, Reply, SessionId, Token};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Common, Connection};
-use crate::access::Access;
+use crate::access::{Access, with_delivery_checks};
 use crate::activemq::serve_statistics;
 use crate::refusals::RefusalKind;
 use crate::shard::Input;
@@ -82,7 +82,8 @@ impl Connection {
         };
         let (entering, client) = (user.enter(vhost), self.owned.client().cloned());
         let serving = async move {
-            let mut access = entering.await?;
+            let checks = requester.common.delivery_checks.as_ref();
+            let mut access = with_delivery_checks(checks, entering.await?, false);
             if let Some(client) = client {
                 access.identify(&client);
             }

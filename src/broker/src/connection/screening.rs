@@ -59,8 +59,9 @@ impl Connection {
                     continue;
                 }
             };
-            // A command that waits for the backend still needs the answers that it has.
-            if self.held.is_none() {
+            // A command or a recheck that waits for the backend still needs the answers that it has.
+            let is_rechecking = self.rare.as_ref().is_some_and(|rare| rare.recheck.is_some());
+            if self.held.is_none() && !is_rechecking {
                 access.decided();
             }
             moved = true;
