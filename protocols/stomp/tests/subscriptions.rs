@@ -429,8 +429,14 @@ fn queue_selectors_leave_other_messages() {
     ] {
         let batch = stomp_batch("1.2", "", "a", headers, "");
         let record = &batch.records[0];
-        let candidate =
-            Candidate { batch: &batch, record, redelivered, delivery_count: 0, annotations: None };
+        let candidate = Candidate {
+            batch: &batch,
+            record,
+            redelivered,
+            delivery_count: 0,
+            annotations: None,
+            context: Default::default(),
+        };
         assert_eq!(filter.0.wants(&candidate), wanted, "{headers} {redelivered}");
         assert_eq!(filter.0.looks(&candidate), looks, "{headers}");
     }

@@ -409,7 +409,7 @@ impl Broker {
 
     /// What routing needs to look into messages.
     pub fn readers(&self) -> Readers {
-        self.0.connections.prefilter.readers
+        self.0.connections.prefilter.readers()
     }
 
     /// The settings as this node has them. A change is here before its author is answered.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use isthmus_core::Dispatcher;
 use isthmus_core::filtering::Readers;
 use isthmus_core::topology::Topology;
 use isthmus_model::{Command, ExchangeKind};
@@ -11,7 +12,8 @@ use parking_lot::Mutex;
 /// The leader's topology as of its last turn, once any binding has had a filter or somebody
 /// needs [`ExchangeKinds`].
 pub(crate) struct Prefilter {
-    pub(crate) readers: Readers,
+    readers: Readers,
+    typed_selectors: AtomicBool,
     /// Spares publishers the lock in a broker without filters.
     has_filters: AtomicBool,
     is_watched: AtomicBool,
@@ -35,15 +37,24 @@ impl ExchangeKinds {
 
 impl Prefilter {
     pub(crate) fn new(readers: Readers) -> Prefilter {
-        let (has_filters, is_watched) = (AtomicBool::new(false), AtomicBool::new(false));
-        Prefilter { readers, has_filters, is_watched, topology: Mutex::default() }
+        let (typed_selectors, has_filters, is_watched) = Default::default();
+        Prefilter { readers, typed_selectors, has_filters, is_watched, topology: Mutex::default() }
+    }
+
+    /// How the leader reads messages for routing.
+    pub(crate) fn readers(&self) -> Readers {
+        let mut readers = self.readers;
+        readers.context.typed_selectors = self.typed_selectors.load(Ordering::Relaxed);
+        readers
     }
 
     /// Follows the leader's topology. Called in each turn, before clients are answered.
-    pub(crate) fn follow(&self, current: &Topology) {
+    pub(crate) fn follow(&self, dispatcher: &Dispatcher) {
+        let current = dispatcher.topology();
         if !current.has_had_filters() && !self.is_watched.load(Ordering::Relaxed) {
             return;
         }
+        self.typed_selectors.store(dispatcher.has_typed_selectors(), Ordering::Relaxed);
         let mut topology = self.topology.lock();
         if topology.as_ref().is_none_or(|old| old.revision() != current.revision()) {
             *topology = Some(current.clone());
@@ -66,7 +77,7 @@ impl Prefilter {
         for command in commands {
             let Command::Publish(publish) = command else { continue };
             let Some(topology) = self.topology.lock().clone() else { return };
-            self.readers.prefilter(&topology, vhost, &publish.batch);
+            self.readers().prefilter(&topology, vhost, &publish.batch);
         }
     }
 }

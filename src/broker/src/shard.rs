@@ -283,7 +283,7 @@ impl Shard {
                 // Nobody listens any more only when the process is about to end.
                 self.pages.send(key).ok();
             }
-            self.prefilter.follow(leading.dispatcher.topology());
+            self.prefilter.follow(&leading.dispatcher);
             leading.dispatcher.take_changes().into_iter().for_each(&self.on_change);
             if !is_frozen {
                 leading.post(wakes);

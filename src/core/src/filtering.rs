@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use isthmus_model::binding::Verdicts;
 use isthmus_model::{
-    Annotations, Batch, BindingFilter, BindingFilters, Encoding, EncodingId, Encodings, Filtered,
-    QueueId, RecordFlags, Stamp, Table,
+    Annotations, Batch, BindingFilter, BindingFilters, Encoding, EncodingId, Encodings,
+    FilterContext, Filtered, QueueId, RecordFlags, Stamp, Table,
 };
 
 use crate::topology::{Properties, Rule, Topology, spread};
@@ -26,6 +26,8 @@ pub struct Readers {
     pub encodings: Encodings,
     /// How filters are compiled.
     pub filters: BindingFilters,
+    /// What filters know beside the message.
+    pub context: FilterContext,
 }
 
 impl Readers {
@@ -34,7 +36,12 @@ impl Readers {
     pub fn message(self, batch: &Batch, record: u32) -> Routed<'_> {
         Routed {
             filters: self.filters,
-            message: Filtered::new(self.encodings, batch, &batch.records[record as usize]),
+            message: Filtered::new(
+                self.encodings,
+                batch,
+                &batch.records[record as usize],
+                self.context,
+            ),
             record,
             alike_until: u32::MAX,
             chance: Chance::Recorded,
@@ -58,6 +65,8 @@ impl Readers {
             message.route(topology, vhost, &mut queues);
             queues.clear();
             let len = message.alike();
+            // Only the dispatcher knows the log time.
+            message.evaluated.retain(|(filter, _)| !filter.reads_arrival_time());
             add_verdicts(&mut all, first, message.evaluated);
             first += len;
         }

@@ -16,6 +16,8 @@ pub enum Behaviour {
     PrivateSubscriptions,
     /// A listener that is configured at its default address must get its port.
     StrictListeners,
+    /// Selectors compare values by their types, as ActiveMQ does.
+    TypedSelectors,
 }
 
 impl Behaviour {
@@ -25,6 +27,7 @@ impl Behaviour {
         Behaviour::JmsDeadLetters,
         Behaviour::PrivateSubscriptions,
         Behaviour::StrictListeners,
+        Behaviour::TypedSelectors,
     ];
 
     /// The name in the API, the CLI and the log. It never changes.
@@ -34,6 +37,7 @@ impl Behaviour {
             Behaviour::JmsDeadLetters => "jms-dead-letters",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::StrictListeners => "strict-listeners",
+            Behaviour::TypedSelectors => "typed-selectors",
         }
     }
 
@@ -51,6 +55,9 @@ impl Behaviour {
             }
             Behaviour::StrictListeners => {
                 "The broker does not start if the port of a configured aws or awss listener is in use"
+            }
+            Behaviour::TypedSelectors => {
+                "Selectors compare as in ActiveMQ: a string property of a JMS or AMQP sender is not a number"
             }
         }
     }

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::{Batch, Encodings, ExchangeKind, Properties, Record, Table};
+use crate::{Batch, Encodings, ExchangeKind, FilterContext, Properties, Record, Table};
 
 /// The argument with a JMS message selector.
 pub const SELECTOR: &str = "x-jms-selector";
@@ -27,6 +27,16 @@ pub const MARK: &str = "x-isthmus-mark";
 pub trait BindingFilter: fmt::Debug + Send + Sync {
     /// Whether the message follows the binding.
     fn passes(&self, message: &mut Filtered<'_>) -> bool;
+
+    /// Whether the answer depends on [`FilterContext::arrived_at`] too.
+    fn reads_arrival_time(&self) -> bool {
+        false
+    }
+
+    /// Whether releases before data format 4 cannot compile it.
+    fn needs_format_4(&self) -> bool {
+        false
+    }
 }
 
 /// Compiles the filter in the arguments of a binding, or says what is wrong with it.
@@ -69,14 +79,21 @@ pub struct Filtered<'m> {
     pub batch: &'m Batch,
     /// Its record there.
     pub record: &'m Record,
+    /// What else is known.
+    pub context: FilterContext,
     parsed: Vec<Box<dyn Any>>,
 }
 
 impl<'m> Filtered<'m> {
     /// A message of which nothing is parsed yet.
     #[inline]
-    pub fn new(encodings: Encodings, batch: &'m Batch, record: &'m Record) -> Filtered<'m> {
-        Filtered { encodings, batch, record, parsed: Vec::new() }
+    pub fn new(
+        encodings: Encodings,
+        batch: &'m Batch,
+        record: &'m Record,
+        context: FilterContext,
+    ) -> Filtered<'m> {
+        Filtered { encodings, batch, record, context, parsed: Vec::new() }
     }
 
     /// The message's properties.

@@ -23,6 +23,11 @@ impl EncodingId {
     pub const AMQP_1_0: EncodingId = EncodingId(5);
     /// The fields of an OpenWire message beside its body.
     pub const OPENWIRE: EncodingId = EncodingId(6);
+
+    /// Whether senders choose the types of headers, so that a string is meant as a string.
+    pub fn has_typed_headers(self) -> bool {
+        matches!(self, EncodingId::AMQP_0_9_1 | EncodingId::AMQP_1_0 | EncodingId::OPENWIRE)
+    }
 }
 
 /// Reads the heads of one protocol. Protocols implement it. The core uses it where a property

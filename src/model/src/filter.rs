@@ -4,7 +4,16 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::{Annotations, Batch, Record, Sequence};
+use crate::{Annotations, Batch, Record, Sequence, Time};
+
+/// What a filter knows beside the message.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FilterContext {
+    /// Whether [`Behaviour::TypedSelectors`](crate::Behaviour) is enabled.
+    pub typed_selectors: bool,
+    /// When the message arrived, in log time.
+    pub arrived_at: Time,
+}
 
 /// A message that a consumer may want.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +28,8 @@ pub struct Candidate<'a> {
     pub delivery_count: u32,
     /// What the broker wrote beside it.
     pub annotations: Option<&'a Annotations>,
+    /// What else is known.
+    pub context: FilterContext,
 }
 
 /// Says which messages a consumer wants. A message is asked about when the consumer comes to it,

@@ -9,6 +9,9 @@ pub const ORIGINAL_EXPIRATION: &str = "originalExpiration";
 /// The queue argument that is true if a subscription leaves out its own connection's messages.
 pub const NO_LOCAL: &str = "x-jms-no-local";
 
+/// The name under which [`Encoding::property`](crate::Encoding::property) gives `JMSXProducerTXID`.
+pub const TRANSACTION_PROPERTY: &str = "transaction_id";
+
 /// Why a consumer of a JMS destination gives up on a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Failure {

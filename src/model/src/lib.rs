@@ -53,7 +53,7 @@ pub use delivery::Delivery;
 pub use discard::{DiscardReason, Discards};
 pub use encoding::{Encoding, EncodingId, Encodings, may_name_group};
 pub use event::{CloseReason, Event, Shortage};
-pub use filter::{Candidate, Filter, SharedFilter};
+pub use filter::{Candidate, Filter, FilterContext, SharedFilter};
 pub use forms::{Form, Forms};
 pub use id_map::{IdMap, IdSet};
 pub use ids::{

@@ -59,9 +59,9 @@ pub enum TopologyChange {
     },
     /// Ask whether the user may do these things. Nothing changes.
     Check(Vec<Use>),
-    /// List the permissions that the session keeps using without further commands: to read the
-    /// queues that it consumes from and the topics of its subscriptions, and, last, to publish
-    /// its will.
+    /// List the permissions that the session keeps using without further commands: to create the
+    /// queues that it sends to, to read those that it consumes from and the topics of its
+    /// subscriptions, and, last, to publish its will.
     /// Answer: [`Reply::Uses`](crate::Reply::Uses).
     ListUses {
         /// Queues with these prefixes are subscriptions, as are exclusive queues.
@@ -81,6 +81,15 @@ pub enum TopologyChange {
     /// Ask how a queue is. Answer: [`Reply::Queue`](crate::Reply::Queue).
     LookUpQueue {
         /// Its name.
+        name: Arc<str>,
+    },
+    /// As [`TopologyChange::LookUpQueue`], for a session that creates queues by sending to them. If
+    /// its user may declare this queue, a mandatory message of the session creates it again after it
+    /// was deleted. [`TopologyChange::DeclareQueueFor`] for a send has the same effect.
+    LookUpSendTarget(QueueDef),
+    /// End that effect: the user has lost the permission.
+    ForgetSendTarget {
+        /// The queue's name.
         name: Arc<str>,
     },
     /// Find up to 1,000 queues by name, leaving out exclusive ones and those with reserved names. It
@@ -210,6 +219,8 @@ impl Attach {
     pub const SOLE: &str = "x-sole-consumer";
     /// An argument, true for a browser that also sees the messages which arrive later.
     pub const KEEPS_BROWSING: &str = "x-keep-browsing";
+    /// An argument, true for a browser that also sees the messages which consumers have not settled.
+    pub const BROWSES_UNSETTLED: &str = "x-browse-unsettled";
     /// An argument, true for a consumer to which messages count as redelivered only if a delivery has
     /// failed, or may have with an earlier leader. JMS clients give back what they only prefetched.
     pub const FLAGS_FAILED_ONLY: &str = "x-flag-failed-only";

@@ -136,13 +136,13 @@ public class Messages extends Jms {
         expect(session.createConsumer(session.createQueue(name)), "again");
     }
 
-    public void deletingAQueueTellsItsConsumer() throws Exception {
-        Connection connection = connect("");
+    public void deletingASubscriptionTellsItsConsumer() throws Exception {
+        Connection connection = connect("jms.clientID=" + name);
         CompletableFuture<JMSException> told = new CompletableFuture<>();
         connection.setExceptionListener(told::complete);
         Session session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
-        MessageConsumer consumer = session.createConsumer(session.createQueue(name));
-        ask("delete " + name);
+        MessageConsumer consumer = session.createDurableSubscriber(session.createTopic(name), "s");
+        ask("delete jms-subscription-" + name + ":s");
         equal(true, told.get(PATIENCE_MS, TimeUnit.MILLISECONDS).getMessage().contains("the queue was deleted"));
         refused(JMSException.class, "closed", consumer::receiveNoWait);
     }

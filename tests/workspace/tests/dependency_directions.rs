@@ -11,7 +11,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-model", &[]),
     ("isthmus-platform", &[]),
     ("isthmus-contract", &["isthmus-model"]),
-    ("isthmus-selector", &["isthmus-model"]),
+    ("isthmus-selector", &["isthmus-model", "isthmus-pattern"]),
     ("isthmus-filter-policy", &[]),
     ("isthmus-notify", &["isthmus-ciphers", "isthmus-outbound"]),
     ("isthmus-front", &[]),

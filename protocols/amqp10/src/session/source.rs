@@ -104,6 +104,7 @@ impl Plan<'_> {
         } else if source.distribution_mode == Some(Symbol("copy")) {
             (self.consume.mode, self.consume.look) = (AttachMode::Browse, true);
             self.argument(Consume::KEEPS_BROWSING, Value::Bool(true));
+            self.argument(Consume::BROWSES_UNSETTLED, Value::Bool(true));
         }
     }
 }

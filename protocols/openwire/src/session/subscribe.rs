@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use isthmus_contract::jms::{
     Destination, Kind, NAME_BYTES_MAX, Setup, Subscription, SubscriptionName, binding_key,
+    is_pattern,
 };
 use isthmus_contract::{Command as Ask, is_congested};
 use isthmus_model::{
@@ -121,6 +122,7 @@ impl OpenWireSession {
         let arguments = [
             (Attach::FLAGS_FAILED_ONLY, Value::Bool(true)),
             (Attach::SOLE, Value::Bool(info.exclusive && !info.browses)),
+            (Attach::BROWSES_UNSETTLED, Value::Bool(info.browses)),
             ("x-priority", Value::Int(info.priority.into())),
         ];
         Ok(Attach {
@@ -311,15 +313,16 @@ impl OpenWireSession {
         };
         if let (Some(key), Ok(Reply::Names(names))) = (self.consumers.key_of(id), answer) {
             for queue in names {
+                if self.end_wait_for(key, &queue) {
+                    self.attach_found(key, &queue, Origin::Queue);
+                    continue;
+                }
                 let tried = &self.consumers.all[key].tried;
                 if !tried.contains(&queue)
                     && tried.len().max(self.consumers.sources.len()) < self.config.consumers_max
                     && !NOT_MATCHED.iter().any(|prefix| queue.starts_with(prefix))
                 {
-                    let attach = self.add_source(key, &queue, Origin::Pattern);
-                    self.ask(Wait::Matched(attach.consumer), |token| {
-                        Ask::Attach(Attach { token, ..attach })
-                    });
+                    self.attach_found(key, &queue, Origin::Pattern);
                 }
             }
         }
@@ -328,34 +331,76 @@ impl OpenWireSession {
         }
     }
 
-    /// A queue that the user may not read is left out silently: its name is not for the client.
-    pub(super) fn matched(&mut self, source: ConsumerId, answer: &Answer) {
-        if let Err(error) = answer {
-            self.drop_source(source, matches!(error, CommandError::NotFound(_)));
+    fn attach_found(&mut self, key: usize, queue: &Arc<str>, origin: Origin) {
+        let attach = self.add_source(key, queue, origin);
+        self.ask(Wait::Matched(attach.consumer), |token| Ask::Attach(Attach { token, ..attach }));
+    }
+
+    pub(super) fn matched(&mut self, id: ConsumerId, answer: &Answer) {
+        let origin = self.consumers.sources.get(&id).map(|source| source.origin);
+        match answer {
+            Ok(_) => {}
+            Err(CommandError::NotFound(_)) => self.source_ended(id, DetachReason::QueueDeleted),
+            // A queue that the user may not read is left out silently: its name is not for the client.
+            Err(_) if origin == Some(Origin::Pattern) => self.drop_source(id, false),
+            Err(error) => self.close_with_error(id, &error.to_string()),
         }
+    }
+
+    /// As in ActiveMQ, a consumer outlives its queue, and continues when that is created again.
+    /// Returns false if it cannot wait for that.
+    fn wait_for_queue(&mut self, id: ConsumerId) -> bool {
+        let consumers = &mut self.consumers;
+        let Some(source) = consumers.sources.get(&id) else { return false };
+        let consumer = &mut consumers.all[source.consumer];
+        if consumer.browses() || consumers.patterns >= PATTERNS_MAX || is_pattern(&source.queue) {
+            return false;
+        }
+        consumer.patterns.push(Arc::clone(&source.queue));
+        consumers.patterns += 1;
+        consumers.scan_at = consumers.scan_at.min(self.now + SCAN_INTERVAL);
+        true
+    }
+
+    /// Whether a consumer has waited for this very queue.
+    fn end_wait_for(&mut self, key: usize, queue: &Arc<str>) -> bool {
+        let patterns = &mut self.consumers.all[key].patterns;
+        let at = patterns.iter().position(|name| name == queue && !is_pattern(name));
+        self.consumers.patterns -= usize::from(at.is_some());
+        at.map(|at| patterns.remove(at)).is_some()
     }
 
     fn drop_source(&mut self, id: ConsumerId, may_return: bool) {
         let Some(source) = self.consumers.sources.remove(&id) else { return };
         let consumer = &mut self.consumers.all[source.consumer];
         consumer.sources.retain(|other| *other != id);
+        let held = self.transactions.open.values().flat_map(|open| &open.held);
+        consumer.in_transactions -= held.filter(|entry| entry.source == id).count();
         if may_return {
             consumer.tried.remove(&source.queue);
         }
         self.tell_if_drained(source.consumer);
     }
 
-    /// The broker has ended a source. The client's consumer is closed, and its listener is told why.
+    /// The broker has ended a source.
     pub(super) fn source_ended(&mut self, id: ConsumerId, reason: DetachReason) {
-        let Some(source) = self.consumers.sources.get(&id) else { return };
+        let Some(origin) = self.consumers.sources.get(&id).map(|s| s.origin) else { return };
+        if reason == DetachReason::QueueDeleted
+            && (origin == Origin::Pattern || origin == Origin::Queue && self.wait_for_queue(id))
+        {
+            return self.drop_source(id, true);
+        }
         let why = match reason {
-            DetachReason::QueueDeleted if source.origin == Origin::Pattern => {
-                return self.drop_source(id, true);
-            }
             DetachReason::QueueDeleted => "the queue was deleted",
             DetachReason::Reclaimed => "the client that owns the queue is back",
             DetachReason::TimedOut => "a message was not acknowledged in time",
         };
+        self.close_with_error(id, why);
+    }
+
+    /// Closes the client's consumer that has this source, and tells its listener why.
+    fn close_with_error(&mut self, id: ConsumerId, why: &str) {
+        let Some(source) = self.consumers.sources.get(&id) else { return };
         let text = format!("the consumer of queue '{}' was closed: {why}", source.queue);
         let fault = Exception::IllegalState.with(text);
         // Another consumer may get the messages that these transactions acknowledge.

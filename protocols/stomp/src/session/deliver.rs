@@ -4,8 +4,8 @@ use std::io::Write;
 
 use isthmus_contract::{Command as Ask, Delivery, Stencils};
 use isthmus_model::{
-    Annotations, Batch, ConsumerId, EncodingId, Encodings, Outcome, Properties, Record, Settlement,
-    Token, Value,
+    Annotations, Batch, Candidate, ConsumerId, EncodingId, Encodings, FilterContext, Outcome,
+    Properties, Record, Settlement, Time, Token, Value,
 };
 
 use super::StompSession;
@@ -38,6 +38,7 @@ impl StompSession {
         let shared = Shared {
             version: self.peer.version,
             encodings: self.config.encodings,
+            unix_ms: self.config.unix_ms_at_zero.saturating_add_unsigned(self.now.as_millis()),
             has_ack: self.peer.version == Version::V1_2 && !is_settled,
             delivery,
         };
@@ -82,6 +83,8 @@ impl StompSession {
 struct Shared<'a> {
     version: Version,
     encodings: Encodings,
+    /// Milliseconds since 1970.
+    unix_ms: i64,
     /// Whether they say by what they are acknowledged.
     has_ack: bool,
     delivery: &'a Delivery,
@@ -181,7 +184,18 @@ impl<'a> Shared<'a> {
 
     fn is_wanted(&self, subscription: &Subscription, record: &Record) -> bool {
         let Some(selector) = &subscription.selector else { return true };
-        isthmus_selector::matches(selector, &self.properties(record), self.delivery.redelivered)
+        let Delivery { batch, redelivered, delivery_count, waited_ms, annotations, .. } =
+            self.delivery;
+        let arrived_at = Time::from_millis(self.unix_ms.unsigned_abs().saturating_sub(*waited_ms));
+        let candidate = Candidate {
+            batch,
+            record,
+            redelivered: *redelivered,
+            delivery_count: *delivery_count,
+            annotations: annotations.as_deref(),
+            context: FilterContext { arrived_at, ..FilterContext::default() },
+        };
+        selector.selects(self.encodings, &candidate)
     }
 
     fn write(

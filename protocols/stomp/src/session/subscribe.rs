@@ -198,7 +198,7 @@ impl StompSession {
             selector: selector(headers)?,
             browses: browses.then(|| destination.clone().into_owned()),
             limit: limit.filter(|n| *n > 0),
-            arguments: consumer_arguments(headers)?,
+            arguments: consumer_arguments(headers, browses)?,
         };
         let sources = self.sources(headers, &destination, browses)?;
         let number = self.begin(frame);
@@ -553,7 +553,7 @@ fn with_uses(mut sources: Vec<Source>) -> Vec<Source> {
 fn selector(headers: Headers<'_>) -> Result<Option<Selector>, Fault> {
     let Some(text) = headers.get("selector") else { return Ok(None) };
     Selector::parse(&text)
-        .map(Some)
+        .map(|selector| Some(selector.untyped()))
         .map_err(|error| Fault::header("selector", format!("'{text}': {error}")))
 }
 
@@ -586,11 +586,12 @@ fn check_options(headers: Headers<'_>) -> Result<(), Fault> {
 }
 
 /// The arguments that an AMQP 0-9-1 consumer would have.
-fn consumer_arguments(headers: Headers<'_>) -> Result<Table, Fault> {
+fn consumer_arguments(headers: Headers<'_>, browses: bool) -> Result<Table, Fault> {
     let priority = match number::<i64>(headers, "x-priority")? {
         None => number::<i64>(headers, "activemq.priority")?,
         some => some,
     };
     let argument = priority.map(|n| ("x-priority".to_owned(), Value::Int(n)));
-    Ok(Table(argument.into_iter().collect()))
+    let browsing = browses.then(|| (Attach::BROWSES_UNSETTLED.to_owned(), Value::Bool(true)));
+    Ok(Table(argument.into_iter().chain(browsing).collect()))
 }

@@ -153,6 +153,16 @@ fn look_at(
             }
         }
         Command::Recall(recall) => (recall.token, check_recall(access, owned, recall)),
+        Command::Topology { token, change: change @ TopologyChange::LookUpSendTarget(def) } => {
+            match check_change(access, owned, change) {
+                // A user who may not create the queue may still send to it.
+                Err(Denied::Refused(_)) => {
+                    let change = TopologyChange::LookUpQueue { name: Arc::clone(&def.name) };
+                    return Checked::allowed(Command::Topology { token: *token, change });
+                }
+                result => (*token, result),
+            }
+        }
         Command::Topology { token, change } => (*token, check_change(access, owned, change)),
         Command::Attach(attach) => (attach.token, check_read(access, owned, &attach.queue)),
         Command::Enqueue(enqueue) => (enqueue.token, check_write(access, owned, &enqueue.queue)),

@@ -99,6 +99,7 @@ pub(super) fn check_change(
     match change {
         TopologyChange::LookUpExchange { .. }
         | TopologyChange::LookUpQueue { .. }
+        | TopologyChange::ForgetSendTarget { .. }
         | TopologyChange::DescribeQueue { .. }
         | TopologyChange::FindQueues { .. }
         | TopologyChange::ListUses { .. }
@@ -119,7 +120,9 @@ pub(super) fn check_change(
         TopologyChange::DeleteExchange { name, .. } => {
             access.check(Action::Configure, Resource::Exchange(name))
         }
-        TopologyChange::DeclareQueue(def) => check_queue(access, declared_name(def), def),
+        TopologyChange::DeclareQueue(def) | TopologyChange::LookUpSendTarget(def) => {
+            check_queue(access, declared_name(def), def)
+        }
         TopologyChange::DeclareQueueWith { def, attributes } => {
             check_queue(access, declared_name(def), def)?;
             check_attributes(access, declared_name(def), attributes)

@@ -83,7 +83,11 @@ impl Assembly {
         let on_log_failure = std::mem::replace(&mut options.on_log_failure, Box::new(|_| {}));
         let on_log_failure = noted::noting(Arc::clone(&options.storage), on_log_failure);
         let registry = Arc::<Registry>::default();
-        let readers = Readers { encodings: options.encodings, filters: options.filters };
+        let readers = Readers {
+            encodings: options.encodings,
+            filters: options.filters,
+            context: Default::default(),
+        };
         Assembly {
             options,
             prefilter: Arc::new(Prefilter::new(readers)),

@@ -78,9 +78,15 @@ impl Connection {
                 Ok(()) => None,
             };
             access.decided();
-            if let Some(error) = error {
+            match (error, next) {
+                (None, _) => {}
                 // An outage of the backend revokes nothing.
-                return (!error.is_temporary()).then(|| (next.clone(), error));
+                (Some(error), _) if error.is_temporary() => return None,
+                (Some(_), Use::Queue(Action::Configure, name)) => {
+                    let change = TopologyChange::ForgetSendTarget { name: name.clone() };
+                    self.commands.push(Command::Topology { token: Token::SILENT, change });
+                }
+                (Some(error), _) => return Some((next.clone(), error)),
             }
             recheck.asking = None;
             recheck.uses.pop();

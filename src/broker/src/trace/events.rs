@@ -182,7 +182,7 @@ impl Resolver {
             Note::Published { token, batch, in_transaction, .. } => {
                 let mut first = 0;
                 while first < batch.records.len() {
-                    let readers = self.common.prefilter.readers;
+                    let readers = self.common.prefilter.readers();
                     let way = Way::of(&turn.topology, &vhost, readers, batch, first);
                     let names = way.queues.iter();
                     let queues: Vec<_> =

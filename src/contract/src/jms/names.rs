@@ -19,9 +19,10 @@ pub fn session_name(client_id: &str) -> Arc<str> {
 
 /// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.
 pub fn binding_key(topic: &str) -> Cow<'_, str> {
-    match topic.strip_suffix('>') {
-        Some("") => "#".into(),
-        Some(before) if before.ends_with('.') => format!("{before}#").into(),
+    // Several of them at the end mean the same as one.
+    match topic.trim_end_matches(".>") {
+        ">" => "#".into(),
+        before if before.len() < topic.len() => format!("{before}.#").into(),
         _ => topic.into(),
     }
 }
@@ -80,7 +81,7 @@ mod tests {
     #[test]
     fn trailing_greater_than_matches_any_number_of_words() {
         let keys = [("a.>", "a.#"), (">", "#"), ("a.b", "a.b"), ("a>", "a>"), ("a.*", "a.*")];
-        for (topic, key) in keys {
+        for (topic, key) in keys.into_iter().chain([("a.*.>.>", "a.*.#"), (">.>", "#")]) {
             assert_eq!(binding_key(topic), key);
         }
     }

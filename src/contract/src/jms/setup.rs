@@ -49,6 +49,8 @@ enum Task {
     /// Declares the queue only if it is missing. An existing queue is used whatever its arguments
     /// are, and without the permission to configure it.
     LookUp,
+    /// The same for a producer, whose sends create the queue again after it was deleted.
+    LookUpTarget,
     Declare,
     Change(TopologyChange),
     /// Binds the queue of a virtual topic. If the user may not, an operator may have done it.
@@ -101,7 +103,8 @@ impl Setup {
         let declaration = (destination.kind() == Kind::Queue).then(|| {
             TopologyChange::DeclareQueueFor { def, uses: vec![use_of(destination, action)] }
         });
-        let tasks = destination.is_queue().then_some(Task::LookUp);
+        let look_up = if action == Action::Write { Task::LookUpTarget } else { Task::LookUp };
+        let tasks = destination.is_queue().then_some(look_up);
         Setup { declaration, ..Setup::new(&destination.key, tasks) }
     }
 
@@ -236,6 +239,12 @@ impl Setup {
         match self.tasks.front() {
             None => Step::Done(name),
             Some(Task::LookUp) => Step::Ask(TopologyChange::LookUpQueue { name }),
+            Some(Task::LookUpTarget) => Step::Ask(match &self.declaration {
+                Some(TopologyChange::DeclareQueueFor { def, .. }) => {
+                    TopologyChange::LookUpSendTarget(def.clone())
+                }
+                _ => TopologyChange::LookUpQueue { name },
+            }),
             Some(Task::Declare) => match &self.declaration {
                 Some(declaration) => Step::Ask(declaration.clone()),
                 None => Step::Failed(CommandError::NotFound(format!(
@@ -260,11 +269,11 @@ impl Setup {
 
     fn take(&mut self, result: Result<Reply, CommandError>) -> Result<(), CommandError> {
         match (self.tasks.pop_front(), result) {
-            (Some(Task::LookUp), Err(CommandError::NotFound(_))) => {
+            (Some(Task::LookUp | Task::LookUpTarget), Err(CommandError::NotFound(_))) => {
                 self.tasks.push_front(Task::Declare);
             }
             // Anybody may publish to another connection's exclusive queue.
-            (Some(Task::LookUp), Err(CommandError::Locked(_)))
+            (Some(Task::LookUp | Task::LookUpTarget), Err(CommandError::Locked(_)))
             | (Some(Task::BindIfAllowed(_)), Err(CommandError::Refused(_))) => {}
             (Some(Task::Find), Ok(Reply::QueueDescription(queue))) => {
                 self.found = Some(self.subscription_of(&queue.arguments)?);

@@ -60,7 +60,7 @@ mod views;
 
 use std::sync::Arc;
 
-use isthmus_model::{Batch, Event, Reply, SessionId};
+use isthmus_model::{Batch, Behaviour, Event, Reply, SessionId};
 
 use self::cleanup::Cleanup;
 use self::clients::ClientSessions;
@@ -156,6 +156,11 @@ impl Dispatcher {
         self.turn.proposals.has_facts()
     }
 
+    /// Whether [`Behaviour::TypedSelectors`] is enabled.
+    pub fn has_typed_selectors(&self) -> bool {
+        self.turn.typed_selectors
+    }
+
     /// Entries taken and not committed yet.
     pub fn entries_in_flight(&self) -> usize {
         self.turn.proposals.in_flight()
@@ -168,6 +173,7 @@ impl Dispatcher {
     pub fn committed(&mut self, ledger: &Ledger) {
         self.turn.logs_attributes = has_attributes(ledger);
         self.turn.jms_dead_letters = has_jms_dead_letters(ledger);
+        self.turn.typed_selectors = ledger.settings().is_enabled(Behaviour::TypedSelectors);
         self.routing.begin_stamps(&self.turn, ledger);
         for effect in self.turn.proposals.commit() {
             self.take_effect(ledger, effect);

@@ -41,7 +41,7 @@ lend! {
     declarations: Declarations {
         turn, queues, stats, catalog, routing, sessions; read clients
     }
-    to Deliverer<'_>, ClientManager<'_>, Dispatcher
+    to Ingress<'_>, Deliverer<'_>, ClientManager<'_>, Dispatcher
 }
 
 lend! {

@@ -4,6 +4,7 @@
 //! time that grows only with the name. Those with look-around, back-references or atomic groups,
 //! such as `^(?!amq\.).*`, need backtracking, which can take for ever; so its steps are limited.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -63,8 +64,16 @@ impl Pattern {
     /// # Errors
     /// [`PatternError`]
     pub fn new(pattern: &str) -> Result<Pattern, PatternError> {
+        Pattern::with_size_limit(pattern, BYTES_MAX)
+    }
+
+    /// Compiles a pattern that may take at most `bytes_max` bytes.
+    ///
+    /// # Errors
+    /// [`PatternError`]
+    pub fn with_size_limit(pattern: &str, bytes_max: usize) -> Result<Pattern, PatternError> {
         let linear =
-            RegexBuilder::new(pattern).size_limit(BYTES_MAX).dfa_size_limit(BYTES_MAX).build();
+            RegexBuilder::new(pattern).size_limit(bytes_max).dfa_size_limit(bytes_max).build();
         let error = match linear {
             Ok(regex) => return Ok(Pattern(Engine::Linear(regex))),
             Err(regex::Error::Syntax(text)) => text,
@@ -72,8 +81,8 @@ impl Pattern {
         };
         let backtracking = fancy_regex::RegexBuilder::new(pattern)
             .backtrack_limit(STEPS_MAX)
-            .delegate_size_limit(BYTES_MAX)
-            .delegate_dfa_size_limit(BYTES_MAX)
+            .delegate_size_limit(bytes_max)
+            .delegate_dfa_size_limit(bytes_max)
             .max_prog_size(INSTRUCTIONS_MAX)
             .build();
         match backtracking {
@@ -139,6 +148,13 @@ impl Pattern {
                 backtracking.regex.is_match(name).map_err(|_| TooManySteps)
             }
         }
+    }
+
+    /// Where the first match from the byte `start` on lies, and each of its groups. `None` if there
+    /// is none, or if the pattern [backtracks](Pattern::backtracks).
+    pub fn groups_from(&self, text: &str, start: usize) -> Option<Vec<Option<Range<usize>>>> {
+        let Engine::Linear(regex) = &self.0 else { return None };
+        Some(regex.captures_at(text, start)?.iter().map(|group| Some(group?.range())).collect())
     }
 
     /// Whether `name` matches. If that takes too many steps, it does not, and the log says so once

@@ -17,14 +17,17 @@
 //! false, and a message matches only if the whole condition is true. Comparing values of different
 //! types is false, for `<>` too.
 //!
-//! Beyond the specification, names may be in double quotes (`"content-type" = 'a/b'`), as in
-//! SQL-92: header names are not always identifiers.
+//! Beyond the specification, names may be in double quotes (`"content-type" = 'a/b'`), and
+//! ActiveMQ's extensions are understood: comments, `%`, functions, prefixes and more identifiers.
+//! With the behaviour flag `typed-selectors`, operators also follow ActiveMQ where it departs from
+//! SQL. `docs/protocols/filters.md` has the rules.
 
 mod compiled;
 mod eval;
 mod like;
 mod message;
 mod parse;
+mod regex;
 mod token;
 mod value;
 
@@ -45,6 +48,9 @@ pub const DEPTH_MAX: usize = 64;
 /// that long.
 const PASSES_MAX: usize = 1024;
 
+/// Maximum number of regular expressions.
+const REGEXES_MAX: usize = 16;
+
 /// A condition on the headers of a message.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selector {
@@ -53,6 +59,16 @@ pub struct Selector {
     operands: usize,
     /// How often a header is searched from beginning to end.
     passes: usize,
+    /// How many regular expressions it has.
+    regexes: usize,
+    /// What its prefix says about comparing strings with numbers and booleans, if it has one.
+    converts_strings: Option<bool>,
+    /// See [`Selector::untyped`].
+    is_untyped: bool,
+    /// Whether it depends on when a message arrived.
+    reads_time: bool,
+    /// Whether it has syntax that JMS does not define.
+    is_extended: bool,
 }
 
 /// Why a selector was refused.
@@ -80,6 +96,14 @@ pub enum SelectorError {
         /// The position in characters, counted from 1.
         at: usize,
     },
+    /// A regular expression is invalid or too large.
+    #[error("at character {at}: invalid regular expression: {why}")]
+    Regex {
+        /// The position in characters, counted from 1.
+        at: usize,
+        /// What is wrong with it.
+        why: String,
+    },
     /// Its patterns would take too long.
     #[error(
         "at character {at}: too many patterns with _ between two %: the maximum is {}, and a longer \
@@ -104,9 +128,23 @@ impl Selector {
         parse::parse(text)
     }
 
+    /// The same selector for a client that has only strings. It ignores `typed-selectors`.
+    #[must_use]
+    pub fn untyped(self) -> Selector {
+        Selector { is_untyped: true, ..self }
+    }
+
     /// Whether a message matches. `header` returns its header of a name.
     pub fn matches<'m>(&self, header: &dyn Fn(&str) -> Option<Value<'m>>) -> bool {
-        eval::truth(&self.expr, header) == Some(true)
+        self.evaluate(header, false)
+    }
+
+    fn evaluate<'m>(
+        &self,
+        header: &dyn Fn(&str) -> Option<Value<'m>>,
+        like_activemq: bool,
+    ) -> bool {
+        eval::Evaluator { header, like_activemq }.truth(&self.expr) == Some(true)
     }
 
     /// How long [`matches`](Selector::matches) takes at most, roughly, in nanoseconds, for a
@@ -115,7 +153,9 @@ impl Selector {
         let bytes = u64::from(header_bytes);
         // Measured: 50 ns to look up a header, a comparison at 32 bytes a nanosecond, a search at
         // 3.
-        self.operands as u64 * (50 + bytes / 32) + self.passes as u64 * bytes / 3
+        let plain = self.operands as u64 * (50 + bytes / 32) + self.passes as u64 * bytes / 3;
+        // An estimate for a regular expression that its fastest engine cannot match.
+        plain + self.regexes as u64 * 100 * bytes.min(regex::SEARCHED_BYTES_MAX as u64)
     }
 }
 

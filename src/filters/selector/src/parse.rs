@@ -1,7 +1,12 @@
 //! The parser: one function for each level of precedence, the lowest first.
 
+mod functions;
+
+pub(crate) use self::functions::List;
 use crate::like::Pattern;
-use crate::token::{Placed, Token, syntax, tokens};
+use crate::message::TIMES;
+use crate::regex::Regex;
+use crate::token::{Placed, Token, Tokens, syntax, tokens};
 use crate::value::Value;
 use crate::{DEPTH_MAX, PASSES_MAX, Selector, SelectorError};
 
@@ -11,6 +16,8 @@ use crate::{DEPTH_MAX, PASSES_MAX, Selector, SelectorError};
 pub(crate) enum Expr {
     /// A literal value.
     Literal(Value<'static>),
+    /// An integer with a leading zero.
+    Octal { value: i64, as_decimal: i64 },
     /// The value of a header.
     Name(String),
     /// One of them is true.
@@ -25,14 +32,20 @@ pub(crate) enum Expr {
     Negative(Box<Expr>),
     /// Two values compared.
     Compare(Box<Expr>, Comparison, Box<Expr>),
-    /// Whether the first value is between the second and the third, inclusive.
-    Between(Box<Expr>, Box<Expr>, Box<Expr>),
-    /// Whether a header is one of these strings.
-    In(String, Vec<String>),
-    /// Whether a header matches a pattern.
-    Like(String, Pattern),
-    /// Whether a message lacks a header.
-    IsNull(String),
+    /// Whether a value is between two others, inclusive.
+    Between { of: Box<Expr>, low: Box<Expr>, high: Box<Expr>, negated: bool },
+    /// Whether a value is one of these strings.
+    In(Box<Expr>, Vec<String>),
+    /// Whether a value matches a pattern.
+    Like(Box<Expr>, Pattern),
+    /// Whether a value is missing.
+    IsNull(Box<Expr>),
+    /// Whether a regular expression matches anywhere in a value.
+    Regex(Regex, Box<Expr>),
+    /// A text whose matches are replaced by another.
+    Replace(Box<Expr>, Regex, Box<Expr>),
+    /// Whether a list has a value.
+    InList(List, Box<Expr>),
 }
 
 /// An operator of arithmetic.
@@ -42,6 +55,7 @@ pub(crate) enum Operator {
     Subtract,
     Multiply,
     Divide,
+    Remainder,
 }
 
 /// How two values are compared.
@@ -72,7 +86,13 @@ impl Expr {
             Expr::Literal(Value::Int(_) | Value::Float(_)) => Kind::Number,
             Expr::Literal(Value::String(_) | Value::Untyped(_)) => Kind::Text,
             Expr::Name(_) => Kind::Any,
-            Expr::Arithmetic(..) | Expr::Negative(_) => Kind::Number,
+            Expr::Replace(..) => Kind::Text,
+            Expr::Arithmetic(first, rest) => {
+                let only_adds = rest.iter().all(|(operator, _)| *operator == Operator::Add);
+                // `+` also joins strings.
+                if only_adds { first.kind() } else { Kind::Number }
+            }
+            Expr::Octal { .. } | Expr::Negative(_) => Kind::Number,
             _ => Kind::Truth,
         }
     }
@@ -80,14 +100,36 @@ impl Expr {
 
 /// Parses a selector.
 pub(crate) fn parse(text: &str) -> Result<Selector, SelectorError> {
-    let tokens = tokens(text)?;
-    let mut parser = Parser { text, tokens, at: 0, depth: 0, operands: 0, passes: 0 };
-    let (expr, at) = (parser.or()?, 0);
-    parser.want(&expr, at, Kind::Truth, "a condition, such as a comparison")?;
-    match parser.peek() {
-        Token::End => Ok(Selector { expr, operands: parser.operands, passes: parser.passes }),
-        _ => Err(parser.unexpected("AND, OR or the end")),
+    let Tokens { all, converts_strings, is_extended } = tokens(text)?;
+    let is_time = |(token, _): &Placed| matches!(token, Token::Name(n) if TIMES.contains(&&**n));
+    let reads_time = all.iter().any(is_time);
+    let mut parser = Parser {
+        text,
+        tokens: all,
+        at: 0,
+        depth: 0,
+        operands: 0,
+        passes: 0,
+        regexes: 0,
+        converts_literals: converts_strings == Some(true),
+        is_extended,
+    };
+    let expr = parser.or()?;
+    parser.want(&expr, 0, Kind::Truth, "a condition, such as a comparison")?;
+    if *parser.peek() != Token::End {
+        return Err(parser.unexpected("AND, OR or the end"));
     }
+    let Parser { operands, passes, regexes, is_extended, .. } = parser;
+    Ok(Selector {
+        expr,
+        operands,
+        passes,
+        regexes,
+        converts_strings,
+        is_untyped: false,
+        reads_time,
+        is_extended,
+    })
 }
 
 struct Parser<'a> {
@@ -101,6 +143,12 @@ struct Parser<'a> {
     operands: usize,
     /// How often headers are searched for its patterns.
     passes: usize,
+    /// Regular expressions so far.
+    regexes: usize,
+    /// Whether string literals compare as the numbers or booleans that they look like.
+    converts_literals: bool,
+    /// Whether it has met syntax that JMS does not define.
+    is_extended: bool,
 }
 
 type Parsed = Result<Expr, SelectorError>;
@@ -161,6 +209,7 @@ impl Parser<'_> {
         expected: &str,
     ) -> Result<(), SelectorError> {
         let found = match expr.kind() {
+            Kind::Any if kind == Kind::Truth && matches!(expr, Expr::Arithmetic(..)) => "a sum",
             Kind::Any => return Ok(()),
             own if own == kind => return Ok(()),
             Kind::Truth => "a condition",
@@ -236,18 +285,19 @@ impl Parser<'_> {
         if self.takes_word("IS") {
             let negated = self.takes_word("NOT");
             self.expect(&Token::Word("NULL"), "NULL or NOT NULL")?;
-            let name = self.name_of(left, at, "IS NULL")?;
-            return Ok(negate(Expr::IsNull(name), negated));
+            let of = self.operand(left, at, "IS NULL")?;
+            return Ok(negate(Expr::IsNull(of), negated));
         }
         let negated = self.takes_word("NOT");
-        let expr = if self.takes_word("BETWEEN") {
-            self.between(left, at)?
-        } else if self.takes_word("IN") {
-            let name = self.name_of(left, at, "IN")?;
-            Expr::In(name, self.texts()?)
+        if self.takes_word("BETWEEN") {
+            return self.between(left, at, negated);
+        }
+        let expr = if self.takes_word("IN") {
+            let of = self.operand(left, at, "IN")?;
+            Expr::In(of, self.texts()?)
         } else if self.takes_word("LIKE") {
-            let name = self.name_of(left, at, "LIKE")?;
-            Expr::Like(name, self.pattern()?)
+            let of = self.operand(left, at, "LIKE")?;
+            Expr::Like(of, self.pattern()?)
         } else if negated {
             return Err(self.unexpected("BETWEEN, IN or LIKE after NOT"));
         } else {
@@ -265,6 +315,11 @@ impl Parser<'_> {
             self.want(&left, at, Kind::Number, expected)?;
             self.want(&right, right_at, Kind::Number, expected)?;
         }
+        // Earlier releases took every sum for a number.
+        let is_sum_and_text = |a: &Expr, b: &Expr| {
+            matches!(a, Expr::Arithmetic(..)) && b.kind() != Kind::Number && b.kind() != Kind::Any
+        };
+        self.is_extended |= is_sum_and_text(&left, &right) || is_sum_and_text(&right, &left);
         match left.kind() {
             Kind::Any => {}
             kind => self.want(&right, right_at, kind, "a value of the same type as on the left")?,
@@ -272,7 +327,7 @@ impl Parser<'_> {
         Ok(Expr::Compare(Box::new(left), comparison, Box::new(right)))
     }
 
-    fn between(&mut self, left: Expr, at: usize) -> Parsed {
+    fn between(&mut self, left: Expr, at: usize, negated: bool) -> Parsed {
         self.want(&left, at, Kind::Number, "a number before BETWEEN")?;
         let low_at = self.at;
         let low = self.sum()?;
@@ -281,17 +336,23 @@ impl Parser<'_> {
         let high_at = self.at;
         let high = self.sum()?;
         self.want(&high, high_at, Kind::Number, "a number as the upper bound of BETWEEN")?;
-        Ok(Expr::Between(Box::new(left), Box::new(low), Box::new(high)))
+        Ok(Expr::Between { of: Box::new(left), low: Box::new(low), high: Box::new(high), negated })
     }
 
-    /// The header name that `expr` is; an error if it is anything else.
-    fn name_of(&self, expr: Expr, at: usize, operator: &str) -> Result<String, SelectorError> {
-        let Expr::Name(name) = expr else {
+    /// The left side of IN, LIKE or IS NULL: a header, or text that is made of headers.
+    fn operand(
+        &mut self,
+        expr: Expr,
+        at: usize,
+        operator: &str,
+    ) -> Result<Box<Expr>, SelectorError> {
+        if matches!(expr, Expr::Literal(_)) || !matches!(expr.kind(), Kind::Any | Kind::Text) {
             let place = self.tokens.get(at).map_or(0, |(_, at)| *at);
             let expected = format!("the name of a header before {operator}");
             return Err(syntax(self.text, place, "a value", &expected));
-        };
-        Ok(name)
+        }
+        self.is_extended |= !matches!(expr, Expr::Name(_));
+        Ok(Box::new(expr))
     }
 
     fn texts(&mut self) -> Result<Vec<String>, SelectorError> {
@@ -357,6 +418,7 @@ impl Parser<'_> {
         let operator = |sign: &str| match sign {
             "*" => Some(Operator::Multiply),
             "/" => Some(Operator::Divide),
+            "%" => Some(Operator::Remainder),
             _ => None,
         };
         self.arithmetic(operator, Parser::signed)
@@ -367,20 +429,27 @@ impl Parser<'_> {
         operator: fn(&str) -> Option<Operator>,
         read: fn(&mut Self) -> Parsed,
     ) -> Parsed {
-        let expected = "numbers on both sides of + - * /";
+        let expected = "numbers on both sides of + - * / %";
         let at = self.at;
         let first = read(self)?;
-        let mut rest = Vec::new();
+        let (mut rest, first_kind) = (Vec::new(), first.kind());
+        let mut may_join = matches!(first_kind, Kind::Text | Kind::Any);
         while let Token::Sign(sign) = *self.peek()
             && let Some(operator) = operator(sign)
         {
-            if rest.is_empty() {
+            // A string or a header may begin a concatenation.
+            may_join &= operator == Operator::Add;
+            if !may_join {
                 self.want(&first, at, Kind::Number, expected)?;
             }
             self.at += 1;
             let at = self.at;
             let next = read(self)?;
-            self.want(&next, at, Kind::Number, expected)?;
+            if !may_join || next.kind() != Kind::Text {
+                self.want(&next, at, Kind::Number, expected)?;
+            }
+            self.is_extended |= operator == Operator::Remainder
+                || may_join && [first_kind, next.kind()].contains(&Kind::Text);
             rest.push((operator, next));
         }
         if rest.is_empty() { Ok(first) } else { Ok(Expr::Arithmetic(Box::new(first), rest)) }
@@ -407,12 +476,20 @@ impl Parser<'_> {
     fn primary(&mut self) -> Parsed {
         let expected = "a name, a value or (";
         self.operands += 1;
+        if let Some(name) = self.function() {
+            return self.call(&name);
+        }
         let literal = match self.peek() {
             Token::Int(n) => match i64::try_from(*n) {
                 Ok(n) => Value::Int(n),
                 Err(_) => return Err(self.unexpected("a number that fits in 64 bits")),
             },
+            &Token::Octal(value, as_decimal) => {
+                self.at += 1;
+                return Ok(Expr::Octal { value, as_decimal });
+            }
             Token::Float(x) => Value::Float(*x),
+            Token::Text(text) if self.converts_literals => Value::Untyped(text.clone().into()),
             Token::Text(text) => Value::String(text.clone().into()),
             Token::Word("TRUE") => Value::Bool(true),
             Token::Word("FALSE") => Value::Bool(false),

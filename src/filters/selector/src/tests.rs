@@ -174,6 +174,59 @@ fn selectors_that_do_not_match() {
 }
 
 #[test]
+fn extensions_of_activemq() {
+    for text in [
+        "n % 2 = 1 AND x % 2 = 0.5",
+        "n = 7 -- a comment",
+        "n = -- 8\n 7 /* AND no */",
+        "n--1 = 8 AND n --1 = 8",
+        "kind + '-' + n = 'car-7'",
+        "REGEX('^c\\w+$', kind) AND REGEX('\\d', n) AND NOT REGEX('.*', missing)",
+        "REGEX('^(?!bike)', kind) AND REGEX('\\Q0%\\E', percent)",
+        "REPLACE(kind, '(c)(a)', '$2\\$$1') = 'a$cr'",
+        "REPLACE(kind, 'a*', '-') LIKE '-c--r-'",
+        "INLIST(MAKELIST(1, n, 'a'), 7) AND NOT INLIST(MAKELIST(1), missing)",
+        "INLIST(SPLIT('a,b,,', ','), 'b') AND NOT INLIST(SPLIT('a,b,,', ','), '')",
+        "INLIST(SPLIT('a,b,,', ',', -1), '') AND INLIST(SPLIT('a,b,c', ',', 2), 'b,c')",
+        "hyphenated_props:content-type = 'a/b'",
+        "convert_string_expressions:hyphenated_props:n = '7'",
+    ] {
+        assert!(matches(text), "{text}");
+        assert!(Selector::parse(text).unwrap().is_extended || text.contains("--1"), "{text}");
+    }
+    assert!(!Selector::parse("n + x - 1 > 2 AND kind LIKE '--%'").unwrap().is_extended);
+}
+
+#[test]
+fn operators_follow_activemq_only_with_the_flag() {
+    for text in [
+        "kind <> 7",
+        "n / 2 = 3.5",
+        "NOT (kind NOT BETWEEN 1 AND 2)",
+        "NOT kind",
+        "kind < quoted",
+        "n + 1 = 010",
+    ] {
+        let selector = Selector::parse(text).unwrap();
+        assert!(selector.evaluate(&header, true) && !selector.matches(&header), "{text}");
+    }
+    let selector = Selector::parse("n NOT IN ('a')").unwrap();
+    assert!(selector.matches(&header) && !selector.evaluate(&header, true));
+}
+
+#[test]
+fn limits_regular_expressions() {
+    let many = |n| vec!["REGEX('a', kind)"; n].join(" OR ");
+    assert!(matches(&many(REGEXES_MAX)) && Selector::parse(&many(REGEXES_MAX + 1)).is_err());
+    for text in ["REGEX('(', n)", "REGEX('.{999}', n)", "REPLACE(kind, '(?=a)', '') = ''"] {
+        assert!(matches!(Selector::parse(text), Err(SelectorError::Regex { .. })), "{text}");
+    }
+    let selector = Selector::parse("REGEX('a', h) OR NOT REGEX('a', h)").unwrap();
+    let has_result = |len| selector.matches(&|_| Some(Value::String("a".repeat(len).into())));
+    assert!(has_result(regex::SEARCHED_BYTES_MAX) && !has_result(regex::SEARCHED_BYTES_MAX + 1));
+}
+
+#[test]
 fn errors_have_position_and_expected_token() {
     for (text, at, expected) in [
         ("", 1, "a name, a value or ("),
@@ -202,7 +255,14 @@ fn errors_have_position_and_expected_token() {
         ("'a'", 1, "a condition"),
         ("NOT 7", 5, "a condition after NOT"),
         ("n AND 7", 7, "a condition on each side"),
-        ("'a' + 1 = 2", 1, "numbers on both sides"),
+        ("'a' * 1 = 2", 1, "numbers on both sides"),
+        ("1 + 'a' = 2", 5, "numbers on both sides"),
+        ("'a' + 1 = 2", 11, "a value of the same type"),
+        ("n = 7 /* open", 7, "*/ at the end"),
+        ("UPPER(kind) = 'A'", 1, "REGEX, REPLACE or INLIST"),
+        ("REGEX(kind, 'a')", 7, "a regular expression in single quotes"),
+        ("REGEX('a')", 10, "another argument"),
+        ("INLIST(kind, 'a')", 8, "MAKELIST or SPLIT"),
         ("n = 7 = 8", 7, "AND, OR or the end"),
         ("7 = 'a'", 5, "a value of the same type"),
         ("n = 9223372036854775808", 5, "fits in 64 bits"),

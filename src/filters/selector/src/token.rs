@@ -1,7 +1,7 @@
 //! Splits a selector into tokens.
 
 use winnow::Parser;
-use winnow::ascii::{digit1, hex_digit1, multispace0};
+use winnow::ascii::{digit1, hex_digit1};
 use winnow::combinator::{alt, delimited, opt, preceded, repeat, terminated};
 use winnow::token::{one_of, take_while};
 
@@ -18,6 +18,8 @@ pub(crate) enum Token {
     Text(String),
     /// An integer, without its sign.
     Int(u64),
+    /// An integer with a leading zero: its octal and its decimal reading.
+    Octal(i64, i64),
     /// Any other number.
     Float(f64),
     /// An operator, a parenthesis or a comma.
@@ -32,22 +34,47 @@ pub(crate) type Placed = (Token, usize);
 const WORDS: [&str; 11] =
     ["AND", "OR", "NOT", "BETWEEN", "LIKE", "ESCAPE", "IN", "IS", "NULL", "TRUE", "FALSE"];
 
-const SIGNS: [&str; 13] = ["<>", "<=", ">=", "=", "<", ">", "(", ")", ",", "+", "-", "*", "/"];
+const SIGNS: [&str; 14] = ["<>", "<=", ">=", "=", "<", ">", "(", ")", ",", "+", "-", "*", "/", "%"];
 
-/// The tokens of `text`; the last is [`Token::End`].
-pub(crate) fn tokens(text: &str) -> Result<Vec<Placed>, SelectorError> {
-    let mut rest = text;
-    let mut all = Vec::new();
+/// A selector, split up.
+pub(crate) struct Tokens {
+    /// The last is [`Token::End`].
+    pub(crate) all: Vec<Placed>,
+    /// What the prefix `convert_string_expressions:`, or its negation, asks for.
+    pub(crate) converts_strings: Option<bool>,
+    /// Whether it has prefixes or comments.
+    pub(crate) is_extended: bool,
+}
+
+/// Splits `text`.
+pub(crate) fn tokens(text: &str) -> Result<Tokens, SelectorError> {
+    let (mut rest, mut converts_strings, mut has_hyphens) = (text, None, false);
+    while let Some((prefix, after)) = rest.split_once(':') {
+        match prefix {
+            "convert_string_expressions" => converts_strings = Some(true),
+            "no_convert_string_expressions" => converts_strings = Some(false),
+            "hyphenated_props" => has_hyphens = true,
+            "no_hyphenated_props" => has_hyphens = false,
+            _ => break,
+        }
+        rest = after;
+    }
+    let (mut all, mut is_extended) = (Vec::new(), rest.len() < text.len());
     loop {
-        skip_blanks(&mut rest);
+        rest = rest.trim_ascii_start();
         let at = text.len() - rest.len();
+        if let Some(after) = after_comment(text, at)? {
+            (rest, is_extended) = (after, true);
+            continue;
+        }
         if rest.is_empty() {
             all.push((Token::End, at));
-            return Ok(all);
+            return Ok(Tokens { all, converts_strings, is_extended });
         }
-        let token = token.parse_next(&mut rest).map_err(|_| unknown(text, at))?;
+        let token = token(&mut rest, has_hyphens).map_err(|_| unknown(text, at))?;
         // `7x` is neither a number nor a name.
-        if matches!(token, Token::Int(_) | Token::Float(_)) && rest.starts_with(is_name_part) {
+        let is_number = matches!(token, Token::Int(_) | Token::Octal(..) | Token::Float(_));
+        if is_number && rest.starts_with(is_name_part) {
             let at = text.len() - rest.len();
             return Err(syntax(text, at, &first_char(rest), "a blank or an operator"));
         }
@@ -55,9 +82,21 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Placed>, SelectorError> {
     }
 }
 
-fn skip_blanks(rest: &mut &str) {
-    let blanks: winnow::Result<&str> = multispace0.parse_next(rest);
-    debug_assert!(blanks.is_ok(), "zero blanks match too");
+/// What follows the comment that begins at the byte `at`, if one does.
+fn after_comment(text: &str, at: usize) -> Result<Option<&str>, SelectorError> {
+    let (before, rest) = text.split_at(at);
+    if let Some(comment) = rest.strip_prefix("/*") {
+        let unclosed = || syntax(text, at, "'/*'", "*/ at the end of the comment");
+        return comment.split_once("*/").map(|(_, after)| Some(after)).ok_or_else(unclosed);
+    }
+    let Some(comment) = rest.strip_prefix("--") else { return Ok(None) };
+    if let Some((_, after)) = comment.split_once(['\n', '\r']) {
+        return Ok(Some(after));
+    }
+    // Without a line break ActiveMQ reads two signs, as in `a--b` and `a --1`.
+    let is_sign = !before.ends_with(|c: char| c.is_ascii_whitespace())
+        || comment.starts_with(|c: char| c.is_ascii_digit() || c == '(');
+    Ok((!is_sign).then_some(""))
 }
 
 /// The error for text that is no token.
@@ -91,7 +130,8 @@ fn is_name_part(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '$' | '.')
 }
 
-fn token(input: &mut &str) -> winnow::Result<Token> {
+fn token(input: &mut &str, has_hyphens: bool) -> winnow::Result<Token> {
+    let name = |input: &mut &str| name(input, has_hyphens);
     alt((number, quoted('\'').map(Token::Text), quoted('"').map(Token::Name), name, sign))
         .parse_next(input)
 }
@@ -109,9 +149,9 @@ fn quoted<'a>(quote: char) -> impl Parser<&'a str, String, winnow::error::Contex
     delimited(quote, parts, quote)
 }
 
-fn name(input: &mut &str) -> winnow::Result<Token> {
-    let name: &str =
-        (one_of(is_name_start), take_while(0.., is_name_part)).take().parse_next(input)?;
+fn name(input: &mut &str, has_hyphens: bool) -> winnow::Result<Token> {
+    let is_part = |c: char| is_name_part(c) || has_hyphens && c == '-';
+    let name: &str = (one_of(is_name_start), take_while(0.., is_part)).take().parse_next(input)?;
     let word = WORDS.iter().find(|word| word.eq_ignore_ascii_case(name));
     Ok(match word {
         None => Token::Name(name.to_owned()),
@@ -154,6 +194,9 @@ fn floating(input: &mut &str) -> winnow::Result<Token> {
 
 fn integer(input: &mut &str) -> winnow::Result<Token> {
     terminated(digit1, opt(one_of(['l', 'L'])))
-        .try_map(|text: &str| text.parse().map(Token::Int))
+        .try_map(|text: &str| match (i64::from_str_radix(text, 8), text.parse()) {
+            (Ok(octal), Ok(decimal)) if text.starts_with('0') => Ok(Token::Octal(octal, decimal)),
+            _ => text.parse().map(Token::Int),
+        })
         .parse_next(input)
 }

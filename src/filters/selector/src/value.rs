@@ -51,13 +51,6 @@ impl Number {
             (a, b) => a.as_f64().partial_cmp(&b.as_f64()),
         }
     }
-
-    pub(crate) fn value(self) -> Value<'static> {
-        match self {
-            Number::Int(n) => Value::Int(n),
-            Number::Float(x) => Value::Float(x),
-        }
-    }
 }
 
 impl Value<'_> {
@@ -96,6 +89,16 @@ impl Value<'_> {
         match self {
             Value::String(text) | Value::Untyped(text) => Some(text),
             _ => None,
+        }
+    }
+
+    /// The value as Java prints it.
+    pub(crate) fn to_text(&self) -> Cow<'_, str> {
+        match self {
+            Value::String(text) | Value::Untyped(text) => Cow::Borrowed(text),
+            Value::Int(n) => n.to_string().into(),
+            Value::Float(x) => format!("{x:?}").into(),
+            Value::Bool(b) => b.to_string().into(),
         }
     }
 

@@ -4,7 +4,7 @@
 //! cleanup may take several turns ([`super::departures`]). If it comes back in the meantime, it must not
 //! find its queue locked, nor lose an auto-delete queue or exchange that it has just declared again.
 
-use isthmus_model::{Command, Destination, Lifetime, QueueId, SessionId, TopologyChange};
+use isthmus_model::{Command, Destination, Lifetime, QueueDef, QueueId, SessionId, TopologyChange};
 
 use crate::dispatcher::Dispatcher;
 
@@ -32,7 +32,9 @@ impl Subject<'_> {
             | TopologyChange::DeclareOwnQueue(def) => {
                 Some(Subject::Queue { name: &def.name, is_declared: true })
             }
-            TopologyChange::LookUpQueue { name } | TopologyChange::DeleteQueue { name, .. } => {
+            TopologyChange::LookUpQueue { name }
+            | TopologyChange::LookUpSendTarget(QueueDef { name, .. })
+            | TopologyChange::DeleteQueue { name, .. } => {
                 Some(Subject::Queue { name, is_declared: false })
             }
             TopologyChange::DeclareExchange(def) => {

@@ -78,7 +78,11 @@ impl Dispatcher {
             TopologyChange::DeclareQueue(def) => {
                 self.declarations().declare_queue_with(ledger, vhost, def, Table::default())
             }
-            TopologyChange::DeclareQueueFor { def, .. } => {
+            TopologyChange::DeclareQueueFor { def, uses } => {
+                if uses.contains(&Use::Topic(Action::Write, Arc::default(), Arc::clone(&def.name)))
+                {
+                    self.sessions.add_send_target(id, def.clone());
+                }
                 self.declarations().declare_sticky_queue(ledger, vhost, def)
             }
             TopologyChange::DeclareQueueWith { def, attributes } => {
@@ -105,6 +109,15 @@ impl Dispatcher {
             }
             TopologyChange::LookUpQueue { name } => {
                 self.declarations().look_up_queue(id, vhost, &name)
+            }
+            TopologyChange::LookUpSendTarget(def) => {
+                let found = self.declarations().look_up_queue(id, vhost, &def.name);
+                self.sessions.add_send_target(id, def);
+                found
+            }
+            TopologyChange::ForgetSendTarget { name } => {
+                self.sessions.remove_send_target(id, &name);
+                Ok(Reply::Ok)
             }
             TopologyChange::DeleteQueue { name, if_unused, if_empty } => {
                 self.declarations().delete_queue(id, vhost, &name, if_unused, if_empty)
@@ -163,7 +176,8 @@ impl Dispatcher {
         let Some(session) = self.sessions.get(id) else { return Vec::new() };
         let consumers = session.consumers.values().filter_map(|key| self.consumers.get(*key));
         let queues: BTreeSet<_> = consumers.map(|consumer| consumer.queue).collect();
-        let mut uses = Vec::new();
+        let to_create = |name: &Arc<str>| Use::Queue(Action::Configure, Arc::clone(name));
+        let mut uses: Vec<Use> = self.sessions.send_targets(id).map(to_create).collect();
         for queue in queues.iter().filter_map(|queue| self.queues.get(*queue)) {
             let name = &queue.def.name;
             uses.push(Use::Queue(Action::Read, Arc::clone(name)));

@@ -100,6 +100,9 @@ impl ConsumerManager<'_> {
         } else if browses || attach.filter.is_some() || queue.owners().is_some() {
             queue.ready.begin_choosing(key, Sequence::MAX);
         }
+        if browses && asks_for(attach, Attach::BROWSES_UNSETTLED) {
+            queue.ready.show_held_to(key);
+        }
 
         session.consumers.insert(attach.consumer, key);
         if !attach.look {

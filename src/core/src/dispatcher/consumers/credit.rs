@@ -84,7 +84,7 @@ impl ConsumerManager<'_> {
 
     /// How many messages a consumer may get now by its own credit and its shared window, and how many
     /// bytes its session's outbox has room for.
-    fn credit_of(&mut self, key: usize) -> (u32, u64) {
+    pub(crate) fn credit_of(&mut self, key: usize) -> (u32, u64) {
         let consumer = &mut self.consumers[key];
         let window = consumer.window();
         let own = consumer.own_credit();
@@ -148,11 +148,12 @@ impl ConsumerManager<'_> {
         // Where messages are on their way back, there is something to wait for.
         let is_empty = (ready == 0 && !q.waits_for_returns()) || all_wait;
         let now = self.turn.clock.monotonic;
-        let mut drains = false;
+        let (mut drains, browsing) = (false, q.ready.browsers_of_held());
         for key in q.receivers() {
             let consumer = &mut self.consumers[key];
             let stands_by =
                 !consumer.look && self.queues.get(queue).is_some_and(|queue| !queue.serves(key));
+            let is_empty = is_empty && browsing.binary_search(&key).is_err();
             let drained =
                 (is_empty || stands_by || consumer.has_seen_all) && consumer.drains_at(now);
             let Credit::Explicit { credit, drain: drain @ true, .. } = &mut consumer.credit else {

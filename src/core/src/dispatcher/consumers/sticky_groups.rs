@@ -2,13 +2,17 @@
 //!
 //! Most queues with sticky groups never see a group. Their consumers are served in order, and begin to
 //! choose only when the first group has an owner.
+//!
+//! A new group goes to the consumer with the fewest groups, among those that can take it. One with more
+//! does not skip the message, but lets the other look first. So a group never waits for a consumer that
+//! has no credit or whose selector does not match.
 
 use std::cell::Cell;
 
 use isthmus_model::{AttachMode, IdMap, QueueId, Sequence};
 
-use super::ConsumerManager;
 use super::consumer::Consumer;
+use super::{ConsumerManager, Consumers};
 use crate::MessageRun;
 use crate::dispatcher::queues::Queue;
 use crate::groups::membership;
@@ -26,6 +30,8 @@ pub(crate) struct Owners {
     /// With the latest message of each that another consumer has skipped.
     groups: IdMap<u32, (u64, Cell<Sequence>)>,
     shares: IdMap<u32, u64>,
+    /// How many groups and shares each consumer has.
+    counts: IdMap<u64, u32>,
     /// Whether any group has had an owner.
     is_used: bool,
     /// Whether a group was closed since a consumer last left. With priorities or filters, its owner
@@ -33,18 +39,37 @@ pub(crate) struct Owners {
     has_closed: bool,
 }
 
+/// The consumer that competes with another for new groups.
+#[derive(Clone, Copy)]
+pub(crate) struct Rival {
+    pub(crate) key: usize,
+    /// How many new groups the other may take before this one has fewer.
+    pub(crate) new_groups_max: u32,
+}
+
+impl Consumers {
+    /// Of the consumers that take turns with `key`, the one with the fewest groups.
+    pub(crate) fn rival(&self, queue: &Queue, key: usize) -> Option<Rival> {
+        let (owners, own) = (queue.owners()?, Some(&self[key]).filter(|own| !own.look)?);
+        let can_own = |other: &usize| !self[*other].look && self[*other].mode != AttachMode::Browse;
+        let others = queue.turns.of(own.priority).filter(|other| *other != key).filter(can_own);
+        let count = |consumer: &Consumer| owners.counts.get(&consumer.number).copied().unwrap_or(0);
+        let key = others.min_by_key(|other| count(&self[*other]))?;
+        Some(Rival { key, new_groups_max: (count(&self[key]) + 1).saturating_sub(count(own)) })
+    }
+}
+
 impl Owners {
-    fn of(&self, group: u32) -> Option<u64> {
+    /// The number of a group's consumer. 0 stands for no group.
+    pub(crate) fn of(&self, group: u32) -> Option<u64> {
+        if group == 0 {
+            return None;
+        }
         self.groups
             .get(&group)
             .map(|(owner, _)| owner)
             .or_else(|| self.shares.get(&(group % SHARES)))
             .copied()
-    }
-
-    /// Whether a consumer may get messages of a group; 0 stands for no group.
-    pub(crate) fn admit(&self, group: u32, consumer: u64) -> bool {
-        group == 0 || self.of(group).is_none_or(|owner| owner == consumer)
     }
 
     /// Notes that a consumer has skipped a message of another's group.
@@ -57,7 +82,9 @@ impl Owners {
     /// Closes a group with the message `last`. Returns whether a later one was skipped.
     fn close(&mut self, group: u32, last: Sequence) -> bool {
         self.has_closed = true;
-        self.groups.remove(&group).is_some_and(|(_, skipped)| skipped.get() > last)
+        let Some((owner, skipped)) = self.groups.remove(&group) else { return false };
+        self.counts.entry(owner).and_modify(|count| *count -= 1);
+        skipped.get() > last
     }
 
     /// False while every group is closed. The groups of a consumer that has left are still open.
@@ -71,6 +98,7 @@ impl Owners {
         if self.of(group).is_some() {
             return;
         }
+        *self.counts.entry(consumer).or_default() += 1;
         if self.groups.len() < GROUPS_MAX {
             self.groups.insert(group, (consumer, Cell::new(0)));
         } else {
@@ -83,6 +111,7 @@ impl Owners {
         let before = self.groups.len() + self.shares.len();
         self.groups.retain(|_, (owner, _)| !loses(*owner));
         self.shares.retain(|_, owner| !loses(*owner));
+        self.counts.retain(|owner, _| !loses(*owner));
         std::mem::take(&mut self.has_closed) || self.groups.len() + self.shares.len() < before
     }
 }
@@ -181,17 +210,16 @@ mod tests {
         let mut owners = Owners::default();
         owners.give(5, 1);
         owners.give(5, 2);
-        assert!(owners.admit(5, 1) && !owners.admit(5, 2) && owners.admit(6, 2));
-        assert!(owners.admit(0, 2));
+        assert_eq!([5, 6, 0].map(|group| owners.of(group)), [Some(1), None, None]);
         assert!(!owners.take_back(|c| c == 2) && owners.take_back(|c| c == 1));
-        assert!(owners.admit(5, 2));
+        assert_eq!((owners.of(5), owners.counts.len()), (None, 0));
     }
 
     #[test]
     fn any_number_of_groups_have_owners_in_bounded_memory() {
         let mut owners = Owners::default();
         (1..50_000).for_each(|group| owners.give(group, 1));
-        assert!((1..50_000).all(|group| !owners.admit(group, 2)));
+        assert!((1..50_000).all(|group| owners.of(group) == Some(1)));
         assert_eq!(owners.groups.len() + owners.shares.len(), GROUPS_MAX + SHARES as usize);
     }
 }

@@ -6,14 +6,19 @@
 //! turn is bounded (`Budget`), and an expensive filter counts more than one for each message
 //! ([`Filter::looks`](isthmus_model::Filter::looks)).
 
-use isthmus_model::{AttachMode, DeathReason, QueueId, Sequence};
+use std::cell::OnceCell;
+
+use isthmus_model::{AttachMode, DeathReason, QueueId};
 
 use super::Deliverer;
 use super::deliver::fair_turn;
 use super::scan::{Allowance, Scan, Stretch, Verdict};
-use crate::dispatcher::queues::Range;
+use crate::dispatcher::queues::{Next, Range};
 use crate::dispatcher::stats::count_delivery;
 use crate::{Ledger, MessageRun, Part};
+
+/// Consumers whose numbers of groups are compared in the time of one look.
+const COMPARED_IN_A_LOOK: u64 = 64;
 
 /// What came of serving a queue.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,6 +39,8 @@ pub(crate) enum ConsumerTurn {
     HasSeenAll,
     /// A page must be read first.
     WaitsForPage,
+    /// It has met a new group, and this consumer, which has fewer groups, comes first.
+    YieldsTo(usize),
 }
 
 impl Deliverer<'_> {
@@ -41,7 +48,7 @@ impl Deliverer<'_> {
     pub(crate) fn serve_choosing(&mut self, ledger: &Ledger, id: QueueId) -> Served {
         self.wake_choosing(id);
         let looks_end = self.turn.budget.looks() + self.turn.budget.looks_of_queue;
-        let mut waiting = Vec::new();
+        let (mut waiting, mut preferred) = (Vec::new(), None);
         let served = loop {
             if self.turn.is_budget_spent() {
                 break Served::Enough;
@@ -55,11 +62,20 @@ impl Deliverer<'_> {
                 Some(groups) => groups.is_empty() && !queue.ready.is_chosen_from(),
                 None => queue.waits_for_returns(),
             };
-            if queue.ready.is_empty() || all_wait {
+            if all_wait {
                 break Served::Fully;
             }
-            if self.turn.budget.looks() >= looks_end {
+            if queue.ready.is_empty() {
+                break self.browse_held(ledger, id, looks_end);
+            }
+            // Otherwise a yield could use up each turn, and the preferred consumer never get one.
+            if self.turn.budget.looks() >= looks_end && preferred.is_none() {
                 break Served::InPart;
+            }
+            if let Some(key) = preferred.take()
+                && let Some(queue) = self.queues.get_mut(id)
+            {
+                queue.turns.move_to_front(self.consumers[key].priority, key);
             }
             let Some((key, credit, room)) = self.consumer_manager().next_consumer(id) else {
                 break Served::Fully;
@@ -69,7 +85,7 @@ impl Deliverer<'_> {
             let turn = if by_groups {
                 self.deliver_groups(ledger, id, key, credit, room)
             } else if chooses {
-                let looks = looks_end - self.turn.budget.looks();
+                let looks = looks_end.saturating_sub(self.turn.budget.looks()).max(1);
                 let allowance = Allowance { messages: u64::from(credit), bytes: room, looks };
                 self.choose(ledger, id, key, allowance)
             } else if self.queues.front_is_here(ledger, id) {
@@ -78,7 +94,10 @@ impl Deliverer<'_> {
             } else {
                 ConsumerTurn::WaitsForPage
             };
-            if turn == ConsumerTurn::Used {
+            if let ConsumerTurn::YieldsTo(other) = turn {
+                preferred = Some(other);
+            }
+            if turn == ConsumerTurn::Used || preferred.is_some() {
                 continue;
             }
             let consumer = &mut self.consumers[key];
@@ -98,6 +117,29 @@ impl Deliverer<'_> {
         served
     }
 
+    /// Serves the browsers of a queue whose messages are all with consumers.
+    fn browse_held(&mut self, ledger: &Ledger, id: QueueId, looks_end: u64) -> Served {
+        for key in
+            self.queues.get(id).map(|queue| queue.ready.browsers_of_held()).unwrap_or_default()
+        {
+            loop {
+                let (credit, bytes) = self.consumer_manager().credit_of(key);
+                let looks = looks_end.saturating_sub(self.turn.budget.looks());
+                if credit == 0 || bytes == 0 {
+                    break;
+                }
+                if looks == 0 {
+                    return Served::InPart;
+                }
+                let allowance = Allowance { messages: credit.into(), bytes, looks };
+                if self.choose(ledger, id, key, allowance) != ConsumerTurn::Used {
+                    break;
+                }
+            }
+        }
+        Served::Fully
+    }
+
     /// If there are new messages, serves consumers again that had seen all.
     fn wake_choosing(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(id) else { return };
@@ -110,6 +152,22 @@ impl Deliverer<'_> {
         }
     }
 
+    /// The next messages that a consumer has not seen and may want.
+    fn next_wanted(&mut self, ledger: &Ledger, id: QueueId, key: usize, looks_max: u64) -> Next {
+        let Some(queue) = self.queues.get_mut(id) else { return Next::End };
+        let (next, looks) = queue.next_unseen(ledger, key, looks_max);
+        self.turn.budget.add_looks(looks);
+        let (Next::Look(range), Some(filter)) = (&next, &self.consumers[key].filter) else {
+            return next;
+        };
+        let wanted = filter.0.next(range.priority, range.first);
+        if wanted.start > range.first {
+            queue.ready.leave(key, range.part(0, range.len.min(wanted.start - range.first)));
+            return Next::Again;
+        }
+        Next::Look(range.part(0, range.len.min(wanted.end - range.first)))
+    }
+
     /// Lets one consumer look at the next messages that it has not seen.
     fn choose(
         &mut self,
@@ -118,19 +176,17 @@ impl Deliverer<'_> {
         key: usize,
         allowance: Allowance,
     ) -> ConsumerTurn {
-        let Some(queue) = self.queues.get_mut(id) else { return ConsumerTurn::HasSeenAll };
-        let Some(range) = queue.ready.peek_unseen(key) else { return ConsumerTurn::HasSeenAll };
-        let filter = self.consumers[key].filter.as_ref();
-        let wanted = filter.map(|filter| filter.0.next(range.priority, range.first));
-        let wanted = wanted.unwrap_or(range.first..Sequence::MAX);
-        if wanted.start > range.first {
-            let passed_over = range.len.min(wanted.start - range.first);
-            queue.ready.leave(key, range.part(0, passed_over));
-            self.turn.budget.add_looks(1);
-            return ConsumerTurn::Used;
-        }
+        let range = match self.next_wanted(ledger, id, key, allowance.looks) {
+            Next::Look(range) => range,
+            Next::Again => {
+                self.turn.budget.add_looks(1);
+                return ConsumerTurn::Used;
+            }
+            Next::End => return ConsumerTurn::HasSeenAll,
+        };
+        let Some(queue) = self.queues.get(id) else { return ConsumerTurn::HasSeenAll };
         let below = queue.redelivered_below(ledger);
-        let mut len = range.len.min(allowance.looks).min(wanted.end - range.first);
+        let mut len = range.len.min(allowance.looks);
         if range.first < below {
             len = len.min(below - range.first);
         }
@@ -149,7 +205,15 @@ impl Deliverer<'_> {
         let Some(queue) = self.queues.get(id) else { return ConsumerTurn::HasSeenAll };
         let consumer = &self.consumers[key];
         let owners = queue.owners().filter(|_| consumer.mode != AttachMode::Browse);
+        // Looked for only when the scan meets a new group.
+        let rival = OnceCell::new();
+        let new_groups_max = || {
+            let rival = rival.get_or_init(|| self.consumers.rival(queue, key));
+            rival.map_or(u32::MAX, |rival| rival.new_groups_max)
+        };
         let scan = Scan {
+            new_groups_max: &new_groups_max,
+            typed_selectors: self.turn.typed_selectors,
             filter: consumer.filter.as_ref(),
             declined: consumer.declined.as_deref(),
             groups: owners.map(|owners| (owners, consumer.number, self.turn.options.encodings)),
@@ -159,7 +223,9 @@ impl Deliverer<'_> {
             now: self.turn.clock.log,
         };
         let (stretches, looks) = scan.judge(&run, allowance);
-        self.turn.budget.add_looks(looks);
+        let compared = rival.get().map_or(0, |_| queue.consumers.len() as u64);
+        let yields_to = rival.into_inner().flatten().filter(|_| stretches.is_empty());
+        self.turn.budget.add_looks(looks + compared / COMPARED_IN_A_LOOK);
         let mut at = 0;
         for stretch in stretches {
             let range = range.part(at, u64::from(stretch.len));
@@ -170,7 +236,7 @@ impl Deliverer<'_> {
         if is_paged {
             self.queues.read_ahead_from(ledger, id, range.first + at);
         }
-        ConsumerTurn::Used
+        yields_to.map_or(ConsumerTurn::Used, |rival| ConsumerTurn::YieldsTo(rival.key))
     }
 
     fn apply_verdict(

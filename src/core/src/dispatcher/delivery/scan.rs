@@ -1,6 +1,6 @@
 //! A consumer that chooses looks at the messages of one run, and says what becomes of each.
 
-use isthmus_model::{Candidate, Encodings, Sequence, SharedFilter, Time};
+use isthmus_model::{Candidate, Encodings, FilterContext, Sequence, SharedFilter, Time};
 
 use super::deliver::outbox_cost;
 use crate::MessageRun;
@@ -44,6 +44,10 @@ pub(super) struct Scan<'c> {
     pub(crate) declined: Option<&'c Ranges>,
     /// Where groups stay with their consumers: who has which, and the consumer's number.
     pub(crate) groups: Option<(&'c Owners, u64, Encodings)>,
+    /// How many messages of groups without an owner it may take before another consumer's turn.
+    pub(super) new_groups_max: &'c dyn Fn() -> u32,
+    /// See [`FilterContext::typed_selectors`].
+    pub(super) typed_selectors: bool,
     /// Whether the messages may have been delivered before.
     pub(crate) redelivered: bool,
     /// Messages below this sequence may expire; 0 if none may.
@@ -55,14 +59,22 @@ pub(super) struct Scan<'c> {
 }
 
 impl Scan<'_> {
-    /// Looks at the messages of `run`, one at least, until the allowance is used up. Returns the
-    /// verdicts in order, and how many looks they took.
+    /// Looks at the messages of `run`, until the allowance is used up. Returns the verdicts in order,
+    /// and how many looks they took. There is none only if the first message begins a group that the
+    /// consumer may not take yet.
     pub(super) fn judge(&self, run: &MessageRun, mut allowance: Allowance) -> (Vec<Stretch>, u64) {
         let mut stretches: Vec<Stretch> = Vec::new();
-        let (mut takes_any, mut looks) = (false, 0);
+        let (mut takes_any, mut looks, mut new_groups) = (false, 0, 0);
         for offset in 0..run.len {
-            let (verdict, own_looks) = self.look(run, offset);
+            let mut is_new_group = false;
+            let (verdict, own_looks) = self.look(run, offset, &mut is_new_group);
             looks += own_looks;
+            if is_new_group && verdict == Verdict::Take {
+                new_groups += 1;
+                if new_groups > (self.new_groups_max)() {
+                    break;
+                }
+            }
             let mut cost = 0;
             if verdict == Verdict::Take {
                 cost = outbox_cost(&run.batch.records[(run.record + offset) as usize]);
@@ -89,7 +101,7 @@ impl Scan<'_> {
     }
 
     /// The verdict on one message, and as how many looks it counts.
-    fn look(&self, run: &MessageRun, offset: u32) -> (Verdict, u64) {
+    fn look(&self, run: &MessageRun, offset: u32, is_new_group: &mut bool) -> (Verdict, u64) {
         let may_expire = run.first + u64::from(offset) < self.expires_below;
         if may_expire && run.expires_at(offset, self.ttl_ms) <= self.now {
             return (Verdict::Expired, 1);
@@ -98,12 +110,15 @@ impl Scan<'_> {
             return (Verdict::Leave, 1);
         }
         let record = &run.batch.records[(run.record + offset) as usize];
-        if let Some((owners, consumer, encodings)) = self.groups
-            && let group = group_of(encodings, &run.batch, record)
-            && !owners.admit(group, consumer)
-        {
-            owners.pass(group, run.first + u64::from(offset));
-            return (Verdict::Leave, 1);
+        if let Some((owners, consumer, encodings)) = self.groups {
+            let group = group_of(encodings, &run.batch, record);
+            match owners.of(group) {
+                Some(owner) if owner != consumer => {
+                    owners.pass(group, run.first + u64::from(offset));
+                    return (Verdict::Leave, 1);
+                }
+                owner => *is_new_group = owner.is_none() && group != 0,
+            }
         }
         let Some(filter) = self.filter else { return (Verdict::Take, 1) };
         let candidate = Candidate {
@@ -112,6 +127,10 @@ impl Scan<'_> {
             redelivered: self.redelivered,
             delivery_count: run.delivery_count,
             annotations: run.annotations.as_deref(),
+            context: FilterContext {
+                typed_selectors: self.typed_selectors,
+                arrived_at: run.enqueued_at,
+            },
         };
         let verdict = if filter.0.wants(&candidate) { Verdict::Take } else { Verdict::Leave };
         (verdict, filter.0.looks(&candidate))
@@ -170,6 +189,8 @@ mod tests {
         let scan = Scan {
             filter: Some(&filter),
             groups: None,
+            new_groups_max: &|| 0,
+            typed_selectors: false,
             declined: None,
             redelivered: false,
             expires_below: 0,
@@ -192,6 +213,8 @@ mod tests {
         let scan = Scan {
             filter: None,
             groups: None,
+            new_groups_max: &|| 0,
+            typed_selectors: false,
             declined: None,
             redelivered: false,
             expires_below: 4,

@@ -213,6 +213,7 @@ impl Deliverer<'_> {
                     redelivered: run.delivery_count > 0,
                     delivery_count: run.delivery_count,
                     annotations: run.annotations.as_deref(),
+                    context: self.turn.filter_context(run.enqueued_at),
                 })
             })
         };

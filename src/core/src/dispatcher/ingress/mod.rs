@@ -12,6 +12,7 @@ mod firing;
 mod jobs;
 mod publish;
 mod recall;
+mod recreate;
 mod refusals;
 mod timetable;
 

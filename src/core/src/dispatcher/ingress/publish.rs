@@ -108,7 +108,7 @@ impl Ingress<'_> {
     ) -> Vec<PublishException> {
         let mark = self.turn.proposals.mark();
         let skipped = self.sessions.get_mut(session).and_then(|session| session.no_local.take());
-        self.route_batch(vhost, batch, skipped.as_deref(), &mut routed);
+        self.route_batch(Some((ledger, session)), vhost, batch, skipped.as_deref(), &mut routed);
         if let Some(session) = self.sessions.get_mut(session) {
             session.no_local = skipped;
         }
@@ -149,7 +149,7 @@ impl Ingress<'_> {
         batch: &Arc<Batch>,
     ) -> Vec<QueueEffect> {
         let mut routed = RoutedBatch::default();
-        self.route_batch(vhost, batch, None, &mut routed);
+        self.route_batch(None, vhost, batch, None, &mut routed);
         self.log_batch(batch, &mut routed);
         routed.effects
     }
@@ -175,6 +175,7 @@ impl Ingress<'_> {
     /// and enqueued as one run. None goes to the queues in `skipped`.
     fn route_batch(
         &mut self,
+        sender: Option<(&Ledger, SessionId)>,
         vhost: &Arc<str>,
         batch: &Arc<Batch>,
         skipped: Option<&BTreeSet<QueueId>>,
@@ -191,6 +192,19 @@ impl Ingress<'_> {
             }
             let mut queues = self.routing.take_buffer();
             let route = self.router().route(vhost, batch, first, &mut queues);
+            if route.refusal == Some(PublishRefusal::Unroutable)
+                && let Some((ledger, session)) = sender
+                && (self.recreate_for(ledger, session, vhost, batch, record)
+                    || routed.checks == Checks::DuplicatesOnly
+                        && self.recreate_promised(
+                            vhost,
+                            batch.exchange(record),
+                            batch.routing_key(record),
+                        ))
+            {
+                self.routing.return_buffer(queues);
+                continue;
+            }
             if let Some(skipped) = skipped {
                 queues.retain(|queue| !skipped.contains(queue));
             }

@@ -26,6 +26,7 @@ impl Ingress<'_> {
     /// that no queue is bound for count only as [`needs_route`] says.
     pub(crate) fn predict_refusals<'b>(
         &mut self,
+        ledger: &Ledger,
         session: SessionId,
         batches: impl Iterator<Item = &'b Arc<Batch>>,
     ) -> Vec<PublishException> {
@@ -35,6 +36,7 @@ impl Ingress<'_> {
         let skipped = state.and_then(|session| session.no_local.take());
         for batch in batches {
             self.predict_batch_refusals(
+                (ledger, session),
                 &vhost,
                 batch,
                 skipped.as_deref(),
@@ -97,6 +99,7 @@ impl Ingress<'_> {
 
     fn predict_batch_refusals(
         &mut self,
+        (ledger, session): (&Ledger, SessionId),
         vhost: &Arc<str>,
         batch: &Arc<Batch>,
         skipped: Option<&BTreeSet<QueueId>>,
@@ -108,6 +111,11 @@ impl Ingress<'_> {
         while first < batch.records.len() {
             routes.clear();
             let route = self.router().route(vhost, batch, first, &mut routes);
+            if route.refusal == Some(PublishRefusal::Unroutable)
+                && self.recreate_for(ledger, session, vhost, batch, &batch.records[first])
+            {
+                continue;
+            }
             let len = route.len;
             let refuse = |record: usize, refusal| PublishException {
                 batch: Arc::clone(batch),

@@ -7,6 +7,7 @@
 mod agenda;
 mod annotations;
 mod attributes;
+mod browsing;
 mod checkouts;
 mod cursors;
 mod effects;
@@ -41,6 +42,7 @@ use crate::groups::Groups;
 
 pub(crate) use self::annotations::bytes_within_limits;
 pub(crate) use self::attributes::{after_changes, check_attributes};
+pub(crate) use self::browsing::Next;
 pub(crate) use self::checkouts::{Checkout, Holder};
 pub(crate) use self::effects::QueueEffect;
 pub(crate) use self::hidden::{IN_DOUBT, TIMED_OUT};

@@ -37,7 +37,7 @@ pub(crate) struct Queue {
     /// If policies apply to it.
     policy_effects: Option<Box<PolicyEffects>>,
     /// The highest priority that messages have in it, if it looks at priorities. No policy changes it.
-    priority_max: Option<u8>,
+    pub(super) priority_max: Option<u8>,
     /// If it drops duplicates.
     pub(crate) dedup: Option<Arc<DedupOptions>>,
     /// The sequence of the next message.
@@ -647,7 +647,7 @@ impl Queue {
 
 /// A part without gaps, cut where the priority changes: (priority, first sequence, how many). Nothing if
 /// the queue has no priorities.
-fn by_priority(
+pub(super) fn by_priority(
     part: &Part,
     priority_max: Option<u8>,
 ) -> impl Iterator<Item = (u8, Sequence, u64)> + '_ {

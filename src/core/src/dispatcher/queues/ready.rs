@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use isthmus_model::Sequence;
 
+use super::browsing::Browser;
 use super::cursors::Cursor;
 use super::group_line::GroupLine;
 use super::ranges::Ranges;
@@ -31,6 +32,8 @@ pub(super) enum Location {
     Skipped(u64),
     /// They were delivered in this term and requeued.
     Returned,
+    /// They are not ready, but with a consumer. Only a [`Browser`] sees these.
+    Held,
 }
 
 impl Range {
@@ -79,6 +82,8 @@ struct More {
     higher: BTreeMap<u8, Level>,
     /// How far each choosing consumer has looked, by its key.
     cursors: BTreeMap<usize, Cursor>,
+    /// Those of them that also see unsettled messages.
+    browsers: BTreeMap<usize, Browser>,
     groups: Option<Box<GroupLine>>,
 }
 
@@ -169,13 +174,12 @@ impl Ready {
 
     fn took(&mut self, priority: u8, first: Sequence, len: u64) {
         self.len -= len;
-        if let Some(groups) = self.groups_mut() {
+        let Some(more) = &mut self.more else { return };
+        if let Some(groups) = &mut more.groups {
             groups.left(first, len);
         }
-        if priority > 0
-            && let Some(more) = &mut self.more
-            && more.higher.get(&priority).is_some_and(Level::is_empty)
-        {
+        more.browsers.values_mut().for_each(|browser| browser.taken(first, len));
+        if priority > 0 && more.higher.get(&priority).is_some_and(Level::is_empty) {
             more.higher.remove(&priority);
             // The places of skipped messages begin anew.
             more.cursors.values_mut().for_each(|cursor| cursor.forget(priority));
@@ -279,7 +283,25 @@ impl Ready {
     pub(crate) fn end_choosing(&mut self, consumer: usize) {
         if let Some(more) = &mut self.more {
             more.cursors.remove(&consumer);
+            more.browsers.remove(&consumer);
         }
+    }
+
+    /// A browser that has begun to choose also sees unsettled messages.
+    pub(crate) fn show_held_to(&mut self, consumer: usize) {
+        let Some(more) = &mut self.more else { return };
+        let browser = more.cursors.get(&consumer).map(|cursor| Browser::new(cursor.end));
+        more.browsers.extend(browser.map(|browser| (consumer, browser)));
+    }
+
+    pub(super) fn browser(&mut self, consumer: usize) -> Option<&mut Browser> {
+        self.more.as_mut()?.browsers.get_mut(&consumer)
+    }
+
+    /// The browsers that may have unsettled messages to look at.
+    pub(crate) fn browsers_of_held(&self) -> Vec<usize> {
+        let all = self.more.iter().flat_map(|more| &more.browsers);
+        all.filter(|(_, browser)| browser.has_held()).map(|(key, _)| *key).collect()
     }
 
     /// Whether any consumer chooses.
@@ -322,7 +344,15 @@ impl Ready {
     }
 
     /// A consumer leaves messages that [`Ready::peek_unseen`] has shown it, all or the first of them.
-    pub(crate) fn leave(&mut self, consumer: usize, mut range: Range) {
+    pub(crate) fn leave(&mut self, consumer: usize, range: Range) {
+        if let Some(browser) = self.browser(consumer) {
+            browser.saw(range);
+        }
+        self.pass(consumer, range);
+    }
+
+    /// Moves a consumer's cursor past messages that stay.
+    pub(super) fn pass(&mut self, consumer: usize, mut range: Range) {
         if range.location == Location::Fresh {
             let level = self.level(range.priority);
             level.take_fresh(range.first, range.len);
@@ -347,7 +377,7 @@ impl Ready {
         let unseen = cursor.level(range.priority);
         match range.location {
             // The consumer took it, and has seen all before it.
-            Location::Fresh => {}
+            Location::Fresh | Location::Held => {}
             Location::Skipped(place) => unseen.skipped_upto = place + range.len,
             Location::Returned => unseen.saw_returned(range.first, range.len),
         }
@@ -456,6 +486,7 @@ impl Level {
             Location::Fresh => self.take_fresh(first, len),
             Location::Skipped(place) => self.skipped.get_or_insert_default().take(place, len),
             Location::Returned => self.returned.get_or_insert_default().take(first, len),
+            Location::Held => unreachable!("browsers take nothing"),
         }
     }
 

@@ -56,6 +56,24 @@ impl Turns {
         });
     }
 
+    /// The consumers of a priority, in order.
+    pub(crate) fn of(&self, priority: i64) -> impl Iterator<Item = usize> + '_ {
+        let keys = match priority {
+            0 => Some(&self.usual),
+            _ => self.others.as_ref().and_then(|others| others.get(&Reverse(priority))),
+        };
+        keys.into_iter().flat_map(Keys::iter)
+    }
+
+    /// Makes a consumer that waits the next of its priority. The others keep their order.
+    pub(crate) fn move_to_front(&mut self, priority: i64, consumer: usize) {
+        self.change(priority, |alike| {
+            let others: Vec<usize> = alike.iter().filter(|other| *other != consumer).collect();
+            *alike = Keys::One(consumer);
+            others.into_iter().for_each(|other| alike.push_back(other));
+        });
+    }
+
     /// Takes a consumer out, wherever it waits.
     pub(crate) fn remove(&mut self, priority: i64, consumer: usize) {
         self.change(priority, |alike| alike.remove(consumer));

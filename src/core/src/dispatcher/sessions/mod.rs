@@ -6,6 +6,7 @@
 
 mod replies;
 mod requests;
+mod send_targets;
 mod session;
 mod suspended;
 mod unread;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use isthmus_model::{CommandError, Delivery, Event, IdMap, SessionId, Time};
 
+use self::send_targets::SendTargets;
 use self::suspended::Suspended;
 use self::unread::Unread;
 use super::clients::OpenClient;
@@ -29,6 +31,7 @@ pub(crate) struct Sessions {
     /// Boxed: the table is half empty at times.
     table: IdMap<SessionId, Box<Session>>,
     outputs: Vec<(SessionId, Output)>,
+    send_targets: IdMap<SessionId, SendTargets>,
     pub(crate) suspended: Suspended,
 }
 
@@ -54,6 +57,7 @@ impl Sessions {
 
     /// Takes out a session that is cleaned up.
     pub(crate) fn remove(&mut self, id: SessionId) -> Option<Box<Session>> {
+        self.send_targets.remove(&id);
         self.table.remove(&id)
     }
 

@@ -64,7 +64,11 @@ fn opened() -> Rig {
 /// A batch as its publisher's task hands it over.
 fn prefiltered(rig: &Rig, messages: impl IntoIterator<Item = Message>) -> Arc<Batch> {
     let batch = batch(messages);
-    let readers = Readers { encodings: rig.options().encodings, filters: FILTERS };
+    let readers = Readers {
+        encodings: rig.options().encodings,
+        filters: FILTERS,
+        context: Default::default(),
+    };
     readers.prefilter(rig.dispatcher.topology(), VHOST, &batch);
     batch
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
 mod announcements;
+mod browsing;
 mod choose;
 mod clients;
 mod clients_model;

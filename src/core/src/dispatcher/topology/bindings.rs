@@ -9,7 +9,7 @@ use isthmus_model::{
 
 use super::{DECLARATION_BYTES, Declarations, TopologyEditor};
 use crate::dispatcher::advisories::Change;
-use crate::dispatcher::turn::{check_nesting, check_newest};
+use crate::dispatcher::turn::{check_format, check_nesting, check_newest};
 use crate::topology::{Declared, TopologyError, has_filter};
 use crate::{Fact, Ledger};
 
@@ -58,15 +58,17 @@ impl Declarations<'_> {
             let text = format!("bindings of an {} exchange cannot have filters", kind.name());
             return Err(CommandError::Precondition(text));
         }
-        if mark.is_some() || self.catalog.topology.is_durable(vhost, def)? {
+        let is_durable = self.catalog.topology.is_durable(vhost, def)?;
+        if mark.is_some() || is_durable {
             check_newest(ledger, "filters on bindings")?;
         }
-        self.turn
-            .options
-            .filters
-            .compile(kind, &def.arguments)
-            .map(drop)
-            .map_err(CommandError::Precondition)
+        let filter = self.turn.options.filters.compile(kind, &def.arguments);
+        if filter.map_err(CommandError::Precondition)?.is_some_and(|f| f.needs_format_4())
+            && is_durable
+        {
+            check_format(ledger, crate::FORMAT_4, "selectors with ActiveMQ's extensions")?;
+        }
+        Ok(())
     }
 
     fn check_destination(&self, id: SessionId, def: &BindingDef) -> Result<(), CommandError> {

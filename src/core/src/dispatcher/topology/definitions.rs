@@ -144,6 +144,8 @@ pub(crate) fn is_of_definitions(change: &TopologyChange) -> bool {
         | TopologyChange::DeclareOwnQueue(_)
         | TopologyChange::MakeQueue { .. }
         | TopologyChange::LookUpQueue { .. }
+        | TopologyChange::LookUpSendTarget(_)
+        | TopologyChange::ForgetSendTarget { .. }
         | TopologyChange::DescribeQueue { .. }
         | TopologyChange::Check(_)
         | TopologyChange::ListUses { .. }

@@ -248,7 +248,7 @@ impl Coordinator<'_> {
             Ok(transaction) => transaction,
             Err(error) => return self.sessions.answer(self.turn, id, token, Err(error)),
         };
-        let refused = self.ingress().predict_refusals(id, gathered.batches());
+        let refused = self.ingress().predict_refusals(ledger, id, gathered.batches());
         // A session with notes learns what became of each message; for others, one refusal undoes
         // the whole transaction.
         if gathered.notes.is_empty() && !refused.is_empty() {

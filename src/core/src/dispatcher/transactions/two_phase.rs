@@ -298,7 +298,7 @@ impl Coordinator<'_> {
         is_stored: bool,
     ) -> Result<Transaction, CommandError> {
         let open = self.transactions.two_phase.take_open(key)?;
-        let mut checked = self.check_work(id, key, &open.work);
+        let mut checked = self.check_work(ledger, id, key, &open.work);
         if is_stored && !open.work.is_empty() {
             checked = checked.and_then(|()| self.check_storable(ledger, key, &open.work));
         }
@@ -331,6 +331,7 @@ impl Coordinator<'_> {
 
     fn check_work(
         &mut self,
+        ledger: &Ledger,
         id: SessionId,
         key: &BranchKey,
         work: &Transaction,
@@ -341,7 +342,7 @@ impl Coordinator<'_> {
         if !work.settlements.iter().all(|settlement| self.is_checked_out(settlement)) {
             return Err(rolled_back(key, "a message that it consumed was requeued or deleted"));
         }
-        let refused = self.ingress().predict_refusals(id, work.batches());
+        let refused = self.ingress().predict_refusals(ledger, id, work.batches());
         let Some(refused) = refused.first() else { return Ok(()) };
         let record = &refused.batch.records[refused.record as usize];
         let why = match refused.refusal {

@@ -55,7 +55,7 @@ pub(crate) fn check_newest(ledger: &Ledger, what: &str) -> Result<(), CommandErr
 }
 
 /// Refuses `what` until the log is in `format`.
-pub(super) fn check_format(ledger: &Ledger, format: u32, what: &str) -> Result<(), CommandError> {
+pub(crate) fn check_format(ledger: &Ledger, format: u32, what: &str) -> Result<(), CommandError> {
     if ledger.format() >= format {
         return Ok(());
     }

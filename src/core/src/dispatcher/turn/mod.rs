@@ -9,7 +9,9 @@ mod proposals;
 
 use std::sync::Arc;
 
-use isthmus_model::{Batch, BindingFilters, CronZone, Encodings, LeaseEpoch, Time};
+use isthmus_model::{
+    Batch, Behaviour, BindingFilters, CronZone, Encodings, FilterContext, LeaseEpoch, Time,
+};
 
 use self::budget::Budget;
 use crate::filtering::{Chance, Readers, Routed};
@@ -17,9 +19,9 @@ use crate::{Ledger, MessageRun};
 
 pub(crate) use self::facts::Runs;
 pub(crate) use self::formats::{
-    check_encoding, check_exchange, check_kind, check_leases, check_nesting, check_newest,
-    check_password_hash, check_permission, check_policy, has_attributes, has_jms_dead_letters,
-    storable,
+    check_encoding, check_exchange, check_format, check_kind, check_leases, check_nesting,
+    check_newest, check_password_hash, check_permission, check_policy, has_attributes,
+    has_jms_dead_letters, storable,
 };
 pub(crate) use self::proposals::{Effect, Mark, Proposals};
 
@@ -35,8 +37,10 @@ pub(crate) struct Turn {
     pub(crate) proposals: Proposals,
     /// Whether the log may hold attributes of queues, and marks and added headers of messages.
     pub(crate) logs_attributes: bool,
-    /// Whether [`Behaviour::JmsDeadLetters`](isthmus_model::Behaviour) is enabled.
+    /// Whether [`Behaviour::JmsDeadLetters`] is enabled.
     pub(crate) jms_dead_letters: bool,
+    /// Whether [`Behaviour::TypedSelectors`] is enabled.
+    pub(crate) typed_selectors: bool,
     /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
     pub(crate) routings: u64,
     /// Whether a memory or disk alarm blocks publishers.
@@ -57,6 +61,7 @@ impl Turn {
             proposals: Proposals::default(),
             logs_attributes: has_attributes(ledger),
             jms_dead_letters: has_jms_dead_letters(ledger),
+            typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),
             routings: options.salt(ledger.term()).0,
             has_alarm: false,
             epoch: 1,
@@ -121,9 +126,15 @@ impl Turn {
     /// The message at `record` of `batch`, for routing.
     pub(crate) fn routed<'m>(&self, batch: &'m Batch, record: u32) -> Routed<'m> {
         let (encodings, filters) = (self.options.encodings, self.options.filters);
-        let mut message = Readers { encodings, filters }.message(batch, record);
+        let context = self.filter_context(self.clock.log);
+        let mut message = Readers { encodings, filters, context }.message(batch, record);
         message.chance = Chance::Fresh(self.routings);
         message
+    }
+
+    /// What filters know of a message that arrived at this log time.
+    pub(crate) fn filter_context(&self, arrived_at: Time) -> FilterContext {
+        FilterContext { typed_selectors: self.typed_selectors, arrived_at }
     }
 }
 
