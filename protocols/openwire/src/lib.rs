@@ -13,4 +13,4 @@ mod fault;
 mod session;
 
 pub use convert::OpenWireEncoding;
-pub use session::{OpenWireSession, ReplyBoards, SessionConfig};
+pub use session::{IdleConnections, OpenWireSession, ReplyBoards, SessionConfig};

@@ -1,11 +1,12 @@
 //! What a session is told about its node.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::{Encodings, SessionId};
 
-use super::ReplyBoards;
+use super::{IdleConnections, ReplyBoards};
 
 /// Settings of one session.
 #[derive(Clone)]
@@ -18,6 +19,12 @@ pub struct SessionConfig {
     pub message_bytes_max: usize,
     /// How long a client may take to log in.
     pub connect_timeout: Duration,
+    /// The client's address.
+    pub address: IpAddr,
+    /// The node's connections that have outlasted `connect_timeout` without a login.
+    pub idle_connections: Arc<IdleConnections>,
+    /// How many of them there may be.
+    pub idle_connections_max: usize,
     /// The most consumers of a connection; each queue of a consumer counts. The same limit holds for
     /// its sessions, temporary destinations and producers with a window.
     pub consumers_max: usize,
@@ -47,6 +54,9 @@ impl SessionConfig {
             vhost: "/".into(),
             message_bytes_max: 128 << 20,
             connect_timeout: Duration::from_secs(10),
+            address: Ipv4Addr::UNSPECIFIED.into(),
+            idle_connections: Arc::default(),
+            idle_connections_max: 10_000,
             consumers_max: 10_000,
             prioritized_messages: false,
             populate_user_id: false,

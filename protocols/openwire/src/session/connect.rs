@@ -1,6 +1,7 @@
 //! How a connection begins, is kept alive, and ends.
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use isthmus_contract::jms::{self, NAME_BYTES_MAX};
@@ -11,6 +12,7 @@ use isthmus_model::{
 
 use super::OpenWireSession;
 use super::answers::{Answer, Wait};
+use super::idle::IdleSlot;
 use crate::codec::{
     ConnectionInfo, MAGIC, Malformed, Put, Reader, Request, Text, VERSION_MAX, types, values,
 };
@@ -18,6 +20,10 @@ use crate::fault::{Exception, Fault};
 
 /// The shortest time between two keep-alives.
 const KEEP_ALIVE_MIN: Duration = Duration::from_millis(50);
+
+/// The longest time between two keep-alives to a connection that waits to log in. If its client has
+/// turned off its own, a failed write shows that it is gone.
+const IDLE_KEEP_ALIVE_MAX: Duration = Duration::from_secs(30);
 
 /// How far the conversation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +59,8 @@ pub(super) struct Peer {
     keep_alive: HeartbeatTimer,
     /// When the login must be done.
     deadline: Time,
+    /// Set while it waits to log in, beyond the deadline.
+    idle_slot: Option<IdleSlot>,
 }
 
 impl Peer {
@@ -68,6 +76,7 @@ impl Peer {
             idle: IdleTimer::new(now),
             keep_alive: HeartbeatTimer::new(),
             deadline: now + connect_timeout,
+            idle_slot: None,
         }
     }
 
@@ -191,6 +200,9 @@ impl OpenWireSession {
         self.peer.description.auth_mechanism = Some(mechanism.to_owned());
         self.peer.description.client_name = Some(self.peer.client_id.clone());
         self.failover.connect(info);
+        if self.peer.idle_slot.take().is_some() {
+            self.peer.deadline = self.now + HANDSHAKE_GRACE.max(self.config.connect_timeout);
+        }
         let wait = Wait::Login(request, Login::Authenticate);
         self.ask_first(wait, |token| Ask::Authenticate { token, credentials });
     }
@@ -326,8 +338,40 @@ impl OpenWireSession {
         self.phase = Phase::Closed;
     }
 
+    /// Lifts the deadline if the client has not begun to log in, and idle connections are allowed.
+    fn become_idle(&mut self) {
+        let (peer, config) = (&mut self.peer, &self.config);
+        let has_begun = self.blocked_by.is_some() || peer.idle.has_input_left();
+        if self.phase != Phase::Connecting || has_begun || config.idle_connections_max == 0 {
+            return;
+        }
+        peer.idle_slot =
+            Some(config.idle_connections.add(config.address, config.idle_connections_max));
+        peer.deadline = Time::NEVER;
+        if peer.keep_alive.deadline() > self.now + IDLE_KEEP_ALIVE_MAX {
+            peer.keep_alive.start(self.now, IDLE_KEEP_ALIVE_MAX);
+        }
+    }
+
+    /// Closes an idle connection that has lost its place; returns whether it did.
+    pub(super) fn close_if_evicted(&mut self, waker: &Waker) -> bool {
+        if self.peer.idle_slot.take_if(|slot| slot.is_evicted(waker)).is_none() {
+            return false;
+        }
+        let max = self.config.idle_connections_max;
+        let reason = format!(
+            "more than {max} idle connections have not logged in (openwire.idle_connections_max)"
+        );
+        self.close_reason = Some(reason.into());
+        self.phase = Phase::Closed;
+        true
+    }
+
     /// Sends a keep-alive if one is due, and closes a connection that is silent or has not logged in.
     pub(super) fn keep_alive(&mut self) {
+        if self.now >= self.peer.deadline {
+            self.become_idle();
+        }
         let peer = &mut self.peer;
         if self.now >= peer.keep_alive.deadline() {
             peer.keep_alive.restart(self.now);

@@ -137,6 +137,14 @@ impl OpenWireSession {
 
     fn command(&mut self, request: Request, kind: u8, command: Command<'_>) -> Result<(), Fault> {
         match command {
+            // Otherwise a client that never logs in could keep megabytes of answers waiting.
+            _ if self.phase == Phase::Connecting
+                && self.peer.user.is_empty()
+                && self.outbox.len() > GREETING_BYTES_MAX =>
+            {
+                let text = "the client does not read, and has not logged in";
+                self.fail(Request::default(), &Exception::Jms.with(text));
+            }
             Command::KeepAlive if request.waits => {
                 self.outbox.buf().put_command(types::KEEP_ALIVE_INFO, |_| {});
             }

@@ -14,6 +14,7 @@ mod credit;
 mod deliver;
 mod destinations;
 mod failover;
+mod idle;
 mod input;
 mod not_local;
 mod poison;
@@ -36,6 +37,7 @@ use isthmus_model::{IdMap, Time, Token};
 pub use advisory::ReplyBoards;
 pub use config::SessionConfig;
 use connect::{Peer, Phase};
+pub use idle::IdleConnections;
 
 /// A client's connection that speaks OpenWire.
 pub struct OpenWireSession {
@@ -189,6 +191,9 @@ impl Session for OpenWireSession {
     }
 
     fn poll_shared(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.phase == Phase::Connecting {
+            return self.close_if_evicted(cx.waker());
+        }
         self.phase == Phase::Running && self.watch_board(cx.waker())
     }
 

@@ -37,6 +37,10 @@ pub struct Snapshot {
     pub connections_refused_total: u64,
     /// How many may be open.
     pub connections_max: u64,
+    /// OpenWire connections that have outlasted the handshake timeout without a login.
+    pub idle_connections: u64,
+    /// Those that were closed because there were too many.
+    pub idle_connections_evicted_total: u64,
     /// Channels of AMQP clients, and one for each other client.
     pub channels: u64,
     /// Channels that AMQP clients have opened.

@@ -39,6 +39,11 @@ fn clients(page: &mut Page, now: &Snapshot) {
     page.counter("isthmus_connections_opened_total", help, now.connections_opened_total);
     let help = "Client connections refused because too many were open";
     page.counter("isthmus_connections_refused_total", help, now.connections_refused_total);
+    let help = "OpenWire connections that have outlasted the handshake timeout without a login";
+    page.gauge("isthmus_openwire_idle_connections", help, now.idle_connections);
+    let name = "isthmus_openwire_idle_connections_evicted_total";
+    let help = "Idle OpenWire connections closed because there were too many";
+    page.counter(name, help, now.idle_connections_evicted_total);
     page.gauge("isthmus_queues", "Queues that exist", now.queues);
     page.gauge("isthmus_consumers", "Consumers attached", now.consumers);
     let name = "isthmus_sessions";

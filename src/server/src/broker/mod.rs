@@ -107,7 +107,7 @@ impl Broker {
             tracing::error!(%error, "closing a connection: the system gives no random numbers");
             return Next::END;
         }
-        let is_tls = peer.tls.is_some();
+        let (address, is_tls) = (peer.address.ip(), peer.tls.is_some());
         let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
         let allows_anonymous = peer.anonymous_user.is_some();
         let handshake_timeout = self.handshake_timeout.saturating_sub(spent);
@@ -115,6 +115,7 @@ impl Broker {
             id,
             name_secret: u128::from_le_bytes(random[0]),
             nonce: u128::from_le_bytes(random[1]) as u64,
+            address,
             is_tls,
             has_certificate,
             allows_anonymous,

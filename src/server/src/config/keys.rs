@@ -332,6 +332,11 @@ fn openwire_keys() -> Vec<Key> {
         checked("openwire.vhost", |c| &mut c.openwire.vhost, |name| empty_or(name, vhost_name)),
         ranged("openwire.consumers_max", |c| &mut c.openwire.consumers_max, 2..=1_000_000),
         plain("openwire.cron_time_zone", |c| &mut c.openwire.cron_time_zone),
+        ranged(
+            "openwire.idle_connections_max",
+            |c| &mut c.openwire.idle_connections_max,
+            0..=1_000_000,
+        ),
         plain("openwire.prioritized_messages", |c| &mut c.openwire.prioritized_messages),
         plain("openwire.populate_user_id", |c| &mut c.openwire.populate_user_id),
     ]

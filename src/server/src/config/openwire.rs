@@ -11,6 +11,8 @@ pub(crate) struct OpenWire {
     pub(crate) vhost: String,
     /// Consumers per connection.
     pub(crate) consumers_max: u32,
+    /// Connections that may wait to log in beyond `limits.handshake_timeout`.
+    pub(crate) idle_connections_max: u32,
     /// Whether the queues that they create deliver by priority.
     pub(crate) prioritized_messages: bool,
     /// Whether their messages get the sender's login as `JMSXUserID`.
@@ -24,6 +26,7 @@ impl Default for OpenWire {
         Self {
             vhost: String::new(),
             consumers_max: 10_000,
+            idle_connections_max: 10_000,
             prioritized_messages: false,
             populate_user_id: false,
             cron_time_zone: CronZone::default(),

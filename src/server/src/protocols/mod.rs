@@ -13,6 +13,7 @@ mod stomp;
 mod tests;
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -24,6 +25,7 @@ use isthmus_front::upgrade::Subprotocol;
 
 use crate::config::Config;
 pub(crate) use mqtt::{SYSTEM_EXCHANGE, delivery_checks};
+pub(crate) use openwire::IDLE_CONNECTIONS;
 
 /// The protocols of this version, in the order of the `ready` line.
 static ROWS: [Protocol; 5] = [amqp091::ROW, amqp10::ROW, mqtt::ROW, stomp::ROW, openwire::ROW];
@@ -99,6 +101,8 @@ pub(crate) struct NewClient {
     pub(crate) name_secret: u128,
     /// A random number that is no secret, for ids that must not repeat after a restart.
     pub(crate) nonce: u64,
+    /// Its address.
+    pub(crate) address: IpAddr,
     /// Whether it connected over TLS.
     pub(crate) is_tls: bool,
     /// Whether it has shown a client certificate, by which it may log in.

@@ -1,12 +1,15 @@
 //! OpenWire. It has no listeners of its own: `any` and `anys` are on ActiveMQ's ports.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use isthmus_contract::model::{EncodingId, SessionId};
 use isthmus_front::first::FirstBytes;
-use isthmus_openwire::{OpenWireEncoding, OpenWireSession, SessionConfig};
+use isthmus_openwire::{IdleConnections, OpenWireEncoding, OpenWireSession, SessionConfig};
 
 use super::{Protocol, unix_ms_at_zero};
+
+/// One table for the process, like the file descriptors that its limit protects.
+pub(crate) static IDLE_CONNECTIONS: LazyLock<Arc<IdleConnections>> = LazyLock::new(Arc::default);
 
 pub(super) const ROW: Protocol = Protocol {
     name: "openwire",
@@ -19,7 +22,12 @@ pub(super) const ROW: Protocol = Protocol {
     can_refer: false,
     sessions: |config, encodings| {
         let settings = &config.openwire;
+        // Idle connections must leave room for clients that log in, also on a standby, where each
+        // takes two descriptors.
+        let room = crate::descriptors::limit().min(config.limits.connections_max.into()) / 4;
         let shared = SessionConfig {
+            idle_connections: Arc::clone(&IDLE_CONNECTIONS),
+            idle_connections_max: room.min(settings.idle_connections_max.into()) as usize,
             vhost: config.vhost_or_default(&settings.vhost).into(),
             message_bytes_max: config.limits.message_bytes_max.0 as usize,
             consumers_max: settings.consumers_max as usize,
@@ -31,6 +39,7 @@ pub(super) const ROW: Protocol = Protocol {
         Arc::new(move |client, now| {
             let config = SessionConfig {
                 id: client.id,
+                address: client.address,
                 name_secret: client.name_secret,
                 has_certificate: client.has_certificate,
                 allows_anonymous: client.allows_anonymous,

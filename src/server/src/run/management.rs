@@ -14,6 +14,7 @@ use crate::cluster::{self, Certificates, Clients, Operations, Peers};
 use crate::config::Config;
 use crate::connections::Connections;
 use crate::listeners::HttpServer;
+use crate::protocols::IDLE_CONNECTIONS;
 use crate::tls::{Dated, Tls};
 use crate::traces::{Outbox, Traces};
 use crate::users::Users;
@@ -136,6 +137,8 @@ impl Metrics for Figures {
             connections_opened_total: self.connections.opened_total(),
             connections_refused_total: self.connections.refused_total(),
             connections_max: self.connections_max,
+            idle_connections: IDLE_CONNECTIONS.count(),
+            idle_connections_evicted_total: IDLE_CONNECTIONS.evicted_total(),
             expiries: self
                 .tls
                 .iter()
