@@ -80,9 +80,11 @@ def test_a_message_may_be_larger_than_the_input_buffer(isthmus: Broker, name: st
 @pytest.mark.parametrize("size", [0, 5, 1500, 2**21])
 def test_the_padding_of_compressed_bytes_is_removed(client: OpenWire, name: str, size: int) -> None:
     body = b"x" * size
-    client.send(name, Message(i32(size) + zlib.compress(body + NULL * 1000), compressed=True))
+    sent = Message(i32(size) + zlib.compress(body + NULL * 1000), compressed=True)
+    client.send(name, sent)
     client.consume(name)
-    assert client.receive().content == body
+    # Only this one is much smaller compressed, and within the limit in both forms together.
+    assert client.receive() == (sent if size == 1500 else Message(body))
 
 
 def test_a_repeated_send_is_stored_once(tmp_path: Path) -> None:
@@ -118,7 +120,8 @@ def test_a_full_queue_refuses_and_poison_follows_its_exchange(
                     sender.send(name)
         client.consume(name)
         client.ack(client.receive(), wire.POISON, cause=b"\1" + text(SPRING) + text("why"))
-        assert channel.basic_get(f"{name}.dead")[1].headers["dlqDeliveryFailureCause"] == "why"
+        headers = channel.basic_get(f"{name}.dead")[1].headers
+        assert headers["dlqDeliveryFailureCause"] == f"{SPRING}: why"
 
 
 @pytest.mark.parametrize("steps", [[wire.COMMIT], [wire.END, wire.PREPARE]], ids=["local", "XA"])

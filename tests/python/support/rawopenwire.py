@@ -142,6 +142,17 @@ class Fields(io.BytesIO):
         self.text()
         self.read(16)
 
+    def skip_transaction(self) -> None:
+        if not self.number("?"):
+            return
+        if self.read(1) == b"\x6f":
+            self.read(10)
+            self.text()
+        else:
+            self.read(4)
+            self.blob()
+            self.blob()
+
     def dispatch(self, version: int) -> Message | None:
         """The message of a dispatch, which must end exactly where this version has it end."""
         self.skip_endpoint()
@@ -151,7 +162,7 @@ class Fields(io.BytesIO):
         got = Message(kind=self.read(6)[0])
         self.skip_endpoint()
         self.destination()
-        assert self.read(1) == NULL
+        self.skip_transaction()
         self.destination()
         start = self.tell()
         self.read(2)
@@ -164,7 +175,8 @@ class Fields(io.BytesIO):
         got.persistent, got.expiration, got.priority = map(self.number, "?qB")
         got.reply_to, got.timestamp, got.type = self.destination(), self.number("q"), self.text()
         got.content, got.properties = self.blob(), Fields(self.blob() or i32(0)).table()
-        assert self.read(3) == NULL * 3
+        assert self.read(2) == NULL * 2
+        got.compressed = self.number("?")
         got.redeliveries, _, got.user = self.number("i"), self.read(9), self.text()
         assert len(self.read()) == 5 + (version >= 2) + 17 * (version >= 3) + (version >= 10)
         return got

@@ -122,7 +122,7 @@ pub(crate) struct Ack<'a> {
     pub(crate) last: Option<MessageId<'a>>,
     pub(crate) count: i32,
     /// The message of the exception behind a poison acknowledgement.
-    pub(crate) cause: Option<Text<'a>>,
+    pub(crate) cause: Option<Throwable<'a>>,
 }
 
 impl<'a> Command<'a> {
@@ -266,10 +266,26 @@ fn ack<'a>(r: &mut Reader<'a>, version: u8) -> Result<Ack<'a>, Malformed> {
         last: MessageId::read(r, version)?,
         count: r.i32()?,
         cause: if version >= 7 && r.bool()? {
-            r.text()?; // the name of its class
-            r.text()?
+            Some(Throwable { class: r.text()?.unwrap_or_default(), message: r.text()? })
         } else {
             None
         },
     })
+}
+
+/// An exception in a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Throwable<'a> {
+    class: Text<'a>,
+    message: Option<Text<'a>>,
+}
+
+impl Throwable<'_> {
+    /// As Java prints it.
+    pub(crate) fn to_text(self) -> String {
+        match self.message {
+            Some(message) => format!("{}: {}", self.class.decode(), message.decode()),
+            None => self.class.decode().into_owned(),
+        }
+    }
 }

@@ -4,6 +4,9 @@ use super::{
     EndpointId, Malformed, MessageId, Put, Reader, Text, TransactionRef, WireDestination, types,
 };
 
+/// A local transaction id up to its connection: two bytes for the type, and the number.
+const LOCAL_ID_BYTES: usize = 10;
+
 /// The JMS header fields, which are adjacent on the wire and the same in all versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fields<'a> {
@@ -72,6 +75,9 @@ pub struct Message<'a> {
     /// Where it is sent to, or delivered from.
     pub destination: Option<WireDestination<'a>>,
     pub(crate) transaction: Option<TransactionRef>,
+    /// The same, encoded, for `JMSXProducerTXID`. A local id lacks its connection, which is the
+    /// producer's.
+    pub(crate) transaction_id: Option<&'a [u8]>,
     pub(crate) original_destination: Option<WireDestination<'a>>,
     /// Its id.
     pub id: MessageId<'a>,
@@ -91,6 +97,8 @@ pub struct Message<'a> {
     pub(crate) user: Option<Text<'a>>,
     /// `JMSXGroupFirstForConsumer`. Only written.
     pub(crate) first_of_group: bool,
+    /// `JMSActiveMQBrokerInTime` and `…OutTime`, in milliseconds since 1970. Only written.
+    pub(crate) broker_times: (i64, i64),
 }
 
 impl<'a> Message<'a> {
@@ -98,7 +106,12 @@ impl<'a> Message<'a> {
     #[inline]
     pub fn read(r: &mut Reader<'a>, version: u8) -> Result<Message<'a>, Malformed> {
         EndpointId::read(r, types::PRODUCER_ID)?;
-        let (destination, transaction) = (WireDestination::read(r)?, TransactionRef::read(r)?);
+        let (destination, encoded) = (WireDestination::read(r)?, r.0);
+        let transaction = TransactionRef::read(r)?;
+        let transaction_id = transaction.as_ref().map(|id| match id {
+            TransactionRef::Local(_) => &encoded[..LOCAL_ID_BYTES],
+            TransactionRef::Xa(_) => &encoded[..encoded.len() - r.0.len()],
+        });
         let original_destination = WireDestination::read(r)?;
         let id = MessageId::read(r, version)?.ok_or(Malformed::Null)?;
         TransactionRef::read(r)?; // originalTransactionId
@@ -111,6 +124,7 @@ impl<'a> Message<'a> {
         Ok(Message {
             destination,
             transaction,
+            transaction_id,
             original_destination,
             id,
             fields,
@@ -133,7 +147,16 @@ impl<'a> Message<'a> {
     pub(crate) fn write_before_content(&self, out: &mut Vec<u8>, version: u8) {
         self.id.producer.write(out, types::PRODUCER_ID);
         WireDestination::write(self.destination, out);
-        out.push(0); // transactionId
+        match self.transaction_id {
+            None => out.push(0),
+            Some(id) => {
+                out.extend_from_slice(id);
+                if id.len() == LOCAL_ID_BYTES && id[1] == types::LOCAL_TRANSACTION_ID {
+                    out.put_object(types::CONNECTION_ID);
+                    out.put_text(Some(self.id.producer.connection));
+                }
+            }
+        }
         WireDestination::write(self.original_destination, out);
         self.id.write(out, version);
         out.push(0); // originalTransactionId
@@ -153,9 +176,13 @@ impl<'a> Message<'a> {
         out.put_unset(9); // brokerPath, arrival
         out.put_text(self.user);
         match version {
-            1 => out.put_unset(1),  // recievedByDFBridge
-            2 => out.put_unset(2),  // and droppable
-            _ => out.put_unset(19), // and cluster, brokerInTime, brokerOutTime
+            1 => out.put_unset(1), // recievedByDFBridge
+            2 => out.put_unset(2), // and droppable
+            _ => {
+                out.put_unset(3); // and cluster
+                out.put_i64(self.broker_times.0);
+                out.put_i64(self.broker_times.1);
+            }
         }
         if version >= 10 {
             out.push(self.first_of_group.into());

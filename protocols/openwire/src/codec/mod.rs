@@ -16,7 +16,7 @@ mod writer;
 use thiserror::Error;
 
 pub(crate) use command::{
-    Ack, AckKind, Command, ConnectionInfo, ConsumerInfo, Removed, Request, TransactionOp,
+    Ack, AckKind, Command, ConnectionInfo, ConsumerInfo, Removed, Request, Throwable, TransactionOp,
 };
 pub(crate) use ids::TransactionRef;
 pub use ids::{EndpointId, MessageId, WireDestination};

@@ -12,7 +12,7 @@ use isthmus_model::{
 };
 use rustc_hash::FxBuildHasher;
 
-use super::stored::{Content, Head};
+use super::stored::{Content, Extras, Head};
 use super::{
     APP_ID, CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, DELAY, GROUP_SEQUENCE, JAVA_OBJECT,
     MESSAGE_ID, SHAPE, USER_ID, shape,
@@ -26,6 +26,9 @@ pub(crate) const FAILURE_CAUSE: &str = "dlqDeliveryFailureCause";
 /// Properties that only repeat a JMS sender's `JMSDestination`, `JMSExpiration` and `JMSMessageID`.
 /// Their names are no JMS identifiers, so an application that copies all properties would fail.
 const IN_JMS_HEADERS: [&str; 3] = ["isthmus-to", "isthmus-absolute-expiry-time", MESSAGE_ID];
+
+/// The property of a retained message that a new subscriber gets.
+const RETAINED: &str = "ActiveMQ.Retained";
 
 const DEFAULT_PRIORITY: u8 = 4;
 const PRIORITY_MAX: u8 = 9;
@@ -65,6 +68,9 @@ fn added_properties(annotations: &Annotations) -> Vec<(String, Typed)> {
     if let (None, Some(death)) = (added.get(FAILURE_CAUSE), annotations.deaths.first()) {
         let cause = format!("dead-lettered from queue '{}': {}", death.queue, death.reason.name());
         added.0.push((FAILURE_CAUSE.to_owned(), Value::String(cause)));
+    }
+    if annotations.recalled {
+        added.0.push((RETAINED.to_owned(), Value::Bool(true)));
     }
     added.0.into_iter().map(|(name, value)| (name, from_value(value))).collect()
 }
@@ -153,7 +159,10 @@ pub(crate) fn converted(
         None if body.is_empty() && kind != types::TEXT_MESSAGE => Content::Null,
         None => Content::Body,
     };
-    with_properties(Head { kind, fields, id, user: None, properties: None, content }, &entries)
+    with_properties(
+        Head { kind, fields, id, user: None, properties: None, content, extras: Extras::default() },
+        &entries,
+    )
 }
 
 /// A message id or correlation id as text.

@@ -1,6 +1,7 @@
 //! The properties of stored OpenWire messages, for the broker and for other protocols.
 
 use isthmus_contract::jms::{Destination, SCHEDULED_DELAY, Schedule};
+use isthmus_model::jms::TRANSACTION_PROPERTY;
 use isthmus_model::jobs::JobCopy;
 use isthmus_model::{Encoding, Properties, Table, Typed, Value};
 
@@ -11,7 +12,7 @@ use super::{
     JSON, MESSAGE_ID, SHAPE, USER_ID, shape,
 };
 use crate::codec::values::{self, to_value};
-use crate::codec::{Text, types};
+use crate::codec::{Reader, Text, TransactionRef, types};
 
 /// Reads the heads of stored OpenWire messages
 /// ([`EncodingId::OPENWIRE`](isthmus_model::EncodingId::OPENWIRE)).
@@ -30,6 +31,9 @@ impl Encoding for OpenWireEncoding {
     fn property(&self, head: &[u8], name: &str) -> Option<String> {
         if name == "group_id" {
             return owned(Head::group(head));
+        }
+        if name == TRANSACTION_PROPERTY {
+            return transaction_text(&Head::read(head).ok()?);
         }
         let all = self.properties(head);
         match name {
@@ -87,6 +91,25 @@ impl Encoding for OpenWireEncoding {
 
 fn owned(text: Option<Text<'_>>) -> Option<String> {
     text.map(|text| text.decode().into_owned())
+}
+
+/// `JMSXProducerTXID`, as ActiveMQ's client prints it.
+fn transaction_text(head: &Head<'_>) -> Option<String> {
+    // The byte stands for the connection, which a stored local id lacks.
+    let encoded = [head.extras.transaction_id?, &[0]].concat();
+    // Java widens each byte to an int, with its sign.
+    let hex = |id: &[u8]| -> String {
+        id.iter().map(|byte| format!("{:x}", i32::from(byte.cast_signed()))).collect()
+    };
+    Some(match TransactionRef::read(&mut Reader(&encoded)).ok()?? {
+        TransactionRef::Local(number) => {
+            format!("TX:{}:{number}", head.id.producer.connection.decode())
+        }
+        TransactionRef::Xa(xid) => {
+            let (global, branch) = (hex(&xid.global), hex(&xid.branch));
+            format!("XID:[{},globalId={global},branchId={branch}]", xid.format)
+        }
+    })
 }
 
 /// The neutral fields of a message, and its headers.

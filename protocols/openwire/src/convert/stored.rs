@@ -3,6 +3,7 @@
 //! The body is what every protocol can use: text in UTF-8, bytes, or JSON for a map or stream, and
 //! never compressed. The head has these fields, in the loose encoding of version 12: the message's
 //! type, its [`Fields`], id, user and properties, and a byte that tells its [`Content`].
+//! [`Extras`] may follow.
 
 use std::borrow::Cow;
 use std::io;
@@ -27,6 +28,15 @@ pub(crate) enum Content<'a> {
     Original(&'a [u8], Text<'a>),
 }
 
+/// What only some messages have. It is last in the head, where earlier releases ignore it.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Extras<'a> {
+    /// See [`Message::transaction_id`].
+    pub(crate) transaction_id: Option<&'a [u8]>,
+    /// The content as its sender compressed it, for OpenWire consumers.
+    pub(crate) compressed: Option<&'a [u8]>,
+}
+
 /// A stored message without its body.
 #[derive(Clone, Copy)]
 pub(crate) struct Head<'a> {
@@ -37,6 +47,7 @@ pub(crate) struct Head<'a> {
     pub(crate) user: Option<Text<'a>>,
     pub(crate) properties: Option<&'a [u8]>,
     pub(crate) content: Content<'a>,
+    pub(crate) extras: Extras<'a>,
 }
 
 impl<'a> Head<'a> {
@@ -53,6 +64,10 @@ impl<'a> Head<'a> {
                 0 => Content::Null,
                 1 => Content::Body,
                 _ => Content::Original(r.sized()?, r.utf()?),
+            },
+            extras: match r.0 {
+                [] => Extras::default(),
+                _ => Extras { transaction_id: r.bytes()?, compressed: r.bytes()? },
             },
         })
     }
@@ -78,6 +93,11 @@ impl<'a> Head<'a> {
                 out.put_sized(bytes);
                 out.put_utf(shape);
             }
+        }
+        let Extras { transaction_id, compressed } = self.extras;
+        if transaction_id.or(compressed).is_some() {
+            out.put_bytes(transaction_id);
+            out.put_bytes(compressed);
         }
     }
 }
@@ -180,9 +200,15 @@ pub(crate) fn store(
     if kept + body.len() > bytes_max {
         return Err(too_large(bytes_max));
     }
-    let Message { fields, id, user, properties, .. } = *message;
+    // Storing the content twice must save consumers much.
+    let is_worthwhile = |bytes: &&[u8]| {
+        bytes.len() < sent.len() / 2 && kept + body.len() + bytes.len() <= bytes_max
+    };
+    let compressed = message.content.filter(|_| message.compressed).filter(is_worthwhile);
+    let Message { fields, id, user, properties, transaction_id, .. } = *message;
+    let extras = Extras { transaction_id, compressed };
     let start = chunk.len();
-    Head { kind, fields, id, user, properties, content }.write(chunk);
+    Head { kind, fields, id, user, properties, content, extras }.write(chunk);
     let spans = (Span::new(start, chunk.len() - start), Span::new(chunk.len(), body.len()));
     chunk.extend_from_slice(body);
     Ok(spans)

@@ -168,6 +168,7 @@ impl OpenWireSession {
     ) {
         let reply_to = head.fields.reply_to.filter(|to| to.kind.is_temporary());
         let reply_to = reply_to.and_then(|to| self.introduce(to));
+        let now_ms = self.unix_ms();
         let (tag, fingerprint) = (self.consumers.make_tag(), head.id.fingerprint());
         let consumer = &mut self.consumers.all[target.consumer];
         let Delivery { consumer: source, queue, epoch, .. } = *delivery;
@@ -176,6 +177,7 @@ impl OpenWireSession {
         let advisory = data_structure(delivery, head, self.peer.version);
         let kind = if advisory.is_some() { types::MESSAGE } else { head.kind };
         let (content, body) = match head.content {
+            _ if head.extras.compressed.is_some() => (head.extras.compressed, None),
             _ if advisory.is_some() => (None, None),
             Content::Null => (None, None),
             Content::Original(bytes, _) => (Some(bytes), None),
@@ -199,6 +201,9 @@ impl OpenWireSession {
                 ..head.fields
             },
             content,
+            compressed: head.extras.compressed.is_some(),
+            transaction_id: head.extras.transaction_id,
+            broker_times: (now_ms.saturating_sub_unsigned(delivery.waited_ms), now_ms),
             properties: head.properties,
             redeliveries: i32::try_from(redeliveries).unwrap_or(i32::MAX),
             user: head.user,

@@ -17,7 +17,7 @@ use isthmus_model::{
 use super::OpenWireSession;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::consumer::{Entry, Origin, in_runs};
-use crate::codec::{Request, Text};
+use crate::codec::{Request, Throwable};
 use crate::convert::foreign::FAILURE_CAUSE;
 use crate::fault::Fault;
 
@@ -38,9 +38,14 @@ pub(super) struct Poisoned {
 }
 
 impl OpenWireSession {
-    pub(super) fn poison(&mut self, request: Request, rest: Vec<Entry>, cause: Option<Text<'_>>) {
+    pub(super) fn poison(
+        &mut self,
+        request: Request,
+        rest: Vec<Entry>,
+        cause: Option<Throwable<'_>>,
+    ) {
         if let Some(cause) = cause {
-            let cause = Value::String(cause.decode().chars().take(CAUSE_CHARS_MAX).collect());
+            let cause = Value::String(cause.to_text().chars().take(CAUSE_CHARS_MAX).collect());
             let headers = Table(vec![(FAILURE_CAUSE.to_owned(), cause)]);
             self.commands
                 .push_back(Ask::Annotate { deliveries: in_runs(&rest, Outcome::Reject), headers });

@@ -8,6 +8,7 @@ use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Schedule,
 use isthmus_model::{
     Action, BatchBuilder, EncodingId, NO_TTL, NotesOf, Publish, PublishException, PublishRefusal,
     RecordAddress, RecordFlags, RecordOptions, Reply, Span, TransactOp, TransactionId, TtlMs,
+    Typed,
 };
 
 use super::OpenWireSession;
@@ -17,6 +18,9 @@ use super::failover::NOTED;
 use crate::codec::{EndpointId, Message, Put, Request, Text, WireDestination, types, values};
 use crate::convert::stored::store;
 use crate::fault::{Exception, Fault};
+
+/// The property that asks a topic to keep a message for retroactive subscribers.
+const RETAIN: &str = "ActiveMQ.Retain";
 
 /// The largest properties of a message, in bytes.
 const PROPERTIES_BYTES_MAX: usize = 256 << 10;
@@ -130,21 +134,32 @@ pub(super) fn producer_ack(producer: &EndpointId<'_>, bytes: usize) -> Vec<u8> {
     ack
 }
 
-/// Checks a message's properties, and returns the schedule that they ask for.
-fn check_properties(properties: &[u8]) -> Result<Schedule, Fault> {
+/// What the properties of a message ask of the broker.
+#[derive(Default)]
+struct Requested {
+    schedule: Schedule,
+    /// Whether its topic keeps it for later subscribers.
+    is_retained: bool,
+}
+
+/// Checks a message's properties.
+fn check_properties(properties: &[u8]) -> Result<Requested, Fault> {
     if properties.len() > PROPERTIES_BYTES_MAX {
         let text = format!("the message's properties have more than {PROPERTIES_BYTES_MAX} bytes");
         return Err(Exception::MessageFormat.with(text));
     }
-    let mut schedule = Schedule::default();
+    let Requested { mut schedule, mut is_retained } = Requested::default();
     values::visit_map::<Fault>(properties, |name, value| {
         if name.0.starts_with(SCHEDULED_PREFIX.as_bytes()) {
             schedule.set(&name.decode(), &values::to_value(value.decode()))?;
+        } else if name.0 == RETAIN.as_bytes() {
+            let is_true = value.text().is_some_and(|text| text.0.eq_ignore_ascii_case(b"true"));
+            is_retained = is_true || value.decode() == Typed::Bool(true);
         }
         Ok(())
     })?;
     schedule.check()?;
-    Ok(schedule)
+    Ok(Requested { schedule, is_retained })
 }
 
 impl OpenWireSession {
@@ -241,13 +256,20 @@ impl OpenWireSession {
             self.respond(request);
             return Ok(());
         }
-        let schedule = message.properties.map(check_properties).transpose()?.unwrap_or_default();
+        let Requested { schedule, is_retained } =
+            message.properties.map(check_properties).transpose()?.unwrap_or_default();
         // The times of other schedules move with each firing.
         let delay_ms = schedule.plain_delay_ms().unwrap_or(0);
-        let (mut message, mut postponed) = (message, None);
-        if delay_ms > 0 {
-            let fields = fields.postponed(delay_ms);
-            message = postponed.insert(Message { fields, ..message.clone() });
+        let (without_retain, changed);
+        let mut message = message;
+        if delay_ms > 0 || is_retained {
+            // A subscriber that sends it on must not have it retained again.
+            let properties = message.properties.filter(|_| is_retained);
+            without_retain =
+                properties.map(|all| values::edited_map(all, |name| name != RETAIN, &[]));
+            let properties = without_retain.as_deref().or(message.properties);
+            changed = Message { fields: fields.postponed(delay_ms), properties, ..message.clone() };
+            message = &changed;
         }
         let (head, body) = self.store(kind, message, run)?;
         let ttl_ms = match message.fields.expiration {
@@ -266,6 +288,7 @@ impl OpenWireSession {
             // A late reply must not fail the transaction or the connection of whoever sends it.
             let must_arrive = to == Kind::Queue || (to == Kind::TemporaryQueue && is_confirmed);
             let flags = flags.with(flag(must_arrive, RecordFlags::MANDATORY));
+            let flags = flags.with(flag(is_retained && to == Kind::Topic, RecordFlags::RETAIN));
             run.batch.add_spans(address, head, body, RecordOptions { ttl_ms, priority, flags });
         }
         if request.waits {
