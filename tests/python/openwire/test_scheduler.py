@@ -1,9 +1,12 @@
 """ActiveMQ's scheduler: the Java client against both brokers, other protocols, and operators."""
 
+import base64
 import json
+import os
 import subprocess
 import time
 import urllib.error
+import urllib.request
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -199,6 +202,43 @@ def test_operators_list_and_remove_jobs(broker: Broker) -> None:
     cli("remove", job["id"])
     assert jobs(broker) == []
     eventually(lambda: job["id"] in broker.log())
+
+
+def test_the_api_obeys_permissions(broker: Broker) -> None:
+    def ask(method: str, path: str = "") -> Any:
+        url = f"http://127.0.0.1:{broker.ports['http']}/api/{JOBS}{path}"
+        login = {"authorization": "Basic " + base64.b64encode(b"clerk:secret").decode()}
+        with urllib.request.urlopen(urllib.request.Request(url, None, login, method=method)) as got:
+            return json.load(got)
+
+    permit(broker, "clerk", read="^seen$", write=r"^amq\.topic$")
+    with Stomp(broker.ports["any"]) as client:
+        for to in ("/queue/seen", "/queue/hidden", "/topic/own"):
+            send(client, to, DELAY=HOUR)
+    for tag, count in (("monitoring", 3), ("management", 1)):
+        api(broker, "PUT", "users/clerk", {"password": "secret", "tags": tag})
+        assert ask("GET")["jobs"] == jobs(broker)[:count]
+    with pytest.raises(urllib.error.HTTPError, match=r"40[13]"):
+        ask("DELETE", f"/{jobs(broker)[0]['id']}")
+    assert ask("DELETE") == {"removed": 1}
+    assert [job["destination"] for job in jobs(broker)] == ["queue://seen", "queue://hidden"]
+
+
+@pytest.mark.browser
+@pytest.mark.timeout(120)
+def test_the_console_lists_and_removes_jobs(broker: Broker) -> None:
+    with Stomp(broker.ports["any"]) as client:
+        client.write(frame("/topic/many", PERIOD=HOUR, REPEAT=-1) * 100)
+        send(client, "/topic/removed", CRON="0 0 29 2 *")
+        send(client, "/topic/kept", PERIOD=HOUR)
+    subprocess.run(
+        ["node", "--test", "browser/scheduled.test.js"],
+        cwd=Path(__file__).resolve().parents[2] / "clients" / "node",
+        env=os.environ | {"ISTHMUS_TEST_CONSOLE": f"http://127.0.0.1:{broker.ports['http']}/"},
+        timeout=100,
+        check=True,
+    )
+    assert [job["destination"] for job in jobs(broker)] == ["topic://kept"]
 
 
 def test_cron_uses_the_configured_time_zone(tmp_path: Path) -> None:

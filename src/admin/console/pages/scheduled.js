@@ -83,8 +83,9 @@ export function scheduled() {
     next = page.next
     previousPage.hidden = starts.length === 1
     nextPage.hidden = next === null
-    setText(verdict, page.jobs.length === 0 ? 'No scheduled messages.'
-      : `${counted(page.jobs.length, 'scheduled message')}${next === null && starts.length === 1 ? '' : ' on this page'}, oldest first.`)
+    const where = previousPage.hidden && nextPage.hidden ? '' : ' on this page'
+    verdict.hidden = page.jobs.length === 0
+    setText(verdict, `${counted(page.jobs.length, 'scheduled message')}${where}, oldest first.`)
     rows.update(page.jobs)
   }
   const pager = el('div', { class: 'pager' }, previousPage, nextPage)

@@ -1,0 +1,33 @@
+// Pages through and removes the scheduled messages of the broker at ISTHMUS_TEST_CONSOLE.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+
+import { launch, logIn, messages, open, visit } from './console.js'
+
+test('scheduled messages are listed and removed', async (context) => {
+  const browser = await launch()
+  context.after(() => browser.close())
+  const page = await visit(browser, process.env.ISTHMUS_TEST_CONSOLE)
+  const press = (name) => page.getByRole('button', { name, exact: typeof name === 'string' }).first().click()
+  const confirm = (name) => page.getByRole('dialog').getByRole('button', { name, exact: true }).click()
+  await logIn(page)
+  await open(page, 'scheduled')
+  await page.getByText('100 scheduled messages on this page').waitFor()
+  for (const width of [390, 1280]) {
+    await page.setViewportSize({ width, height: 800 })
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth))
+  }
+  await press('Next')
+  await page.getByText('cron 0 0 29 2 *').waitFor()
+  await press(/^Remove ID:/)
+  await confirm('Remove')
+  await page.getByText('1 scheduled message on this page').waitFor()
+  await page.getByLabel('Destination').fill('topic://many')
+  await page.getByLabel('Destination').press('Enter')
+  await page.getByText('100 scheduled messages, oldest').waitFor()
+  await press('Remove all')
+  await confirm('Remove all')
+  await page.locator('.empty', { hasText: 'No scheduled messages' }).waitFor()
+  assert.deepEqual(messages, [])
+})
