@@ -13,6 +13,7 @@
 //!
 //! Then everything is healed, and the run checks what the clients were told:
 //! - Confirmed messages were settled or are still in their queues. Refused messages never appear.
+//! - Repeating jobs fire exactly as often as they were scheduled to.
 //! - Each queue keeps the order of each publisher. A message is delivered again only with the
 //!   redelivered flag, and never with QoS 2.
 //! - Settled messages do not return.
@@ -39,6 +40,7 @@ mod oracle;
 mod protocols;
 mod run;
 mod runtime;
+mod scheduler;
 mod sns;
 mod two_phase;
 mod workload;

@@ -17,6 +17,7 @@ use crate::node::{Held, Node, Setup};
 use crate::oracle::{Oracle, Tally, Violation};
 use crate::protocols::mqtt;
 use crate::runtime::simulated;
+use crate::scheduler::Jobs;
 use crate::sns;
 use crate::two_phase::Coordinator;
 use crate::workload::{ClientContext, consumer, publisher, queue_contents};
@@ -137,6 +138,7 @@ async fn in_simulation(
     let sns = setup
         .serves_aws
         .then(|| tokio::spawn(sns::Publisher::run(context.clone(), Rng::new(rng.next_u64()))));
+    let jobs = (seed % 3 == 1).then(|| tokio::spawn(Jobs::run(context.clone(), Rng::new(!seed))));
     let watching = tokio::spawn(watch_leaders(running.clone(), oracle.clone()));
     let taking_in = tokio::spawn(add_members(running, cluster.members.clone()));
     let later = if setup.serves_aws { sns::SUBSCRIBING } else { Duration::ZERO };
@@ -145,7 +147,8 @@ async fn in_simulation(
     let checked = match result {
         // A cluster that has broken a promise may not even be usable, and is not waited for.
         Ok(()) if oracle.broken().is_none() => {
-            let clients = Clients { clients, publishers_ended, subscribers, groups, feeder, sns };
+            let clients =
+                Clients { clients, publishers_ended, subscribers, groups, feeder, sns, jobs };
             check(&mut cluster, &mut rng, &oracle, clients, coordinator).await
         }
         broken => broken,
@@ -172,6 +175,7 @@ struct Clients {
     /// The client that feeds the bridge.
     feeder: Option<JoinHandle<Feeder>>,
     sns: Option<JoinHandle<sns::Publisher>>,
+    jobs: Option<JoinHandle<Jobs>>,
 }
 
 impl Clients {
@@ -201,6 +205,7 @@ async fn check(
     tracing::info!("healing everything and checking the result");
     cluster.heal().await?;
     let (groups, feeder, sns) = (clients.groups.take(), clients.feeder.take(), clients.sns.take());
+    let jobs = clients.jobs.take();
     clients.end().await?;
     let context = ClientContext {
         running: cluster.running.clone(),
@@ -224,6 +229,9 @@ async fn check(
     }
     if let Some(coordinator) = coordinator {
         coordinator.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
+    }
+    if let Some(jobs) = jobs {
+        jobs.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
     }
     if let Some(feeder) = feeder {
         feeder.await.map_err(|error| error.to_string())?.check(&context, rng).await?;

@@ -40,11 +40,12 @@ async fn step(client: &mut Client, op: TwoPhaseOp) -> Result<Reply, Disconnected
 }
 
 /// Takes up to `credit` messages that are ready.
-async fn fetch(
+pub(crate) async fn fetch(
     client: &mut Client,
+    queue: &str,
     credit: u32,
 ) -> Result<(Vec<u64>, Vec<Settlement>), Disconnected> {
-    client.consume(QUEUE, 1, Credit::Explicit { credit, drain: true, deadline: Time(0) }).await;
+    client.consume(queue, 1, Credit::Explicit { credit, drain: true, deadline: Time(0) }).await;
     let (mut got, mut settlements) = (Vec::new(), Vec::new());
     loop {
         match client.event(PATIENCE).await?.ok_or(Disconnected)? {
@@ -118,7 +119,7 @@ impl Coordinator {
     }
 
     async fn prepare(&mut self, client: &mut Client, credit: u32) -> Result<(), Disconnected> {
-        let (consumed, settlements) = fetch(client, credit).await?;
+        let (consumed, settlements) = fetch(client, QUEUE, credit).await?;
         if let Some(id) = consumed.iter().find(|id| !self.visible.contains(id)) {
             let text = format!("message {id} is delivered, though it is uncommitted or consumed");
             self.oracle.report_violation(text);
@@ -176,7 +177,7 @@ impl Coordinator {
         for _ in 0..100 {
             let Some(mut client) = context.connect(rng).await else { break };
             if self.recover(&mut client).await.is_ok()
-                && let Ok((mut held, _)) = fetch(&mut client, u32::MAX).await
+                && let Ok((mut held, _)) = fetch(&mut client, QUEUE, u32::MAX).await
             {
                 held.sort_unstable();
                 if held.iter().eq(&self.visible) {
