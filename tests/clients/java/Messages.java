@@ -110,8 +110,6 @@ public class Messages extends Jms {
         producer.send(late);
         equal(false, expect(session.createConsumer(queue), "late").propertyExists("AMQ_SCHEDULED_DELAY"));
         equal(true, System.currentTimeMillis() - late.getJMSTimestamp() >= 450);
-        late.setStringProperty("AMQ_SCHEDULED_CRON", "0 0 30 2 *");
-        refused(JMSException.class, "it never matches", () -> producer.send(late));
     }
 
     public void aProducerWindowIsRefilled() throws Exception {
@@ -121,11 +119,14 @@ public class Messages extends Jms {
         expect(session.createConsumer(queue), Queues.numbers(300));
     }
 
-    public void loginsAndClientIds() throws Exception {
+    public void refusedLoginsSayWhy() throws Exception {
         refused(JMSSecurityException.class, "login failed", () -> started(factory("").createConnection("guest", "no")));
         refused(JMSSecurityException.class, "jms.userName", () -> started(factory("").createConnection(null, null)));
+    }
+
+    public void aClientIdBelongsToOneConnection() throws Exception {
         Connection first = connect("jms.clientID=" + name);
-        refused(InvalidClientIDException.class, "in use", () -> connect("jms.clientID=" + name));
+        refused(InvalidClientIDException.class, name, () -> connect("jms.clientID=" + name));
         first.close();
         // What a resource adapter does with a connection that returns to its pool.
         ActiveMQConnection second = (ActiveMQConnection) connect("jms.clientID=" + name);

@@ -25,7 +25,6 @@ public class Topics extends Jms {
         closeAll();
         Session other = session();
         send(other, topic, "dropped", "kept", "kept too");
-        equal(List.of("kept", "kept too"), browse(other, other.createQueue("jms-subscription-" + name + ":s"), null));
         Session session = session(Session.AUTO_ACKNOWLEDGE, id);
         MessageConsumer subscriber = session.createDurableSubscriber(topic, "s", selector, false);
         expect(subscriber, "kept");
@@ -37,7 +36,14 @@ public class Topics extends Jms {
         expect(subscriber, "anew");
         subscriber.close();
         session.unsubscribe("s");
-        refused(InvalidDestinationException.class, name, () -> session.unsubscribe("s"));
+        refused(InvalidDestinationException.class, "subscription", () -> session.unsubscribe("s"));
+    }
+
+    public void aSubscriptionStoresOnlyWhatItSelects() throws Exception {
+        Session session = session(Session.AUTO_ACKNOWLEDGE, "jms.clientID=" + name);
+        session.createDurableSubscriber(topic, "s", "text = 'kept'", false).close();
+        send(session, topic, "dropped", "kept");
+        equal(List.of("kept"), browse(session, session.createQueue("jms-subscription-" + name + ":s"), null));
     }
 
     public void virtualTopics() throws Exception {

@@ -18,7 +18,18 @@ from test_mqtt import api
 
 pytestmark = [pytest.mark.jms, pytest.mark.timeout(120)]
 
-SCENARIOS = scenarios("Messages", "Queues", "Topics", "DeadLetters", "Spring", "Xa")
+SCENARIOS = scenarios("Messages", "Queues", "Topics", "DeadLetters", "Spring", "Xa", "Details")
+ISTHMUS_ONLY = {
+    # These use other protocols, users or the management API.
+    "Messages bodiesComeBackFromAmqp",
+    "Messages refusedLoginsSayWhy",
+    "Messages deletingASubscriptionTellsItsConsumer",
+    "Topics aSubscriptionStoresOnlyWhatItSelects",
+    "Xa anOperatorCompletesAnAbandonedTransaction",
+    # docs/protocols/activemq-differences.md has the reasons.
+    "Queues aFailedSendFailsItsTransaction",
+    "Xa theFailoverTransportRepeatsNothing",
+}
 KILLS = int(os.environ.get("ISTHMUS_TEST_KILLS", "20"))
 SEED = int(os.environ.get("ISTHMUS_SEED", "1"))
 
@@ -71,9 +82,9 @@ def test_scenario(java: Java, broker: Broker, scenario: str) -> None:
     java.run(scenario, f"tcp://127.0.0.1:{broker.ports['any']}", **actions(broker))
 
 
-@pytest.mark.parametrize("scenario", [each for each in SCENARIOS if each.startswith("DeadLetters")])
+@pytest.mark.parametrize("scenario", [each for each in SCENARIOS if each not in ISTHMUS_ONLY])
 def test_activemq_agrees(java: Java, activemq: ActiveMq, scenario: str) -> None:
-    java.run(scenario, activemq.url)
+    java.run(scenario, activemq.url, restart=activemq.restart)
 
 
 def run_generated(

@@ -35,6 +35,7 @@ JARS = [
     "xstream",
 ]
 QUICK_START = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+SCENARIO = re.compile(r"^    public void (\w+)\(\)", re.MULTILINE)
 
 
 def scenarios(*groups: str) -> list[str]:
@@ -42,7 +43,7 @@ def scenarios(*groups: str) -> list[str]:
     return [
         f"{group} {method}"
         for group in groups
-        for method in re.findall(r"public void (\w+)\(\)", (SOURCES / f"{group}.java").read_text())
+        for method in SCENARIO.findall((SOURCES / f"{group}.java").read_text())
     ]
 
 
