@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 from broker import Broker
+from helpers import eventually
 from rawstomp import Stomp
 
 COUNTS = [10_000, 100_000]
@@ -59,7 +60,7 @@ def remove_all_s(broker: Broker) -> float:
 
 
 def expect_jobs(broker: Broker, count: int) -> None:
-    assert f"\nisthmus_scheduled_messages {count}\n" in broker.get("/metrics")[1], count
+    eventually(lambda: f"\nisthmus_scheduled_messages {count}\n" in broker.get("/metrics")[1])
 
 
 def measure(count: int) -> float:
