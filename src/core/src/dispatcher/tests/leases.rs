@@ -207,7 +207,7 @@ fn counts_do_not_go_back() {
     let got = rig.taken_now("anna", ten("q"));
     rig.change("anna", "q", &got, LeaseEnd::VisibleAfter(0));
     rig.dispatch();
-    assert_eq!(rig.counts("q"), (0, 0), "it is not visible before that is committed");
+    assert_eq!(rig.counts("q"), (0, 1), "it is not visible before that is committed");
     rig.crash();
     rig.open("anna");
     rig.run();

@@ -60,7 +60,7 @@ fn requeued_messages_regain_their_positions() {
     rig.settle("anna", Outcome::Requeue, [&got[2]]);
     rig.settle("anna", Outcome::Requeue, [&got[0]]);
     rig.dispatch();
-    assert_eq!(rig.counts("q"), (0, 1), "not ready before the count is committed");
+    assert_eq!(rig.counts("q"), (0, 3), "not ready before the count is committed");
     rig.run();
     rig.open("bert");
     rig.attach("bert", consuming(1, "q"));

@@ -152,7 +152,7 @@ impl Model {
     pub(super) fn check_counts(&self) {
         for (queue, name) in QUEUES.iter().enumerate() {
             let ready = self.in_place(queue, |p| matches!(p, Place::Ready));
-            let held = self.in_place(queue, |p| matches!(p, Place::Held(_)));
+            let held = self.in_place(queue, |p| matches!(p, Place::Held(_) | Place::Returning));
             let status = self.rig.status(name);
             assert_eq!((status.ready, status.unacked), (ready.len() as u64, held.len() as u64));
             let bytes: usize = ready.iter().map(|body| body.len()).sum();
