@@ -65,8 +65,9 @@ impl Connection {
         }
         let mut batch = messages.finish();
         if let Some(filter) = filter {
-            let passes =
-                |r: &_| filter.passes(&mut Filtered::new(self.common.encodings, &batch, r));
+            let (encodings, context) =
+                (self.common.encodings, self.common.prefilter.readers().context);
+            let passes = |r: &_| filter.passes(&mut Filtered::new(encodings, &batch, r, context));
             let records = batch.records.iter().copied().filter(passes).collect();
             batch = Batch::new(batch.encoding, batch.chunk, records);
         }
