@@ -21,6 +21,7 @@ IDLE_S = 10
 # Paging and checkpoints follow the last send.
 SETTLE_S = 3
 ADDED_PERCENT_MAX = 0.2
+MATCHES_NOTHING = "ACTION_END_TIME:1\n"
 SCHEDULES = [
     "AMQ_SCHEDULED_DELAY:86400000",
     "AMQ_SCHEDULED_PERIOD:86400000\nAMQ_SCHEDULED_REPEAT:-1",
@@ -48,15 +49,16 @@ def schedule(broker: Broker, count: int) -> None:
         client.request("SEND", destination="/queue/jobs", persistent="true")
 
 
-def remove_all_s(broker: Broker) -> float:
+def remove_all(broker: Broker, headers: str = "") -> str:
+    """Returns what it took. The broker answers only once it knows when every job is due."""
     with Stomp(broker.ports["any"]) as client:
-        started = time.monotonic()
+        started, cpu_before = time.monotonic(), cpu_s(broker)
         client.write(
-            b"SEND\ndestination:/topic/ActiveMQ.Scheduler.Management\n"
-            b"AMQ_SCHEDULER_ACTION:REMOVEALL\nreceipt:removed\n\n\0"
+            f"SEND\ndestination:/topic/ActiveMQ.Scheduler.Management\n{headers}"
+            "AMQ_SCHEDULER_ACTION:REMOVEALL\nreceipt:removed\n\n\0".encode()
         )
         client.read("RECEIPT", timeout=600)
-        return time.monotonic() - started
+        return f"{time.monotonic() - started:.2f} s ({cpu_s(broker) - cpu_before:.2f} s of CPU)"
 
 
 def expect_jobs(broker: Broker, count: int) -> None:
@@ -68,17 +70,20 @@ def measure(count: int) -> float:
     with tempfile.TemporaryDirectory() as directory, Broker(Path(directory) / "data") as broker:
         empty = idle_percent(broker)
         schedule(broker, count)
+        remove_all(broker, MATCHES_NOTHING)
         idle = idle_percent(broker)
         broker.kill()
         broker.start()
+        loading = remove_all(broker, MATCHES_NOTHING)
         restarted = idle_percent(broker)
         expect_jobs(broker, count)
         memory_mib = broker.rss_kib() / 1024
-        removal_s = remove_all_s(broker)
+        removal = remove_all(broker)
         expect_jobs(broker, 0)
     print(
         f"{count:,} jobs: idle CPU {idle:.2f} %, {restarted:.2f} % after a restart, "
-        f"{empty:.2f} % without jobs; {memory_mib:.0f} MiB; REMOVEALL {removal_s:.2f} s"
+        f"{empty:.2f} % without jobs; {memory_mib:.0f} MiB; "
+        f"loading after the restart {loading}; REMOVEALL {removal}"
     )
     return max(idle, restarted) - empty
 
