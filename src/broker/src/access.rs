@@ -4,6 +4,7 @@ mod at_delivery;
 mod check;
 mod needs;
 mod revocation;
+mod virtual_topics;
 
 use std::fmt;
 use std::future::Future;

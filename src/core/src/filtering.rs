@@ -209,7 +209,12 @@ impl Routed<'_> {
         Some(passed[at / 64] >> (at % 64) & 1 == 1)
     }
 
-    fn passes(&mut self, filter: &Arc<dyn BindingFilter>) -> bool {
+    /// How filters are compiled.
+    pub(crate) fn filters(&self) -> BindingFilters {
+        self.filters
+    }
+
+    pub(crate) fn passes(&mut self, filter: &Arc<dyn BindingFilter>) -> bool {
         self.verdict(filter).unwrap_or_else(|| {
             self.set_apart();
             let passes = filter.passes(&mut self.message);
@@ -249,7 +254,7 @@ impl Properties for Routed<'_> {
 }
 
 /// The queues whose copies of a message are marked, in order, each with annotations that hold only the
-/// mark.
+/// mark, and the address of a forwarded copy.
 #[derive(Debug, Default)]
 pub(crate) struct Marks(Vec<(QueueId, Arc<Annotations>)>);
 
@@ -257,6 +262,21 @@ impl Marks {
     /// The annotations of a new message's copy in `queue`, if that is marked.
     pub(crate) fn of(&self, queue: QueueId) -> Option<&Arc<Annotations>> {
         self.0.binary_search_by_key(&queue, |(queue, _)| *queue).ok().map(|at| &self.0[at].1)
+    }
+
+    /// Gives forwarded copies the exchange and routing key of their targets.
+    pub(crate) fn readdress(&mut self, addresses: &[(QueueId, Arc<Annotations>)]) {
+        let marked = self.0.len();
+        for (queue, address) in addresses {
+            let Ok(at) = self.0[..marked].binary_search_by_key(queue, |(queue, _)| *queue) else {
+                self.0.push((*queue, Arc::clone(address)));
+                continue;
+            };
+            let own = Arc::make_mut(&mut self.0[at].1);
+            own.exchange.clone_from(&address.exchange);
+            own.routing_key.clone_from(&address.routing_key);
+        }
+        self.0.sort_by_key(|(queue, _)| *queue);
     }
 
     /// Stamps every copy. Neighbours with the same mark share their annotations.

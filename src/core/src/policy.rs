@@ -5,20 +5,30 @@
 //! | field | type | |
 //! |---|---|---|
 //! | `pattern` | text | a regular expression ([`Pattern`]), found anywhere in the name unless it is anchored |
-//! | `apply-to` | text | `all` (if not given), `queues`, `classic_queues`, `quorum_queues`, `streams` or `exchanges` |
+//! | `apply-to` | text | `all` (if not given), `queues`, `classic_queues`, `quorum_queues`, `streams`, `exchanges` or `topics` |
 //! | `priority` | integer | 0 if not given |
 //! | `definition` | table | what holds for those that match |
 
 mod effective;
+mod forwarding;
+mod jms_keys;
+mod names;
+mod needs;
+mod retry;
 
 use std::sync::Arc;
 
-use isthmus_model::{Overflow, QueueDef, SettingKind, Table, Time, Value};
+use isthmus_model::{BindingFilters, Overflow, QueueDef, SettingKind, Table, Value};
 use isthmus_pattern::{Pattern, PatternError};
 use thiserror::Error;
 
 pub use self::effective::{Changed, Effective, NamedPolicy, Policies};
-use crate::leases::Lease;
+pub use self::forwarding::{Destinations, ForwardMode, ForwardTarget, Forwarded, Hop, forward};
+pub use self::names::{NameTemplate, VirtualTopicPrefix};
+pub(crate) use self::names::{durable_queue, is_valid_target};
+pub use self::needs::Need;
+pub use self::retry::{Retry, RetryType};
+pub use isthmus_pattern::Names;
 
 /// The largest number of milliseconds that a policy may say, as a declaration may.
 const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;
@@ -94,6 +104,22 @@ pub enum PolicyError {
     /// The definition asks for something that does not exist here.
     #[error("'{0}' is not implemented")]
     NotImplemented(String),
+    /// A key has no effect without another.
+    #[error("'{key}' needs '{other}' in the same policy")]
+    Needs {
+        /// The key that is given.
+        key: &'static str,
+        /// The key that is missing.
+        other: &'static str,
+    },
+    /// A key has no effect on what the policy applies to.
+    #[error("'{key}' does not apply to {scope}")]
+    OutOfScope {
+        /// Which.
+        key: String,
+        /// What the policy applies to.
+        scope: &'static str,
+    },
     /// A key comes twice.
     #[error("'{0}' is given more than once")]
     Repeated(String),
@@ -117,6 +143,8 @@ pub enum ApplyTo {
     Streams,
     /// Exchanges.
     Exchanges,
+    /// Routing keys at `amq.topic`.
+    Topics,
 }
 
 impl ApplyTo {
@@ -128,6 +156,7 @@ impl ApplyTo {
             "quorum_queues" => ApplyTo::QuorumQueues,
             "streams" => ApplyTo::Streams,
             "exchanges" => ApplyTo::Exchanges,
+            "topics" => ApplyTo::Topics,
             _ => return None,
         })
     }
@@ -139,7 +168,7 @@ impl ApplyTo {
     fn includes_queue(self, def: &QueueDef) -> bool {
         match self {
             ApplyTo::All | ApplyTo::Queues => true,
-            ApplyTo::Exchanges => false,
+            ApplyTo::Exchanges | ApplyTo::Topics => false,
             ApplyTo::ClassicQueues => queue_type(def).is_none_or(|kind| kind == "classic"),
             ApplyTo::QuorumQueues => is_quorum(def),
             ApplyTo::Streams => queue_type(def) == Some("stream"),
@@ -163,7 +192,7 @@ pub(crate) fn is_quorum(def: &QueueDef) -> bool {
 
 /// What holds for the queues and exchanges that a policy applies to; `None` for what it says
 /// nothing of.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Definition {
     /// `message-ttl`, in milliseconds.
     pub message_ttl_ms: Option<u64>,
@@ -193,53 +222,28 @@ pub struct Definition {
     pub retry_min_ms: Option<u64>,
     /// `delayed-retry-max`, in milliseconds.
     pub retry_max_ms: Option<u64>,
-}
-
-/// Which messages that come back to their queue are tried again after some time only, as in RabbitMQ.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RetryType {
-    /// None.
-    Disabled,
-    /// All of them.
-    All,
-    /// Those whose delivery has failed.
-    Failed,
-    /// Those that a consumer gave back without having failed.
-    Returned,
-}
-
-impl RetryType {
-    fn from_name(name: &str) -> Option<RetryType> {
-        Some(match name {
-            "disabled" => RetryType::Disabled,
-            "all" => RetryType::All,
-            "failed" => RetryType::Failed,
-            "returned" => RetryType::Returned,
-            _ => return None,
-        })
-    }
-}
-
-/// When the messages of a queue are tried again that come back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retry {
-    /// Whether those wait whose delivery has failed.
-    pub failed: bool,
-    /// Whether the others wait.
-    pub returned: bool,
-    min_ms: u64,
-    max_ms: u64,
-}
-
-/// The longest wait where none is given.
-const RETRY_MAX_MS: u64 = 24 * 3600 * 1000;
-
-impl Retry {
-    /// The lease by which a message waits that comes back at `now` and has failed so often.
-    pub(crate) fn lease(self, now: Time, failed: u64) -> Lease {
-        let ms = self.min_ms.saturating_mul(failed.max(1)).min(self.max_ms.max(self.min_ms));
-        Lease::of_nobody(now + std::time::Duration::from_millis(ms), true)
-    }
+    /// `delayed-retry-multiplier`.
+    pub retry_multiplier: Option<f64>,
+    /// `delayed-retry-poison`.
+    pub retries_poison: bool,
+    /// `dead-letter-queue`.
+    pub dead_letter_queue: Option<NameTemplate>,
+    /// `expiry-queue`.
+    pub expiry_queue: Option<NameTemplate>,
+    /// Whether `dead-letter-expired` is false.
+    pub discards_expired: bool,
+    /// Whether `dead-letter-non-persistent` is false.
+    pub discards_non_persistent: bool,
+    /// `expires-when-empty`, in milliseconds.
+    pub expires_when_empty_ms: Option<u64>,
+    /// `forward-to`.
+    pub forward_to: Option<Arc<[Arc<ForwardTarget>]>>,
+    /// `forward-mode`.
+    pub forward_mode: Option<ForwardMode>,
+    /// `virtual-topic-prefix`.
+    pub virtual_topic_prefix: Option<VirtualTopicPrefix>,
+    /// `last-value-key`, or its default for `last-value-queue`.
+    pub last_value_key: Option<Arc<str>>,
 }
 
 /// A policy that was found to make sense.
@@ -250,6 +254,8 @@ pub struct Policy {
     priority: i64,
     definition: Definition,
     without_effect: Vec<Arc<str>>,
+    /// Whether it has a key that needs data format 4.
+    has_jms_keys: bool,
 }
 
 impl Policy {
@@ -271,7 +277,7 @@ impl Policy {
             Some(value) => value.as_str().and_then(ApplyTo::from_name).ok_or_else(|| {
                 invalid(
                     "apply-to",
-                    "one of all, queues, classic_queues, quorum_queues, streams and exchanges",
+                    "one of all, queues, classic_queues, quorum_queues, streams, exchanges and topics",
                 )
             })?,
         };
@@ -290,7 +296,12 @@ impl Policy {
             priority,
             definition: Definition::default(),
             without_effect: Vec::new(),
+            has_jms_keys: false,
         };
+        // Every publish to a topic is matched with it.
+        if apply_to == ApplyTo::Topics && policy.pattern.backtracks() {
+            return Err(invalid("pattern", "without look-around and back-references for topics"));
+        }
         policy.read_definition(kind, definition)?;
         Ok(policy)
     }
@@ -310,12 +321,31 @@ impl Policy {
             && !self.pattern.backtracks()
     }
 
+    /// Whether it needs data format 4. Earlier releases would pass over the whole policy.
+    pub(crate) fn has_jms_keys(&self) -> bool {
+        self.has_jms_keys
+    }
+
+    /// Refuses selectors that do not compile.
+    pub(crate) fn check_selectors(&self, filters: BindingFilters) -> Result<(), String> {
+        for target in self.definition.forward_to.iter().flat_map(|targets| targets.iter()) {
+            let name = &target.name;
+            let refused = |why| format!("'forward-to' has a wrong selector for '{name}': {why}");
+            target.compile(filters).map_err(refused)?;
+        }
+        Ok(())
+    }
+
     fn read_definition(&mut self, kind: SettingKind, table: &Table) -> Result<(), PolicyError> {
         once_each(table)?;
         let d = &mut self.definition;
         for (key, value) in &table.0 {
             let key = key.as_str();
+            let is_jms = d.read_jms_key(key, value)?;
+            jms_keys::check_scope(key, is_jms, self.apply_to)?;
+            self.has_jms_keys |= is_jms;
             match key {
+                _ if is_jms => {}
                 "message-ttl" => d.message_ttl_ms = Some(number(key, value, 0, MS_MAX)?),
                 "expires" => d.expires_ms = Some(number(key, value, 1, MS_MAX)?),
                 "max-length" => d.length_max = Some(number(key, value, 0, u64::MAX)?),
@@ -349,7 +379,7 @@ impl Policy {
                 return Err(PolicyError::NotForOperators(key.to_owned()));
             }
         }
-        Ok(())
+        d.check_jms_keys()
     }
 
     /// What it applies to.
@@ -376,7 +406,16 @@ impl Policy {
         if def.name.starts_with(crate::topology::SERVICE_QUEUE_PREFIX) {
             return false;
         }
-        self.apply_to.includes_queue(def) && self.pattern.matches(&def.name)
+        // Its limits and times to live would discard the dead letters that it has saved.
+        self.apply_to.includes_queue(def)
+            && !self.dead_letters_to(&def.name)
+            && self.pattern.matches(&def.name)
+    }
+
+    /// Whether a queue of this name can be its dead-letter queue or its expiry queue.
+    fn dead_letters_to(&self, queue: &str) -> bool {
+        let Definition { dead_letter_queue, expiry_queue, .. } = &self.definition;
+        dead_letter_queue.iter().chain(expiry_queue).any(|template| template.fits(queue))
     }
 
     fn matches_exchange(&self, name: &str) -> bool {

@@ -60,6 +60,8 @@ pub enum LeftOutCode {
     NotFound,
     /// A field is missing or has a wrong value.
     Invalid,
+    /// The importing user lacks a permission.
+    Forbidden,
     /// A limit is reached.
     Limit,
     /// Other nodes of the cluster run an older release.

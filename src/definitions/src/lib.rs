@@ -11,8 +11,9 @@
 //! | export | [`Definitions::export`], [`Definitions::export_vhost`] |
 //! | undo a deletion | [`Definitions::restore`] |
 //!
-//! An object that cannot be imported does not stop an import; it is reported as [`LeftOut`]. This
-//! crate checks no permissions: its callers must admit only administrators.
+//! An object that cannot be imported does not stop an import; it is reported as [`LeftOut`]. Its
+//! callers must admit only administrators. It checks only the permissions for policies that redirect
+//! messages ([`Plan::on_behalf_of`]).
 //!
 //! ```
 //! use isthmus_definitions::{Definitions, Document, Error};
@@ -42,6 +43,7 @@ mod left_out;
 pub mod objects;
 mod plan;
 mod preview;
+mod redirections;
 mod restore;
 mod sns;
 mod unsupported;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_broker::User;
 use isthmus_contract::ManageOp;
 use isthmus_model::{SettingKey, Table, TopologyChange};
 use serde_json::Value;
@@ -40,9 +41,18 @@ pub struct Plan {
     pub(crate) left_out: Vec<LeftOut>,
     /// Settings must not change between the check and the import.
     pub(crate) guard: Option<OwnedMutexGuard<()>>,
+    /// Who imports; `None` for the broker itself.
+    pub(crate) user: Option<Arc<dyn User>>,
 }
 
 impl Plan {
+    /// Leaves out the policies that redirect messages where `user` may not read or write. The
+    /// permissions in the document count.
+    #[must_use]
+    pub fn on_behalf_of(self, user: Arc<dyn User>) -> Plan {
+        Plan { user: Some(user), ..self }
+    }
+
     /// The section and the document's entry behind each change, in the order of the import. An
     /// entry can cause several changes, and the object may exist already.
     pub fn changes(&self) -> impl Iterator<Item = (&'static str, &Value)> {

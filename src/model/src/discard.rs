@@ -23,6 +23,8 @@ pub enum DiscardReason {
     Refused,
     /// Its exchange or queue deduplicates, and has seen it.
     Duplicate,
+    /// A newer message with its key has reached its last-value queue.
+    Replaced,
     /// It is older than its queue's retention period.
     Retention,
     /// Its queue was purged.
@@ -46,7 +48,7 @@ pub enum DiscardReason {
 }
 
 /// The value of each reason in metrics.
-const LABELS: [(DiscardReason, &str); 19] = [
+const LABELS: [(DiscardReason, &str); 20] = [
     (DiscardReason::Expired, "expired"),
     (DiscardReason::Rejected, "rejected"),
     (DiscardReason::MaxLength, "maxlen"),
@@ -56,6 +58,7 @@ const LABELS: [(DiscardReason, &str); 19] = [
     (DiscardReason::Unroutable, "unroutable"),
     (DiscardReason::Refused, "refused"),
     (DiscardReason::Duplicate, "duplicate"),
+    (DiscardReason::Replaced, "replaced"),
     (DiscardReason::Retention, "retention"),
     (DiscardReason::Purged, "purged"),
     (DiscardReason::QueueDeleted, "queue_deleted"),

@@ -1,4 +1,6 @@
-//! ActiveMQ's conventions that the core and the JMS protocols share.
+//! ActiveMQ's conventions, which the core and the JMS protocols share.
+
+use std::borrow::Cow;
 
 /// The queue for poison and expired JMS messages that no dead-letter exchange takes.
 pub const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
@@ -12,11 +14,48 @@ pub const NO_LOCAL: &str = "x-jms-no-local";
 /// The name under which [`Encoding::property`](crate::Encoding::property) gives `JMSXProducerTXID`.
 pub const TRANSACTION_PROPERTY: &str = "transaction_id";
 
+/// The property with the delay before a poison message was retried, in milliseconds.
+pub const REDELIVERY_DELAY: &str = "redeliveryDelay";
+
+/// The queue argument with the topics of a subscription.
+pub const SUBSCRIBED_TOPICS: &str = "x-jms-topics";
+
+/// The argument that the broker gives a consumer who may not read the virtual topic of its queue.
+pub const TOPIC_REFUSED: &str = "x-virtual-topic-refused";
+
+/// The exchange of topics.
+pub const TOPIC_EXCHANGE: &str = "amq.topic";
+
+/// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.
+pub fn binding_key(topic: &str) -> Cow<'_, str> {
+    // Several of them at the end mean the same as one.
+    match topic.trim_end_matches(".>") {
+        ">" => "#".into(),
+        before if before.len() < topic.len() => format!("{before}.#").into(),
+        _ => topic.into(),
+    }
+}
+
+/// Whether a queue's name is a pattern for ActiveMQ and Artemis: it has a word that stands for
+/// others.
+pub fn is_pattern(queue: &str) -> bool {
+    queue.split('.').any(|word| matches!(word, "*" | ">" | "#"))
+}
+
+/// The topic whose messages come into a queue of this name, which is one of ActiveMQ's virtual
+/// topics (<https://activemq.apache.org/components/classic/documentation/virtual-destinations>).
+pub fn virtual_topic(queue: &str) -> Option<&str> {
+    let (_consumer, topic) = queue.strip_prefix("Consumer.")?.split_once('.')?;
+    topic.starts_with("VirtualTopic.").then_some(topic)
+}
+
 /// Why a consumer of a JMS destination gives up on a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Failure {
     /// It was rejected, or the client's redelivery policy is exhausted.
     Poison,
+    /// The client has had it before. It is dead-lettered as poison is, and never retried.
+    Duplicate,
     /// AMQP 1.0's `undeliverable-here`. It means poison with
     /// [`Behaviour::JmsDeadLetters`](crate::Behaviour), and [`Outcome::Modify`](crate::Outcome)
     /// without.

@@ -7,6 +7,7 @@ use std::hash::BuildHasher;
 
 use isthmus_contract::jms::{Destination, ORIGINAL_EXPIRATION, SCHEDULED_PREFIX};
 use isthmus_contract::typed::as_text;
+use isthmus_model::jms::REDELIVERY_DELAY;
 use isthmus_model::{
     Annotations, Delivery, Encodings, LeaseEpoch, Properties, Record, Sequence, Typed, Value,
 };
@@ -72,7 +73,11 @@ fn added_properties(annotations: &Annotations) -> Vec<(String, Typed)> {
     if annotations.recalled {
         added.0.push((RETAINED.to_owned(), Value::Bool(true)));
     }
-    added.0.into_iter().map(|(name, value)| (name, from_value(value))).collect()
+    let typed = |(name, value): (String, Value)| match value {
+        Value::Int(ms) if name == REDELIVERY_DELAY => (name, Typed::Long(ms)),
+        value => (name, from_value(value)),
+    };
+    added.0.into_iter().map(typed).collect()
 }
 
 /// Whether the sender's property of this name is left out.

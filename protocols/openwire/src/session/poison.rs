@@ -1,7 +1,7 @@
 //! Messages that a client gives up on, because its redelivery policy is exhausted.
 //!
-//! The core moves them to their queue's dead-letter exchange, or to `ActiveMQ.DLQ`. ActiveMQ does not
-//! keep those of non-durable subscriptions there.
+//! The core retries them if a policy says so, and then moves them to their queue's dead-letter target or
+//! to `ActiveMQ.DLQ`. ActiveMQ does not keep those of non-durable subscriptions there.
 //!
 //! Without `Behaviour::JmsDeadLetters` the session moves them to `ActiveMQ.DLQ` itself, with its user's
 //! permissions. If that fails, they stay in their queue for other consumers.
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use isthmus_contract::Command as Ask;
 use isthmus_contract::jms::{DEAD_LETTER_QUEUE, Destination, Failure, Setup};
 use isthmus_model::{
-    CommandError, ManageOp, Outcome, Reply, Table, TopologyChange, Transfer, Value,
+    CommandError, ManageOp, Outcome, Reply, Settlement, Table, TopologyChange, Transfer, Value,
 };
 
 use super::OpenWireSession;
@@ -24,7 +24,8 @@ use crate::fault::Fault;
 /// The longest cause that is kept, in characters.
 const CAUSE_CHARS_MAX: usize = 1000;
 
-const POISON: Outcome = Outcome::DeadLetter(Failure::Poison);
+/// Part of the Java client's cause for a message that it has had before.
+const DUPLICATE_CAUSE: &str = "Suppressing duplicate delivery";
 
 /// The messages of one poison acknowledgement, which are moved queue by queue.
 #[derive(Default)]
@@ -34,7 +35,15 @@ pub(super) struct Poisoned {
     queue: Arc<str>,
     current: Vec<Entry>,
     rest: Vec<Entry>,
+    is_duplicate: bool,
     failure: Option<Fault>,
+}
+
+impl Poisoned {
+    fn settlements(&self) -> Vec<Settlement> {
+        let failure = if self.is_duplicate { Failure::Duplicate } else { Failure::Poison };
+        in_runs(&self.current, Outcome::DeadLetter(failure))
+    }
 }
 
 impl OpenWireSession {
@@ -44,13 +53,15 @@ impl OpenWireSession {
         rest: Vec<Entry>,
         cause: Option<Throwable<'_>>,
     ) {
+        let cause = cause.map(|cause| cause.to_text());
+        let is_duplicate = cause.as_ref().is_some_and(|cause| cause.contains(DUPLICATE_CAUSE));
         if let Some(cause) = cause {
-            let cause = Value::String(cause.to_text().chars().take(CAUSE_CHARS_MAX).collect());
+            let cause = Value::String(cause.chars().take(CAUSE_CHARS_MAX).collect());
             let headers = Table(vec![(FAILURE_CAUSE.to_owned(), cause)]);
             self.commands
                 .push_back(Ask::Annotate { deliveries: in_runs(&rest, Outcome::Reject), headers });
         }
-        self.next_poison(Box::new(Poisoned { request, rest, ..Poisoned::default() }));
+        self.next_poison(Box::new(Poisoned { request, rest, is_duplicate, ..Poisoned::default() }));
     }
 
     fn next_poison(&mut self, mut poisoned: Box<Poisoned>) {
@@ -58,7 +69,7 @@ impl OpenWireSession {
             poisoned.current = poisoned.rest.extract_if(.., |entry| entry.source == id).collect();
             match self.consumers.sources.get(&id).map(|source| (source.origin, &source.queue)) {
                 Some((Origin::TemporaryQueue, _)) => {
-                    self.settle(Request::default(), in_runs(&poisoned.current, POISON));
+                    self.settle(Request::default(), poisoned.settlements());
                 }
                 Some((Origin::Subscription, _)) => {
                     self.settle(Request::default(), in_runs(&poisoned.current, Outcome::Reject));
@@ -92,7 +103,7 @@ impl OpenWireSession {
                 return self.set_up(setup, AfterSetup::Poisoned(poisoned));
             }
             Ok(Reply::QueueDescription(_)) => {
-                self.settle(Request::default(), in_runs(&poisoned.current, POISON));
+                self.settle(Request::default(), poisoned.settlements());
             }
             Ok(_) => {}
             Err(error) => {

@@ -54,7 +54,14 @@ pub(super) async fn get(
 /// The policy as a setting. What it would set does not matter.
 fn table(pattern: &str, asked: &Asked) -> Table {
     let text = |text: &str| ModelValue::String(text.to_owned());
-    let definition = Table(vec![("max-length".to_owned(), ModelValue::Int(1))]);
+    let setting = match asked.apply_to.as_deref() {
+        Some("topics") => {
+            let target = ModelValue::Map(Table(vec![("queue".to_owned(), text("any"))]));
+            ("forward-to".to_owned(), ModelValue::List(vec![target]))
+        }
+        _ => ("max-length".to_owned(), ModelValue::Int(1)),
+    };
+    let definition = Table(vec![setting]);
     Table(vec![
         ("pattern".to_owned(), text(pattern)),
         ("apply-to".to_owned(), text(asked.apply_to.as_deref().unwrap_or("all"))),

@@ -78,11 +78,12 @@ pub(super) async fn put(
     body: Body<Map<String, Value>>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    let body = body.0?;
+    let table = policy::table(body.0?);
     let key = SettingKey::of_vhost(kind, &vhost, &name);
+    api.definitions()?.check_policy_author(&*caller.user, &key, &table).await?;
     let asked = key.clone();
     let is_new = api.inspect(move |shard| shard.ledger().settings().get(&asked).is_none()).await?;
-    api.set(key, Some(policy::table(body))).await?;
+    api.set(key, Some(table)).await?;
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
 

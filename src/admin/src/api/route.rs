@@ -1,8 +1,13 @@
 //! Where a message would go, and why: nothing is published.
 
+mod forwarding;
+
+use std::sync::Arc;
+
 use axum::Json;
 use axum::extract::{Path, State};
 use isthmus_broker::filtering::Routed;
+use isthmus_broker::policy::Forwarded;
 use isthmus_broker::topology::{self, Rule, Step};
 use isthmus_definitions::objects::lenient::object;
 use isthmus_model::{CommandError, Destination, Table, json as convert};
@@ -12,7 +17,7 @@ use serde_json::{Map, Value, json};
 use super::bindings::show;
 use super::body::Body;
 use super::caller::Caller;
-use super::view::{View, apart};
+use super::view::apart;
 use super::{ApiError, ApiState, exchanges, publish};
 
 /// The message, in the fields of a request that publishes.
@@ -68,7 +73,7 @@ pub(super) async fn route(
 ) -> Result<Json<Value>, ApiError> {
     let Asked { routing_key: key, properties, payload } = body.0?;
     caller.must_see(&api, &vhost).await?;
-    let View { topology, .. } = api.view().await?;
+    let view = api.view().await?;
     let readers = api.broker()?.readers();
     let explained = apart(move || {
         let headers = convert::table(properties.headers);
@@ -78,20 +83,25 @@ pub(super) async fn route(
         let batch = publish::batch(readers.encodings, exchange, &key, &neutral, payload.as_bytes());
         let message = batch.as_ref().ok().map(|batch| readers.message(batch, 0));
         let mut properties = Properties { message, headers, others: properties.others };
-        let steps = topology.explain(&vhost, exchange, &key, &mut properties)?;
-        Ok::<_, CommandError>(answer(&vhost, &key, &steps))
+        let steps = view.topology.explain(&vhost, exchange, &key, &mut properties)?;
+        let forwarded = forwarding::explain(&view, &vhost, &key, &steps, &mut properties);
+        Ok::<_, CommandError>(answer(&vhost, &key, &steps, &forwarded))
     });
     Ok(Json(explained.await??))
 }
 
-fn answer(vhost: &str, key: &str, steps: &[Step]) -> Value {
+/// The queues that the bindings of `steps` lead to.
+fn queues_of(steps: &[Step]) -> Vec<Arc<str>> {
     let reached = steps.iter().flat_map(|step| &step.bindings);
-    let mut queues: Vec<&str> = reached
-        .filter_map(|binding| match &binding.destination {
-            Destination::Queue(name) => Some(&**name),
-            Destination::Exchange(_) => None,
-        })
-        .collect();
+    let queues = reached.filter_map(|binding| match &binding.destination {
+        Destination::Queue(name) => Some(Arc::clone(name)),
+        Destination::Exchange(_) => None,
+    });
+    queues.collect()
+}
+
+fn answer(vhost: &str, key: &str, steps: &[Step], forwarded: &Forwarded<Arc<str>>) -> Value {
+    let mut queues: Vec<&str> = forwarded.queues.iter().map(|(name, _)| &**name).collect();
     queues.sort_unstable();
     queues.dedup();
     let is_refused = steps.first().is_some_and(|step| step.exchange.internal);
@@ -115,7 +125,11 @@ fn answer(vhost: &str, key: &str, steps: &[Step]) -> Value {
         "routed": !queues.is_empty() && !is_refused,
         "queues": queues,
         "steps": shown,
-        "reason": reason(key, steps, queues.is_empty(), is_refused),
+        "forwarding": forwarded.hops.iter().map(forwarding::show).collect::<Vec<_>>(),
+        "reason": match forwarded.hops.first().filter(|_| queues.is_empty() && !is_refused) {
+            Some(hop) => Some(format!("no target of policy '{}' takes it", hop.policy.name)),
+            None => reason(key, steps, queues.is_empty(), is_refused),
+        },
     })
 }
 

@@ -1,5 +1,7 @@
 //! What a user may do, and by which rule: for operators who ask.
 
+mod prefixes;
+
 use std::sync::Arc;
 
 use isthmus_model::{Action, Resource};

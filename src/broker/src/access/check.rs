@@ -12,6 +12,7 @@ use isthmus_model::{
 use super::needs::{
     check_change, check_later, check_read, check_recall, check_record, check_transfer, check_write,
 };
+use super::virtual_topics::note_refused_topic;
 use super::{Access, Asking, Denied};
 use crate::owned::Owned;
 
@@ -99,8 +100,13 @@ fn look_at(
     access: &mut dyn Access,
     owned: &mut Owned,
     encodings: Encodings,
-    command: Command,
+    mut command: Command,
 ) -> Checked {
+    if let Command::Attach(attach) = &mut command
+        && let Err(asking) = note_refused_topic(access, attach)
+    {
+        return Checked::waiting(command, asking);
+    }
     let (token, result) = match &command {
         Command::Publish(_) if access.writes_everything() => return Checked::allowed(command),
         Command::Publish(publish) if publish.apart => {

@@ -14,7 +14,7 @@ use super::{Destination, NAME_BYTES_MAX, TOPIC_EXCHANGE, binding_key};
 /// The prefix of the queues of all subscriptions.
 pub(super) const QUEUE_PREFIX: &str = isthmus_model::JMS_SUBSCRIPTION_PREFIX;
 
-const TOPICS: &str = "x-jms-topics";
+const TOPICS: &str = isthmus_model::jms::SUBSCRIBED_TOPICS;
 const SHARED: &str = "x-jms-shared";
 /// The user whom a subscription with a client id belongs to.
 pub(super) const OWNER: &str = isthmus_model::JMS_SUBSCRIPTION_OWNER;

@@ -24,6 +24,7 @@ impl Dispatcher {
         self.clean_up_deleted_queues();
         self.router().expire_retained();
         self.catalog.apply_changed_policies(&self.turn, &mut self.queues);
+        self.topology_editor().rebind_virtual_topics();
         self.turn.begin_slice();
         self.turn.budget.begin_serving();
         while !self.turn.is_budget_spent()
@@ -56,10 +57,18 @@ impl Dispatcher {
         if self.queues.get(id).is_some_and(|q| q.delays.is_some()) {
             return self.ingress().release_due(ledger, id);
         }
-        let rare = self.queues.get(id).and_then(|queue| queue.rare());
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        let has_last_values = queue.ready.last_values_mut().is_some();
+        let rare = queue.rare();
         let holds_dead_letters = rare.is_some_and(|rare| rare.held_dead_letters.is_some());
         if rare.is_some_and(|rare| rare.leased.is_some() || rare.retention.is_some()) {
+            if has_last_values && !self.deliverer().replace_old_values(ledger, id) {
+                return;
+            }
             self.lease_manager().serve_leases(ledger, id);
+        }
+        if has_last_values && !self.deliverer().replace_old_values(ledger, id) {
+            return;
         }
         let ready = self.queues.get(id).map(|queue| &queue.ready);
         let served = if ready.is_some_and(|r| r.groups().is_some() || r.is_chosen_from()) {
@@ -111,6 +120,7 @@ impl Dispatcher {
     /// the next turn.
     fn fire_timers(&mut self, ledger: &Ledger) {
         self.queues.fire_expiry_timers(&self.turn);
+        let mut awaited = None;
         while !self.turn.is_budget_spent()
             && let Some((at, queue)) = self.queues.pop_due(self.turn.clock.monotonic)
         {
@@ -118,6 +128,7 @@ impl Dispatcher {
                 self.queues.wake_at(at, queue);
             }
             self.declarations().delete_if_unused(queue);
+            self.delete_if_idle(queue, &mut awaited);
             self.clean_up_deleted_queues();
             self.queues.mark_dirty(queue);
         }

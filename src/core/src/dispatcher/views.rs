@@ -34,7 +34,7 @@ lend! {
     topology_editor: TopologyEditor {
         turn, queues, stats, catalog, routing
     }
-    to Declarations<'_>, DeadLetters<'_>, Ingress<'_>, Dispatcher
+    to Declarations<'_>, Router<'_>, DeadLetters<'_>, Ingress<'_>, Dispatcher
 }
 
 lend! {

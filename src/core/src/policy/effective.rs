@@ -18,8 +18,10 @@ use std::sync::Arc;
 
 use isthmus_model::{Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value};
 
+use super::names::durable_queue;
+use super::retry::RETRY_MAX_MS;
 use super::{
-    CONSUMER_TIMEOUT, Definition, Policy, RETRY_MAX_MS, Retry, RetryType, UNLIMITED, is_quorum,
+    ApplyTo, CONSUMER_TIMEOUT, Definition, Policy, Retry, RetryType, UNLIMITED, is_quorum,
     milliseconds,
 };
 use crate::Settings;
@@ -106,6 +108,12 @@ impl Effective {
         }
     }
 
+    /// What its policy says, without the operator policy.
+    #[inline]
+    pub(crate) fn definition(&self) -> Option<&Definition> {
+        self.policy.as_ref().map(|named| &named.policy.definition)
+    }
+
     /// The definitions that hold, the operators' first.
     fn definitions(&self) -> impl Iterator<Item = &Definition> {
         let policies = [&self.operator, &self.policy].into_iter().flatten();
@@ -130,18 +138,26 @@ impl Effective {
         let declared_ms = |name| milliseconds(&def.arguments, name);
         let kind = def.arguments.get("x-delayed-retry-type").and_then(Value::as_str);
         let kind = kind.and_then(RetryType::from_name);
-        let kind = kind.or_else(|| definitions().find_map(|d| d.retry_type))?;
+        let kind = kind.or_else(|| definitions().find_map(|d| d.retry_type));
         let min_ms = declared_ms("x-delayed-retry-min");
         let min_ms = min_ms.or_else(|| definitions().find_map(|d| d.retry_min_ms))?;
         let max_ms = declared_ms("x-delayed-retry-max");
         let max_ms = max_ms.or_else(|| definitions().find_map(|d| d.retry_max_ms));
-        let (failed, returned) = match kind {
-            RetryType::Disabled => return None,
+        let (failed, returned) = match kind.unwrap_or(RetryType::Disabled) {
+            RetryType::Disabled => (false, false),
             RetryType::All => (true, true),
             RetryType::Failed => (true, false),
             RetryType::Returned => (false, true),
         };
-        Some(Retry { failed, returned, min_ms, max_ms: max_ms.unwrap_or(RETRY_MAX_MS) })
+        let poison = definitions().any(|d| d.retries_poison);
+        (failed || returned || poison).then(|| Retry {
+            failed,
+            returned,
+            poison,
+            min_ms,
+            max_ms: max_ms.unwrap_or(RETRY_MAX_MS),
+            multiplier: definitions().find_map(|d| d.retry_multiplier),
+        })
     }
 
     /// Where messages go that follow no binding of an exchange that does not say so itself.
@@ -179,6 +195,9 @@ fn merged_overflow(def: &QueueDef, by_policy: Option<Overflow>) -> Overflow {
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
     vhosts: HashMap<Arc<str>, [Vec<Arc<NamedPolicy>>; 2]>,
+    /// Those that apply to topics, for the virtual hosts that have any.
+    topics: HashMap<Arc<str>, Vec<Arc<NamedPolicy>>>,
+    have_forwarded: bool,
 }
 
 impl Policies {
@@ -223,6 +242,12 @@ impl Policies {
             list.insert(at, Arc::clone(&named));
             named
         });
+        self.have_forwarded |= named.iter().any(|n| n.policy.definition.forward_to.is_some());
+        let topics = lists[0].iter().filter(|named| named.policy.apply_to == ApplyTo::Topics);
+        match topics.cloned().collect::<Vec<_>>() {
+            topics if topics.is_empty() => self.topics.remove(&key.vhost),
+            topics => self.topics.insert(Arc::clone(&key.vhost), topics),
+        };
         if lists.iter().all(Vec::is_empty) {
             self.vhosts.remove(&key.vhost);
         }
@@ -232,6 +257,19 @@ impl Policies {
     /// Forgets the policies of a virtual host.
     pub fn forget_vhost(&mut self, vhost: &str) {
         self.vhosts.remove(vhost);
+        self.topics.remove(vhost);
+    }
+
+    /// False if no policy has ever had `forward-to`.
+    #[inline]
+    pub(crate) fn have_forwarded(&self) -> bool {
+        self.have_forwarded
+    }
+
+    /// Whether a policy can name this queue for dead letters or expired messages.
+    pub fn dead_letter_to(&self, vhost: &str, queue: &str) -> bool {
+        let mut all = self.vhosts.get(vhost).into_iter().flatten().flatten();
+        all.any(|named| named.policy.dead_letters_to(queue))
     }
 
     fn first(&self, vhost: &str, matches: impl Fn(&Policy) -> bool) -> Effective {
@@ -251,6 +289,16 @@ impl Policies {
     /// What applies to a queue.
     pub fn of_queue(&self, vhost: &str, def: &QueueDef) -> Effective {
         self.first(vhost, |policy| policy.matches_queue(def))
+    }
+
+    /// What would apply to a queue that the broker creates on demand.
+    pub fn of_new_queue(&self, vhost: &str, name: &str) -> Effective {
+        self.of_queue(vhost, &durable_queue(name))
+    }
+
+    /// The policy of a routing key at `amq.topic`.
+    pub fn of_topic(&self, vhost: &str, topic: &str) -> Option<Arc<NamedPolicy>> {
+        self.topics.get(vhost)?.iter().find(|named| named.policy.pattern.matches(topic)).cloned()
     }
 
     /// What applies to an exchange.

@@ -5,11 +5,15 @@
 //! such as `^(?!amq\.).*`, need backtracking, which can take for ever; so its steps are limited.
 
 use std::ops::Range;
+mod names;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use regex::{Regex, RegexBuilder};
 use thiserror::Error;
+
+pub use self::names::Names;
 
 /// The largest compiled pattern in bytes, so that a mistake in a pattern cannot exhaust the memory.
 const BYTES_MAX: usize = 1 << 20;

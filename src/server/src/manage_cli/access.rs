@@ -114,6 +114,8 @@ enum AppliesTo {
     Queues,
     /// Exchanges
     Exchanges,
+    /// Topics, for forward-to
+    Topics,
 }
 
 #[derive(Debug, Subcommand)]
@@ -287,6 +289,7 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
                 AppliesTo::All => "all",
                 AppliesTo::Queues => "queues",
                 AppliesTo::Exchanges => "exchanges",
+                AppliesTo::Topics => "topics",
             };
             let body = json!({
                 "pattern": pattern,

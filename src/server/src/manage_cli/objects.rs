@@ -222,7 +222,17 @@ pub(super) fn list_path(path: &str, vhost: Option<&str>) -> String {
 
 /// Arguments of queues and settings of policies that are text, whatever they look like. Those of
 /// queues have `x-` before them.
-const TEXTS: [&str; 3] = ["alternate-exchange", "dead-letter-exchange", "dead-letter-routing-key"];
+const TEXTS: [&str; 6] = [
+    "alternate-exchange",
+    "dead-letter-exchange",
+    "dead-letter-queue",
+    "dead-letter-routing-key",
+    "expiry-queue",
+    "last-value-key",
+];
+
+/// The setting of policies whose value is a list in JSON.
+const LIST: &str = "forward-to";
 
 /// Arguments of a queue like `x-max-length=1000`, or settings of a policy. Where text is not
 /// expected, what is a number or a boolean in JSON is one here.
@@ -242,9 +252,11 @@ fn typed(
     may_be: impl Fn(&str) -> bool,
 ) -> Result<Map<String, Value>, ManageError> {
     let mut arguments = texts(pairs)?;
-    for (_, value) in arguments.iter_mut().filter(|(key, _)| may_be(key)) {
+    for (key, value) in arguments.iter_mut().filter(|(key, _)| may_be(key)) {
         let typed = value.as_str().and_then(|text| serde_json::from_str::<Value>(text).ok());
-        if let Some(typed) = typed.filter(|typed| typed.is_number() || typed.is_boolean()) {
+        if let Some(typed) =
+            typed.filter(|typed| typed.is_number() || typed.is_boolean() || key == LIST)
+        {
             *value = typed;
         }
     }

@@ -90,7 +90,10 @@ async fn answer(
     let document = form::from_request(content_type, body)?;
     let (definitions, shown) = (api.definitions()?, vhost.clone());
     // In a task of its own, so that it completes even if the client disconnects.
-    let importing = request::spawn(async move { definitions.import(document, vhost).await });
+    let user = Arc::clone(&caller.user);
+    let importing = request::spawn(async move {
+        definitions.apply(definitions.plan(document, vhost).await?.on_behalf_of(user)).await
+    });
     let left_out = importing.await.map_err(|_| ApiError::Unavailable)??;
     let (user, vhost) = (caller.user.name(), shown);
     tracing::info!(%user, vhost, left_out = left_out.len(), "definitions imported");

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use isthmus_broker::{Settings, Topology};
+use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{Destination, SettingKind, Value};
 
 use super::super::view::View;
@@ -165,7 +166,9 @@ impl Sample {
         // More than are named, so that a queue is found again that others have overtaken.
         queues.truncate(10 * NAMED_MAX);
         for queue in &mut queues {
-            queue.gets_dead_letters = gets_dead_letters(queue, &view.topology, &dead);
+            queue.gets_dead_letters = &*queue.name == DEAD_LETTER_QUEUE
+                || view.policies.dead_letter_to(&queue.vhost, &queue.name)
+                || gets_dead_letters(queue, &view.topology, &dead);
         }
         Sample {
             at,

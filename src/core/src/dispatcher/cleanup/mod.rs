@@ -7,6 +7,7 @@
 
 mod deleted_queues;
 mod departures;
+mod idle_queues;
 mod reconnects;
 
 use std::collections::{BTreeSet, VecDeque};

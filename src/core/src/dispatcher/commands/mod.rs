@@ -176,7 +176,7 @@ impl Dispatcher {
 
     fn execute_now(&mut self, ledger: &Ledger, id: SessionId, command: Command) {
         if let Some((token, error)) =
-            self.catalog.refuse_foreign_subscription(&self.sessions, ledger, id, &command)
+            self.catalog.refuse_access(&self.sessions, ledger, id, &command)
         {
             return self.sessions.answer(&mut self.turn, id, token, Err(error));
         }

@@ -15,6 +15,12 @@ use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::topology::{Declarer, is_of_definitions};
 use crate::topology::TopologyError;
 
+/// Whether a JMS consumer declares its own queue.
+fn is_for_consumer(change: &TopologyChange) -> bool {
+    let TopologyChange::DeclareQueueFor { def, uses } = change else { return false };
+    uses.iter().any(|each| matches!(each, Use::Queue(Action::Read, name) if *name == def.name))
+}
+
 impl Dispatcher {
     /// Declares, binds, looks up or deletes.
     pub(super) fn change_topology(
@@ -36,6 +42,7 @@ impl Dispatcher {
         if is_of_definitions(&change) {
             self.catalog.begin_change(id);
         }
+        let is_for_consumer = is_for_consumer(&change);
         let result = match self.sessions.vhost_of(id) {
             Ok(vhost) => {
                 if self.declarations().unbind_some(ledger, id, &vhost, &change) {
@@ -48,6 +55,11 @@ impl Dispatcher {
             }
             Err(error) => Err(error),
         };
+        if let Ok(Reply::Queue { name, is_new: true, .. }) = &result
+            && let Ok((queue, _)) = self.catalog.usable_queue(&self.sessions, id, name)
+        {
+            self.topology_editor().bind_virtual_topic(queue, is_for_consumer);
+        }
         self.catalog.end_change(&mut self.turn, facts);
         // The consumers of a deleted queue hear of it first.
         self.clean_up_deleted_queues();

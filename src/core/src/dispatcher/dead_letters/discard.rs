@@ -54,7 +54,7 @@ impl DeadLetters<'_> {
 
     /// Whether any message of `run` is dead-lettered when it leaves its queue for this cause.
     pub(super) fn dead_letters_any(&self, id: QueueId, run: &MessageRun, cause: Cause) -> bool {
-        self.queues.get(id).is_some_and(|queue| queue.options().dead_letter_exchange.is_some())
+        self.queues.get(id).is_some_and(|queue| queue.has_target_for(cause))
             || self.fallback_takes(id, run, cause)
     }
 
@@ -95,7 +95,7 @@ impl DeadLetters<'_> {
             if self.turn.is_budget_spent() {
                 return self.queues.postpone_queue(id);
             }
-            let moves = options.dead_letter_exchange.is_some();
+            let moves = queue.has_dead_letter_target();
             let excess = options.length_max.map_or(0, |max| queue.ready.len().saturating_sub(max));
             let bytes_over = options.bytes_max.is_some_and(|max| queue.ready_bytes > max);
             let excess = excess.max(u64::from(bytes_over && !queue.ready.is_empty()));
@@ -123,7 +123,7 @@ impl DeadLetters<'_> {
         let (mut at, end) = (first, first + len);
         while at < end {
             let Some(queue) = self.queues.get(id) else { return };
-            if queue.options().dead_letter_exchange.is_none() && !self.has_fallback(queue, cause) {
+            if !queue.has_target_for(cause) && !self.has_fallback(queue, cause) {
                 return self.drop_range(id, at, end - at, cause.reason());
             }
             let Some(part) = queue.find(ledger, at, end - at) else {

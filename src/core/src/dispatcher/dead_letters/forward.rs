@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::jms::DEAD_LETTER_QUEUE;
 use isthmus_model::{Annotations, DeathReason, DiscardReason, QueueId, Time, attributes};
 
 use super::deaths::is_cycle;
@@ -17,7 +18,8 @@ use crate::topology::SERVICE_QUEUE_PREFIX;
 const COPIED_BYTES_MAX: u64 = 512 << 20;
 
 impl DeadLetters<'_> {
-    /// Publishes one message to the dead-letter exchange of its queue, or to the fallback for JMS.
+    /// Moves one message to the first that takes it: its queue's dead-letter exchange, the queue that
+    /// its policy names, or the fallback for JMS.
     pub(crate) fn dead_letter(
         &mut self,
         id: QueueId,
@@ -38,6 +40,7 @@ impl DeadLetters<'_> {
         let Some(queue) = self.queues.get(id) else { return };
         let may_hold = from != Origin::Publisher && queue.holds_unroutable(cause);
         let mut annotations = self.with_death(run, queue, reason);
+        annotations.exchange.take_if(|_| queue.prefers_expiry_queue(cause));
         let vhost = Arc::clone(&queue.vhost);
         // CC and BCC keys count unless the queue replaces the routing key.
         let record = &run.batch.records[run.record as usize];
@@ -51,12 +54,18 @@ impl DeadLetters<'_> {
             Some(_) => self.dead_letter_targets(&vhost, run, &annotations, keeps_keys, may_return),
             None => Err(reason.into()),
         };
+        if routed.is_err()
+            && let Some(named) = self.route_to_named_queue(id, run, cause, &mut annotations)
+        {
+            routed = Ok(Targets { queues: vec![named], ..Targets::default() });
+        }
         if may_hold && matches!(routed, Err(DiscardReason::DeadLetterUnroutable)) {
             return self.hold_dead_letter(id, run, cause);
         }
         if routed.is_err()
             && self.fallback_takes(id, run, cause)
-            && let Some(fallback) = self.route_to_fallback(&vhost, run, &mut annotations)
+            && let Some(fallback) =
+                self.route_to_queue(&vhost, DEAD_LETTER_QUEUE, run, &mut annotations)
         {
             routed = Ok(Targets { queues: vec![fallback], ..Targets::default() });
         }

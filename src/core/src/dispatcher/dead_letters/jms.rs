@@ -21,8 +21,10 @@ impl DeadLetters<'_> {
         let applies = match cause {
             // Whoever has set an exchange wants poison messages kept, on an upgraded broker too.
             Cause::Poison => {
-                self.turn.jms_dead_letters || queue.options().dead_letter_exchange.is_some()
+                queue.has_jms_dead_letters(self.turn) || queue.has_dead_letter_target()
             }
+            Cause::Plain(DeathReason::DeliveryLimit) => queue.retries_poison(),
+            Cause::Plain(DeathReason::Expired) if queue.discards_expired() => false,
             Cause::Plain(DeathReason::Expired) | Cause::FullWhenDue => self.turn.jms_dead_letters,
             Cause::Plain(_) => false,
         };
@@ -50,7 +52,7 @@ impl DeadLetters<'_> {
             };
             record.flags.has(RecordFlags::DURABLE)
                 && match cause {
-                    Cause::Poison => true,
+                    Cause::Poison | Cause::Plain(DeathReason::DeliveryLimit) => true,
                     Cause::FullWhenDue => is_jms(),
                     // An operator sets a queue's time to live to get rid of messages.
                     Cause::Plain(_) => {
@@ -60,17 +62,18 @@ impl DeadLetters<'_> {
         })
     }
 
-    /// Addresses a dead letter to the fallback, and returns that queue. It is created if necessary.
-    pub(super) fn route_to_fallback(
+    /// Addresses a dead letter to a queue, and returns that queue. It is created if necessary.
+    pub(super) fn route_to_queue(
         &mut self,
         vhost: &Arc<str>,
+        name: &str,
         run: &MessageRun,
         annotations: &mut Annotations,
     ) -> Option<QueueId> {
-        let id = self.topology_editor().ensure_durable_queue(vhost, DEAD_LETTER_QUEUE)?;
+        let id = self.topology_editor().ensure_durable_queue(vhost, name)?;
         self.catalog.ensure_policies(self.turn, self.queues, id);
         annotations.exchange = Some("".into());
-        annotations.routing_key = Some(DEAD_LETTER_QUEUE.into());
+        annotations.routing_key = Some(name.into());
         let expires_at = run.expires_at(0, None);
         if expires_at != Time::NEVER && self.turn.logs_attributes {
             let ms = Value::Int(expires_at.as_millis().cast_signed());

@@ -10,6 +10,7 @@ mod expiry;
 mod forward;
 mod held;
 mod jms;
+mod named;
 
 use isthmus_model::DeathReason;
 

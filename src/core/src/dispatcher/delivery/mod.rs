@@ -8,6 +8,8 @@ mod annotate;
 mod choose;
 mod deliver;
 mod fair;
+mod last_values;
+mod poison;
 mod purge;
 mod rejections;
 mod retention;

@@ -10,7 +10,6 @@ use isthmus_model::{
 
 use super::Deliverer;
 use crate::Ledger;
-use crate::dispatcher::dead_letters::Cause;
 use crate::dispatcher::queues::{Checkout, Holder, Need, QueueEffect};
 use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::stats::Warning;
@@ -217,9 +216,7 @@ impl Deliverer<'_> {
                 }
                 self.dead_letters().discard_range(ledger, id, first, len, DeathReason::Expired);
             }
-            Outcome::DeadLetter(_) => {
-                self.dead_letters().discard_range(ledger, id, first, len, Cause::Poison)
-            }
+            Outcome::DeadLetter(failure) => self.settle_poison(ledger, id, first, len, failure),
         }
     }
 
@@ -232,8 +229,21 @@ impl Deliverer<'_> {
         first: Sequence,
         len: u64,
     ) {
-        let Some(queue) = self.queues.get(id) else { return };
         let retry = self.retry_of(ledger, id).filter(|retry| retry.failed);
+        self.requeue_within_limit(ledger, id, first, len, retry, false);
+    }
+
+    /// The same with the delays of `retry`.
+    pub(super) fn requeue_within_limit(
+        &mut self,
+        ledger: &Ledger,
+        id: QueueId,
+        first: Sequence,
+        len: u64,
+        retry: Option<Retry>,
+        is_poison: bool,
+    ) {
+        let Some(queue) = self.queues.get(id) else { return };
         let has_limit = queue.options().delivery_limit.is_some() && !self.lacks_dead_letters(id);
         if !has_limit && retry.is_none() {
             return self.requeue_counted(ledger, id, first, len, None);
@@ -252,11 +262,14 @@ impl Deliverer<'_> {
             at += alike;
             let failed = u64::from(count) + 1;
             if !has_limit || queue.options().delivery_limit.is_none_or(|limit| failed <= limit) {
+                if let Some(retry) = retry.filter(|_| is_poison) {
+                    self.note_redelivery_delay(ledger, id, from, alike, retry.delay_ms(failed));
+                }
                 let lease = retry.map(|retry| retry.lease(self.turn.clock.log, failed));
                 self.requeue_counted(ledger, id, from, alike, lease);
                 continue;
             }
-            if queue.options().dead_letter_exchange.is_none() {
+            if !queue.has_dead_letter_target() && !queue.retries_poison() {
                 let undeliverable = &mut queue.rare_mut().undeliverable;
                 *undeliverable += alike;
                 let total = *undeliverable;
@@ -312,7 +325,7 @@ impl Deliverer<'_> {
 
     /// When messages of a queue are tried again that come back. Before every member of the cluster reads
     /// what that needs, it is at once.
-    fn retry_of(&self, ledger: &Ledger, id: QueueId) -> Option<Retry> {
+    pub(super) fn retry_of(&self, ledger: &Ledger, id: QueueId) -> Option<Retry> {
         let retry = self.queues.get(id)?.rare()?.retry?;
         check_leases(ledger).is_ok().then_some(retry)
     }

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::{Annotations, DiscardReason, QueueId};
+use isthmus_model::{Annotations, DiscardReason, QueueId, RecordFlags};
 
 use super::{Delays, Ingress};
 use crate::dispatcher::dead_letters::Cause;
@@ -113,10 +113,15 @@ impl Ingress<'_> {
         // As with dead letters, a replaced routing key is the only one.
         let more = if key == own { head.more_keys() } else { Vec::new() };
         let keys: Vec<&str> = std::iter::once(key).chain(more.iter().map(|k| &**k)).collect();
+        if exchange.is_empty() && record.flags.has(RecordFlags::MANDATORY) {
+            self.topology_editor().restore_idle_queue(&vhost, key);
+        }
         let mut routes = Vec::new();
         // If it fails, the exchange is being deleted.
         let _ = self.catalog.topology().route_now(&vhost, exchange, &keys, &mut head, &mut routes);
-        let marks = self.router().end_routing(head, &routes);
+        let copies = self.router().forward(&vhost, (exchange, key), &mut head, &mut routes);
+        let mut marks = self.router().end_routing(head, &routes);
+        marks.readdress(copies.as_ref().map_or(&[], |copies| &copies.addresses));
         if routes.is_empty() {
             self.stats.counters.unroutable += 1;
             self.stats.count_discards(DiscardReason::Unroutable, 1);

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use isthmus_model::{
     Annotations, Batch, CommandError, Enqueue, EnqueueOptions, Enqueued, PublishRefusal, QueueId,
-    Reply, Sequence, SessionId, Time,
+    RecordFlags, Reply, Sequence, SessionId, Time,
 };
 
 use super::Ingress;
 use crate::answers::Answer;
 use crate::dedup::{DedupKey, DedupScope};
 use crate::dispatcher::queues::QueueEffect;
-use crate::dispatcher::routing::{Admission, Checks, add_placement};
+use crate::dispatcher::routing::{Admission, Checks, Targets, add_placement};
 use crate::dispatcher::turn::{check_leases, storable};
 use crate::leases::{Lease, LeasedRun};
 use crate::{Fact, Ledger, MessageRun, Placement};
@@ -28,10 +28,10 @@ const ANSWER_BYTES: u64 = 50;
 #[derive(Default)]
 struct Draft {
     placements: Vec<Placement>,
-    /// Their sequences: the first, how many, and the lease by which they are hidden.
-    runs: Vec<(Sequence, u64, Option<Lease>)>,
+    /// Their queue, their first sequence, how many, and the lease by which they are hidden.
+    runs: Vec<(QueueId, Sequence, u64, Option<Lease>)>,
     answers: Vec<(DedupKey, Answer)>,
-    marked: Vec<(Sequence, Arc<Annotations>)>,
+    marked: Vec<(QueueId, Sequence, Arc<Annotations>)>,
 }
 
 impl Ingress<'_> {
@@ -89,7 +89,10 @@ impl Ingress<'_> {
             let duplicate_of = Some(known.message_id);
             return Ok(Enqueued { sequence: known.sequence, duplicate_of });
         }
-        let by_header = match self.router().admit(id, batch, record, 1, Checks::All) {
+        let copies = self.forward_enqueued(id, batch, record)?;
+        let is_kept = copies.as_ref().is_none_or(|copies| copies.queues.contains(&id));
+        let checks = if is_kept { Checks::All } else { Checks::DuplicatesOnly };
+        let by_header = match self.router().admit(id, batch, record, 1, checks) {
             Admission::Admitted { key, .. } => key,
             Admission::Duplicate => {
                 self.stats.count_duplicate();
@@ -109,10 +112,11 @@ impl Ingress<'_> {
 
         let until = (options.delay_ms > 0).then(|| end_of_delay(now, options.delay_ms.into()));
         let lease = until.map(|until| Lease::of_nobody(until, false));
-        let (sequence, is_durable) = self.place_one(id, batch, record, lease, draft);
-        if is_durable && lease.is_none() {
-            self.queues.note_group(self.turn, id, batch, message, sequence);
+        let run = self.one_run(batch, record);
+        if let Some(copies) = &copies {
+            self.place_copies(id, &run, copies, lease, draft);
         }
+        let sequence = if is_kept { self.place_one(id, run, lease, draft) } else { 0 };
         if let Some(by_header) = by_header {
             self.routing.remember(self.turn, &by_header, message);
         }
@@ -121,9 +125,9 @@ impl Ingress<'_> {
             let answer = Answer { until, message_id: identity.message_id, sequence };
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.leased_mut().answers.remember(key, answer);
-            }
-            if is_durable {
-                draft.answers.push((key, answer));
+                if queue.is_durable() && message.flags.has(RecordFlags::DURABLE) {
+                    draft.answers.push((key, answer));
+                }
             }
         }
         Ok(Enqueued { sequence, duplicate_of: None })
@@ -135,44 +139,98 @@ impl Ingress<'_> {
         MessageRun { annotations, ..self.turn.new_run(batch, record, 1) }
     }
 
-    /// Accepts an admitted message; returns its sequence, and whether it goes into the log. If not, it is
-    /// in its queue at once.
+    /// The queues that get a message for queue `id`, if its policy forwards.
+    fn forward_enqueued(
+        &mut self,
+        id: QueueId,
+        batch: &Batch,
+        record: u32,
+    ) -> Result<Option<Targets>, PublishRefusal> {
+        let queue = self.queues.get(id).filter(|queue| {
+            queue.policies().definition().is_some_and(|policy| policy.forward_to.is_some())
+        });
+        let Some(vhost) = queue.map(|queue| Arc::clone(&queue.vhost)) else { return Ok(None) };
+        let (mut message, mut queues) = (self.turn.routed(batch, record), vec![id]);
+        let copies = self.router().forward(&vhost, ("", ""), &mut message, &mut queues);
+        let mut marks = self.router().end_routing(message, &queues);
+        marks.readdress(copies.as_ref().map_or(&[], |copies| &copies.addresses));
+        if self.router().is_any_full(&queues, batch, record, Checks::All) {
+            return Err(PublishRefusal::Full);
+        }
+        Ok(Some(Targets { queues, marks }))
+    }
+
+    /// Puts a message into the queues that `source` forwards it to.
+    fn place_copies(
+        &mut self,
+        source: QueueId,
+        run: &MessageRun,
+        copies: &Targets,
+        lease: Option<Lease>,
+        draft: &mut Draft,
+    ) {
+        for id in copies.queues.iter().copied().filter(|id| *id != source) {
+            match self.router().admit(id, &run.batch, run.record, 1, Checks::DuplicatesOnly) {
+                Admission::Admitted { key, .. } => {
+                    let annotations = copies.marks.of(id).cloned();
+                    self.place_one(id, MessageRun { annotations, ..run.clone() }, lease, draft);
+                    self.queues.mark_dirty(id);
+                    if let Some(key) = key {
+                        self.routing.remember(
+                            self.turn,
+                            &key,
+                            &run.batch.records[run.record as usize],
+                        );
+                    }
+                }
+                Admission::Duplicate => self.stats.count_duplicate(),
+                Admission::Full | Admission::NoQueue => {}
+            }
+        }
+    }
+
+    /// Accepts an admitted message, and returns its sequence. Unless it goes into the log, it is in its
+    /// queue at once.
     fn place_one(
         &mut self,
         id: QueueId,
-        batch: &Arc<Batch>,
-        record: u32,
+        run: MessageRun,
         lease: Option<Lease>,
         draft: &mut Draft,
-    ) -> (Sequence, bool) {
-        let run = self.one_run(batch, record);
-        let Some(queue) = self.queues.get_mut(id) else { return (0, false) };
-        let Some(placement) = queue.accept(batch, record, 1) else {
+    ) -> Sequence {
+        let Some(queue) = self.queues.get_mut(id) else { return 0 };
+        let Some(placement) = queue.accept(&run.batch, run.record, 1) else {
             let first = queue.next;
             match lease {
                 Some(lease) => queue.enqueue_volatile_hidden(run, lease),
                 None => queue.enqueue_volatile(run),
             }
-            return (first, false);
+            return first;
         };
         let first = placement.first;
         add_placement(&mut draft.placements, placement);
-        draft.marked.extend(run.annotations.map(|marked| (first, marked)));
-        match draft.runs.last_mut() {
-            Some((at, len, same)) if *at + *len == first && *same == lease => *len += 1,
-            _ => draft.runs.push((first, 1, lease)),
+        if lease.is_none() {
+            let message = &run.batch.records[run.record as usize];
+            self.queues.note_group(self.turn, id, &run.batch, message, first);
         }
-        (first, true)
+        draft.marked.extend(run.annotations.map(|marked| (id, first, marked)));
+        match draft.runs.last_mut() {
+            Some((queue, at, len, same)) if (*queue, *at + *len, *same) == (id, first, lease) => {
+                *len += 1;
+            }
+            _ => draft.runs.push((id, first, 1, lease)),
+        }
+        first
     }
 
     /// Writes the facts of one request, and what happens once they are committed.
     fn log_enqueued(&mut self, id: QueueId, batch: &Arc<Batch>, draft: Draft) {
         let Draft { placements, runs, answers, marked } = draft;
         self.turn.log_routed(batch, placements, None, Vec::new());
-        for (sequence, annotations) in marked {
+        for (id, sequence, annotations) in marked {
             self.turn.log_marked(annotations, vec![(id, sequence, 1)]);
         }
-        for (first, len, lease) in runs {
+        for (id, first, len, lease) in runs {
             match lease {
                 None => {
                     self.turn.proposals.after_next(QueueEffect::Ready { queue: id, first, len })

@@ -241,6 +241,10 @@ impl Ingress<'_> {
         if route.is_duplicate {
             return self.drop_duplicate(routed);
         }
+        if route.copies.is_some() && self.router().is_any_full(queues, batch, record, routed.checks)
+        {
+            return routed.refuse(batch, record, len, PublishRefusal::Full);
+        }
         // A message that no queue takes is retained all the same.
         let target = route.retain_at.as_ref();
         let target =
@@ -336,9 +340,8 @@ impl Ingress<'_> {
 
     /// Dead-letters a message that a full queue refuses, if the queue is to do so.
     pub(super) fn dead_letter_refused(&mut self, id: QueueId, run: &MessageRun) {
-        let options = self.queues.get(id).map(|q| q.options());
-        if options.is_some_and(|o| {
-            o.overflow == Overflow::RejectPublishDlx && o.dead_letter_exchange.is_some()
+        if self.queues.get(id).is_some_and(|queue| {
+            queue.options().overflow == Overflow::RejectPublishDlx && queue.has_dead_letter_target()
         }) {
             self.dead_letters().dead_letter(
                 id,
@@ -369,9 +372,7 @@ impl Ingress<'_> {
         if let Some(mark) = &routed.mark {
             let run = (id, first, u64::from(len));
             match routed.marked.last_mut() {
-                Some((last, runs)) if (&last.mark, last.stamp) == (&mark.mark, mark.stamp) => {
-                    runs.push(run)
-                }
+                Some((last, runs)) if Arc::ptr_eq(last, mark) || last == mark => runs.push(run),
                 _ => routed.marked.push((Arc::clone(mark), vec![run])),
             }
         }

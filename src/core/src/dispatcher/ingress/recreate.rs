@@ -24,6 +24,11 @@ impl Ingress<'_> {
         let (mark, facts) = (self.turn.proposals.mark(), self.turn.proposals.facts_len());
         self.catalog.begin_change(session);
         let declared = self.declarations().declare_sticky_queue(ledger, vhost, def);
+        if let Ok(Reply::Queue { name, is_new: true, .. }) = &declared
+            && let Ok(queue) = self.catalog.topology().queue(vhost, name).map(|entry| entry.id)
+        {
+            self.topology_editor().bind_virtual_topic(queue, false);
+        }
         self.catalog.end_change(self.turn, facts);
         self.sessions.follow_facts_since(self.turn, mark, session);
         matches!(declared, Ok(Reply::Queue { is_new: true, .. }))

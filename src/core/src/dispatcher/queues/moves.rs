@@ -17,16 +17,14 @@ impl Queues {
     pub(crate) fn effective_outcome(&self, turn: &Turn, id: QueueId, outcome: Outcome) -> Outcome {
         let Outcome::DeadLetter(failure) = outcome else { return outcome };
         // A dead letter that fails again has nowhere to go, so it stays for other consumers.
-        let is_last_stop = self.table.get(&id).is_some_and(|queue| {
-            &*queue.def.name == DEAD_LETTER_QUEUE && queue.options().dead_letter_exchange.is_none()
-        });
+        let Some(queue) = self.table.get(&id) else { return outcome };
+        let is_last_stop = &*queue.def.name == DEAD_LETTER_QUEUE && !queue.has_dead_letter_target();
+        let is_jms = queue.has_jms_dead_letters(turn);
         match failure {
-            Failure::Undeliverable { delivery_failed }
-                if is_last_stop || !turn.jms_dead_letters =>
-            {
+            Failure::Undeliverable { delivery_failed } if is_last_stop || !is_jms => {
                 Outcome::Modify { delivery_failed, undeliverable_here: true }
             }
-            Failure::Poison if is_last_stop && turn.jms_dead_letters => {
+            Failure::Poison | Failure::Duplicate if is_last_stop && is_jms => {
                 Outcome::Modify { delivery_failed: true, undeliverable_here: true }
             }
             _ => outcome,
@@ -38,16 +36,18 @@ impl Queues {
     pub(crate) fn is_move(&self, turn: &Turn, settlement: &Settlement) -> bool {
         match self.effective_outcome(turn, settlement.queue, settlement.outcome) {
             Outcome::Reject => self.moves_from(settlement.queue),
-            Outcome::DeadLetter(_) => turn.jms_dead_letters || self.moves_from(settlement.queue),
+            Outcome::DeadLetter(_) => self.table.get(&settlement.queue).is_some_and(|queue| {
+                queue.has_jms_dead_letters(turn) || queue.has_dead_letter_target()
+            }),
             _ => false,
         }
     }
 
     /// Whether messages that leave a queue without being accepted are moved.
     fn moves_from(&self, id: QueueId) -> bool {
-        self.table.get(&id).is_some_and(|queue| {
-            queue.delays.is_some() || queue.options().dead_letter_exchange.is_some()
-        })
+        self.table
+            .get(&id)
+            .is_some_and(|queue| queue.delays.is_some() || queue.has_dead_letter_target())
     }
 
     /// Whether messages may leave a queue now other than by being accepted. If not, the queue is served

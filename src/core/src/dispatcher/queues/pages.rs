@@ -252,12 +252,13 @@ impl Queues {
         let mut needed: IdSet<PageKey> = IdSet::default();
         for s in settlements {
             let Some(queue) = self.table.get(&s.queue) else { continue };
-            let has_exchange = queue.options().dead_letter_exchange.is_some();
+            let has_target = queue.has_dead_letter_target();
             let may_move = match self.effective_outcome(turn, s.queue, s.outcome) {
-                Outcome::Reject => has_exchange,
-                Outcome::DeadLetter(_) => has_exchange || turn.jms_dead_letters,
+                Outcome::Reject => has_target,
+                Outcome::DeadLetter(_) => has_target || queue.has_jms_dead_letters(turn),
                 Outcome::Requeue | Outcome::Modify { delivery_failed: true, .. } => {
-                    has_exchange && queue.options().delivery_limit.is_some()
+                    (has_target || queue.retries_poison())
+                        && queue.options().delivery_limit.is_some()
                 }
                 Outcome::Accept | Outcome::Modify { .. } => false,
             };

@@ -10,6 +10,7 @@ use isthmus_model::{
 
 use super::attributes::with_attributes;
 use super::checkouts::Checkouts;
+use super::idle::Idle;
 use super::keys::Keys;
 use super::leased::{Attempt, Leased};
 use super::ready::Ready;
@@ -141,6 +142,8 @@ pub(crate) struct RareState {
     pub(crate) has_expired: bool,
     /// If the queue itself expires when it is unused.
     pub(crate) expiry: Option<Expiry>,
+    /// If the queue expires when it is empty and unused.
+    pub(super) idle: Option<Idle>,
     /// Recalls of retained messages that wait for room, with their sessions, in order.
     pub(crate) recalls: VecDeque<(SessionId, Box<RecallProgress>)>,
     /// What was set on it, if anything was.
@@ -290,6 +293,8 @@ impl Queue {
             rare.at_least_once = at_least_once;
             (rare.retry, rare.consumer_timeout_ms) = (retry, consumer_timeout_ms);
         }
+        self.ready
+            .set_last_value_header(policies.definition().and_then(|d| d.last_value_key.as_ref()));
         let options = (options != *self.def.options).then_some(options);
         self.policy_effects = (policies.are_any() || options.is_some())
             .then(|| Box::new(PolicyEffects { policies, options }));

@@ -1,12 +1,15 @@
 //! Which messages of a queue are ready, and in which order.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::successors;
+use std::sync::Arc;
 
 use isthmus_model::Sequence;
 
 use super::browsing::Browser;
 use super::cursors::Cursor;
 use super::group_line::GroupLine;
+use super::last_values::LastValues;
 use super::ranges::Ranges;
 use super::skipped::Skipped;
 
@@ -75,7 +78,7 @@ pub(crate) struct Ready {
     has_news: bool,
 }
 
-/// What queues need that have priorities, consumers that choose, or strict groups.
+/// What queues need that have priorities, consumers that choose, strict groups or last values.
 #[derive(Debug, Default)]
 struct More {
     /// Priorities above 0; none of them is empty.
@@ -85,6 +88,7 @@ struct More {
     /// Those of them that also see unsettled messages.
     browsers: BTreeMap<usize, Browser>,
     groups: Option<Box<GroupLine>>,
+    last_values: Option<Box<LastValues>>,
 }
 
 /// The ready messages of one priority.
@@ -119,6 +123,9 @@ impl Ready {
         if self.groups().is_some() {
             return self.requeue(priority, first, len);
         }
+        if let Some(values) = self.last_values_mut() {
+            values.came(first, len, true);
+        }
         self.len += len;
         self.has_news = true;
         let fresh = &mut self.level(priority).fresh;
@@ -133,6 +140,9 @@ impl Ready {
         if let Some(groups) = self.groups_mut() {
             groups.came(first, len);
             priority = 0;
+        }
+        if let Some(values) = self.last_values_mut() {
+            values.came(first, len, false);
         }
         self.len += len;
         self.has_news = true;
@@ -177,6 +187,9 @@ impl Ready {
         let Some(more) = &mut self.more else { return };
         if let Some(groups) = &mut more.groups {
             groups.left(first, len);
+        }
+        if let Some(values) = &mut more.last_values {
+            values.left(first, len);
         }
         more.browsers.values_mut().for_each(|browser| browser.taken(first, len));
         if priority > 0 && more.higher.get(&priority).is_some_and(Level::is_empty) {
@@ -259,6 +272,26 @@ impl Ready {
     pub(crate) fn take_at(&mut self, first: Sequence, len: u64) {
         let location = if self.groups().is_some() { Location::Returned } else { Location::Fresh };
         self.remove(Range { first, len, priority: 0, location });
+    }
+
+    /// The keys of its messages, if it is a last-value queue.
+    #[inline]
+    pub(crate) fn last_values_mut(&mut self) -> Option<&mut LastValues> {
+        self.more.as_mut()?.last_values.as_deref_mut()
+    }
+
+    /// Begins or ends to index messages by a header.
+    pub(super) fn set_last_value_header(&mut self, header: Option<&Arc<str>>) {
+        if self.last_values_mut().map(|values| &values.header) == header {
+            return;
+        }
+        let more = self.more.get_or_insert_default();
+        more.last_values = header.map(|header| {
+            let mut values = Box::new(LastValues::new(header));
+            let ranges = more.higher.values().chain([&self.lowest]).flat_map(Level::ranges);
+            ranges.for_each(|(first, len)| values.came(first, len, false));
+            values
+        });
     }
 
     // Consumers that choose.
@@ -475,6 +508,18 @@ impl Level {
     }
 
     /// All of it, in no order.
+    fn ranges(&self) -> impl Iterator<Item = (Sequence, u64)> + '_ {
+        let from = |place| self.skipped.as_ref()?.next_from(place);
+        let skipped = successors(from(0), move |(place, _, len)| from(place + len));
+        let returned = self.returned();
+        let returned = successors(returned.first(), |(first, len)| returned.next_from(first + len));
+        skipped
+            .map(|(_, first, len)| (first, len))
+            .chain(returned)
+            .chain(self.fresh.iter().copied())
+    }
+
+    /// The same, taken out.
     fn into_ranges(self) -> impl Iterator<Item = (Sequence, u64)> {
         let skipped = self.skipped.into_iter().flat_map(|skipped| skipped.into_ranges());
         let returned = self.returned.into_iter().flat_map(|returned| returned.into_ranges());

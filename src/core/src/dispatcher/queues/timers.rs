@@ -51,6 +51,7 @@ impl Queues {
 
     /// A queue is used: if it expires when unused, its time begins anew.
     pub(crate) fn mark_used(&mut self, turn: &Turn, id: QueueId) {
+        self.restart_idle_time(turn, id);
         let now = turn.clock.monotonic;
         let Some(queue) = self.table.get_mut(&id) else { return };
         let Some(expires_ms) = queue.options().expires_ms else { return };

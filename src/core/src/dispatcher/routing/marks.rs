@@ -35,7 +35,7 @@ impl Routing {
         marks
     }
 
-    /// The annotations of a moved message in `queue`, if a binding has marked that copy.
+    /// The annotations of a moved message in `queue`, if that copy is marked or forwarded.
     pub(super) fn remarked(
         &self,
         queues: &Queues,
@@ -43,9 +43,16 @@ impl Routing {
         old: &Annotations,
         queue: QueueId,
     ) -> Option<Arc<Annotations>> {
-        let Annotations { mark, stamp, .. } = &**marks.of(queue)?;
-        let marked_for = self.marked_for(queues, queue);
-        Some(Arc::new(Annotations { mark: mark.clone(), marked_for, stamp: *stamp, ..old.clone() }))
+        let Annotations { mark, stamp, exchange, routing_key, .. } = &**marks.of(queue)?;
+        let mut new = old.clone();
+        if mark.is_some() {
+            (new.mark, new.stamp) = (mark.clone(), *stamp);
+            new.marked_for = self.marked_for(queues, queue);
+        }
+        if routing_key.is_some() {
+            (new.exchange, new.routing_key) = (exchange.clone(), routing_key.clone());
+        }
+        Some(Arc::new(new))
     }
 
     /// Records the queue that a marked message leaves without a death.

@@ -6,6 +6,7 @@
 
 mod admission;
 mod dedup;
+mod forwarding;
 mod marks;
 mod moves;
 mod retained;

@@ -6,6 +6,7 @@ use isthmus_model::{Batch, Encodings, PublishRefusal, QueueId, Record, RecordFla
 
 use super::Router;
 use super::dedup::{DedupEntry, dedup_entry};
+use super::forwarding::Copies;
 use super::retained::RetainTarget;
 use crate::dedup::DedupScope;
 use crate::filtering::{Chance, Marks, Routed};
@@ -38,6 +39,8 @@ pub(crate) struct Route {
     pub(crate) dedup: Option<DedupEntry>,
     /// If its exchange retains it.
     pub(crate) retain_at: Option<RetainTarget>,
+    /// If a policy forwards it.
+    pub(crate) copies: Option<Box<Copies>>,
 }
 
 impl Route {
@@ -80,11 +83,15 @@ impl Router<'_> {
         if message.needs_stamp() || !batch.marks.is_empty() {
             message.set_apart();
         }
-        Route { len: message.alike() as usize, marks: self.end_routing(message, queues), ..route }
+        let (len, mut marks) = (message.alike() as usize, self.end_routing(message, queues));
+        if let Some(copies) = &route.copies {
+            marks.readdress(&copies.addresses);
+        }
+        Route { len, marks, ..route }
     }
 
     fn find_route(
-        &self,
+        &mut self,
         vhost: &Arc<str>,
         batch: &Batch,
         record: &Record,
@@ -138,7 +145,10 @@ impl Router<'_> {
         if self.catalog.has_dying() {
             queues.retain(|queue| !self.catalog.is_dying(*queue));
         }
-        if queues.is_empty() && record.flags.has(RecordFlags::MANDATORY) {
+        if !is_delayed && let Some(copies) = self.forward(vhost, (exchange, key), message, queues) {
+            route.retain_at.take_if(|_| !copies.reaches_own_topic);
+            route.copies = Some(copies);
+        } else if queues.is_empty() && record.flags.has(RecordFlags::MANDATORY) {
             return route.refused(PublishRefusal::Unroutable);
         }
         if is_delayed {

@@ -50,6 +50,10 @@ impl Sessions {
         self.table.contains_key(&id)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Session> {
+        self.table.values().map(Box::as_ref)
+    }
+
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.table.len()

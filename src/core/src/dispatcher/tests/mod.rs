@@ -19,6 +19,7 @@ mod filters;
 mod groups;
 mod holding;
 mod jms;
+mod jms_policies;
 mod leases;
 mod leases_model;
 mod lifetime;

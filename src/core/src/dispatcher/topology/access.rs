@@ -10,7 +10,7 @@ use isthmus_model::{
 
 use super::Catalog;
 use crate::Ledger;
-use crate::dispatcher::sessions::Sessions;
+use crate::dispatcher::sessions::{Session, Sessions};
 
 /// The queue that a command takes messages from or changes, and the command's token.
 fn target_of(command: &Command) -> Option<(Token, &Arc<str>)> {
@@ -31,28 +31,38 @@ fn target_of(command: &Command) -> Option<(Token, &Arc<str>)> {
 }
 
 impl Catalog {
-    /// The refusal of a command that uses another user's JMS subscription as a queue. Sessions of the
-    /// management API have no user, and pass.
-    pub(crate) fn refuse_foreign_subscription(
+    /// The refusal of a command that would reach a topic's messages through a queue.
+    pub(crate) fn refuse_access(
         &self,
         sessions: &Sessions,
         ledger: &Ledger,
         id: SessionId,
         command: &Command,
     ) -> Option<(Token, CommandError)> {
-        let (token, name) =
-            target_of(command).filter(|(_, name)| name.starts_with(JMS_SUBSCRIPTION_PREFIX))?;
-        let session = sessions.get(id).filter(|session| !session.user.is_empty())?;
+        let (token, name) = target_of(command)?;
+        let session = sessions.get(id)?;
+        let refusal = self.refuse_unreadable_topic(&session.vhost, name, command);
+        Some((token, refusal.or_else(|| self.refuse_foreign_subscription(ledger, session, name))?))
+    }
+
+    /// The refusal to use another user's JMS subscription as a queue. Sessions of the management API
+    /// have no user, and pass.
+    fn refuse_foreign_subscription(
+        &self,
+        ledger: &Ledger,
+        session: &Session,
+        name: &str,
+    ) -> Option<CommandError> {
+        if !name.starts_with(JMS_SUBSCRIPTION_PREFIX) || session.user.is_empty() {
+            return None;
+        }
         let queue = self.topology.queue(&session.vhost, name).ok()?;
         let owner = queue.def.arguments.get(JMS_SUBSCRIPTION_OWNER)?.as_str()?;
         if *owner == *session.user || !ledger.settings().is_enabled(Behaviour::PrivateSubscriptions)
         {
             return None;
         }
-        Some((
-            token,
-            CommandError::Refused(format!("subscription '{name}' belongs to another user")),
-        ))
+        Some(CommandError::Refused(format!("subscription '{name}' belongs to another user")))
     }
 
     /// A queue that the session may use.

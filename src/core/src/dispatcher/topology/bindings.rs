@@ -105,6 +105,7 @@ impl Declarations<'_> {
         self.check_destination(id, &def)?;
         self.check_rule(ledger, vhost, &def)?;
         let declared = self.catalog.topology.bind(vhost, &def)?;
+        self.topology_editor().replace_binding_by_name(vhost, &def);
         self.stats.advisories.note_binding(vhost, &def, Change::Bound);
         if declared == Declared::New && self.catalog.topology.is_durable(vhost, &def)? {
             let vhost = Arc::clone(vhost);

@@ -216,7 +216,7 @@ impl Declarations<'_> {
             consumers: queue.consumers.len() as u32,
             arguments: queue.def.arguments.clone(),
             options: Box::new(queue.options().clone()),
-            jms_dead_letters: self.turn.jms_dead_letters,
+            jms_dead_letters: queue.has_jms_dead_letters(self.turn),
         })))
     }
 

@@ -75,7 +75,7 @@ impl TopologyEditor<'_> {
 
     /// Deletes a queue that nobody needs any more. If it has very many bindings, others need not wait for
     /// all of them: it is gone for everybody, and they are removed in several turns.
-    fn delete_in_steps(&mut self, id: QueueId) {
+    pub(crate) fn delete_in_steps(&mut self, id: QueueId) {
         if !self.begin_deletion(id) {
             self.remove_queue(id);
         }
@@ -175,6 +175,9 @@ impl Declarations<'_> {
         if_unused: bool,
         if_empty: bool,
     ) -> Result<Reply, CommandError> {
+        if self.catalog.deletions.remove(&session).is_some_and(|id| !self.queues.contains(id)) {
+            return Ok(Reply::Messages(0));
+        }
         let id = match self.catalog.topology.queue_for(vhost, name, session) {
             Err(TopologyError::NotFound { .. }) => return Ok(Reply::Messages(0)),
             entry => entry?.id,
@@ -257,6 +260,7 @@ impl Declarations<'_> {
         let has_more = self.topology_editor().begin_deletion(queue);
         if has_more {
             self.catalog.deleting.insert(queue);
+            self.catalog.deletions.insert(id, queue);
         }
         has_more
     }
@@ -271,6 +275,9 @@ impl Declarations<'_> {
         match change {
             TopologyChange::DeleteQueue { name, if_unused, if_empty } => {
                 let entry = self.catalog.topology.queue_for(vhost, name, id).ok()?;
+                if self.catalog.deletions.get(&id).is_some_and(|begun| *begun != entry.id) {
+                    return None;
+                }
                 let queue = self.queues.get(entry.id)?;
                 let is_refused = (*if_unused && !queue.consumers.is_empty())
                     || (*if_empty && !queue.ready.is_empty());

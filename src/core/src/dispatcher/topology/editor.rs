@@ -7,6 +7,7 @@ use isthmus_model::{Lifetime, QueueDef, QueueId, SharedOptions, Table};
 use super::{DECLARATION_BYTES, TopologyEditor};
 use crate::dispatcher::advisories::Change;
 use crate::dispatcher::queues::Queue;
+use crate::policy::durable_queue;
 use crate::topology::{Declared, TopologyError, holding_queue};
 use crate::{Fact, Ledger};
 
@@ -109,16 +110,24 @@ impl TopologyEditor<'_> {
             Err(_) => {}
         }
         let id = self.catalog.next_queue;
-        let def = Arc::new(QueueDef {
-            name: name.into(),
-            lifetime: Lifetime::Durable,
-            auto_delete: false,
-            options: SharedOptions::default(),
-            arguments: Table::default(),
-        });
+        let def = Arc::new(durable_queue(name));
         self.catalog.topology.declare_queue(vhost, Arc::clone(&def), id).ok()?;
         self.add_queue(vhost, def);
         self.queues.make_sticky(self.turn, id);
+        self.bind_virtual_topic(id, false);
         Some(id)
+    }
+
+    /// Creates a queue again that `expires-when-empty` may have deleted while a message for it was
+    /// delayed.
+    pub(crate) fn restore_idle_queue(&mut self, vhost: &Arc<str>, name: &str) {
+        let entry = self.catalog.topology.queue(vhost, name).ok();
+        if entry.is_some_and(|entry| !self.catalog.is_dying(entry.id)) {
+            return;
+        }
+        let policies = self.catalog.policies.of_new_queue(vhost, name);
+        if policies.definition().is_some_and(|policy| policy.expires_when_empty_ms.is_some()) {
+            self.ensure_durable_queue(vhost, name);
+        }
     }
 }

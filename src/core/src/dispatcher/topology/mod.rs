@@ -18,10 +18,11 @@ mod policies;
 mod queue_names;
 mod search;
 mod settings;
+mod virtual_topics;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use isthmus_model::{CommandError, QueueId, SharedOptions};
+use isthmus_model::{CommandError, QueueId, SessionId, SharedOptions};
 
 use self::policies::PolicyRound;
 use self::queue_names::QueueNames;
@@ -59,6 +60,10 @@ pub(crate) struct Catalog {
     dying: BTreeSet<QueueId>,
     /// Those of them that a client is deleting. Its request removes their bindings.
     deleting: BTreeSet<QueueId>,
+    /// The queue that each such request began with. Its name may pass to a new queue meanwhile.
+    deletions: BTreeMap<SessionId, QueueId>,
+    /// Queues whose binding to a virtual topic may not match their policy.
+    rebinding: Vec<QueueId>,
     /// Queues that were deleted in the current step.
     deleted: VecDeque<Box<Queue>>,
     /// What the command that is being executed changes of the definitions.
@@ -100,6 +105,8 @@ impl Catalog {
             searches: Searches::default(),
             dying: BTreeSet::new(),
             deleting: BTreeSet::new(),
+            deletions: BTreeMap::new(),
+            rebinding: Vec::new(),
             deleted: VecDeque::new(),
             changing: None,
             changes: Vec::new(),
@@ -128,7 +135,10 @@ impl Catalog {
 
     /// Whether the next turn has policies to apply, bindings to remove or queues to clean up.
     pub(crate) fn has_work(&self) -> bool {
-        self.policy_round.is_under_way() || self.has_dying() || !self.deleted.is_empty()
+        self.policy_round.is_under_way()
+            || self.has_dying()
+            || !self.deleted.is_empty()
+            || !self.rebinding.is_empty()
     }
 
     /// A change of definitions is committed.

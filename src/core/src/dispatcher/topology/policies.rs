@@ -229,11 +229,15 @@ impl Catalog {
     }
 
     /// Applies the policies of a queue.
-    fn apply_queue_policies(&self, turn: &Turn, queues: &mut Queues, id: QueueId) {
+    fn apply_queue_policies(&mut self, turn: &Turn, queues: &mut Queues, id: QueueId) {
         let now = turn.clock.monotonic;
         let Some(queue) = queues.get_mut(id) else { return };
         let before = queue.options().expires_ms;
+        let had_topic = queue.topic_by_policy().is_some();
         queue.set_policies(self.policies.of_queue(&queue.vhost, &queue.def));
+        if had_topic || queue.topic_by_policy().is_some() {
+            self.rebinding.push(id);
+        }
         let expires_ms = queue.options().expires_ms;
         if expires_ms != before {
             let timer_at = expires_ms.map(|ms| now + Duration::from_millis(ms));
@@ -242,6 +246,7 @@ impl Catalog {
                 queues.wake_at(timer_at, id);
             }
         }
+        queues.restart_idle_time(turn, id);
         // Messages beyond a new limit are dropped at once.
         queues.mark_dirty(id);
     }

@@ -63,6 +63,7 @@ impl Declarations<'_> {
             SettingKind::Policy | SettingKind::OperatorPolicy => {
                 let policy = Policy::parse(key.kind, value)
                     .map_err(|error| CommandError::Invalid(error.to_string()))?;
+                policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)?;
                 check_policy(ledger, key.kind, &policy)
             }
             SettingKind::Permission | SettingKind::TopicPermission => {

@@ -40,6 +40,13 @@ pub(crate) struct SessionTransactions {
     account: Reservation,
 }
 
+impl SessionTransactions {
+    /// What they publish.
+    pub(super) fn batches(&self) -> impl Iterator<Item = &Arc<Batch>> {
+        self.open.values().flat_map(Transaction::batches)
+    }
+}
+
 /// What was asked for under a transaction since it began, or was last committed or rolled back.
 #[derive(Debug)]
 pub(crate) struct Transaction {

@@ -8,9 +8,10 @@ mod local;
 mod memory;
 mod two_phase;
 
+use std::iter::repeat;
 use std::sync::Arc;
 
-use isthmus_model::SessionId;
+use isthmus_model::{Batch, SessionId};
 
 use self::memory::TransactionMemory;
 use self::two_phase::TwoPhase;
@@ -50,6 +51,17 @@ impl Transactions {
     pub(crate) fn recover(ledger: &Ledger, bytes_max: u64) -> Transactions {
         let memory = TransactionMemory::new(bytes_max);
         Transactions { two_phase: TwoPhase::recover(ledger, &memory), memory }
+    }
+
+    /// What all open and prepared transactions publish, and in which virtual host.
+    pub(crate) fn batches<'t>(
+        &'t self,
+        sessions: &'t Sessions,
+    ) -> impl Iterator<Item = (&'t Arc<str>, &'t Arc<Batch>)> {
+        let local = sessions.iter().filter_map(|session| {
+            Some(repeat(&session.vhost).zip(session.transactions.as_ref()?.batches()))
+        });
+        local.flatten().chain(self.two_phase.batches())
     }
 
     /// See [`TwoPhase::forget_session`].

@@ -4,6 +4,7 @@
 //! [`crate::branches`] for what is stored.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::iter::repeat;
 use std::sync::Arc;
 
 use isthmus_model::{
@@ -109,6 +110,14 @@ impl TwoPhase {
             }
         }
         Ok(open)
+    }
+
+    /// What the open and the prepared branches publish, and in which virtual host.
+    pub(super) fn batches(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Batch>)> {
+        let open = self.open.iter();
+        let open = open.flat_map(|(key, open)| repeat(&key.vhost).zip(open.work.batches()));
+        let stored = self.stored.iter();
+        open.chain(stored.flat_map(|(key, stored)| repeat(&key.vhost).zip(&stored.branch.batches)))
     }
 
     fn state(&self, key: &BranchKey) -> Option<BranchState> {

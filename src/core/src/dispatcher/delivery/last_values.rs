@@ -1,0 +1,76 @@
+//! Last-value queues: of the ready messages with the same key, only the newest is kept.
+
+use std::sync::Arc;
+
+use isthmus_model::{DiscardReason, QueueId, Sequence, Value};
+
+use super::Deliverer;
+use crate::Ledger;
+use crate::dedup::DedupKey;
+use crate::dispatcher::routing::headers_of;
+use crate::topology::write_value;
+
+/// Messages whose keys are read between two checks of the turn's budget.
+const SLICE: u64 = 256;
+
+/// So many new messages count as one step. A turn must read more than publishers bring in one turn,
+/// or consumers would wait for as long as those go on.
+const NEW_IN_A_STEP: u64 = 8;
+
+fn key_of(value: &Value) -> Option<DedupKey> {
+    match (value, value.as_str()) {
+        (Value::Null, _) => None,
+        (_, Some(text)) => Some(DedupKey::of_bytes(text.as_bytes())),
+        (_, None) => {
+            let mut bytes = Vec::new();
+            write_value(value, &mut bytes);
+            Some(DedupKey::of_bytes(&bytes))
+        }
+    }
+}
+
+impl Deliverer<'_> {
+    /// Removes the messages that newer ones replace. Returns whether all keys are known, so that
+    /// messages may be delivered. If not, the queue is served again.
+    pub(crate) fn replace_old_values(&mut self, ledger: &Ledger, id: QueueId) -> bool {
+        loop {
+            let Some(queue) = self.queues.get_mut(id) else { return true };
+            let Some(values) = queue.ready.last_values_mut() else { return true };
+            let Some(next) = values.next_unread() else { return true };
+            let header = Arc::clone(&values.header);
+            let Some(part) = queue.find(ledger, next.first, next.len.min(SLICE)) else {
+                panic!("queue {id}: message {} is ready and nowhere", next.first);
+            };
+            if self.turn.is_budget_spent() {
+                self.queues.postpone_queue(id);
+                return false;
+            }
+            let Some(run) = self.queues.fetch(id, part) else {
+                self.queues.read_ahead_from(ledger, id, next.first);
+                return false;
+            };
+            let in_a_step = if next.is_new { NEW_IN_A_STEP } else { 1 };
+            self.turn.budget.add_steps(u64::from(run.len) / in_a_step + u64::from(!next.is_new));
+            let records = &run.batch.records[run.record as usize..][..run.len as usize];
+            for (sequence, record) in (run.first..).zip(records) {
+                let headers = headers_of(self.turn.options.encodings, &run.batch, record);
+                let key = headers.get(&header).and_then(key_of);
+                let values =
+                    self.queues.get_mut(id).and_then(|queue| queue.ready.last_values_mut());
+                if let Some(old) = values.and_then(|values| values.read(sequence, key, next.is_new))
+                {
+                    self.remove_replaced(ledger, id, old);
+                }
+            }
+        }
+    }
+
+    fn remove_replaced(&mut self, ledger: &Ledger, id: QueueId, sequence: Sequence) {
+        let Some(queue) = self.queues.get_mut(id) else { return };
+        let Some(range) = queue.ready.find(sequence) else { return };
+        queue.ready.remove(range);
+        queue.ready_bytes -= queue.find(ledger, sequence, 1).map_or(0, |part| part.body_bytes());
+        self.stats.count_discards(DiscardReason::Replaced, 1);
+        self.queues.remove_messages(self.turn, id, sequence, 1);
+    }
+}

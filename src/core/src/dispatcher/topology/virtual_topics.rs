@@ -1,0 +1,136 @@
+//! Binds the queues of virtual topics from their creation, by their name or by a policy.
+//!
+//! A binding by name is made without asking for anybody's permission, so it guards its queue: only
+//! users who may read the topic can consume from it. An ordinary binding to the same topic replaces it.
+
+use std::sync::Arc;
+
+use isthmus_model::jms::{TOPIC_EXCHANGE, TOPIC_REFUSED, binding_key, virtual_topic};
+use isthmus_model::{
+    BindingDef, Command, CommandError, Destination, Lifetime, Overflow, QueueId, Table,
+    TopologyChange, Value, attributes,
+};
+
+use super::{Catalog, DECLARATION_BYTES, TopologyEditor};
+use crate::Fact;
+use crate::dispatcher::queues::Queue;
+use crate::topology::Declared;
+
+/// The argument of the bindings that the broker makes, and its values.
+const BOUND_BY: &str = "x-virtual-topic";
+const BY_NAME: &str = "by-name";
+const BY_POLICY: &str = "by-policy";
+
+fn binding(queue: &Arc<str>, topic: &str, by: &str) -> BindingDef {
+    BindingDef {
+        source: TOPIC_EXCHANGE.into(),
+        destination: Destination::Queue(Arc::clone(queue)),
+        routing_key: binding_key(topic).into(),
+        arguments: Table(vec![(BOUND_BY.to_owned(), Value::String(by.to_owned()))]),
+    }
+}
+
+impl Queue {
+    /// The topic that its policy binds it to.
+    pub(super) fn topic_by_policy(&self) -> Option<&str> {
+        self.policies().definition()?.virtual_topic_prefix.as_ref()?.topic_of(&self.def.name)
+    }
+
+    /// The topic that its name binds it to. Whoever declared it may have no access to the topic, and
+    /// must neither get its messages as dead letters nor have its publishers refused.
+    fn topic_by_name(&self) -> Option<&str> {
+        let topic = virtual_topic(&self.def.name)?;
+        let is_plain = self.def.options.dead_letter_exchange.is_none()
+            && self.def.options.overflow == Overflow::DropHead
+            && self.attributes().is_none_or(|set| set.get(attributes::DEAD_LETTER_QUEUE).is_none())
+            && !matches!(self.def.lifetime, Lifetime::Exclusive(_));
+        is_plain.then_some(topic)
+    }
+}
+
+impl Catalog {
+    /// The bindings of a queue that the broker has made in this way.
+    fn bound_by(&self, vhost: &str, queue: &Arc<str>, by: &str) -> Vec<BindingDef> {
+        let all = self.topology.bindings_to(vhost, &Destination::Queue(Arc::clone(queue)));
+        let is_own =
+            |b: &&BindingDef| b.arguments.get(BOUND_BY).and_then(Value::as_str) == Some(by);
+        all.into_iter().flatten().filter(is_own).cloned().collect()
+    }
+
+    /// The refusal of a command that would get a virtual topic's messages without access to the topic.
+    pub(super) fn refuse_unreadable_topic(
+        &self,
+        vhost: &str,
+        queue: &Arc<str>,
+        command: &Command,
+    ) -> Option<CommandError> {
+        let topic = virtual_topic(queue)?;
+        let is_unchecked = match command {
+            Command::Attach(attach) => attach.arguments.get(TOPIC_REFUSED).is_some(),
+            Command::Take(_) => true,
+            Command::Topology { change, .. } => {
+                matches!(change, TopologyChange::SetQueueAttributes { .. })
+            }
+            _ => false,
+        };
+        (is_unchecked && !self.bound_by(vhost, queue, BY_NAME).is_empty()).then(|| {
+            CommandError::Refused(format!(
+                "queue '{queue}' collects the topic '{topic}': consume as a user with read access to \
+                 that topic, or have such a user bind the queue to it at '{TOPIC_EXCHANGE}'"
+            ))
+        })
+    }
+}
+
+impl TopologyEditor<'_> {
+    /// Binds a new queue to its virtual topic, if it has one. A consumer that `binds_itself` does so
+    /// with its own permissions.
+    pub(crate) fn bind_virtual_topic(&mut self, id: QueueId, binds_itself: bool) {
+        let Some(queue) = self.queues.get(id) else { return };
+        // A leader that reads only format 3 would not guard the queue.
+        let by_name = queue.topic_by_name().filter(|_| !binds_itself && self.routing.logs_stamps());
+        let def = match (queue.topic_by_policy(), by_name) {
+            (Some(topic), _) => binding(&queue.def.name, topic, BY_POLICY),
+            (None, Some(topic)) => binding(&queue.def.name, topic, BY_NAME),
+            (None, None) => return,
+        };
+        let (vhost, is_durable) = (Arc::clone(&queue.vhost), queue.is_durable());
+        if self.catalog.topology.bind(&vhost, &def) == Ok(Declared::New) && is_durable {
+            self.turn.proposals.add(Fact::Bind { vhost, def }, DECLARATION_BYTES);
+        }
+    }
+
+    /// Removes the binding by name that a user's binding replaces.
+    pub(super) fn replace_binding_by_name(&mut self, vhost: &Arc<str>, def: &BindingDef) {
+        let Destination::Queue(queue) = &def.destination else { return };
+        let Some(topic) = virtual_topic(queue) else { return };
+        let own = binding(queue, topic, BY_NAME);
+        if (&own.source, &own.routing_key) == (&def.source, &def.routing_key)
+            && def.arguments.get(BOUND_BY) != own.arguments.get(BOUND_BY)
+        {
+            self.remove_binding(vhost, own);
+        }
+    }
+
+    /// Updates the bindings of queues whose `virtual-topic-prefix` may have changed.
+    pub(crate) fn rebind_virtual_topics(&mut self) {
+        while let Some(id) = self.catalog.rebinding.pop() {
+            let queue = self.queues.get(id).filter(|_| !self.catalog.is_dying(id));
+            let Some(queue) = queue else { continue };
+            let (vhost, topic) = (Arc::clone(&queue.vhost), queue.topic_by_policy());
+            let mut outdated = self.catalog.bound_by(&vhost, &queue.def.name, BY_POLICY);
+            outdated.retain(|def| Some(&*def.routing_key) != topic);
+            if topic.is_some() {
+                outdated.extend(self.catalog.bound_by(&vhost, &queue.def.name, BY_NAME));
+            }
+            self.bind_virtual_topic(id, true);
+            outdated.into_iter().for_each(|def| self.remove_binding(&vhost, def));
+        }
+    }
+
+    fn remove_binding(&mut self, vhost: &Arc<str>, def: BindingDef) {
+        let is_durable = self.catalog.topology.is_durable(vhost, &def).unwrap_or(false);
+        // It fails only if the queue is gone, and with it the binding.
+        self.unbind(vhost, def, is_durable).ok();
+    }
+}
