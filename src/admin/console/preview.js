@@ -38,6 +38,9 @@ export function policyPreview(kind, wanted, controls) {
   async function look() {
     const { vhost, ...asked } = wanted()
     if (!asked.pattern) return fill(node, el('p', { class: 'muted' }, 'A pattern shows what it applies to.'))
+    if (asked['apply-to'] === 'topics') {
+      return fill(node, 'It applies to the routing keys at amq.topic that match.')
+    }
     try {
       const found = await get(`${kind}/${path`${vhost}`}/matches?${new URLSearchParams(asked)}`)
       if (JSON.stringify(wanted()) !== JSON.stringify({ vhost, ...asked })) return

@@ -20,6 +20,23 @@ import { argumentsOf } from './binding.js'
  * @property {number | null} delay_ms
  */
 
+/**
+ * What one policy does with the message.
+ * @typedef {object} Hop
+ * @property {string} policy
+ * @property {string} mode
+ * @property {{ type: string, name: string, selector: string | null }[]} targets
+ */
+
+/** @param {string} vhost @param {Hop} hop */
+function forwarded(vhost, { policy, mode, targets }) {
+  return el('li', {}, el('b', {}, `Policy ${policy}`), ' ', el('small', {}, `forward-mode ${mode}`),
+    el('ul', {}, ...targets.map(({ type, name, selector }) => el('li', {},
+      el('span', { class: 'muted' }, `${selector ?? 'no condition'} → `),
+      type === 'queue' ? el('a', { href: link('queues', vhost, name) }, name) : `${name} (topic)`)),
+    targets.length === 0 && el('li', { class: 'muted' }, 'No selector matches')))
+}
+
 /** @param {string} vhost @param {Binding} binding */
 function followed(vhost, binding) {
   const { destination, destination_type: type, routing_key: key } = binding
@@ -56,14 +73,15 @@ export function routeTest(vhost, exchange) {
   async function ask() {
     try {
       const body = { routing_key: key.value, properties: { headers: headersFrom(headers.value) } }
-      /** @type {{ queues: string[], steps: Step[], reason: string | null }} */
-      const { queues, steps, reason } = await change('POST',
+      /** @type {{ queues: string[], steps: Step[], forwarding: Hop[], reason: string | null }} */
+      const { queues, steps, forwarding, reason } = await change('POST',
         `${path`exchanges/${vhost}/${exchange || 'amq.default'}`}/route`, body)
       const isRandom = queues.length > 1 && steps.some((step) => step.random)
       fill(answer,
         el('p', { class: reason ? 'verdict bad' : 'verdict' }, reason ? `It would reach no queue: ${reason}.`
           : `It ${isRandom ? 'could' : 'would'} reach ${queues.length === 1 ? queues[0] : counted(queues.length, 'queue')}.`),
-        el('ol', { class: 'steps' }, ...steps.map((step) => taken(vhost, step))))
+        el('ol', { class: 'steps' }, ...steps.map((step) => taken(vhost, step)),
+          ...forwarding.map((hop) => forwarded(vhost, hop))))
     } catch (failure) {
       fill(answer, el('p', { class: 'error' }, failure instanceof Error ? failure.message : String(failure)))
     }

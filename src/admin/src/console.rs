@@ -78,6 +78,7 @@ const FILES: &[(&str, &[u8])] = embedded![
     "pages/start.js",
     "pages/topics.js",
     "pages/transactions.js",
+    "policyform.js",
     "poll.js",
     "preview.js",
     "publish.js",

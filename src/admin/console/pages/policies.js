@@ -5,6 +5,7 @@ import { ask } from '../dialog.js'
 import { el, field, fill, select } from '../dom.js'
 import { count, plain } from '../format.js'
 import { table } from '../list.js'
+import { definitionFields } from '../policyform.js'
 import { policyPreview } from '../preview.js'
 import { button, may } from '../user.js'
 import { vhostSelect } from './queues.js'
@@ -23,16 +24,6 @@ import { vhostSelect } from './queues.js'
 
 /** @typedef {{ user?: string, vhost?: string, value: Record<string, number> }} LimitsOf */
 /** @typedef {{ kind: 'user' | 'vhost', name: string, limit: string, value: number }} Limit */
-
-/** @type {{ name: string, label: string, isNumber: boolean, isForOperators: boolean }[]} */
-const SETTINGS = [
-  { name: 'message-ttl', label: 'Messages expire after (ms)', isNumber: true, isForOperators: true },
-  { name: 'expires', label: 'Unused queues expire after (ms)', isNumber: true, isForOperators: true },
-  { name: 'max-length', label: 'Messages at most', isNumber: true, isForOperators: true },
-  { name: 'max-length-bytes', label: 'Bytes at most', isNumber: true, isForOperators: true },
-  { name: 'delivery-limit', label: 'Redeliveries at most', isNumber: true, isForOperators: true },
-  { name: 'dead-letter-exchange', label: 'Dead-letter exchange', isNumber: false, isForOperators: false },
-]
 
 const USER_LIMITS = ['max-connections', 'max-channels', 'max-publishes-per-second',
   'max-publish-bytes-per-second']
@@ -93,27 +84,14 @@ async function edit(kind, policy) {
     spellcheck: 'false' })
   const pattern = el('input', { required: true, value: policy?.pattern, spellcheck: 'false' })
   const scope = select({}, isForOperators ? [['queues', 'Queues']]
-    : [['queues', 'Queues'], ['exchanges', 'Exchanges'], ['all', 'Queues and exchanges']],
+    : [['queues', 'Queues'], ['exchanges', 'Exchanges'], ['all', 'Queues and exchanges'],
+      ['topics', 'Topics (forwarding only)']],
   policy?.['apply-to'])
   // A scope that the form does not offer stays.
   const other = policy && scope.value !== policy['apply-to'] ? policy['apply-to'] : null
   if (other) scope.append(el('option', { value: other, selected: true }, other.replaceAll('_', ' ')))
   const priority = el('input', { type: 'number', value: policy?.priority ?? 0, required: true })
-  const offered = SETTINGS.filter((setting) => !isForOperators || setting.isForOperators)
-  const inputs = offered.map((setting) => el('input', { type: setting.isNumber ? 'number' : 'text',
-    min: 0, placeholder: policy?.definition[setting.name] === '' ? 'Default exchange' : 'Not set',
-    value: /** @type {string} */ (policy?.definition[setting.name]) }))
-  const definition = () => {
-    const entries = { ...policy?.definition }
-    offered.forEach(({ name, isNumber }, i) => {
-      const { value, defaultValue } = inputs[i]
-      // What nobody has touched stays: an empty name is the default exchange, not none.
-      if (value === defaultValue) return
-      if (value === '') delete entries[name]
-      else entries[name] = isNumber ? Number(value) : value
-    })
-    return entries
-  }
+  const { content, definition } = definitionFields(policy?.definition ?? {}, isForOperators)
   const preview = policyPreview(kind, () => ({ vhost: vhost.value, name: name.value,
     pattern: pattern.value, 'apply-to': scope.value, priority: priority.value }),
   [vhost, name, pattern, scope, priority])
@@ -122,8 +100,7 @@ async function edit(kind, policy) {
     action: 'Save',
     content: [field('Name', name), field('Virtual host', vhost), field('Pattern', pattern,
       'A regular expression for names, such as ^orders\\. It applies at once to all that match.'),
-    field('Applies to', scope), field('Priority', priority), preview,
-    ...offered.map((setting, i) => field(setting.label, inputs[i]))],
+    field('Applies to', scope), field('Priority', priority), preview, ...content],
     requests: () => [{ method: 'PUT', path: `${kind}/${path`${vhost.value}/${name.value}`}`,
       body: { pattern: pattern.value, 'apply-to': scope.value, priority: Number(priority.value),
         definition: definition() } }],
