@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+pub use crate::advisory::TOPIC_EXCHANGE;
+
 /// The queue for poison and expired JMS messages that no dead-letter exchange takes.
 pub const DEAD_LETTER_QUEUE: &str = "ActiveMQ.DLQ";
 
@@ -22,9 +24,6 @@ pub const SUBSCRIBED_TOPICS: &str = "x-jms-topics";
 
 /// The argument that the broker gives a consumer who may not read the virtual topic of its queue.
 pub const TOPIC_REFUSED: &str = "x-virtual-topic-refused";
-
-/// The exchange of topics.
-pub const TOPIC_EXCHANGE: &str = "amq.topic";
 
 /// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.
 pub fn binding_key(topic: &str) -> Cow<'_, str> {
