@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isthmus_contract::Command;
 use isthmus_contract::jms::{self, Destination, Kind, SCHEDULED_PREFIX, Schedule, Service, Setup};
+use isthmus_model::advisory;
 use isthmus_model::{
     Action, BatchBuilder, EncodingId, NO_TTL, NotesOf, Publish, PublishException, PublishRefusal,
     RecordAddress, RecordFlags, RecordOptions, Reply, Span, TransactOp, TransactionId, TtlMs,
@@ -76,7 +77,14 @@ impl Sending {
         &self,
         parts: &'a [Destination],
     ) -> Result<Option<&'a Destination>, Fault> {
-        if let Some(pattern) = parts.iter().find(|part| part.is_queue_pattern()) {
+        if let Some(topic) = parts.iter().find(|to| advisory::is_topic(&to.exchange, &to.key)) {
+            let text = format!("{topic} is an advisory topic: only the broker sends to it");
+            return Err(Exception::InvalidDestination.with(text));
+        }
+        // A request for statistics may have wildcards.
+        if let Some(pattern) =
+            parts.iter().find(|to| to.is_queue_pattern() && to.service().is_none())
+        {
             let text = format!("{pattern} has a wildcard: only consumers may use wildcards");
             return Err(Exception::InvalidDestination.with(text));
         }

@@ -6,6 +6,7 @@
 use std::task::Context;
 
 use isthmus_contract::{CloseReason, Command, Event};
+use isthmus_model::advisory::SUBSCRIPTION_PREFIXES;
 use isthmus_model::{Action, CommandError, Reply, Token, TopologyChange, Use};
 
 use super::Connection;
@@ -14,10 +15,6 @@ use crate::refusals::why_closed;
 
 /// Marks the answer as the connection's own. Sessions count their tokens up from 1.
 pub(super) const RECHECK: Token = Token(u64::MAX);
-
-/// Queues that stand for a subscription to topics.
-const SUBSCRIPTION_PREFIXES: &[&str] =
-    &["jms-subscription-", "mqtt-shared-", "mqtt-subscription-", "stomp-subscription-"];
 
 /// The permissions that are left to check.
 pub(super) struct Recheck {

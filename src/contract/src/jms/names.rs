@@ -3,10 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+pub use isthmus_model::advisory::TOPIC_EXCHANGE;
 use percent_encoding::percent_decode_str;
-
-/// The exchange of topics.
-pub const TOPIC_EXCHANGE: &str = "amq.topic";
 
 /// Bytes of a name of a queue or exchange at the most (AMQP 0-9-1's short strings).
 pub const NAME_BYTES_MAX: usize = 255;
