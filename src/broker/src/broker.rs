@@ -469,6 +469,11 @@ impl Broker {
         self.0.driver.submit(Input::Inspect(Box::new(announce)));
     }
 
+    /// Reads the statistics of the JMS destinations in a virtual host.
+    pub fn destinations(&self, vhost: Arc<str>) -> crate::Destinations {
+        crate::Destinations { common: Arc::clone(&self.0.connections), vhost }
+    }
+
     /// Follows messages from now on, on the node that leads. Messages do not wait for it.
     pub fn trace(&self) -> Trace {
         Trace::begin(&self.0.traced, &self.0.connections)

@@ -27,6 +27,7 @@ mod fixed;
 mod having;
 mod iam;
 mod jobs;
+mod jolokia;
 mod keys;
 mod limits;
 mod login;
@@ -102,6 +103,8 @@ pub struct Api {
     /// `None` inside without a cluster.
     others: OnceLock<Arc<dyn OtherNodes>>,
     topics: OnceLock<Arc<dyn Topics>>,
+    /// The virtual host of JMS clients that name none.
+    jms_vhost: OnceLock<Arc<str>>,
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
     /// request changes one entry; concurrent requests would otherwise undo each other's changes.
     changing: Arc<Mutex<()>>,
@@ -139,6 +142,7 @@ impl Api {
             metrics: OnceLock::new(),
             others: OnceLock::new(),
             topics: OnceLock::new(),
+            jms_vhost: OnceLock::new(),
             changing: Arc::default(),
             matching: Arc::default(),
             jobs: jobs::Jobs::default(),
@@ -219,9 +223,9 @@ async fn set_with(
     Ok(())
 }
 
-/// The routes under `/api`, and those under `/metrics` that need a login.
+/// The routes under `/api`, those under `/metrics` that need a login, and ActiveMQ's.
 pub(crate) fn router(api: Arc<Api>) -> Router {
-    let routes = routes::router(&api).merge(object_metrics::router());
+    let routes = routes::router(&api).merge(object_metrics::router()).merge(jolokia::router());
     let routes = routes.fallback(error::not_found).with_state(api);
     let retried = TowerToHyperService::new(routes.clone());
     let routes = routes.fallback(move |request: Request| retried.call(without_last_slash(request)));

@@ -41,6 +41,7 @@ fn is_for_leader(path: &str) -> bool {
         _ if path.starts_with("/api/health/checks/certificate-expiration/") => false,
         _ if path.starts_with("/api/health/checks/port-listener/") => false,
         _ if path.starts_with("/api/health/checks/protocol-listener/") => false,
+        _ if path.starts_with("/console/jolokia") || path.starts_with("/admin/xml/") => true,
         _ => {
             path.starts_with("/api/")
                 && path != "/api/cluster"
@@ -95,6 +96,8 @@ mod tests {
     fn health_and_cluster_status_are_not_passed_to_the_leader() {
         for path in [
             "/api/queues",
+            "/console/jolokia/version",
+            "/admin/xml/queues.jsp",
             "/api/health/checks/alarms",
             "/api/cluster/leader",
             "/api/cluster/remove",
