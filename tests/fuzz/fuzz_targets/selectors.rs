@@ -4,16 +4,48 @@
 
 use std::collections::HashMap;
 
-use isthmus_model::Value as Header;
+use isthmus_model::{
+    Annotations, Batch, Candidate, EncodingId, Encodings, FilterContext, NO_TTL, Record,
+    RecordFlags, Span, Table, Value as Header,
+};
 use isthmus_selector::{CompiledSelector, Selector, Value};
 use libfuzzer_sys::fuzz_target;
+
+/// Evaluates as with the behaviour flag `typed-selectors`.
+fn selects_typed(selector: &Selector, text: &str) -> bool {
+    let (none, flags) = (Span::default(), RecordFlags::default());
+    let record = Record {
+        exchange: none,
+        routing_key: none,
+        head: none,
+        body: none,
+        ttl_ms: NO_TTL,
+        priority: 0,
+        flags,
+    };
+    let batch = Batch::new(EncodingId::OPENWIRE, Vec::new().into(), vec![record]);
+    let headers = [("n", Header::Int(i64::MIN)), ("s", Header::String(text.into()))];
+    let headers = Table(headers.map(|(name, value)| (name.to_owned(), value)).into());
+    let candidate = Candidate {
+        batch: &batch,
+        record: &record,
+        redelivered: true,
+        delivery_count: u32::MAX,
+        annotations: Some(&Annotations { headers, ..Annotations::default() }),
+        context: FilterContext { typed_selectors: true, ..FilterContext::default() },
+    };
+    selector.selects(Encodings(&[]), &candidate)
+}
 
 fuzz_target!(|text: &str| {
     if let Ok(compiled) = CompiledSelector::parse(text) {
         let headers = [("n", Header::Int(i64::MIN)), ("s", Header::String("%_a".into()))];
         compiled.matches(&HashMap::from(headers.map(|(name, value)| (name.to_owned(), value))));
     }
+    // What follows the first NUL is the text of the header `s`.
+    let (text, header) = text.split_once('\0').unwrap_or((text, "a,b"));
     let Ok(selector) = Selector::parse(text) else { return };
+    selects_typed(&selector, header);
     selector.matches(&|_| None);
     for value in [
         Value::Int(i64::MIN),

@@ -82,7 +82,9 @@ def test_publishers_learn_what_became_of_each_message(client: Client, name: str)
     assert client.send(client.sender(f"topic://{name}"), "unheard") == "accepted"
     full = {"x-max-length": 1, "x-overflow": "reject-publish"}
     client.manage("PUT", f"/queues/{name}", {"arguments": full})
-    link, anonymous, addressed = client.sender(name), client.sender(), Message("a", address=name)
+    address = f"/queues/{name}"
+    link, anonymous = client.sender(address), client.sender()
+    addressed = Message("a", address=address)
     assert client.send(anonymous, addressed) == "accepted"
     with refused("rejected amqp:resource-limit-exceeded"):
         client.send(link, "too many")
@@ -91,7 +93,7 @@ def test_publishers_learn_what_became_of_each_message(client: Client, name: str)
     assert client.send(link, "gone") == "released"
     with refused("detach amqp:resource-deleted"):
         client.read("detach")
-    assert client.send(anonymous, addressed) == "accepted"
+    assert client.send(anonymous, Message("a", address=name)) == "accepted"
 
 
 def test_messages_that_arrive_together_keep_their_own_content(client: Client, name: str) -> None:
@@ -509,10 +511,11 @@ def test_a_commit_fails_if_the_broker_took_its_message_back(client: Client, name
         client.discharge(txn)
 
 
-def test_a_deleted_part_of_a_composite_is_noticed(client: Client, name: str) -> None:
+def test_a_deleted_part_of_a_composite_is_created_again(client: Client, name: str) -> None:
     link = client.sender(f"topic://{name},{name}")
     client.manage("DELETE", f"/queues/{name}")
-    assert client.send(link, "m") == "released"
+    assert client.send(link, "m") == "accepted"
+    assert client.bodies(client.receiver(name)) == ["m"]
 
 
 def test_what_jms_clients_need_of_other_messages(

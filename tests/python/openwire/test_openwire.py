@@ -14,7 +14,7 @@ from broker import Broker
 from rawmqtt import Mqtt
 from rawopenwire import NULL, Message, OpenWire, Refused, command, i32, sized, text, utf
 from rawstomp import Stomp
-from test_mqtt import api
+from test_mqtt import api, permit
 
 HUGE = i32(2**31 - 1)
 SPRING = "org.springframework.context.support.ClassPathXmlApplicationContext"
@@ -125,9 +125,13 @@ def test_a_full_queue_refuses_and_poison_follows_its_exchange(
 
 
 @pytest.mark.parametrize("steps", [[wire.COMMIT], [wire.END, wire.PREPARE]], ids=["local", "XA"])
-def test_a_send_to_a_deleted_queue_fails_its_transaction(
-    broker: Broker, client: OpenWire, name: str, steps: list[int]
+def test_a_send_to_a_queue_that_cannot_be_created_again_fails_its_transaction(
+    broker: Broker, name: str, steps: list[int]
 ) -> None:
+    permit(broker, name, configure="^$")
+    for queue in (name, f"{name}.out"):
+        api(broker, "PUT", f"queues/%2F/{queue}", {"durable": True})
+    client = OpenWire(broker.ports["any"]).login(name)
     client.send(f"{name},{name}.out")
     api(broker, "DELETE", f"queues/%2F/{name}.out")
     client.consume(name)
@@ -138,7 +142,6 @@ def test_a_send_to_a_deleted_queue_fails_its_transaction(
     with pytest.raises(Refused, match="RolledBack|xaErrorCode:100"):
         for step in steps:
             client.transact(transaction, step)
-    client.send(f"{name}.out")
     client.close()
     with OpenWire(broker.ports["any"]).login() as other:
         other.consume(name)
