@@ -18,6 +18,8 @@ pub enum Behaviour {
     StrictListeners,
     /// Selectors compare values by their types, as ActiveMQ does.
     TypedSelectors,
+    /// The queue of a virtual topic is bound when it is created, not by its first consumer.
+    VirtualTopicQueues,
 }
 
 impl Behaviour {
@@ -28,6 +30,7 @@ impl Behaviour {
         Behaviour::PrivateSubscriptions,
         Behaviour::StrictListeners,
         Behaviour::TypedSelectors,
+        Behaviour::VirtualTopicQueues,
     ];
 
     /// The name in the API, the CLI and the log. It never changes.
@@ -38,6 +41,7 @@ impl Behaviour {
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::StrictListeners => "strict-listeners",
             Behaviour::TypedSelectors => "typed-selectors",
+            Behaviour::VirtualTopicQueues => "virtual-topic-queues",
         }
     }
 
@@ -58,6 +62,9 @@ impl Behaviour {
             }
             Behaviour::TypedSelectors => {
                 "Selectors compare as in ActiveMQ: a string property of a JMS or AMQP sender is not a number"
+            }
+            Behaviour::VirtualTopicQueues => {
+                "A queue Consumer.X.VirtualTopic.T collects its topic from its creation"
             }
         }
     }

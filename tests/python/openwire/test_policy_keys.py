@@ -179,3 +179,12 @@ def test_a_virtual_topic_is_collected_for_those_who_may_read_it(broker: Broker) 
         _, answer = as_user(broker, "bert", "POST", f"queues/%2F/{queue}/get", get)
         assert "collects the topic" in answer["reason"]
         assert bodies(broker, queue)[-1:] == [b"published"]
+
+
+def test_without_its_flag_a_virtual_topic_waits_for_a_consumer(own_isthmus: Broker) -> None:
+    api(own_isthmus, "PUT", "behaviours/virtual-topic-queues", {"enabled": False})
+    queue = "Consumer.A.VirtualTopic.T"
+    with wire.OpenWire(own_isthmus.ports["any"]).login() as client:
+        client.send(queue, wire.Message(b"direct"))
+        client.send("topic://VirtualTopic.T", wire.Message(b"published"))
+    assert bodies(own_isthmus, queue) == [b"direct"]

@@ -174,6 +174,8 @@ impl Dispatcher {
         self.turn.logs_attributes = has_attributes(ledger);
         self.turn.jms_dead_letters = has_jms_dead_letters(ledger);
         self.turn.typed_selectors = ledger.settings().is_enabled(Behaviour::TypedSelectors);
+        self.turn.virtual_topic_queues =
+            ledger.settings().is_enabled(Behaviour::VirtualTopicQueues);
         self.routing.begin_stamps(&self.turn, ledger);
         for effect in self.turn.proposals.commit() {
             self.take_effect(ledger, effect);

@@ -87,8 +87,8 @@ impl TopologyEditor<'_> {
     /// with its own permissions.
     pub(crate) fn bind_virtual_topic(&mut self, id: QueueId, binds_itself: bool) {
         let Some(queue) = self.queues.get(id) else { return };
-        // A leader that reads only format 3 would not guard the queue.
-        let by_name = queue.topic_by_name().filter(|_| !binds_itself && self.routing.logs_stamps());
+        let by_name =
+            queue.topic_by_name().filter(|_| !binds_itself && self.turn.virtual_topic_queues);
         let def = match (queue.topic_by_policy(), by_name) {
             (Some(topic), _) => binding(&queue.def.name, topic, BY_POLICY),
             (None, Some(topic)) => binding(&queue.def.name, topic, BY_NAME),

@@ -41,6 +41,8 @@ pub(crate) struct Turn {
     pub(crate) jms_dead_letters: bool,
     /// Whether [`Behaviour::TypedSelectors`] is enabled.
     pub(crate) typed_selectors: bool,
+    /// Whether [`Behaviour::VirtualTopicQueues`] is enabled.
+    pub(crate) virtual_topic_queues: bool,
     /// Counts routed messages from the term's salt on: the source of chance for random exchanges.
     pub(crate) routings: u64,
     /// Whether a memory or disk alarm blocks publishers.
@@ -62,6 +64,7 @@ impl Turn {
             logs_attributes: has_attributes(ledger),
             jms_dead_letters: has_jms_dead_letters(ledger),
             typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),
+            virtual_topic_queues: ledger.settings().is_enabled(Behaviour::VirtualTopicQueues),
             routings: options.salt(ledger.term()).0,
             has_alarm: false,
             epoch: 1,

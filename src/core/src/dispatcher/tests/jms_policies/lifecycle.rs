@@ -1,7 +1,9 @@
 //! Queues that are deleted when they are empty, and queues of virtual topics.
 
 use isthmus_model::jms::TOPIC_REFUSED;
-use isthmus_model::{Attach, Command, Outcome, TransactionId, TwoPhaseOp, Xid};
+use isthmus_model::{
+    Attach, Behaviour, Command, ManageOp, Outcome, TransactionId, TwoPhaseOp, Xid,
+};
 
 use super::*;
 
@@ -76,10 +78,20 @@ fn publish_to(rig: &mut Rig, topic: &str) {
     rig.run();
 }
 
+fn with_virtual_topic_queues() -> Rig {
+    let mut rig = with_policy("^other", &IDLE, &[]);
+    let (key, value) = (Behaviour::VirtualTopicQueues.key(), Some(Default::default()));
+    rig.manage("anna", ManageOp::Set { key, value });
+    rig.run();
+    rig
+}
+
 #[test]
 fn a_binding_by_name_guards_its_queue_until_a_user_binds_it() {
     let name = "Consumer.A.VirtualTopic.T";
-    let mut rig = with_policy("^other", &IDLE, &[name]);
+    let mut rig = with_virtual_topic_queues();
+    rig.declare("anna", queue(name));
+    rig.run();
     fail_over(&mut rig);
     publish_to(&mut rig, "VirtualTopic.T");
     let arguments = table(&[(TOPIC_REFUSED, Value::Bool(true))]);
@@ -99,7 +111,7 @@ fn a_binding_by_name_guards_its_queue_until_a_user_binds_it() {
 
 #[test]
 fn a_queue_that_could_pass_messages_on_is_not_bound_by_name() {
-    let mut rig = with_policy("^other", &IDLE, &[]);
+    let mut rig = with_virtual_topic_queues();
     rig.declare("anna", queue_with("Consumer.A.VirtualTopic.T", |o| dead_letters_to(o, "mine")));
     rig.run();
     assert_eq!(rig.dispatcher.topology().binding_count(VHOST, "amq.topic"), 0);
