@@ -147,9 +147,9 @@ def test_advisories_are_apart_from_published_messages(own_isthmus: Broker) -> No
             assert advisory(watcher)[2]["destination"] == "queue://real"
             client.put("topic://last", Message("last"))
         assert [everything.read("MESSAGE").body for _ in range(2)] == [b"forged", b"last"]
-    with wire.OpenWire(own_isthmus.ports["any"]).login() as client:
-        with pytest.raises(wire.Refused, match="only the broker sends"):
-            client.send("topic://ActiveMQ.Advisory.Queue")
+    refused = pytest.raises(wire.Refused, match="only the broker sends")
+    with wire.OpenWire(own_isthmus.ports["any"]).login() as client, refused:
+        client.send("topic://ActiveMQ.Advisory.Queue")
 
 
 def test_a_slow_subscriber_has_a_bounded_backlog(own_isthmus: Broker) -> None:
@@ -195,7 +195,9 @@ def test_a_refused_durable_subscription_leaves_no_queue(own_isthmus: Broker) -> 
 
 def statistics(client: Stomp, name: str) -> list[dict[str, Any]]:
     """The replies up to the empty one."""
-    client.send("SEND", destination=STATISTICS + name, **{"reply-to": "/temp-queue/r"} | END_OF_LIST)
+    client.send(
+        "SEND", destination=STATISTICS + name, **{"reply-to": "/temp-queue/r"} | END_OF_LIST
+    )
     return list(iter(lambda: json.loads(client.read("MESSAGE").body), {}))
 
 
@@ -204,7 +206,9 @@ def test_statistics_obey_permissions_and_create_no_queue(own_isthmus: Broker) ->
     with stomp(own_isthmus) as guest, stomp(own_isthmus, "anna") as anna:
         for queue in ("anna.jobs", "hidden", "hidden"):
             guest.request("SEND", b"12345", destination=f"/queue/{queue}")
-        sizes = [(each["destinationName"], each["size"]) for each in statistics(guest, "Destination.>")]
+        sizes = [
+            (each["destinationName"], each["size"]) for each in statistics(guest, "Destination.>")
+        ]
         assert sizes == [("queue://anna.jobs", 1), ("queue://hidden", 2)]
         [own] = statistics(anna, "Destination.>")
         assert (own["destinationName"], own["averageMessageSize"]) == ("queue://anna.jobs", 5)

@@ -3,6 +3,7 @@
 import base64
 import json
 import urllib.error
+import urllib.parse
 import urllib.request
 from collections.abc import Iterator
 from typing import Any
@@ -25,12 +26,18 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     with Broker(tmp_path_factory.mktemp("jolokia") / "data") as broker:
         api(broker, "PUT", "vhosts/shop", {})
         api(broker, "PUT", "queues/shop/work", {"durable": True})
-        api(broker, "PUT", "queues/%2F/" + urllib.request.quote(ODD, safe=""), {"durable": True})
+        api(broker, "PUT", "queues/%2F/" + urllib.parse.quote(ODD, safe=""), {"durable": True})
         with Stomp(broker.ports["stomp"]) as client:
             client.subscribe("/topic/news", id="t")
             for _ in range(3):
                 client.request("SEND", b"x", destination="/queue/work")
-            client.send("SUBSCRIBE", destination="/queue/work", id="q", ack="client", **{"prefetch-count": 1})
+            client.send(
+                "SUBSCRIBE",
+                destination="/queue/work",
+                id="q",
+                ack="client",
+                **{"prefetch-count": 1},
+            )
             client.read("MESSAGE")
             yield broker
 
@@ -57,7 +64,9 @@ def jolokia(broker: Broker, path: str = "", body: object = None, **options: str)
 
 def test_kedas_scalers_read_the_queue_size(broker: Broker) -> None:
     mbean = QUEUE.replace("localhost", "any-name") + "work"
-    answer = jolokia(broker, f"/read/{mbean}/QueueSize", Origin="http://behind.a.proxy")
+    api(broker, "PUT", "users/keda", {"password": "secret", "tags": "monitoring"})
+    keda = {"login": "keda:secret", "Origin": "http://behind.a.proxy"}
+    answer = jolokia(broker, f"/read/{mbean}/QueueSize", **keda)
     assert (answer["status"], answer["value"], type(answer["timestamp"])) == (200, 3, int)
     assert answer["request"] == {"type": "read", "mbean": mbean, "attribute": "QueueSize"}
     artemis = (
@@ -78,10 +87,15 @@ def test_attributes_patterns_and_paths(broker: Broker) -> None:
     assert value(f"/read/{QUEUE.replace('localhost', 'shop')}work")["QueueSize"] == 0
     assert value(f"/read/{BROKER}/TotalMessageCount") == 3
     assert value(f"/read/{BROKER},service=Health/CurrentStatus") == "Good"
-    canonical = "org.apache.activemq:brokerName={},destinationName={},destinationType={},type=Broker"
+    canonical = (
+        "org.apache.activemq:brokerName={},destinationName={},destinationType={},type=Broker"
+    )
     work, in_shop = (canonical.format(name, "work", "Queue") for name in ("localhost", "shop"))
     pattern = "org.apache.activemq:destinationName=w*k,*"
-    assert value(f"/read/{pattern}/QueueSize") == {work: {"QueueSize": 3}, in_shop: {"QueueSize": 0}}
+    assert value(f"/read/{pattern}/QueueSize") == {
+        work: {"QueueSize": 3},
+        in_shop: {"QueueSize": 0},
+    }
     assert sorted(value(f"/search/{pattern}")) == [work, in_shop]
     news = canonical.format("localhost", "news", "Topic")
     assert value(f"/read/{BROKER}/Topics/0/objectName") == news
@@ -128,7 +142,9 @@ def test_logins_permissions_and_origins_are_those_of_the_api(broker: Broker) -> 
     found = jolokia(broker, "/search/*:*", **shopper)["value"]
     assert found and all("shop" in name for name in found)
     assert fetch(broker, "/admin/xml/queues.jsp", **shopper)[0] == 403
-    assert fetch(broker, "/api/jolokia", {"type": "version"}, Origin="http://other.example")[0] == 403
+    assert (
+        fetch(broker, "/api/jolokia", {"type": "version"}, Origin="http://other.example")[0] == 403
+    )
 
 
 def test_pages_of_the_web_console(broker: Broker) -> None:
