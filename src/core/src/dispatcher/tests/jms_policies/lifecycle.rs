@@ -44,14 +44,15 @@ fn a_queue_stays_for_open_and_prepared_transactions() {
     let xid = || Xid { format: 1, global: [1].into(), branch: [].into() };
     let step = |rig: &mut Rig, op| {
         rig.ask("anna", |token| Command::TwoPhase { token, op });
-        assert_eq!(rig.last_answer("anna"), "done");
+        rig.last_answer("anna")
     };
-    step(&mut rig, TwoPhaseOp::End { transaction: TransactionId(1), xid: xid() });
+    let end = TwoPhaseOp::End { transaction: TransactionId(1), xid: xid() };
+    assert_eq!(step(&mut rig, end), "done");
     assert!(is_there_later(&mut rig, "q"));
-    step(&mut rig, TwoPhaseOp::Prepare(xid()));
+    assert_eq!(step(&mut rig, TwoPhaseOp::Prepare(xid())), "Prepared");
     fail_over(&mut rig);
     assert!(is_there_later(&mut rig, "q"));
-    step(&mut rig, TwoPhaseOp::Commit { xid: xid(), one_phase: false });
+    assert_eq!(step(&mut rig, TwoPhaseOp::Commit { xid: xid(), one_phase: false }), "Committed");
     assert_eq!(rig.drain("q"), ["1"]);
 }
 
