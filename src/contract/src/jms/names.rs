@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 pub use isthmus_model::advisory::TOPIC_EXCHANGE;
+pub use isthmus_model::jms::{binding_key, is_pattern, virtual_topic};
 use percent_encoding::percent_decode_str;
 
 /// Bytes of a name of a queue or exchange at the most (AMQP 0-9-1's short strings).
@@ -13,29 +14,6 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// MQTT client with the same id.
 pub fn session_name(client_id: &str) -> Arc<str> {
     format!("jms:{client_id}").into()
-}
-
-/// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.
-pub fn binding_key(topic: &str) -> Cow<'_, str> {
-    // Several of them at the end mean the same as one.
-    match topic.trim_end_matches(".>") {
-        ">" => "#".into(),
-        before if before.len() < topic.len() => format!("{before}.#").into(),
-        _ => topic.into(),
-    }
-}
-
-/// Whether a queue's name is a pattern for ActiveMQ and Artemis: it has a word that stands for
-/// others.
-pub fn is_pattern(queue: &str) -> bool {
-    queue.split('.').any(|word| matches!(word, "*" | ">" | "#"))
-}
-
-/// The topic whose messages come into a queue of this name, which is one of ActiveMQ's virtual
-/// topics (<https://activemq.apache.org/components/classic/documentation/virtual-destinations>).
-pub fn virtual_topic(queue: &str) -> Option<&str> {
-    let (_consumer, topic) = queue.strip_prefix("Consumer.")?.split_once('.')?;
-    topic.starts_with("VirtualTopic.").then_some(topic)
 }
 
 /// `text` with its percent-encoded bytes decoded. Invalid encodings stay as they are.
