@@ -26,12 +26,13 @@ fn selects_typed(selector: &Selector, text: &str) -> bool {
     let batch = Batch::new(EncodingId::OPENWIRE, Vec::new().into(), vec![record]);
     let headers = [("n", Header::Int(i64::MIN)), ("s", Header::String(text.into()))];
     let headers = Table(headers.map(|(name, value)| (name.to_owned(), value)).into());
+    let annotations = Annotations { headers, ..Annotations::default() };
     let candidate = Candidate {
         batch: &batch,
         record: &record,
         redelivered: true,
         delivery_count: u32::MAX,
-        annotations: Some(&Annotations { headers, ..Annotations::default() }),
+        annotations: Some(&annotations),
         context: FilterContext { typed_selectors: true, ..FilterContext::default() },
     };
     selector.selects(Encodings(&[]), &candidate)

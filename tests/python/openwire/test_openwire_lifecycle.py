@@ -46,11 +46,10 @@ def delete(broker: Broker, queue: str) -> None:
     api(broker, "DELETE", f"queues/%2F/{queue}")
 
 
-def is_closed(connection: socket.socket) -> bool:
+def wait_until_closed(connection: socket.socket) -> None:
     with contextlib.suppress(ConnectionError):
         while connection.recv(65536):
             pass
-    return True
 
 
 def test_idle_connections_displace_only_those_of_their_own_address(broker: Broker) -> None:
@@ -72,7 +71,8 @@ def test_idle_connections_displace_only_those_of_their_own_address(broker: Broke
 def test_a_dead_idle_connection_is_closed(broker: Broker) -> None:
     started = time.monotonic()
     with OpenWire(broker.ports["any"], MaxInactivityDuration=1500) as client:
-        assert is_closed(client.socket) and time.monotonic() - started > 1.5
+        wait_until_closed(client.socket)
+    assert time.monotonic() - started > 1.5
 
 
 def test_answers_do_not_pile_up_before_a_login(broker: Broker) -> None:
@@ -184,5 +184,5 @@ def test_only_typed_strings_differ_from_numbers(broker: Broker, name: str) -> No
 def test_no_idle_connections_are_allowed_with_a_limit_of_zero(tmp_path: Path) -> None:
     settings = {"limits.handshake_timeout": "1s", "openwire.idle_connections_max": "0"}
     with Broker(tmp_path / "data", settings) as broker, OpenWire(broker.ports["any"]) as client:
-        assert is_closed(client.socket)
+        wait_until_closed(client.socket)
         eventually(lambda: "handshake not completed" in broker.log())

@@ -37,8 +37,10 @@ fn a_browser_is_drained_only_after_the_held_messages() {
     rig.page_out(1000, 0, |_, _| false);
     rig.attach("ben", browser(up_to(5000)));
     rig.run();
-    assert_eq!(bodies(&rig.got("ben")), held);
-    assert_eq!(rig.heard("ben")[1..], ["consumer 1: credit 0, drained, 0 ready"]);
+    let outputs = rig.outputs("ben");
+    assert_eq!(bodies(&outputs.iter().flat_map(Got::of).collect::<Vec<_>>()), held);
+    let last = outputs.last().map(in_words);
+    assert_eq!(last.as_deref(), Some("consumer 1: credit 0, drained, 0 ready"));
     assert_eq!(rig.counts("q"), (0, 2000));
 }
 
