@@ -128,6 +128,22 @@ test('a message is tried out before it is published, and a policy before it is s
     { ...definition, 'max-length': 1000 })
 })
 
+test('the policy form keeps lists, fractions and false', async () => {
+  const definition = {
+    'dead-letter-queue': 'DLQ.{queue}', 'dead-letter-expired': false, 'delayed-retry-min': 100,
+    'delayed-retry-poison': true, 'delayed-retry-multiplier': 1.5, 'delivery-limit': 3,
+    'forward-to': [{ queue: 'audit', selector: "region = 'eu'" }], 'forward-mode': 'copy'
+  }
+  await api(URL, 'PUT', 'policies/%2F/moved', { pattern: '^moved$', 'apply-to': 'queues', definition })
+  await open(page, 'policies')
+  await page.getByRole('button', { name: 'Edit moved' }).click()
+  await page.getByLabel('Messages at most').fill('10')
+  await page.getByRole('button', { name: 'Save' }).click()
+  await page.getByRole('dialog').waitFor({ state: 'hidden' })
+  assert.deepEqual((await api(URL, 'GET', 'policies/%2F/moved')).definition,
+    { ...definition, 'max-length': 10 })
+})
+
 test('an application that has opened too many connections is found, and they are closed', async () => {
   const clientProperties = { connection_name: 'leaky & co' }
   const leaked = await Promise.all([1, 2, 3].map(() => amqplib.connect(AMQP, { clientProperties })))
