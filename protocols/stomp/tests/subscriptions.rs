@@ -451,7 +451,7 @@ fn queue_selectors_leave_other_messages() {
 fn browsing_ends_with_a_marker_and_settles_nothing() {
     let mut rig = Rig::accepted("1.2");
     rig.send("SUBSCRIBE\nid:b\ndestination:/queue/a\nack:client\nbrowser:true\n\n\0");
-    assert_eq!(rig.asked, ["declare a Durable", "attach a browse"]);
+    assert_eq!(rig.asked, ["declare a Durable", "attach a browse x-browse-unsettled=Bool(true)"]);
     rig.asked.clear();
     let said = rig.event(delivery(1, &stomp_batch("1.2", "", "a", "", "m"), 1, false));
     assert!(said.starts_with("MESSAGE\nsubscription:b\n") && !said.contains("\nack:"), "{said}");
