@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(crate) use self::assembly::Assembly;
-use crate::access::{Access, Authenticate, DeliveryChecks, User};
+use crate::access::{Access, Authenticate, DeliveryChecks, User, with_delivery_checks};
 use crate::backup::{Backup, BackupError, Backups};
 use crate::changes::NewChanges;
 use crate::checkpointer::{PagingOptions, ask};
@@ -350,6 +350,12 @@ impl Broker {
     /// Every change of definitions that a user makes while this node leads.
     pub fn changes(&self) -> &Arc<NewChanges> {
         &self.0.connections.changes.new
+    }
+
+    /// `access` with the restrictions of [`BrokerOptions::delivery_checks`], for callers that show
+    /// messages without a session.
+    pub fn restrict(&self, access: Box<dyn Access>) -> Box<dyn Access> {
+        with_delivery_checks(self.0.connections.delivery_checks.as_ref(), access, false)
     }
 
     /// How many logins have succeeded and failed.

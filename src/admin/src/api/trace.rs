@@ -78,7 +78,7 @@ pub(super) async fn follow(
     let vhost: Arc<str> = vhost.into();
     let access = match sees_all && !asked.payload {
         true => None,
-        false => Some(caller.user.enter(&vhost).await?),
+        false => Some(api.broker()?.restrict(caller.user.enter(&vhost).await?)),
     };
     let place = PLACES.try_acquire().map_err(|_| {
         let why = format!("{TRACES_MAX} requests follow messages already; end one of them first");
