@@ -263,6 +263,17 @@ mod tests {
     }
 
     #[test]
+    fn a_client_id_with_a_wildcard_matches_nothing() {
+        let entry = TopicPermission::entry("amq.topic", "", "^c\\.%c$");
+        for (id, key) in [("+", "c.*"), ("*", "c.*"), ("#", "c.#"), ("a/#", "c.a.#")] {
+            let topics = Some(Table(vec![entry.clone()]));
+            let (mut access, _) = access(directory(".*", ".*", ".*", topics));
+            access.identify(id);
+            assert!(access.check_topic(Action::Read, "amq.topic", key).is_err(), "{id}");
+        }
+    }
+
+    #[test]
     fn vhost_access_needs_a_permission() {
         let shared = SharedDirectory::new(ArcSwap::new(Arc::new(directory("", "", "", None))));
         for (user, vhost, enters) in

@@ -248,6 +248,9 @@ impl Templates {
     /// Fills in the variables, in one pass: a value that looks like a variable is not replaced
     /// again.
     fn fill(&self, template: &str, client: Option<&str>) -> String {
+        // A client chooses its id. With a wildcard it could subscribe to the topics of all others.
+        let is_wildcard = |word| matches!(word, "*" | "+" | "#");
+        let client = client.filter(|id| !id.split(['.', '/']).any(is_wildcard));
         let client = client.map_or_else(|| NO_CLIENT.to_owned(), in_routing_key);
         let (user, vhost) = (in_routing_key(&self.user), regex::escape(&self.vhost));
         let [long, short] = CLIENT_VARIABLES;
