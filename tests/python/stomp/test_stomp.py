@@ -163,7 +163,7 @@ def test_tls_and_certificates_in_place_of_passwords(tmp_path, certificates, name
             assert [(each["user"], each["protocol"]) for each in listed] == [("guest", "STOMP 1.2")]
         with Stomp(port, connect=False, context=tls_context(certificates)) as client:
             client.send("CONNECT", accept_version="1.2", host="/")
-            assert "no certificate was shown" in client.read("ERROR").body.decode()
+            assert "'passcode' are missing" in client.read("ERROR").body.decode()
 
 
 def test_users_may_do_what_they_are_permitted(isthmus, port, name):
@@ -232,7 +232,7 @@ def test_who_logs_in_is_let_in_and_others_are_told_why_not(port, version):
         assert client.connected.headers["version"] == version
     for headers, said in [
         ({"passcode": "wrong"}, "login of user 'guest' failed"),
-        ({"login": None, "passcode": None}, "there is no user for clients who do not say"),
+        ({"login": None, "passcode": None}, "this listener has no anonymous user"),
     ]:
         with Stomp(port, connect=False) as client:
             headers = {"accept-version": version, "login": "guest", "passcode": "guest"} | headers
