@@ -22,7 +22,8 @@ pub const REDELIVERY_DELAY: &str = "redeliveryDelay";
 /// The queue argument with the topics of a subscription.
 pub const SUBSCRIBED_TOPICS: &str = "x-jms-topics";
 
-/// The argument that the broker gives a consumer who may not read the virtual topic of its queue.
+/// The argument that the broker gives a consumer, or the declaration of a queue, if its user may not
+/// read the queue's virtual topic.
 pub const TOPIC_REFUSED: &str = "x-virtual-topic-refused";
 
 /// A topic as a binding's key: `>` as the last word is ActiveMQ's word for any number of words.

@@ -102,9 +102,7 @@ fn look_at(
     encodings: Encodings,
     mut command: Command,
 ) -> Checked {
-    if let Command::Attach(attach) = &mut command
-        && let Err(asking) = note_refused_topic(access, attach)
-    {
+    if let Err(asking) = note_refused_topic(access, &mut command) {
         return Checked::waiting(command, asking);
     }
     let (token, result) = match &command {

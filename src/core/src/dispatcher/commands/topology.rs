@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isthmus_model::jms::TOPIC_REFUSED;
 use isthmus_model::{
     Action, Command, CommandError, Destination, Lifetime, Reply, SessionId, Table, Token,
     TopologyChange, Use,
@@ -15,10 +16,17 @@ use crate::dispatcher::sessions::{Request, ResumeOn};
 use crate::dispatcher::topology::{Declarer, is_of_definitions};
 use crate::topology::TopologyError;
 
-/// Whether a JMS consumer declares its own queue.
-fn is_for_consumer(change: &TopologyChange) -> bool {
-    let TopologyChange::DeclareQueueFor { def, uses } = change else { return false };
-    uses.iter().any(|each| matches!(each, Use::Queue(Action::Read, name) if *name == def.name))
+/// Whether a new queue is bound to the virtual topic in its name. A JMS consumer binds it by itself.
+fn binds_by_name(change: &TopologyChange) -> bool {
+    let (def, uses) = match change {
+        TopologyChange::DeclareQueueFor { def, uses } => (def, &uses[..]),
+        TopologyChange::DeclareQueue(def) | TopologyChange::DeclareQueueWith { def, .. } => {
+            (def, &[][..])
+        }
+        _ => return false,
+    };
+    let is_read = |each: &Use| matches!(each, Use::Queue(Action::Read, name) if *name == def.name);
+    def.arguments.get(TOPIC_REFUSED).is_none() && !uses.iter().any(is_read)
 }
 
 impl Dispatcher {
@@ -42,7 +50,7 @@ impl Dispatcher {
         if is_of_definitions(&change) {
             self.catalog.begin_change(id);
         }
-        let is_for_consumer = is_for_consumer(&change);
+        let by_name = binds_by_name(&change);
         let result = match self.sessions.vhost_of(id) {
             Ok(vhost) => {
                 if self.declarations().unbind_some(ledger, id, &vhost, &change) {
@@ -58,7 +66,7 @@ impl Dispatcher {
         if let Ok(Reply::Queue { name, is_new: true, .. }) = &result
             && let Ok((queue, _)) = self.catalog.usable_queue(&self.sessions, id, name)
         {
-            self.topology_editor().bind_virtual_topic(queue, is_for_consumer);
+            self.topology_editor().bind_virtual_topic(queue, by_name);
         }
         self.catalog.end_change(&mut self.turn, facts);
         // The consumers of a deleted queue hear of it first.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::jms::TOPIC_REFUSED;
 use isthmus_model::{Batch, JMS_SUBSCRIPTION_PREFIX, Record, Reply, SessionId};
 
 use super::Ingress;
@@ -21,13 +22,14 @@ impl Ingress<'_> {
     ) -> bool {
         let def = self.sessions.send_target(session, batch.routing_key(record));
         let Some(def) = def.filter(|_| record.exchange.len == 0).cloned() else { return false };
+        let by_name = def.arguments.get(TOPIC_REFUSED).is_none();
         let (mark, facts) = (self.turn.proposals.mark(), self.turn.proposals.facts_len());
         self.catalog.begin_change(session);
         let declared = self.declarations().declare_sticky_queue(ledger, vhost, def);
         if let Ok(Reply::Queue { name, is_new: true, .. }) = &declared
             && let Ok(queue) = self.catalog.topology().queue(vhost, name).map(|entry| entry.id)
         {
-            self.topology_editor().bind_virtual_topic(queue, false);
+            self.topology_editor().bind_virtual_topic(queue, by_name);
         }
         self.catalog.end_change(self.turn, facts);
         self.sessions.follow_facts_since(self.turn, mark, session);

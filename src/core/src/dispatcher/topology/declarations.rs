@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_model::jms::DEAD_LETTER_QUEUE;
+use isthmus_model::jms::{DEAD_LETTER_QUEUE, TOPIC_REFUSED};
 use isthmus_model::{
     CommandError, ExchangeDef, Lifetime, QueueDef, QueueDescription, QueueId, REPLY_QUEUE_PREFIX,
     Reply, SessionId, SettingKey, SettingKind, Table,
@@ -140,6 +140,7 @@ impl Declarations<'_> {
         vhost: &Arc<str>,
         mut def: QueueDef,
     ) -> Result<Reply, CommandError> {
+        def.arguments.0.retain(|(name, _)| name != TOPIC_REFUSED);
         self.fill_in_queue_type(ledger, vhost, &mut def);
         let reply = self.declare_queue(ledger, vhost, def, Declarer::Client)?;
         if let Reply::Queue { name, is_new: true, .. } = &reply {
@@ -157,6 +158,7 @@ impl Declarations<'_> {
         attributes: Table,
     ) -> Result<Reply, CommandError> {
         check_attributes(ledger, &attributes)?;
+        def.arguments.0.retain(|(name, _)| name != TOPIC_REFUSED);
         self.fill_in_queue_type(ledger, vhost, &mut def);
         let reply = if def.name.is_empty() {
             self.declare_generated_queue(ledger, vhost, GENERATED_PREFIX, def)?

@@ -1,6 +1,6 @@
 //! Binds the queues of virtual topics from their creation, by their name or by a policy.
 //!
-//! A binding by name is made without asking for anybody's permission, so it guards its queue: only
+//! A binding by name is made without anybody having asked for it, so it guards its queue: only
 //! users who may read the topic can consume from it. An ordinary binding to the same topic replaces it.
 
 use std::sync::Arc;
@@ -36,8 +36,8 @@ impl Queue {
         self.policies().definition()?.virtual_topic_prefix.as_ref()?.topic_of(&self.def.name)
     }
 
-    /// The topic that its name binds it to. Whoever declared it may have no access to the topic, and
-    /// must neither get its messages as dead letters nor have its publishers refused.
+    /// The topic that its name binds it to. A queue that would pass messages on, or refuse the topic's
+    /// publishers, needs an explicit binding.
     fn topic_by_name(&self) -> Option<&str> {
         let topic = virtual_topic(&self.def.name)?;
         let is_plain = self.def.options.dead_letter_exchange.is_none()
@@ -83,12 +83,10 @@ impl Catalog {
 }
 
 impl TopologyEditor<'_> {
-    /// Binds a new queue to its virtual topic, if it has one. A consumer that `binds_itself` does so
-    /// with its own permissions.
-    pub(crate) fn bind_virtual_topic(&mut self, id: QueueId, binds_itself: bool) {
+    /// Binds a new queue to the virtual topic of its policy, or else, if `by_name`, of its name.
+    pub(crate) fn bind_virtual_topic(&mut self, id: QueueId, by_name: bool) {
         let Some(queue) = self.queues.get(id) else { return };
-        let by_name =
-            queue.topic_by_name().filter(|_| !binds_itself && self.turn.virtual_topic_queues);
+        let by_name = queue.topic_by_name().filter(|_| by_name && self.turn.virtual_topic_queues);
         let def = match (queue.topic_by_policy(), by_name) {
             (Some(topic), _) => binding(&queue.def.name, topic, BY_POLICY),
             (None, Some(topic)) => binding(&queue.def.name, topic, BY_NAME),
@@ -123,7 +121,7 @@ impl TopologyEditor<'_> {
             if topic.is_some() {
                 outdated.extend(self.catalog.bound_by(&vhost, &queue.def.name, BY_NAME));
             }
-            self.bind_virtual_topic(id, true);
+            self.bind_virtual_topic(id, false);
             outdated.into_iter().for_each(|def| self.remove_binding(&vhost, def));
         }
     }
