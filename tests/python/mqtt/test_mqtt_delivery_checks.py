@@ -52,6 +52,8 @@ def test_other_protocols_do_not_reach_what_was_withheld(broker: Broker) -> None:
     with pika.BlockingConnection(parameters) as connection:
         with channel_closes(403, "any topic"):
             connection.channel().basic_get(queue)
+        with channel_closes(403, "any topic"):
+            connection.channel().basic_get(f"DLQ.{queue}")
         channel = connection.channel()
         with channel_closes(403, "topic '#'"):
             channel.queue_bind(channel.queue_declare("").method.queue, "amq.topic", "#")

@@ -57,8 +57,9 @@ impl Access for AtDelivery {
     fn check(&mut self, action: Action, resource: Resource<'_>) -> Result<(), Denied> {
         self.access.check(action, resource)?;
         match (action, resource) {
+            // Anywhere in the name, as in that of its dead-letter queue.
             (Action::Read, Resource::Queue(name))
-                if self.checks.queue_prefixes.iter().any(|prefix| name.starts_with(prefix)) =>
+                if self.checks.queue_prefixes.iter().any(|prefix| name.contains(prefix)) =>
             {
                 self.check_all_topics(name)
             }
