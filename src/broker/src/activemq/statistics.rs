@@ -14,9 +14,8 @@ use super::{
     BROKER_NAME, DestinationStatistics, Destinations, Entries, MapMessages, entries, text,
     text_or_null,
 };
-use crate::access::{Access, Denied, check_later};
-use crate::connection::Requester;
-use crate::owned::Owned;
+use crate::access::Access;
+use crate::connection::{Requester, check_now};
 
 const BROKER: &str = "ActiveMQ.Statistics.Broker";
 const DESTINATION: &str = "ActiveMQ.Statistics.Destination";
@@ -67,6 +66,7 @@ pub(crate) async fn serve_statistics(
     };
     let Destination { exchange, key } = answering.reply_to.clone();
     answering.check(&Use::Topic(Action::Write, exchange, key)).await?;
+    answering.requester.ensure_reply_queue(&mut *answering.access).await?;
     match name.strip_prefix(DESTINATION) {
         Some(query) => {
             answering.of_destinations(request.exchange(record).is_empty(), query).await?
@@ -121,15 +121,7 @@ fn counts(of: &DestinationStatistics) -> Entries {
 
 impl Answering {
     async fn check(&mut self, what: &Use) -> Result<(), CommandError> {
-        let result = loop {
-            match check_later(&mut *self.access, &mut Owned::default(), what) {
-                Ok(()) => break Ok(()),
-                Err(Denied::Refused(error)) => break Err(error),
-                Err(Denied::Asking(asking)) => asking.await,
-            }
-        };
-        self.access.decided();
-        result
+        check_now(&mut *self.access, what).await
     }
 
     async fn may_read(&mut self, target: &Target) -> Result<bool, CommandError> {

@@ -5,14 +5,19 @@
 
 use std::sync::Arc;
 
-use isthmus_contract::jms::Service;
+use isthmus_contract::jms::{Destination, Kind, Service};
 use isthmus_contract::{Command, Publish};
-use isthmus_model::{Batch, CommandError, Properties, Reply, SessionId, Token};
+use isthmus_model::jms::TOPIC_REFUSED;
+use isthmus_model::{
+    Action, Batch, CommandError, Lifetime, Properties, QueueDef, Reply, SessionId, SharedOptions,
+    Table, Token, TopologyChange, Use, Value,
+};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Common, Connection};
-use crate::access::{Access, with_delivery_checks};
+use crate::access::{Access, Denied, check_later, with_delivery_checks};
 use crate::activemq::serve_statistics;
+use crate::owned::Owned;
 use crate::refusals::RefusalKind;
 use crate::shard::Input;
 
@@ -44,6 +49,46 @@ impl Requester {
         self.common.driver.submit(Input::Commands { session: self.session, commands });
         self.answers.recv().await.unwrap_or(Err(CommandError::NotLeader))
     }
+
+    /// Creates the queue at the request's reply address if it is missing, as a send to it would.
+    pub(crate) async fn ensure_reply_queue(
+        &mut self,
+        access: &mut dyn Access,
+    ) -> Result<(), CommandError> {
+        let reply_to = self.request.reply_to.as_deref().filter(|to| !to.is_empty());
+        let reply_to = reply_to.map(Destination::from_reply_to);
+        let Some(Destination { exchange, key: name }) =
+            reply_to.filter(|to| to.kind() == Kind::Queue)
+        else {
+            return Ok(());
+        };
+        let change = TopologyChange::LookUpQueue { name: Arc::clone(&name) };
+        let found = self.ask(|token| Command::Topology { token, change }).await;
+        if !matches!(found, Err(CommandError::NotFound(_))) {
+            return Ok(());
+        }
+        check_now(access, &Use::Topic(Action::Write, exchange, Arc::clone(&name))).await?;
+        check_now(access, &Use::Queue(Action::Configure, Arc::clone(&name))).await?;
+        // Nobody has checked that the user may read a virtual topic in the name.
+        let arguments = Table(vec![(TOPIC_REFUSED.to_owned(), Value::Bool(true))]);
+        let (lifetime, options) = (Lifetime::Durable, SharedOptions::default());
+        let def = QueueDef { name, lifetime, auto_delete: false, options, arguments };
+        let change = TopologyChange::DeclareQueueFor { def, uses: Vec::new() };
+        self.ask(|token| Command::Topology { token, change }).await.map(drop)
+    }
+}
+
+/// Whether the user may do something, after asking its backend if necessary.
+pub(crate) async fn check_now(access: &mut dyn Access, what: &Use) -> Result<(), CommandError> {
+    let result = loop {
+        match check_later(access, &mut Owned::default(), what) {
+            Ok(()) => break Ok(()),
+            Err(Denied::Refused(error)) => break Err(error),
+            Err(Denied::Asking(asking)) => asking.await,
+        }
+    };
+    access.decided();
+    result
 }
 
 /// Serves a request. An error fails the client's send.

@@ -24,15 +24,19 @@ impl Manage for Requester {
 }
 
 pub(super) async fn serve(
-    requester: Requester,
-    access: Box<dyn Access>,
+    mut requester: Requester,
+    mut access: Box<dyn Access>,
 ) -> Result<(), CommandError> {
     let (request, vhost) = (requester.request.clone(), Arc::clone(&requester.vhost));
     let headers = &request.headers;
     let filter = JobFilter::between(time(headers, START_TIME)?, time(headers, END_TIME)?);
+    let action = headers.get(ACTION).and_then(Value::as_str);
+    if action == Some("BROWSE") {
+        requester.ensure_reply_queue(&mut *access).await?;
+    }
     let mut scheduler = Scheduler::new(requester, access, vhost);
     let missing = |text: &str| CommandError::Invalid(text.to_owned());
-    match headers.get(ACTION).and_then(Value::as_str) {
+    match action {
         Some("BROWSE") => {
             let reply_to = request.reply_to.as_deref().filter(|to| !to.is_empty());
             let reply_to = reply_to.ok_or_else(|| missing("BROWSE needs a reply-to address"))?;
