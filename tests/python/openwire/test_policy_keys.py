@@ -20,6 +20,7 @@ import interop
 import rawopenwire as wire
 from broker import Broker, binary
 from helpers import eventually, get_all
+from rawstomp import Stomp
 from test_mqtt import api, permit
 
 
@@ -188,3 +189,36 @@ def test_without_its_flag_a_virtual_topic_waits_for_a_consumer(own_isthmus: Brok
         client.send(queue, wire.Message(b"direct"))
         client.send("topic://VirtualTopic.T", wire.Message(b"published"))
     assert bodies(own_isthmus, queue) == [b"direct"]
+
+
+def test_a_creator_without_access_to_a_virtual_topic_collects_nothing(broker: Broker) -> None:
+    permit(broker, "carl", read=r"^Consumer\.")
+    declared, sent_to = (f"Consumer.{how}.VirtualTopic.pay" for how in ("declare", "send"))
+    login = pika.PlainCredentials("carl", "secret")
+    with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp, "/", login)) as connection:
+        connection.channel().queue_declare(declared, durable=True)
+    with wire.OpenWire(broker.ports["any"]).login("carl") as client:
+        client.send(sent_to, wire.Message(b"deleted"))
+        api(broker, "DELETE", f"queues/%2F/{sent_to}")
+        client.send(sent_to, wire.Message(b"direct"))
+    with wire.OpenWire(broker.ports["any"]).login() as client:
+        client.send("topic://VirtualTopic.pay", wire.Message(b"secret"))
+    assert (bodies(broker, declared), bodies(broker, sent_to)) == ([], [b"direct"])
+    assert api(broker, "GET", f"queues/%2F/{sent_to}")[1]["arguments"] == {}
+
+
+def test_a_jms_header_is_a_last_value_key(broker: Broker) -> None:
+    api(broker, "PUT", "policies/%2F/lv", policy("^groups$", {"last-value-key": "JMSXGroupID"}))
+    with Stomp(broker.ports["stomp"]) as client:
+        for body in (b"a1", b"b1", b"a2"):
+            group = body[:1].decode()
+            client.request("SEND", body, destination="/queue/groups", JMSXGroupID=group)
+    assert bodies(broker, "groups") == [b"b1", b"a2"]
+
+
+def test_an_author_needs_only_the_names_of_a_wildcard(broker: Broker) -> None:
+    own = r"^(orders|DLQ\.orders)(\.|$)"
+    permit(broker, "dora", read=own, write=own)
+    api(broker, "PUT", "users/dora", {"password": "secret", "tags": "policymaker"})
+    definition = policy(r"^orders(\.|$)", {"dead-letter-queue": "DLQ.{queue}"})
+    assert as_user(broker, "dora", "PUT", "policies/%2F/orders", definition)[0] == 201

@@ -30,6 +30,26 @@ impl Pattern {
 
 fn anchored_names(pattern: &str) -> Option<Vec<Names>> {
     let hir = regex_syntax::parse(pattern).ok()?;
+    let each: Option<Vec<_>> = by_ending(&hir).iter().map(names_of).collect();
+    Some(each?.concat())
+}
+
+/// `hir` once for each alternative that it ends with, as `(\.|$)`: only some of them may close it.
+fn by_ending(hir: &Hir) -> Vec<Hir> {
+    if let HirKind::Concat(parts) = hir.kind()
+        && let Some((last, before)) = parts.split_last()
+        && let HirKind::Alternation(all) = match last.kind() {
+            HirKind::Capture(group) => group.sub.kind(),
+            other => other,
+        }
+    {
+        let with = |end: &Hir| Hir::concat(before.iter().chain([end]).cloned().collect());
+        return all.iter().map(with).collect();
+    }
+    vec![hir.clone()]
+}
+
+fn names_of(hir: &Hir) -> Option<Vec<Names>> {
     if !hir.properties().look_set_prefix().contains(Look::Start) {
         return None;
     }
@@ -44,7 +64,7 @@ fn anchored_names(pattern: &str) -> Option<Vec<Names>> {
             Names::StartingWith(text)
         }
     };
-    Some(Extractor::new().extract(&hir).literals()?.iter().map(names).collect())
+    Some(Extractor::new().extract(hir).literals()?.iter().map(names).collect())
 }
 
 /// The part of `hir` whose matches stay matches whatever is appended. `is_closed` if `$` follows it.
@@ -87,6 +107,7 @@ mod tests {
         assert_eq!(names("^(ab|cd)$"), [exactly("ab"), exactly("cd")]);
         assert_eq!(names("^a\\..*$"), [from("a.")]);
         assert_eq!(names("^ab"), [from("ab")]);
+        assert_eq!(names("^a(\\.|$)"), [from("a."), exactly("a")]);
         for wide in ["ab", ".*", "^ab|cd", "^(?!a)", "(?m)^ab", "^.b$"] {
             assert_eq!(names(wide), [from("")], "{wide}");
         }

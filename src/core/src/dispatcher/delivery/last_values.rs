@@ -29,6 +29,16 @@ fn key_of(value: &Value) -> Option<DedupKey> {
     }
 }
 
+/// The property that a JMS header is stored as.
+fn property_of(header: &str) -> Option<&'static str> {
+    match header {
+        "JMSXGroupID" | "_AMQ_GROUP_ID" => Some("group_id"),
+        "JMSCorrelationID" => Some("correlation_id"),
+        "JMSType" => Some("type"),
+        _ => None,
+    }
+}
+
 impl Deliverer<'_> {
     /// Removes the messages that newer ones replace. Returns whether all keys are known, so that
     /// messages may be delivered. If not, the queue is served again.
@@ -54,7 +64,11 @@ impl Deliverer<'_> {
             let records = &run.batch.records[run.record as usize..][..run.len as usize];
             for (sequence, record) in (run.first..).zip(records) {
                 let headers = headers_of(self.turn.options.encodings, &run.batch, record);
-                let key = headers.get(&header).and_then(key_of);
+                let key = headers.get(&header).and_then(key_of).or_else(|| {
+                    let encoding = self.turn.options.encodings.get(run.batch.encoding)?;
+                    let text = encoding.property(run.batch.head(record), property_of(&header)?)?;
+                    Some(DedupKey::of_bytes(text.as_bytes()))
+                });
                 let values =
                     self.queues.get_mut(id).and_then(|queue| queue.ready.last_values_mut());
                 if let Some(old) = values.and_then(|values| values.read(sequence, key, next.is_new))

@@ -146,7 +146,8 @@ impl Router<'_> {
             queues.retain(|queue| !self.catalog.is_dying(*queue));
         }
         if !is_delayed && let Some(copies) = self.forward(vhost, (exchange, key), message, queues) {
-            route.retain_at.take_if(|_| !copies.reaches_own_topic);
+            // An empty message still removes what was retained before the policy applied.
+            route.retain_at.take_if(|_| !copies.reaches_own_topic && record.body.len > 0);
             route.copies = Some(copies);
         } else if queues.is_empty() && record.flags.has(RecordFlags::MANDATORY) {
             return route.refused(PublishRefusal::Unroutable);
