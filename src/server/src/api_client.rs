@@ -239,7 +239,10 @@ pub(crate) fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClie
         (None, Some(_)) => return Err(unusable("--client-key needs it")),
         (Some(_), _) if !is_https => return Err(unusable("it needs a --url with https://")),
         (Some(certificate), key) => Tls::new(ca, Some((certificate, key.unwrap_or(certificate))))
-            .map_err(|error| unusable(&error.to_string()))?,
+            .map_err(|error| match key {
+            Some(_) => unusable(&error.to_string()),
+            None => unusable(&format!("{error}; a key in another file needs --client-key")),
+        })?,
     };
     BlockingClient::new(Connector::new(tls).with_timeout(CONNECT_TIMEOUT), ANSWER_BYTES_MAX)
         .map_err(|error| ApiError::Ask { url: url.to_owned(), error })

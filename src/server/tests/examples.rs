@@ -40,7 +40,7 @@ fn documented_backends_pass_the_check() {
     let blocks = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
     // The other examples have a single key.
     let blocks: Vec<&str> = blocks.filter(|block| block.contains("[auth.")).collect();
-    assert_eq!(blocks.len(), 2);
+    assert_eq!(blocks.len(), 3);
     for block in blocks {
         std::fs::write(&path, block).expect("written");
         let mut check = isthmus();

@@ -130,7 +130,7 @@ def test_bulk_requests_fail_one_by_one(broker: Broker) -> None:
     assert "read-only" in jolokia(broker, f"/exec/{QUEUE}work/purge")["error"]
 
 
-def test_logins_permissions_and_origins_are_those_of_the_api(broker: Broker) -> None:
+def test_logins_and_permissions_are_those_of_the_api(broker: Broker) -> None:
     permit(broker, "untagged")
     permit(broker, "shopper", vhost="shop")
     api(broker, "PUT", "users/shopper", {"password": "secret", "tags": "management"})
@@ -142,9 +142,7 @@ def test_logins_permissions_and_origins_are_those_of_the_api(broker: Broker) -> 
     found = jolokia(broker, "/search/*:*", **shopper)["value"]
     assert found and all("shop" in name for name in found)
     assert fetch(broker, "/admin/xml/queues.jsp", **shopper)[0] == 403
-    assert (
-        fetch(broker, "/api/jolokia", {"type": "version"}, Origin="http://other.example")[0] == 403
-    )
+    assert jolokia(broker, "", {"type": "version"}, Origin="http://localhost")["status"] == 200
 
 
 def test_pages_of_the_web_console(broker: Broker) -> None:

@@ -7,8 +7,8 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use isthmus_broker::{Client, JobFilter, Scheduler, Unrestricted};
 use isthmus_contract::jms::{Destination, Kind};
-use isthmus_model::Sequence;
 use isthmus_model::jobs::Job;
+use isthmus_model::{CommandError, Sequence};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -90,7 +90,8 @@ pub(super) async fn remove(
     Path((vhost, id)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
     if !scheduler(&api, &caller, &vhost).await?.remove(&id).await? {
-        return Err(ApiError::NotFound);
+        let text = format!("job '{id}' does not exist; it may have fired for the last time");
+        return Err(CommandError::NotFound(text).into());
     }
     audit(&vhost, &id, true);
     Ok(StatusCode::NO_CONTENT)
