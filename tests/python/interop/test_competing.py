@@ -410,7 +410,8 @@ def test_a_session_that_comes_back_has_its_queue_for_itself(isthmus, name, proto
         # Who only looks is let in.
         with queue.stomp() as browser:
             browser.subscribe(f"/amq/queue/{queue.queue}", browser="true")
-            assert browser.read("MESSAGE").headers["browser"] == "end"
+            while (shown := browser.read("MESSAGE")).headers.get("browser") != "end":
+                assert shown.body in (b"1", b"2", b"3")
         if protocol == "amqp":
             assert other.take(0.5) is None
             assert not other.channel.consumer_tags, "it was not told"

@@ -218,15 +218,3 @@ def test_statistics_obey_permissions_and_create_no_queue(own_isthmus: Broker) ->
         assert "reply address" in str(guest.refused("SEND", destination=STATISTICS + "Broker"))
     names = [queue["name"] for queue in api(own_isthmus, "GET", "queues")[1]]
     assert not [name for name in names if name.startswith("ActiveMQ.")]
-
-
-def test_a_request_creates_its_reply_queue(own_isthmus: Broker) -> None:
-    with stomp(own_isthmus) as client:
-        client.request("SEND", b"job", destination="/queue/later", AMQ_SCHEDULED_DELAY=600_000)
-        browse = {"AMQ_SCHEDULER_ACTION": "BROWSE", "reply-to": "/queue/jobs"}
-        client.request("SEND", destination="/topic/ActiveMQ.Scheduler.Management", **browse)
-        client.request("SEND", destination=f"{STATISTICS}Broker", **{"reply-to": "/queue/totals"})
-        client.subscribe("/queue/jobs")
-        assert client.read("MESSAGE").body == b"job"
-        client.subscribe("/queue/totals", id="t")
-        assert b"brokerName" in client.read("MESSAGE").body

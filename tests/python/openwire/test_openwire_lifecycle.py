@@ -3,6 +3,7 @@
 import contextlib
 import socket
 import time
+import urllib.error
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -104,12 +105,20 @@ def test_a_commit_creates_a_deleted_queue_again(
 def test_messages_on_their_way_keep_their_order(broker: Broker, name: str) -> None:
     """Whatever is left after the last deletion is the end of what was sent, without a gap."""
     bodies = [b"%d" % n for n in range(600)]
+
+    def is_deleted() -> bool:
+        # The sends may not have created it yet.
+        with contextlib.suppress(urllib.error.HTTPError):
+            delete(broker, name)
+            return True
+        return False
+
     with login(broker) as client:
         for at, body in enumerate(bodies):
             fields = client.message_fields(name, Message(body, persistent=at % 3 > 0))
             client.socket.sendall(command(wire.BYTES, fields, waits=False))
             if at % 100 == 50:
-                delete(broker, name)
+                eventually(is_deleted)
         client.send(name, Message(b"last"))
     *left, last = browse(broker, name)
     assert last == b"last" and len(left) >= 49 and left == bodies[-len(left) :]

@@ -298,3 +298,14 @@ def test_failovers_neither_miss_nor_repeat_a_firing(tmp_path: Path) -> None:
         wait_for_progress(cluster.leader())
         cluster.kill(cluster.leader().number)
         check_ticks(cluster.leader())
+
+
+def test_a_request_creates_its_reply_queue(own_isthmus: Broker) -> None:
+    with Stomp(own_isthmus.ports["any"]) as client:
+        send(client, "/queue/later", "job", DELAY=HOUR)
+        send(client, MANAGEMENT, AMQ_SCHEDULER_ACTION="BROWSE", **{"reply-to": "/queue/jobs"})
+        send(client, "/queue/ActiveMQ.Statistics.Broker", **{"reply-to": "/queue/totals"})
+        client.subscribe("/queue/jobs")
+        assert client.read("MESSAGE").body == b"job"
+        client.subscribe("/queue/totals", id="t")
+        assert b"brokerName" in client.read("MESSAGE").body
