@@ -186,10 +186,11 @@ def test_a_drained_backlog_gives_its_disk_back(tmp_path):
     try:
         fill(broker, messages, size)
         assert page_bytes() > messages * size // 2
+        backlog = list((tmp_path / "data").glob("**/*.pag"))
         Drain(broker, size).run(messages)
-        # The next round removes the files; what is published makes one due.
+        # The next round removes the files; what is published makes one due, and may be paged too.
         deadline_s = time.monotonic() + 60
-        while page_bytes() > 4 << 20:
+        while any(path.exists() for path in backlog) or page_bytes() > messages * size // 8:
             assert time.monotonic() < deadline_s, f"{page_bytes()} bytes of pages are left"
             fill(broker, 10 * BATCH, size)
             Drain(broker, size).run(10 * BATCH)
