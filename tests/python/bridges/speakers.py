@@ -175,7 +175,12 @@ class Jms(Speaker):
 
     def receive(self):
         got = self.client.receive()
-        body = content = got.content or b""
+        content = got.content or b""
+        if got.compressed and got.kind == wire.BYTES:
+            content = zlib.decompress(content[4:])[: int.from_bytes(content[:4], "big")]
+        elif got.compressed:
+            content = zlib.decompress(content)
+        body = content
         fields = wire.Fields(content)
         if got.kind == wire.TEXT:
             body = from_java(content[4:])
