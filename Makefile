@@ -118,7 +118,7 @@ peers-qpid: build $(VENV)/requirements.txt | $(RESULTS)
 peers-jms: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install default-jdk-headless libactivemq-java libspring-jms-java \
 	  libgeronimo-jms-1.1-spec-java libslf4j-java
-	$(PYTEST) -m jms --junitxml $(RESULTS)/jms.xml
+	$(PYTEST) -n 2 -m jms --junitxml $(RESULTS)/jms.xml
 
 # SQS with AWS's SDK for Go.
 peers-go: build $(VENV)/requirements.txt | $(RESULTS)
@@ -176,7 +176,7 @@ deb: build
 bench: build $(VENV)/requirements.txt
 	cargo bench --workspace
 	tools/load/load-peers
-	status=0; for load in cluster backlog growth syncs import bridges sqs sns console; do \
+	status=0; for load in cluster backlog growth syncs import bridges sqs sns console scheduler; do \
 	  tools/python tools/load/load_$$load.py || status=$$?; \
 	done; exit $$status
 

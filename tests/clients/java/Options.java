@@ -226,8 +226,11 @@ public class Options extends Jms {
 
     private void expiry() throws Exception {
         Queue queue = queue("expiry");
-        sender.createProducer(queue).send(sender.createTextMessage("expires"), DeliveryMode.PERSISTENT, 4, 1);
-        put(queue, "stays");
+        // Persistent ones would pile up in ActiveMQ.DLQ, where ActiveMQ's selectors see only the first 200.
+        MessageProducer producer = sender.createProducer(queue);
+        producer.send(sender.createTextMessage("expires"), DeliveryMode.NON_PERSISTENT, 4, 1);
+        producer.send(sender.createTextMessage("stays"), DeliveryMode.NON_PERSISTENT, 4, 0);
+        commit(sender);
         Thread.sleep(10);
         MessageConsumer consumer = session.createConsumer(queue);
         for (Message message = null; message == null || !text(message).equals("stays"); ) {
