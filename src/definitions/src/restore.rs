@@ -182,6 +182,13 @@ fn named(definition: &Definition) -> (&'static str, Value) {
                     let (topic, id) = key.name.split_once(':').unwrap_or_default();
                     ("subscriptions", json!({ "vhost": &*key.vhost, "topic": topic, "id": id }))
                 }
+                SettingKind::PlatformApplication => {
+                    ("platform_applications", object(&key.vhost, &key.name))
+                }
+                SettingKind::PlatformEndpoint => {
+                    ("platform_endpoints", object(&key.vhost, &key.name))
+                }
+                SettingKind::Sms => ("sms", object(&key.vhost, &key.name)),
                 SettingKind::IdentityPolicy => ("iam_users", json!({ "name": &*key.name })),
                 SettingKind::Role => ("iam_roles", object(&key.vhost, &key.name)),
                 SettingKind::Behaviour => ("behaviours", json!({ "name": &*key.name })),

@@ -14,6 +14,10 @@ pub enum Behaviour {
     JmsDeadLetters,
     /// Only its owner may use the queue of a JMS subscription with a client id.
     PrivateSubscriptions,
+    /// Requests to AWS follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
+    ProxyVariables,
+    /// SNS signs the envelopes that queues get.
+    SignedEnvelopes,
     /// A listener that is configured at its default address must get its port.
     StrictListeners,
     /// Selectors compare values by their types, as ActiveMQ does.
@@ -28,6 +32,8 @@ impl Behaviour {
         Behaviour::BridgeEnvelopes,
         Behaviour::JmsDeadLetters,
         Behaviour::PrivateSubscriptions,
+        Behaviour::ProxyVariables,
+        Behaviour::SignedEnvelopes,
         Behaviour::StrictListeners,
         Behaviour::TypedSelectors,
         Behaviour::VirtualTopicQueues,
@@ -39,6 +45,8 @@ impl Behaviour {
             Behaviour::BridgeEnvelopes => "bridge-envelopes",
             Behaviour::JmsDeadLetters => "jms-dead-letters",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
+            Behaviour::ProxyVariables => "proxy-variables",
+            Behaviour::SignedEnvelopes => "signed-envelopes",
             Behaviour::StrictListeners => "strict-listeners",
             Behaviour::TypedSelectors => "typed-selectors",
             Behaviour::VirtualTopicQueues => "virtual-topic-queues",
@@ -56,6 +64,12 @@ impl Behaviour {
             }
             Behaviour::PrivateSubscriptions => {
                 "Other users cannot consume from, purge or delete a JMS subscription with a client id"
+            }
+            Behaviour::ProxyVariables => {
+                "Requests to AWS use the proxy in HTTPS_PROXY or HTTP_PROXY, except for the hosts in NO_PROXY"
+            }
+            Behaviour::SignedEnvelopes => {
+                "SNS signs the envelopes that queues get, unless aws.sns.sign_for_queues is false"
             }
             Behaviour::StrictListeners => {
                 "The broker does not start if the port of a configured aws or awss listener is in use"

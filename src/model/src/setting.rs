@@ -46,6 +46,12 @@ pub enum SettingKind {
     Role = 17,
     /// An enabled [behaviour flag](crate::Behaviour).
     Behaviour = 18,
+    /// A platform application of SNS: the credentials for one push service.
+    PlatformApplication = 19,
+    /// A device that is registered with a platform application.
+    PlatformEndpoint = 20,
+    /// The SMS attributes of a virtual host, or a phone number that has opted out there.
+    Sms = 21,
 }
 
 /// The field of [`SettingKind::VhostProperties`] that is true if the virtual host must not be deleted.
@@ -59,7 +65,7 @@ const COMPONENT_END: char = '\n';
 
 impl SettingKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [SettingKind; 18] = [
+    pub const ALL: [SettingKind; 21] = [
         SettingKind::User,
         SettingKind::Permission,
         SettingKind::TopicPermission,
@@ -78,6 +84,9 @@ impl SettingKind {
         SettingKind::IdentityPolicy,
         SettingKind::Role,
         SettingKind::Behaviour,
+        SettingKind::PlatformApplication,
+        SettingKind::PlatformEndpoint,
+        SettingKind::Sms,
     ];
 
     /// The kind of a stored number.

@@ -103,6 +103,9 @@ impl Directory {
             | SettingKind::OperatorPolicy
             | SettingKind::Topic
             | SettingKind::Subscription
+            | SettingKind::PlatformApplication
+            | SettingKind::PlatformEndpoint
+            | SettingKind::Sms
             | SettingKind::Parameter
             | SettingKind::Behaviour
             | SettingKind::VhostProperties
@@ -154,6 +157,9 @@ impl Directory {
             | SettingKind::OperatorPolicy
             | SettingKind::Topic
             | SettingKind::Subscription
+            | SettingKind::PlatformApplication
+            | SettingKind::PlatformEndpoint
+            | SettingKind::Sms
             | SettingKind::Parameter
             | SettingKind::Behaviour
             | SettingKind::VhostProperties

@@ -124,6 +124,9 @@ fn changed(action: Action, definition: &Definition) -> Changed {
                 SettingKind::IdentityPolicy => "identity_policy",
                 SettingKind::Role => "role",
                 SettingKind::Behaviour => "behaviour",
+                SettingKind::PlatformApplication => "platform_application",
+                SettingKind::PlatformEndpoint => "platform_endpoint",
+                SettingKind::Sms => "sms_setting",
                 SettingKind::Parameter
                 | SettingKind::GlobalParameter
                 | SettingKind::ComponentParameter => "parameter",

@@ -94,6 +94,9 @@ pub(crate) fn has_attributes(ledger: &Ledger) -> bool {
 pub(crate) fn check_kind(ledger: &Ledger, kind: SettingKind) -> Result<(), CommandError> {
     let what = match kind {
         SettingKind::Behaviour => return check_format(ledger, FORMAT_4, "behaviour flags"),
+        SettingKind::PlatformApplication | SettingKind::PlatformEndpoint | SettingKind::Sms => {
+            return check_format(ledger, FORMAT_4, "settings of SMS and mobile push");
+        }
         SettingKind::VhostProperties => "properties of virtual hosts",
         SettingKind::GlobalParameter => "global parameters",
         SettingKind::ComponentParameter => "parameters",
