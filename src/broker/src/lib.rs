@@ -61,8 +61,8 @@ pub use isthmus_cluster as cluster;
 pub use isthmus_core::policy::{Effective, Policies};
 pub use isthmus_core::topology::{QueueEntry, Topology};
 pub use isthmus_core::{
-    ConsumerStatus, Counters, ExchangeCounters, QueueChanges, QueueCounters, QueueFigures,
-    QueueStatus, QueueTotals, Watch,
+    Backlog, ConsumerStatus, Counters, ExchangeCounters, QueueChanges, QueueCounters, QueueFigures,
+    QueueStatus, QueueTotals, TopicCounters, Watch,
 };
 pub use isthmus_core::{branches, filtering, policy, topology};
 pub use isthmus_storage as storage;

@@ -48,6 +48,7 @@ impl Readers {
             verdicts: None,
             evaluated: Vec::new(),
             marks: Vec::new(),
+            filtered_out: 0,
         }
     }
 
@@ -122,6 +123,8 @@ pub struct Routed<'m> {
     /// The filters that were asked, as there was no verdict.
     evaluated: Vec<Verdict>,
     marks: Vec<(QueueId, Arc<Annotations>)>,
+    /// How many marked bindings have rejected it by their filters.
+    pub(crate) filtered_out: u32,
 }
 
 impl Routed<'_> {
@@ -248,6 +251,8 @@ impl Properties for Routed<'_> {
         let follows = rule.filter(self.filters).is_none_or(|filter| self.passes(filter));
         if follows {
             self.marks.extend(rule.mark());
+        } else {
+            self.filtered_out += u32::from(rule.is_marked());
         }
         follows
     }
@@ -259,6 +264,15 @@ impl Properties for Routed<'_> {
 pub(crate) struct Marks(Vec<(QueueId, Arc<Annotations>)>);
 
 impl Marks {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The queues whose copies have a mark, and not only an address.
+    pub(crate) fn marked_queues(&self) -> impl Iterator<Item = QueueId> {
+        self.0.iter().filter(|(_, copy)| copy.mark.is_some()).map(|(queue, _)| *queue)
+    }
+
     /// The annotations of a new message's copy in `queue`, if that is marked.
     pub(crate) fn of(&self, queue: QueueId) -> Option<&Arc<Annotations>> {
         self.0.binary_search_by_key(&queue, |(queue, _)| *queue).ok().map(|at| &self.0[at].1)

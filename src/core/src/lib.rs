@@ -38,9 +38,9 @@ mod testing;
 pub mod topology;
 
 pub use dispatcher::{
-    ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
+    Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
     DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Output, QueueChanges,
-    QueueCounters, QueueFigures, QueueStatus, QueueTotals, Warning, Watch,
+    QueueCounters, QueueFigures, QueueStatus, QueueTotals, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{

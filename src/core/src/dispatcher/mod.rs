@@ -80,8 +80,8 @@ pub use self::advisories::ConsumerStatistics;
 pub use self::clients::ClientStatus;
 pub use self::sessions::Output;
 pub use self::stats::{
-    Counters, ExchangeCounters, QueueChanges, QueueCounters, QueueFigures, QueueTotals, Warning,
-    Watch,
+    Backlog, Counters, ExchangeCounters, QueueChanges, QueueCounters, QueueFigures, QueueTotals,
+    TopicCounters, Warning, Watch,
 };
 pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::topology::{Definition, DefinitionChange};

@@ -53,6 +53,10 @@ impl Rule {
         self.filter.get_or_init(compile).as_ref()
     }
 
+    pub(crate) fn is_marked(&self) -> bool {
+        self.marked.is_some()
+    }
+
     /// The queue whose copy it marks, and the annotations with the mark.
     pub(crate) fn mark(&self) -> Option<(QueueId, Arc<Annotations>)> {
         let Target::Queue(queue) = self.target else { return None };

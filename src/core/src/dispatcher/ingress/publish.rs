@@ -214,6 +214,12 @@ impl Ingress<'_> {
                 let exchange = batch.exchange(record);
                 self.stats.count_routed(vhost, exchange, len as u64, queues.len() as u64);
             }
+            if (route.filtered_out > 0 || !route.marks.is_empty())
+                && let Some((ledger, _)) = sender
+            {
+                let topic = (vhost, batch.routing_key(record));
+                self.stats.count_notifications(ledger, self.queues, topic, &route);
+            }
             self.enqueue_routed(&route, batch, first as u32, len as u32, &queues, routed);
             self.routing.return_buffer(queues);
             first += len;

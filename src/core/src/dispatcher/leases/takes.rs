@@ -17,6 +17,7 @@ use isthmus_model::{
 use super::LeaseManager;
 use crate::dispatcher::delivery::{Found, Search};
 use crate::dispatcher::queues::Attempt;
+use crate::dispatcher::stats::is_polling;
 use crate::dispatcher::turn::{Effect, check_leases};
 use crate::leases::{Lease, LeasedRun};
 use crate::{Fact, Ledger};
@@ -32,6 +33,9 @@ const BYTES_MAX: u64 = 4 << 20;
 
 /// How long a request may be repeated.
 const REPEATABLE: Duration = Duration::from_secs(300);
+
+/// A session counts as a poller of a queue for its wait and its lease, and at least this long.
+const POLLING_MIN: Duration = Duration::from_secs(60);
 
 /// The lease under which a message is taken that only this leader knows. Its sequence may be given to
 /// another message in a later term, which must not be deleted in its place. Others have even numbers.
@@ -118,7 +122,11 @@ impl LeaseManager<'_> {
         }
         let number = self.takes.add(waiting);
         if let Some(queue) = self.queues.get_mut(queue) {
-            queue.leased_mut().takers.insert(number);
+            let (leased, now) = (queue.leased_mut(), self.turn.clock.monotonic);
+            leased.takers.insert(number);
+            let until =
+                (waiting.until + Duration::from_millis(take.lease_ms)).max(now + POLLING_MIN);
+            leased.pollers.note(id, until, is_polling(self.sessions, now));
         }
         self.queues.mark_dirty(queue);
     }
@@ -246,6 +254,9 @@ impl LeaseManager<'_> {
         let Some(waiting) = self.end_take(id, number) else { return };
         if self.sessions.get(waiting.session).is_none_or(|session| session.has_left) {
             return;
+        }
+        if let Some(leased) = self.queues.get_mut(id).and_then(|queue| queue.leased_if_any()) {
+            leased.pollers.empty_takes += 1;
         }
         let nothing = Ok(Reply::Taken(Taken::default()));
         self.sessions.answer(self.turn, waiting.session, waiting.token, nothing);

@@ -13,6 +13,9 @@ pub(crate) const TIMED_OUT: Time = Time(Time::NEVER.0 - 1);
 /// The lease of messages that a prepared branch has consumed. No delivery has an epoch of term 0.
 pub(crate) const IN_DOUBT: Lease = Lease { until: Time::NEVER, epoch: LeaseEpoch(1), attempt: 0 };
 
+/// Delayed runs that a search for the first taken message skips at most.
+const SKIPPED_MAX: usize = 200;
+
 /// What the dispatcher has beside the ledger's [`Leases`](crate::leases::Leases): their order in time, so
 /// that nobody looks through them for those that end.
 #[derive(Debug, Default)]
@@ -38,6 +41,18 @@ impl Hidden {
     /// Those of them whose lease has timed out.
     pub(crate) fn timed_out(&self) -> u64 {
         self.timed_out
+    }
+
+    /// The first message that somebody has taken. Behind many delayed messages, it is the one whose
+    /// lease ends first instead.
+    pub(crate) fn first_taken(&self) -> Option<Sequence> {
+        if self.taken() == 0 {
+            return None;
+        }
+        let by_sequence = self.runs.iter().take(SKIPPED_MAX);
+        let by_end = self.ends.iter().take(SKIPPED_MAX);
+        let mut runs = by_sequence.chain(by_end.filter_map(|(_, at)| self.runs.get_key_value(at)));
+        runs.find(|(_, (_, lease))| lease.epoch != Lease::NOBODY).map(|(first, _)| *first)
     }
 
     /// Takes out the first run whose lease has timed out.

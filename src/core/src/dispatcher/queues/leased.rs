@@ -7,6 +7,7 @@ use isthmus_model::{LeaseEpoch, Sequence, Time};
 
 use super::fair::Fair;
 use super::hidden::Hidden;
+use super::pollers::Pollers;
 use super::ranges::Ranges;
 use crate::answers::Answers;
 
@@ -19,6 +20,7 @@ pub(crate) struct Leased {
     pub(crate) fair: Option<Box<Fair>>,
     /// Numbers of the requests that wait for messages; the smallest came first.
     pub(crate) takers: BTreeSet<u64>,
+    pub(crate) pollers: Pollers,
     /// Those up to this number wait since nothing was there for them.
     pub(crate) waiting_upto: u64,
     /// Messages that are visible again once that is committed.

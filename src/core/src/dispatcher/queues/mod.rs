@@ -22,6 +22,7 @@ mod leased;
 mod messages;
 mod moves;
 mod pages;
+mod pollers;
 mod queue;
 mod ranges;
 mod ready;

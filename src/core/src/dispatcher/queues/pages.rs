@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry as MapEntry;
 
-use isthmus_model::{IdMap, IdSet, Outcome, QueueId, Sequence, Settlement};
+use isthmus_model::{IdMap, IdSet, Outcome, QueueId, Sequence, Settlement, Time};
 
 use super::Queues;
 use crate::dispatcher::turn::Turn;
@@ -206,6 +206,14 @@ impl Queues {
                 key.offset, key.file
             )
         }))
+    }
+
+    /// When the first message of a part was enqueued. If its page is not in memory, this is when the
+    /// page's oldest message was.
+    pub(crate) fn enqueued_at(&self, part: &Part) -> Time {
+        let Part::Paged(paged) = part else { return part.enqueued_from() };
+        let run = self.pages.loaded.get(&paged.page.key).and_then(|page| paged.read(&page.content));
+        run.map_or_else(|| paged.enqueued_from(), |run| run.enqueued_at)
     }
 
     /// Whether the next ready message of a queue is in memory; its page is asked for if not.

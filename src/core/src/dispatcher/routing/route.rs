@@ -33,6 +33,8 @@ pub(crate) struct Route {
     pub(crate) len: usize,
     /// Which of its copies are marked.
     pub(crate) marks: Marks,
+    /// How many marked bindings rejected it by their filters.
+    pub(crate) filtered_out: u32,
     /// Whether its exchange has seen it before.
     pub(crate) is_duplicate: bool,
     /// What its exchange remembers once the message is enqueued.
@@ -83,11 +85,12 @@ impl Router<'_> {
         if message.needs_stamp() || !batch.marks.is_empty() {
             message.set_apart();
         }
+        let filtered_out = message.filtered_out;
         let (len, mut marks) = (message.alike() as usize, self.end_routing(message, queues));
         if let Some(copies) = &route.copies {
             marks.readdress(&copies.addresses);
         }
-        Route { len, marks, ..route }
+        Route { len, marks, filtered_out, ..route }
     }
 
     fn find_route(

@@ -3,9 +3,11 @@
 //! [`Stats`] owns the broker's counters, the totals of all queues and the counters of exchanges. It
 //! borrows the queues, each of which keeps its own counters. No decision depends on any of this.
 
+mod backlog;
 mod discards;
 mod exchanges;
 mod queues;
+mod topics;
 
 use std::sync::Arc;
 
@@ -13,13 +15,17 @@ use isthmus_model::{DiscardReason, Discards, QueueId};
 
 use self::exchanges::ExchangeStats;
 use self::queues::Totals;
+use self::topics::TopicStats;
 use super::advisories::{Advisories, Fate};
 use super::queues::{Queue, Queues};
 use crate::MessageRun;
 
+pub use self::backlog::Backlog;
+pub(crate) use self::backlog::is_polling;
 pub use self::exchanges::ExchangeCounters;
 pub use self::queues::{QueueChanges, QueueCounters, QueueFigures, Watch};
 pub(crate) use self::queues::{QueueStats, count_delivery};
+pub use self::topics::TopicCounters;
 
 /// See the module's documentation.
 #[derive(Default)]
@@ -28,6 +34,7 @@ pub(crate) struct Stats {
     pub(crate) advisories: Advisories,
     totals: Totals,
     exchanges: ExchangeStats,
+    topics: TopicStats,
     warnings: Vec<Warning>,
 }
 
@@ -61,6 +68,7 @@ impl Stats {
 
     pub(crate) fn forget_vhost(&mut self, vhost: &str) {
         self.exchanges.forget_vhost(vhost);
+        self.topics.remove(vhost);
     }
 
     /// See [`crate::Dispatcher::take_warnings`].

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
 mod announcements;
+mod backlog;
 mod browsing;
 mod choose;
 mod clients;

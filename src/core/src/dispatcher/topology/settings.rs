@@ -33,6 +33,9 @@ impl Declarations<'_> {
     ) {
         let result = self.check_setting(ledger, &key, value.as_deref()).map(|()| {
             let is_policy = matches!(key.kind, SettingKind::Policy | SettingKind::OperatorPolicy);
+            if key.kind == SettingKind::Topic && value.is_none() {
+                self.stats.forget_topic(&key);
+            }
             let setting = |value| Definition::Setting { key: key.clone(), value };
             let mut change = Box::new(DefinitionChange::new(session));
             change.added.extend(value.clone().map(setting));
