@@ -25,6 +25,9 @@ pub trait Notifications: Send + Sync {
 
 /// Marks the copies of notifications.
 pub trait Forwarder: Send + Sync {
+    /// Follows a change of the signing key, or of whether envelopes are signed.
+    fn refresh(&mut self) -> BoxFuture<'_, Result<(), String>>;
+
     /// The annotations for a copy of the first message of `run`, which `queue` has delivered. `None` if
     /// SQS receivers get the message itself. The envelope lacks the attributes that the bridge `removes`.
     ///

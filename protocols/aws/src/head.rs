@@ -47,6 +47,8 @@ pub(crate) enum Field {
     Sequence = 10,
     /// It stands for the confirmation of a subscription in this state.
     Confirmation = 11,
+    /// The signature of its envelope for queues.
+    Signature = 12,
 }
 
 /// What each message has.

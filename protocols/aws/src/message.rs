@@ -145,6 +145,10 @@ impl Draft {
         Receipt { message_id, body_md5, attributes_md5, trace_md5, sequence: None }
     }
 
+    pub(crate) fn sent_ms(&self) -> u64 {
+        self.sent_ms
+    }
+
     pub(crate) fn finish(self) -> Arc<Batch> {
         Arc::new(self.builder.finish())
     }

@@ -1,5 +1,6 @@
 //! The counters behind the metrics of SQS and SNS.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Why SNS has discarded a message.
@@ -47,6 +48,8 @@ pub struct Stats {
     pub sns_failed_attempts: u64,
     /// Notifications moved to the dead-letter queue of their subscription.
     pub sns_dead_lettered: u64,
+    /// RSA signatures made for envelopes.
+    pub sns_signatures: u64,
     /// Notifications that were given up, by reason.
     pub sns_discarded: [(&'static str, u64); DISCARDS.len()],
 }
@@ -66,6 +69,7 @@ pub(crate) struct Counts {
     pub(crate) sns_delivered: AtomicU64,
     pub(crate) sns_failed_attempts: AtomicU64,
     pub(crate) sns_dead_lettered: AtomicU64,
+    pub(crate) sns_signatures: Arc<AtomicU64>,
     sns_discarded: [AtomicU64; DISCARDS.len()],
 }
 
@@ -94,6 +98,7 @@ impl Counts {
             sns_delivered: now(&self.sns_delivered),
             sns_failed_attempts: now(&self.sns_failed_attempts),
             sns_dead_lettered: now(&self.sns_dead_lettered),
+            sns_signatures: now(&self.sns_signatures),
             sns_discarded: std::array::from_fn(|at| (DISCARDS[at], now(&self.sns_discarded[at]))),
         }
     }

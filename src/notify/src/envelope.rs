@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde_json::{Value, json};
 use time::{Duration, OffsetDateTime};
 
-use crate::{Failure, SignatureVersion, Signer};
+use crate::{Digest, Failure, SignatureVersion, Signer};
 
 /// A message attribute. Binary values are in base64.
 #[derive(Debug)]
@@ -103,7 +103,14 @@ impl<'e> Envelope<'e> {
         self.fields.iter().find(|(known, _)| *known == name).map(|(_, value)| &**value)
     }
 
-    /// Adds a signature, and the address of its certificate below `base_url`.
+    /// What its signature covers.
+    pub fn digest(&self, version: SignatureVersion) -> Digest {
+        let present = SIGNED.into_iter().filter_map(|name| Some((name, self.get(name)?)));
+        Digest::of(version, present.flat_map(|(name, value)| [name, "\n", value, "\n"]))
+    }
+
+    /// Adds a signature, and the address of its certificate below `base_url`. `stored` comes from
+    /// [`Signer::sign_for_storage`], and is ignored unless it fits.
     ///
     /// # Errors
     /// If the cryptographic library fails.
@@ -112,10 +119,9 @@ impl<'e> Envelope<'e> {
         signer: &Signer,
         version: SignatureVersion,
         base_url: &str,
+        stored: Option<&[u8]>,
     ) -> Result<(), Failure> {
-        let present = SIGNED.into_iter().filter_map(|name| Some((name, self.get(name)?)));
-        let text = present.flat_map(|(name, value)| [name, "\n", value, "\n"]);
-        let signature = signer.sign(version, text)?;
+        let signature = signer.sign(self.digest(version), stored)?;
         self.add("SignatureVersion", version.name());
         self.add("Signature", signature);
         self.add("SigningCertURL", format!("{base_url}{}", signer.certificate_path()));

@@ -21,7 +21,7 @@ pub use guard::{Guard, parse_network};
 pub use isthmus_outbound as outbound;
 pub use lambda::{Lambda, function_name};
 pub use mail::{Mailer, Relay, is_mail_address};
-pub use signer::{SignatureVersion, Signer, SigningKey};
+pub use signer::{Digest, SignatureVersion, Signer, SigningKey};
 pub use web_hook::{Post, WebHooks};
 
 /// How long an endpoint has to answer.

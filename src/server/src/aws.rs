@@ -159,6 +159,7 @@ pub(crate) fn counts(stats: &Stats) -> Vec<Count> {
             "Notifications moved to a subscription's dead-letter queue",
             stats.sns_dead_lettered,
         ),
+        ("isthmus_sns_signatures_total", "RSA signatures made for envelopes", stats.sns_signatures),
         (
             "isthmus_sns_notifications_dropped_total",
             "Notifications that were given up",

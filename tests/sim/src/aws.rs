@@ -74,7 +74,13 @@ impl HandleKeys for Keys {
 pub(crate) fn endpoint(broker: &Broker, env: Environment) -> Endpoint {
     let nowhere = Arc::new(Guard::new(Vec::new(), Vec::new()));
     let web_hooks = WebHooks::new(Connector::new(Tls::system()), nowhere);
-    let sns = SnsOptions { web_hooks, mailer: None, lambda: None, signs_for_queues: false };
+    let sns = SnsOptions {
+        web_hooks,
+        mailer: None,
+        lambda: None,
+        signs_for_queues: Some(false),
+        certificate_url: None,
+    };
     let options = Options { default_vhost: VHOST.into(), ..Options::default() };
     let keys = Arc::new(Keys);
     Endpoint::new(broker.clone(), env, keys.clone(), keys, options, sns)

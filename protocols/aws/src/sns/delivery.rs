@@ -404,7 +404,7 @@ impl Courier {
         let (id, token, url) = (uuid(&notification.id), links::token(subscription), sns.base_url());
         let mut envelope =
             Envelope::confirmation(kind, id, &self.topic.arn, token, url, notification.sent_ms);
-        envelope.sign(&signer, self.topic.signature_version(), url)?;
+        envelope.sign(&signer, self.topic.signature_version(), sns.certificate_url(), None)?;
         self.transmit(&envelope).await
     }
 

@@ -49,7 +49,7 @@ pub use self::filter::compile_filter_policy;
 pub(crate) use self::management::manage;
 pub(crate) use self::notification::Notification;
 pub(crate) use self::operations::SERVICE;
-pub(crate) use self::reader::{EnvelopeForwarder, Reader};
+pub(crate) use self::reader::{EnvelopeForwarder, Reader, signer_for};
 pub(crate) use self::reconciler::{Changed, Reconciler};
 use crate::error::{Code, Error};
 
@@ -73,8 +73,10 @@ pub struct SnsOptions {
     pub mailer: Option<Mailer>,
     /// Delivers to `lambda`, if an endpoint is configured.
     pub lambda: Option<Lambda>,
-    /// Whether the envelopes in queues are signed, too.
-    pub signs_for_queues: bool,
+    /// Whether the envelopes in queues are signed. `None` leaves it to the behaviour flag.
+    pub signs_for_queues: Option<bool>,
+    /// What `SigningCertURL` begins with, if not with the broker's own URL.
+    pub certificate_url: Option<String>,
 }
 
 /// The state of SNS on this node.
@@ -131,6 +133,10 @@ impl Sns {
     async fn wait_until_serving(&self) {
         // The sender is ours, so this cannot fail.
         drop(self.is_serving.subscribe().wait_for(|is_serving| *is_serving).await);
+    }
+
+    fn certificate_url(&self) -> &str {
+        self.options.certificate_url.as_deref().unwrap_or_else(|| self.base_url())
     }
 
     fn base_url(&self) -> &str {

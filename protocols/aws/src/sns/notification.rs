@@ -10,7 +10,7 @@ use isthmus_aws_mapping::text::is_legal;
 use isthmus_aws_mapping::{Attribute, BASE64, ENCODING, all_attributes, within_limit};
 use isthmus_broker::Environment;
 use isthmus_model::{Delivery, Properties};
-use isthmus_notify::{Envelope, EnvelopeAttribute, Failure, SignatureVersion, Signer};
+use isthmus_notify::{Digest, Envelope, EnvelopeAttribute, Failure, SignatureVersion, Signer};
 
 use super::mark::{self, Mark};
 use super::subscription::Protocol;
@@ -96,6 +96,26 @@ impl<'n> Notification<'n> {
         (text.map_or_else(|| STANDARD.encode(self.body).into(), Cow::Borrowed), attributes)
     }
 
+    /// The signature that was stored when it was published.
+    fn signature(&self) -> Option<&'n [u8]> {
+        match &self.source {
+            Source::Aws(head) => head.field(Field::Signature),
+            Source::Other(_) => None,
+        }
+    }
+
+    /// What is still to be signed for its envelope in a queue.
+    pub(super) fn unsigned_digest(&self, to: &Addressing<'_>) -> Option<Digest> {
+        if self.signature().is_some() {
+            return None;
+        }
+        let (text, _) = self.content(Protocol::Sqs);
+        let (id, subject) = (uuid(&self.id), self.text(Field::Subject));
+        let envelope =
+            Envelope::notification(id, to.topic_arn, subject, &text, self.sent_ms, Vec::new());
+        Some(envelope.digest(to.version))
+    }
+
     pub(super) fn envelope<'e>(
         &'e self,
         (text, attributes): &'e Content<'_>,
@@ -110,11 +130,10 @@ impl<'n> Notification<'n> {
             (uuid(&self.id), self.text(Field::Subject), attributes.collect());
         let mut envelope =
             Envelope::notification(id, to.topic_arn, subject, text, self.sent_ms, attributes);
-        let base_url = to.sns.base_url();
         if is_fifo(to.topic_arn) {
             envelope.add("SequenceNumber", sequence_number(self.sequence));
         } else if let Some(signer) = to.signer {
-            envelope.sign(signer, to.version, base_url)?;
+            envelope.sign(signer, to.version, to.sns.certificate_url(), self.signature())?;
         }
         envelope.add("UnsubscribeURL", links::unsubscribe_url(to));
         Ok(envelope)

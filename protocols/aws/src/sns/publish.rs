@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use isthmus_aws_mapping::Attribute;
 use isthmus_broker::Client;
 use isthmus_model::{EnqueueOptions, PublishRefusal, Sequence};
+use isthmus_notify::{Digest, Envelope, SignatureVersion};
 
 use super::actor::{Actor, Need};
 use super::subscription::Protocol;
@@ -15,7 +16,7 @@ use crate::attributes::{self, TRACE_HEADER, TRACE_HEADER_BYTES_MAX};
 use crate::batch;
 use crate::call::Call;
 use crate::error::{Code, Error};
-use crate::head::{Field, write_field, write_variant};
+use crate::head::{Field, uuid, write_field, write_variant};
 use crate::message::{Draft, Message, message_ids, sequence_number, visible};
 use crate::protocol::Names;
 use crate::stats::add;
@@ -58,6 +59,21 @@ impl<'v> Published<'v> {
             _ => Vec::new(),
         };
         Ok(Published { message, subject, variants, bytes })
+    }
+
+    /// What the signature of its envelope for queues covers.
+    fn digest(
+        &self,
+        topic: &Topic,
+        id: &[u8; 16],
+        sent_ms: u64,
+        version: SignatureVersion,
+    ) -> Digest {
+        let variant = self.variants.iter().find(|(protocol, _)| *protocol == Protocol::Sqs);
+        let text = variant.map_or(&*self.message.body, |(_, text)| text);
+        let subject = self.subject.as_deref();
+        Envelope::notification(uuid(id), &topic.arn, subject, text, sent_ms, Vec::new())
+            .digest(version)
     }
 
     fn write_fields(&self, topic: &Topic, head: &mut Vec<u8>) {
@@ -127,12 +143,22 @@ async fn store<'v>(
     let bytes = messages.iter().map(|m| m.bytes).sum();
     let mut draft = Draft::new(call.env(), EXCHANGE, &topic.key.name, messages.len(), bytes);
     let (ids, sender) = (message_ids(call.env(), messages.len()), call.caller.user.name());
+    let (shared, sent_ms) = (&call.connection.shared, draft.sent_ms());
+    let digests = |version| {
+        messages.iter().zip(&ids).map(|(one, id)| one.digest(topic, id, sent_ms, version)).collect()
+    };
+    let mut signatures = shared.sns.signing.for_publish(shared, topic, digests).await.into_iter();
     for (one, id) in messages.iter_mut().zip(&ids) {
         one.message.trace_header =
             trace.map(|text| Attribute::of_text(TRACE_HEADER, "String", text));
-        draft.add(&one.message, *id, sender, |head| one.write_fields(topic, head));
+        draft.add(&one.message, *id, sender, |head| {
+            one.write_fields(topic, head);
+            if let Some(signature) = signatures.next().flatten() {
+                write_field(head, Field::Signature, &signature);
+            }
+        });
     }
-    let (shared, batch) = (&call.connection.shared, draft.finish());
+    let batch = draft.finish();
     let mut receipts: Vec<_> = ids.iter().map(|id| Ok((*id, None))).collect();
     if topic.is_fifo() {
         retry_while_throttled(|| std::future::ready(client.admit(&batch))).await?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use isthmus_aws_mapping::forward::{Body, Forwarder};
 use isthmus_model::{Annotations, Behaviour, Delivery};
 use isthmus_notify::{Failure, SignatureVersion, Signer};
@@ -13,6 +14,34 @@ use crate::endpoint::Shared;
 use crate::error::Error;
 use crate::head::uuid;
 use crate::message::{Message, message_id};
+use crate::sqs::settings::is_fifo;
+
+/// The signer for the envelopes among `runs`, which has signed them already.
+pub(crate) async fn signer_for(
+    shared: &Shared,
+    vhost: &str,
+    queue: &str,
+    runs: &[Delivery],
+) -> Result<Option<Arc<Signer>>, Error> {
+    let reader = Reader { shared, vhost, queue, signer: None };
+    let wrapped = runs.iter().filter_map(|run| {
+        let annotations = run.annotations.as_deref()?;
+        Some((run, reader.addressing(Mark::of(annotations)?, reader.marked_for(annotations))?))
+    });
+    let wrapped: Vec<_> = wrapped.filter(|(_, to)| !is_fifo(to.topic_arn)).collect();
+    if wrapped.is_empty() {
+        return Ok(None);
+    }
+    let Some(signer) = shared.sns.signing.for_queues(shared).await? else { return Ok(None) };
+    let mut digests = Vec::new();
+    for (run, to) in &wrapped {
+        digests.extend(
+            (0..run.len).filter_map(|at| Notification::of(run, at, shared).unsigned_digest(to)),
+        );
+    }
+    signer.sign_ahead(digests).await;
+    Ok(Some(signer))
+}
 
 /// Turns the marked messages of one queue into what their subscriptions asked for.
 pub(crate) struct Reader<'r> {
@@ -81,6 +110,14 @@ pub(crate) struct EnvelopeForwarder {
 }
 
 impl Forwarder for EnvelopeForwarder {
+    fn refresh(&mut self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async {
+            let signer = self.shared.sns.signing.for_queues(&self.shared).await;
+            self.signer = signer.map_err(|error| error.message.into_owned())?;
+            Ok(())
+        })
+    }
+
     fn annotations(
         &self,
         vhost: &str,

@@ -1,13 +1,18 @@
-//! The key that signs envelopes. The first leader that needs it makes it, and stores it as a setting,
-//! encrypted by the key ring.
+//! When envelopes are signed, and the key that signs them.
+//!
+//! The first leader that needs the key creates it, and stores it as a setting, encrypted by the key
+//! ring. A publish for several queues is signed at once and stores its signature. Everything else is
+//! signed when it is first delivered, so nobody pays for messages that are never wrapped.
 
 use std::sync::Arc;
 
 use isthmus_contract::{Command, ManageOp};
-use isthmus_model::{SettingKey, SettingKind, Table, Value};
-use isthmus_notify::{Signer, SigningKey};
+use isthmus_model::{Behaviour, SettingKey, SettingKind, Table, Value};
+use isthmus_notify::{Digest, SignatureVersion, Signer, SigningKey};
 use tokio::sync::Mutex;
 
+use super::subscription::{Protocol, Subscription};
+use super::topic::Topic;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 
@@ -45,11 +50,31 @@ pub(crate) struct Signing(Mutex<Option<(Arc<Table>, Arc<Signer>)>>);
 impl Signing {
     /// The signer, if envelopes in queues are signed.
     pub(crate) async fn for_queues(&self, shared: &Shared) -> Result<Option<Arc<Signer>>, Error> {
-        match shared.sns.options.signs_for_queues {
-            // Boxed, so that every waiting receive does not have room for it.
+        let by_flag = || shared.broker.settings().borrow().is_enabled(Behaviour::SignedEnvelopes);
+        match shared.sns.options.signs_for_queues.unwrap_or_else(by_flag) {
+            // Boxed, so that every request does not have room for it.
             true => Box::pin(self.signer(shared)).await.map(Some),
             false => Ok(None),
         }
+    }
+
+    /// The signatures to store with a publish to `topic`; none unless several queues need them.
+    pub(super) async fn for_publish(
+        &self,
+        shared: &Shared,
+        topic: &Topic,
+        digests: impl FnOnce(SignatureVersion) -> Vec<Digest>,
+    ) -> Vec<Option<Vec<u8>>> {
+        let gets_envelopes =
+            |one: &&Arc<Subscription>| one.protocol == Protocol::Sqs && !one.is_raw();
+        let is_shared = !topic.is_fifo()
+            && shared.sns.catalog().of_topic(&topic.key).filter(gets_envelopes).nth(1).is_some();
+        if !is_shared {
+            return Vec::new();
+        }
+        // A publish does not fail for lack of a key: its receivers ask for one again.
+        let Ok(Some(signer)) = self.for_queues(shared).await else { return Vec::new() };
+        signer.sign_for_storage(digests(topic.signature_version())).await
     }
 
     pub(super) async fn signer(&self, shared: &Shared) -> Result<Arc<Signer>, Error> {
@@ -69,13 +94,14 @@ impl Signing {
 }
 
 fn failed() -> Error {
-    Error::new(Code::InternalFailure, "making the key that signs notifications failed")
+    Error::new(Code::InternalFailure, "cannot create the key that signs notifications")
 }
 
 fn open(shared: &Shared, table: &Table) -> Option<Signer> {
     let Value::Binary(sealed) = table.get("key")? else { return None };
     let certificate = certificates(table).next()?.to_owned();
-    Signer::new(&SigningKey { private: shared.keys.open(NAME, &certificate, sealed)?, certificate })
+    let key = SigningKey { private: shared.keys.open(NAME, &certificate, sealed)?, certificate };
+    Signer::new(&key, Arc::clone(&shared.counts.sns_signatures))
 }
 
 async fn replace(shared: &Shared, old: &Table) -> Result<Arc<Table>, Error> {

@@ -25,7 +25,7 @@ use crate::error::{Code, Error};
 use crate::head::{Field, Head, id_of_place, uuid};
 use crate::message::{JMS_BYTES, JMS_TYPE, Message, sequence_number};
 use crate::protocol::{Names, Protocol};
-use crate::sns::{Notification, Reader};
+use crate::sns::{Notification, Reader, signer_for};
 use crate::stats::add;
 use crate::value::Fields;
 
@@ -138,8 +138,14 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
     let Named { account, queue } = call.queue(fields).await?;
     let request = Request::read(fields, &queue)?;
     let shared = &call.connection.shared;
-    let signer = shared.sns.signing.for_queues(shared).await?;
     let taken = take(call, &account, &queue, &request).await?;
+    let signer = match taken.deliveries.iter().any(|run| run.annotations.is_some()) {
+        // Boxed, so that every waiting receive does not have room for it.
+        true => {
+            Box::pin(signer_for(shared, &account.vhost, &queue.name, &taken.deliveries)).await?
+        }
+        false => None,
+    };
     let count = taken.deliveries.iter().map(|run| u64::from(run.len)).sum();
     match count {
         0 => add(&shared.counts.empty_receives, 1),

@@ -26,6 +26,9 @@ const GIVE_BACK: Outcome = Outcome::Modify { delivery_failed: false, undeliverab
 /// The bridge's own binding is made again after this many seconds, in case somebody removed it.
 const REBIND_TICKS: u64 = 5;
 
+/// SNS notifications that are taken at a time. Signing one can keep the thread busy for 1 ms.
+const NOTIFICATIONS_MAX: usize = 16;
+
 struct LocalSource {
     cx: Arc<Context>,
     user: Arc<dyn User>,
@@ -33,6 +36,10 @@ struct LocalSource {
     from: Consuming,
     client: Client,
     forwarder: Option<Box<dyn isthmus_aws_mapping::forward::Forwarder>>,
+    /// Whether the last messages that were taken included a notification, or none were taken yet.
+    expects_notifications: bool,
+    /// Whether other tasks get a turn before more messages are taken.
+    must_yield: bool,
     consumer: Option<Consumer>,
     is_durable: bool,
     /// Goes into the ids of transient messages until the cluster has reached format 4.
@@ -59,6 +66,8 @@ pub(crate) async fn open(
         None => None,
     };
     Ok(Box::new(LocalSource {
+        expects_notifications: forwarder.is_some(),
+        must_yield: false,
         forwarder,
         cx: Arc::clone(cx),
         user: cx.user(place)?,
@@ -230,6 +239,10 @@ impl Source for LocalSource {
 
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
+            if std::mem::take(&mut self.must_yield) {
+                tokio::task::yield_now().await;
+            }
+            let room = if self.expects_notifications { room.min(NOTIFICATIONS_MAX) } else { room };
             let (settling, consumer) =
                 (self.settling.front_mut(), self.consumer.as_mut().filter(|_| room > 0));
             tokio::select! {
@@ -241,7 +254,10 @@ impl Source for LocalSource {
                 }
                 Some(delivered) = async { Some(consumer?.next_up_to(room).await) } => {
                     let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
-                    Ok(Received::Messages(delivered.iter().map(|each| self.take(each)).collect()))
+                    let messages: Vec<_> = delivered.iter().map(|each| self.take(each)).collect();
+                    self.expects_notifications = messages.iter().any(|one| one.notification.is_some());
+                    self.must_yield = self.expects_notifications;
+                    Ok(Received::Messages(messages))
                 }
                 else => pending().await,
             }
@@ -269,6 +285,9 @@ impl Source for LocalSource {
                 change(&self.client, TopologyChange::Bind(binding)).await?;
             }
             self.ticks += 1;
+            if let Some(forwarder) = &mut self.forwarder {
+                forwarder.refresh().await.map_err(Failure::temporary)?;
+            }
             let queue = self.client.describe_queue(name).await?;
             self.is_durable = queue.is_durable;
             self.queue_ttl_ms = queue.options.message_ttl_ms;

@@ -316,6 +316,7 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         plain("aws.sns.ports", |c| &mut c.aws.sns.ports),
         plain("aws.sns.ca_file", |c| &mut c.aws.sns.ca_file),
         plain("aws.sns.sign_for_queues", |c| &mut c.aws.sns.sign_for_queues),
+        plain("aws.sns.certificate_url", |c| &mut c.aws.sns.certificate_url),
         plain("aws.sns.mail.relay", |c| &mut c.aws.sns.mail_relay),
         plain("aws.sns.mail.from", |c| &mut c.aws.sns.mail_from),
         plain("aws.sns.mail.user", |c| &mut c.aws.sns.mail_user),

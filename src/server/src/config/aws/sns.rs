@@ -18,8 +18,9 @@ pub(crate) struct Sns {
     pub(crate) ports: Ports,
     /// The authorities of the servers that SNS connects to.
     pub(crate) ca_file: PathBuf,
-    /// Whether envelopes in queues are signed, too.
-    pub(crate) sign_for_queues: bool,
+    pub(crate) sign_for_queues: SignForQueues,
+    /// What `SigningCertURL` begins with; empty for the broker's own URL.
+    pub(crate) certificate_url: Url,
     pub(crate) mail_relay: String,
     pub(crate) mail_from: String,
     pub(crate) mail_user: String,
@@ -36,7 +37,8 @@ impl Default for Sns {
             targets: Vec::new(),
             ports: Ports(vec![80, 443]),
             ca_file: PathBuf::new(),
-            sign_for_queues: false,
+            sign_for_queues: SignForQueues(None),
+            certificate_url: Url::default(),
             mail_relay: String::new(),
             mail_from: String::new(),
             mail_user: String::new(),
@@ -45,6 +47,20 @@ impl Default for Sns {
             lambda_region: "us-east-1".to_owned(),
             lambda_credentials: String::new(),
         }
+    }
+}
+
+/// Whether envelopes in queues are signed. `None` ("auto") leaves it to the behaviour flag.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct SignForQueues(pub(crate) Option<bool>);
+
+impl Setting for SignForQueues {
+    fn read(value: &Value) -> Result<Self, String> {
+        if String::read(value).is_ok_and(|text| text == "auto") {
+            return Ok(Self(None));
+        }
+        let signs = bool::read(value).map_err(|_| "must be true, false or \"auto\"")?;
+        Ok(Self(Some(signs)))
     }
 }
 
