@@ -34,6 +34,7 @@ use crate::driver::Driver;
 use crate::formats::FormatStatus;
 use crate::logins::LoginCounts;
 use crate::member::Membership;
+use crate::notices::QueueNotices;
 use crate::peer::Peer;
 use crate::pressure::Pressure;
 use crate::recovery::{RecoveryError, recover};
@@ -182,6 +183,7 @@ pub(crate) struct Inner {
     leads: watch::Receiver<bool>,
     formats: watch::Receiver<Formats>,
     settings: watch::Receiver<Settings>,
+    notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
     /// What makes it a member of a cluster, if it is one.
     membership: Option<Membership>,
@@ -350,6 +352,11 @@ impl Broker {
     /// Every change of definitions that a user makes while this node leads.
     pub fn changes(&self) -> &Arc<NewChanges> {
         &self.0.connections.changes.new
+    }
+
+    /// The queues that need a service's attention.
+    pub fn queue_notices(&self) -> &QueueNotices {
+        &self.0.notices
     }
 
     /// `access` with the restrictions of [`BrokerOptions::delivery_checks`], for callers that show

@@ -39,6 +39,7 @@ use tokio::time::Instant;
 use self::leading::{ENTRIES_IN_FLIGHT_MAX, Leading, LogAccess};
 use self::replica::{Applied, Replica};
 use crate::clock::{ClockSource, monotonic};
+use crate::notices::QueueNotices;
 use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
 use crate::trace::Feed;
@@ -89,6 +90,7 @@ pub(crate) struct Around {
     pub(crate) on_settings: OnSettings,
     /// Told of committed changes of definitions.
     pub(crate) on_change: OnChange,
+    pub(crate) notices: Arc<QueueNotices>,
     /// Where turns leave what they did with messages, for those who watch.
     pub(crate) traced: Arc<Feed>,
     /// How threads are run.
@@ -141,6 +143,7 @@ pub struct Shard {
     pressure: Arc<Pressure>,
     prefilter: Arc<Prefilter>,
     on_change: OnChange,
+    notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
     threads: Threads,
 }
@@ -218,6 +221,7 @@ impl Shard {
             pressure: around.pressure,
             prefilter: around.prefilter,
             on_change: around.on_change,
+            notices: around.notices,
             traced: around.traced,
             threads: around.threads,
         }
@@ -285,6 +289,7 @@ impl Shard {
             }
             self.prefilter.follow(&leading.dispatcher);
             leading.dispatcher.take_changes().into_iter().for_each(&self.on_change);
+            self.notices.follow(&mut leading.dispatcher);
             if !is_frozen {
                 leading.post(wakes);
             }

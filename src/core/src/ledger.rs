@@ -8,6 +8,7 @@ mod invisible;
 mod restore;
 mod retained;
 mod salts;
+mod settings;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -17,10 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isthmus_model::{
-    Annotations, Batch, Destination, IdSalt, QueueDef, QueueId, Sequence, SettingKey, SettingKind,
-    Table, Time,
+    Annotations, Batch, Destination, IdSalt, QueueDef, QueueId, Sequence, Table, Time,
 };
-use rpds::{ListSync, RedBlackTreeMapSync};
 
 use crate::answers::Answers;
 use crate::branches::Branches;
@@ -37,6 +36,7 @@ pub use self::catch_up::Omitted;
 pub(crate) use self::clients::client_bytes;
 pub use self::formats::{FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
 use self::restore::Restoring;
+pub use self::settings::Settings;
 use self::table::QueueTable;
 pub use self::write_out::PagingScope;
 
@@ -86,84 +86,6 @@ pub struct Ledger {
 
 /// Runs of messages from which on the memory of a deleted queue is not freed at once.
 const LARGE_RUNS: usize = 1000;
-
-/// Every setting, in the order of the keys. A copy costs nothing.
-#[derive(Clone, Debug, Default)]
-pub struct Settings {
-    map: RedBlackTreeMapSync<SettingKey, Arc<Table>>,
-    version: u64,
-    /// What changed last, newest first.
-    recent: ListSync<SettingKey>,
-    /// A bit for each enabled behaviour flag, so that a check per message is cheap.
-    behaviours: u64,
-}
-
-/// How many changes of settings are remembered, for those who follow them.
-const RECENT_MAX: usize = 1024;
-
-impl Settings {
-    /// The value of a setting.
-    pub fn get(&self, key: &SettingKey) -> Option<&Arc<Table>> {
-        self.map.get(key)
-    }
-
-    /// Every setting.
-    pub fn iter(&self) -> impl Iterator<Item = (&SettingKey, &Arc<Table>)> {
-        self.map.iter()
-    }
-
-    /// The settings of a kind, of every virtual host.
-    pub fn of_kind(&self, kind: SettingKind) -> impl Iterator<Item = (&SettingKey, &Arc<Table>)> {
-        let from = SettingKey::global(kind, "");
-        self.map.range(from..).take_while(move |(key, _)| key.kind == kind)
-    }
-
-    /// Grows with every change. It means nothing to another process.
-    pub fn version(&self) -> u64 {
-        self.version
-    }
-
-    /// What was set or removed since `earlier` was copied from these settings, newest first; `None`
-    /// if that is not known any more, or they are of another ledger.
-    pub fn changed_since(&self, earlier: &Settings) -> Option<Vec<&SettingKey>> {
-        let count = usize::try_from(self.version.checked_sub(earlier.version)?).ok()?;
-        let mut recent = self.recent.iter();
-        let changed: Vec<&SettingKey> = recent.by_ref().take(count).collect();
-        // Ledgers of different origin can have equal versions, but not the same element in memory.
-        let is_earlier = match (recent.next(), earlier.recent.first()) {
-            (Some(own), Some(last)) => std::ptr::eq(own, last),
-            (None, None) => earlier.map.is_empty(),
-            _ => false,
-        };
-        (is_earlier && changed.len() == count).then_some(changed)
-    }
-
-    fn set(&mut self, key: &SettingKey, value: Option<&Arc<Table>>) {
-        self.version += 1;
-        self.track_behaviour(key, value.is_some());
-        if self.recent.len() >= RECENT_MAX {
-            self.recent = ListSync::new_sync();
-        }
-        self.recent.push_front_mut(key.clone());
-        match value {
-            Some(value) => self.map.insert_mut(key.clone(), Arc::clone(value)),
-            None => drop(self.map.remove_mut(key)),
-        }
-    }
-
-    /// Forgets what belongs to a virtual host.
-    fn forget_vhost(&mut self, vhost: &str) {
-        let gone: Vec<SettingKey> = self
-            .map
-            .keys()
-            .filter(|key| key.kind.is_of_vhost() && &*key.vhost == vhost)
-            .cloned()
-            .collect();
-        for key in &gone {
-            self.set(key, None);
-        }
-    }
-}
 
 /// One durable queue's part of the ledger.
 #[derive(Clone, Debug)]

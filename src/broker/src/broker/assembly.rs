@@ -27,6 +27,7 @@ use crate::durable::Durable;
 use crate::logins::LoginCounts;
 use crate::member::Membership;
 use crate::noted;
+use crate::notices::QueueNotices;
 use crate::numbers::PageNumbers;
 use crate::pager::Pager;
 use crate::prefilter::Prefilter;
@@ -47,6 +48,7 @@ pub(crate) struct Assembly {
     pub(crate) log_syncs: Arc<AtomicU64>,
     registry: Arc<Registry>,
     changes: Arc<Changes>,
+    notices: Arc<QueueNotices>,
     traced: Arc<Feed>,
     pressure: Arc<Pressure>,
     stop: watch::Sender<bool>,
@@ -98,6 +100,7 @@ impl Assembly {
             pressure: Arc::new(Pressure::new(Arc::clone(&registry))),
             registry,
             changes: Arc::default(),
+            notices: Arc::default(),
             traced: Arc::default(),
             stop: watch::channel(false).0,
             rounds: Rounds::default(),
@@ -174,6 +177,7 @@ impl Assembly {
             prefilter: Arc::clone(&self.prefilter),
             on_settings,
             on_change: Box::new(move |change| changes.tell(&registry, change)),
+            notices: Arc::clone(&self.notices),
             traced: Arc::clone(&self.traced),
             threads: options.threads.clone(),
         };
@@ -257,6 +261,7 @@ impl Assembly {
             leads,
             formats,
             settings: self.settings.subscribe(),
+            notices: self.notices,
             traced: self.traced,
             membership,
             threads,

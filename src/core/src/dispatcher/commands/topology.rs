@@ -184,6 +184,7 @@ impl Dispatcher {
         // No change is no fact: older members could not read it, and were not asked about.
         let queue = self.queues.get(id).filter(|_| !changes.is_empty());
         let Some(queue) = queue else { return Ok(Reply::Ok) };
+        self.stats.note_defined(queue);
         let set = queue.attributes().map(|set| (**set).clone()).unwrap_or_default();
         if self.queues.replace_attributes(&mut self.turn, id, after_changes(set, changes)) {
             self.consumer_manager().update_choosing(id);

@@ -6,6 +6,7 @@
 mod backlog;
 mod discards;
 mod exchanges;
+mod notices;
 mod queues;
 mod topics;
 
@@ -36,6 +37,10 @@ pub(crate) struct Stats {
     exchanges: ExchangeStats,
     topics: TopicStats,
     warnings: Vec<Warning>,
+    /// See [`crate::Dispatcher::take_redefined_queues`].
+    redefined: Vec<(Arc<str>, Arc<str>)>,
+    /// See [`crate::Dispatcher::take_unattended_queues`].
+    unattended: Vec<(Arc<str>, Arc<str>)>,
 }
 
 impl Stats {
@@ -47,6 +52,7 @@ impl Stats {
     pub(crate) fn forget_queue(&mut self, queue: &mut Queue, left: usize) {
         self.totals.forget(queue, left);
         self.advisories.forget_queue(queue);
+        self.note_deleted(queue);
     }
 
     /// Tells subscribers of advisories what has happened to messages of a queue.

@@ -7,6 +7,7 @@
 
 use isthmus_model::{AttachMode, QueueId, Time};
 
+use super::notices::is_of_service;
 use super::{Counters, QueueTotals, Stats};
 use crate::dispatcher::consumers::Consumer;
 use crate::dispatcher::queues::{Queue, Queues};
@@ -113,6 +114,8 @@ pub(crate) struct QueueStats {
     share: Amounts,
     /// The number of the watch that lists it; 0 for none.
     listed_in: u32,
+    /// Whether the queue belongs to a service. Kept here to spare other queues a look at their name.
+    is_of_service: bool,
 }
 
 /// Totals, and the list of changes.
@@ -171,7 +174,14 @@ impl Queue {
 
     /// Its counters, to be changed.
     pub(crate) fn counters_mut(&mut self) -> &mut QueueCounters {
-        &mut self.stats.get_or_insert_default().counters
+        &mut self.stats_mut().counters
+    }
+
+    fn stats_mut(&mut self) -> &mut QueueStats {
+        let def = &self.def;
+        self.stats.get_or_insert_with(|| {
+            Box::new(QueueStats { is_of_service: is_of_service(def), ..QueueStats::default() })
+        })
     }
 
     /// How much is in it now.
@@ -228,7 +238,7 @@ impl Stats {
         if queue.stats.is_none() && now == Amounts::default() {
             return;
         }
-        let stats = queue.stats.get_or_insert_default();
+        let stats = queue.stats_mut();
         let sum = stats.counters.sum();
         if now == stats.share && sum == stats.noted_sum {
             return;
@@ -238,6 +248,9 @@ impl Stats {
         stats.noted_sum = sum;
         stats.changed_at = turn.clock.log;
         self.totals.list(id, stats);
+        if stats.is_of_service && now.ready > 0 {
+            self.unattended.push(queue.full_name());
+        }
     }
 
     /// See [`crate::Dispatcher::take_queue_changes`].

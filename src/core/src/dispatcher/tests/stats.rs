@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use isthmus_model::{ExchangeKind, Outcome, QueueId, Time, TopologyChange};
+use isthmus_model::{ExchangeKind, Outcome, QueueId, Time, TopologyChange, Value};
 
 use super::rig::*;
 use crate::dispatcher::{ExchangeCounters, QueueCounters, QueueFigures, Watch};
@@ -179,4 +179,47 @@ fn exchanges_count_what_comes_in_and_what_goes_out() {
     rig.topology("anna", TopologyChange::DeleteExchange { name: "e".into(), if_unused: false });
     rig.declare_exchange("anna", exchange("e", ExchangeKind::Fanout));
     assert_eq!(counted(&rig, "e"), ExchangeCounters::default());
+}
+
+fn names(queues: Vec<(std::sync::Arc<str>, std::sync::Arc<str>)>) -> Vec<String> {
+    queues.into_iter().map(|(_, name)| name.to_string()).collect()
+}
+
+#[test]
+fn only_the_queue_that_was_redefined_is_reported() {
+    let mut rig = Rig::new();
+    rig.open("anna");
+    for def in [queue("a"), queue("b"), queue("a"), volatile_queue("transient")] {
+        rig.declare("anna", def);
+    }
+    rig.run();
+    assert_eq!(names(rig.dispatcher.take_redefined_queues()), ["a", "b"]);
+    let attributes = table(&[("Policy", Value::String("{}".to_owned()))]);
+    rig.topology("anna", TopologyChange::SetQueueAttributes { name: "b".into(), attributes });
+    rig.publish("anna", numbered("a", 1));
+    rig.run();
+    assert_eq!(names(rig.dispatcher.take_redefined_queues()), ["b"]);
+    rig.delete("anna", "a");
+    rig.run();
+    assert_eq!(names(rig.dispatcher.take_redefined_queues()), ["a"]);
+}
+
+#[test]
+fn an_outbox_is_reported_whenever_its_messages_need_a_taker() {
+    const OUTBOX: &str = "amq.sns.1";
+    let mut rig = Rig::new();
+    rig.open("anna");
+    rig.declare("anna", queue("q"));
+    rig.topology("anna", TopologyChange::DeclareOwnQueue(queue(OUTBOX)));
+    rig.publish("anna", [durable("q", "1"), durable(OUTBOX, "1")]);
+    let mut reported = |step: &dyn Fn(&mut Rig)| {
+        step(&mut rig);
+        rig.run();
+        names(rig.dispatcher.take_unattended_queues())
+    };
+    assert_eq!(reported(&|_| {}), [OUTBOX]);
+    assert_eq!(reported(&|rig| drop(rig.taken_now("anna", ten(OUTBOX)))), [""; 0]);
+    assert_eq!(reported(&Rig::crash), [""; 0], "its message is still leased");
+    assert_eq!(reported(&|rig| rig.advance_ms(10_001)), [OUTBOX]);
+    assert_eq!(reported(&Rig::crash), [OUTBOX], "a new leader reports it again");
 }
