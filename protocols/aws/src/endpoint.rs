@@ -15,7 +15,9 @@ use tokio::sync::Semaphore;
 use crate::address::Accounts;
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
-use crate::sns::{self, Changed, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions};
+use crate::sns::{
+    self, Changed, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions, TopicStats,
+};
 use crate::sqs::first_receives::FirstReceives;
 use crate::sqs::moves::{MoveTasks, Moves};
 use crate::sqs::queues::Queues;
@@ -184,6 +186,11 @@ impl Endpoint {
     /// The counters since the start.
     pub fn stats(&self) -> Stats {
         self.0.counts.stats()
+    }
+
+    /// The counters of each topic of a virtual host. With many topics this takes a while.
+    pub fn topic_stats(&self, vhost: &str) -> Vec<TopicStats> {
+        self.0.sns.topic_stats(vhost)
     }
 }
 

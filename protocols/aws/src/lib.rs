@@ -50,5 +50,5 @@ pub use convert::AwsEncoding;
 pub use endpoint::{Endpoint, Options};
 pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
-pub use sns::{ImportErrors, SnsOptions, compile_filter_policy, preview_definitions};
+pub use sns::{ImportErrors, SnsOptions, TopicStats, compile_filter_policy, preview_definitions};
 pub use stats::Stats;

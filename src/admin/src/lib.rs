@@ -16,7 +16,7 @@ mod origin;
 mod pace;
 mod process;
 
-pub use api::{Api, ApiError, BridgeAction, Bridges, OtherNodes, Topics};
+pub use api::{Api, ApiError, BridgeAction, Bridges, OtherNodes, TopicMetrics, Topics};
 pub use axum::Router;
 pub use health::{Role, Status};
 pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connection};

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_admin::{Api, Topics};
+use isthmus_admin::{Api, TopicMetrics, Topics};
 use isthmus_aws::notify::outbound::aws::Signer;
 use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
-use isthmus_aws::{Endpoint, SnsOptions};
+use isthmus_aws::{Endpoint, SnsOptions, TopicStats};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
 use isthmus_definitions::{TopicDefinitions, TopicErrors, TopicSections};
 use isthmus_model::CommandError;
@@ -188,5 +188,19 @@ impl Topics for Managed {
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {
         self.0.catch_up()
+    }
+
+    fn metrics(&self, vhost: &str) -> Vec<TopicMetrics> {
+        let metrics = |stats: TopicStats| TopicMetrics {
+            topic: stats.topic,
+            subscriptions: stats.subscriptions,
+            published: stats.published,
+            published_bytes: stats.published_bytes,
+            delivered: stats.delivered,
+            failed_attempts: stats.failed_attempts,
+            dead_lettered: stats.dead_lettered,
+            dropped: stats.dropped,
+        };
+        self.0.topic_stats(vhost).into_iter().map(metrics).collect()
     }
 }

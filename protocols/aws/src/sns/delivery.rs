@@ -304,6 +304,7 @@ impl Courier {
             return LeaseEnd::Delete;
         };
         add(&self.shared.counts.sns_failed_attempts, 1);
+        add(&self.topic.counts.failed_attempts, 1);
         subscription.status.lock().failed_attempts += 1;
         let reason = match (&failure, self.retries().delay(entry.0.delivery_count)) {
             (Failure::Permanent(_), _) => Discard::Rejected,
@@ -325,6 +326,7 @@ impl Courier {
 
     fn count_delivered(&self, notifications: u64) {
         add(&self.shared.counts.sns_delivered, notifications);
+        add(&self.topic.counts.delivered, notifications);
         let mut status = self.subscription.status.lock();
         status.delivered += notifications;
         status.last_error = None;
@@ -345,6 +347,7 @@ impl Courier {
         };
         let Err(why) = stored else {
             add(&self.shared.counts.sns_dead_lettered, 1);
+            add(&self.topic.counts.dead_lettered, 1);
             self.subscription.status.lock().dead_lettered += 1;
             self.report(failure.to_string(), "moved the message to the dead-letter queue");
             return LeaseEnd::Delete;
@@ -359,6 +362,7 @@ impl Courier {
 
     fn discard(&self, kind: Discard, reason: String) -> LeaseEnd {
         self.shared.counts.discard(kind, 1);
+        add(&self.topic.counts.dropped, 1);
         self.subscription.status.lock().dropped += 1;
         self.report(reason, "dropped the message");
         LeaseEnd::Delete

@@ -177,6 +177,8 @@ async fn store<'v>(
     for (message, _) in messages.iter().zip(&receipts).filter(|(_, receipt)| receipt.is_ok()) {
         add(&shared.counts.sns_published, 1);
         add(&shared.counts.sns_published_bytes, message.bytes as u64);
+        add(&topic.counts.published, 1);
+        add(&topic.counts.published_bytes, message.bytes as u64);
     }
     Ok(receipts)
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::attributes::{self, Attributes, flag};
 use super::fifo::Intake;
+use super::metrics::TopicCounts;
 use super::{invalid, new_id};
 use crate::address::is_account;
 use crate::error::{Code, Error};
@@ -80,6 +81,7 @@ pub(super) struct Topic {
     pub(super) delivery: DeliveryPolicy,
     /// The way into a FIFO topic while this node leads.
     pub(super) intake: Arc<Intake>,
+    pub(super) counts: Arc<TopicCounts>,
 }
 
 impl Topic {
@@ -123,7 +125,17 @@ impl Topic {
         let delivery =
             set.get("DeliveryPolicy").and_then(|text| DeliveryPolicy::of_topic(text).ok());
         let (delivery, intake) = (delivery.unwrap_or_default(), Arc::default());
-        Topic { key, id, arn, attributes: set, tags, policy, delivery, intake }
+        Topic {
+            key,
+            id,
+            arn,
+            attributes: set,
+            tags,
+            policy,
+            delivery,
+            intake,
+            counts: Arc::default(),
+        }
     }
 
     pub(super) fn read(key: &SettingKey, table: &Table) -> Option<Topic> {

@@ -37,7 +37,7 @@ export function queue({ names: [vhost, name] }) {
   const verdict = el('p', { class: 'verdict' })
   const unencrypted = el('p', { class: 'error', hidden: true },
     'This queue requests server-side encryption, but the broker stores messages unencrypted.')
-  const labels = ['Unacknowledged', 'Delayed', 'Size of ready', 'Kind', 'Policy']
+  const labels = ['Unacknowledged', 'Delayed', 'Oldest message', 'Size of ready', 'Kind', 'Policy']
   const figures = labels.map(() => el('dd', {}, '–'))
   const totals = el('dl', { class: 'totals' },
     ...labels.map((label, i) => el('div', {}, el('dt', {}, label), figures[i])))
@@ -78,6 +78,7 @@ export function queue({ names: [vhost, name] }) {
     await history.refresh()
     setText(verdict, sentence(now, history.amounts.growth(0, TREND_S)))
     const words = [count(now.messages_unacknowledged), count(now.messages_delayed ?? 0),
+      now.messages > 0 ? duration(now.oldest_message_age_seconds ?? 0) : '–',
       bytes(now.message_bytes_ready), kind(now), now.policy ?? 'none']
     words.forEach((text, i) => setText(figures[i], text))
     backlog.update()

@@ -30,6 +30,7 @@ import { button } from '../user.js'
  * @property {import('./queue.js').Consumer[]} [consumer_details] this and what follows of a single
  *   queue only
  * @property {number} [messages_delayed]
+ * @property {number} [oldest_message_age_seconds]
  * @property {Record<string, unknown>} [attributes]
  */
 

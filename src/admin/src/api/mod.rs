@@ -81,6 +81,7 @@ pub(crate) use self::definitions::BYTES_MAX as DEFINITIONS_BYTES_MAX;
 pub use self::error::ApiError;
 use self::login::{Cookies, Failures};
 pub use self::nodes::OtherNodes;
+pub use self::object_metrics::TopicMetrics;
 pub use self::topics::Topics;
 use crate::mirror::Mirror;
 use crate::{Metrics, Status};

@@ -1,11 +1,15 @@
-//! `/metrics/per-object` and `/metrics/detailed`: the figures of single queues under RabbitMQ's paths,
-//! names and groups.
+//! `/metrics/per-object` and `/metrics/detailed`: the metrics of single queues under RabbitMQ's paths,
+//! names and groups, and our own groups for backlogs, SNS topics and bridges.
 //!
 //! Unlike `/metrics` they need a login, because they show names. The figures come from the mirror, and
 //! the page is written while it is sent, so that 100,000 queues cost neither the core's time nor much
 //! memory.
 
+mod backlog;
+mod topics;
+
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use axum::Router;
@@ -16,39 +20,45 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::stream;
 use isthmus_broker::QueueFigures;
+use isthmus_model::QueueId;
 
+pub use self::topics::TopicMetrics;
 use super::caller::{Caller, Tag};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, bridges, vhosts};
 use crate::metrics::{Format, Identity, Page, Type, write_identity};
 
-/// Samples that are written at a time.
-const PIECE: usize = 1000;
+/// Objects that are looked up in one turn of the core, or written at a time.
+const PIECE: usize = 500;
 
-/// A metric of each queue.
-struct Metric {
-    /// The group that `/metrics/detailed` selects it by.
-    group: &'static str,
+/// The text of some metrics, which is written as it is read.
+type Pieces = Box<dyn Iterator<Item = String> + Send>;
+
+/// A metric of each object, whose statistics are a `T`.
+struct Metric<T, V = u64> {
     name: &'static str,
     kind: Type,
     help: &'static str,
-    value: fn(&QueueFigures) -> u64,
+    value: fn(&T) -> V,
 }
+
+/// A metric of each queue, with the group that `/metrics/detailed` selects it by.
+type Grouped = (&'static str, Metric<QueueFigures>);
 
 const fn gauge(
     group: &'static str,
     name: &'static str,
     help: &'static str,
     value: fn(&QueueFigures) -> u64,
-) -> Metric {
-    Metric { group, name, kind: Type::Gauge, help, value }
+) -> Grouped {
+    (group, Metric { name, kind: Type::Gauge, help, value })
 }
 
-const fn count(name: &'static str, help: &'static str, value: fn(&QueueFigures) -> u64) -> Metric {
-    Metric { group: "queue_delivery_metrics", name, kind: Type::Counter, help, value }
+const fn count(name: &'static str, help: &'static str, value: fn(&QueueFigures) -> u64) -> Grouped {
+    ("queue_delivery_metrics", Metric { name, kind: Type::Counter, help, value })
 }
 
-static METRICS: [Metric; 16] = [
+static METRICS: [Grouped; 16] = [
     gauge("queue_coarse_metrics", "queue_messages_ready", "Messages waiting for a consumer", |q| {
         q.ready
     }),
@@ -116,6 +126,7 @@ impl Api {
 
 /// A queue with its figures.
 struct Row {
+    id: QueueId,
     vhost: Arc<str>,
     name: Arc<str>,
     figures: QueueFigures,
@@ -128,13 +139,13 @@ pub(super) fn router() -> Router<Arc<Api>> {
         .route("/metrics/detailed", get(detailed))
 }
 
-/// All metrics of all queues.
+/// All metrics of all objects.
 async fn per_object(
     State(api): ApiState,
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    page(&api, &caller, &headers, "rabbitmq_", true, |_| true, |_| true).await
+    page(&api, &caller, &headers, "rabbitmq_", |_| true, |_| true).await
 }
 
 /// Those groups and virtual hosts that the query names (`family`, `vhost`), each once or more. Without
@@ -151,13 +162,12 @@ async fn detailed(
     };
     let (groups, vhosts) = (of("family"), of("vhost"));
     // The first is a part of the second, and RabbitMQ writes it only once.
-    let is_wanted = |metric: &Metric| {
-        groups.iter().any(|group| group == metric.group)
-            || metric.group == "queue_consumer_count" && groups.iter().any(|g| g == "queue_metrics")
+    let is_wanted = |group: &str| {
+        groups.iter().any(|wanted| wanted == group)
+            || group == "queue_consumer_count" && groups.iter().any(|g| g == "queue_metrics")
     };
-    let sees = move |vhost: &str| vhosts.is_empty() || vhosts.iter().any(|wanted| wanted == vhost);
-    let with_bridges = groups.iter().any(|group| group == "bridge_metrics");
-    page(&api, &caller, &headers, "rabbitmq_detailed_", with_bridges, is_wanted, sees).await
+    let sees = |vhost: &str| vhosts.is_empty() || vhosts.iter().any(|wanted| wanted == vhost);
+    page(&api, &caller, &headers, "rabbitmq_detailed_", is_wanted, sees).await
 }
 
 async fn page(
@@ -165,68 +175,87 @@ async fn page(
     caller: &Caller,
     headers: &HeaderMap,
     prefix: &'static str,
-    with_bridges: bool,
-    is_wanted: impl Fn(&Metric) -> bool,
-    sees: impl Fn(&str) -> bool + Send + Sync + 'static,
+    is_wanted: impl Fn(&str) -> bool + Sync,
+    sees: impl Fn(&str) -> bool + Sync,
 ) -> Result<Response, ApiError> {
     caller.must_be(Tag::Monitoring)?;
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let format = Format::accepted(accept);
-    let bridges =
-        if with_bridges { bridges::metrics::of_vhosts(api, &sees).await } else { Vec::new() };
-    let rows = Arc::new(rows(api, caller, sees).await?);
     let mut head = Page::new(format);
     write_identity(&mut head, &api.identity(), api.status.version());
-    bridges::metrics::write(&mut head, &bridges);
-    let wanted: Vec<&'static Metric> = METRICS.iter().filter(|metric| is_wanted(metric)).collect();
-    let pieces = wanted.into_iter().flat_map(move |metric| {
-        let rows = Arc::clone(&rows);
-        // A metric without samples is still named.
-        let count = rows.len().div_ceil(PIECE).max(1);
-        (0..count).map(move |piece| samples(format, prefix, metric, &rows, piece))
+    if is_wanted("bridge_metrics") {
+        let bridges = bridges::metrics::of_vhosts(api, &sees).await;
+        bridges::metrics::write(&mut head, &bridges);
+    }
+    let (shown, rows) = rows(api, caller, &sees).await?;
+    let mut own = Vec::new();
+    if is_wanted(backlog::GROUP) {
+        own.push(backlog::pieces(api, format, &rows).await?);
+    }
+    if is_wanted(topics::GROUP) {
+        own.push(topics::pieces(api, format, shown).await?);
+    }
+    let rows = Arc::new(rows);
+    let wanted = METRICS.iter().filter(|(group, _)| is_wanted(group)).map(|(_, metric)| {
+        family(format, prefix, metric, &rows, |row| {
+            ([("vhost", &*row.vhost), ("queue", &*row.name)], &row.figures)
+        })
     });
+    let pieces: Vec<Pieces> = wanted.chain(own).collect();
     let end = std::iter::once_with(move || Page::new(format).finish());
-    let text = std::iter::once(head.take()).chain(pieces).chain(end);
+    let text = std::iter::once(head.take()).chain(pieces.into_iter().flatten()).chain(end);
     let body = Body::from_stream(stream::iter(text.map(Ok::<_, Infallible>)));
     Ok(([(header::CONTENT_TYPE, format.content_type())], body).into_response())
 }
 
-/// The queues for which `sees` is true. A node that does not lead has none.
+/// The caller's virtual hosts for which `sees` is true, and their queues. A node that does not lead
+/// has none.
 async fn rows(
     api: &Arc<Api>,
     caller: &Caller,
-    sees: impl Fn(&str) -> bool + Send + 'static,
-) -> Result<Vec<Row>, ApiError> {
-    let Some(known) = api.mirror.queues(api.broker()?).await else { return Ok(Vec::new()) };
-    let seen = vhosts::seen_by(caller, api).await?;
+    sees: impl Fn(&str) -> bool,
+) -> Result<(Vec<Arc<str>>, Vec<Row>), ApiError> {
+    let Some(known) = api.mirror.queues(api.broker()?).await else { return Ok(Default::default()) };
+    let mut shown = vhosts::seen_by(caller, api).await?;
+    shown.retain(|vhost| sees(vhost));
     let view = api.view().await?;
-    let is_shown = move |vhost: &str| sees(vhost) && seen.iter().any(|seen| &**seen == vhost);
     apart(move || {
         let mut rows = Vec::new();
-        for vhost in view.topology.vhosts().into_iter().filter(|vhost| is_shown(vhost)) {
+        for vhost in &shown {
             for queue in view.topology.queues(vhost).unwrap_or_default() {
                 rows.push(Row {
+                    id: queue.id,
                     vhost: Arc::clone(vhost),
                     name: Arc::clone(&queue.def.name),
                     figures: known.get(queue.id).map(|known| known.figures).unwrap_or_default(),
                 });
             }
         }
-        rows
+        (shown, rows)
     })
     .await
 }
 
-/// One piece of a metric's samples; the first begins with what the metric is.
-fn samples(format: Format, prefix: &str, metric: &Metric, rows: &[Row], piece: usize) -> String {
-    let name = format!("{prefix}{}", metric.name);
-    let mut page = Page::new(format);
-    if piece == 0 {
-        page.family(&name, metric.kind, metric.help);
-    }
-    for row in rows.iter().skip(piece * PIECE).take(PIECE) {
-        let labels = [("vhost", &*row.vhost), ("queue", &*row.name)];
-        page.sample(&name, &labels, (metric.value)(&row.figures));
-    }
-    page.take()
+/// An object's labels and its statistics.
+type Labelled<'r, T> = ([(&'static str, &'r str); 2], &'r T);
+
+/// One metric with a sample for each row. A metric without samples is still named.
+fn family<R: Send + Sync + 'static, T, V: Display>(
+    format: Format,
+    prefix: &str,
+    metric: &'static Metric<T, V>,
+    rows: &Arc<Vec<R>>,
+    labelled: fn(&R) -> Labelled<'_, T>,
+) -> Pieces {
+    let (name, rows) = (format!("{prefix}{}", metric.name), Arc::clone(rows));
+    Box::new((0..rows.len().div_ceil(PIECE).max(1)).map(move |piece| {
+        let mut page = Page::new(format);
+        if piece == 0 {
+            page.family(&name, metric.kind, metric.help);
+        }
+        for (labels, statistics) in rows.iter().skip(piece * PIECE).take(PIECE).map(labelled) {
+            page.sample(&name, &labels, (metric.value)(statistics));
+        }
+        page.take()
+    }))
 }

@@ -273,12 +273,17 @@ pub(super) async fn get(
     let (asked_vhost, asked) = (vhost.clone(), name.clone());
     let found = api.inspect(move |leader| {
         let dispatcher = leader.dispatcher();
-        let (status, figures) = dispatcher.queue_status(&asked_vhost, &asked)?;
+        let (status, _) = dispatcher.queue_status(&asked_vhost, &asked)?;
+        let (_, backlog) = dispatcher.backlogs_of(leader.ledger(), &[status.id]).pop()?;
         let next = dispatcher.next_message(leader.ledger(), status.id);
-        Some((status.id, status.def, figures, dispatcher.consumers_of(status.id), next))
+        Some((status.id, status.def, backlog, dispatcher.consumers_of(status.id), next))
     });
-    let (id, def, figures, consumers, next) = found.await?.ok_or(ApiError::NotFound)?;
+    let (id, def, backlog, consumers, next) = found.await?.ok_or(ApiError::NotFound)?;
+    let figures = backlog.figures;
     let mut shown = show(&view, &api.node_name(), &vhost, &def, &figures);
+    shown["oldest_message_age_seconds"] = (backlog.oldest_age.as_millis() as f64 / 1000.0).into();
+    shown["backlog_per_consumer"] = backlog.per_consumer().into();
+    shown["pollers"] = backlog.pollers.into();
     let values = queue_point(0, &figures).values;
     api.mirror.watch(id, &figures, |track| {
         let details = |series: usize| {

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Part, Row};
-use super::{Api, ApiError, ApiState, request, vhosts};
+use super::{Api, ApiError, ApiState, TopicMetrics, request, vhosts};
 
 /// Serves SNS.
 pub trait Topics: TopicDefinitions {
@@ -35,6 +35,9 @@ pub trait Topics: TopicDefinitions {
     /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
     /// ceased to lead before they did.
     fn catch_up(&self) -> BoxFuture<'_, bool>;
+
+    /// The counters of each topic of a virtual host. Called on a thread that may block.
+    fn metrics(&self, vhost: &str) -> Vec<TopicMetrics>;
 }
 
 impl Api {

@@ -1,0 +1,76 @@
+//! The counters of each topic. Direct and filtered deliveries are counted where they are routed.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use isthmus_model::SettingKey;
+use parking_lot::MutexGuard;
+
+use super::Sns;
+use super::catalog::after;
+use super::topic::Topic;
+
+/// Topics that are read under one lock of the catalog, which every publish needs too.
+const SLICE: usize = 100;
+
+/// What was counted for a topic since this node started.
+#[derive(Clone, Debug)]
+pub struct TopicStats {
+    /// Its virtual host and name.
+    pub topic: SettingKey,
+    /// Confirmed subscriptions.
+    pub subscriptions: u64,
+    /// Messages published by SNS clients.
+    pub published: u64,
+    /// The bytes of their bodies and attributes.
+    pub published_bytes: u64,
+    /// Notifications delivered from outboxes.
+    pub delivered: u64,
+    /// Failed delivery attempts.
+    pub failed_attempts: u64,
+    /// Notifications moved to a dead-letter queue.
+    pub dead_lettered: u64,
+    /// Notifications that were given up.
+    pub dropped: u64,
+}
+
+/// The same, while it is counted.
+#[derive(Debug, Default)]
+pub(super) struct TopicCounts {
+    pub(super) published: AtomicU64,
+    pub(super) published_bytes: AtomicU64,
+    pub(super) delivered: AtomicU64,
+    pub(super) failed_attempts: AtomicU64,
+    pub(super) dead_lettered: AtomicU64,
+    pub(super) dropped: AtomicU64,
+}
+
+fn stats_of(topic: &Topic, subscriptions: usize) -> TopicStats {
+    let (counts, now) = (&topic.counts, |count: &AtomicU64| count.load(Ordering::Relaxed));
+    TopicStats {
+        topic: topic.key.clone(),
+        subscriptions: subscriptions as u64,
+        published: now(&counts.published),
+        published_bytes: now(&counts.published_bytes),
+        delivered: now(&counts.delivered),
+        failed_attempts: now(&counts.failed_attempts),
+        dead_lettered: now(&counts.dead_lettered),
+        dropped: now(&counts.dropped),
+    }
+}
+
+impl Sns {
+    /// The statistics of every topic of a virtual host, in the order of their names.
+    pub(crate) fn topic_stats(&self, vhost: &str) -> Vec<TopicStats> {
+        let mut all: Vec<TopicStats> = Vec::new();
+        loop {
+            let last = all.last().map_or_else(|| Topic::key(vhost, ""), |last| last.topic.clone());
+            let (catalog, before) = (self.catalog(), all.len());
+            let topics = after(&catalog.topics, last).take(SLICE);
+            all.extend(topics.map(|topic| stats_of(topic, catalog.counts(&topic.key)[0])));
+            MutexGuard::unlock_fair(catalog);
+            if all.len() < before + SLICE {
+                return all;
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The group `topic_metrics`: what CloudWatch counts for each SNS topic.
+
+use std::sync::Arc;
+
+use isthmus_broker::TopicCounters;
+use isthmus_model::SettingKey;
+
+use super::{Metric, PIECE, Pieces, family};
+use crate::api::view::apart;
+use crate::api::{Api, ApiError};
+use crate::metrics::{Format, Type};
+
+pub(super) const GROUP: &str = "topic_metrics";
+
+/// What SNS has counted for a topic since this node started.
+#[derive(Clone, Debug)]
+pub struct TopicMetrics {
+    /// Its virtual host and name.
+    pub topic: SettingKey,
+    /// Confirmed subscriptions.
+    pub subscriptions: u64,
+    /// Messages published by SNS clients.
+    pub published: u64,
+    /// The bytes of their bodies and attributes.
+    pub published_bytes: u64,
+    /// Notifications delivered from outboxes.
+    pub delivered: u64,
+    /// Failed delivery attempts.
+    pub failed_attempts: u64,
+    /// Notifications moved to a dead-letter queue.
+    pub dead_lettered: u64,
+    /// Notifications that were given up.
+    pub dropped: u64,
+}
+
+type Row = (TopicMetrics, TopicCounters);
+
+const fn counter(name: &'static str, help: &'static str, value: fn(&Row) -> u64) -> Metric<Row> {
+    Metric { name, kind: Type::Counter, help, value }
+}
+
+// Direct and outbox deliveries are separate, because only the former restart with each term.
+static METRICS: [Metric<Row>; 9] = [
+    Metric {
+        name: "subscriptions",
+        kind: Type::Gauge,
+        help: "Confirmed subscriptions",
+        value: |(sns, _)| sns.subscriptions,
+    },
+    counter("published_total", "Messages published by SNS clients", |(sns, _)| sns.published),
+    counter("published_bytes_total", "The bytes of their bodies and attributes", |(sns, _)| {
+        sns.published_bytes
+    }),
+    counter("delivered_direct_total", "Notifications routed straight to queues", |(_, routed)| {
+        routed.delivered
+    }),
+    counter("delivered_outbox_total", "Notifications delivered from outboxes", |(sns, _)| {
+        sns.delivered
+    }),
+    counter("filtered_out_total", "Notifications rejected by filter policies", |(_, routed)| {
+        routed.filtered_out
+    }),
+    counter("delivery_failures_total", "Failed delivery attempts", |(sns, _)| sns.failed_attempts),
+    counter("dead_lettered_total", "Notifications moved to dead-letter queues", |(sns, _)| {
+        sns.dead_lettered
+    }),
+    counter("dropped_total", "Notifications that were given up", |(sns, _)| sns.dropped),
+];
+
+/// The metrics of the topics in `vhosts`; nothing if there are none.
+pub(super) async fn pieces(
+    api: &Api,
+    format: Format,
+    vhosts: Vec<Arc<str>>,
+) -> Result<Pieces, ApiError> {
+    let sns = api.topics.get().cloned();
+    let of_vhosts = move || {
+        let of_sns = |sns: Arc<dyn crate::Topics>| {
+            vhosts.iter().flat_map(|vhost| sns.metrics(vhost)).collect::<Vec<_>>()
+        };
+        sns.map(of_sns).unwrap_or_default()
+    };
+    let mut topics = apart(of_vhosts).await?.into_iter();
+    let mut rows: Vec<Row> = Vec::with_capacity(topics.len());
+    while !topics.as_slice().is_empty() {
+        let slice: Vec<_> = topics.by_ref().take(PIECE).collect();
+        let counted = api.inspect(move |leader| {
+            let routed = |sns: &TopicMetrics| leader.dispatcher().topic_counters(&sns.topic);
+            let counters: Vec<_> = slice.iter().map(routed).collect();
+            slice.into_iter().zip(counters)
+        });
+        rows.extend(counted.await?);
+        tokio::task::yield_now().await;
+    }
+    let (metrics, rows) = (if rows.is_empty() { &[] } else { &METRICS[..] }, Arc::new(rows));
+    Ok(Box::new(metrics.iter().flat_map(move |metric| {
+        family(format, "isthmus_sns_topic_", metric, &rows, |row| {
+            let SettingKey { vhost, name, .. } = &row.0.topic;
+            ([("vhost", &**vhost), ("topic", &**name)], row)
+        })
+    })))
+}
