@@ -119,10 +119,14 @@ async def consume(broker: Broker, queue: str, messages: int) -> None:
 
 
 async def measure(
-    queues: int, messages: int, batch: int, consumers: int = 0
+    queues: int, messages: int, batch: int, consumers: int = 0, signs: bool = False
 ) -> tuple[float, float]:
     """The broker's processor time and the time on the clock, in seconds, on a new broker."""
-    with tempfile.TemporaryDirectory() as directory, Broker(Path(directory) / "data") as broker:
+    settings = {"aws.sns.sign_for_queues": str(signs).lower()}
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Broker(Path(directory) / "data", settings) as broker,
+    ):
         await set_up(broker, queues)
         work = [publish(broker, messages // PUBLISHERS, batch) for _ in range(PUBLISHERS)]
         work += [
@@ -144,6 +148,11 @@ async def main(messages: int) -> bool:
     rate = QUEUES * messages / took
     print(f"{rate:.0f} envelopes a second received and deleted from {QUEUES} queues")
     print(f"  with {used / took:.2f} cores for the broker")
+    for queues in (1, QUEUES):
+        for signs in (False, True):
+            _, took = await measure(queues, messages, 10, CONSUMERS_PER_QUEUE, signs)
+            kind = "signed" if signs else "unsigned"
+            print(f"{queues} queues, {kind}: {messages / took:.0f} publishes/s, received and deleted")
     return hundred / one <= RATIO_MAX and rate >= DELIVERIES_PER_S_MIN
 
 

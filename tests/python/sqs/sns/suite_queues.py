@@ -27,6 +27,8 @@ def test_envelopes_and_raw_messages(sqs: BaseClient, topic: Topic) -> None:
     [message] = wrapped.take()
     envelope = json.loads(message["Body"])
     assert "MessageAttributes" not in message
+    verify(envelope)
+    del envelope["SignatureVersion"], envelope["Signature"], envelope["SigningCertURL"]
     assert envelope.pop("UnsubscribeURL").endswith(f"Action=Unsubscribe&SubscriptionArn={arn}")
     assert re.fullmatch(r"[-\d]{10}T[:\d]{8}\.\d{3}Z", envelope.pop("Timestamp"))
     assert envelope == {

@@ -1,6 +1,7 @@
 """Signatures of the envelopes that queues get."""
 
 import re
+import time
 import urllib.request
 
 import pika
@@ -14,9 +15,10 @@ FIELDS = {"SignatureVersion", "Signature", "SigningCertURL"}
 
 
 def signatures(broker):
+    time.sleep(1.05)  # Scrapes within a second share one page.
     url = f"http://127.0.0.1:{broker.ports['http']}/metrics"
     with urllib.request.urlopen(url, timeout=20) as answer:
-        return int(re.search(r"^isthmus_sns_signatures_total (\d+)", answer.read().decode(), re.M)[1])
+        return int(re.findall(r"\nisthmus_sns_signatures_total (\d+)", answer.read().decode())[0])
 
 
 def test_a_publish_is_signed_once_for_all_queues(tmp_path):
