@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::text::is_legal;
+
 /// Attributes of a message at the most.
 pub const ATTRIBUTES_MAX: usize = 10;
 
@@ -45,6 +47,11 @@ impl<'a> Attribute<'a> {
         if self.is_binary() { None } else { std::str::from_utf8(&self.value).ok() }
     }
 
+    /// Whether SQS and SNS can carry its type and value.
+    pub fn has_legal_value(&self) -> bool {
+        !self.value.is_empty() && is_legal(&self.kind) && self.text().is_none_or(is_legal)
+    }
+
     /// What it counts towards the size of its message.
     #[inline]
     pub fn bytes(&self) -> usize {
@@ -63,6 +70,12 @@ pub fn is_name(name: &str) -> bool {
         && name.chars().all(is_plain)
         && !(name.starts_with('.') || name.ends_with('.') || name.contains(".."))
         && !(begins_with("aws.") || begins_with("amazon."))
+}
+
+/// Whether an attribute of a notification may have this name. Unlike SQS, SNS allows only ASCII, and
+/// its own attributes for SMS and mobile push.
+pub fn is_sns_name(name: &str) -> bool {
+    name.is_ascii() && is_name(name.strip_prefix("AWS.SNS.").unwrap_or(name))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use isthmus_model::{Properties, Value};
 
 use crate::attribute::{ATTRIBUTES_MAX, Attribute, is_name};
 use crate::json;
-use crate::text::{escape_noncharacters, is_legal};
+use crate::text::escape_noncharacters;
 
 /// Says that the body is base64 of what others get.
 pub const ENCODING: &str = "Isthmus.Encoding";
@@ -47,22 +47,7 @@ pub fn take(neutral: &mut Properties, attribute: &Attribute<'_>) {
     match &*attribute.name {
         ENCODING => {}
         BYTES_BODY => neutral.body_is_text = Some(false),
-        MORE => {
-            let more = attribute.text().and_then(|text| serde_json::from_str(text).ok());
-            let Some(json::Value::Map(more)) = more else { return };
-            for (name, value) in &more {
-                let values = match value {
-                    json::Value::List(values) => values.as_slice(),
-                    single => std::slice::from_ref(single),
-                };
-                for attribute in values.iter().filter_map(|value| within_more(name, value)) {
-                    // One that a client has made up may name itself.
-                    if attribute.name != MORE {
-                        take(neutral, &attribute);
-                    }
-                }
-            }
-        }
+        MORE => unpack(attribute).iter().for_each(|packed| take(neutral, packed)),
         CORRELATION_ID => neutral.correlation_id = Some(value_of(attribute)),
         MESSAGE_ID => neutral.message_id = Some(value_of(attribute)),
         REPLY_TO => neutral.reply_to = text(),
@@ -81,21 +66,44 @@ pub fn take(neutral: &mut Properties, attribute: &Attribute<'_>) {
     }
 }
 
+/// The attributes in the attribute [`MORE`].
+pub(crate) fn unpack(more: &Attribute<'_>) -> Vec<Attribute<'static>> {
+    let more = more.text().and_then(|text| serde_json::from_str(text).ok());
+    let Some(json::Value::Map(more)) = more else { return Vec::new() };
+    let mut all = Vec::new();
+    // One that a client has made up may name itself.
+    for (name, value) in more.iter().filter(|(name, _)| name != MORE) {
+        let values = match value {
+            json::Value::List(values) => values.as_slice(),
+            single => std::slice::from_ref(single),
+        };
+        all.extend(values.iter().filter_map(|value| within_more(name, value)));
+    }
+    all
+}
+
+/// Replaces [`MORE`] by the attributes in it. Returns whether it was there.
+pub fn unpack_in(all: &mut Vec<Attribute<'_>>) -> bool {
+    let Some(at) = all.iter().position(|each| each.name == MORE) else { return false };
+    let more = all.remove(at);
+    all.extend(unpack(&more));
+    true
+}
+
 /// An attribute that lies in [`MORE`].
-fn within_more<'g>(name: &'g str, value: &'g json::Value<'_>) -> Option<Attribute<'g>> {
+fn within_more(name: &str, value: &json::Value<'_>) -> Option<Attribute<'static>> {
     let json::Value::Map(members) = value else { return None };
     let text = |name: &str| members.iter().find(|(known, _)| known == name)?.1.text();
-    let kind = text("DataType")?;
+    let kind = text("DataType")?.into_owned();
     let value = match text("StringValue") {
-        Some(Cow::Borrowed(text)) => Cow::Borrowed(text.as_bytes()),
-        Some(Cow::Owned(text)) => Cow::Owned(text.into_bytes()),
-        None => Cow::Owned(STANDARD.decode(&*text("BinaryValue")?).ok()?),
+        Some(text) => text.into_owned().into_bytes(),
+        None => STANDARD.decode(&*text("BinaryValue")?).ok()?,
     };
-    Some(Attribute { name: Cow::Borrowed(name), kind, value })
+    Some(Attribute { name: name.to_owned().into(), kind: kind.into(), value: value.into() })
 }
 
 /// The value of an attribute, with the type that it has or that its label says.
-fn value_of(attribute: &Attribute<'_>) -> Value {
+pub(crate) fn value_of(attribute: &Attribute<'_>) -> Value {
     let Some(text) = attribute.text() else { return Value::Binary(attribute.value.to_vec()) };
     match &*attribute.kind {
         "String" => Value::String(text.to_owned()),
@@ -124,7 +132,7 @@ fn number_of(text: &str) -> Value {
 }
 
 /// The attribute that a header is; `None` if its value is nested too deep.
-fn attribute_of<'p>(name: &'p str, value: &'p Value) -> Option<Attribute<'p>> {
+pub(crate) fn attribute_of<'p>(name: &'p str, value: &'p Value) -> Option<Attribute<'p>> {
     Some(match value {
         Value::String(text) => Attribute::of_text(name, "String", &**text),
         Value::Bool(value) => {
@@ -160,46 +168,53 @@ pub fn attributes(neutral: &Properties, is_base64: bool) -> Vec<Attribute<'_>> {
 
 /// As [`attributes`], without the limits of SQS.
 pub fn all_attributes(neutral: &Properties, is_base64: bool) -> Vec<Attribute<'_>> {
-    let text = |name: &'static str, value: &'_ Option<String>| -> Option<Attribute<'static>> {
-        value.clone().map(|value| Attribute::of_text(name, "String", value))
+    // What matters most to applications comes first: ten are shown.
+    let mut properties = property_attributes(neutral).into_iter();
+    let mut all: Vec<Attribute<'_>> = Vec::new();
+    all.extend(is_base64.then(|| Attribute::of_text(ENCODING, "String", BASE64)));
+    all.extend(properties.by_ref().take(2).flatten());
+    all.extend(neutral.headers.0.iter().filter_map(|(name, value)| attribute_of(name, value)));
+    all.extend(properties.flatten());
+    all
+}
+
+/// The properties as attributes. The first two rank before headers.
+pub(crate) fn property_attributes<'p>(neutral: &'p Properties) -> [Option<Attribute<'p>>; 11] {
+    let text = |name: &'static str, value: &'p Option<String>| {
+        value.as_deref().map(|value| Attribute::of_text(name, "String", value))
     };
     let number = |name: &'static str, value: Option<String>| {
         value.map(|value| Attribute::of_text(name, "Number", value))
     };
-    let id = |name: &'static str, value: &'_ Option<Value>| -> Option<Attribute<'static>> {
-        let found = attribute_of(name, value.as_ref()?)?;
-        let (kind, value) = (found.kind.into_owned(), found.value.into_owned());
-        Some(Attribute { name: Cow::Borrowed(name), kind: kind.into(), value: value.into() })
-    };
-    // What matters most to applications comes first: ten are shown.
-    let mut all: Vec<Attribute<'_>> = Vec::new();
-    all.extend(is_base64.then(|| Attribute::of_text(ENCODING, "String", BASE64)));
-    all.extend(id(CORRELATION_ID, &neutral.correlation_id));
-    all.extend(text(REPLY_TO, &neutral.reply_to));
-    let headers = neutral.headers.0.iter();
-    all.extend(headers.filter_map(|(name, value)| attribute_of(name, value)));
-    all.extend(text(SUBJECT, &neutral.subject));
-    all.extend(text(CONTENT_TYPE, &neutral.content_type));
-    all.extend(text(CONTENT_ENCODING, &neutral.content_encoding));
-    all.extend(id(MESSAGE_ID, &neutral.message_id));
-    all.extend(text(APP_ID, &neutral.app_id));
-    all.extend(text(USER_ID, &neutral.user_id));
-    all.extend(number(PRIORITY, neutral.priority.map(|priority| priority.to_string())));
-    all.extend(number(EXPIRATION, neutral.expiry_ms.map(|ms| ms.to_string())));
-    all.extend(number(TIMESTAMP, neutral.timestamp_ms.map(|ms| ms.to_string())));
-    all
+    let id = |name: &'static str, value: &'p Option<Value>| attribute_of(name, value.as_ref()?);
+    [
+        id(CORRELATION_ID, &neutral.correlation_id),
+        text(REPLY_TO, &neutral.reply_to),
+        text(SUBJECT, &neutral.subject),
+        text(CONTENT_TYPE, &neutral.content_type),
+        text(CONTENT_ENCODING, &neutral.content_encoding),
+        id(MESSAGE_ID, &neutral.message_id),
+        text(APP_ID, &neutral.app_id),
+        text(USER_ID, &neutral.user_id),
+        number(PRIORITY, neutral.priority.map(|priority| priority.to_string())),
+        number(EXPIRATION, neutral.expiry_ms.map(|ms| ms.to_string())),
+        number(TIMESTAMP, neutral.timestamp_ms.map(|ms| ms.to_string())),
+    ]
 }
 
 /// Moves what is too much, or not allowed in SQS, into one attribute.
 pub fn within_limit(all: Vec<Attribute<'_>>) -> Vec<Attribute<'_>> {
+    pack(all, |attribute| is_name(&attribute.name) && attribute.has_legal_value())
+}
+
+/// Moves the attributes beyond ten, and those that `is_allowed` refuses, into [`MORE`].
+pub fn pack<'a>(
+    all: Vec<Attribute<'a>>,
+    is_allowed: impl Fn(&Attribute<'_>) -> bool,
+) -> Vec<Attribute<'a>> {
     let mut shown: Vec<Attribute<'_>> = Vec::new();
     let mut more: Vec<Attribute<'_>> = Vec::new();
-    let is_allowed = |attribute: &Attribute<'_>| {
-        is_name(&attribute.name)
-            && !attribute.value.is_empty()
-            && attribute.text().is_none_or(is_legal)
-    };
-    let has_more = all.len() > ATTRIBUTES_MAX || !all.iter().all(is_allowed);
+    let has_more = all.len() > ATTRIBUTES_MAX || !all.iter().all(&is_allowed);
     let max = if has_more { ATTRIBUTES_MAX - 1 } else { ATTRIBUTES_MAX };
     for attribute in all {
         // Headers may repeat, and names of attributes not.

@@ -1,4 +1,4 @@
-//! Which characters a message may have, and escaping for JSON and XML.
+//! Which characters a message may have, escaping for JSON and XML, and the form of ids.
 
 use std::borrow::Cow;
 
@@ -79,6 +79,33 @@ pub fn escaped(
         rest = &rest[at + 1..];
     }
     out.extend_from_slice(rest);
+}
+
+/// Writes two hexadecimal digits for each byte.
+#[inline]
+pub fn write_hex(bytes: &[u8], digits: &mut [u8]) {
+    // Computed and not looked up, so that it vectorises.
+    let digit = |value: u8| value + if value < 10 { b'0' } else { b'a' - 10 };
+    for (byte, pair) in bytes.iter().zip(digits.chunks_exact_mut(2)) {
+        pair[0] = digit(byte >> 4);
+        pair[1] = digit(byte & 15);
+    }
+}
+
+/// The id of a message as SQS shows it.
+pub fn uuid(id: &[u8; 16]) -> String {
+    String::from_utf8(uuid_digits(id).into()).unwrap_or_default()
+}
+
+/// As [`uuid`], in ASCII bytes.
+#[inline]
+pub fn uuid_digits(id: &[u8; 16]) -> [u8; 36] {
+    let (mut digits, mut out) = ([0; 32], [b'-'; 36]);
+    write_hex(id, &mut digits);
+    for (dashes, part) in [0..8, 8..12, 12..16, 16..20, 20..32].into_iter().enumerate() {
+        out[part.start + dashes..part.end + dashes].copy_from_slice(&digits[part]);
+    }
+    out
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Writing answers, in JSON and in XML by the same calls.
 
 use bytes::Bytes;
+pub(crate) use isthmus_aws_mapping::text::write_hex;
 use isthmus_aws_mapping::text::{escaped, json_text};
 
 use crate::error::{Code, Error};
@@ -371,17 +372,6 @@ fn words_of_query(error: &Error) -> &str {
 pub(crate) fn hex<'d>(bytes: &[u8], digits: &'d mut [u8; 64]) -> &'d str {
     write_hex(bytes, digits);
     std::str::from_utf8(&digits[..2 * bytes.len()]).unwrap_or_default()
-}
-
-/// Writes two hexadecimal digits for each byte.
-#[inline]
-pub(crate) fn write_hex(bytes: &[u8], digits: &mut [u8]) {
-    // Computed and not looked up, so that it vectorises.
-    let digit = |value: u8| value + if value < 10 { b'0' } else { b'a' - 10 };
-    for (byte, pair) in bytes.iter().zip(digits.chunks_exact_mut(2)) {
-        pair[0] = digit(byte >> 4);
-        pair[1] = digit(byte & 15);
-    }
 }
 
 /// Writes a text between elements.

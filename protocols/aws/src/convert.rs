@@ -1,13 +1,9 @@
 //! Stored SQS messages as other protocols see them.
 
-use isthmus_aws_mapping::take;
+pub(crate) use isthmus_aws_mapping::head::DEDUPLICATION_ID;
 use isthmus_model::{Encoding, Properties, Table, Value, may_name_group};
 
-use crate::attributes::TRACE_HEADER;
-use crate::head::{Field, Head, uuid};
-
-/// The header that has a message's deduplication id.
-pub(crate) const DEDUPLICATION_ID: &str = "MessageDeduplicationId";
+use crate::head::{Field, Head};
 
 /// Reads heads of stored SQS messages ([`EncodingId::AWS`](isthmus_model::EncodingId::AWS)).
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,14 +30,14 @@ impl Encoding for AwsEncoding {
         if name == "group_id" {
             return head.text(Field::Group).map(str::to_owned);
         }
-        let properties = properties_of(head);
+        let properties = head.properties();
         let text = |value: Option<Value>| value?.as_str().map(str::to_owned);
         match name {
             "message_id" => text(properties.message_id),
             "correlation_id" => text(properties.correlation_id),
             "reply_to" => properties.reply_to,
             "expiration" => properties.expiry_ms.map(|ms| ms.to_string()),
-            "delivery_mode" => Some("2".to_owned()),
+            "delivery_mode" => Some(if properties.durable { "2" } else { "1" }.to_owned()),
             "priority" => properties.priority.map(|priority| priority.to_string()),
             "type" => properties.subject,
             "content_type" => properties.content_type,
@@ -54,33 +50,8 @@ impl Encoding for AwsEncoding {
     }
 
     fn properties(&self, head: &[u8]) -> Properties {
-        Head::read(head).map(properties_of).unwrap_or_default()
+        Head::read(head).map(Head::properties).unwrap_or_default()
     }
-}
-
-/// What a message of SQS says, for receivers of other protocols.
-fn properties_of(head: Head<'_>) -> Properties {
-    let mut neutral = Properties {
-        message_id: Some(Value::String(uuid(&head.fixed.message_id))),
-        durable: true,
-        subject: head.text(Field::Subject).map(str::to_owned),
-        group_id: head.text(Field::Group).map(str::to_owned),
-        user_id: head.text(Field::Sender).map(str::to_owned),
-        timestamp_ms: i64::try_from(head.fixed.sent_ms).ok(),
-        body_is_text: Some(!head.fixed.is_base64),
-        ..Properties::default()
-    };
-    for (name, field) in
-        [(DEDUPLICATION_ID, Field::DeduplicationId), (TRACE_HEADER, Field::TraceHeader)]
-    {
-        if let Some(text) = head.text(field) {
-            neutral.headers.0.push((name.to_owned(), Value::String(text.to_owned())));
-        }
-    }
-    for attribute in head.attributes() {
-        take(&mut neutral, &attribute);
-    }
-    neutral
 }
 
 /// The group of a message of another protocol. Clients of AMQP name it by a header.
