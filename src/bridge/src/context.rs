@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use isthmus_broker::{Client, Denied, Entering, Environment, Limits, Peer, Unrestricted, User};
 use isthmus_model::{Action, CommandError, Resource};
+use isthmus_outbound::aws::{self, CredentialSource};
 use isthmus_outbound::{Connector, Tls};
 use rand::seq::SliceRandom;
 
-use crate::definition::{Definition, Password, Place, Uri};
+use crate::definition::{Definition, Password, Place, Service, Uri};
 use crate::end::{Failure, Work};
 use crate::message::hash;
 use crate::meter::Meter;
@@ -135,10 +136,7 @@ impl Context {
         uris.shuffle(&mut rand::rng());
         let mut last = Failure::refused("there is no URI");
         for uri in uris {
-            let identity =
-                uri.option("certfile").map(|chain| (chain, uri.option("keyfile").unwrap_or(chain)));
-            let connector = self.connector(uri.option("cacertfile"), identity)?;
-            last = match connector.connect(&uri.host, uri.port, uri.tls).await {
+            last = match self.broker_connector(uri)?.connect(&uri.host, uri.port, uri.tls).await {
                 Ok(stream) => match log_in(Wire::new(stream), uri).await {
                     Ok(connection) => return Ok(connection),
                     Err(failure) => failure.at(&uri.to_string()),
@@ -149,22 +147,45 @@ impl Context {
         Err(last)
     }
 
-    /// A connector for this bridge. Policymakers get nowhere that trusts the machine itself: there
-    /// `guest` may log in, and cloud metadata hands out credentials.
-    pub(crate) fn connector(
+    /// A connector for the broker at `uri`, with the options in its query.
+    fn broker_connector(&self, uri: &Uri) -> Result<Connector, Failure> {
+        let network = &self.shared.network;
+        let [ca_file, chain, key] =
+            ["cacertfile", "certfile", "keyfile"].map(|name| uri.option(name).map(Path::new));
+        let tls = if ca_file.is_some() { Tls::new(ca_file, None)? } else { network.tls() };
+        let tls = tls.with_identity_files(chain.map(|chain| (chain, key.unwrap_or(chain))))?;
+        let connector = match uri.option("proxy") {
+            Some("true") => network.connector().with_tls(tls),
+            None | Some("false") => Connector::new(tls),
+            Some(_) => return Err(Failure::refused("the option proxy must be true or false")),
+        };
+        Ok(self.restricted(match uri.option("server_name_indication") {
+            Some("disable") => connector.without_server_name(),
+            Some(name) => connector.with_server_name(name),
+            None => connector,
+        }))
+    }
+
+    /// A connector for the servers of `service`, whose requests are signed with `source`.
+    pub(crate) fn aws_connector(
         &self,
-        ca_file: Option<&str>,
-        identity: Option<(&str, &str)>,
+        service: &Service,
+        source: &CredentialSource,
     ) -> Result<Connector, Failure> {
-        let identity = identity.map(|(chain, key)| (Path::new(chain), Path::new(key)));
-        let connector = Connector::new(Tls::new(ca_file.map(Path::new), identity)?);
+        let environment = aws::Environment::of(&self.shared.network, Some(source));
+        Ok(self.restricted(environment.connector(service.ca_file.as_deref().map(Path::new))?))
+    }
+
+    /// Policymakers get nowhere that trusts the machine itself: there `guest` may log in, and cloud
+    /// metadata hands out credentials.
+    pub(crate) fn restricted(&self, connector: Connector) -> Connector {
         if self.trust != Trust::Policymaker {
-            return Ok(connector);
+            return connector;
         }
-        Ok(connector.with_check(|host, address| match is_machine_local(address.ip()) {
+        connector.with_check(|host, address| match is_machine_local(address.ip()) {
             true => Err(format!("{host} is a loopback or link-local address; only bridges of administrators may connect there")),
             false => Ok(()),
-        }))
+        })
     }
 
     /// The text of a password for `server`.

@@ -6,7 +6,7 @@ use isthmus_outbound::Connector;
 
 use crate::context::{Context, Trust};
 use crate::definition::{Keys, Place};
-use crate::end::{Destination, Failure, Source, Work};
+use crate::end::{Destination, Source, Work};
 
 /// A kind of end, for [`EndKinds::register`](crate::EndKinds::register). It can be a source, a
 /// destination, or both.
@@ -69,11 +69,8 @@ impl<'a> EndContext<'a> {
     }
 
     /// A connector that refuses loopback and link-local addresses unless the bridge is privileged.
-    ///
-    /// # Errors
-    /// If TLS cannot be set up.
-    pub fn connector(self) -> Result<Connector, Failure> {
-        self.0.connector(None, None)
+    pub fn connector(self) -> Connector {
+        self.0.restricted(Connector::new(self.0.shared.network.tls()))
     }
 
     /// A client in the bridge's virtual host, with the permissions of the bridge's owner.

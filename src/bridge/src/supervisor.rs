@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use isthmus_aws_mapping::forward::Notifications;
 use isthmus_broker::{Broker, Environment, LeaderService, ServiceRunner, User};
+use isthmus_outbound::Network;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) broker: Broker,
     pub(crate) env: Environment,
     pub(crate) config: Config,
+    pub(crate) network: Network,
     pub(crate) users: Users,
     pub(crate) message_bytes_max: u64,
     /// Knows the envelopes of SNS notifications.
@@ -107,6 +109,7 @@ impl Bridges {
         broker: Broker,
         env: Environment,
         config: Config,
+        network: Network,
         users: Users,
         message_bytes_max: u64,
     ) -> Bridges {
@@ -114,6 +117,7 @@ impl Bridges {
             broker,
             env,
             config,
+            network,
             users,
             message_bytes_max,
             endpoint: OnceLock::new(),

@@ -34,7 +34,14 @@ fn start(config: Config) -> (Arc<Bridges>, ServiceRunner) {
     let broker = Broker::start(options, Combining::start).unwrap();
     let mut runner = ServiceRunner::new(broker.leads(), Environment::system());
     let users = Box::new(|name: &str| AcceptAll::default().user(name));
-    let bridges = Arc::new(Bridges::new(broker, Environment::system(), config, users, 1 << 20));
+    let bridges = Arc::new(Bridges::new(
+        broker,
+        Environment::system(),
+        config,
+        Default::default(),
+        users,
+        1 << 20,
+    ));
     Arc::clone(&bridges).start(&mut runner, watch::channel(true).1);
     (bridges, runner)
 }

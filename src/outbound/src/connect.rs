@@ -1,4 +1,4 @@
-//! Opens TCP and TLS connections.
+//! Opens TCP and TLS connections, directly or through a proxy.
 
 use std::fmt::{self, Display};
 use std::net::SocketAddr;
@@ -11,9 +11,13 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::{Error, Pending, Tls};
+use crate::http::Origin;
+use crate::proxy::Proxies;
+use crate::tls::advice;
+use crate::{Error, Network, Pending, Proxy, Tls};
 
-/// The default time allowed for connecting to one address, and for the TLS handshake.
+/// The default time allowed for connecting to one address, for a proxy's response, and for the TLS
+/// handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A byte stream in both directions.
@@ -30,8 +34,15 @@ type Check = dyn Fn(&str, SocketAddr) -> Result<(), String> + Send + Sync;
 #[derive(Clone)]
 pub struct Connector {
     tls: Tls,
+    /// Replaces the host's name in the TLS handshake.
+    server_name: Option<Arc<str>>,
     check: Option<Arc<Check>>,
+    /// The hosts that a proxy may resolve itself although there is a check.
+    is_well_known: fn(&str) -> bool,
     timeout: Option<Duration>,
+    proxies: Option<Arc<Proxies>>,
+    /// Set if the proxies come from variables, which apply only while this network follows them.
+    variables_of: Option<Network>,
 }
 
 impl fmt::Debug for Connector {
@@ -41,9 +52,43 @@ impl fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// A connector that may connect to any address.
+    /// A connector that may connect to any address, and uses no proxy. [`Network`] has those that do.
     pub fn new(tls: Tls) -> Connector {
-        Connector { tls, check: None, timeout: None }
+        Connector {
+            tls,
+            server_name: None,
+            check: None,
+            is_well_known: |_| false,
+            timeout: None,
+            proxies: None,
+            variables_of: None,
+        }
+    }
+
+    /// Replaces the TLS settings.
+    #[must_use]
+    pub fn with_tls(self, tls: Tls) -> Connector {
+        Connector { tls, ..self }
+    }
+
+    /// Presents a client certificate. Both arguments are PEM.
+    ///
+    /// # Errors
+    /// If they cannot be used, or do not belong together.
+    pub fn with_identity(self, chain: &[u8], key: &[u8]) -> Result<Connector, Error> {
+        Ok(Connector { tls: self.tls.with_identity(chain, key).map_err(Error::Invalid)?, ..self })
+    }
+
+    /// Sends `name` in the TLS handshake and expects it in the certificate, instead of the host's.
+    #[must_use]
+    pub fn with_server_name(self, name: &str) -> Connector {
+        Connector { server_name: Some(name.into()), ..self }
+    }
+
+    /// Sends no name in the TLS handshake. The certificate must still name the host.
+    #[must_use]
+    pub fn without_server_name(self) -> Connector {
+        Connector { tls: self.tls.changed(|config| config.enable_sni = false), ..self }
     }
 
     /// Allows `timeout` for connecting to all addresses of a host together, and again for the TLS
@@ -54,7 +99,8 @@ impl Connector {
     }
 
     /// Connects only to addresses that `check` accepts. It gets the host's name and each resolved
-    /// address right before that address is dialled, so DNS rebinding cannot get past it.
+    /// address right before that address is dialled, so DNS rebinding cannot get past it. A proxy
+    /// is asked for a tunnel to that address, and not to the name.
     #[must_use]
     pub fn with_check(
         self,
@@ -63,65 +109,159 @@ impl Connector {
         Connector { check: Some(Arc::new(check)), ..self }
     }
 
+    pub(crate) fn with_well_known(self, is_well_known: fn(&str) -> bool) -> Connector {
+        Connector { is_well_known, ..self }
+    }
+
+    pub(crate) fn with_proxies(self, proxies: Proxies, variables_of: Option<Network>) -> Connector {
+        Connector { proxies: Some(Arc::new(proxies)), variables_of, ..self }
+    }
+
+    pub(crate) fn for_http2(self) -> Connector {
+        let tls = self.tls.changed(|config| config.alpn_protocols = vec![b"h2".to_vec()]);
+        Connector { tls, ..self }
+    }
+
     /// Connects to the first address of `host` that answers.
     ///
     /// # Errors
     /// [`Error::Forbidden`] if the check refuses all addresses, otherwise [`Error::Connect`].
     #[inline(never)]
     pub fn connect<'a>(&'a self, host: &'a str, port: u16, tls: bool) -> Pending<'a, Stream> {
-        Box::pin(self.open(host, port, tls))
+        Box::pin(async move {
+            let server = Origin::new(host, port, tls);
+            self.open(&server, self.proxy_now(&server)?).await
+        })
     }
 
-    async fn open(&self, host: &str, port: u16, tls: bool) -> Result<Stream, Error> {
-        // URLs have IPv6 addresses in brackets.
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let socket = self.dial(host, port).await?;
-        if !tls {
-            return Ok(Box::new(socket));
+    /// The proxy for `server` at this moment.
+    pub(crate) fn proxy_now(&self, server: &Origin) -> Result<Option<&Proxy>, Error> {
+        match self.variables_of.as_ref().is_none_or(Network::follows_variables) {
+            true => self.proxy(server),
+            false => Ok(None),
+        }
+    }
+
+    /// The proxy for `server` while proxies apply.
+    pub(crate) fn proxy(&self, server: &Origin) -> Result<Option<&Proxy>, Error> {
+        self.proxies.as_ref().map_or(Ok(None), |proxies| proxies.of(server))
+    }
+
+    /// Whether a proxy may be given the name of `server`.
+    pub(crate) fn lets_proxy_resolve(&self, server: &Origin) -> bool {
+        self.check.is_none() || (self.is_well_known)(&server.host)
+    }
+
+    pub(crate) async fn open(
+        &self,
+        server: &Origin,
+        proxy: Option<&Proxy>,
+    ) -> Result<Stream, Error> {
+        let stream = match proxy {
+            Some(proxy) if self.lets_proxy_resolve(server) => {
+                self.tunnel(proxy, &authority(&server.host, server.port)).await?
+            }
+            Some(proxy) => self.tunnel_to_checked(proxy, server).await?,
+            None => self.dial(server, self.check.as_deref()).await?,
+        };
+        let name = self.server_name.as_deref().unwrap_or(&server.host);
+        self.secure(stream, server, name, &self.tls).await
+    }
+
+    /// Connects to the proxy itself. The operator has chosen it, so it is not checked.
+    pub(crate) async fn open_proxy(&self, proxy: &Proxy, target: &str) -> Result<Stream, Error> {
+        let origin = &proxy.origin;
+        let opening = async {
+            let stream = self.dial(origin, None).await?;
+            let tls = if origin.tls { self.tls.for_proxy() } else { Tls::system() };
+            self.secure(stream, origin, &origin.host, &tls).await
+        };
+        opening.await.map_err(|error| proxy.failed(target, &error))
+    }
+
+    async fn tunnel(&self, proxy: &Proxy, target: &str) -> Result<Stream, Error> {
+        let mut stream = self.open_proxy(proxy, target).await?;
+        let asking =
+            timeout(self.timeout.unwrap_or(STEP_TIMEOUT), proxy.tunnel(&mut stream, target));
+        asking.await.map_err(|_| proxy.failed(target, &"timed out"))??;
+        Ok(stream)
+    }
+
+    async fn tunnel_to_checked(&self, proxy: &Proxy, server: &Origin) -> Result<Stream, Error> {
+        let mut failure = None;
+        for address in resolve(server).await? {
+            if let Some(Err(why)) = self.check.as_ref().map(|check| check(&server.host, address)) {
+                failure.get_or_insert(Error::Forbidden(why));
+                continue;
+            }
+            match self.tunnel(proxy, &address.to_string()).await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failure = Some(error),
+            }
+        }
+        Err(failure.unwrap_or_else(|| unreachable(server, &"the name has no address")))
+    }
+
+    /// Adds TLS to `stream` if `server` has it.
+    async fn secure(
+        &self,
+        stream: Stream,
+        server: &Origin,
+        name: &str,
+        tls: &Tls,
+    ) -> Result<Stream, Error> {
+        if !server.tls {
+            return Ok(stream);
         }
         let failed = |reason: &dyn Display| {
-            Error::Connect(format!("TLS handshake with {} failed: {reason}", authority(host, port)))
+            let server = authority(&server.host, server.port);
+            Error::Connect(format!("TLS handshake with {server} failed: {reason}"))
         };
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
-        let handshake = TlsConnector::from(self.tls.config()).connect(name, socket);
+        let name = ServerName::try_from(name.to_owned()).map_err(|error| failed(&error))?;
+        let handshake = TlsConnector::from(tls.config()).connect(name, stream);
         match timeout(self.timeout.unwrap_or(STEP_TIMEOUT), handshake).await {
             Ok(Ok(stream)) => Ok(Box::new(stream)),
-            Ok(Err(error)) => Err(failed(&error)),
+            Ok(Err(error)) => Err(failed(&format_args!("{error}{}", advice(&error)))),
             Err(_) => Err(failed(&"timed out")),
         }
     }
 
-    async fn dial(&self, host: &str, port: u16) -> Result<TcpStream, Error> {
-        let failed = |reason: &dyn Display| {
-            Error::Connect(format!("cannot connect to {}: {reason}", authority(host, port)))
-        };
+    async fn dial(&self, server: &Origin, check: Option<&Check>) -> Result<Stream, Error> {
         let mut failure = None;
-        let addresses = lookup_host((host, port)).await.map_err(|error| failed(&error))?;
-        let (mut addresses, mut share) = (addresses.peekable(), self.timeout);
+        let (mut addresses, mut share) = (resolve(server).await?.into_iter(), self.timeout);
         while let Some(address) = addresses.next() {
-            if let Some(Err(reason)) = self.check.as_ref().map(|check| check(host, address)) {
+            if let Some(Err(reason)) = check.map(|check| check(&server.host, address)) {
                 failure.get_or_insert(Error::Forbidden(reason));
                 continue;
             }
             // An address that does not answer leaves half of the time to those after it.
-            if addresses.peek().is_some() {
+            if !addresses.as_slice().is_empty() {
                 share = share.map(|share| share / 2);
             }
             let allowed = share.unwrap_or(STEP_TIMEOUT);
             failure = Some(match timeout(allowed, TcpStream::connect(address)).await {
                 Ok(Ok(socket)) => {
-                    socket.set_nodelay(true).map_err(|error| failed(&error))?;
-                    return Ok(socket);
+                    socket.set_nodelay(true).map_err(|error| unreachable(server, &error))?;
+                    return Ok(Box::new(socket));
                 }
-                Ok(Err(error)) => failed(&error),
-                Err(_) => failed(&"timed out"),
+                Ok(Err(error)) => unreachable(server, &error),
+                Err(_) => unreachable(server, &"timed out"),
             });
         }
-        Err(failure.unwrap_or_else(|| failed(&"the name has no address")))
+        Err(failure.unwrap_or_else(|| unreachable(server, &"the name has no address")))
     }
 }
 
+async fn resolve(server: &Origin) -> Result<Vec<SocketAddr>, Error> {
+    let found = lookup_host((server.host.as_str(), server.port)).await;
+    found.map(Vec::from_iter).map_err(|error| unreachable(server, &error))
+}
+
+fn unreachable(server: &Origin, reason: &dyn Display) -> Error {
+    Error::Connect(format!("cannot connect to {}: {reason}", authority(&server.host, server.port)))
+}
+
 /// Host and port as URLs write them.
-fn authority(host: &str, port: u16) -> String {
+pub(crate) fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

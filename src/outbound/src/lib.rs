@@ -1,20 +1,26 @@
 //! Connections that the broker opens itself: for bridges, web hooks, OAuth 2.0 keys, traces and
 //! the command line.
 //!
-//! A [`Connector`] opens TCP and TLS connections. An [`HttpClient`] sends requests over them, and
-//! [`aws::Signer`] signs requests to AWS. Nothing here follows redirects or uses a proxy, so a
-//! request goes only to the host that it names.
+//! A [`Connector`] opens TCP and TLS connections, and an [`HttpClient`] sends requests over them.
+//! The [`Network`] holds the operator's proxies and CAs, and creates the connectors that use them.
+//! [`aws::Service`] is a client of one AWS service. Nothing here follows redirects.
 
 pub mod aws;
 mod connect;
 mod http;
+mod network;
+mod proxy;
 mod tls;
 
 use std::pin::Pin;
 use std::time::Duration;
 
 pub use connect::{Connector, Io, Stream};
-pub use http::{BlockingBody, BlockingClient, Body, HttpClient, add_default_headers, within};
+pub use http::{
+    BlockingBody, BlockingClient, Body, HttpClient, Login, add_default_headers, within,
+};
+pub use network::{Network, NetworkSettings};
+pub use proxy::Proxy;
 pub use tls::Tls;
 
 /// Work under way. It is boxed so that it is compiled here, and not in each crate that awaits it.

@@ -21,6 +21,7 @@ pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api
         broker.clone(),
         Environment::system(),
         config.bridges.clone(),
+        config.outgoing.network().expect("the broker has started with it"),
         users,
         bytes_max,
     ));

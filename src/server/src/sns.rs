@@ -20,7 +20,7 @@ use serde_json::Value;
 
 use crate::aws::AWS;
 use crate::broker::Broker;
-use crate::config::Config;
+use crate::config::{Config, OutgoingError};
 use crate::listeners::Listening;
 
 /// How often the names of the cluster's members are resolved, and how long that may take.
@@ -28,11 +28,15 @@ const RESOLVE_EVERY: Duration = Duration::from_secs(5);
 
 /// A setting of SNS that cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("aws.sns.{0}: {1}")]
-pub(crate) struct SnsError(&'static str, String);
+pub(crate) enum SnsError {
+    #[error("aws.sns.{0}: {1}")]
+    Key(&'static str, String),
+    #[error(transparent)]
+    Outgoing(#[from] OutgoingError),
+}
 
 fn of_key<E: Display>(key: &'static str) -> impl Fn(E) -> SnsError {
-    move |error| SnsError(key, error.to_string())
+    move |error| SnsError::Key(key, error.to_string())
 }
 
 /// The ways out, as configured. Nothing is connected yet.
@@ -41,6 +45,7 @@ fn of_key<E: Display>(key: &'static str) -> impl Fn(E) -> SnsError {
 /// [`SnsError`]
 pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
     let sns = &config.aws.sns;
+    let network = config.outgoing.network()?;
     let ca_file = Some(&*sns.ca_file).filter(|path| !path.as_os_str().is_empty());
     let tls = ca_file.map_or_else(|| Ok(Tls::system()), |file| Tls::new(Some(file), None));
     let connector = Connector::new(tls.map_err(of_key("ca_file"))?);
@@ -58,7 +63,7 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
 
     let source = (!sns.lambda_credentials.is_empty()).then(|| sns.lambda_credentials.parse());
     let source = source.transpose().map_err(of_key("lambda.credentials"))?;
-    let signer = source.map(|source| Signer::new(source, &sns.lambda_region));
+    let signer = source.map(|source| Signer::new(&network, source, &sns.lambda_region));
     let endpoint = Some(sns.lambda_endpoint.0.clone()).filter(|url| !url.is_empty());
     Ok(SnsOptions {
         mailer: mailer.transpose().map_err(of_key("mail"))?,

@@ -36,8 +36,14 @@ pub(crate) fn start(broker: &Broker, env: Environment, runner: &mut ServiceRunne
     let table = Table(keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect());
     let bridges = vec![Configured::new(&table).expect("it has a name")];
     let users = Box::new(|name: &str| AcceptAll::default().user(name));
-    let bridges =
-        Bridges::new(broker.clone(), env, Config { bridges, ..Config::default() }, users, 1 << 20);
+    let bridges = Bridges::new(
+        broker.clone(),
+        env,
+        Config { bridges, ..Config::default() },
+        Default::default(),
+        users,
+        1 << 20,
+    );
     Arc::new(bridges).start(runner, watch::channel(true).1);
 }
 

@@ -54,8 +54,8 @@ impl Client {
         Ok(Arc::new(Client {
             cx: Arc::clone(cx),
             url: format!("{}/", service.endpoint.origin()),
-            http: HttpClient::new(cx.connector(service.ca_file.as_deref(), None)?, bytes_max),
-            signer: Signer::new(source, &service.region),
+            http: HttpClient::new(cx.aws_connector(service, &source)?, bytes_max),
+            signer: Signer::new(&cx.shared.network, source, &service.region),
             service: service.clone(),
             objects_read: AtomicU64::new(0),
         }))

@@ -2,6 +2,9 @@
 
 mod chain;
 mod context;
+mod endpoints;
+mod files;
+mod service;
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,7 +27,10 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use self::context::{Host, context};
-use crate::{Error, Pending, with_causes};
+pub use self::endpoints::{Environment, is_region, standard_endpoint};
+pub use self::files::parse as parse_shared_file;
+pub use self::service::{Service, ServiceSettings};
+use crate::{Error, Network, Pending, with_causes};
 
 /// Credentials are renewed this long before they expire. Those without an expiry are read again at
 /// this interval, because their file may have changed.
@@ -140,7 +146,7 @@ pub struct Signer {
 
 impl Signer {
     /// A signer with credentials from `source`.
-    pub fn new(source: CredentialSource, region: &str) -> Signer {
+    pub fn new(_network: &Network, source: CredentialSource, region: &str) -> Signer {
         Signer {
             provider: source.provider(region),
             source,

@@ -6,6 +6,7 @@
 mod blocking;
 mod body;
 mod headers;
+mod login;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::{HOST, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, PROXY_AUTHORIZATION};
 use hyper::{Request, Response, Uri};
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -23,33 +24,66 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 pub use self::blocking::{BlockingBody, BlockingClient};
 pub use self::body::Body;
 pub use self::headers::add_default_headers;
+pub use self::login::Login;
 use self::transport::{Load, Transport};
+use crate::connect::authority;
 use crate::{Connector, Error, Pending, with_causes};
 
 /// Below the 5 s after which Apache and Node.js close idle connections: a request that crosses the
 /// server's close has an unknown outcome.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Sends HTTP/1.1 requests. Clones share their connections.
+/// APNs asks that connections be kept, and treats frequent reconnects as an attack.
+const HTTP2_IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// All requests to a host share one HTTP/2 connection, so pings must find a dead one.
+const HTTP2_PING_INTERVAL: Duration = Duration::from_secs(60);
+
+type Pool = Client<Transport, Full<Bytes>>;
+
+/// Sends HTTP requests. Clones share their connections.
 ///
 /// A request moves to another connection only if none of it was written.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
-    client: Client<Transport, Full<Bytes>>,
+    connector: Connector,
+    direct: Pool,
+    /// A pool of its own, because the proxy variables can start to apply at any time, and the
+    /// proxy's login must never go over a direct connection.
+    proxied: Pool,
+    is_http2: bool,
     load: Load,
     response_bytes_max: usize,
 }
 
 impl HttpClient {
-    /// A client that reads at most `response_bytes_max` bytes of a response body into memory.
+    /// An HTTP/1.1 client that reads at most `response_bytes_max` bytes of a response body into
+    /// memory.
     pub fn new(connector: Connector, response_bytes_max: usize) -> HttpClient {
+        HttpClient::of(connector, false, response_bytes_max)
+    }
+
+    /// As [`HttpClient::new`], for HTTP/2: by ALPN for `https`, with prior knowledge for `http`.
+    pub fn http2(connector: Connector, response_bytes_max: usize) -> HttpClient {
+        HttpClient::of(connector.for_http2(), true, response_bytes_max)
+    }
+
+    fn of(connector: Connector, is_http2: bool, response_bytes_max: usize) -> HttpClient {
         let load = Load::default();
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_max_idle_per_host(transport::IDLE_MAX)
-            .build(Transport { connector, load: load.clone() });
-        HttpClient { client, load, response_bytes_max }
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_max_idle_per_host(transport::IDLE_MAX);
+        builder.pool_idle_timeout(if is_http2 { HTTP2_IDLE_TIMEOUT } else { IDLE_TIMEOUT });
+        if is_http2 {
+            builder.http2_only(true).timer(TokioTimer::new());
+            builder
+                .http2_keep_alive_interval(HTTP2_PING_INTERVAL)
+                .http2_keep_alive_while_idle(true);
+        }
+        let [direct, proxied] = [false, true].map(|is_proxied| {
+            let (connector, load) = (connector.clone(), load.clone());
+            builder.build(Transport { connector, is_proxied, is_http2, load })
+        });
+        HttpClient { connector, direct, proxied, is_http2, load, response_bytes_max }
     }
 
     /// Sends `request`, which has an absolute URI, and reads the response within `timeout`. A body
@@ -73,12 +107,26 @@ impl HttpClient {
     pub fn open(&self, mut request: Request<Bytes>) -> Pending<'_, Response<Body>> {
         Box::pin(async move {
             let origin = Origin::of(request.uri())?;
-            // hyper would drop a default port, which a signature may cover.
-            let host = HeaderValue::from_str(host_and_port(request.uri()));
-            request.headers_mut().entry(HOST).or_insert(host.map_err(|_| invalid_url())?);
+            if !self.is_http2 {
+                // hyper would drop a default port, which a signature may cover.
+                let host = HeaderValue::from_str(host_and_port(request.uri()));
+                request.headers_mut().entry(HOST).or_insert(host.map_err(|_| invalid_url())?);
+            }
+            let proxy = self.connector.proxy_now(&origin)?;
+            let forwarder = proxy.filter(|_| origin.is_forwarded(&self.connector, self.is_http2));
+            if let Some(proxy) = forwarder {
+                // The whole URI is sent to the proxy.
+                *request.uri_mut() = without_login(request.uri())?;
+                let login = proxy.authorization.clone().map(|value| (PROXY_AUTHORIZATION, value));
+                request.headers_mut().extend(login);
+            }
+            let pool = if proxy.is_some() { &self.proxied } else { &self.direct };
             let in_flight = self.load.request();
-            let response = self.client.request(request.map(Full::new)).await;
+            let response = pool.request(request.map(Full::new)).await;
             let response = response.map_err(|error| origin.classify(&error))?;
+            if let Some(proxy) = forwarder.filter(|_| is_proxy_refusal(&response)) {
+                return Err(proxy.refusal(&authority(&origin.host, origin.port), response.status()));
+            }
             Ok(response.map(|body| Body::new(body, origin, self.response_bytes_max, in_flight)))
         })
     }
@@ -95,16 +143,28 @@ pub async fn within<T>(
     tokio::time::timeout(timeout, work).await.unwrap_or(Err(Error::TimedOut(timeout)))
 }
 
+/// Proxies refuse with an HTML page, which no API does.
+fn is_proxy_refusal<B>(response: &Response<B>) -> bool {
+    let media_type = response.headers().get(CONTENT_TYPE);
+    let is_page = media_type.is_some_and(|value| value.as_bytes().starts_with(b"text/html"));
+    matches!((response.status().as_u16(), is_page), (407, _) | (401 | 403, true))
+}
+
 /// The server that a URI names.
-#[derive(Debug)]
-struct Origin {
-    host: String,
-    port: u16,
-    tls: bool,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// An IPv6 address has no brackets.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) tls: bool,
 }
 
 impl Origin {
-    fn of(uri: &Uri) -> Result<Origin, Error> {
+    pub(crate) fn new(host: &str, port: u16, tls: bool) -> Origin {
+        Origin { host: host.trim_matches(['[', ']']).to_owned(), port, tls }
+    }
+
+    pub(crate) fn of(uri: &Uri) -> Result<Origin, Error> {
         let (tls, default_port) = match uri.scheme_str() {
             Some("https") => (true, 443),
             Some("http") => (false, 80),
@@ -116,7 +176,12 @@ impl Origin {
             None if host_and_port(uri) == host => default_port,
             None => return Err(invalid_url()),
         };
-        Ok(Origin { host: host.to_owned(), port, tls })
+        Ok(Origin::new(host, port, tls))
+    }
+
+    /// Whether a proxy gets the requests themselves. Otherwise it is asked for a tunnel.
+    fn is_forwarded(&self, connector: &Connector, is_http2: bool) -> bool {
+        !self.tls && !is_http2 && connector.lets_proxy_resolve(self)
     }
 
     /// The connector's own error, if it failed. After any other, the request may have arrived.
@@ -126,14 +191,20 @@ impl Origin {
     }
 
     fn broken(&self, error: &dyn std::error::Error) -> Error {
-        let Origin { host, port, .. } = self;
-        Error::Broken(format!("request to {host}:{port} failed: {}", with_causes(error)))
+        let server = authority(&self.host, self.port);
+        Error::Broken(format!("request to {server} failed: {}", with_causes(error)))
     }
 }
 
 /// The URI's authority without user name and password.
 fn host_and_port(uri: &Uri) -> &str {
     uri.authority().and_then(|authority| authority.as_str().rsplit('@').next()).unwrap_or_default()
+}
+
+fn without_login(uri: &Uri) -> Result<Uri, Error> {
+    let mut parts = uri.clone().into_parts();
+    parts.authority = host_and_port(uri).parse().ok();
+    Uri::from_parts(parts).map_err(|_| invalid_url())
 }
 
 fn invalid_url() -> Error {

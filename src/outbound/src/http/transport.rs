@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::Origin;
+use crate::connect::authority;
 use crate::{Connector, Error, Pending, Stream};
 
 /// While a client has this many idle connections, its new ones are closed after one request.
@@ -55,6 +56,8 @@ impl Load {
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
     pub(super) connector: Connector,
+    pub(super) is_proxied: bool,
+    pub(super) is_http2: bool,
     pub(super) load: Load,
 }
 
@@ -68,11 +71,19 @@ impl tower_service::Service<Uri> for Transport {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Transport { connector, load } = self.clone();
+        let Transport { connector, is_proxied, is_http2, load } = self.clone();
         Box::pin(async move {
-            let Origin { host, port, tls } = Origin::of(&uri)?;
-            let stream = connector.connect(&host, port, tls).await?;
-            Ok(TokioIo::new(Socket::new(stream, &load)))
+            let server = Origin::of(&uri)?;
+            let proxy = if is_proxied { connector.proxy(&server)? } else { None };
+            let forwarder = proxy.filter(|_| server.is_forwarded(&connector, is_http2));
+            let stream = match forwarder {
+                Some(proxy) => {
+                    connector.open_proxy(proxy, &authority(&server.host, server.port)).await?
+                }
+                None => connector.open(&server, proxy).await?,
+            };
+            let is_forwarder = forwarder.is_some();
+            Ok(TokioIo::new(Socket { is_forwarder, ..Socket::new(stream, &load) }))
         })
     }
 }
@@ -81,6 +92,8 @@ impl tower_service::Service<Uri> for Transport {
 pub(super) struct Socket {
     stream: Stream,
     is_reusable: bool,
+    /// Whether it ends at a proxy, which needs absolute URIs.
+    is_forwarder: bool,
     /// Runs while a write is pending.
     stall: Option<Pin<Box<Sleep>>>,
     _connection: Counted,
@@ -90,7 +103,7 @@ impl Socket {
     fn new(stream: Stream, load: &Load) -> Socket {
         let connection = load.connection();
         let is_reusable = load.idle_connections() < IDLE_MAX;
-        Socket { stream, is_reusable, stall: None, _connection: connection }
+        Socket { stream, is_reusable, is_forwarder: false, stall: None, _connection: connection }
     }
 
     /// Polls `write`, and fails if writes have been pending for too long.
@@ -110,7 +123,7 @@ impl Socket {
 
 impl Connection for Socket {
     fn connected(&self) -> Connected {
-        let connected = Connected::new();
+        let connected = Connected::new().proxy(self.is_forwarder);
         if !self.is_reusable {
             connected.poison();
         }

@@ -12,6 +12,7 @@ use futures_util::FutureExt;
 use isthmus_aws::Endpoint;
 use isthmus_broker::{Refusal, RefusalKind};
 use isthmus_contract::Shortage;
+use isthmus_model::Behaviour;
 
 pub(crate) use start::{BrokerError, open_storage};
 
@@ -55,6 +56,7 @@ impl Broker {
         users: Users,
         peers: Option<Arc<Peers>>,
     ) -> Result<Self, BrokerError> {
+        let network = config.outgoing.network()?;
         let sns = crate::sns::options(&config)?;
         let encodings = config.protocols.encodings();
         let protocols = config.protocols.serve(&config, encodings);
@@ -69,6 +71,10 @@ impl Broker {
             started
         });
         let broker = started.await??;
+        let settings = broker.settings();
+        network.follow_variables_while(move || {
+            settings.borrow().is_enabled(Behaviour::ProxyVariables)
+        });
         if broker.membership().is_none() {
             users.make_first(&broker, &config).await?;
         }

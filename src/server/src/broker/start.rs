@@ -57,6 +57,9 @@ pub(crate) enum BrokerError {
     /// The system gives no random numbers.
     #[error("the system gives no random numbers: {0}")]
     Random(#[from] getrandom::Error),
+    /// A setting of outgoing connections cannot be used.
+    #[error(transparent)]
+    Outgoing(#[from] crate::config::OutgoingError),
     /// A setting of SNS cannot be used.
     #[error(transparent)]
     Sns(#[from] crate::sns::SnsError),

@@ -43,6 +43,7 @@ impl Keys {
         keys.extend(openwire_keys());
         keys.extend(traces_keys());
         keys.extend(bridge_keys());
+        keys.extend(outgoing_keys());
         keys.extend(cluster_keys());
         keys.extend(oauth2_keys());
         keys.extend(ldap_keys());
@@ -340,6 +341,15 @@ fn openwire_keys() -> Vec<Key> {
         ),
         plain("openwire.prioritized_messages", |c| &mut c.openwire.prioritized_messages),
         plain("openwire.populate_user_id", |c| &mut c.openwire.populate_user_id),
+    ]
+}
+
+fn outgoing_keys() -> Vec<Key> {
+    vec![
+        plain("outgoing.proxy", |c| &mut c.outgoing.settings.proxy),
+        plain("outgoing.no_proxy", |c| &mut c.outgoing.settings.no_proxy),
+        plain("outgoing.web_hook_proxy", |c| &mut c.outgoing.settings.web_hook_proxy),
+        plain("outgoing.ca_file", |c| &mut c.outgoing.settings.ca_file),
     ]
 }
 

@@ -17,6 +17,7 @@ mod keys;
 mod listen;
 mod mqtt;
 mod openwire;
+mod outgoing;
 mod per_listener;
 mod sources;
 mod structured;
@@ -43,6 +44,7 @@ pub(crate) use listen::{
     ANY, Configured, HTTP, ListenAddr, ListenAddrs, Listeners, Networks, ServerNames,
 };
 pub(crate) use mqtt::Mqtt;
+pub(crate) use outgoing::OutgoingError;
 pub(crate) use sources::{Origin, Problem, Sources};
 pub(crate) use tls::{ClientAuth, ExpiredCrls, Tls, TlsVersion};
 pub(crate) use traces::Traces;
@@ -87,6 +89,8 @@ pub(crate) struct Config {
     pub(crate) aws: Aws,
     /// `[[bridges]]`, `[[bridge_grants]]` and `[secrets]`
     pub(crate) bridges: isthmus_bridge::Config,
+    /// `[outgoing]`
+    pub(crate) outgoing: outgoing::Outgoing,
     /// `[websocket]`
     pub(crate) websocket: WebSocket,
     /// `[storage]`

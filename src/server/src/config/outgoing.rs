@@ -1,0 +1,43 @@
+//! `[outgoing]`
+
+use std::sync::OnceLock;
+
+use isthmus_outbound::{Network, NetworkSettings, Proxy};
+
+use super::value::{Setting, Value};
+
+/// `[outgoing]`
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Outgoing {
+    pub(super) settings: NetworkSettings,
+    network: OnceLock<Result<Network, OutgoingError>>,
+}
+
+/// The CA file cannot be used.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("outgoing.ca_file: {0}")]
+pub(crate) struct OutgoingError(isthmus_outbound::Error);
+
+impl Outgoing {
+    /// The proxies and CAs for everything that connects to AWS or to a provider. All callers get the
+    /// same one.
+    ///
+    /// # Errors
+    /// [`OutgoingError`]
+    pub(crate) fn network(&self) -> Result<Network, OutgoingError> {
+        self.network.get_or_init(|| Network::new(&self.settings).map_err(OutgoingError)).clone()
+    }
+}
+
+impl PartialEq for Outgoing {
+    fn eq(&self, other: &Self) -> bool {
+        self.settings == other.settings
+    }
+}
+
+impl Setting for Option<Proxy> {
+    fn read(value: &Value) -> Result<Self, String> {
+        let url = String::read(value)?;
+        (!url.is_empty()).then(|| url.parse()).transpose()
+    }
+}
