@@ -197,6 +197,7 @@ impl Dispatcher {
             Effect::Resume { session } => self.resume(ledger, session),
             Effect::ApplyPolicy { key } => self.catalog.policy_changed(ledger, &key),
             Effect::ForgetPolicies { vhost } => self.catalog.forget_policies(&vhost),
+            Effect::ShiftDelays { change } => self.queues.shift_delays(&mut self.turn, &change),
             Effect::Report { change } => self.catalog.report(*change),
         }
     }

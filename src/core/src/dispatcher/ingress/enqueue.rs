@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use isthmus_model::{
     Annotations, Batch, CommandError, Enqueue, EnqueueOptions, Enqueued, PublishRefusal, QueueId,
-    RecordFlags, Reply, Sequence, SessionId, Time,
+    RecordFlags, Reply, Sequence, SessionId,
 };
 
 use super::Ingress;
 use crate::answers::Answer;
 use crate::dedup::{DedupKey, DedupScope};
-use crate::dispatcher::queues::QueueEffect;
+use crate::dispatcher::queues::{QueueEffect, delay_lease};
 use crate::dispatcher::routing::{Admission, Checks, Targets, add_placement};
 use crate::dispatcher::turn::{check_leases, storable};
 use crate::leases::{Lease, LeasedRun};
@@ -49,13 +49,18 @@ impl Ingress<'_> {
         session: SessionId,
         enqueue: Enqueue,
     ) -> Result<Reply, CommandError> {
-        let Enqueue { queue, batch, each, .. } = enqueue;
+        let Enqueue { queue, batch, mut each, .. } = enqueue;
         check_leases(ledger)?;
         if each.len() != batch.records.len() {
             let text = format!("{} options for {} messages", each.len(), batch.records.len());
             return Err(CommandError::Invalid(text));
         }
         let (id, _) = self.catalog.usable_queue(self.sessions, session, &queue)?;
+        // With strict groups all messages have the queue's delay. The sender's may be out of date.
+        let strict = self.queues.get(id).filter(|queue| queue.ready.groups().is_some());
+        if let Some(delay_ms) = strict.and_then(|queue| queue.delay_ms()) {
+            each.iter_mut().for_each(|options| options.delay_ms = delay_ms);
+        }
         let batch = storable(ledger, batch);
         self.stats.counters.published += each.len() as u64;
         self.stats.counters.published_bytes += batch.body_bytes(0, each.len() as u32);
@@ -110,8 +115,7 @@ impl Ingress<'_> {
             return Err(PublishRefusal::Full);
         }
 
-        let until = (options.delay_ms > 0).then(|| end_of_delay(now, options.delay_ms.into()));
-        let lease = until.map(|until| Lease::of_nobody(until, false));
+        let lease = delay_lease(now, options.delay_ms);
         let run = self.one_run(batch, record);
         if let Some(copies) = &copies {
             self.place_copies(id, &run, copies, lease, draft);
@@ -249,32 +253,5 @@ impl Ingress<'_> {
             self.turn.proposals.add(Fact::RememberAnswers { of, answers }, bytes);
             self.turn.proposals.after_next(QueueEffect::Answered { queue: id, keys });
         }
-    }
-}
-
-/// The end of a lease of `ms` milliseconds that nobody has taken. It may be a hundredth later, so that
-/// messages which are sent one by one end together: ten million delayed ones are some thousand runs.
-pub(super) fn end_of_delay(now: Time, ms: u64) -> Time {
-    let step = 1 << (ms / 128).clamp(1, 1024).ilog2();
-    let end = now.as_millis().saturating_add(ms).saturating_add(1);
-    Time::from_millis(end.div_ceil(step).saturating_mul(step))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn delays_end_in_their_time_or_a_little_later() {
-        let now = Time(1_234_567_890_123);
-        for ms in [1, 5, 127, 1000, 30_000, 900_000, 100_000_000] {
-            let late = end_of_delay(now, ms).since(now + Duration::from_millis(ms));
-            assert!(late.as_millis() as u64 <= 1 + (ms / 64).min(1024), "{ms} ms, {late:?} late");
-            assert!(end_of_delay(now, ms) >= now + Duration::from_millis(ms));
-        }
-        assert_eq!(
-            end_of_delay(now, 900_000),
-            end_of_delay(now + Duration::from_millis(9), 900_000)
-        );
     }
 }

@@ -13,9 +13,10 @@ use isthmus_model::{
 };
 
 use super::Ingress;
-use crate::dispatcher::queues::QueueEffect;
+use crate::dispatcher::queues::{QueueEffect, delay_lease};
 use crate::dispatcher::routing::{Admission, Checks, Origin, Route, add_placement};
 use crate::dispatcher::turn::{Mark, Runs};
+use crate::leases::LeasedRun;
 use crate::{Fact, Ledger, MessageRun, Placement};
 
 /// What is to be done for one batch.
@@ -37,6 +38,8 @@ pub(crate) struct RoutedBatch {
     mark: Option<Arc<Annotations>>,
     /// The marked messages among those for the log.
     marked: Vec<(Arc<Annotations>, Runs)>,
+    /// The messages for the log that their queues delay.
+    delayed: Vec<(QueueId, LeasedRun)>,
     /// Which checks of the queues apply.
     checks: Checks,
 }
@@ -168,6 +171,9 @@ impl Ingress<'_> {
         self.turn.log_routed(batch, placements, routed.annotations.take(), retained);
         for (annotations, runs) in routed.marked.drain(..) {
             self.turn.log_marked(annotations, runs);
+        }
+        for (id, run) in &routed.delayed {
+            self.turn.log_lease(*id, *run);
         }
     }
 
@@ -368,10 +374,14 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         let Some(queue) = self.queues.get_mut(id) else { return };
+        let delay = queue.delay_ms().and_then(|ms| delay_lease(self.turn.clock.log, ms));
         let Some(placement) = queue.accept(batch, record, len) else {
             let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
             let run = MessageRun { annotations, ..self.turn.new_run(batch, record, len) };
-            return routed.effects.push(QueueEffect::EnqueueVolatile { queue: id, run });
+            return routed.effects.push(match delay {
+                None => QueueEffect::EnqueueVolatile { queue: id, run },
+                Some(_) => QueueEffect::EnqueueDelayed { queue: id, run },
+            });
         };
         let first = placement.first;
         add_placement(&mut routed.placements, placement);
@@ -382,6 +392,9 @@ impl Ingress<'_> {
                 _ => routed.marked.push((Arc::clone(mark), vec![run])),
             }
         }
-        routed.make_ready(id, first, u64::from(len));
+        let Some(lease) = delay else { return routed.make_ready(id, first, u64::from(len)) };
+        let run = LeasedRun { first, len: len.into(), lease };
+        routed.delayed.push((id, run));
+        routed.effects.push(QueueEffect::Hide { queue: id, run });
     }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use isthmus_model::{CommandError, QueueDef, QueueId, Table, Value, attributes};
 
 use super::Queues;
+use super::delivery_delay::{DelayChange, delay_ms_of};
 use super::queue::Queue;
 use crate::dispatcher::delivery::Retention;
-use crate::dispatcher::turn::{Turn, check_leases, check_nesting};
+use crate::dispatcher::turn::{Effect, Turn, check_leases, check_nesting};
 use crate::groups::Groups;
 use crate::{Fact, Ledger};
 
@@ -99,6 +100,7 @@ impl Queue {
         self.ready.set_groups(Groups::of(set) == Groups::Strict);
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
+        rare.delay_ms = delay_ms_of(set);
         rare.attributes = Some(Arc::clone(set));
         let policies = self.policies().clone();
         self.set_policies(policies);
@@ -111,6 +113,8 @@ impl Queues {
     pub(crate) fn replace_attributes(&mut self, turn: &mut Turn, id: QueueId, set: Table) -> bool {
         let Some(queue) = self.table.get_mut(&id) else { return false };
         let set = Arc::new(set);
+        let delay_ms = |queue: &Queue| i64::from(queue.delay_ms().unwrap_or(0));
+        let before_ms = delay_ms(queue);
         queue.set_attributes(&set);
         let is_regrouped = queue.set_sticky(Groups::of(&set) == Groups::Sticky);
         if queue.is_durable() {
@@ -119,6 +123,12 @@ impl Queues {
             let bytes = set.0.iter().map(text).sum::<usize>() as u64 + ATTRIBUTES_BYTES;
             let attributes = Arc::clone(&set);
             turn.proposals.add(Fact::QueueAttributes { id, attributes }, bytes);
+            let by_ms = delay_ms(queue) - before_ms;
+            if by_ms != 0 && queue.ready.groups().is_some() {
+                // After the commit, which includes the messages that are still in flight.
+                let change = DelayChange { queue: id, below: queue.next, by_ms };
+                turn.proposals.after_next(Effect::ShiftDelays { change });
+            }
         }
         self.mark_dirty(id);
         is_regrouped

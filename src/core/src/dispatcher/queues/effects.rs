@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_model::{Annotations, QueueId, Sequence};
 
-use super::Queues;
+use super::{Queues, delay_lease};
 use crate::dedup::DedupKey;
 use crate::leases::{Lease, LeasedRun};
 use crate::{Ledger, MessageRun};
@@ -24,6 +24,8 @@ pub(crate) enum QueueEffect {
     Forgotten { queue: QueueId },
     /// Messages that are not in the log are enqueued.
     EnqueueVolatile { queue: QueueId, run: MessageRun },
+    /// The same, hidden for the queue's delivery delay.
+    EnqueueDelayed { queue: QueueId, run: MessageRun },
     /// The ledger has these annotations of a message.
     Annotated { message: (QueueId, Sequence), annotations: Arc<Annotations> },
 }
@@ -66,6 +68,15 @@ impl Queues {
                 self.annotating.committed(message, &annotations);
             }
             QueueEffect::EnqueueVolatile { queue, run } => self.enqueue_volatile(queue, run),
+            QueueEffect::EnqueueDelayed { queue, run } => {
+                if let Some(q) = self.table.get_mut(&queue) {
+                    match q.delay_ms().and_then(|ms| delay_lease(run.enqueued_at, ms)) {
+                        Some(lease) => q.enqueue_volatile_hidden(run, lease),
+                        None => q.enqueue_volatile(run),
+                    }
+                    self.mark_dirty(queue);
+                }
+            }
         }
     }
 

@@ -158,6 +158,8 @@ pub(crate) struct RareState {
     pub(crate) retry: Option<Retry>,
     /// If its messages are deleted after some time.
     pub(crate) retention: Option<Retention>,
+    /// If a delivery delay was set, in milliseconds.
+    pub(super) delay_ms: Option<u32>,
 }
 
 impl Queue {

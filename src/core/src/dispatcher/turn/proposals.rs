@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use isthmus_model::{Event, SessionId, SettingKey, Time};
 
-use crate::dispatcher::queues::QueueEffect;
+use crate::dispatcher::queues::{DelayChange, QueueEffect};
 use crate::dispatcher::topology::DefinitionChange;
 use crate::{Fact, LogEntry};
 
@@ -28,6 +28,8 @@ pub(crate) enum Effect {
     ApplyPolicy { key: SettingKey },
     /// The settings of a virtual host that was deleted apply no longer.
     ForgetPolicies { vhost: Arc<str> },
+    /// A changed delivery delay applies to the messages that are waiting.
+    ShiftDelays { change: DelayChange },
     /// Definitions have changed.
     Report { change: Box<DefinitionChange> },
 }
