@@ -86,6 +86,13 @@ impl AwsGrant {
 
     fn allows(&self, vhost: &str, source: &CredentialSource, service: &Service) -> bool {
         let bucket = service.bucket.as_ref().map(|bucket| format!("s3://{}", bucket.name));
+        // A path could name another bucket, so the grant must have it too.
+        let is_granted = |uri: &Uri| {
+            self.endpoints.iter().any(|at| match uri.path.as_str() {
+                "" => uri.is_at(at),
+                _ => at.trim_end_matches('/') == uri.to_string().trim_end_matches('/'),
+            })
+        };
         matches_any(&self.vhosts, vhost)
             && (self.receive || !service.is_source)
             && self.source().as_ref() == Ok(source)
@@ -93,7 +100,7 @@ impl AwsGrant {
                 .iter()
                 .chain([&service.resource])
                 .all(|name| matches_any(&self.resources, name))
-            && service.set_endpoints.iter().all(|uri| self.endpoints.iter().any(|at| uri.is_at(at)))
+            && service.set_endpoints.iter().all(is_granted)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use isthmus_broker::{Client, Denied, Entering, Environment, Limits, Peer, Unrestricted, User};
 use isthmus_model::{Action, CommandError, Resource};
@@ -10,6 +11,7 @@ use isthmus_outbound::aws::{self, CredentialSource};
 use isthmus_outbound::{Connector, Tls};
 use rand::seq::SliceRandom;
 
+use crate::aws::outbound::History;
 use crate::definition::{Definition, Password, Place, Service, Uri};
 use crate::end::{Failure, Work};
 use crate::message::hash;
@@ -52,6 +54,10 @@ pub(crate) struct Context {
     pub(crate) mark: String,
     /// Whether the ends are only tried: then they declare nothing and subscribe to nothing.
     pub(crate) is_test: bool,
+    /// Of a destination at AWS.
+    pub(crate) history: History,
+    /// Whether an MQTT source has had its session, which the server should have kept since.
+    pub(crate) had_session: AtomicBool,
     owner: Arc<dyn User>,
     pub(crate) trust: Trust,
 }
@@ -91,6 +97,8 @@ impl Context {
             vhost_mark,
             mark,
             is_test: false,
+            history: History::default(),
+            had_session: AtomicBool::new(false),
             owner,
             trust,
         })

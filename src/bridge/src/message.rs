@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
+use isthmus_aws_mapping::head::Head;
 use isthmus_contract::typed;
 use isthmus_model::{EncodingId, Properties, Value};
 
@@ -80,6 +81,11 @@ impl Message {
     /// A message without address and properties.
     pub fn new(receipt: Receipt, body: Bytes) -> Message {
         Message { receipt, body, ..Message::default() }
+    }
+
+    /// Its head, if an SQS or SNS client sent it, here or at AWS.
+    pub(crate) fn aws_head(&self) -> Option<Head<'_>> {
+        Head::read(&self.head.as_ref().filter(|(id, _)| *id == EncodingId::AWS)?.1)
     }
 
     /// Adds a header, or replaces it.

@@ -12,7 +12,10 @@ use isthmus_model::{Encoding, EncodingId, Properties, Table, Value};
 pub(crate) use self::loops::PATH;
 use crate::context::Context;
 use crate::definition::{Changes, Definition, Input, Output, Template};
-use crate::message::{DEDUPLICATION, Message, matches_any};
+use crate::message::{DEDUPLICATION, Message, POSSIBLE_DUPLICATE, matches_any};
+
+/// The headers that bridges add unasked.
+pub(crate) const MARKS: [&str; 2] = [PATH, POSSIBLE_DUPLICATE];
 
 /// What deduplication ids begin with that a bridge has made.
 const OWN_ID: &str = "isthmus:";
@@ -45,6 +48,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
         cx.meter.lock().counts.looped += 1;
         return fate;
     }
+    crate::aws::outbound::adopt_group(message, output);
     // A destination drops whatever repeats this id, and publishers may repeat a message id on purpose.
     let is_unique = matches!(input, Input::Local(..) | Input::Sqs(..))
         || message.properties.headers.get(DEDUPLICATION).is_some();

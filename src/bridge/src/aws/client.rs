@@ -29,6 +29,9 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The time that an object of S3 may take, beside the usual timeout.
 const OBJECT_TIME: Duration = Duration::from_secs(120);
 
+/// X-Ray's HTTP header. It is not signed, because load balancers add to it.
+const TRACE_ID: &str = "x-amzn-trace-id";
+
 pub(super) struct Client {
     pub(super) cx: Arc<Context>,
     pub(super) service: Service,
@@ -53,7 +56,7 @@ impl Client {
         let bytes_max = RESPONSE_BYTES_MAX.max(cx.shared.message_bytes_max as usize + 1);
         Ok(Arc::new(Client {
             cx: Arc::clone(cx),
-            url: format!("{}/", service.endpoint.origin()),
+            url: format!("{}/{}", service.endpoint.origin(), service.endpoint.path),
             http: HttpClient::new(cx.aws_connector(service, &source)?, bytes_max),
             signer: Signer::new(&cx.shared.network, source, &service.region),
             service: service.clone(),
@@ -100,9 +103,12 @@ impl Client {
     }
 
     pub(super) async fn sns(&self, form: Form) -> Result<Bytes, Error> {
-        let head = Request::post(&self.url)
+        let mut head = Request::post(&self.url)
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded; charset=utf-8");
-        self.call("sns", head, form.0.into(), Duration::ZERO).await
+        if let Some(trace) = form.trace_header {
+            head = head.header(TRACE_ID, trace);
+        }
+        self.call("sns", head, form.body.into(), Duration::ZERO).await
     }
 
     pub(super) async fn s3(
@@ -149,13 +155,16 @@ impl Client {
         body: Bytes,
         wait: Duration,
     ) -> Result<Bytes, Error> {
-        let request = head
+        let mut request = head
             .body(body)
             .map_err(|error| Error::new("invalid request", &error.to_string(), true))?;
-        let mut is_first = true;
+        let (trace, mut is_first) = (request.headers_mut().remove(TRACE_ID), true);
         loop {
-            let (signed, began) =
+            let (mut signed, began) =
                 (self.signer.sign(service, request.clone()).await?, Instant::now());
+            if let Some(trace) = &trace {
+                signed.headers_mut().insert(TRACE_ID, trace.clone());
+            }
             let response = self.http.send(signed, self.service.timeout + wait).await;
             self.cx.meter.count_request(
                 began,

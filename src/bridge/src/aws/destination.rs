@@ -51,20 +51,32 @@ impl AwsDestination {
     /// first, under a key that is the same for every try.
     async fn entry<'m>(&self, message: &'m Message) -> Result<Result<Entry<'m>, String>, Error> {
         let (service, max) = (&self.client.service, self.message_bytes_max);
-        let mut entry = outbound::entry(message, service, &self.how, None);
-        if let Some(bucket) =
-            service.bucket.as_ref().filter(|_| entry.as_ref().is_ok_and(|entry| entry.bytes > max))
+        let build = |pointer| {
+            outbound::entry_to_send(&self.client.cx, message, service, &self.how, pointer)
+        };
+        let mut entry = build(None);
+        if let Some(bucket) = &service.bucket
+            && let Ok(large) = &mut entry
+            && large.bytes > max
         {
+            let text = std::mem::take(&mut large.message_body).into_owned();
             let key = format!("{:032x}", message.retry_id);
             let pointer = json!([POINTER_CLASS, { "s3BucketName": bucket.name, "s3Key": key }]);
-            entry = outbound::entry(message, service, &self.how, Some(pointer.to_string()));
-            let text = outbound::body_for(message, &self.client.service).0.into_owned();
-            self.client.s3(Method::PUT, bucket, &key, text.into()).await?;
+            entry = build(Some(pointer.to_string()));
+            if entry.is_ok() {
+                self.client.s3(Method::PUT, bucket, &key, text.into()).await?;
+            }
         }
         Ok(entry.and_then(|entry| match entry.bytes {
             bytes if bytes <= max => Ok(entry),
             bytes => Err(format!("it has {bytes} bytes with its attributes, and the limit is {max}; larger bodies need a bucket")),
         }))
+    }
+
+    /// A request to SNS has one trace header for all its entries.
+    fn can_join(&self, entries: &[Entry<'_>], entry: &Entry<'_>) -> bool {
+        !self.client.service.is_sns
+            || entries.first().is_none_or(|first| first.trace_header == entry.trace_header)
     }
 
     async fn request(&self, entries: &[Entry<'_>]) -> Result<BatchResult, Error> {
@@ -84,7 +96,7 @@ impl AwsDestination {
         let mut room = self.message_bytes_max.max(BATCH_BYTES_MIN);
         for (at, message) in batch.iter().enumerate() {
             match self.entry(message).await.map_err(|error| error.failure.at("S3"))? {
-                Ok(entry) if entry.bytes > room => break,
+                Ok(entry) if entry.bytes > room || !self.can_join(&entries, &entry) => break,
                 Ok(entry) => {
                     room -= entry.bytes;
                     entries.push(entry);

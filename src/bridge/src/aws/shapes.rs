@@ -28,6 +28,7 @@ pub(super) struct AttributeValue {
 pub(super) type Attributes = BTreeMap<String, AttributeValue>;
 
 /// A message in `SendMessageBatch` or `PublishBatch`.
+#[derive(Default)]
 pub(crate) struct Entry<'a> {
     pub(super) id: String,
     pub(super) message_body: Cow<'a, str>,
@@ -35,10 +36,18 @@ pub(crate) struct Entry<'a> {
     pub(super) message_group_id: Option<String>,
     pub(super) message_deduplication_id: Option<String>,
     pub(super) delay_seconds: Option<u64>,
+    /// Only for SNS.
+    pub(super) subject: Option<&'a str>,
+    /// Only for SNS: whether the body is a JSON object with a text for each protocol.
+    pub(super) is_structure: bool,
+    /// SNS takes it as an HTTP header, so all entries of a request to SNS must have the same.
+    pub(super) trace_header: Option<&'a str>,
     /// What it counts towards the limits of a message and of a batch.
     pub(super) bytes: usize,
     /// Whether headers or properties were left out.
     pub(super) is_trimmed: bool,
+    /// Whether the mark for loop detection was left out.
+    pub(super) lacks_path: bool,
 }
 
 impl Entry<'_> {
@@ -52,6 +61,13 @@ impl Entry<'_> {
         if let Some(seconds) = self.delay_seconds {
             out.extend_from_slice(format!(r#","DelaySeconds":{seconds}"#).as_bytes());
         }
+        if self.trace_header.is_some() {
+            let before = r#","MessageSystemAttributes":{"AWSTraceHeader":{"DataType":"String","StringValue":"#;
+            add(out, before, self.trace_header);
+            out.extend_from_slice(b"}}");
+        }
+        add(out, r#","Subject":"#, self.subject);
+        add(out, r#","MessageStructure":"#, self.is_structure.then_some("json"));
         for (at, (name, value)) in self.message_attributes.iter().enumerate() {
             add(out, if at == 0 { r#","MessageAttributes":{"# } else { "," }, Some(name));
             add(out, r#":{"DataType":"#, Some(&value.data_type));
@@ -62,7 +78,7 @@ impl Entry<'_> {
         out.extend_from_slice(if self.message_attributes.is_empty() { b"}" } else { b"}}" });
     }
 
-    /// What SQS would get, for operators.
+    /// What AWS would get, in the form of SQS.
     pub(crate) fn show(&self) -> serde_json::Value {
         let mut json = Vec::new();
         self.write_json(&mut json);
@@ -100,22 +116,29 @@ pub(super) struct BatchRequest<'a, E> {
     pub(super) entries: &'a [E],
 }
 
-/// The body of a request to SNS.
-pub(super) struct Form(pub(super) String);
+/// A request to SNS.
+pub(super) struct Form {
+    pub(super) body: String,
+    pub(super) trace_header: Option<String>,
+}
 
 impl Form {
     pub(super) fn new(action: &str, topic: &str) -> Form {
-        let mut form = Form(format!("Action={action}&Version=2010-03-31"));
+        let mut form =
+            Form { body: format!("Action={action}&Version=2010-03-31"), trace_header: None };
         form.add("", "TopicArn", Some(topic));
         form
     }
 
     pub(super) fn publish_batch(topic: &str, entries: &[Entry<'_>]) -> Form {
         let mut form = Form::new("PublishBatch", topic);
+        form.trace_header = entries.first().and_then(|first| first.trace_header).map(str::to_owned);
         for (number, entry) in (1..).zip(entries) {
             let prefix = format!("PublishBatchRequestEntries.member.{number}.");
             form.add(&prefix, "Id", Some(&entry.id));
             form.add(&prefix, "Message", Some(&entry.message_body));
+            form.add(&prefix, "Subject", entry.subject);
+            form.add(&prefix, "MessageStructure", entry.is_structure.then_some("json"));
             form.add(&prefix, "MessageGroupId", entry.message_group_id.as_deref());
             form.add(&prefix, "MessageDeduplicationId", entry.message_deduplication_id.as_deref());
             for (number, (name, value)) in (1..).zip(&entry.message_attributes) {
@@ -131,8 +154,8 @@ impl Form {
 
     fn add(&mut self, prefix: &str, name: &str, value: Option<&str>) {
         if let Some(value) = value {
-            self.0.extend(["&", prefix, name, "="]);
-            self.0.extend(utf8_percent_encode(value, ESCAPED));
+            self.body.extend(["&", prefix, name, "="]);
+            self.body.extend(utf8_percent_encode(value, ESCAPED));
         }
     }
 }
@@ -243,12 +266,24 @@ pub(super) struct Notification {
     pub(super) message_attributes: Attributes,
 }
 
-/// Where a large body is. In a message it is the second item of a list, behind a Java class name.
+/// Where a large body is.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Pointer {
+    #[serde(alias = "S3BucketName")]
     pub(super) s3_bucket_name: String,
+    #[serde(alias = "S3Key")]
     pub(super) s3_key: String,
+}
+
+impl Pointer {
+    /// Most extended clients write a list of a Java class name and the pointer; some only the pointer.
+    pub(super) fn read(body: &[u8]) -> Option<Pointer> {
+        match body.trim_ascii_start().first()? {
+            b'{' => serde_json::from_slice(body).ok(),
+            _ => serde_json::from_slice(body).ok().map(|(_, pointer): (String, _)| pointer),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -262,12 +297,7 @@ mod tests {
         let bare = |id: &str| Entry {
             id: id.to_owned(),
             message_body: "a\"\\\né".into(),
-            message_attributes: Vec::new(),
-            message_group_id: None,
-            message_deduplication_id: None,
-            delay_seconds: None,
-            bytes: 0,
-            is_trimmed: false,
+            ..Entry::default()
         };
         let value = |kind: &str, text: Option<&str>, binary: Option<&str>| AttributeValue {
             data_type: kind.to_owned(),
@@ -282,6 +312,7 @@ mod tests {
             message_group_id: Some("g".to_owned()),
             message_deduplication_id: Some("d".to_owned()),
             delay_seconds: Some(5),
+            trace_header: Some("t"),
             ..bare("1")
         };
         let written: Value =
@@ -293,6 +324,9 @@ mod tests {
                 "MessageGroupId": "g",
                 "MessageDeduplicationId": "d",
                 "DelaySeconds": 5,
+                "MessageSystemAttributes": {
+                    "AWSTraceHeader": { "DataType": "String", "StringValue": "t" },
+                },
                 "MessageAttributes": {
                     "s": { "DataType": "String", "StringValue": "\"" },
                     "b": { "DataType": "Binary", "BinaryValue": "AA==" },

@@ -51,6 +51,8 @@ struct Lease {
 enum Done {
     /// With the number of messages that were asked for.
     Polled(usize, Result<Vec<Inbound>, Error>),
+    /// The messages of a poll, after one try to read their bodies from S3.
+    Fetched(Vec<Inbound>),
     Deleted(Vec<Id>, Result<BatchResult, Error>),
     Extended(Vec<Id>, Result<BatchResult, Error>),
     Counted(Option<u64>),
@@ -59,6 +61,7 @@ enum Done {
 struct SqsSource {
     client: Arc<Client>,
     how: Receiving,
+    /// Also the downloads that follow them.
     polls: FuturesUnordered<BoxFuture<'static, Done>>,
     calls: FuturesUnordered<BoxFuture<'static, Done>>,
     /// Each brings a message whose object in S3 failed, and the later ones of its group.
@@ -90,6 +93,9 @@ pub(crate) async fn open(
 ) -> Result<Box<dyn Source>, Failure> {
     let client = Client::new(cx, service)?;
     let backlog = client.attribute(BACKLOG).await?;
+    if cx.is_test {
+        check_permissions(&client).await?;
+    }
     Ok(Box::new(SqsSource {
         client,
         how: *how,
@@ -114,6 +120,22 @@ pub(crate) async fn open(
     }))
 }
 
+/// A bridge that may receive but not delete would forward every message again and again. SQS checks the
+/// permission before the receipt handle, so an invalid handle shows it and changes nothing.
+async fn check_permissions(client: &Client) -> Result<(), Failure> {
+    let deletion = json!({ "Id": "0", "ReceiptHandle": "test" });
+    let extension = json!({ "Id": "0", "ReceiptHandle": "test", "VisibilityTimeout": 0 });
+    for (action, entry) in [("DeleteMessage", deletion), ("ChangeMessageVisibility", extension)] {
+        let results = client.sqs_batch(&format!("{action}Batch"), &[entry]).await;
+        if let Err(error) = results.and_then(|results| results.of("0"))
+            && error.is_denial()
+        {
+            return Err(error.failure.at(&format!("sqs:{action}")));
+        }
+    }
+    Ok(())
+}
+
 async fn poll(client: &Client, how: Receiving, max: usize) -> Result<Vec<Inbound>, Error> {
     let url = &client.service.resource;
     let request = json!({
@@ -131,7 +153,6 @@ async fn poll(client: &Client, how: Receiving, max: usize) -> Result<Vec<Inbound
         all.push(Inbound::new(received, queue, how.unwraps_sns, client.cx.env().now_ms()));
     }
     all.iter_mut().for_each(|inbound| inbound.message.start_expiry());
-    payloads::fetch_all(client, &mut all).await;
     Ok(all)
 }
 
@@ -198,6 +219,10 @@ impl SqsSource {
                 self.is_empty = false;
                 self.take(result.map_err(|error| error.failure)?);
             }
+            Done::Fetched(received) => {
+                self.asked -= received.len();
+                self.pass_on(received);
+            }
             Done::Deleted(ids, Ok(results)) => self.finish_deletions(ids, &results)?,
             Done::Deleted(ids, Err(error)) => {
                 self.deletions.extend(ids);
@@ -228,7 +253,7 @@ impl SqsSource {
         self.backlog = self.backlog.map(|count| {
             if self.is_empty { 0 } else { count.saturating_sub(received.len() as u64) }
         });
-        let mut delayed: Vec<Vec<Inbound>> = Vec::new();
+        let mut new = Vec::with_capacity(received.len());
         for mut inbound in received {
             let handle = std::mem::take(&mut inbound.handle);
             let (message, received_at) = (&inbound.message, inbound.received_at);
@@ -248,7 +273,25 @@ impl SqsSource {
                 self.client.cx.meter.lock().counts.deduplicated += 1;
                 continue;
             }
-            let group = &message.properties.group_id;
+            new.push(inbound);
+        }
+        if self.client.service.bucket.is_none() || new.iter().all(|each| each.pointer().is_none()) {
+            return self.pass_on(new);
+        }
+        // They have their leases by now, so their visibility is extended during the download.
+        let client = Arc::clone(&self.client);
+        self.asked += new.len();
+        self.polls.push(Box::pin(async move {
+            payloads::fetch_all(&client, &mut new).await;
+            Done::Fetched(new)
+        }));
+    }
+
+    /// Delivers the messages that have their bodies, and retries the others.
+    fn pass_on(&mut self, received: Vec<Inbound>) {
+        let mut delayed: Vec<Vec<Inbound>> = Vec::new();
+        for inbound in received {
+            let group = &inbound.message.properties.group_id;
             let is_before = |earlier: &&mut Vec<Inbound>| {
                 group.is_some() && earlier[0].message.properties.group_id == *group
             };

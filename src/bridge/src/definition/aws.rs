@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use isthmus_model::Value;
 use isthmus_outbound::aws::CredentialSource;
 
 use super::keys::Keys;
@@ -17,6 +18,7 @@ pub(crate) struct Service {
     /// The queue's URL, or the topic's ARN.
     pub(crate) resource: String,
     pub(crate) region: String,
+    /// Where requests go.
     pub(crate) endpoint: Uri,
     /// The endpoints that the definition sets, instead of those that follow from the resource.
     pub(crate) set_endpoints: Vec<Uri>,
@@ -66,6 +68,10 @@ pub(crate) struct Sending {
     /// The headers that get attributes first; with [`Overflow::Drop`], the only ones.
     pub(crate) attributes: Option<Vec<String>>,
     pub(crate) overflow: Overflow,
+    /// Whether the definition names that policy. Otherwise SNS gets all attributes of an SNS client.
+    pub(crate) is_overflow_set: bool,
+    /// Whether the bridge adds its own attributes where they fit.
+    pub(crate) adds_marks: bool,
     /// Whether receivers use the SQS JMS library.
     pub(crate) is_jms: bool,
     pub(crate) deduplication_id: Option<Template>,
@@ -88,19 +94,20 @@ impl Service {
         let uri_key = format!("{end}-uri");
         let given = keys.texts(&uri_key)?.pop().unwrap_or_default();
         let parsed = if is_sns { topic(&given) } else { queue(&given) };
-        let (url, own_region) = parsed.map_err(|problem| keys.error(&uri_key, problem))?;
+        let (mut url, own_region) = parsed.map_err(|problem| keys.error(&uri_key, problem))?;
         let region = keys.text(&key("region"))?.map(str::to_owned).or(own_region);
         let region = region.filter(|region| is_region(region));
         let region = region
             .ok_or_else(|| keys.error(&key("region"), "needs a region, such as eu-central-1"))?;
-        let http = |text: &str| Uri::parse_remote(text, HTTP);
-        let (endpoint, s3) =
-            (keys.parsed(&key("endpoint"), http)?, keys.parsed(&key("s3-endpoint"), http)?);
-        let store = s3.as_ref().or(endpoint.as_ref());
+        let endpoint = keys.parsed(&key("endpoint"), endpoint_of)?;
+        let s3 = keys.parsed(&key("s3-endpoint"), endpoint_of)?;
+        let store = s3.as_ref().or(endpoint.as_ref().filter(|uri| may_serve_s3(&uri.host)));
+        let resource = if is_sns { given } else { url.to_string() };
+        url.path.clear();
         let service = Service {
             is_sns,
             is_source: end == "src",
-            resource: if is_sns { given } else { url.to_string() },
+            resource,
             bucket: keys.parsed(&key("bucket"), |name| Bucket::new(name, &region, store))?,
             set_endpoints: endpoint.iter().chain(&s3).cloned().collect(),
             endpoint: endpoint.unwrap_or(url),
@@ -138,12 +145,31 @@ fn domain(region: &str) -> &'static str {
     if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" }
 }
 
+/// An endpoint may have a path, as behind a gateway.
+fn endpoint_of(text: &str) -> Result<Uri, String> {
+    let uri = Uri::parse_remote(text, HTTP)?;
+    match uri.path.split_terminator('/').all(is_segment) {
+        true => Ok(uri),
+        false => Err("its path may have only letters, digits, '-', '_' and '.'".to_owned()),
+    }
+}
+
+fn is_segment(part: &str) -> bool {
+    is_plain(part) && !part.trim_matches('.').is_empty()
+}
+
+/// False for AWS's own endpoints of SQS and SNS, such as those in a VPC. Emulators serve all at one.
+fn may_serve_s3(host: &str) -> bool {
+    let has = |labels: &[&str]| host.split('.').any(|label| labels.contains(&label));
+    let is_of_aws = has(&["amazonaws", "amazonwebservices", "vpce"]) || host.ends_with(".api.aws");
+    !(is_of_aws && has(&["sqs", "sqs-fips", "sns", "sns-fips"]))
+}
+
 /// A queue's URL, and the region in it.
 fn queue(url: &str) -> Result<(Uri, Option<String>), String> {
-    let is_name = |part: &str| is_plain(part) && !part.trim_matches('.').is_empty();
     let uri = Uri::parse_remote(url, HTTP)
         .ok()
-        .filter(|uri| uri.user.is_none() && uri.path.split('/').all(is_name));
+        .filter(|uri| uri.user.is_none() && uri.path.split('/').all(is_segment));
     let uri =
         uri.ok_or("must be a queue URL, such as https://sqs.REGION.amazonaws.com/ACCOUNT/NAME")?;
     let mut labels = uri.host.split('.').skip_while(|label| !matches!(*label, "sqs" | "sqs-fips"));
@@ -168,7 +194,7 @@ impl Bucket {
             return Err("must be the name of an S3 bucket".to_owned());
         }
         let url = match endpoint {
-            Some(endpoint) => format!("{}/{name}", endpoint.origin()),
+            Some(endpoint) => format!("{}/{name}", endpoint.to_string().trim_end_matches('/')),
             // S3's certificates do not cover names with dots.
             None if name.contains('.') => format!("https://s3.{region}.{}/{name}", domain(region)),
             None => format!("https://{name}.s3.{region}.{}", domain(region)),
@@ -219,6 +245,9 @@ impl Sending {
                 .map(|_| keys.texts("dest-attributes"))
                 .transpose()?,
             overflow: keys.word("dest-overflow", &policies)?.unwrap_or(Overflow::Pack),
+            is_overflow_set: keys.get("dest-overflow").is_some(),
+            adds_marks: keys.flag("dest-marks")?
+                || keys.raw("dest-marks") != Some(&Value::Bool(false)),
             is_jms: keys.flag("dest-jms")?,
             deduplication_id: keys.parsed("dest-deduplication-id", Template::parse)?,
             delay_s: keys.number("dest-delay", 0..=900)?,

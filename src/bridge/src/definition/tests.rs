@@ -33,10 +33,34 @@ fn errors_name_the_key_and_never_the_password() {
         (&format!("{SQS}q/../../2/other"), "must be a queue URL"),
         (&format!("{SQS}q aws-region=a.example/"), "aws-region"),
         (&format!("{SQS}q aws-bucket=a.example/"), "aws-bucket"),
+        (&format!("{SQS}q aws-endpoint=https://a.example/../b"), "its path"),
         (&format!("{SQS}q aws-endpoint=http://a.example"), "not encrypted"),
     ] {
         let error = read(pairs).err().unwrap_or_default();
         assert!(error.contains(expected) && !error.contains("hush"), "{pairs}: {error}");
+    }
+}
+
+#[test]
+fn s3_shares_only_an_endpoint_that_can_serve_it() {
+    const OWN: &str = "https://b.s3.eu-west-1.amazonaws.com";
+    for (keys, expected) in [
+        ("aws-endpoint=https://vpce-1.sqs.eu-west-1.vpce.amazonaws.com", OWN),
+        ("aws-endpoint=https://sqs-fips.eu-west-1.api.aws", OWN),
+        (
+            "aws-endpoint=https://sqs.eu-west-1.emulator.example",
+            "https://sqs.eu-west-1.emulator.example/b",
+        ),
+        ("aws-endpoint=https://a.example/aws/", "https://a.example/aws/b"),
+        (
+            "aws-endpoint=https://a.example aws-s3-endpoint=https://b.example/s3",
+            "https://b.example/s3/b",
+        ),
+    ] {
+        let Output::Aws(service, _) = valid(&format!("{SQS}q aws-bucket=b {keys}")).output else {
+            panic!("{keys}");
+        };
+        assert_eq!(service.bucket.expect("a bucket").url.to_string(), expected);
     }
 }
 
@@ -66,14 +90,14 @@ fn secrets_are_bound_to_servers_and_virtual_hosts() {
 
 #[test]
 fn the_machines_credentials_need_a_grant() {
-    let grants =
-        json!([{ "vhosts": ["/"], "resources": ["https://sqs.eu-west-1.amazonaws.com/1/shop-*"] }]);
+    let grants = json!([{ "vhosts": ["/"], "resources": ["https://sqs.eu-west-1.amazonaws.com/1/shop-*"], "endpoints": ["https://b.example"] }]);
     let config =
         Config { grants: serde_json::from_value(grants).expect("valid"), ..Config::default() };
     let allows = |vhost, trust, rest: &str| {
         config.allow(vhost, trust, &valid(&format!("{SQS}{rest}"))).is_ok()
     };
     assert!(allows("/", Trust::Policymaker, "shop-1"));
+    assert!(allows("/", Trust::Policymaker, "shop-1 aws-endpoint=https://b.example/"));
     assert!(!allows("other", Trust::Administrator, "shop-1"));
     assert!(!allows("/", Trust::Policymaker, "shop-1 aws-ca-file=ca.pem"));
     let receiver =
@@ -83,6 +107,7 @@ fn the_machines_credentials_need_a_grant() {
         "payroll",
         "shop-1 aws-credentials=profile:root",
         "shop-1 aws-endpoint=https://a.example",
+        "shop-1 aws-endpoint=https://b.example/other-bucket",
         "shop-1 dest-aws-bucket=backups",
     ] {
         assert!(

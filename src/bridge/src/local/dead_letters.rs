@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use isthmus_model::{Table, Value};
 
-use super::destination::{batch_of, encoding, explain};
+use super::destination::{batch_of, explain, first_run};
 use super::ensure_queue;
 use crate::backoff::Backoff;
 use crate::context::Context;
@@ -47,10 +47,11 @@ async fn publish(cx: &Context, queue: &Queue, left: &mut Vec<&Message>) -> Resul
     let place = Place { vhost: cx.vhost.to_string(), user: None };
     let client = cx.client(&place).await?;
     ensure_queue(&client, &cx.vhost, queue, false).await?;
-    while let Some(alike) = left.chunk_by(|one, next| encoding(one) == encoding(next)).next() {
-        let exceptions = client.publish(batch_of(alike)).await?;
+    while !left.is_empty() {
+        let (encoding, count) = first_run(&cx.shared.broker, left.iter().copied());
+        let alike = &left[..count];
+        let exceptions = client.publish(batch_of(encoding, alike)).await?;
         let refused: Vec<_> = exceptions.iter().map(|each| alike[each.record as usize]).collect();
-        let count = alike.len();
         left.splice(..count, refused);
         if let Some(first) = exceptions.first() {
             return Err(explain(first.refusal, left[0], cx.user(&place)?.name(), &cx.vhost));

@@ -4,12 +4,14 @@
 //! when the source confirms the settlement. So the notes that a new session finds name exactly the
 //! messages that are stored here and may be delivered again.
 
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_amqp10::convert::Foreign;
-use isthmus_broker::{Broker, Client};
+use isthmus_aws_mapping::edits::rewrite;
+use isthmus_broker::{Broker, Client, FORMAT_4};
 use isthmus_model::{
     Batch, BatchBuilder, BatchMarks, CommandError, EncodingId, NO_TTL, Note, PublishRefusal,
     RecordFlags, RecordOptions, TTL_MS_MAX, TopologyChange, TtlMs,
@@ -23,7 +25,7 @@ use crate::definition::{Place, Queue};
 use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::{Id, Message};
 use crate::meter::State;
-use crate::transform::unix_ms;
+use crate::transform::{MARKS, unix_ms};
 
 /// If a source got a settlement and its confirmation was lost, the message never comes again. Notes of
 /// earlier sessions therefore go after this long, which is above the longest visibility timeout.
@@ -100,18 +102,24 @@ pub(crate) async fn end_session(cx: &Context, place: &Place) -> Result<(), Comma
     super::end_session(cx, &place.vhost, &session_name(cx)).await
 }
 
-/// The encoding in which `message` is stored.
-pub(super) fn encoding(message: &Message) -> EncodingId {
-    message
-        .head
-        .as_ref()
-        .filter(|head| message.keeps_head || head.0 == EncodingId::AMQP_1_0)
-        .map_or(EncodingId::AMQP_0_9_1, |head| head.0)
+/// The encoding in which the first of `messages` is stored, and how many in a row have it.
+pub(super) fn first_run<'m>(
+    broker: &Broker,
+    messages: impl IntoIterator<Item = &'m Message>,
+) -> (EncodingId, usize) {
+    // Earlier releases would show other protocols the wrong view of a rewritten head.
+    let rewrites = LazyCell::new(|| broker.format().in_use >= FORMAT_4);
+    let mut encodings = messages.into_iter().map(|message| match &message.head {
+        Some((id, _)) if message.keeps_head || *id == EncodingId::AMQP_1_0 => *id,
+        _ if message.aws_head().is_some() && *rewrites => EncodingId::AWS,
+        _ => EncodingId::AMQP_0_9_1,
+    });
+    let Some(first) = encodings.next() else { return (EncodingId::AMQP_0_9_1, 0) };
+    (first, 1 + encodings.take_while(|id| *id == first).count())
 }
 
-/// A batch of `messages`, which have one encoding.
-pub(super) fn batch_of(messages: &[&Message]) -> Arc<Batch> {
-    let encoding = messages.first().map_or(EncodingId::AMQP_0_9_1, |first| encoding(first));
+/// A batch of `messages`, which all have this `encoding`.
+pub(super) fn batch_of(encoding: EncodingId, messages: &[&Message]) -> Arc<Batch> {
     let bytes = messages.iter().map(|each| each.bytes() + 96).sum();
     let mut batch = BatchBuilder::with_capacity(encoding, messages.len(), bytes);
     for message in messages {
@@ -133,7 +141,10 @@ pub(super) fn batch_of(messages: &[&Message]) -> Arc<Batch> {
             Some((EncodingId::AMQP_1_0, head)) => {
                 &Foreign::new(properties, &message.body).with_original(head).head()
             }
-            _ => &head::encode(message, false),
+            _ => &match message.aws_head().filter(|_| encoding == EncodingId::AWS) {
+                Some(head) => rewrite(head, properties, &MARKS),
+                None => head::encode(message, false),
+            },
         };
         let address = batch.address(&message.exchange, &message.routing_key);
         batch.add(address, head, &message.body, options);
@@ -183,8 +194,8 @@ impl LocalDestination {
         }
         let now: Arc<[u8]> = unix_ms(self.broker.wall_clock()).to_be_bytes().into();
         let (mut messages, mut awaited, mut notes) = (Vec::new(), Vec::new(), Vec::new());
-        let alike = batch.iter().take_while(|each| encoding(each) == encoding(&batch[0]));
-        for (message, verdict) in alike.zip(verdicts) {
+        let (encoding, count) = first_run(&self.broker, batch);
+        for (message, verdict) in batch[..count].iter().zip(verdicts) {
             // The note of a transient message would outlive it, and its redelivery would be dropped.
             let id = message.receipt.id.filter(|_| message.properties.durable);
             let may_be_known = message.redelivered || message.may_be_unflagged;
@@ -206,7 +217,7 @@ impl LocalDestination {
         if messages.is_empty() {
             return Ok(());
         }
-        let exceptions = self.client.publish_noted(batch_of(&messages), notes).await?;
+        let exceptions = self.client.publish_noted(batch_of(encoding, &messages), notes).await?;
         awaited.iter_mut().for_each(|verdict| **verdict = Verdict::Accepted);
         let mut result = Ok(());
         for exception in exceptions {

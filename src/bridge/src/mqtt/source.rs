@@ -3,6 +3,8 @@
 //! A server answers in order, so a PINGRESP confirms the acknowledgements before its PINGREQ.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use isthmus_model::EncodingId;
 use isthmus_mqtt::ReasonCode;
@@ -71,6 +73,7 @@ pub(crate) async fn open(
         ..Inbox::default()
     };
     if !cx.is_test {
+        note_session(cx, terms.has_session);
         let subscriptions = subscriptions.as_subscriptions();
         connection.send(&Packet::Subscribe(Subscribe {
             packet_id: 1,
@@ -84,6 +87,20 @@ pub(crate) async fn open(
         }
     }
     Ok(Box::new(MqttSource { connection, inbox, acknowledged: Vec::new(), confirming: None }))
+}
+
+/// Without its session, the server has kept nothing for the bridge. After a restart of this broker,
+/// a lost session looks like the first one.
+fn note_session(cx: &Context, is_present: bool) {
+    let is_expected = cx.had_session.swap(true, Ordering::Relaxed);
+    if !is_present && is_expected {
+        let text = "the MQTT server has lost the bridge's session, and with it the messages that \
+                    waited or were published meanwhile; enable persistence at the server";
+        tracing::warn!("{text}");
+        cx.meter.note_error(Failure::temporary(text), false, Duration::ZERO);
+    } else if !is_present {
+        tracing::info!("the MQTT server had no session for the bridge, and has started a new one");
+    }
 }
 
 /// Unsubscribes from what the source `next` no longer wants, or ends the session.
