@@ -69,6 +69,8 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
         mailer: mailer.transpose().map_err(of_key("mail"))?,
         lambda: endpoint.map(|url| Lambda::new(connector.clone(), url, signer)),
         web_hooks: WebHooks::new(connector, Arc::new(guard)),
+        topics_max: sns.topics_max as usize,
+        subscriptions_max: sns.subscriptions_max as usize,
         signs_for_queues: sns.sign_for_queues.0,
         certificate_url: Some(sns.certificate_url.0.clone()).filter(|url| !url.is_empty()),
     })

@@ -80,6 +80,8 @@ pub(crate) fn endpoint(broker: &Broker, env: Environment) -> Endpoint {
         lambda: None,
         signs_for_queues: Some(false),
         certificate_url: None,
+        topics_max: usize::MAX,
+        subscriptions_max: usize::MAX,
     };
     let options = Options { default_vhost: VHOST.into(), ..Options::default() };
     let keys = Arc::new(Keys);

@@ -136,6 +136,10 @@ impl Subscriber {
         &self.user
     }
 
+    pub(crate) fn assumed(&self) -> Option<&Assumed> {
+        self.assumed.as_ref()
+    }
+
     /// The subscriber as policies see them now, and the user whose permissions count.
     fn current(&self, shared: &Shared) -> Result<(Who<'_>, Arc<dyn User>), Error> {
         // The broker itself delivers, so it does not matter from where the user may log in.

@@ -1,6 +1,11 @@
 //! Topics and subscriptions, parsed from the broker's settings and indexed.
+//!
+//! Publishers wait for the catalog's lock. So nothing may visit all subscriptions, or all of a topic,
+//! while it holds that: use a [`Scan`].
 
-use std::collections::{BTreeMap, HashMap};
+mod index;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
@@ -8,21 +13,29 @@ use isthmus_broker::{Environment, Settings};
 use isthmus_model::{SettingKey, SettingKind, Table};
 use tokio::sync::watch;
 
+use self::index::{Index, digests};
+pub(super) use self::index::{Lookup, Scan, Selection};
 use super::ended;
 use super::mark::mix;
-use super::subscription::{Protocol, State, Subscription, no_subscription, queue_of};
+use super::subscription::{
+    FILTER_POLICY, Protocol, State, Subscription, no_subscription, queue_of,
+};
 use super::topic::{Topic, no_topic};
 use crate::error::Error;
 use crate::head::uuid;
 use crate::message::message_id;
 
-/// A topic has one subscription for each endpoint: virtual host, topic, protocol, endpoint.
-type EndpointKey = (Arc<str>, String, Protocol, String);
+/// Topics or subscriptions that are read at a time under the lock.
+pub(super) const SLICE: usize = 1_000;
 
-fn endpoint_key(vhost: &Arc<str>, topic: &str, protocol: Protocol, endpoint: &str) -> EndpointKey {
-    // The region in a queue's ARN means nothing.
-    let queue = queue_of(endpoint).map(|(account, name)| format!("{account}:{name}"));
-    (Arc::clone(vhost), topic.to_owned(), protocol, queue.unwrap_or_else(|| endpoint.to_owned()))
+/// The subscriptions of one topic.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Counts {
+    /// Active, pending, and ended by their link.
+    by_state: [usize; 3],
+    with_filter: usize,
+    /// Queues that get envelopes.
+    with_envelope: usize,
 }
 
 pub(super) struct Catalog {
@@ -31,24 +44,38 @@ pub(super) struct Catalog {
     settings: Settings,
     pub(super) topics: BTreeMap<SettingKey, Arc<Topic>>,
     pub(super) subscriptions: BTreeMap<SettingKey, Arc<Subscription>>,
-    by_endpoint: HashMap<EndpointKey, SettingKey>,
     /// Deleted subscriptions whose outbox is being drained.
     pub(super) ended: BTreeMap<SettingKey, (Arc<Topic>, Arc<Subscription>)>,
+    index: Index,
+    /// By topic.
+    counts: BTreeMap<SettingKey, Counts>,
+    /// Subscriptions that are not active, by the time since when.
+    inactive: BTreeSet<(i64, SettingKey)>,
     /// By topic: what the ids of new subscriptions of queues are derived from.
-    seeds: HashMap<SettingKey, [u8; 16]>,
+    seeds: BTreeMap<SettingKey, [u8; 16]>,
 }
 
 impl Catalog {
+    /// Parses all settings.
     pub(super) fn new(mut source: watch::Receiver<Settings>) -> Catalog {
         source.mark_changed();
+        let mut catalog = Catalog { source, ..Catalog::empty() };
+        catalog.refresh();
+        catalog
+    }
+
+    /// A catalog that follows no settings.
+    pub(super) fn empty() -> Catalog {
         Catalog {
-            source,
+            source: watch::channel(Settings::default()).1,
             settings: Settings::default(),
             topics: BTreeMap::new(),
             subscriptions: BTreeMap::new(),
-            by_endpoint: HashMap::new(),
             ended: BTreeMap::new(),
-            seeds: HashMap::new(),
+            index: Index::default(),
+            counts: BTreeMap::new(),
+            inactive: BTreeSet::new(),
+            seeds: BTreeMap::new(),
         }
     }
 
@@ -78,32 +105,62 @@ impl Catalog {
         let Some(mut topic) = table.and_then(|table| Topic::read(key, table)) else { return };
         if let Some(old) = old.filter(|old| old.id == topic.id) {
             topic.intake = Arc::clone(&old.intake);
+            topic.counts = Arc::clone(&old.counts);
         }
         self.topics.insert(key.clone(), Arc::new(topic));
     }
 
     pub(super) fn set_subscription(&mut self, key: &SettingKey, table: Option<&Table>) {
-        let index = |s: &Subscription| endpoint_key(&key.vhost, s.topic(), s.protocol, &s.endpoint);
         let old = self.subscriptions.remove(key);
-        if let Some(old) = old.as_ref().filter(|_| table.is_none()) {
-            // The queue's next subscription must get another id.
-            self.seeds.remove(&Topic::key(&key.vhost, old.topic()));
-        }
-        // A successor with the same endpoint may have been read first.
-        if let Some(old) =
-            old.as_deref().filter(|old| self.by_endpoint.get(&index(old)) == Some(key))
-        {
-            self.by_endpoint.remove(&index(old));
+        if let Some(old) = &old {
+            digests(old).for_each(|digest| self.index.remove(digest, key));
+            self.inactive.remove(&(old.since_s, key.clone()));
+            self.count(old, |count| count - 1);
+            if table.is_none() {
+                // The queue's next subscription must get another id.
+                self.seeds.remove(&Topic::key(&key.vhost, old.topic()));
+            }
         }
         let Some(mut new) = table.and_then(|table| Subscription::read(key, table)) else { return };
-        new.status = old.map(|old| Arc::clone(&old.status)).unwrap_or_default();
-        self.by_endpoint.insert(index(&new), key.clone());
+        if let Some(old) = old {
+            new.status = Arc::clone(&old.status);
+        }
+        digests(&new).for_each(|digest| self.index.insert(digest, key));
+        if !new.state.is_active() {
+            self.inactive.insert((new.since_s, key.clone()));
+        }
+        self.count(&new, |count| count + 1);
         self.subscriptions.insert(key.clone(), Arc::new(new));
+    }
+
+    /// Changes the counts that `subscription` is part of.
+    fn count(&mut self, subscription: &Subscription, change: fn(usize) -> usize) {
+        let topic = Topic::key(&subscription.key.vhost, subscription.topic());
+        let counts = self.counts.entry(topic.clone()).or_default();
+        let of_state = &mut counts.by_state[match subscription.state {
+            State::Confirmed | State::Authenticated => 0,
+            State::Pending => 1,
+            State::Unsubscribed => 2,
+        }];
+        *of_state = change(*of_state);
+        if subscription.get(FILTER_POLICY).is_some() {
+            counts.with_filter = change(counts.with_filter);
+        }
+        if subscription.protocol == Protocol::Sqs && !subscription.is_raw() {
+            counts.with_envelope = change(counts.with_envelope);
+        }
+        if *counts == Counts::default() {
+            self.counts.remove(&topic);
+        }
     }
 
     fn set_ended(&mut self, record: &SettingKey, table: Option<&Table>) {
         let Some(key) = ended::subscription_key(record) else { return };
-        self.ended.remove(&key);
+        let digest =
+            |of: &Subscription| Lookup::EndedId { vhost: &key.vhost, id: of.id() }.digest();
+        if let Some((_, old)) = self.ended.remove(&key) {
+            self.index.remove(digest(&old), &key);
+        }
         let Some((topic, mut subscription)) = table.and_then(|table| ended::read(&key, table))
         else {
             return;
@@ -111,6 +168,7 @@ impl Catalog {
         if let Some(live) = self.subscriptions.get(&key) {
             subscription.status = Arc::clone(&live.status);
         }
+        self.index.insert(digest(&subscription), &key);
         self.ended.insert(key, (Arc::new(topic), Arc::new(subscription)));
     }
 
@@ -134,6 +192,15 @@ impl Catalog {
     /// The subscription that an outbox delivers for, even if it was deleted.
     pub(super) fn of_outbox(&self, key: &SettingKey) -> Option<(Arc<Topic>, Arc<Subscription>)> {
         self.any_subscription(key).or_else(|| self.ended.get(key).cloned())
+    }
+
+    /// The subscription with an id, even if it was deleted.
+    pub(super) fn of_id(&self, vhost: &str, id: &str) -> Option<Arc<Subscription>> {
+        let live = self.index.find(Lookup::Id { vhost, id });
+        let live = live.filter_map(|key| self.subscriptions.get(key));
+        let ended = self.index.find(Lookup::EndedId { vhost, id });
+        let ended = ended.filter_map(|key| self.ended.get(key)).map(|(_, one)| one);
+        live.chain(ended).find(|one| *one.key.vhost == *vhost && one.id() == id).cloned()
     }
 
     pub(super) fn topic(&self, vhost: &str, name: &str) -> Result<Arc<Topic>, Error> {
@@ -164,27 +231,32 @@ impl Catalog {
         protocol: Protocol,
         endpoint: &str,
     ) -> Option<Arc<Subscription>> {
-        let key = endpoint_key(&topic.key.vhost, &topic.key.name, protocol, endpoint);
-        self.subscriptions.get(self.by_endpoint.get(&key)?).cloned()
-    }
-
-    /// The subscriptions of a topic, in whatever state.
-    pub(super) fn of_topic(&self, topic: &SettingKey) -> impl Iterator<Item = &Arc<Subscription>> {
-        let first = Subscription::key(&topic.vhost, &topic.name, "");
-        after(&self.subscriptions, first).take_while(|found| *found.topic() == *topic.name)
+        let wanted = Lookup::endpoint(&topic.key.vhost, &topic.key.name, protocol, endpoint);
+        let mut found = self.index.find(wanted).filter_map(|key| self.subscriptions.get(key));
+        found.find(|one| Lookup::endpoint_of(one) == wanted).cloned()
     }
 
     /// How many subscriptions of a topic are active, pending, and ended by their link.
     pub(super) fn counts(&self, topic: &SettingKey) -> [usize; 3] {
-        let mut counts = [0; 3];
-        for subscription in self.of_topic(topic) {
-            counts[match subscription.state {
-                State::Confirmed | State::Authenticated => 0,
-                State::Pending => 1,
-                State::Unsubscribed => 2,
-            }] += 1;
-        }
-        counts
+        self.counts.get(topic).map_or([0; 3], |counts| counts.by_state)
+    }
+
+    /// How many subscriptions of a topic have a filter policy.
+    pub(super) fn filter_count(&self, topic: &SettingKey) -> usize {
+        self.counts.get(topic).map_or(0, |counts| counts.with_filter)
+    }
+
+    /// How many queues get the envelopes of a topic.
+    pub(super) fn envelope_count(&self, topic: &SettingKey) -> usize {
+        self.counts.get(topic).map_or(0, |counts| counts.with_envelope)
+    }
+
+    /// The subscriptions that have waited for a confirmation for too long.
+    pub(super) fn expired(&self, now_s: i64) -> impl Iterator<Item = &SettingKey> {
+        let oldest_first = self.inactive.iter().map(|(_, key)| key);
+        oldest_first.take_while(move |key| {
+            self.subscriptions.get(key).is_some_and(|one| one.has_expired(now_s))
+        })
     }
 }
 

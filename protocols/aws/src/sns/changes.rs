@@ -11,6 +11,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::actor::{Actor, Need, stored_subscriber};
 use super::attributes::{Attributes, among_attributes, are_same};
+use super::catalog::{self, Scan, Selection};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
 use super::{Changed, SnsOptions, delivery, ended, invalid, routing};
@@ -18,11 +19,12 @@ use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::sqs::settings::{KMS_KEY, POLICY, is_fifo, warn_not_encrypted};
 
-/// Topics of a broker, and as many subscriptions.
-pub(super) const OBJECTS_MAX: usize = 100_000;
-
 /// Filter policies of one topic. Its publishers evaluate them all.
 pub(super) const FILTERS_MAX: usize = 200;
+
+/// What the configurable limits count, for errors.
+pub(super) const TOPICS: &str = "topics (aws.sns.topics_max)";
+pub(super) const SUBSCRIPTIONS: &str = "subscriptions (aws.sns.subscriptions_max)";
 
 const TAGS_MAX: usize = 50;
 
@@ -113,6 +115,29 @@ async fn set_all(
         operator.ask_all(slice).await?.into_iter().try_for_each(|answer| answer.map(drop))?;
     }
     Ok(())
+}
+
+/// Deletes a topic with its subscriptions. Other changes can be made between the slices.
+async fn delete_in_slices(
+    shared: Arc<Shared>,
+    author: Option<Author>,
+    topic: Arc<Topic>,
+) -> Result<(), Error> {
+    loop {
+        let change = Change::begin(&shared, author.clone()).await;
+        let current = shared.sns.catalog().topics.get(&topic.key).cloned();
+        let Some(topic) = current.filter(|current| current.id == topic.id) else { return Ok(()) };
+        let mut scan = Scan::new(Selection::Topic(topic.key.clone()));
+        let slice = scan.next(&shared.sns.catalog(), catalog::SLICE);
+        change.keep_outboxes(&topic, &slice).await?;
+        let mut gone: Vec<_> = slice.iter().map(|one| (one.key.clone(), None)).collect();
+        if scan.is_done() {
+            // The topic goes last: after a crash, a namesake must not inherit subscriptions.
+            gone.push((topic.key.clone(), None));
+            return change.commit(gone).await;
+        }
+        change.commit(gone).await?;
+    }
 }
 
 fn check_count(count: usize, max: usize, code: Code, what: &str) -> Result<(), Error> {
@@ -212,7 +237,8 @@ impl Actor<'_> {
         }
         self.may(Need::Configure, name).await?;
         let count = self.shared.sns.catalog().topics.len() + 1;
-        check_count(count, OBJECTS_MAX, Code::TOPIC_LIMIT_EXCEEDED, "topics")?;
+        let max = self.shared.sns.options.topics_max;
+        check_count(count, max, Code::TOPIC_LIMIT_EXCEEDED, TOPICS)?;
         change.store_topic(&topic).await?;
         Ok(topic.arn)
     }
@@ -251,15 +277,10 @@ impl Actor<'_> {
 
     pub(super) async fn delete_topic(&self, name: &str) -> Result<(), Error> {
         self.flush(name).await;
-        let change = self.begin().await;
         let topic = self.topic(Need::Configure, name).await?;
-        let subscriptions: Vec<_> =
-            self.shared.sns.catalog().of_topic(&topic.key).cloned().collect();
-        change.keep_outboxes(&topic, &subscriptions).await?;
-        let mut gone: Vec<_> = subscriptions.iter().map(|one| (one.key.clone(), None)).collect();
-        // The topic goes last: after a crash, a namesake must not inherit subscriptions.
-        gone.push((topic.key.clone(), None));
-        change.commit(gone).await
+        // In its own task, so that a client that disconnects does not leave half a topic.
+        let deletion = delete_in_slices(Arc::clone(self.shared), self.author.clone(), topic);
+        tokio::spawn(deletion).await.unwrap_or_else(|_| Err(CommandError::NotLeader.into()))
     }
 
     /// Subscribes an endpoint, or returns the subscription that it has.
@@ -308,12 +329,8 @@ impl Actor<'_> {
             }
             None => {
                 let count = self.shared.sns.catalog().subscriptions.len() + 1;
-                check_count(
-                    count,
-                    OBJECTS_MAX,
-                    Code::SUBSCRIPTION_LIMIT_EXCEEDED,
-                    "subscriptions",
-                )?;
+                let max = self.shared.sns.options.subscriptions_max;
+                check_count(count, max, Code::SUBSCRIPTION_LIMIT_EXCEEDED, SUBSCRIPTIONS)?;
                 new.with(attributes).map_err(among_attributes)?
             }
         };
@@ -360,8 +377,9 @@ impl Actor<'_> {
     ) -> Result<(), Error> {
         if subscription.get(FILTER_POLICY).is_some() {
             let catalog = self.shared.sns.catalog();
-            let others = catalog.of_topic(&topic.key).filter(|other| other.key != subscription.key);
-            let count = others.filter(|other| other.get(FILTER_POLICY).is_some()).count() + 1;
+            let old = catalog.subscriptions.get(&subscription.key);
+            let is_added = old.is_none_or(|old| old.get(FILTER_POLICY).is_none());
+            let count = catalog.filter_count(&topic.key) + usize::from(is_added);
             let code = Code::FILTER_POLICY_LIMIT_EXCEEDED;
             check_count(count, FILTERS_MAX, code, "filter policies for a topic")?;
         }

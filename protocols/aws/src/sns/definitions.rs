@@ -3,24 +3,24 @@
 //! The management API checks that their virtual hosts and users exist. Permissions are not checked at an
 //! import, because every delivery checks those of the subscriber.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Environment, Settings};
+use isthmus_broker::{Author, Environment};
 use isthmus_model::{CommandError, NOT_YET, SettingKey, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use tokio::sync::watch;
 
 use super::attributes::Attributes;
-use super::catalog::Catalog;
+use super::catalog::{Catalog, SLICE, Scan, Selection};
 use super::changes::{
-    Change, FILTERS_MAX, OBJECTS_MAX, tagged, validate_dead_letter_queue, validate_endpoint,
+    Change, FILTERS_MAX, SUBSCRIPTIONS, TOPICS, tagged, validate_dead_letter_queue,
+    validate_endpoint,
 };
 use super::management::{command_error, texts};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
-use super::topic::{DEFAULT_REGION, Topic};
-use super::{Changed, SnsOptions, delivery, invalid};
+use super::topic::{DEFAULT_REGION, Topic, no_topic};
+use super::{Changed, Sns, SnsOptions, delivery, invalid};
 use crate::access::{Subscriber, SubscriberDefinition};
 use crate::address::{Accounts, arn};
 use crate::endpoint::{Options, Shared};
@@ -67,14 +67,12 @@ fn values(attributes: &Attributes) -> Map<String, Value> {
 /// Topics and subscriptions, without the secrets of links.
 pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> [Vec<Value>; 2] {
     let is_wanted = |key: &SettingKey| vhost.is_none_or(|vhost| *key.vhost == *vhost);
-    // Publishers wait for the catalog's lock.
-    let (topics, subscriptions): (Vec<_>, Vec<_>) = {
-        let catalog = shared.sns.catalog();
-        (
-            catalog.topics.values().cloned().collect(),
-            catalog.subscriptions.values().cloned().collect(),
-        )
-    };
+    let topics: Vec<_> = shared.sns.catalog().topics.values().cloned().collect();
+    let mut scan = Scan::new(vhost.map_or(Selection::All, |vhost| Selection::Vhost(vhost.into())));
+    let mut subscriptions = Vec::new();
+    while !scan.is_done() {
+        subscriptions.extend(scan.next(&shared.sns.catalog(), SLICE));
+    }
     let topics = topics.iter().filter(|topic| is_wanted(&topic.key)).map(|topic| {
         json!(TopicEntry {
             vhost: topic.key.vhost.to_string(),
@@ -84,8 +82,7 @@ pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> [Vec<Value>; 2] {
             tags: topic.tags.clone(),
         })
     });
-    let subscriptions =
-        subscriptions.iter().filter(|one| is_wanted(&one.key) && one.state != State::Unsubscribed);
+    let subscriptions = subscriptions.iter().filter(|one| one.state != State::Unsubscribed);
     let subscriptions = subscriptions.map(|one| {
         json!(SubscriptionEntry {
             vhost: one.key.vhost.to_string(),
@@ -102,30 +99,46 @@ pub(crate) fn export(shared: &Shared, vhost: Option<&str>) -> [Vec<Value>; 2] {
     [topics.collect(), subscriptions.collect()]
 }
 
-/// Imports what is valid, and waits until it is routed.
+/// Imports what is valid, and waits until it is routed. Other changes can be made between the slices.
 pub(crate) async fn import(
     shared: &Arc<Shared>,
     author: Option<Author>,
     sections: &[Vec<Value>; 2],
 ) -> Result<ImportErrors, CommandError> {
-    let change = Change::begin(shared, author).await;
-    let (owned, entries) = (Arc::clone(shared), sections.clone());
+    let mut errors = ImportErrors::default();
+    for (section, entries) in sections.iter().enumerate() {
+        for (number, entries) in entries.chunks(SLICE).enumerate() {
+            let mut slice: [Vec<Value>; 2] = Default::default();
+            slice[section] = entries.to_vec();
+            let refused = match import_slice(shared, author.clone(), slice).await {
+                Err(error) if error.message.ends_with(NOT_YET) => {
+                    let refused = |at| (at, CommandError::Precondition(error.message.to_string()));
+                    (0..entries.len()).map(refused).collect()
+                }
+                imported => std::mem::take(&mut imported.map_err(command_error)?[section]),
+            };
+            let in_section = |(at, error)| (number * SLICE + at, error);
+            errors[section].extend(refused.into_iter().map(in_section));
+        }
+    }
+    Ok(errors)
+}
+
+async fn import_slice(
+    shared: &Arc<Shared>,
+    author: Option<Author>,
+    entries: [Vec<Value>; 2],
+) -> Result<ImportErrors, Error> {
+    let (change, owned) = (Change::begin(shared, author).await, Arc::clone(shared));
     let planning = shared.broker.blocking("sns", move || {
-        let Shared { broker, env, accounts, sns, keys, .. } = &*owned;
-        Planner::new(env, broker.settings(), accounts, &sns.options, Some(&**keys)).plan(&entries)
+        let Shared { env, accounts, sns, keys, .. } = &*owned;
+        Planner::new(env, Some(sns), accounts, &sns.options, Some(&**keys)).plan(&entries)
     });
     let Plan { settings, unconfirmed, errors } = planning.await.ok_or(CommandError::NotLeader)?;
-    match change.write(settings).await {
-        Err(error) if error.message.ends_with(NOT_YET) => {
-            let refused = |at| (at, CommandError::Precondition(error.message.to_string()));
-            return Ok(sections.each_ref().map(|all| (0..all.len()).map(refused).collect()));
-        }
-        written => written.map_err(command_error)?,
-    }
-    shared.sns.reconciler.catch_up(Changed::Settings).await.map_err(command_error)?;
-    for subscription in &unconfirmed {
-        delivery::send_confirmation(shared, subscription).await.map_err(command_error)?;
-    }
+    change.write(settings).await?;
+    shared.sns.reconciler.catch_up(Changed::Settings).await?;
+    let confirmations = unconfirmed.iter().map(|one| delivery::send_confirmation(shared, one));
+    futures_util::future::try_join_all(Vec::from_iter(confirmations)).await?;
     Ok(errors)
 }
 
@@ -136,8 +149,7 @@ pub fn preview_definitions(
     sections: &[Vec<Value>; 2],
 ) -> ImportErrors {
     let accounts = Accounts::new(options.default_vhost, options.accounts);
-    let (env, settings) = (Environment::system(), watch::channel(Settings::default()).1);
-    Planner::new(&env, settings, &accounts, sns, None).plan(sections).errors
+    Planner::new(&Environment::system(), None, &accounts, sns, None).plan(sections).errors
 }
 
 #[derive(Default)]
@@ -151,14 +163,17 @@ struct Plan {
 
 struct Planner<'p> {
     env: &'p Environment,
-    /// A private copy, with the entries so far.
-    catalog: Catalog,
+    /// Has what exists already; `None` in a preview.
+    sns: Option<&'p Sns>,
+    /// The entries so far.
+    planned: Catalog,
     accounts: &'p Accounts,
     options: &'p SnsOptions,
     /// `None` in a preview, which assumes that roles exist.
     keys: Option<&'p dyn AccessKeys>,
-    /// The ids in use by virtual host. Each names an outbox.
-    ids: HashSet<(Arc<str>, String)>,
+    /// How many topics and subscriptions there will be.
+    topic_count: usize,
+    subscription_count: usize,
     /// The number of filter policies by topic, counted when first needed.
     filters: HashMap<SettingKey, usize>,
     plan: Plan,
@@ -167,25 +182,32 @@ struct Planner<'p> {
 impl<'p> Planner<'p> {
     fn new(
         env: &'p Environment,
-        settings: watch::Receiver<Settings>,
+        sns: Option<&'p Sns>,
         accounts: &'p Accounts,
         options: &'p SnsOptions,
         keys: Option<&'p dyn AccessKeys>,
     ) -> Planner<'p> {
-        let mut catalog = Catalog::new(settings);
-        catalog.refresh();
-        let all = catalog.subscriptions.values().chain(catalog.ended.values().map(|(_, one)| one));
-        let ids = all.map(|one| (Arc::clone(&one.key.vhost), one.id().to_owned())).collect();
         Planner {
             env,
-            catalog,
+            sns,
+            planned: Catalog::empty(),
             accounts,
             options,
             keys,
-            ids,
+            topic_count: sns.map_or(0, |sns| sns.catalog().topics.len()),
+            subscription_count: sns.map_or(0, |sns| sns.catalog().subscriptions.len()),
             filters: HashMap::new(),
             plan: Plan::default(),
         }
+    }
+
+    /// Looks something up among the entries so far, and then among what exists.
+    fn find<T>(&self, look: impl Fn(&Catalog) -> Option<T>) -> Option<T> {
+        look(&self.planned).or_else(|| look(&self.sns?.catalog()))
+    }
+
+    fn find_topic(&self, key: &SettingKey) -> Option<Arc<Topic>> {
+        self.find(|catalog| catalog.topics.get(key).cloned())
     }
 
     fn plan(mut self, [topics, subscriptions]: &[Vec<Value>; 2]) -> Plan {
@@ -211,7 +233,7 @@ impl<'p> Planner<'p> {
         let region = region.as_deref().unwrap_or(DEFAULT_REGION);
         let mut topic =
             Topic::new(self.env, Topic::key(&vhost, &name), region, &self.accounts.of(&vhost))?;
-        if let Some(old) = self.catalog.topics.get(&topic.key) {
+        if let Some(old) = self.find_topic(&topic.key) {
             (topic.id, topic.arn) = (old.id.clone(), old.arn.clone());
         }
         tagged(&topic.with(&texts(attributes))?, tags)
@@ -219,12 +241,15 @@ impl<'p> Planner<'p> {
 
     fn add_topic(&mut self, topic: &Topic) -> Result<(), CommandError> {
         let table = topic.table();
-        match self.catalog.topics.get(&topic.key) {
+        match self.find_topic(&topic.key) {
             Some(old) if old.table() == table => return Ok(()),
             Some(_) => {}
-            None => check_room(self.catalog.topics.len(), OBJECTS_MAX, "topics")?,
+            None => {
+                check_room(self.topic_count, self.options.topics_max, TOPICS)?;
+                self.topic_count += 1;
+            }
         }
-        self.catalog.set_topic(&topic.key, Some(&table));
+        self.planned.set_topic(&topic.key, Some(&table));
         self.plan.settings.push((topic.key.clone(), Some(table)));
         Ok(())
     }
@@ -232,7 +257,8 @@ impl<'p> Planner<'p> {
     /// The subscription that an entry defines. An existing one of its endpoint keeps its ARN and links.
     fn subscription(&mut self, entry: &Value) -> Result<Subscription, Error> {
         let entry = SubscriptionEntry::deserialize(entry).map_err(invalid)?;
-        let topic = self.catalog.topic(&entry.vhost, &entry.topic)?;
+        let topic =
+            self.find_topic(&Topic::key(&entry.vhost, &entry.topic)).ok_or_else(no_topic)?;
         let (protocol, account) =
             (Protocol::parse(&entry.protocol)?, self.accounts.of(&entry.vhost));
         let relocated = |queue: &str| {
@@ -264,7 +290,8 @@ impl<'p> Planner<'p> {
                 ));
             }
         }
-        let Some(old) = self.catalog.of_endpoint(&topic, protocol, &endpoint) else {
+        let Some(old) = self.find(|catalog| catalog.of_endpoint(&topic, protocol, &endpoint))
+        else {
             return Ok(new);
         };
         let state = if old.state == State::Pending { new.state } else { old.state };
@@ -287,8 +314,14 @@ impl<'p> Planner<'p> {
             Some(id) if parse_uuid(&id).is_none() => {
                 Err(invalid("id must be a UUID in lower case"))
             }
-            Some(id) if !self.ids.contains(&(Arc::clone(&topic.key.vhost), id.clone())) => Ok(id),
-            _ => Ok(self.catalog.new_subscription_id(self.env, topic, endpoint)),
+            // Each id names an outbox.
+            Some(id) if self.find(|catalog| catalog.of_id(&topic.key.vhost, &id)).is_none() => {
+                Ok(id)
+            }
+            _ => Ok(match self.sns {
+                Some(sns) => sns.catalog().new_subscription_id(self.env, topic, endpoint),
+                None => self.planned.new_subscription_id(self.env, topic, endpoint),
+            }),
         }
     }
 
@@ -302,7 +335,7 @@ impl<'p> Planner<'p> {
     }
 
     fn add_subscription(&mut self, new: Subscription) -> Result<(), CommandError> {
-        let (table, old) = (new.table(), self.catalog.subscriptions.get(&new.key).cloned());
+        let (table, old) = (new.table(), self.find(|all| all.subscriptions.get(&new.key).cloned()));
         match &old {
             Some(old) if old.state == State::Unsubscribed => {
                 let why = "the endpoint has unsubscribed by its link; subscribe it again with SNS";
@@ -310,20 +343,22 @@ impl<'p> Planner<'p> {
             }
             Some(old) if old.table() == table => return Ok(()),
             Some(_) => {}
-            None => check_room(self.catalog.subscriptions.len(), OBJECTS_MAX, "subscriptions")?,
+            None => {
+                check_room(self.subscription_count, self.options.subscriptions_max, SUBSCRIPTIONS)?
+            }
         }
         let filters_of = |one: &Subscription| usize::from(one.get(FILTER_POLICY).is_some());
         let filters = self.filters.entry(Topic::key(&new.key.vhost, new.topic()));
         let filters = filters.or_insert_with_key(|topic| {
-            self.catalog.of_topic(topic).map(|one| filters_of(one)).sum()
+            self.sns.map_or(0, |sns| sns.catalog().filter_count(topic))
         });
         let others = *filters - old.as_deref().map_or(0, filters_of);
         if filters_of(&new) > 0 {
             check_room(others, FILTERS_MAX, "filter policies for a topic")?;
         }
         *filters = others + filters_of(&new);
-        self.ids.insert((Arc::clone(&new.key.vhost), new.id().to_owned()));
-        self.catalog.set_subscription(&new.key, Some(&table));
+        self.subscription_count += usize::from(old.is_none());
+        self.planned.set_subscription(&new.key, Some(&table));
         self.plan.settings.push((new.key.clone(), Some(table)));
         if old.is_none() && new.state == State::Pending {
             self.plan.unconfirmed.push(new);

@@ -16,6 +16,7 @@ use isthmus_model::{
 use isthmus_notify::{
     ATTEMPT_TIMEOUT, Confirmation, DeliveryPolicy, Envelope, Failure, Post, RetryPolicy, Signer,
 };
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -35,6 +36,9 @@ const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Outlasts that wait, an attempt and a dead letter.
 const LEASE: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs(10));
+
+/// How long a task waits for more messages before it ends.
+const LINGER_MS: u32 = 1_000;
 
 /// How long a message waits for a full dead-letter queue, or for a subscriber with the right to it.
 const HELD_MS: u64 = 20_000;
@@ -88,15 +92,21 @@ pub(super) async fn end_retries(client: &Client, of: &Subscription) -> Result<()
     futures_util::future::try_join_all(requests).await.map(drop)
 }
 
-/// Delivers until the subscription, its outbox or this node's leadership ends.
-pub(super) async fn run(shared: Arc<Shared>, key: SettingKey) {
+/// Delivers until no message is ready. If no `slots` are free, it ends after one round, so that other
+/// outboxes get their turn.
+pub(super) async fn run(shared: Arc<Shared>, key: SettingKey, slots: &Semaphore) {
     shared.sns.wait_until_serving().await;
-    if let Err(error) = empty_outbox(&shared, &key).await {
+    if let Err(error) = empty_outbox(&shared, &key, slots).await {
         tracing::debug!(%key, %error, "SNS delivery task ended");
     }
 }
 
-async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), CommandError> {
+async fn empty_outbox(
+    shared: &Arc<Shared>,
+    key: &SettingKey,
+    slots: &Semaphore,
+) -> Result<(), CommandError> {
+    let is_crowded = || slots.available_permits() == 0;
     let client = service_client(&shared.broker, &key.vhost).await?;
     let current = || shared.sns.catalog().of_outbox(key);
     if current().is_none_or(|(_, subscription)| subscription.protocol != Protocol::Sqs) {
@@ -128,7 +138,7 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
             token,
             queue: subscription.outbox().into(),
             max: rate.map_or(max, |rate| max.min(rate.get().div_ceil(10))),
-            wait_ms: 60_000,
+            wait_ms: if is_crowded() { 0 } else { LINGER_MS },
             lease_ms: LEASE.as_millis() as u64,
             attempt: 0,
         };
@@ -136,6 +146,9 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
             // As many messages wait for a retry as a queue can hide.
             Err(CommandError::Limit(_)) => {
                 sleep(Duration::from_secs(1)).await;
+                if is_crowded() {
+                    break;
+                }
                 continue;
             }
             taken => taken?.deliveries,
@@ -157,7 +170,11 @@ async fn empty_outbox(shared: &Arc<Shared>, key: &SettingKey) -> Result<(), Comm
         if let Some(rate) = rate {
             sleep(Duration::from_secs(count) / rate.get()).await;
         }
+        if is_crowded() || (count == 0 && attempts.is_empty()) {
+            break;
+        }
     }
+    while attempts.join_next().await.is_some() {}
     Ok(())
 }
 

@@ -110,6 +110,7 @@ pub(super) async fn start(
     Ok(tokio::spawn(async move {
         let Err(error) = pass_on(&shared, &topic, &client, consumer, &passed).await;
         tracing::debug!(topic = topic.arn, %error, "SNS FIFO task ended");
+        shared.sns.reconciler.restart(topic.key.clone());
     }))
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::actor::{Actor, Need, stored_subscriber};
 use super::attributes::Attributes;
-use super::catalog::after;
+use super::catalog::{SLICE, Scan, Selection, after};
 use super::changes::tagged;
 use super::subscription::{Protocol, Subscription};
 use super::topic::{DEFAULT_REGION, Topic};
@@ -119,7 +119,7 @@ async fn execute(
 ) -> Result<Value, Error> {
     let existing = actor.shared.sns.catalog().topic(&actor.vhost, name);
     match operation {
-        Operation::List {} => return Ok(list(actor)),
+        Operation::List {} => return Ok(list(actor).await),
         Operation::Get {} => return get(actor, &*existing?).await,
         Operation::Test(message) => return test(actor, &*existing?, message).await,
         Operation::Put { attributes, tags, .. } if existing.is_ok() => {
@@ -154,16 +154,37 @@ fn queue_arn_prefix(actor: &Actor<'_>, topic: &Topic) -> String {
     crate::address::arn(topic.region(), &actor.account, "")
 }
 
-fn list(actor: &Actor<'_>) -> Value {
-    let first = Topic::key(&actor.vhost, "");
-    let topics: Vec<_> = after(&actor.shared.sns.catalog().topics, first).cloned().collect();
-    topics.iter().map(|topic| summary(actor.shared, topic)).collect()
+async fn list(actor: &Actor<'_>) -> Value {
+    let (mut rows, mut last) = (Vec::new(), Topic::key(&actor.vhost, ""));
+    loop {
+        let next = after(&actor.shared.sns.catalog().topics, last).next().cloned();
+        let Some(topic) = next else { return rows.into() };
+        rows.push(summary(actor.shared, &topic).await);
+        last = topic.key.clone();
+        tokio::task::consume_budget().await;
+    }
 }
 
-fn summary(shared: &Shared, topic: &Topic) -> Value {
-    let catalog = shared.sns.catalog();
-    let [confirmed, pending, _] = catalog.counts(&topic.key);
-    let failing = catalog.of_topic(&topic.key).filter(|one| one.status.lock().problem().is_some());
+/// Calls `each` with the subscriptions of a topic, a slice at a time.
+async fn visit(shared: &Shared, topic: &Topic, mut each: impl FnMut(Vec<Arc<Subscription>>)) {
+    let mut scan = Scan::new(Selection::Topic(topic.key.clone()));
+    loop {
+        let slice = scan.next(&shared.sns.catalog(), SLICE);
+        each(slice);
+        if scan.is_done() {
+            return;
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn summary(shared: &Shared, topic: &Topic) -> Value {
+    let [confirmed, pending, _] = shared.sns.catalog().counts(&topic.key);
+    let mut failing = 0;
+    visit(shared, topic, |slice| {
+        failing += slice.iter().filter(|one| one.status.lock().problem().is_some()).count();
+    })
+    .await;
     json!({
         "name": &*topic.key.name,
         "vhost": &*topic.key.vhost,
@@ -171,7 +192,7 @@ fn summary(shared: &Shared, topic: &Topic) -> Value {
         "fifo": topic.is_fifo(),
         "subscriptions_confirmed": confirmed,
         "subscriptions_pending": pending,
-        "subscriptions_failing": failing.count(),
+        "subscriptions_failing": failing,
     })
 }
 
@@ -180,10 +201,14 @@ async fn subscriptions(actor: &Actor<'_>, topic: &Topic) -> Result<Vec<Arc<Subsc
     if !actor.user.tags().iter().any(|tag| tag == "administrator") {
         actor.may(Need::Any, &topic.key.name).await?;
     }
-    let mut all: Vec<_> = actor.shared.sns.catalog().of_topic(&topic.key).cloned().collect();
-    all.sort_by(|one, other| one.endpoint.cmp(&other.endpoint));
-    all.truncate(SHOWN_MAX);
-    Ok(all)
+    let mut first = Vec::new();
+    visit(actor.shared, topic, |slice| {
+        first.extend(slice);
+        first.sort_by(|one, other| one.endpoint.cmp(&other.endpoint));
+        first.truncate(SHOWN_MAX);
+    })
+    .await;
+    Ok(first)
 }
 
 fn show(shared: &Shared, subscription: &Subscription) -> Value {
@@ -217,7 +242,7 @@ async fn get(actor: &Actor<'_>, topic: &Topic) -> Result<Value, Error> {
         row["waiting"] = described.map(|queue| queue.ready + queue.taken + queue.delayed).into();
         rows.push(row);
     }
-    let mut shown = summary(actor.shared, topic);
+    let mut shown = summary(actor.shared, topic).await;
     shown["attributes"] = json!(topic.attributes);
     shown["tags"] = json!(topic.tags);
     shown["queue_arn_prefix"] = queue_arn_prefix(actor, topic).into();

@@ -79,6 +79,10 @@ pub struct SnsOptions {
     pub signs_for_queues: Option<bool>,
     /// What `SigningCertURL` begins with, if not with the broker's own URL.
     pub certificate_url: Option<String>,
+    /// The most topics, over all virtual hosts.
+    pub topics_max: usize,
+    /// The most subscriptions, over all topics.
+    pub subscriptions_max: usize,
 }
 
 /// The state of SNS on this node.

@@ -124,6 +124,13 @@ pub(super) async fn plan(
     }
 }
 
+/// Whether [`plan`] and [`binding`] give the same results for both versions of a topic.
+pub(super) fn routes_alike(one: &Topic, other: &Topic) -> bool {
+    one.id == other.id
+        && one.message_bytes_max() == other.message_bytes_max()
+        && one.signature_version() == other.signature_version()
+}
+
 /// The binding of a subscription to `queue`.
 pub(super) fn binding(
     topic: &Topic,

@@ -11,7 +11,6 @@ use isthmus_model::{Behaviour, SettingKey, SettingKind, Table, Value};
 use isthmus_notify::{Digest, SignatureVersion, Signer, SigningKey};
 use tokio::sync::Mutex;
 
-use super::subscription::{Protocol, Subscription};
 use super::topic::Topic;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
@@ -65,10 +64,7 @@ impl Signing {
         topic: &Topic,
         digests: impl FnOnce(SignatureVersion) -> Vec<Digest>,
     ) -> Vec<Option<Vec<u8>>> {
-        let gets_envelopes =
-            |one: &&Arc<Subscription>| one.protocol == Protocol::Sqs && !one.is_raw();
-        let is_shared = !topic.is_fifo()
-            && shared.sns.catalog().of_topic(&topic.key).filter(gets_envelopes).nth(1).is_some();
+        let is_shared = !topic.is_fifo() && shared.sns.catalog().envelope_count(&topic.key) > 1;
         if !is_shared {
             return Vec::new();
         }

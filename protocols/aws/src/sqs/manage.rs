@@ -1,6 +1,7 @@
 //! Making, changing, listing and deleting queues.
 
 use std::borrow::Cow;
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -14,7 +15,7 @@ use isthmus_model::{
 
 use super::lookup::Named;
 use super::queue::Queue;
-use super::queues::{all, all_with_attributes};
+use super::queues::all_with_attributes;
 use super::settings::{Given, POLICY, is_fifo, is_name, warn_not_encrypted};
 use crate::address::Address;
 use crate::answer::Answer;
@@ -254,11 +255,12 @@ pub(crate) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answ
     let prefix = fields.text("QueueNamePrefix")?.unwrap_or_default();
     let account = call.account(None).await?;
     call.authorize_queue(call.operation, &account, "*", None).await?;
-    let queues = all(&call.connection.shared.broker, &account.vhost).await;
-    let queues = queues.ok_or(CommandError::NotLeader)?;
-    let names = queues.iter().map(|entry| &*entry.def.name);
-    // Others are reached by their URLs, and have none in a list that SQS could not have.
-    let names = names.filter(|name| name.starts_with(&*prefix) && is_name(name));
+    let shared = &call.connection.shared;
+    let names = shared.queues.names.of(&shared.broker, &account.vhost).await;
+    let names = names.ok_or(CommandError::NotLeader)?;
+    let after = last_of_previous_page(fields)?.unwrap_or_default();
+    let names = names.range::<str, _>((Included(after.as_str().max(&prefix)), Unbounded));
+    let names = names.map(|name| &**name).take_while(|name| name.starts_with(&*prefix));
     list_of(call, &account, fields, "QueueUrls", names).await
 }
 
@@ -287,6 +289,17 @@ pub(crate) async fn sources(
     Ok(sources.map(|(entry, _)| Arc::clone(&entry.def.name)).collect())
 }
 
+/// The token holds a name, so that pages stay right while queues come and go.
+fn last_of_previous_page(fields: Fields<'_, '_>) -> Result<Option<String>, Error> {
+    let Some(token) = fields.text("NextToken")?.filter(|token| !token.is_empty()) else {
+        return Ok(None);
+    };
+    let name = URL_SAFE_NO_PAD.decode(token.as_bytes()).ok();
+    let name = name.and_then(|name| String::from_utf8(name).ok());
+    let invalid = || Error::new(Code::InvalidParameterValue, "Invalid or expired next token.");
+    name.map(Some).ok_or_else(invalid)
+}
+
 /// Answers with the URLs of a page of queues, in order, as far as the user may know of them.
 async fn list_of<'n>(
     call: &Call<'_>,
@@ -306,17 +319,7 @@ async fn list_of<'n>(
                 Error::value(&max.to_string(), "MaxResults", reason)
             })?,
     };
-    // The last name of the page before, so that pages stay right while queues come and go.
-    let after = match fields.text("NextToken")?.filter(|token| !token.is_empty()) {
-        None => None,
-        Some(token) => {
-            let name = URL_SAFE_NO_PAD.decode(token.as_bytes()).ok();
-            let name = name.and_then(|name| String::from_utf8(name).ok());
-            let invalid =
-                || Error::new(Code::InvalidParameterValue, "Invalid or expired next token.");
-            Some(name.ok_or_else(invalid)?)
-        }
-    };
+    let after = last_of_previous_page(fields)?;
     let mut access = call.access(&account.vhost).await?;
     let mut page: Vec<&str> = Vec::new();
     let mut are_more = false;

@@ -9,6 +9,7 @@ mod handle;
 mod lookup;
 mod manage;
 pub(crate) mod moves;
+mod names;
 pub(crate) mod queue;
 pub(crate) mod queues;
 mod receive;

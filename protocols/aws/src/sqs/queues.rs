@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::Instant;
 
+use super::names::SortedNames;
 use super::queue::Queue;
 use crate::error::Error;
 
@@ -28,6 +29,7 @@ pub(crate) struct Queues {
     known: Mutex<Known>,
     /// See [`Queues::edit`]. Queues share these locks by their ids.
     editing: [tokio::sync::Mutex<()>; 32],
+    pub(super) names: SortedNames,
     /// Notified when the access policy of a queue has changed.
     pub(crate) policy_changes: watch::Sender<()>,
 }
@@ -117,16 +119,18 @@ impl Known {
 
 /// The durable queues of a virtual host that belong to nobody, in the order of their names. `None`
 /// if this node does not lead.
-pub(crate) async fn all(broker: &Broker, vhost: &Arc<str>) -> Option<Vec<QueueEntry>> {
+async fn all(broker: &Broker, vhost: &Arc<str>) -> Option<Vec<QueueEntry>> {
     let topology = broker.inspect(|leader| leader.dispatcher().topology().clone()).await?;
     let vhost = Arc::clone(vhost);
     // A copy of the topology costs nothing, and a large one takes a while to be sorted.
     let sorted = broker.blocking("queues", move || {
-        let queues = topology.queues(&vhost).unwrap_or_default().into_iter();
+        let queues = topology.unsorted_queues(&vhost).into_iter().flatten();
         let is_shown = |entry: &&QueueEntry| {
             entry.def.lifetime == Lifetime::Durable && !entry.def.name.starts_with("amq.")
         };
-        queues.filter(is_shown).cloned().collect()
+        let mut shown: Vec<_> = queues.filter(is_shown).cloned().collect();
+        shown.sort_unstable_by(|one, other| one.def.name.cmp(&other.def.name));
+        shown
     });
     sorted.await
 }

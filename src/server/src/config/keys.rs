@@ -318,6 +318,8 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         plain("aws.sns.ca_file", |c| &mut c.aws.sns.ca_file),
         plain("aws.sns.sign_for_queues", |c| &mut c.aws.sns.sign_for_queues),
         plain("aws.sns.certificate_url", |c| &mut c.aws.sns.certificate_url),
+        ranged("aws.sns.topics_max", |c| &mut c.aws.sns.topics_max, 1..=1_000_000),
+        ranged("aws.sns.subscriptions_max", |c| &mut c.aws.sns.subscriptions_max, 1..=12_500_000),
         plain("aws.sns.mail.relay", |c| &mut c.aws.sns.mail_relay),
         plain("aws.sns.mail.from", |c| &mut c.aws.sns.mail_from),
         plain("aws.sns.mail.user", |c| &mut c.aws.sns.mail_user),

@@ -21,6 +21,8 @@ pub(crate) struct Sns {
     pub(crate) sign_for_queues: SignForQueues,
     /// What `SigningCertURL` begins with; empty for the broker's own URL.
     pub(crate) certificate_url: Url,
+    pub(crate) topics_max: u32,
+    pub(crate) subscriptions_max: u32,
     pub(crate) mail_relay: String,
     pub(crate) mail_from: String,
     pub(crate) mail_user: String,
@@ -39,6 +41,8 @@ impl Default for Sns {
             ca_file: PathBuf::new(),
             sign_for_queues: SignForQueues(None),
             certificate_url: Url::default(),
+            topics_max: 100_000,
+            subscriptions_max: 100_000,
             mail_relay: String::new(),
             mail_from: String::new(),
             mail_user: String::new(),
