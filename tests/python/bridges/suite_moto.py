@@ -1,22 +1,12 @@
 """Bridges to moto's SQS, SNS and S3, which share no code with the broker."""
 
 import json
-from collections.abc import Iterator
 
 import pytest
-from moto.server import ThreadedMotoServer
 
 from sites import KEY, REGION, Site, aws_client, numbers, receive
 from suite_amqp import HEADERS, PROPERTIES
 from suite_aws import assert_once_in_order, from_sqs, make_queue, to_sqs
-
-
-@pytest.fixture(scope="module")
-def moto() -> Iterator[str]:
-    server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
-    server.start()
-    yield f"http://127.0.0.1:{server.get_host_and_port()[1]}"
-    server.stop()
 
 
 def test_any_body_and_all_properties_come_back(near: Site, moto: str, name: str) -> None:
