@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_aws_mapping::Attribute;
+use isthmus_aws_mapping::{Attribute, unpack_in};
 use isthmus_contract::typed;
 use isthmus_filter_policy::{Document, FilterPolicy, Scope};
 use isthmus_model::{
@@ -10,7 +10,7 @@ use isthmus_model::{
 };
 use serde_json::{Map, Value as Json};
 
-use crate::head::Head;
+use crate::head::{Field, Head};
 
 /// The argument of a binding with the `FilterPolicyScope`.
 pub(super) const SCOPE: &str = "x-sns-filter-scope";
@@ -52,7 +52,12 @@ fn parse_body(_: Encodings, batch: &Batch, record: &Record) -> ParsedBody {
 
 fn parse_attributes(encodings: Encodings, batch: &Batch, record: &Record) -> ParsedAttributes {
     if let Some(head) = Head::of(batch, record) {
-        let attributes = head.attributes().filter_map(|attribute| of_attribute(&attribute));
+        let mut attributes: Vec<_> = head.attributes().collect();
+        // Policies see what a bridge had to pack on the way.
+        if head.field(Field::Bridged).is_some() {
+            unpack_in(&mut attributes);
+        }
+        let attributes = attributes.iter().filter_map(of_attribute);
         return ParsedAttributes(Document::of_attributes(attributes.collect(), false));
     }
     let properties = encodings.get(batch.encoding).map(|e| e.properties(batch.head(record)));

@@ -1,8 +1,10 @@
 //! Publish and PublishBatch.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use isthmus_aws_mapping::Attribute;
+use isthmus_aws_mapping::json::Value as Json;
 use isthmus_broker::Client;
 use isthmus_model::{EnqueueOptions, PublishRefusal, Sequence};
 use isthmus_notify::{Digest, Envelope, SignatureVersion};
@@ -28,7 +30,7 @@ struct Published<'v> {
     message: Message<'v>,
     subject: Option<Cow<'v, str>>,
     /// What some protocols get in place of the body.
-    variants: Vec<(Protocol, String)>,
+    variants: BTreeMap<String, String>,
     /// What counts towards the topic's limit.
     bytes: usize,
 }
@@ -56,7 +58,7 @@ impl<'v> Published<'v> {
         let bytes = message.bytes();
         let variants = match fields.text("MessageStructure")?.as_deref() {
             Some("json") => split_structure(&mut message.body)?,
-            _ => Vec::new(),
+            _ => BTreeMap::new(),
         };
         Ok(Published { message, subject, variants, bytes })
     }
@@ -69,8 +71,8 @@ impl<'v> Published<'v> {
         sent_ms: u64,
         version: SignatureVersion,
     ) -> Digest {
-        let variant = self.variants.iter().find(|(protocol, _)| *protocol == Protocol::Sqs);
-        let text = variant.map_or(&*self.message.body, |(_, text)| text);
+        let variant = self.variants.get(Protocol::Sqs.name());
+        let text = variant.map_or(&*self.message.body, String::as_str);
         let subject = self.subject.as_deref();
         Envelope::notification(uuid(id), &topic.arn, subject, text, sent_ms, Vec::new())
             .digest(version)
@@ -83,9 +85,7 @@ impl<'v> Published<'v> {
         if topic.is_fifo() {
             write_field(head, Field::Topic, topic.id.as_bytes());
         }
-        self.variants
-            .iter()
-            .for_each(|(protocol, text)| write_variant(head, protocol.name(), text));
+        self.variants.iter().for_each(|(protocol, text)| write_variant(head, protocol, text));
     }
 }
 
@@ -110,13 +110,22 @@ fn check_ids(message: &mut Message<'_>, topic: &Topic) -> Result<(), Error> {
     Err(invalid(why))
 }
 
-/// Leaves the `default` of a JSON structure in `body`, and returns the texts of protocols.
-fn split_structure(body: &mut Cow<'_, str>) -> Result<Vec<(Protocol, String)>, Error> {
-    let structure: isthmus_aws_mapping::json::Value<'_> = serde_json::from_str(body)
+/// Leaves the `default` of a JSON structure in `body`, and returns the other texts by their keys. Those
+/// without a subscriber here are kept too, for bridges to SNS.
+fn split_structure(body: &mut Cow<'_, str>) -> Result<BTreeMap<String, String>, Error> {
+    let structure: Json<'_> = serde_json::from_str(body)
         .map_err(|_| invalid("Message Structure - JSON message body failed to parse"))?;
-    let text = |name: &str| structure.member(name).map(str::to_owned);
-    let variants = Protocol::ALL.into_iter().filter_map(|one| Some((one, text(one.name())?)));
-    let (variants, default) = (variants.collect(), text("default"));
+    let mut variants = BTreeMap::new();
+    if let Json::Map(members) = structure {
+        // A space ends the key in a head, and no protocol has one.
+        for (key, value) in members.into_iter().filter(|(key, _)| !key.contains(' ')) {
+            match value {
+                Json::Text(text) => variants.insert(key.into_owned(), text.into_owned()),
+                _ => variants.remove(&*key),
+            };
+        }
+    }
+    let default = variants.remove("default");
     let missing = || invalid("Message Structure - No default entry in JSON message body");
     *body = default.ok_or_else(missing)?.into();
     Ok(variants)

@@ -333,7 +333,13 @@ impl<'w> Writer<'w> {
             _ => answer.text("Body", &STANDARD.encode(body)),
         }
         self.write_system(answer, run, sequence, |name| {
-            of_head(name, head.fixed.sent_ms, |field| head.text(field))
+            let own = of_head(name, head.fixed.sent_ms, |field| head.text(field));
+            if own.is_some() || !self.queue.is_fifo || name != "MessageGroupId" {
+                return own;
+            }
+            // It came from a standard queue, and is a group of its own unless a header names one.
+            let named = convert::group_of(&head.properties()).map(str::to_owned);
+            Some(named.unwrap_or_else(|| uuid(&head.fixed.message_id)).into())
         });
         if !self.shown.attributes.is_empty() {
             let all: Vec<Attribute<'_>> = head.attributes().collect();

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use isthmus_model::Value;
 use isthmus_outbound::aws::CredentialSource;
 
 use super::keys::Keys;
@@ -246,8 +245,7 @@ impl Sending {
                 .transpose()?,
             overflow: keys.word("dest-overflow", &policies)?.unwrap_or(Overflow::Pack),
             is_overflow_set: keys.get("dest-overflow").is_some(),
-            adds_marks: keys.flag("dest-marks")?
-                || keys.raw("dest-marks") != Some(&Value::Bool(false)),
+            adds_marks: keys.get("dest-marks").is_none() || keys.flag("dest-marks")?,
             is_jms: keys.flag("dest-jms")?,
             deduplication_id: keys.parsed("dest-deduplication-id", Template::parse)?,
             delay_s: keys.number("dest-delay", 0..=900)?,
