@@ -99,7 +99,8 @@ impl<'e> Envelope<'e> {
         self.fields.push((name, value.into()));
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    /// The value of a field.
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.fields.iter().find(|(known, _)| *known == name).map(|(_, value)| &**value)
     }
 

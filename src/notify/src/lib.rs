@@ -2,15 +2,20 @@
 //!
 //! An [`Envelope`] is a message in SNS's JSON form, and a [`Signer`] signs it. [`WebHooks`],
 //! [`Mailer`] and [`Lambda`] make one attempt to deliver it; a [`DeliveryPolicy`] says when the next
-//! is due. The [`Guard`] keeps web hooks out of internal networks.
+//! is due. The [`Guard`] keeps web hooks out of internal networks. [`sms`] and [`push`] reach phones and
+//! devices.
 
 mod delivery_policy;
 mod envelope;
+mod form;
 mod guard;
 mod lambda;
 mod mail;
+pub mod push;
 mod signer;
+pub mod sms;
 mod smtp;
+mod undelivered;
 mod web_hook;
 
 use std::time::Duration;
@@ -20,8 +25,9 @@ pub use envelope::{Confirmation, Envelope, EnvelopeAttribute};
 pub use guard::{Guard, parse_network};
 pub use isthmus_outbound as outbound;
 pub use lambda::{Lambda, function_name};
-pub use mail::{Mailer, Relay, is_mail_address};
+pub use mail::{Mailer, Relay, is_mail_address, mail_content};
 pub use signer::{Digest, SignatureVersion, Signer, SigningKey};
+pub use undelivered::Undelivered;
 pub use web_hook::{Post, WebHooks};
 
 /// How long an endpoint has to answer.

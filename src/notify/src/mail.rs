@@ -72,7 +72,7 @@ impl Mailer {
         as_json: bool,
         envelope: &Envelope<'_>,
     ) -> Result<(), Failure> {
-        let (subject, text) = wording(envelope);
+        let (subject, text) = mail_content(envelope, as_json);
         let name = display_name.map(one_line).or_else(|| self.from.name.clone());
         let to: Address =
             to.parse().map_err(|_| Failure::Permanent(format!("{to} is not an address")))?;
@@ -80,11 +80,11 @@ impl Mailer {
         let message = Message::builder()
             .from(Mailbox::new(name, self.from.email.clone()))
             .to(Mailbox::new(None, to.clone()))
-            .subject(one_line(subject))
+            .subject(subject)
             .message_id(id)
             .header(ContentType::TEXT_PLAIN)
             .header(lettre::message::header::MIME_VERSION_1_0)
-            .body(if as_json { envelope.to_json() } else { text })
+            .body(text)
             .map_err(|error| Failure::Permanent(format!("the mail is not valid: {error}")))?;
         let transport = Arc::clone(&self.transport);
         let sent = tokio::task::spawn_blocking(move || transport.send(to, &message)).await;
@@ -105,6 +105,12 @@ fn tls(host: &str, pem: Option<&[u8]>) -> Result<TlsParameters, lettre::transpor
 /// Text for a header. Publishers of other protocols can put anything into a subject.
 fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(100).collect()
+}
+
+/// The subject and the body of the mail for an envelope.
+pub fn mail_content(envelope: &Envelope<'_>, as_json: bool) -> (String, String) {
+    let (subject, text) = wording(envelope);
+    (one_line(subject), if as_json { envelope.to_json() } else { text })
 }
 
 /// The subject and the text of a mail for people.
