@@ -8,8 +8,10 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use isthmus_broker::{Environment, User};
-use isthmus_iam::{Decision, Identity, Key, Policies, Policy, Principal, Request, Role};
+use isthmus_broker::User;
+use isthmus_iam::{
+    Context, Decision, Identity, Key, Policies, Policy, Principal, Request, Role, TagChange, Tags,
+};
 use isthmus_model::CommandError;
 
 pub(crate) use self::revocation::AccessChanges;
@@ -19,6 +21,7 @@ use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::session::Assumed;
 use crate::sqs::queue::Queue;
+use crate::transport::Headers;
 
 /// The longest name or value that is compared with patterns. It bounds the work for a request.
 const VALUE_BYTES_MAX: usize = 2_048;
@@ -32,6 +35,21 @@ pub(crate) struct Target<'t> {
     pub(crate) policy: Option<&'t Policy>,
     /// Condition keys that only this operation has.
     pub(crate) keys: &'t [(Key, &'t str)],
+    pub(crate) tags: Option<&'t Tags>,
+    /// The tags that the request sets or removes.
+    pub(crate) tag_change: Option<&'t TagChange>,
+}
+
+impl<'t> Target<'t> {
+    /// A resource without a policy and without tags.
+    pub(crate) fn named(account: &'t str, name: &'t str) -> Target<'t> {
+        Target { account, name, policy: None, keys: &[], tags: None, tag_change: None }
+    }
+
+    pub(crate) fn queue(account: &'t str, queue: &'t Queue) -> Target<'t> {
+        let (policy, tags) = (queue.policy.as_deref(), Some(&queue.tags));
+        Target { policy, tags, ..Target::named(account, &queue.name) }
+    }
 }
 
 enum Who<'a> {
@@ -42,12 +60,15 @@ enum Who<'a> {
 
 /// A caller as policies see them.
 pub(crate) struct Actor<'a> {
-    env: &'a Environment,
+    shared: &'a Shared,
     who: Who<'a>,
     pub(crate) account: Cow<'a, str>,
     issued_s: Option<i64>,
     address: Option<IpAddr>,
     is_secure: bool,
+    region: Option<&'a str>,
+    /// `None` for a subscriber, who is not making a request.
+    headers: Option<&'a Headers>,
 }
 
 impl Actor<'_> {
@@ -72,17 +93,36 @@ impl Actor<'_> {
     }
 
     fn request<'r>(&'r self, service: &'r str, action: &'r str, to: &Target<'r>) -> Request<'r> {
+        let header = |name| {
+            let text = self.headers?.text(name)?;
+            Some(text.get(..VALUE_BYTES_MAX).unwrap_or(text))
+        };
+        let (principal_tags, role_created_ms) = match &self.who {
+            Who::Anonymous => (None, None),
+            Who::User(_, identity) => (identity.as_ref().map(|own| &own.tags), None),
+            Who::Role(_, role) => (Some(&role.tags), Some(role.created_ms)),
+        };
         Request {
             principal: self.principal(),
             service,
             action,
             account: to.account,
             resource: to.name,
-            now_s: self.env.now_s(),
+            now_s: self.shared.env.now_s(),
             issued_s: self.issued_s,
             address: self.address,
             is_secure: self.is_secure,
             keys: to.keys,
+            context: Context {
+                deployment: Some(&self.shared.options.deployment),
+                region: self.region,
+                user_agent: header("user-agent"),
+                referer: header("referer"),
+                role_created_ms,
+                principal_tags,
+                resource_tags: to.tags,
+                tag_change: to.tag_change,
+            },
         }
     }
 
@@ -168,12 +208,14 @@ impl Call<'_> {
             _ => Who::User(&caller.signer, shared.keys.identity(&caller.signer)),
         };
         Ok(Actor {
-            env: &shared.env,
+            shared,
             who,
             account: shared.accounts.of(&self.connection.home(caller).await?),
             issued_s: caller.session.as_ref().map(|session| session.grant.issued_s),
             address: Some(caller.peer.address.ip()),
             is_secure: self.connection.is_tls(),
+            region: (!caller.is_anonymous()).then_some(self.region),
+            headers: Some(self.headers),
         })
     }
 
@@ -199,18 +241,6 @@ impl Call<'_> {
         Box::pin(self.actor()).await?.check(service, action, self.region, target)
     }
 
-    /// [`Call::authorize`] for an action of SQS.
-    pub(crate) async fn authorize_queue(
-        &self,
-        action: &str,
-        account: &Account,
-        name: &str,
-        policy: Option<&Policy>,
-    ) -> Result<(), Error> {
-        let target = Target { account: &account.id, name, policy, keys: &[] };
-        self.authorize("sqs", action, &target).await
-    }
-
     /// Checks that the caller may make `queue` get dead letters, which is a way to send to it. Tools
     /// that deploy queues seldom may send, so the right to manage it will do, unless sending is denied.
     pub(crate) async fn authorize_dead_letters(
@@ -218,11 +248,10 @@ impl Call<'_> {
         account: &Account,
         queue: &Queue,
     ) -> Result<(), Error> {
-        let (actor, policy) = (self.actor().await?, queue.policy.as_deref());
-        let target = Target { account: &account.id, name: &queue.name, policy, keys: &[] };
+        let (actor, target) = (self.actor().await?, Target::queue(&account.id, queue));
         let may = |action| actor.check("sqs", action, self.region, &target).is_ok();
         let send = actor.request("sqs", "SendMessage", &target);
-        match actor.policies(policy).decide(&send) {
+        match actor.policies(target.policy).decide(&send) {
             Decision::NotAllowed(_) if may("CreateQueue") || may("SetQueueAttributes") => Ok(()),
             decision => enforce(decision, &send, self.region),
         }

@@ -1,5 +1,7 @@
 //! Writing answers, in JSON and in XML by the same calls.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 pub(crate) use isthmus_aws_mapping::text::write_hex;
 use isthmus_aws_mapping::text::{escaped, json_text};
@@ -16,8 +18,36 @@ pub(crate) struct XmlStyle {
     pub(crate) wraps_lists: bool,
 }
 
-/// The errors of all services have SQS's namespace: many occur before the service is known.
-const ERROR_NAMESPACE: &str = "http://queue.amazonaws.com/doc/2012-11-05/";
+impl XmlStyle {
+    /// SQS's older dialect has an XML declaration, and `<Detail/>` in errors.
+    fn prolog_and_detail(self) -> (&'static str, &'static str) {
+        if self.wraps_lists { ("", "") } else { ("<?xml version=\"1.0\"?>", "<Detail/>") }
+    }
+}
+
+/// Whether AWS's model gives an operation an output. If not, its response has no result element.
+fn has_result(operation: &str) -> bool {
+    !matches!(
+        operation,
+        "AddPermission"
+            | "ChangeMessageVisibility"
+            | "DeleteEndpoint"
+            | "DeleteMessage"
+            | "DeletePlatformApplication"
+            | "DeleteQueue"
+            | "DeleteTopic"
+            | "PurgeQueue"
+            | "RemovePermission"
+            | "SetEndpointAttributes"
+            | "SetPlatformApplicationAttributes"
+            | "SetQueueAttributes"
+            | "SetSubscriptionAttributes"
+            | "SetTopicAttributes"
+            | "TagQueue"
+            | "Unsubscribe"
+            | "UntagQueue"
+    )
+}
 
 /// An answer that is being written.
 #[derive(Debug)]
@@ -25,6 +55,8 @@ pub(crate) struct Answer {
     protocol: Protocol,
     operation: &'static str,
     out: Vec<u8>,
+    /// Where the opening of the result is in `out`.
+    result: Range<usize>,
     /// Whether a comma stands before the next member in JSON.
     has_member: bool,
     /// Whether it is JSON with the structure that XML has: so forms are answered in JSON.
@@ -41,25 +73,19 @@ impl Answer {
         bytes: usize,
     ) -> Answer {
         let mut out = Vec::with_capacity(bytes + 256);
-        match protocol {
-            Protocol::Json => out.push(b'{'),
+        let result = match protocol {
+            Protocol::Json => append(&mut out, &["{"]),
             Protocol::Query => {
-                let parts = [
-                    "<?xml version=\"1.0\"?><",
-                    operation,
-                    "Response xmlns=\"",
-                    xml.namespace,
-                    "\"><",
-                    operation,
-                    "Result>",
-                ];
-                parts.iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
+                let (prolog, namespace) = (xml.prolog_and_detail().0, xml.namespace);
+                append(&mut out, &[prolog, "<", operation, "Response xmlns=\"", namespace, "\">"]);
+                append(&mut out, &["<", operation, "Result>"])
             }
-        }
+        };
         Answer {
             protocol,
             operation,
             out,
+            result,
             has_member: false,
             is_to_form: false,
             wraps_lists: xml.wraps_lists,
@@ -69,11 +95,17 @@ impl Answer {
     /// The answer to a form whose sender asks for JSON.
     pub(crate) fn for_form(operation: &'static str, bytes: usize) -> Answer {
         let mut out = Vec::with_capacity(bytes + 256);
-        for part in ["{\"", operation, "Response\":{\"", operation, "Result\":{"] {
-            out.extend_from_slice(part.as_bytes());
+        append(&mut out, &["{\"", operation, "Response\":{"]);
+        let result = append(&mut out, &["\"", operation, "Result\":{"]);
+        Answer {
+            protocol: Protocol::Json,
+            operation,
+            out,
+            result,
+            has_member: false,
+            is_to_form: true,
+            wraps_lists: false,
         }
-        let protocol = Protocol::Json;
-        Answer { protocol, operation, out, has_member: false, is_to_form: true, wraps_lists: false }
     }
 
     pub(crate) fn is_to_form(&self) -> bool {
@@ -89,22 +121,32 @@ impl Answer {
     pub(crate) fn finish(mut self, request_id: &str) -> Bytes {
         match self.protocol {
             Protocol::Json if self.is_to_form => {
-                self.raw("},\"ResponseMetadata\":{\"RequestId\":");
+                match self.out.len() > self.result.end || has_result(self.operation) {
+                    true => self.raw("},"),
+                    false => self.out.truncate(self.result.start),
+                }
+                self.raw("\"ResponseMetadata\":{\"RequestId\":");
                 json_text(&mut self.out, request_id);
                 self.raw("}}}");
             }
             Protocol::Json => self.out.push(b'}'),
             Protocol::Query => {
+                let operation = self.operation;
+                if self.out.len() > self.result.end {
+                    ["</", operation, "Result>"].into_iter().for_each(|part| self.raw(part));
+                } else if has_result(operation) {
+                    self.out.insert(self.result.end - 1, b'/');
+                } else {
+                    self.out.truncate(self.result.start);
+                }
                 let parts = [
-                    "</",
-                    self.operation,
-                    "Result><ResponseMetadata><RequestId>",
+                    "<ResponseMetadata><RequestId>",
                     request_id,
                     "</RequestId></ResponseMetadata></",
-                    self.operation,
+                    operation,
                     "Response>",
                 ];
-                parts.iter().for_each(|part| self.out.extend_from_slice(part.as_bytes()));
+                parts.into_iter().for_each(|part| self.raw(part));
             }
         }
         self.out.into()
@@ -239,6 +281,13 @@ impl Answer {
         }
     }
 
+    /// An empty list that the JSON protocol spells out.
+    pub(crate) fn empty_list(&mut self, name: &str) {
+        if self.protocol == Protocol::Json && !self.is_to_form {
+            self.bare(name, "[]");
+        }
+    }
+
     /// A list of objects, each written by `each`.
     pub(crate) fn objects<T>(
         &mut self,
@@ -304,8 +353,16 @@ impl Answer {
     }
 }
 
+/// Appends texts, and returns where they are.
+#[inline]
+fn append(out: &mut Vec<u8>, parts: &[&str]) -> Range<usize> {
+    let start = out.len();
+    parts.iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
+    start..out.len()
+}
+
 /// The answer to a request that is refused.
-pub(crate) fn refusal(protocol: Protocol, error: &Error, request_id: &str) -> Bytes {
+pub(crate) fn refusal(protocol: Protocol, xml: XmlStyle, error: &Error, request_id: &str) -> Bytes {
     let row = error.code.row();
     let mut out = Vec::with_capacity(256 + error.message.len());
     match protocol {
@@ -323,17 +380,12 @@ pub(crate) fn refusal(protocol: Protocol, error: &Error, request_id: &str) -> By
             out.extend_from_slice(b"</Message></UnknownOperationException>");
         }
         Protocol::Query => {
-            let who = if error.is_of_sender() { "Sender" } else { "Receiver" };
-            out.extend_from_slice(b"<?xml version=\"1.0\"?><ErrorResponse xmlns=\"");
-            out.extend_from_slice(ERROR_NAMESPACE.as_bytes());
-            out.extend_from_slice(b"\"><Error><Type>");
-            out.extend_from_slice(who.as_bytes());
-            out.extend_from_slice(b"</Type><Code>");
-            out.extend_from_slice(row.query.as_bytes());
-            out.extend_from_slice(b"</Code><Message>");
+            let (prolog, detail) = xml.prolog_and_detail();
+            append(&mut out, &[prolog, "<ErrorResponse xmlns=\"", xml.namespace, "\"><Error>"]);
+            append(&mut out, &["<Type>", error.fault(), "</Type><Code>", row.query, "</Code>"]);
+            out.extend_from_slice(b"<Message>");
             xml_text(&mut out, words_of_query(error));
-            out.extend_from_slice(b"</Message><Detail/></Error><RequestId>");
-            out.extend_from_slice(request_id.as_bytes());
+            append(&mut out, &["</Message>", detail, "</Error><RequestId>", request_id]);
             out.extend_from_slice(b"</RequestId></ErrorResponse>");
         }
     }
@@ -342,10 +394,9 @@ pub(crate) fn refusal(protocol: Protocol, error: &Error, request_id: &str) -> By
 
 /// The same in JSON, for the sender of a form that asks for it.
 pub(crate) fn refusal_to_form(error: &Error, request_id: &str) -> Bytes {
-    let who = if error.is_of_sender() { "Sender" } else { "Receiver" };
     let mut out = Vec::with_capacity(256 + error.message.len());
     for (before, text) in [
-        ("{\"Error\":{\"Type\":", who),
+        ("{\"Error\":{\"Type\":", error.fault()),
         (",\"Code\":", error.code.row().query),
         (",\"Message\":", words_of_query(error)),
         ("},\"RequestId\":", request_id),
@@ -472,11 +523,11 @@ mod tests {
     #[test]
     fn refusals_have_their_names() {
         let error = Error::no_queue();
-        let json = refusal(Protocol::Json, &error, "id");
+        let json = refusal(Protocol::Json, crate::sqs::SERVICE.xml, &error, "id");
         let expected = "{\"__type\":\"com.amazonaws.sqs#QueueDoesNotExist\",\
                         \"message\":\"The specified queue does not exist.\"}";
         assert_eq!(json, expected);
-        let xml = refusal(Protocol::Query, &error, "id");
+        let xml = refusal(Protocol::Query, crate::sqs::SERVICE.xml, &error, "id");
         let xml = std::str::from_utf8(&xml).expect("text");
         assert!(xml.contains("<Code>AWS.SimpleQueueService.NonExistentQueue</Code>"), "{xml}");
         assert!(xml.contains("for this wsdl version"), "{xml}");

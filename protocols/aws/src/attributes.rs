@@ -1,5 +1,8 @@
 //! Attributes of messages, and the checksums that clients compare.
 
+mod mistakes;
+mod number;
+
 use std::borrow::Cow;
 
 use base64::Engine;
@@ -8,9 +11,12 @@ use isthmus_aws_mapping::text::is_legal;
 use isthmus_aws_mapping::{ATTRIBUTES_MAX, Attribute, NAME_BYTES_MAX, is_name};
 use md5::{Digest, Md5};
 
+use self::mistakes::{Mistake, Rules};
+pub(crate) use self::number::trim_numbers;
 use crate::answer::Answer;
 use crate::error::{Code, Error};
 use crate::protocol::Names;
+use crate::transport::Headers;
 use crate::value::Fields;
 
 /// The attributes of a message, in requests and answers.
@@ -21,7 +27,7 @@ const SYSTEM_ATTRIBUTES: Names = Names("MessageSystemAttributes", "MessageSystem
 pub(crate) const TRACE_HEADER: &str = "AWSTraceHeader";
 
 /// Bytes of it at the most: it does not count towards the size of its message.
-pub(crate) const TRACE_HEADER_BYTES_MAX: usize = 4_096;
+const TRACE_HEADER_BYTES_MAX: usize = 4_096;
 
 /// Writes the type and the value of an attribute.
 pub(crate) fn write(answer: &mut Answer, attribute: &Attribute<'_>) {
@@ -34,36 +40,44 @@ pub(crate) fn write(answer: &mut Answer, attribute: &Attribute<'_>) {
 
 /// Reads the attributes of a message that is sent.
 pub(crate) fn read<'v>(fields: Fields<'v, '_>) -> Result<Vec<Attribute<'v>>, Error> {
-    let attributes = read_map(fields, MESSAGE_ATTRIBUTES)?;
+    let attributes = read_map(fields, MESSAGE_ATTRIBUTES, Rules::Sqs)?;
     if attributes.len() > ATTRIBUTES_MAX {
         let count = attributes.len();
         let text =
             format!("Number of message attributes [{count}] exceeds the allowed maximum [10].");
         return Err(Error::new(Code::InvalidParameterValue, text));
     }
-    for attribute in &attributes {
-        check_name(&attribute.name)?;
+    match attributes.iter().find(|attribute| !is_name(&attribute.name)) {
+        Some(wrong) => Err(Rules::Sqs.error(&wrong.name, Mistake::Name)),
+        None => Ok(attributes),
     }
-    Ok(attributes)
 }
 
 /// Reads the attributes of a message that is published to a topic. Only its size limits their number.
 pub(crate) fn read_of_notification<'v>(
     fields: Fields<'v, '_>,
 ) -> Result<Vec<Attribute<'v>>, Error> {
-    let attributes = read_map(fields.within("MessageAttributes"), Names::ENTRIES)?;
+    let attributes = read_map(fields.within("MessageAttributes"), Names::ENTRIES, Rules::Sns)?;
     for Attribute { name, .. } in &attributes {
         // Applications set these for subscribers by SMS and mobile push.
-        check_name(name.strip_prefix("AWS.SNS.").unwrap_or(name))?;
+        if !is_name(name.strip_prefix("AWS.SNS.").unwrap_or(name)) {
+            return Err(Rules::Sns.error(name, Mistake::Name));
+        }
     }
     Ok(attributes)
+}
+
+/// X-Ray's header of a request. Its messages get it unless they have their own.
+pub(crate) fn trace_header_of(headers: &Headers) -> Option<&str> {
+    let header = headers.text("x-amzn-trace-id");
+    header.filter(|header| (1..=TRACE_HEADER_BYTES_MAX).contains(&header.len()))
 }
 
 /// Reads the only attribute that is AWS' own.
 pub(crate) fn read_trace_header<'v>(
     fields: Fields<'v, '_>,
 ) -> Result<Option<Attribute<'v>>, Error> {
-    let attributes = read_map(fields, SYSTEM_ATTRIBUTES)?;
+    let attributes = read_map(fields, SYSTEM_ATTRIBUTES, Rules::Sqs)?;
     if attributes.iter().any(|attribute| attribute.value.len() > TRACE_HEADER_BYTES_MAX) {
         let text = format!(
             "Message system attribute '{TRACE_HEADER}' must be shorter than \
@@ -80,76 +94,66 @@ pub(crate) fn read_trace_header<'v>(
     }
 }
 
-fn read_map<'v>(fields: Fields<'v, '_>, names: Names) -> Result<Vec<Attribute<'v>>, Error> {
+fn read_map<'v>(
+    fields: Fields<'v, '_>,
+    names: Names,
+    rules: Rules,
+) -> Result<Vec<Attribute<'v>>, Error> {
     let (protocol, entries) = (fields.protocol(), fields.map(names, ("Name", "Value"))?);
     if entries.is_empty() {
         return Ok(Vec::new());
     }
-    entries.into_iter().map(|(name, value)| read_one(name, Fields::of(value, protocol))).collect()
+    let read = |(name, value)| read_one(name, Fields::of(value, protocol), rules);
+    entries.into_iter().map(read).collect()
 }
 
-fn read_one<'v>(name: Cow<'v, str>, value: Fields<'v, '_>) -> Result<Attribute<'v>, Error> {
-    let invalid = |text: String| Err(Error::new(Code::InvalidParameterValue, text));
-    let kind = value.text("DataType")?.unwrap_or_default();
-    // A label is answered in XML, too.
-    let base = kind.split('.').next().filter(|_| is_legal(&kind));
-    let is_binary = match base {
-        Some("Binary") => true,
-        Some("String" | "Number") => false,
-        _ => {
-            return invalid(format!(
-                "The message attribute '{name}' has an invalid message attribute type, the set of \
-                 supported type prefixes is Binary, Number, and String."
-            ));
-        }
+fn read_one<'v>(
+    name: Cow<'v, str>,
+    value: Fields<'v, '_>,
+    rules: Rules,
+) -> Result<Attribute<'v>, Error> {
+    let wrong = |mistake: Mistake<'_>| rules.error(&name, mistake);
+    let kind = value.text("DataType")?.ok_or_else(|| wrong(Mistake::NoType))?;
+    let base = match kind.split_once('.') {
+        Some((_, "")) if rules == Rules::Sns => "",
+        Some((base, _)) => base,
+        None => &*kind,
     };
+    // A label is answered in XML, too.
+    if !matches!(base, "String" | "Number" | "Binary") || !is_legal(&kind) {
+        return Err(wrong(Mistake::UnknownType));
+    }
     if kind.len() > NAME_BYTES_MAX {
-        return invalid("Message (user) attribute type must be shorter than 256 bytes.".to_owned());
+        return Err(wrong(Mistake::LongType));
     }
-    let text =
-        value.text(if is_binary { "BinaryValue" } else { "StringValue" })?.unwrap_or_default();
+    let is_binary = base == "Binary";
+    let (own, other) =
+        if is_binary { ("BinaryValue", "StringValue") } else { ("StringValue", "BinaryValue") };
+    let text = value.text(own)?.unwrap_or_default();
     if text.is_empty() {
-        let kind = if is_binary { "Binary" } else { "String" };
-        return invalid(format!(
-            "Message (user) attribute '{name}' must contain a non-empty value of type '{kind}'."
-        ));
+        let is_misplaced = value.text(other)?.is_some_and(|text| !text.is_empty());
+        let mistake = if is_misplaced { Mistake::OtherField(base) } else { Mistake::Empty(base) };
+        return Err(wrong(mistake));
     }
-    let is_number = || text.trim().parse::<f64>().is_ok_and(f64::is_finite);
-    if kind.starts_with("Number") && !is_number() {
-        return invalid(format!(
-            "Can't cast the value of message (user) attribute '{name}' to a number."
-        ));
+    if base == "Number" && !text.trim().parse::<f64>().is_ok_and(f64::is_finite) {
+        return Err(wrong(Mistake::NotNumber));
     }
-    let value = if is_binary {
-        match STANDARD.decode(text.as_bytes()) {
-            Ok(bytes) => Cow::Owned(bytes),
-            Err(_) => {
-                return invalid(format!("Message (user) attribute '{name}' is not valid base64."));
-            }
+    if base == "Number" && rules == Rules::Sqs && number::is_too_precise(&text) {
+        let text = format!(
+            "Message (user) attribute '{name}' number value [{text}] must contain fewer than 38 \
+             precision digits."
+        );
+        return Err(Error::new(Code::InvalidParameterValue, text));
+    }
+    let value = match text {
+        _ if is_binary => {
+            Cow::Owned(STANDARD.decode(text.as_bytes()).map_err(|_| wrong(Mistake::NotBase64))?)
         }
-    } else if !is_legal(&text) {
-        return invalid(format!(
-            "Message (user) attribute '{name}' contains characters that are not allowed."
-        ));
-    } else {
-        match text {
-            Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
-            Cow::Owned(text) => Cow::Owned(text.into_bytes()),
-        }
+        _ if !is_legal(&text) => return Err(wrong(Mistake::Characters)),
+        Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
+        Cow::Owned(text) => Cow::Owned(text.into_bytes()),
     };
     Ok(Attribute { name, kind, value })
-}
-
-fn check_name(name: &str) -> Result<(), Error> {
-    if is_name(name) {
-        return Ok(());
-    }
-    let text = format!(
-        "The message attribute name '{name}' is invalid. Attribute name can contain A-Z, a-z, 0-9, \
-         underscore (_), hyphen (-), and period (.) characters, must not begin or end with a \
-         period or have two in a row, and must not begin with AWS. or Amazon."
-    );
-    Err(Error::new(Code::InvalidParameterValue, text))
 }
 
 /// The MD5 that clients compute over attributes; `None` if there are none.

@@ -10,6 +10,8 @@ use crate::value::Fields;
 /// Entries at the most.
 const ENTRIES_MAX: usize = 10;
 
+const ID_BYTES_MAX: usize = 80;
+
 /// An entry's id, and the rest of it.
 pub(crate) type Entry<'v, 'a> = (Cow<'v, str>, Fields<'v, 'a>);
 
@@ -24,42 +26,102 @@ pub(crate) fn entries<'v, 'a>(
     fields: Fields<'v, 'a>,
     name: &'static str,
 ) -> Result<Vec<Entry<'v, 'a>>, Error> {
-    identified(fields.objects(Names("Entries", name))?, name)
+    identified(fields.objects(Names("Entries", name))?).map_err(|mistake| mistake.of_sqs(name))
 }
 
-/// As [`entries`], for entries that were found already.
-pub(crate) fn identified<'v, 'a>(
-    entries: Vec<Fields<'v, 'a>>,
-    name: &str,
-) -> Result<Vec<Entry<'v, 'a>>, Error> {
-    if entries.is_empty() {
-        let text = format!("There should be at least one {name} in the request.");
-        return Err(Error::new(Code::EmptyBatchRequest, text));
-    }
-    if entries.len() > ENTRIES_MAX {
-        let count = entries.len();
-        let text = format!("Maximum number of entries per request are 10. You have sent {count}.");
-        return Err(Error::new(Code::TooManyEntriesInBatchRequest, text));
-    }
-    let mut read: Vec<Entry<'v, 'a>> = Vec::with_capacity(entries.len());
-    for entry in entries {
-        let id = entry.text("Id")?.unwrap_or_default();
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        if id.is_empty() || id.len() > 80 || !id.bytes().all(is_plain) {
-            return Err(Error::new(
+/// As [`entries`], for SNS.
+pub(crate) fn published<'v, 'a>(fields: Fields<'v, 'a>) -> Result<Vec<Entry<'v, 'a>>, Error> {
+    let entries = fields.within("PublishBatchRequestEntries").objects(Names::MEMBERS)?;
+    identified(entries).map_err(Mistake::of_sns)
+}
+
+/// Why a whole batch is refused.
+enum Mistake<'v> {
+    Empty,
+    TooMany(usize),
+    InvalidId(Cow<'v, str>),
+    RepeatedId(Cow<'v, str>),
+    Malformed(Error),
+}
+
+impl Mistake<'_> {
+    fn of_sqs(self, entry: &str) -> Error {
+        match self {
+            Mistake::Empty => {
+                let text = format!("There should be at least one {entry} in the request.");
+                Error::new(Code::EmptyBatchRequest, text)
+            }
+            Mistake::TooMany(count) => Error::new(
+                Code::TooManyEntriesInBatchRequest,
+                format!("Maximum number of entries per request are 10. You have sent {count}."),
+            ),
+            Mistake::InvalidId(_) => Error::new(
                 Code::InvalidBatchEntryId,
                 "A batch entry id can only contain alphanumeric characters, hyphens and \
                  underscores. It can be at most 80 letters long.",
-            ));
+            ),
+            Mistake::RepeatedId(id) => {
+                Error::new(Code::BatchEntryIdsNotDistinct, format!("Id {id} repeated."))
+            }
+            Mistake::Malformed(error) => error,
+        }
+    }
+
+    fn of_sns(self) -> Error {
+        match self {
+            Mistake::Empty => Error::new(
+                Code::EmptyBatchRequest,
+                "The batch request doesn't contain any entries.",
+            ),
+            Mistake::TooMany(_) => Error::new(
+                Code::TooManyEntriesInBatchRequest,
+                "The batch request contains more entries than permissible.",
+            ),
+            Mistake::InvalidId(id) => {
+                let why = match id.len() > ID_BYTES_MAX {
+                    true => "is too long",
+                    false => "contains an impermissible character",
+                };
+                let text = format!("The Id of a batch entry in the batch request {why}: {id}");
+                Error::new(Code::InvalidBatchEntryId, text)
+            }
+            Mistake::RepeatedId(_) => Error::new(
+                Code::BatchEntryIdsNotDistinct,
+                "Two or more batch entries in the request have the same Id.",
+            ),
+            Mistake::Malformed(error) => error,
+        }
+    }
+}
+
+fn identified<'v, 'a>(entries: Vec<Fields<'v, 'a>>) -> Result<Vec<Entry<'v, 'a>>, Mistake<'v>> {
+    if entries.is_empty() {
+        return Err(Mistake::Empty);
+    }
+    if entries.len() > ENTRIES_MAX {
+        return Err(Mistake::TooMany(entries.len()));
+    }
+    let mut read: Vec<Entry<'v, 'a>> = Vec::with_capacity(entries.len());
+    for entry in entries {
+        let id = entry.text("Id").map_err(Mistake::Malformed)?.unwrap_or_default();
+        if !is_id(&id) {
+            return Err(Mistake::InvalidId(id));
         }
         // Ids are mostly numbered, so their last bytes differ.
         let last = id.as_bytes().last();
         if read.iter().any(|(known, _)| known.as_bytes().last() == last && *known == id) {
-            return Err(Error::new(Code::BatchEntryIdsNotDistinct, format!("Id {id} repeated.")));
+            return Err(Mistake::RepeatedId(id));
         }
         read.push((id, entry));
     }
     Ok(read)
+}
+
+/// Whether `text` can be the id of an entry, or the label of a permission.
+#[inline]
+pub(crate) fn is_id(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    (1..=ID_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_plain)
 }
 
 /// Writes what came of each entry. `name` is the element of a successful one in XML.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::future::BoxFuture;
 use isthmus_aws_mapping::forward::{Forwarder, Notifications};
 use isthmus_broker::{Author, Broker, Closing, Environment, Peer, ServiceRunner, Stream, User};
+use isthmus_iam::Deployment;
 use isthmus_model::CommandError;
 use isthmus_notify::Guard;
 use serde_json::Value;
@@ -37,6 +38,10 @@ pub struct Options {
     pub url: Option<String>,
     /// Numbers of accounts, with their virtual hosts.
     pub accounts: Vec<(String, Arc<str>)>,
+    /// The organization and the VPC endpoints that policies see.
+    pub deployment: Deployment,
+    /// Whether SNS delivers only to queues whose policy allows it, as at AWS.
+    pub requires_queue_policy: bool,
 }
 
 impl Options {

@@ -7,6 +7,11 @@ use isthmus_model::{CommandError, NOT_YET};
 /// The least time after which a client is to try again, in milliseconds.
 const RETRY_AFTER_MS: u32 = 1_000;
 
+// Parts of SQS's messages, by which they are reworded for SNS.
+const MISSING: &str = "The request must contain the parameter ";
+const FOR_PARAMETER: &str = " for parameter ";
+const IS_INVALID: &str = " is invalid. Reason: ";
+
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
@@ -14,6 +19,7 @@ pub(crate) enum Code {
     BatchEntryIdsNotDistinct,
     BatchRequestTooLong,
     EmptyBatchRequest,
+    EmptyValue,
     ExpiredToken,
     IncompleteSignature,
     InternalFailure,
@@ -98,6 +104,7 @@ impl Code {
             Code::EmptyBatchRequest => {
                 sqs!("EmptyBatchRequest", "AWS.SimpleQueueService.EmptyBatchRequest", 400)
             }
+            Code::EmptyValue => sqs!("EmptyValue", "EmptyValue", 400),
             Code::ExpiredToken => common!("ExpiredTokenException", "ExpiredToken", 403),
             Code::IncompleteSignature => {
                 common!("IncompleteSignatureException", "IncompleteSignature", 400)
@@ -138,10 +145,10 @@ impl Code {
             }
             Code::QueueNameExists => sqs!("QueueNameExists", "QueueAlreadyExists", 400),
             Code::ReceiptHandleIsInvalid => {
-                sqs!("ReceiptHandleIsInvalid", "ReceiptHandleIsInvalid", 400)
+                sqs!("ReceiptHandleIsInvalid", "ReceiptHandleIsInvalid", 404)
             }
             Code::RequestExpired => common!("InvalidSignatureException", "RequestExpired", 403),
-            Code::RequestThrottled => sqs!("RequestThrottled", "RequestThrottled", 400),
+            Code::RequestThrottled => sqs!("RequestThrottled", "RequestThrottled", 403),
             Code::RequestTooLarge => {
                 common!("RequestEntityTooLargeException", "RequestEntityTooLarge", 413)
             }
@@ -187,15 +194,14 @@ impl Error {
     /// A parameter whose value is wrong.
     #[cold]
     pub(crate) fn value(value: &str, parameter: &str, reason: &str) -> Error {
-        let text = format!("Value {value} for parameter {parameter} is invalid. Reason: {reason}");
+        let text = format!("Value {value}{FOR_PARAMETER}{parameter}{IS_INVALID}{reason}");
         Error::new(Code::InvalidParameterValue, text)
     }
 
     /// A parameter that is not there.
     #[cold]
     pub(crate) fn missing(parameter: &str) -> Error {
-        let text = format!("The request must contain the parameter {parameter}.");
-        Error::new(Code::MissingParameter, text)
+        Error::new(Code::MissingParameter, format!("{MISSING}{parameter}."))
     }
 
     #[cold]
@@ -203,14 +209,21 @@ impl Error {
         Error::new(Code::QueueDoesNotExist, "The specified queue does not exist.")
     }
 
-    /// The same refusal by the name that SNS has for it.
+    /// The same refusal by the name and in the words that SNS has for it.
     pub(crate) fn for_sns(self) -> Error {
         let Row { query, status, .. } = self.code.row();
         let code = match self.code {
             // Here it is the account that does not exist.
             Code::QueueDoesNotExist => return Error::new(Code::NOT_FOUND, "Topic does not exist"),
             Code::AccessDenied => Code::AUTHORIZATION_ERROR,
-            Code::InvalidParameterValue | Code::MissingParameter => Code::INVALID_PARAMETER,
+            Code::InternalFailure => Code::Sns("InternalError", status),
+            Code::InvalidParameterValue | Code::MissingParameter => {
+                if let Some((parameter, reason)) = self.parameter_and_reason() {
+                    let text = format!("Invalid parameter: {parameter} Reason: {reason}");
+                    return Error::new(Code::INVALID_PARAMETER, text);
+                }
+                Code::INVALID_PARAMETER
+            }
             Code::RequestThrottled => Code::THROTTLED,
             code => query
                 .strip_prefix("AWS.SimpleQueueService.")
@@ -219,13 +232,26 @@ impl Error {
         Error { code, ..self }
     }
 
+    /// What [`Error::missing`] or [`Error::value`] was given.
+    fn parameter_and_reason(&self) -> Option<(&str, &str)> {
+        match self.message.strip_prefix(MISSING) {
+            Some(name) => Some((name.strip_suffix('.')?, "no value for required parameter")),
+            None => self.message.rsplit_once(FOR_PARAMETER)?.1.split_once(IS_INVALID),
+        }
+    }
+
+    /// The error's type on the wire. AWS counts throttling as the sender's fault.
+    pub(crate) fn fault(&self) -> &'static str {
+        if self.code.row().status < 500 { "Sender" } else { "Receiver" }
+    }
+
     /// After how many milliseconds the client is to try again, if that helps.
     pub(crate) fn retry_after_ms(&self) -> Option<u32> {
         matches!(self.code, Code::ServiceUnavailable | Code::RequestThrottled | Code::THROTTLED)
             .then_some(RETRY_AFTER_MS)
     }
 
-    /// Whether the client is at fault.
+    /// Whether the request itself is wrong, so that repeating it does not help.
     pub(crate) fn is_of_sender(&self) -> bool {
         self.code.row().status < 500 && self.retry_after_ms().is_none()
     }

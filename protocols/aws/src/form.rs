@@ -16,9 +16,9 @@ const PARAMETERS_MAX: usize = 10_000;
 /// What a plus sign stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plus {
-    /// A space, in the body of a request.
+    /// A space, in a form and in the query of a URL.
     Space,
-    /// Itself, in a URL: so it is signed there.
+    /// Itself, in a path.
     Plus,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn hex(digit: u8) -> Option<u8> {
 }
 
 /// Reads a form as a tree: `A.1.B=c` is `{"A": {"1": {"B": "c"}}}`.
-pub(crate) fn read(form: &str, plus: Plus) -> Result<Value<'_>, Error> {
+pub(crate) fn read(form: &str) -> Result<Value<'_>, Error> {
     let mut pairs = Vec::new();
     for pair in form.split('&').filter(|pair| !pair.is_empty()) {
         if pairs.len() == PARAMETERS_MAX {
@@ -64,14 +64,14 @@ pub(crate) fn read(form: &str, plus: Plus) -> Result<Value<'_>, Error> {
             return Err(Error::new(Code::MalformedRequest, text));
         }
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let name = decoded(name, plus)?;
+        let name = decoded(name, Plus::Space)?;
         if name.split('.').count() > PARTS_MAX {
             return Err(Error::new(
                 Code::MalformedRequest,
                 "the name of a parameter has too many parts",
             ));
         }
-        pairs.push((name, decoded(value, plus)?));
+        pairs.push((name, decoded(value, Plus::Space)?));
     }
     // By their parts, so that those with a beginning in common are neighbours.
     pairs.sort_by(|(one, _), (other, _)| one.split('.').cmp(other.split('.')));
@@ -124,11 +124,11 @@ mod tests {
         ]);
         let expected =
             map([("A", a), ("A-1", text("x")), ("Action", text("Send")), ("Empty", text(""))]);
-        assert_eq!(read(form, Plus::Space), Ok(expected));
+        assert_eq!(read(form), Ok(expected));
     }
 
     #[test]
-    fn a_plus_in_a_url_is_itself() {
+    fn a_plus_in_a_path_is_itself() {
         assert_eq!(decoded("a+b%2B%zz%", Plus::Plus), Ok("a+b+%zz%".into()));
         assert_eq!(decoded("a+b", Plus::Space), Ok("a b".into()));
         assert!(decoded("%ff", Plus::Space).is_err());
@@ -136,22 +136,22 @@ mod tests {
 
     #[test]
     fn a_value_gives_way_to_parts() {
-        assert_eq!(read("A=1&A.B=2", Plus::Space), Ok(map([("A", map([("B", text("2"))]))])));
-        assert!(read("A.1.2.3.4.5.6.7.8=x", Plus::Space).is_err());
+        assert_eq!(read("A=1&A.B=2"), Ok(map([("A", map([("B", text("2"))]))])));
+        assert!(read("A.1.2.3.4.5.6.7.8=x").is_err());
     }
 
     #[test]
     fn parameters_are_bounded() {
         let form = |count: usize| vec!["a"; count].join("&");
-        assert!(read(&form(PARAMETERS_MAX), Plus::Space).is_ok());
-        assert!(read(&form(PARAMETERS_MAX + 1), Plus::Space).is_err());
+        assert!(read(&form(PARAMETERS_MAX)).is_ok());
+        assert!(read(&form(PARAMETERS_MAX + 1)).is_err());
     }
 
     proptest! {
         #[test]
         fn any_text_is_read(form in "[A-C.=&%+0-9]{0,60}") {
             // Whatever it is, it is read or refused.
-            let _ = read(&form, Plus::Space);
+            let _ = read(&form);
         }
     }
 }

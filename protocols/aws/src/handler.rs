@@ -11,11 +11,12 @@ use crate::connection::{Connection, is_of_other_site};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::protocol::{JSON_TO_FORM, Protocol, wants_json};
-use crate::service::Request;
+use crate::service::{Request, Service, of_signing_scope};
 use crate::signature::Claim;
-use crate::sns::links;
+use crate::sns::{self, links};
+use crate::sqs;
 use crate::stats::add;
-use crate::transport::{BODY_TIMEOUT, BodyError, Head, Headers, RequestBody, Response};
+use crate::transport::{BODY_TIMEOUT, BodyError, Head, RequestBody, Response};
 use crate::value::Fields;
 
 /// The largest body: a batch of 1 MiB, each byte of which may be written as `\u0041`, and what is
@@ -37,7 +38,8 @@ pub(crate) async fn handle(
     }
     let id = shared.request_id();
     add(&shared.counts.requests, 1);
-    let mut response = match serve(connection, head, body, protocol).await {
+    let mut service = None;
+    let mut response = match serve(connection, head, body, protocol, &mut service).await {
         Ok(answer) => Response::new(200, answer.content_type(), answer.finish(&id)),
         Err(error) => {
             // An operator has closed the connection, for example. It closes, and the client comes
@@ -52,25 +54,39 @@ pub(crate) async fn handle(
             if must_close {
                 connection.forget();
             }
-            Response { must_close, ..refuse(head.headers, protocol, &error, &id) }
+            Response { must_close, ..refuse(head, protocol, service, error, &id) }
         }
     };
     response.request_id = Some(id);
     response
 }
 
-/// The response to a request that is refused.
+/// The response to a request that is refused, in the form of its service. Before a request is
+/// decoded, only its signature names the service.
 #[cold]
-fn refuse(headers: &Headers, protocol: Protocol, error: &Error, id: &str) -> Response {
-    let row = error.code.row();
+fn refuse(
+    head: &Head<'_>,
+    protocol: Protocol,
+    service: Option<&'static Service>,
+    error: Error,
+    id: &str,
+) -> Response {
+    let signed_for = || of_signing_scope(Claim::read(head).ok()?.service());
+    let service = service.or_else(signed_for).unwrap_or(&sqs::SERVICE);
+    let error = &if std::ptr::eq(service, &sns::SERVICE) { error.for_sns() } else { error };
+    let (row, headers) = (error.code.row(), head.headers);
     let is_to_form =
         protocol == Protocol::Query && wants_json(headers) && error.code != Code::UnknownOperation;
     let mut response = match is_to_form {
         true => Response::new(row.status, JSON_TO_FORM, refusal_to_form(error, id)),
-        false => Response::new(row.status, protocol.content_type(), refusal(protocol, error, id)),
+        false => Response::new(
+            row.status,
+            protocol.content_type(),
+            refusal(protocol, service.xml, error, id),
+        ),
     };
     if protocol == Protocol::Json {
-        let who = if error.is_of_sender() { "Sender" } else { "Receiver" };
+        let who = error.fault();
         response.error_headers.push(("x-amzn-query-error", format!("{};{who}", row.query)));
     }
     if let Some(ms) = error.retry_after_ms() {
@@ -79,19 +95,22 @@ fn refuse(headers: &Headers, protocol: Protocol, error: &Error, id: &str) -> Res
     response
 }
 
+/// Sets `service` as soon as that is known.
 async fn serve(
     connection: &Connection,
     head: &Head<'_>,
     body: &mut impl RequestBody,
     protocol: Protocol,
+    service: &mut Option<&'static Service>,
 ) -> Result<Answer, Error> {
     let headers = head.headers;
     if head.method == "GET" && links::is_link(head.query) {
+        *service = Some(&sns::SERVICE);
         return Box::pin(links::follow(&connection.shared, head.query)).await;
     }
     let claim = match claim_of(head) {
         Err(error) if error.code == Code::MissingAuthenticationToken => {
-            return match Box::pin(serve_unsigned(connection, head, body, protocol)).await {
+            return match Box::pin(serve_unsigned(connection, head, body, protocol, service)).await {
                 Err(_) if body.announces_more_than(BODY_BYTES_MAX) => {
                     Err(too_large(BODY_BYTES_MAX))
                 }
@@ -115,6 +134,7 @@ async fn serve(
     let caller = connection.authenticate(&claim, key.as_ref(), head, &bytes)?;
     drop(permit);
     let request = Request::read(protocol, headers, head.query, &bytes)?;
+    *service = Some(request.service);
     let scope = request.service.signing_scope;
     if claim.service() != scope {
         let text = format!(
@@ -148,6 +168,7 @@ async fn serve_unsigned(
     head: &Head<'_>,
     body: &mut impl RequestBody,
     protocol: Protocol,
+    service: &mut Option<&'static Service>,
 ) -> Result<Answer, Error> {
     let caller = connection.anonymous(head).ok_or_else(unsigned)?;
     let bytes = read_body(body, UNKNOWN_BODY_BYTES_MAX).await.map_err(|error| {
@@ -155,6 +176,7 @@ async fn serve_unsigned(
         Error::new(Code::MissingAuthenticationToken, text)
     })?;
     let request = Request::read(protocol, head.headers, head.query, &bytes).ok();
+    *service = request.as_ref().map(|request| request.service);
     let request = request.filter(|request| request.operation.can_be_public).ok_or_else(unsigned)?;
     let call = Call::new(connection, &caller, "us-east-1", head, &request);
     match execute(&call, &request, body).await {
@@ -220,6 +242,7 @@ fn too_large(max: usize) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transport::Headers;
 
     #[test]
     fn other_methods_and_pages_of_other_sites_are_refused() {

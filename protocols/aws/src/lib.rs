@@ -48,6 +48,7 @@ mod value;
 pub use address::is_account;
 pub use convert::AwsEncoding;
 pub use endpoint::{Endpoint, Options};
+pub use isthmus_iam::{Deployment, Organization, VpcEndpoint};
 pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
 pub use sns::{ImportErrors, SnsOptions, TopicStats, compile_filter_policy, preview_definitions};

@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
+use isthmus_broker::{Broker, FORMAT_4};
 use isthmus_iam::{Kind, Policy};
+use isthmus_model::{CommandError, NOT_YET};
 use serde_json::{Map, Value, json};
 
 use crate::error::{Code, Error};
@@ -21,6 +23,9 @@ pub(crate) const ACTIONS: [&str; 9] = [
     "PurgeQueue",
 ];
 
+/// Actions of one permission at the most.
+const ACTIONS_MAX: usize = 7;
+
 /// Checks a policy that is to be set.
 ///
 /// # Errors
@@ -28,6 +33,14 @@ pub(crate) const ACTIONS: [&str; 9] = [
 pub(crate) fn check(text: &str) -> Result<(), Error> {
     let read = Policy::parse(text, Kind::Resource);
     read.map(drop).map_err(|error| wrong(POLICY, &format!(" Reason: {error}.")))
+}
+
+/// Refuses a policy that some nodes of the cluster cannot read yet.
+pub(crate) fn check_format(broker: &Broker, policy: &Policy) -> Result<(), Error> {
+    if !policy.needs_format_4() || broker.format().in_use >= FORMAT_4 {
+        return Ok(());
+    }
+    Err(CommandError::Precondition(format!("this policy cannot be used yet: {NOT_YET}")).into())
 }
 
 /// Adds a permission to the policy of the queue `arn`, which may have none yet.
@@ -46,6 +59,15 @@ pub(crate) fn add(
     }
     if actions.is_empty() {
         return Err(Error::missing("Actions"));
+    }
+    if !crate::batch::is_id(label) {
+        let reason = "Must be 1 to 80 alphanumeric characters, hyphens or underscores.";
+        return Err(Error::value(label, "Label", reason));
+    }
+    if actions.len() > ACTIONS_MAX {
+        let text =
+            format!("{} Actions were found, maximum allowed is {ACTIONS_MAX}.", actions.len());
+        return Err(Error::new(Code::OverLimit, text));
     }
     if let Some(other) = actions.iter().find(|action| !ACTIONS.contains(&&***action)) {
         let reason = "Only the queue owner is allowed to invoke this action.";

@@ -3,7 +3,7 @@
 use isthmus_aws_mapping::json::Value;
 
 use crate::error::{Code, Error};
-use crate::form::{self, Plus};
+use crate::form;
 use crate::transport::Headers;
 
 /// The header that names the operation of a JSON request.
@@ -53,10 +53,10 @@ pub(crate) fn read_json(body: &str) -> Result<Value<'_>, Error> {
 
 /// The parameters of the URL, followed by those of the form.
 pub(crate) fn read_form<'r>(query: &'r str, body: &'r str) -> Result<Value<'r>, Error> {
-    let Value::Map(mut fields) = form::read(query, Plus::Plus)? else {
+    let Value::Map(mut fields) = form::read(query)? else {
         return Err(Error::new(Code::MalformedRequest, "The URL has no parameters."));
     };
-    if let Value::Map(of_body) = form::read(body, Plus::Space)? {
+    if let Value::Map(of_body) = form::read(body)? {
         fields.extend(of_body);
     }
     Ok(Value::Map(fields))

@@ -129,6 +129,11 @@ fn by_action(fields: Fields<'_, '_>) -> Result<Route, Error> {
     })
 }
 
+/// The service that signatures name `scope`.
+pub(crate) fn of_signing_scope(scope: &str) -> Option<&'static Service> {
+    SERVICES.iter().copied().find(|service| service.signing_scope == scope)
+}
+
 /// The usual error for an operation that does not exist.
 pub(crate) fn invalid_action(operation: &str) -> Error {
     let text = format!("The action {operation} is not valid for this endpoint.");

@@ -57,7 +57,7 @@ impl Assumed {
 
     /// The session's unique id, in AWS's form.
     pub(crate) fn id(&self) -> String {
-        format!("AROA{:017X}:{}", self.created_ms, self.session)
+        isthmus_iam::session_id(self.created_ms, &self.session)
     }
 }
 

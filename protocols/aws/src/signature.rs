@@ -115,7 +115,7 @@ impl<'r> Claim<'r> {
             }
             (None, Some(signature)) => {
                 let parameter = |name: &str| match in_url(name) {
-                    Some(value) => decoded(value, Plus::Plus),
+                    Some(value) => decoded(value, Plus::Space),
                     None => Err(incomplete(&format!("The URL must have the parameter {name}."))),
                 };
                 if parameter("X-Amz-Algorithm")? != ALGORITHM {
@@ -394,7 +394,8 @@ fn canonical_query(query: &str) -> String {
     out
 }
 
-/// What clients may write in several ways, as they sign it: valid escapes stay, in upper case.
+/// What clients may write in several ways, as they sign it: valid escapes stay, in upper case, and
+/// `+` is a space.
 fn encoded_once(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let bytes = text.as_bytes();
@@ -407,7 +408,7 @@ fn encoded_once(text: &str) -> String {
                 at += 3;
             }
             (byte, ..) => {
-                encode(&mut out, &[byte]);
+                encode(&mut out, &[if byte == b'+' { b' ' } else { byte }]);
                 at += 1;
             }
         }

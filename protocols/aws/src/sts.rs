@@ -9,6 +9,7 @@ use crate::access::{Target, unsigned};
 use crate::answer::{Answer, XmlStyle};
 use crate::call::Call;
 use crate::error::{Code, Error};
+use crate::policy::check_format;
 use crate::protocol::Protocol;
 use crate::service::{Operation, Service, invalid_action};
 use crate::session::{Assumed, Grant, Session};
@@ -113,13 +114,16 @@ fn role_of(arn: &str) -> Option<(&str, &str)> {
     (is_account(account) && is_name(name)).then_some((account, name))
 }
 
-fn session_policy(fields: Fields<'_, '_>) -> Result<Option<String>, Error> {
+fn session_policy(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Option<String>, Error> {
     let Some(text) = fields.text("Policy")? else { return Ok(None) };
     if text.len() > POLICY_BYTES_MAX {
         return Err(invalid(format!("Policy must not be longer than {POLICY_BYTES_MAX} bytes.")));
     }
     match Policy::parse(&text, Kind::Identity) {
-        Ok(_) => Ok(Some(text.into_owned())),
+        Ok(policy) => {
+            check_format(&call.connection.shared.broker, &policy)?;
+            Ok(Some(text.into_owned()))
+        }
         Err(error) => Err(Error::new(Code::MalformedPolicyDocument, error.to_string())),
     }
 }
@@ -139,7 +143,8 @@ async fn trusting_role(
     };
     let (actor, resource) = (call.actor().await?, format!("role/{name}"));
     let trusted = found.filter(|(_, role)| {
-        let target = Target { account, name: &resource, policy: Some(&role.trust), keys };
+        let (policy, tags) = (Some(&role.trust), Some(&role.tags));
+        let target = Target { policy, tags, keys, ..Target::named(account, &resource) };
         actor.check("sts", "AssumeRole", "", &target).is_ok()
     });
     trusted.ok_or_else(|| {
@@ -164,7 +169,7 @@ async fn assume_role(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, 
     if external_id.as_ref().is_some_and(|id| id.len() > 1_224) {
         return Err(invalid("ExternalId must not be longer than 1224 bytes."));
     }
-    let policy = session_policy(fields)?;
+    let policy = session_policy(call, fields)?;
     let mut keys = vec![(Key::RoleSessionName, &*session)];
     keys.extend(external_id.as_deref().map(|id| (Key::ExternalId, id)));
     let (vhost, role) = trusting_role(call, (account, name), &keys).await?;

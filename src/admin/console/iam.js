@@ -7,7 +7,10 @@ import { table } from './list.js'
 import { vhostSelect } from './pages/queues.js'
 import { button } from './user.js'
 
-/** @typedef {{ name: string, vhost: string | null, policies: Record<string, object> }} Identity */
+/**
+ * @typedef {{ name: string, vhost: string | null, policies: Record<string, object>,
+ *   tags?: Record<string, string> }} Identity
+ */
 /**
  * @typedef {Identity & { vhost: string, user: string | null, trust_policy: object,
  *   max_session_duration: number }} Role
@@ -47,7 +50,10 @@ export function iam() {
     columns: [
       { label: 'User', text: (user) => user.name },
       { label: 'Policies', control: policies },
-      { label: '', control: (user) => quiet('Clear', `Clear the policies of ${user.name}`, () => clear(user)) },
+      { label: 'Tags', text: tagsOf, isWide: true },
+      { label: '', control: (user) => el('span', { class: 'controls' },
+        quiet('Tags', `Tags of ${user.name}`, () => editTags(user)),
+        quiet('Clear', `Clear the policies of ${user.name}`, () => clear(user))) },
     ],
   })
   const roles = table({
@@ -58,8 +64,10 @@ export function iam() {
       { label: 'Virtual host', text: (role) => role.vhost, isWide: true },
       { label: 'Acts as', text: (role) => role.user ?? 'whoever assumes it', isWide: true },
       { label: 'Policies', control: policies },
+      { label: 'Tags', text: tagsOf, isWide: true },
       { label: '', control: (role) => el('span', { class: 'controls' },
         quiet('Add policy', `Add policy to ${role.name}`, () => editPolicy(role)),
+        quiet('Tags', `Tags of role ${role.name}`, () => editTags(role)),
         quiet('Edit', `Edit role ${role.name}`, () => editRole(role)),
         quiet('Delete', `Delete role ${role.name}`, () => removeRole(role))) },
     ],
@@ -114,6 +122,27 @@ function removePolicy(owner, name) {
   })
 }
 
+/** @param {Identity | Role} owner */
+const tagLines = (owner) => Object.entries(owner.tags ?? {}).map(([name, value]) => `${name}=${value}`)
+
+/** @param {Identity | Role} owner */
+const tagsOf = (owner) => tagLines(owner).join(', ')
+
+/** @param {Identity | Role} owner */
+function editTags(owner) {
+  const text = el('textarea', { rows: 6, spellcheck: 'false', class: 'code' }, tagLines(owner).join('\n'))
+  const tags = () => Object.fromEntries(text.value.split('\n').filter((line) => line.trim()).map((line) => {
+    const [name, ...value] = line.split('=')
+    return [name, value.join('=')]
+  }))
+  ask({
+    title: `Tags of ${owner.name}`, action: 'Save',
+    content: [field('Tags', text, 'One NAME=VALUE per line. Policies see them as aws:PrincipalTag/NAME.')],
+    requests: () => [{ method: 'PUT', path: pathOf(owner), body: { ...owner, tags: tags() } }],
+    done: 'Tags saved.',
+  })
+}
+
 /** @param {Identity} user */
 function clear(user) {
   ask({
@@ -137,7 +166,7 @@ async function editRole(role) {
       field('Acts as', user, 'This user’s permissions and limits bound the role.'),
       field('Longest session in seconds', seconds), field('Trust policy', trust, 'Who may assume the role.')],
     requests: () => [{ method: 'PUT', path: path`iam/roles/${vhost.value}/${name.value}`,
-      body: { trust_policy: trust.value, policies: role?.policies, user: user.value || null,
+      body: { trust_policy: trust.value, policies: role?.policies, tags: role?.tags, user: user.value || null,
         max_session_duration: Number(seconds.value) } }],
     done: 'Role saved.',
   })

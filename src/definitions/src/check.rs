@@ -41,6 +41,7 @@ pub(crate) struct Existing {
     pub(crate) vhost_properties: BTreeMap<SettingKey, Arc<Table>>,
     pub(crate) parameters: BTreeMap<SettingKey, Arc<Table>>,
     pub(crate) hashing: Hashing,
+    pub(crate) has_format_4: bool,
 }
 
 /// The plan for a document of a whole broker, or for one virtual host if `vhost` is given. Blocks for
@@ -352,6 +353,10 @@ impl Checker {
         let table = iam::table(&key, entry, &self.existing.directory).map_err(|error| {
             LeftOut::new(section, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
+        if !self.existing.has_format_4 {
+            iam::check_before_format_4(&table)
+                .map_err(|error| LeftOut::refused(section, entry, &error))?;
+        }
         if let Some(user) = user::owner(&key, &table) {
             self.must_exist(section, entry, user)?;
         }
@@ -516,6 +521,10 @@ impl Checker {
         iam::check_queue_policy(&entry["attributes"]["Policy"]).map_err(|error| {
             LeftOut::new("queues", entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
         })?;
+        if !self.existing.has_format_4 {
+            iam::check_queue_policy_before_format_4(&entry["attributes"]["Policy"])
+                .map_err(|error| LeftOut::refused("queues", entry, &error))?;
+        }
         let change = match entry["attributes"].as_object().cloned().map(convert::table) {
             Some(attributes) => TopologyChange::DeclareQueueWith { def, attributes },
             None => TopologyChange::DeclareQueue(def),

@@ -116,6 +116,14 @@ impl Definitions {
             })
             .await?;
         let (directory, hashing) = (self.directory.load_full(), self.hashing.clone());
-        Ok(Existing { vhosts, directory, topic_permissions, vhost_properties, parameters, hashing })
+        Ok(Existing {
+            vhosts,
+            directory,
+            topic_permissions,
+            vhost_properties,
+            parameters,
+            hashing,
+            has_format_4: self.broker.format().in_use >= isthmus_broker::FORMAT_4,
+        })
     }
 }

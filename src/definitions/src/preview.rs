@@ -27,6 +27,7 @@ pub fn preview(
     check_topics: &dyn Fn(&TopicSections) -> TopicErrors,
 ) -> Result<Vec<LeftOut>, Error> {
     let existing = Existing {
+        has_format_4: true,
         parameters: Default::default(),
         vhosts: HashSet::from([Arc::from(vhost)]),
         directory: Arc::new(Directory::default()),

@@ -202,6 +202,23 @@ impl DeliveryPolicy {
         request.and_then(|request| request.header_content_type.as_deref()).unwrap_or(CONTENT_TYPE)
     }
 
+    /// A topic's `DeliveryPolicy` as SNS returns it; `None` if it sets nothing.
+    pub fn normalized_for_topic(text: &str) -> Option<String> {
+        let Value::Object(mut http) = object(text).ok()?.remove("http")? else { return None };
+        http.entry("disableSubscriptionOverrides").or_insert(false.into());
+        Some(json!({ "http": http }).to_string())
+    }
+
+    /// A subscription's `DeliveryPolicy` as SNS returns it, with all of its parts.
+    pub fn normalized_for_subscription(text: &str) -> Option<String> {
+        let mut policy = object(text).ok()?;
+        for part in ["healthyRetryPolicy", "sicklyRetryPolicy", "throttlePolicy", "requestPolicy"] {
+            policy.entry(part).or_insert(Value::Null);
+        }
+        policy.entry("guaranteed").or_insert(false.into());
+        Some(Value::Object(policy).to_string())
+    }
+
     /// The `EffectiveDeliveryPolicy` of a subscription.
     pub fn shown_for_subscription(&self) -> String {
         let policy = json!({

@@ -94,6 +94,11 @@ pub(crate) fn options(config: &Config) -> Options {
         default_vhost: config.amqp.default_vhost.as_str().into(),
         url: Some(config.aws.url.0.clone()).filter(|url| !url.is_empty()),
         accounts: accounts.map(|(id, vhost)| (id.clone(), vhost.as_str().into())).collect(),
+        deployment: isthmus_aws::Deployment {
+            organization: config.aws.organization.0.clone(),
+            vpc_endpoints: config.aws.vpc_endpoints.0.clone(),
+        },
+        requires_queue_policy: config.aws.sns.require_queue_policy,
     }
 }
 

@@ -2,12 +2,14 @@
 
 #![no_main]
 
-use isthmus_iam::{Key, Kind, Policies, Policy, Principal, Request};
+use isthmus_iam::{Context, Key, Kind, Policies, Policy, Principal, Request, TagChange};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &str| {
     let (name, text) = input.split_once('\n').unwrap_or(("orders", input));
     let account = "000000000000";
+    let set = [(name.to_owned(), name.to_owned())].into();
+    let change = TagChange { set, removed: vec!["a".to_owned()] };
     for kind in [Kind::Identity, Kind::Resource, Kind::Trust] {
         let Ok(policy) = Policy::parse(text, kind) else { continue };
         Policies { resource: Some(&policy), ..Policies::default() }.decide(&Request {
@@ -21,6 +23,12 @@ fuzz_target!(|input: &str| {
             address: name.parse().ok(),
             is_secure: false,
             keys: &[(Key::SourceArn, name)],
+            context: Context {
+                principal_tags: Some(&change.set),
+                resource_tags: Some(&change.set),
+                tag_change: Some(&change),
+                ..Context::default()
+            },
         });
     }
 });

@@ -11,26 +11,35 @@ use crate::call::{Account, Call, may};
 use crate::connection::unknown_key;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::sqs::queue::Queue;
 
 /// Changes of keys, permissions and policies. It lives as long as a connection, so a change between
 /// the authentication of a request and its wait is not missed.
 pub(crate) struct AccessChanges {
     settings: watch::Receiver<Settings>,
     queue_policies: watch::Receiver<()>,
+    queue_tags: watch::Receiver<()>,
 }
 
 impl AccessChanges {
     pub(crate) fn new(shared: &Shared) -> AccessChanges {
         let mut settings = shared.broker.settings();
         settings.mark_unchanged();
-        AccessChanges { settings, queue_policies: shared.queues.policy_changes.subscribe() }
+        let queues = &shared.queues;
+        AccessChanges {
+            settings,
+            queue_policies: queues.policy_changes.subscribe(),
+            queue_tags: queues.tag_changes.subscribe(),
+        }
     }
 
-    async fn next(&mut self) {
+    /// Tags matter only to policies, so other polls are not woken for them.
+    async fn next(&mut self, has_policies: bool) {
         tokio::select! {
             biased;
             Ok(()) = self.settings.changed() => {}
             Ok(()) = self.queue_policies.changed() => {}
+            Ok(()) = self.queue_tags.changed(), if has_policies => {}
             else => std::future::pending().await,
         }
     }
@@ -44,22 +53,24 @@ impl Call<'_> {
     pub(crate) async fn while_authorized<T>(
         &self,
         account: &Account,
-        queue: &str,
+        queue: &Queue,
         mut receiving: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, Error> {
         let mut changes = self.connection.access_changes.lock().await;
+        let mut has_policies = queue.policy.is_some() || !self.has_no_policies();
         loop {
             tokio::select! {
                 // A change comes before the messages that were sent after it.
                 biased;
-                () = changes.next() => {}
+                () = changes.next(has_policies) => {}
                 received = &mut receiving => return Ok(received),
             }
-            Box::pin(self.reauthorize(account, queue)).await?;
+            has_policies = Box::pin(self.reauthorize(account, &queue.name)).await?;
         }
     }
 
-    async fn reauthorize(&self, account: &Account, queue: &str) -> Result<(), Error> {
+    /// Returns whether any policies apply.
+    async fn reauthorize(&self, account: &Account, queue: &str) -> Result<bool, Error> {
         let (caller, shared) = (self.caller, &self.connection.shared);
         let (keys, denied) = (&*shared.keys, |why| Error::new(Code::AccessDenied, why));
         let mut user = if caller.is_anonymous() {
@@ -82,11 +93,10 @@ impl Call<'_> {
             )));
         }
         let current = shared.queues.get(&account.client, &account.vhost, queue).await?;
-        let policy = current.policy.as_deref();
-        if policy.is_none() && self.has_no_policies() {
-            return Ok(());
+        if current.policy.is_none() && self.has_no_policies() {
+            return Ok(false);
         }
-        let target = Target { account: &account.id, name: queue, policy, keys: &[] };
-        actor.check("sqs", self.operation, self.region, &target)
+        actor.check("sqs", self.operation, self.region, &Target::queue(&account.id, &current))?;
+        Ok(true)
     }
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, OnceLock};
 
 use isthmus_broker::{Access, Peer, Unrestricted, User};
-use isthmus_iam::{Decision, Key, Policies, Policy, Principal, Request};
+use isthmus_iam::{Context, Decision, Key, Policies, Principal, Request};
 use isthmus_model::Action;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,7 @@ use crate::call::{Call, may};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::session::Assumed;
+use crate::sqs::queue::Queue;
 
 /// The way from a topic to a queue.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +22,8 @@ pub(crate) struct Route<'r> {
     pub(crate) topic: &'r str,
     pub(crate) queue_account: &'r str,
     pub(crate) queue: &'r str,
+    /// The region in the queue's ARN.
+    pub(crate) region: &'r str,
 }
 
 /// Who made a subscription, and from where. It holds no rights: those are looked up at each check.
@@ -171,7 +174,21 @@ impl Subscriber {
         // A subscription outlives its session, also where a policy revokes older sessions.
         let issued_s = self.assumed.as_ref().map(|_| shared.env.now_s());
         let account = shared.accounts.of(&home);
-        Ok(Actor { env: &shared.env, who, account, issued_s, address, is_secure })
+        Ok(Actor {
+            shared,
+            who,
+            account,
+            issued_s,
+            address,
+            is_secure,
+            region: None,
+            headers: None,
+        })
+    }
+
+    /// The ARN of the user or role; `None` if it was deleted.
+    pub(crate) async fn principal_arn(&self, shared: &Shared) -> Option<String> {
+        self.actor(shared).await.ok()?.principal().arn()
     }
 
     /// The subscriber's permissions in a virtual host.
@@ -202,8 +219,9 @@ impl Subscriber {
         shared: &Shared,
         route: &Route<'_>,
     ) -> Result<(), Error> {
-        let policy = self.writable_queue(shared, route).await?;
-        let (actor, queue) = (self.actor(shared).await?, route.target(policy.as_deref()));
+        let queue = self.writable_queue(shared, route).await?;
+        let actor = Actor { region: Some(route.region), ..self.actor(shared).await? };
+        let queue = route.target(queue.as_deref());
         route.check(&actor, &queue).or_else(|_| actor.check("sqs", "SendMessage", "*", &queue))
     }
 
@@ -216,16 +234,17 @@ impl Subscriber {
         shared: &Shared,
         route: &Route<'_>,
     ) -> Result<(), Error> {
-        let policy = self.writable_queue(shared, route).await?;
-        route.check(&self.actor(shared).await?, &route.target(policy.as_deref()))
+        let queue = self.writable_queue(shared, route).await?;
+        let actor = Actor { region: Some(route.region), ..self.actor(shared).await? };
+        route.check(&actor, &route.target(queue.as_deref()))
     }
 
-    /// Checks the broker's write permission, and returns the queue's policy.
+    /// Checks the broker's write permission, and returns the queue if it exists.
     async fn writable_queue(
         &self,
         shared: &Shared,
         route: &Route<'_>,
-    ) -> Result<Option<Arc<Policy>>, Error> {
+    ) -> Result<Option<Arc<Queue>>, Error> {
         let refused =
             || denied(format!("User {} may not write to the queue {}.", self.user, route.queue));
         let vhost = match shared.accounts.vhost(&shared.broker, route.queue_account).await {
@@ -238,7 +257,7 @@ impl Subscriber {
         }
         let client = shared.broker.client(Arc::clone(&vhost), Box::new(Unrestricted)).await?;
         match shared.queues.look(&client, &vhost, route.queue).await {
-            Ok(queue) => Ok(queue.policy.clone()),
+            Ok(queue) => Ok(Some(queue)),
             Err(error) if error.code == Code::QueueDoesNotExist => Ok(None),
             Err(error) => Err(error),
         }
@@ -246,16 +265,21 @@ impl Subscriber {
 }
 
 impl<'r> Route<'r> {
-    fn target(&self, policy: Option<&'r Policy>) -> Target<'r> {
-        Target { account: self.queue_account, name: self.queue, policy, keys: &[] }
+    fn target(&self, queue: Option<&'r Queue>) -> Target<'r> {
+        match queue {
+            Some(queue) => Target::queue(self.queue_account, queue),
+            None => Target::named(self.queue_account, self.queue),
+        }
     }
 
     /// The queue's policy must let SNS send. Where it has none and is in the topic's account, AWS
-    /// drops the messages; here it is enough that the subscriber could send them.
+    /// drops the messages; by default it is enough here that the subscriber could send them.
     fn check(&self, subscriber: &Actor<'_>, queue: &Target<'_>) -> Result<(), Error> {
         let own = subscriber.request("sqs", "SendMessage", queue);
         let decision = subscriber.policies(None).decide(&own);
-        let is_implied = queue.policy.is_none() && self.topic_account == self.queue_account;
+        let is_implied = queue.policy.is_none()
+            && self.topic_account == self.queue_account
+            && !subscriber.shared.options.requires_queue_policy;
         if is_implied || matches!(decision, Decision::Denied(_)) {
             return enforce(decision, &own, "*");
         }
@@ -266,6 +290,7 @@ impl<'r> Route<'r> {
             issued_s: None,
             address: None,
             is_secure: true,
+            context: Context { principal_tags: None, ..own.context },
             ..own
         };
         let policies = Policies { resource: queue.policy, ..Policies::default() };

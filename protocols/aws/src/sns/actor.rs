@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_broker::{Access, Author, Client, Denied, User};
-use isthmus_iam::Key;
+use isthmus_iam::{Key, TagChange};
 use isthmus_model::{Action, Resource};
 
 use super::EXCHANGE;
@@ -65,6 +65,8 @@ pub(super) struct Actor<'a> {
     /// The request of an SDK, to which IAM policies apply; `None` in the management API.
     pub(super) call: Option<&'a Call<'a>>,
     pub(super) author: Option<Author>,
+    /// The tags that the request sets or removes, for policies.
+    pub(super) tag_change: Option<&'a TagChange>,
 }
 
 impl<'a> Actor<'a> {
@@ -77,8 +79,15 @@ impl<'a> Actor<'a> {
         let (shared, user) = (&call.connection.shared, &call.caller.user);
         let address = call.caller.peer.address;
         let author = Author { user: Arc::clone(user.name()), address, protocol: "SNS", request: 0 };
-        let actor =
-            Actor { shared, user, vhost, account: id, call: Some(call), author: Some(author) };
+        let actor = Actor {
+            shared,
+            user,
+            vhost,
+            account: id,
+            call: Some(call),
+            author: Some(author),
+            tag_change: None,
+        };
         Ok((actor, client))
     }
 
@@ -100,7 +109,11 @@ impl<'a> Actor<'a> {
     ) -> Result<(), Error> {
         let Some(call) = self.call else { return Ok(()) };
         let policy = topic.and_then(|topic| topic.policy.as_deref());
-        let target = Target { account: &self.account, name, policy, keys };
+        // Policies see a new topic with the tags that it will have.
+        let new = self.tag_change.filter(|_| call.operation == "CreateTopic");
+        let tags = topic.map(|topic| &topic.tags).or(new.map(|change| &change.set));
+        let tag_change = self.tag_change;
+        let target = Target { account: &self.account, name, policy, keys, tags, tag_change };
         call.authorize("sns", call.operation, &target).await
     }
 

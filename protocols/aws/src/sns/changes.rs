@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use isthmus_broker::{Author, Client};
 use isthmus_contract::{Command, ManageOp};
-use isthmus_iam::Key;
-use isthmus_model::{CommandError, SettingKey, Table};
+use isthmus_iam::{Key, TagChange};
+use isthmus_model::{CommandError, SettingKey, SettingKind, Table};
 use isthmus_notify::{function_name, is_mail_address};
 use tokio::sync::OwnedMutexGuard;
 
@@ -17,6 +17,7 @@ use super::topic::{Topic, no_topic};
 use super::{Changed, SnsOptions, delivery, ended, invalid, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::policy::check_format;
 use crate::sqs::settings::{KMS_KEY, POLICY, is_fifo, warn_not_encrypted};
 
 /// Filter policies of one topic. Its publishers evaluate them all.
@@ -51,6 +52,10 @@ impl<'c> Change<'c> {
         self,
         settings: Vec<(SettingKey, Option<Table>)>,
     ) -> Result<(), Error> {
+        let topics = settings.iter().filter(|(key, _)| key.kind == SettingKind::Topic);
+        for policy in topics.filter_map(|(key, table)| Topic::read(key, table.as_ref()?)?.policy) {
+            check_format(&self.shared.broker, &policy)?;
+        }
         let operator = self.shared.broker.operator().await?;
         if let Some(author) = self.author {
             operator.act_for(author);
@@ -147,16 +152,25 @@ fn check_count(count: usize, max: usize, code: Code, what: &str) -> Result<(), E
     Err(Error::new(code, format!("Could not complete request: the limit is {max} {what}")))
 }
 
+/// Checks the tags of a request. This also bounds the work of policies that look at them.
+pub(super) fn check_tags(change: &TagChange) -> Result<(), Error> {
+    let count = change.set.len() + change.removed.len();
+    check_count(count, TAGS_MAX, Code::TAG_LIMIT_EXCEEDED, "tags for a topic")?;
+    let mut keys = change.set.keys().chain(&change.removed);
+    if keys.all(|key| (1..=128).contains(&key.chars().count()))
+        && change.set.values().all(|value| value.chars().count() <= 256)
+    {
+        return Ok(());
+    }
+    Err(invalid("Tags Reason: a key has 1 to 128 characters, and a value up to 256"))
+}
+
 /// The topic with more tags.
 pub(super) fn tagged(topic: &Topic, tags: Attributes) -> Result<Topic, Error> {
-    let is_valid = |(key, value): (&String, &String)| {
-        (1..=128).contains(&key.chars().count()) && value.chars().count() <= 256
-    };
-    if !tags.iter().all(is_valid) {
-        return Err(invalid("Tags Reason: a key has 1 to 128 characters, and a value up to 256"));
-    }
+    let change = TagChange { set: tags, ..TagChange::default() };
+    check_tags(&change)?;
     let mut topic = topic.clone();
-    topic.tags.extend(tags);
+    topic.tags.extend(change.set);
     check_count(topic.tags.len(), TAGS_MAX, Code::TAG_LIMIT_EXCEEDED, "tags for a topic")?;
     Ok(topic)
 }
@@ -386,6 +400,13 @@ impl Actor<'_> {
         match subscription.dead_letter_queue().filter(|_| given.contains_key(REDRIVE)) {
             Some(arn) => {
                 validate_dead_letter_queue(topic, &arn)?;
+                // Imports are not checked: earlier releases accepted this.
+                if topic.is_fifo() && is_fifo(&subscription.endpoint) && !is_fifo(&arn) {
+                    return Err(invalid(
+                        "RedrivePolicy: must use a FIFO queue as DLQ for a FIFO Subscription to a \
+                         FIFO Topic.",
+                    ));
+                }
                 // Dead letters are the topic's messages.
                 self.may(Need::Read, &topic.key.name).await?;
                 self.check_queue(topic, &arn).await?;

@@ -18,7 +18,7 @@ use super::{SERVICE, invalid, signing};
 use crate::answer::Answer;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::form::{self, Plus};
+use crate::form;
 use crate::protocol::Protocol;
 use crate::value::Fields;
 
@@ -106,7 +106,7 @@ pub(crate) fn is_link(query: &str) -> bool {
 
 /// Executes a link.
 pub(crate) async fn follow(shared: &Shared, query: &str) -> Result<Answer, Error> {
-    let form = form::read(query, Plus::Plus)?;
+    let form = form::read(query)?;
     let fields = Fields::of(&form, Protocol::Query);
     let answer = |operation| Answer::new(Protocol::Query, SERVICE.xml, operation, 256);
     if fields.required("Action")? == "Unsubscribe" {

@@ -93,7 +93,15 @@ pub(crate) async fn manage(
     let Request { vhost, name, id, request } = serde_json::from_value(request)
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
     let (account, vhost) = (shared.accounts.of(&vhost).into_owned(), vhost.into());
-    let actor = Actor { shared: &shared, user: &user, vhost, account, call: None, author };
+    let actor = Actor {
+        shared: &shared,
+        user: &user,
+        vhost,
+        account,
+        call: None,
+        author,
+        tag_change: None,
+    };
     execute(&actor, &name, &id, request).await.map_err(command_error)
 }
 

@@ -32,6 +32,7 @@ mod routing;
 mod signing;
 mod subscription;
 mod topic;
+mod wording;
 
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};

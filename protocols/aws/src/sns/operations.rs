@@ -1,20 +1,22 @@
 //! The operations of SNS on the wire: their parameters and their answers.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::future::{BoxFuture, FutureExt};
+use isthmus_iam::TagChange;
 use isthmus_model::{SettingKey, SettingKind};
 use serde_json::json;
 
-use super::actor::{Actor, Need};
-use super::attributes::{Attributes, flag};
+use super::actor::{Actor, Need, stored_subscriber};
+use super::attributes::{Attributes, among_attributes, flag};
 use super::catalog::after;
-use super::changes::tagged;
+use super::changes::{check_tags, tagged};
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::{ACTIONS, Arn, Topic};
-use super::{invalid, links, publish};
+use super::{invalid, links, publish, wording};
 use crate::address::is_account;
 use crate::answer::{Answer, XmlStyle};
 use crate::call::Call;
@@ -88,14 +90,16 @@ fn execute<'a>(
     call: &'a Call<'a>,
     operation: impl Future<Output = Result<Answer, Error>> + Send + 'a,
 ) -> BoxFuture<'a, Result<Answer, Error>> {
-    Box::pin(operation.map(|result| match (result.map_err(Error::for_sns), call.operation) {
-        (Err(error), "DeleteTopic" | "Unsubscribe") if error.code == Code::NOT_FOUND => {
-            Ok(answer(call))
+    Box::pin(operation.map(|result| {
+        match (result.map_err(|error| wording::of_sns(call.operation, error)), call.operation) {
+            (Err(error), "DeleteTopic" | "Unsubscribe") if error.code == Code::NOT_FOUND => {
+                Ok(answer(call))
+            }
+            (Err(error), name) if error.code == Code::NOT_FOUND && name.ends_with("Resource") => {
+                Err(Error::new(Code::RESOURCE_NOT_FOUND, "Resource does not exist"))
+            }
+            (result, _) => result,
         }
-        (Err(error), name) if error.code == Code::NOT_FOUND && name.ends_with("Resource") => {
-            Err(Error::new(Code::RESOURCE_NOT_FOUND, "Resource does not exist"))
-        }
-        (result, _) => result,
     }))
 }
 
@@ -112,21 +116,25 @@ async fn manage(
 ) -> Result<Answer, Error> {
     let mut answer = answer(call);
     let out = &mut answer;
-    let text = parameter.map(|name| fields.required(name)).transpose()?;
+    let text = parameter.map(|name| present(fields, name)).transpose()?;
     let arn =
         text.as_deref().zip(parameter).map(|(text, name)| Arn::parse(text, name)).transpose()?;
+    let tags = tag_change(call.operation, fields)?;
     let (actor, _) = Actor::of_call(call, arn.map(|arn| arn.account)).await?;
+    let actor = Actor { tag_change: Some(&tags), ..actor };
     let (name, id) = arn.map_or(("", ""), |arn| (arn.topic, arn.subscription.unwrap_or_default()));
     match call.operation {
-        "CreateTopic" => out.text("TopicArn", &create_topic(&actor, call.region, fields).await?),
+        "CreateTopic" => {
+            out.text("TopicArn", &create_topic(&actor, call.region, fields, &tags).await?)
+        }
         "DeleteTopic" => actor.delete_topic(name).await?,
         "ListTopics" => list_topics(&actor, fields, out).await?,
         "GetTopicAttributes" => write_attributes(out, topic_attributes(&actor, name).await?),
         "SetTopicAttributes" => actor.set_topic_attributes(name, &one_attribute(fields)?).await?,
         "AddPermission" => actor.change_topic(name, |topic| add_permission(topic, fields)).await?,
         "RemovePermission" => actor.change_topic(name, |t| remove_permission(t, fields)).await?,
-        "TagResource" => actor.change_topic(name, |topic| tagged(topic, tags(fields)?)).await?,
-        "UntagResource" => actor.change_topic(name, |topic| untagged(topic, fields)).await?,
+        "TagResource" => actor.change_topic(name, |topic| tagged(topic, tags.set.clone())).await?,
+        "UntagResource" => actor.change_topic(name, |topic| Ok(untagged(topic, &tags))).await?,
         "ListTagsForResource" => {
             let topic = actor.topic(Need::Any, name).await?;
             out.objects(Names("Tags", "member"), &topic.tags, |out, (key, value)| {
@@ -144,7 +152,13 @@ async fn manage(
             actor.look_up(Need::Any, name, &[]).await?;
             let key = Subscription::key(&actor.vhost, name, id);
             let (topic, subscription) = actor.shared.sns.catalog().subscription(&key)?;
-            write_attributes(out, subscription.shown(&topic));
+            let mut shown = subscription.shown(&topic);
+            if let Ok(subscriber) = stored_subscriber(&subscription.subscriber)
+                && let Some(arn) = subscriber.principal_arn(actor.shared).await
+            {
+                shown.insert("SubscriptionPrincipal".to_owned(), arn);
+            }
+            write_attributes(out, shown);
         }
         "SetSubscriptionAttributes" => {
             actor.set_subscription_attributes(name, id, &one_attribute(fields)?).await?;
@@ -154,6 +168,11 @@ async fn manage(
     Ok(answer)
 }
 
+/// A required parameter, which may be empty.
+fn present<'v>(fields: Fields<'v, '_>, name: &str) -> Result<Cow<'v, str>, Error> {
+    fields.text(name)?.ok_or_else(|| Error::missing(name))
+}
+
 fn attributes(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
     let given = fields.within("Attributes").text_map(Names::ENTRIES, ("key", "value"))?;
     Ok(given.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
@@ -161,7 +180,9 @@ fn attributes(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
 
 fn one_attribute(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
     let value = fields.text("AttributeValue")?.unwrap_or_default();
-    Ok([(fields.required("AttributeName")?.into(), value.into())].into())
+    let name = fields.required("AttributeName")?;
+    wording::check_attribute(&name, &value)?;
+    Ok([(name.into(), value.into())].into())
 }
 
 fn write_attributes(answer: &mut Answer, attributes: Attributes) {
@@ -175,22 +196,31 @@ fn write_attributes(answer: &mut Answer, attributes: Attributes) {
     );
 }
 
-fn tags(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
-    let mut tags = Attributes::new();
-    for (key, value) in fields.within("Tags").text_map(Names::MEMBERS, ("Key", "Value"))? {
-        if tags.insert(key.into(), value.into()).is_some() {
-            return Err(invalid("Duplicated keys are not allowed."));
+/// The tags that a request sets or removes. Policies must not see any that it will ignore.
+fn tag_change(operation: &str, fields: Fields<'_, '_>) -> Result<TagChange, Error> {
+    let mut change = TagChange::default();
+    match operation {
+        "CreateTopic" | "TagResource" => {
+            for (key, value) in fields.within("Tags").text_map(Names::MEMBERS, ("Key", "Value"))? {
+                if change.set.insert(key.into(), value.into()).is_some() {
+                    return Err(invalid("Duplicated keys are not allowed."));
+                }
+            }
         }
+        "UntagResource" => {
+            let keys = fields.within("TagKeys").texts(Names::MEMBERS)?;
+            change.removed = keys.into_iter().map(Cow::into_owned).collect();
+        }
+        _ => {}
     }
-    Ok(tags)
+    check_tags(&change)?;
+    Ok(change)
 }
 
-fn untagged(topic: &Topic, fields: Fields<'_, '_>) -> Result<Topic, Error> {
+fn untagged(topic: &Topic, change: &TagChange) -> Topic {
     let mut topic = topic.clone();
-    for key in fields.within("TagKeys").texts(Names::MEMBERS)? {
-        topic.tags.remove(&*key);
-    }
-    Ok(topic)
+    topic.tags.retain(|key, _| !change.removed.contains(key));
+    topic
 }
 
 fn is_set(fields: Fields<'_, '_>, name: &str) -> Result<bool, Error> {
@@ -201,15 +231,14 @@ async fn create_topic(
     actor: &Actor<'_>,
     region: &str,
     fields: Fields<'_, '_>,
+    tags: &TagChange,
 ) -> Result<String, Error> {
     if fields.text("DataProtectionPolicy")?.is_some_and(|policy| !policy.is_empty()) {
         return Err(unsupported("DataProtectionPolicy"));
     }
-    let (name, attributes) = (fields.required("Name")?, attributes(fields)?);
-    if is_fifo(&name) && !attributes.contains_key("FifoTopic") {
-        return Err(invalid("Topic Name Reason: a name with .fifo needs the attribute FifoTopic"));
-    }
-    actor.create_topic(&name, region, &attributes, tags(fields)?).await
+    let (name, attributes) = (present(fields, "Name")?, attributes(fields)?);
+    wording::check_topic_type(is_fifo(&name), &attributes)?;
+    actor.create_topic(&name, region, &attributes, tags.set.clone()).await
 }
 
 async fn topic_attributes(actor: &Actor<'_>, name: &str) -> Result<Attributes, Error> {
@@ -249,10 +278,15 @@ fn remove_permission(topic: &Topic, fields: Fields<'_, '_>) -> Result<Topic, Err
 }
 
 async fn subscribe(actor: &Actor<'_>, name: &str, fields: Fields<'_, '_>) -> Result<String, Error> {
-    let protocol = Protocol::parse(&fields.required("Protocol")?)?;
+    let (protocol, attributes) = (fields.required("Protocol")?, attributes(fields)?);
+    wording::check_protocol(&protocol)?;
+    let protocol = Protocol::parse(&protocol)?;
+    for (name, value) in &attributes {
+        wording::check_attribute(name, value).map_err(among_attributes)?;
+    }
     let (endpoint, wants_arn) =
         (fields.required("Endpoint")?, is_set(fields, "ReturnSubscriptionArn")?);
-    let made = actor.subscribe(name, protocol, &endpoint, &attributes(fields)?).await?;
+    let made = actor.subscribe(name, protocol, &endpoint, &attributes).await?;
     Ok(if wants_arn || made.state.is_active() { made.arn } else { "pending confirmation".into() })
 }
 

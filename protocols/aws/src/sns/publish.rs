@@ -14,13 +14,12 @@ use super::subscription::Protocol;
 use super::topic::{Arn, Topic};
 use super::{EXCHANGE, fifo, invalid};
 use crate::answer::Answer;
-use crate::attributes::{self, TRACE_HEADER, TRACE_HEADER_BYTES_MAX};
+use crate::attributes::{self, TRACE_HEADER};
 use crate::batch;
 use crate::call::Call;
 use crate::error::{Code, Error};
 use crate::head::{Field, uuid, write_field, write_variant};
 use crate::message::{Draft, Message, message_ids, sequence_number, visible};
-use crate::protocol::Names;
 use crate::stats::add;
 use crate::throttle::retry_while_throttled;
 use crate::value::Fields;
@@ -44,12 +43,10 @@ impl<'v> Published<'v> {
         }) {
             return Err(invalid("Subject"));
         }
-        let attributes = attributes::read_of_notification(fields);
         let mut message = Message {
             body: body.ok_or_else(|| invalid("Empty message"))?,
             body_md5: None,
-            attributes: attributes
-                .map_err(|e| Error::new(Code::PARAMETER_VALUE_INVALID, e.message))?,
+            attributes: attributes::read_of_notification(fields)?,
             group: visible(fields, "MessageGroupId")?,
             deduplication_id: visible(fields, "MessageDeduplicationId")?,
             ..Message::default()
@@ -147,8 +144,7 @@ async fn store<'v>(
     topic: &Topic,
     mut messages: Vec<Published<'v>>,
 ) -> Result<Vec<Result<Receipt, Error>>, Error> {
-    let trace = call.headers.text("x-amzn-trace-id");
-    let trace = trace.filter(|header| header.len() <= TRACE_HEADER_BYTES_MAX);
+    let trace = attributes::trace_header_of(call.headers);
     let bytes = messages.iter().map(|m| m.bytes).sum();
     let mut draft = Draft::new(call.env(), EXCHANGE, &topic.key.name, messages.len(), bytes);
     let (ids, sender) = (message_ids(call.env(), messages.len()), call.caller.user.name());
@@ -230,11 +226,11 @@ pub(super) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
     let arn = Arn::parse(&arn, "TopicArn")?;
     let (actor, client) = Actor::of_call(call, Some(arn.account)).await?;
     let topic = actor.topic(Need::Write, arn.topic).await?;
-    let entries = fields.within("PublishBatchRequestEntries").objects(Names::MEMBERS)?;
     let (mut ids, mut messages) = (Vec::new(), Vec::new());
-    for (id, entry) in batch::identified(entries, "PublishBatchRequestEntry")? {
+    for (id, entry) in batch::published(fields)? {
         ids.push(id);
-        messages.push(Published::read(entry, &topic)?);
+        let read = Published::read(entry, &topic);
+        messages.push(read.map_err(|error| super::wording::in_entry(ids.len(), error))?);
     }
     if messages.iter().map(|message| message.bytes).sum::<usize>() > topic.message_bytes_max() {
         let text = "The length of all the messages put together is more than the limit.";

@@ -28,7 +28,8 @@ pub(super) fn route<'r>(
 ) -> Result<Route<'r>, Error> {
     let queue = queue_of(arn).filter(|(_, name)| !name.starts_with(QUEUE_PREFIX));
     let (queue_account, queue) = queue.ok_or_else(|| invalid("SQS endpoint ARN"))?;
-    Ok(Route { topic_account: account, topic, queue_account, queue })
+    let region = arn.split(':').nth(3).unwrap_or_default();
+    Ok(Route { topic_account: account, topic, queue_account, queue, region })
 }
 
 async fn access_of(shared: &Shared, subscription: &Subscription) -> Result<Box<dyn Access>, Error> {

@@ -315,7 +315,7 @@ impl Subscription {
             REDRIVE => dead_letter_target(value).map(drop),
             "DeliveryPolicy" => DeliveryPolicy::of_subscription(value).map(drop),
             "ReplayPolicy" | "SubscriptionRoleArn" => Err("this broker does not support it".into()),
-            _ => return Err(invalid(format!("AttributeName Reason: Unknown attribute {name}"))),
+            _ => return Err(invalid(format!("Unknown attribute {name}"))),
         };
         checked.map(|()| value.to_owned()).map_err(|why| invalid(format!("{name}: {why}")))
     }
@@ -335,8 +335,11 @@ impl Subscription {
         let delivery = self.delivery(topic).map(|policy| policy.shown_for_subscription());
         shown.extend(delivery.map(|text| ("EffectiveDeliveryPolicy", text)));
         shown.extend(self.get(FILTER_POLICY).map(|_| (FILTER_SCOPE, self.scope().name().into())));
-        // The scope is shown only with a policy.
-        let set = self.attributes.clone().into_iter().filter(|(name, _)| name != FILTER_SCOPE);
+        let own = self.get("DeliveryPolicy").and_then(DeliveryPolicy::normalized_for_subscription);
+        shown.extend(own.map(|text| ("DeliveryPolicy", text)));
+        // These two are shown as above, or not at all.
+        let set = self.attributes.clone().into_iter();
+        let set = set.filter(|(name, _)| name != FILTER_SCOPE && name != "DeliveryPolicy");
         shown.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(set).collect()
     }
 }
@@ -348,8 +351,8 @@ pub(super) fn queue_of(arn: &str) -> Option<(&str, &str)> {
 }
 
 fn dead_letter_target(policy: &str) -> Result<String, String> {
-    let policy: serde_json::Value = serde_json::from_str(policy)
-        .map_err(|error| format!("Unable to parse RedrivePolicy as JSON. {error}"))?;
+    let policy: serde_json::Value =
+        serde_json::from_str(policy).map_err(|error| format!("failed to parse JSON. {error}"))?;
     let arn = policy["deadLetterTargetArn"].as_str().filter(|arn| queue_of(arn).is_some());
     Ok(arn.ok_or("deadLetterTargetArn is an invalid arn")?.to_owned())
 }

@@ -14,10 +14,11 @@ use super::metrics::TopicCounts;
 use super::{invalid, new_id};
 use crate::address::is_account;
 use crate::error::{Code, Error};
+use crate::head::parse_uuid;
 use crate::sqs::settings::{FIFO, POLICY, is_fifo};
 
-/// SNS allows 256, but the name is a routing key, and AMQP 0-9-1 has one byte for its length.
-const NAME_BYTES_MAX: usize = 255;
+/// One more than AMQP 0-9-1 can carry in a routing key; its consumers get such a key truncated.
+const NAME_BYTES_MAX: usize = 256;
 
 /// The region of topics that are not created through SNS.
 pub(super) const DEFAULT_REGION: &str = "us-east-1";
@@ -50,6 +51,11 @@ impl<'a> Arn<'a> {
         let parts: Vec<&str> = text.splitn(7, ':').collect();
         let expected = if parameter == "SubscriptionArn" { 7 } else { 6 };
         match parts[..] {
+            ["arn", _, "sns", _, _, _, ..]
+                if expected == 7 && parts.get(6).and_then(|id| parse_uuid(id)).is_none() =>
+            {
+                Err(invalid("SubscriptionId"))
+            }
             ["arn", _, "sns", _, account, topic, ..]
                 if parts.len() == expected && is_account(account) && text.len() <= 512 =>
             {
@@ -206,16 +212,18 @@ impl Topic {
                 let rule = "must be true if the name ends with .fifo, and only then";
                 must(says_fifo == self.is_fifo(), rule).map(|_| String::new())
             }
-            ("ContentBasedDeduplication", _) => {
-                let flag = flag(name, value)?;
-                must(flag.is_empty() || self.is_fifo(), "only FIFO topics have it").map(|_| flag)
+            ("ContentBasedDeduplication", _) if self.is_fifo() || flag(name, value)?.is_empty() => {
+                flag(name, value)
             }
             ("FifoThroughputScope", _) => must(
                 self.is_fifo() && matches!(value, "Topic" | "MessageGroup"),
                 "must be Topic or MessageGroup, on a FIFO topic",
             ),
             ("DisplayName", _) => must(is_line(100), "must be one line of up to 100 characters"),
-            ("SignatureVersion", _) => must(matches!(value, "1" | "2"), "must be 1 or 2"),
+            ("SignatureVersion", _) => {
+                let what = format!("Invalid value '[{value}]'. Must be 1 or 2.");
+                must(matches!(value, "1" | "2"), &what)
+            }
             ("TracingConfig", _) => {
                 must(matches!(value, "PassThrough" | "Active"), "must be PassThrough or Active")
             }
@@ -238,7 +246,7 @@ impl Topic {
                 must(is_line(2_048), "must be one line of up to 2048 characters")
             }
             (_, Some("SuccessFeedbackSampleRate")) => must(is_within(0, 100), "must be 0 to 100"),
-            _ => Err(invalid(format!("AttributeName Reason: Unknown attribute {name}"))),
+            _ => Err(invalid(format!("Unknown attribute {name}"))),
         }
     }
 
@@ -267,7 +275,11 @@ impl Topic {
             ]);
         }
         let shown = shown.into_iter().map(|(name, value)| (name.to_owned(), value));
-        shown.chain(self.attributes.clone()).collect()
+        let mut shown: Attributes = shown.chain(self.attributes.clone()).collect();
+        if let Some((name, text)) = shown.remove_entry("DeliveryPolicy") {
+            shown.extend(DeliveryPolicy::normalized_for_topic(&text).map(|text| (name, text)));
+        }
+        shown
     }
 }
 

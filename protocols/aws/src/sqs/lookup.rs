@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use isthmus_iam::TagChange;
+
 use super::queue::{Naming, Queue};
+use crate::access::Target;
 use crate::address::{Address, url};
 use crate::call::{Account, Call, sees};
 use crate::error::{Code, Error};
@@ -35,15 +38,20 @@ impl Call<'_> {
     ) -> Result<Named, Error> {
         let named = self.find(address).await?;
         if named.queue.policy.is_some() || !self.has_no_policies() {
-            Box::pin(self.check_policies(&named, action)).await?;
+            Box::pin(self.check_policies(&named, action, None)).await?;
         }
         Ok(named)
     }
 
-    async fn check_policies(&self, named: &Named, action: &str) -> Result<(), Error> {
+    async fn check_policies(
+        &self,
+        named: &Named,
+        action: &str,
+        tag_change: Option<&TagChange>,
+    ) -> Result<(), Error> {
         let Named { account, queue } = named;
-        let checked =
-            self.authorize_queue(action, account, &queue.name, queue.policy.as_deref()).await;
+        let target = Target { tag_change, ..Target::queue(&account.id, queue) };
+        let checked = self.authorize("sqs", action, &target).await;
         if checked.is_err() {
             self.check_sees(account, &queue.name).await?;
         }
@@ -76,9 +84,21 @@ impl Call<'_> {
         };
         let given = fields.text("QueueUrl")?;
         let named = self.find(&self.address(given.as_deref())?).await?;
-        let own =
-            self.authorize_queue(self.operation, &named.account, &named.queue.name, None).await;
+        let target = Target { policy: None, ..Target::queue(&named.account.id, &named.queue) };
+        let own = self.authorize("sqs", self.operation, &target).await;
         own.map(|()| named).map_err(|_| refused)
+    }
+
+    /// As [`Call::queue`], for a request that changes the queue's tags.
+    pub(crate) async fn queue_for_tags(
+        &self,
+        fields: Fields<'_, '_>,
+        change: &TagChange,
+    ) -> Result<Named, Error> {
+        let given = fields.text("QueueUrl")?;
+        let named = self.find(&self.address(given.as_deref())?).await?;
+        self.check_policies(&named, self.operation, Some(change)).await?;
+        Ok(named)
     }
 
     /// As [`Call::queue`], and as it is now.

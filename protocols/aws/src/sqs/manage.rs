@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use isthmus_broker::Broker;
 use isthmus_contract::{Command, ManageOp};
+use isthmus_iam::{Kind, Policy};
 use isthmus_model::{
     CommandError, Lifetime, QueueDef, Reply, SharedOptions, Table, TopologyChange, Value,
     attributes,
@@ -17,6 +18,8 @@ use super::lookup::Named;
 use super::queue::Queue;
 use super::queues::all_with_attributes;
 use super::settings::{Given, POLICY, is_fifo, is_name, warn_not_encrypted};
+use super::tags;
+use crate::access::Target;
 use crate::address::Address;
 use crate::answer::Answer;
 use crate::call::{Account, Call, sees};
@@ -33,6 +36,9 @@ const SLICE: usize = 256;
 
 /// How attributes are written in requests and answers.
 const ATTRIBUTES: Names = Names("Attributes", "Attribute");
+
+/// The list of ListDeadLetterSourceQueues, which is there even if it is empty.
+const SOURCE_URLS: &str = "queueUrls";
 
 /// Asks the broker to declare, change or delete.
 pub(crate) async fn change(
@@ -51,6 +57,12 @@ async fn given(
     fields: Fields<'_, '_>,
 ) -> Result<Given, Error> {
     let given = Given::read(is_fifo, fields.text_map(ATTRIBUTES, ("Name", "Value"))?)?;
+    if let Some(text) = given.get(POLICY) {
+        policy::check_format(
+            &call.connection.shared.broker,
+            &Policy::stored(text, Kind::Resource),
+        )?;
+    }
     if let Some(Some(redrive)) = given.redrive()? {
         let text = given.get("RedrivePolicy").unwrap_or_default();
         let refuse = |reason: &str| Err(Error::value(text, "RedrivePolicy", reason));
@@ -103,26 +115,34 @@ pub(crate) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
     let says_fifo = said.iter().any(|(name, value)| name == "FifoQueue" && is_true(value));
     check_name(&name, says_fifo)?;
     let account = call.account(None).await?;
-    call.authorize_queue(call.operation, &account, &name, None).await?;
-    let given = given(call, &account, &name, is_fifo(&name), fields).await?;
-    let tags = crate::sqs::tags::read(fields, Names("tags", "Tag"))?;
-    if !tags.is_empty() {
-        call.authorize_queue("TagQueue", &account, &name, None).await?;
-    }
+    let tags = tags::read(fields, Names("tags", "Tag"))?;
     let queues = &call.connection.shared.queues;
     let exists = match queues.look(&account.client, &account.vhost, &name).await {
         Ok(queue) => Some(queue),
         Err(error) if error.code == Code::QueueDoesNotExist => None,
         Err(error) => return Err(error),
     };
-    if let Some(queue) = exists {
+    let target = Target {
+        // Policies see a new queue with the tags that it will have.
+        tags: Some(exists.as_ref().map_or(&tags.set, |queue| &queue.tags)),
+        tag_change: Some(&tags),
+        ..Target::named(&account.id, &name)
+    };
+    call.authorize("sqs", call.operation, &target).await?;
+    if !tags.set.is_empty() {
+        call.authorize("sqs", "TagQueue", &target).await?;
+    }
+    let given = given(call, &account, &name, is_fifo(&name), fields).await?;
+    if let Some(queue) = &exists {
         call.check_sees(&account, &name).await.map_err(|_| denied(&name))?;
-        call.authorize_queue(call.operation, &account, &name, queue.policy.as_deref()).await?;
-        check_same(call, &account, &queue, &given)?;
+        let target = Target { policy: queue.policy.as_deref(), ..target };
+        call.authorize("sqs", call.operation, &target).await?;
+        check_same(call, &account, queue, &given)?;
     } else {
+        given.check_throughput_limit(None)?;
         let now_s = call.env().now_s().unsigned_abs();
         let mut attributes = given.for_new_queue(is_fifo(&name), now_s)?;
-        attributes.0.extend(tags);
+        attributes.0.extend(tags::as_attributes(&tags));
         let def = QueueDef {
             name: (*name).into(),
             lifetime: Lifetime::Durable,
@@ -170,10 +190,14 @@ pub(crate) async fn set_attributes(
     fields: Fields<'_, '_>,
 ) -> Result<Answer, Error> {
     let Named { account, queue } = match &fields.text_map(ATTRIBUTES, ("Name", "Value"))?[..] {
+        [] => return Err(Error::missing("Attribute.Name")),
         [(name, _)] if name == POLICY => call.queue_for_policy(fields).await?,
         _ => call.queue(fields).await?,
     };
     let given = given(call, &account, &queue.name, queue.is_fifo, fields).await?;
+    given.check_throughput_limit(
+        queue.attributes().get("DeduplicationScope").and_then(Value::as_str),
+    )?;
     let attributes = given.changes(call.env().now_s().unsigned_abs())?;
     let _editing = call.connection.shared.queues.edit(&queue).await;
     set(call, &account, &queue.name, attributes).await?;
@@ -254,7 +278,7 @@ pub(crate) async fn purge(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
 pub(crate) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let prefix = fields.text("QueueNamePrefix")?.unwrap_or_default();
     let account = call.account(None).await?;
-    call.authorize_queue(call.operation, &account, "*", None).await?;
+    call.authorize("sqs", call.operation, &Target::named(&account.id, "*")).await?;
     let shared = &call.connection.shared;
     let names = shared.queues.names.of(&shared.broker, &account.vhost).await;
     let names = names.ok_or(CommandError::NotLeader)?;
@@ -269,7 +293,7 @@ pub(crate) async fn list_sources(call: &Call<'_>, fields: Fields<'_, '_>) -> Res
     let Named { account, queue } = call.queue(fields).await?;
     call.check_sees(&account, &queue.name).await?;
     let sources = sources(&call.connection.shared.broker, &account.vhost, &queue.name).await?;
-    list_of(call, &account, fields, "queueUrls", sources.iter().map(|name| &**name)).await
+    list_of(call, &account, fields, SOURCE_URLS, sources.iter().map(|name| &**name)).await
 }
 
 /// The queues whose dead letters go to the queue called `name`.
@@ -340,6 +364,9 @@ async fn list_of<'n>(
     }
     let mut answer = call.answer(100 * page.len());
     answer.texts(Names(json, "QueueUrl"), page.iter().map(|name| call.url(&account.id, name)));
+    if page.is_empty() && json == SOURCE_URLS {
+        answer.empty_list(json);
+    }
     // Without MaxResults there is one page.
     if are_more && given.is_some() {
         let last = page.last().copied().unwrap_or_default();

@@ -61,8 +61,8 @@ static OPERATIONS: [Operation; 23] = [
     Operation::new("RemovePermission", |c, f| {
         Box::pin(reroute(c, manage::remove_permission(c, f)))
     }),
-    Operation::new("TagQueue", |c, f| Box::pin(tags::tag(c, f))),
-    Operation::new("UntagQueue", |c, f| Box::pin(tags::untag(c, f))),
+    Operation::new("TagQueue", |c, f| Box::pin(reroute(c, tags::tag(c, f)))),
+    Operation::new("UntagQueue", |c, f| Box::pin(reroute(c, tags::untag(c, f)))),
     Operation::new("ListQueueTags", |c, f| Box::pin(tags::list(c, f))),
     Operation::new("StartMessageMoveTask", |c, f| Box::pin(moves::start(c, f))),
     Operation::new("CancelMessageMoveTask", |c, f| Box::pin(moves::cancel(c, f))),

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use isthmus_iam::{Kind, Policy};
+use isthmus_iam::{Kind, Policy, Tags};
 use isthmus_model::{Overflow, QueueDescription, QueueId, Table, Value, attributes};
 use serde_json::json;
 
@@ -53,6 +53,7 @@ pub(crate) struct Queue {
     /// Whether equal messages are looked for in their group alone.
     pub(crate) by_group: bool,
     pub(crate) policy: Option<Arc<Policy>>,
+    pub(crate) tags: Tags,
     description: QueueDescription,
 }
 
@@ -76,6 +77,7 @@ impl Queue {
             by_content: text("ContentBasedDeduplication") == Some("true"),
             by_group: set.get(BY_GROUP) == Some(&Value::Bool(true)),
             policy: text(POLICY).map(|text| Arc::new(Policy::stored(text, Kind::Resource))),
+            tags: super::tags::among(set),
             description,
         }
     }

@@ -32,6 +32,8 @@ pub(crate) struct Queues {
     pub(super) names: SortedNames,
     /// Notified when the access policy of a queue has changed.
     pub(crate) policy_changes: watch::Sender<()>,
+    /// Notified when the tags of a queue have changed.
+    pub(crate) tag_changes: watch::Sender<()>,
 }
 
 /// Queues by name, and when each was asked for.

@@ -17,7 +17,7 @@ use super::handle::{Handle, Sealer};
 use super::lookup::Named;
 use super::queue::{Naming, Queue};
 use crate::answer::Answer;
-use crate::attributes::{self, MESSAGE_ATTRIBUTES, TRACE_HEADER, md5_of_all};
+use crate::attributes::{self, MESSAGE_ATTRIBUTES, TRACE_HEADER, md5_of_all, trim_numbers};
 use crate::body_md5::md5_of;
 use crate::call::{Account, Call};
 use crate::convert;
@@ -213,7 +213,7 @@ async fn take(
         let taking = std::pin::pin!(taking);
         tokio::select! {
             biased;
-            taken = call.while_authorized(account, &queue.name, taking) => taken?,
+            taken = call.while_authorized(account, queue, taking) => taken?,
             // The server stops: the client asks again, somewhere else.
             () = call.connection.closing.clone().requested() => Ok(Taken::default()),
         }
@@ -283,10 +283,11 @@ impl<'w> Writer<'w> {
         {
             let notification = Notification::of(run, at, self.notifications.shared);
             let read = self.notifications.read(&notification, annotations);
-            let (id, message) =
+            let (id, mut message) =
                 read.map_err(|why| Error::new(Code::InternalFailure, why.to_string()))?;
+            trim_numbers(&mut message.attributes);
             answer.id("MessageId", &id);
-            self.write_notification(answer, run, sequence, &notification, &message);
+            self.write_notification(answer, run, sequence, &id, &notification, &message);
             return Ok(());
         }
         let record = &run.batch.records[(run.record + at) as usize];
@@ -303,6 +304,7 @@ impl<'w> Writer<'w> {
         answer: &mut Answer,
         run: &Delivery,
         sequence: Sequence,
+        id: &[u8; 16],
         notification: &Notification<'_>,
         message: &Message<'_>,
     ) {
@@ -310,7 +312,10 @@ impl<'w> Writer<'w> {
         answer.text("Body", &message.body);
         // In a FIFO queue a message without a group is a group of its own.
         let own_group = || self.queue.is_fifo.then(|| uuid(&notification.id).into());
-        self.write_system(answer, run, sequence, |name| match name {
+        // A FIFO topic does not pass its groups on to standard queues.
+        let has_group = || self.queue.is_fifo || notification.text(Field::Topic).is_none();
+        self.write_system(answer, run, sequence, id, |name| match name {
+            "MessageGroupId" if !has_group() => None,
             "MessageGroupId" => message.group.clone().or_else(own_group),
             name => of_head(name, notification.sent_ms, |field| notification.text(field)),
         });
@@ -332,7 +337,7 @@ impl<'w> Writer<'w> {
             Ok(text) if !head.fixed.is_base64 => answer.text("Body", text),
             _ => answer.text("Body", &STANDARD.encode(body)),
         }
-        self.write_system(answer, run, sequence, |name| {
+        self.write_system(answer, run, sequence, &head.fixed.message_id, |name| {
             let own = of_head(name, head.fixed.sent_ms, |field| head.text(field));
             if own.is_some() || !self.queue.is_fifo || name != "MessageGroupId" {
                 return own;
@@ -342,9 +347,10 @@ impl<'w> Writer<'w> {
             Some(named.unwrap_or_else(|| uuid(&head.fixed.message_id)).into())
         });
         if !self.shown.attributes.is_empty() {
-            let all: Vec<Attribute<'_>> = head.attributes().collect();
+            let mut all: Vec<Attribute<'_>> = head.attributes().collect();
+            let is_as_sent = !trim_numbers(&mut all);
             let md5 = head.field(Field::AttributesMd5).and_then(|md5| md5.try_into().ok());
-            self.write_attributes(answer, &all, md5);
+            self.write_attributes(answer, &all, md5.filter(|_| is_as_sent));
         }
     }
 
@@ -372,7 +378,8 @@ impl<'w> Writer<'w> {
         if let Some(url) = reply_to.filter(|_| properties.headers.get(REPLY_URL).is_none()) {
             properties.headers.0.insert(0, (REPLY_URL.to_owned(), Value::String(url)));
         }
-        let id = uuid(&id_of_place(run, sequence));
+        let message_id = id_of_place(run, sequence);
+        let id = uuid(&message_id);
         answer.text("MessageId", &id);
         // The SQS JMS library decodes whatever has this header, also bytes that look like text.
         let jms_type = properties.headers.get(JMS_TYPE).and_then(Value::as_str);
@@ -386,7 +393,7 @@ impl<'w> Writer<'w> {
         let group = convert::group_of(&properties);
         let group = group.or_else(|| self.queue.is_fifo.then_some(&*id));
         let sent_ms = self.now_ms.saturating_sub(run.waited_ms);
-        self.write_system(answer, run, sequence, |name| match name {
+        self.write_system(answer, run, sequence, &message_id, |name| match name {
             "SenderId" => sender.as_deref().map(Cow::Borrowed),
             "SentTimestamp" => Some(sent_ms.to_string().into()),
             "MessageGroupId" => group.map(Cow::Borrowed),
@@ -408,6 +415,7 @@ impl<'w> Writer<'w> {
         answer: &mut Answer,
         run: &Delivery,
         sequence: Sequence,
+        id: &[u8; 16],
         own: impl Fn(&str) -> Option<Cow<'m, str>>,
     ) {
         const NAMES: [&str; 9] = [
@@ -424,6 +432,7 @@ impl<'w> Writer<'w> {
         if self.shown.system.is_empty() {
             return;
         }
+        let last_death = || run.annotations.as_ref()?.deaths.first();
         let asked = NAMES.into_iter().filter(|name| self.shown.shows(name));
         let known = asked.filter_map(|name| {
             let value = match name {
@@ -438,10 +447,10 @@ impl<'w> Writer<'w> {
                     first_ms.max(sent_ms.unwrap_or_default()).to_string().into()
                 }
                 "SequenceNumber" if self.queue.is_fifo => sequence_number(sequence).into(),
-                "DeadLetterQueueSourceArn" => {
-                    let last = run.annotations.as_ref()?.deaths.first()?;
-                    self.naming.arn(&last.queue).into()
-                }
+                "MessageDeduplicationId" if !self.queue.is_fifo => return None,
+                // SQS replaces it, so that a dead letter is nobody's duplicate.
+                "MessageDeduplicationId" if last_death().is_some() => uuid(id).into(),
+                "DeadLetterQueueSourceArn" => self.naming.arn(&last_death()?.queue).into(),
                 // Others may have written what no answer can hold.
                 name => own(name).filter(|value| is_legal(value))?,
             };
@@ -474,7 +483,7 @@ impl<'w> Writer<'w> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::form::{self, Plus};
+    use crate::form;
     use isthmus_aws_mapping::json::Value as Given;
 
     #[test]
@@ -482,7 +491,7 @@ mod tests {
         let json = r#"{"AttributeNames":["SenderId"],"MessageSystemAttributeNames":["All"]}"#;
         let json: Given<'_> = serde_json::from_str(json).expect("JSON");
         let form = "AttributeName.1=SenderId&MessageSystemAttributeName.1=All";
-        let form = form::read(form, Plus::Space).expect("a form");
+        let form = form::read(form).expect("a form");
         for (fields, protocol, is_shown) in
             [(&json, Protocol::Json, true), (&form, Protocol::Query, false)]
         {

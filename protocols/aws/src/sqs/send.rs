@@ -15,6 +15,7 @@ use crate::batch;
 use crate::body_md5::md5_of_each;
 use crate::call::Call;
 use crate::error::{Code, Error};
+use crate::head::{Field, write_field};
 use crate::message::{Draft, Message, Receipt, message_id, message_ids, sequence_number, visible};
 use crate::stats::add;
 use crate::throttle::retry_while_throttled;
@@ -22,6 +23,9 @@ use crate::value::Fields;
 
 /// The largest batch, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The name of a batch's entries in a form.
+const ENTRY: &str = "SendMessageBatchRequestEntry";
 
 /// Why a message of a batch is refused.
 enum Refused {
@@ -113,6 +117,8 @@ impl Receipt {
 struct Outgoing<'q> {
     queue: &'q Queue,
     sender: &'q str,
+    /// The request's X-Ray header.
+    trace: Option<&'q str>,
     draft: Draft,
     each: Vec<EnqueueOptions>,
     receipts: Vec<Receipt>,
@@ -123,13 +129,20 @@ impl<'q> Outgoing<'q> {
     fn new(call: &'q Call<'_>, queue: &'q Queue, count: usize, bytes: usize) -> Outgoing<'q> {
         let draft = Draft::new(call.env(), "", &queue.name, count, bytes);
         let (each, receipts) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        Outgoing { queue, sender: call.caller.user.name(), draft, each, receipts }
+        let trace = attributes::trace_header_of(call.headers);
+        Outgoing { queue, sender: call.caller.user.name(), trace, draft, each, receipts }
     }
 
     fn add(&mut self, message: &Message<'_>, message_id: [u8; 16]) {
         let identity = message.identity(self.queue.by_group, message_id);
         self.each.push(EnqueueOptions { delay_ms: message.delay_s * 1_000, identity });
-        self.receipts.push(self.draft.add(message, message_id, self.sender, |_| {}));
+        // It is not an attribute that the client has sent, so the receipt has no MD5 of it.
+        let trace = self.trace.filter(|_| message.trace_header.is_none());
+        self.receipts.push(self.draft.add(message, message_id, self.sender, |head| {
+            if let Some(trace) = trace {
+                write_field(head, Field::TraceHeader, trace.as_bytes());
+            }
+        }));
     }
 
     /// Stores them. Each has a receipt, or is refused.
@@ -190,13 +203,17 @@ pub(crate) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
 
 /// SendMessageBatch
 pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    let entries = batch::entries(fields, "SendMessageBatchRequestEntry")?;
+    let entries = batch::entries(fields, ENTRY)?;
     let Named { account, queue } = call.queue(fields).await?;
     let mut messages = Vec::with_capacity(entries.len());
     let mut bytes = 0;
-    for (id, entry) in entries {
+    for ((id, entry), number) in entries.into_iter().zip(1_u8..) {
         let message = match Message::read(entry, &queue) {
             Ok(message) => Ok(message),
+            Err(Refused::Alone(error)) if error == Error::missing("MessageBody") => {
+                let text = format!("No Value Found for {ENTRY}.{number}.MessageBody.");
+                Err(Error::new(Code::EmptyValue, text))
+            }
             Err(Refused::Alone(error)) => Err(error),
             Err(Refused::Whole(error)) => return Err(invalid(error.message)),
         };

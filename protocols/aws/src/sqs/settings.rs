@@ -162,6 +162,19 @@ impl Given {
         self.get(SQS_SSE) == Some("true") || self.get(KMS_KEY).is_some_and(|key| !key.is_empty())
     }
 
+    /// Refuses a throughput limit that does not fit the deduplication scope, which is `scope` unless
+    /// one is given.
+    pub(crate) fn check_throughput_limit(&self, scope: Option<&str>) -> Result<(), Error> {
+        const LIMIT: &str = "FifoThroughputLimit";
+        let is_by_group = self.get("DeduplicationScope").or(scope) == Some("messageGroup");
+        if self.get(LIMIT) != Some("perMessageGroupId") || is_by_group {
+            return Ok(());
+        }
+        let reason = " Reason: To set FifoThroughputLimit to perMessageGroupId, the \
+                      DeduplicationScope must be messageGroup.";
+        Err(wrong(LIMIT, reason))
+    }
+
     /// The redrive policy, if one is given: `Some(None)` removes it.
     pub(crate) fn redrive(&self) -> Result<Option<Option<Redrive>>, Error> {
         match self.get(REDRIVE) {

@@ -57,13 +57,16 @@ impl Action {
     }
 
     /// What the client is told.
-    fn result(self, answer: LeaseAnswer, handle: &str) -> Result<(), Error> {
+    fn result(self, answer: LeaseAnswer, handle: &str, is_in_batch: bool) -> Result<(), Error> {
         match (self, answer) {
             (_, LeaseAnswer::Done) | (Action::Delete, LeaseAnswer::Gone) => Ok(()),
-            (Action::Delete, LeaseAnswer::Ended | LeaseAnswer::TakenSince) => {
+            (_, LeaseAnswer::Ended | LeaseAnswer::TakenSince) if is_in_batch => {
+                Err(Error::new(Code::ReceiptHandleIsInvalid, "The receipt handle has expired"))
+            }
+            (_, LeaseAnswer::Ended | LeaseAnswer::TakenSince) => {
                 Err(Error::value(handle, "ReceiptHandle", "The receipt handle has expired."))
             }
-            (Action::Change, _) => Err(Error::value(
+            (Action::Change, LeaseAnswer::Gone) => Err(Error::value(
                 handle,
                 "ReceiptHandle",
                 "Message does not exist or is not available for visibility timeout change.",
@@ -77,12 +80,12 @@ fn visibility(env: &Environment, fields: Fields<'_, '_>, handle: &Handle) -> Res
     let name = "VisibilityTimeout";
     let seconds = fields.number(name)?.ok_or_else(|| Error::missing(name))?;
     if !(0..=VISIBILITY_MAX_S).contains(&seconds) {
-        let reason = "Must be between 0 and 43200, if provided.";
+        let reason = "VisibilityTimeout must be an integer between 0 and 43200.";
         return Err(Error::value(&seconds.to_string(), name, reason));
     }
     let held_s = (env.now_s() - i64::from(handle.received_s)).max(0);
     if held_s + seconds > VISIBILITY_MAX_S {
-        let reason = "Total VisibilityTimeout for the message is beyond the limit [43200 seconds]";
+        let reason = "Total VisibilityTimeout for the message is beyond the limit [43200 seconds].";
         return Err(Error::value(&seconds.to_string(), name, reason));
     }
     Ok(seconds.unsigned_abs())
@@ -116,7 +119,7 @@ async fn one(call: &Call<'_>, fields: Fields<'_, '_>, action: Action) -> Result<
     let handle = handles.into_iter().next().flatten();
     let Request { handle, change } = action.read(call.env(), fields, handle, &queue)?;
     for answer in account.client.change_leases(&queue.name, vec![change]).await? {
-        action.result(answer, &handle)?;
+        action.result(answer, &handle, false)?;
     }
     count(call, action, 1);
     Ok(call.answer(0))
@@ -149,13 +152,20 @@ async fn all(
         let result = request.and_then(|request| {
             // There is an answer for each change.
             let answer = answers.next().unwrap_or(LeaseAnswer::Gone);
-            action.result(answer, &request.handle)
+            action.result(answer, &request.handle, true)
         });
         results.push((id, result));
     }
-    count(call, action, results.iter().filter(|(_, result)| result.is_ok()).count());
+    let succeeded = results.iter().filter(|(_, result)| result.is_ok()).count();
+    count(call, action, succeeded);
     let mut answer = call.answer(32 * results.len());
     batch::write(&mut answer, result, &results, |_, ()| {});
+    // Unlike SendMessageBatch, these operations have both lists in their response.
+    if succeeded == results.len() {
+        answer.empty_list("Failed");
+    } else if succeeded == 0 {
+        answer.empty_list("Successful");
+    }
     Ok(answer)
 }
 

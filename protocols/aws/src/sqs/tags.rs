@@ -1,10 +1,10 @@
 //! Tags of queues. Each is an attribute of its own: whoever sets one leaves the others alone.
 
+use isthmus_iam::{TagChange, Tags};
 use isthmus_model::{Table, Value};
 
 use super::lookup::Named;
 use super::manage::set;
-use super::queue::Queue;
 use crate::answer::Answer;
 use crate::call::Call;
 use crate::error::{Code, Error};
@@ -17,28 +17,30 @@ const PREFIX: &str = "Tag.";
 /// Tags of a queue at the most.
 const TAGS_MAX: usize = 50;
 
-/// Reads tags that are to be set, as attributes.
-pub(crate) fn read(fields: Fields<'_, '_>, names: Names) -> Result<Vec<(String, Value)>, Error> {
+/// Reads tags that are to be set.
+pub(crate) fn read(fields: Fields<'_, '_>, names: Names) -> Result<TagChange, Error> {
     let given = fields.text_map(names, ("Key", "Value"))?;
     check_count(given.len())?;
-    let mut tags: Vec<(String, Value)> = Vec::with_capacity(given.len());
+    let mut change = TagChange::default();
     for (key, value) in given {
-        if key.is_empty() || key.chars().count() > 128 || value.chars().count() > 256 {
-            let text = format!(
-                "Tag key {key} or its value is invalid: a key has 1 to 128 characters, and a value \
-                 256 at the most."
-            );
-            return Err(Error::new(Code::InvalidParameterValue, text));
+        check_key(&key)?;
+        if value.chars().count() > 256 {
+            return Err(invalid("Tag values must be between 0 and 256 characters in length."));
         }
-        let name = attribute(&key);
-        tags.retain(|(known, _)| *known != name);
-        tags.push((name, Value::String(value.into_owned())));
+        change.set.insert(key.into_owned(), value.into_owned());
     }
-    Ok(tags)
+    Ok(change)
 }
 
-fn attribute(key: &str) -> String {
-    format!("{PREFIX}{key}")
+fn invalid(text: &'static str) -> Error {
+    Error::new(Code::InvalidParameterValue, text)
+}
+
+fn check_key(key: &str) -> Result<(), Error> {
+    if (1..=128).contains(&key.chars().count()) {
+        return Ok(());
+    }
+    Err(invalid("Tag keys must be between 1 and 128 characters in length."))
 }
 
 fn check_count(count: usize) -> Result<(), Error> {
@@ -49,39 +51,58 @@ fn check_count(count: usize) -> Result<(), Error> {
     Err(Error::new(Code::InvalidParameterValue, text))
 }
 
-/// The key and the value of a tag; `None` for other attributes.
-fn tag_of((name, value): &(String, Value)) -> Option<(&str, &str)> {
-    Some((name.strip_prefix(PREFIX)?, value.as_str()?))
+/// The changes of attributes that set and remove these tags.
+pub(crate) fn as_attributes(change: &TagChange) -> impl Iterator<Item = (String, Value)> {
+    let set = change.set.iter().map(|(key, value)| (key, Value::String(value.clone())));
+    let removed = change.removed.iter().map(|key| (key, Value::Null));
+    set.chain(removed).map(|(key, value)| (format!("{PREFIX}{key}"), value))
 }
 
-/// The tags of a queue.
-fn tags_of(queue: &Queue) -> impl Iterator<Item = (&str, &str)> {
-    queue.attributes().0.iter().filter_map(tag_of)
+/// The tags among the attributes of a queue.
+pub(crate) fn among(attributes: &Table) -> Tags {
+    let tag = |(name, value): &(String, Value)| {
+        Some((name.strip_prefix(PREFIX)?.to_owned(), value.as_str()?.to_owned()))
+    };
+    attributes.0.iter().filter_map(tag).collect()
 }
 
 /// TagQueue
 pub(crate) async fn tag(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    let new = read(fields, Names("Tags", "Tag"))?;
-    if new.is_empty() {
+    let change = read(fields, Names("Tags", "Tag"))?;
+    if change.set.is_empty() {
         return Err(Error::missing("Tags"));
     }
-    let _editing = call.connection.shared.queues.edit(&call.queue(fields).await?.queue).await;
-    let Named { account, queue } = call.queue_now(fields).await?;
-    let stays = |key: &str| new.iter().all(|(name, _)| name.strip_prefix(PREFIX) != Some(key));
-    check_count(new.len() + tags_of(&queue).filter(|(key, _)| stays(key)).count())?;
-    set(call, &account, &queue.name, Table(new)).await?;
-    Ok(call.answer(0))
+    apply(call, fields, &change).await
 }
 
 /// UntagQueue
 pub(crate) async fn untag(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let keys = fields.texts(Names("TagKeys", "TagKey"))?;
-    let Named { account, queue } = call.queue_now(fields).await?;
-    let goes = |key: &str| keys.iter().any(|other| **other == *key);
-    let gone = tags_of(&queue).filter(|(key, _)| goes(key));
-    let gone = gone.map(|(key, _)| (attribute(key), Value::Null)).collect();
-    set(call, &account, &queue.name, Table(gone)).await?;
-    Ok(call.answer(0))
+    if keys.is_empty() {
+        return Err(Error::missing("TagKeys"));
+    }
+    check_count(keys.len())?;
+    keys.iter().try_for_each(|key| check_key(key))?;
+    let removed = keys.into_iter().map(Into::into).collect();
+    apply(call, fields, &TagChange { removed, ..TagChange::default() }).await
+}
+
+async fn apply(
+    call: &Call<'_>,
+    fields: Fields<'_, '_>,
+    change: &TagChange,
+) -> Result<Answer, Error> {
+    let queues = &call.connection.shared.queues;
+    let Named { account, queue } = call.queue_for_tags(fields, change).await?;
+    let _editing = queues.edit(&queue).await;
+    if !change.set.is_empty() {
+        let queue = queues.look(&account.client, &account.vhost, &queue.name).await?;
+        let kept = queue.tags.keys().filter(|key| !change.set.contains_key(*key));
+        check_count(change.set.len() + kept.count())?;
+    }
+    let result = set(call, &account, &queue.name, Table(as_attributes(change).collect())).await;
+    queues.tag_changes.send_replace(());
+    result.map(|()| call.answer(0))
 }
 
 /// ListQueueTags
@@ -89,7 +110,7 @@ pub(crate) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answ
     let Named { account, queue } = call.queue_now(fields).await?;
     call.check_sees(&account, &queue.name).await?;
     let mut answer = call.answer(256);
-    answer.map(Names("Tags", "Tag"), ("Key", "Value"), tags_of(&queue), |answer, name, value| {
+    answer.map(Names("Tags", "Tag"), ("Key", "Value"), &queue.tags, |answer, name, value| {
         answer.text(name, value);
     });
     Ok(answer)

@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_auth::{FormError, iam};
-use isthmus_broker::Settings;
+use isthmus_broker::{FORMAT_4, Settings};
 use isthmus_definitions::objects::iam::all;
 use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKey, SettingKind, Table};
@@ -62,6 +62,9 @@ pub(super) async fn get(
 fn checked(api: &Api, key: &SettingKey, given: &Value) -> Result<Table, ApiError> {
     let directory = api.directory.load();
     let table = valid(iam::table(key, given, &directory))?;
+    if api.broker()?.format().in_use < FORMAT_4 {
+        iam::check_before_format_4(&table)?;
+    }
     match owner(key, &table).filter(|user| directory.user(user).is_none()) {
         Some(user) => Err(ApiError::Invalid(format!("there is no user '{user}'"))),
         None => Ok(table),

@@ -1,15 +1,15 @@
 //! The `Condition` of a statement.
 
 use std::cmp::Ordering;
-use std::net::IpAddr;
 
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
+use crate::deployment::Network;
 use crate::json::each;
+use crate::key::{Selector, Type};
 use crate::pattern::{ArnPattern, Pattern, Syntax, arn};
-use crate::request::Type;
 use crate::{Key, Request};
 
 /// Whether a request's value is as wanted, given how it compares with the policy's.
@@ -71,13 +71,15 @@ impl Operator {
                     Pattern::parse(text, syntax).map(Test::Text)
                 }
             }
-            (Operator::Arn, Type::Arn) => ArnPattern::parse(text, syntax).map(Test::Arn),
-            (Operator::Bool, Type::Bool) => flag().map(Test::Bool),
-            (Operator::Null, _) => flag().map(Test::Missing),
-            (Operator::Address, Type::Address) => {
-                network(text).ok_or_else(|| not("an address or a network like 10.0.0.0/8"))
+            (Operator::Arn, Type::Arn | Type::Tag) => {
+                ArnPattern::parse(text, syntax).map(Test::Arn)
             }
-            (Operator::Number(comparison), Type::Time | Type::Text) => {
+            (Operator::Bool, Type::Bool | Type::Tag) => flag().map(Test::Bool),
+            (Operator::Null, _) => flag().map(Test::Missing),
+            (Operator::Address, Type::Address) => Network::parse(text)
+                .map(Test::Network)
+                .ok_or_else(|| not("an address or a network like 10.0.0.0/8")),
+            (Operator::Number(comparison), Type::Time | Type::Text | Type::Tag) => {
                 Ok(Test::Number(comparison, number(text).ok_or_else(|| not("a number"))?))
             }
             (Operator::Date(comparison), Type::Time) => {
@@ -103,21 +105,13 @@ fn date(text: &str) -> Option<f64> {
     Some(time.unix_timestamp() as f64)
 }
 
-fn network(text: &str) -> Option<Test> {
-    let (address, prefix) = text.split_once('/').map_or((text, None), |(a, p)| (a, Some(p)));
-    let address: IpAddr = address.parse().ok()?;
-    let bits = if address.is_ipv4() { 32 } else { 128 };
-    let prefix = prefix.map_or(Some(bits), |prefix| prefix.parse().ok())?;
-    (prefix <= bits).then_some(Test::Network(address, prefix))
-}
-
 /// The comparison with one value.
 #[derive(Clone, Debug)]
 enum Test {
     Text(Pattern),
     Arn(ArnPattern),
     Bool(bool),
-    Network(IpAddr, u32),
+    Network(Network),
     Number(Comparison, f64),
     Missing(bool),
 }
@@ -132,15 +126,7 @@ impl Test {
             Test::Number(comparison, limit) => {
                 number(value).and_then(|value| value.partial_cmp(limit)).is_some_and(comparison)
             }
-            Test::Network(network, prefix) => match (network, value.parse()) {
-                (IpAddr::V4(a), Ok(IpAddr::V4(b))) => {
-                    (a.to_bits() ^ b.to_bits()).leading_zeros() >= *prefix
-                }
-                (IpAddr::V6(a), Ok(IpAddr::V6(b))) => {
-                    (a.to_bits() ^ b.to_bits()).leading_zeros() >= *prefix
-                }
-                _ => false,
-            },
+            Test::Network(network) => value.parse().is_ok_and(|address| network.contains(address)),
         }
     }
 }
@@ -148,7 +134,9 @@ impl Test {
 /// One key under one operator. A statement applies if all of its conditions hold.
 #[derive(Clone, Debug)]
 pub(crate) struct Condition {
-    key: Key,
+    key: Selector,
+    /// `true` for `ForAllValues`, `false` for `ForAnyValue`.
+    for_all: Option<bool>,
     /// One must pass, or none if the operator is negated.
     tests: Vec<Test>,
     is_negated: bool,
@@ -171,7 +159,6 @@ impl Condition {
     }
 
     fn parse(name: &str, key: &str, values: &Value, syntax: Syntax) -> Result<Condition, String> {
-        // No key has several values, so these qualifiers matter only where it has none.
         let (for_all, name) = match name.split_once(':') {
             Some(("ForAllValues", rest)) => (Some(true), rest),
             Some(("ForAnyValue", rest)) => (Some(false), rest),
@@ -182,19 +169,36 @@ impl Condition {
             "this operator is not supported; use those for String, Arn, Numeric, Date, Bool, \
              IpAddress and Null",
         )?;
-        let (key, kind) = Key::parse(key)?;
-        let tests = each(values, |text| operator.test(text, kind, syntax))?;
+        let key = Selector::parse(key)?;
+        let tests = each(values, |text| operator.test(text, key.kind, syntax))?;
         let wants_none = tests.iter().any(|test| matches!(test, Test::Missing(true)));
         let holds_without_key = optional.is_some() || for_all.unwrap_or(is_negated || wants_none);
-        Ok(Condition { key, tests, is_negated, holds_without_key })
+        Ok(Condition { key, for_all, tests, is_negated, holds_without_key })
     }
 
     pub(crate) fn holds(&self, request: &Request<'_>) -> bool {
-        let Some(value) = request.value(self.key) else { return self.holds_without_key };
-        self.tests.iter().any(|test| test.passes(&value, request)) != self.is_negated
+        let mut values = request.values(&self.key).peekable();
+        if values.peek().is_none() {
+            return self.holds_without_key;
+        }
+        let mut found = values.map(|value| self.tests.iter().any(|t| t.passes(&value, request)));
+        match self.for_all {
+            Some(true) => found.all(|is_found| is_found != self.is_negated),
+            Some(false) => found.any(|is_found| is_found != self.is_negated),
+            None => found.any(|is_found| is_found) != self.is_negated,
+        }
+    }
+
+    pub(crate) fn needs_format_4(&self) -> bool {
+        self.key.needs_format_4
+            || self.tests.iter().any(|test| match test {
+                Test::Text(pattern) => pattern.needs_format_4(),
+                Test::Arn(pattern) => pattern.needs_format_4(),
+                Test::Bool(_) | Test::Network(_) | Test::Number(..) | Test::Missing(_) => false,
+            })
     }
 
     pub(crate) fn depends_on_time(&self) -> bool {
-        matches!(self.key, Key::CurrentTime | Key::EpochTime)
+        matches!(self.key.key, Key::CurrentTime | Key::EpochTime)
     }
 }

@@ -10,7 +10,9 @@
 mod action;
 mod condition;
 mod decision;
+mod deployment;
 mod json;
+mod key;
 mod pattern;
 mod policy;
 mod principal;
@@ -19,10 +21,12 @@ mod request;
 use std::sync::Arc;
 
 pub use decision::{Decision, Policies};
+pub use deployment::{Deployment, Organization, VpcEndpoint};
 pub use json::check_unique_names;
+pub use key::Key;
 pub use policy::{Kind, Policy, PolicyError};
 pub use principal::{Principal, is_account, is_name};
-pub use request::{Key, Request};
+pub use request::{Context, Request, TagChange, Tags, session_id};
 
 /// The policies of a user.
 #[derive(Debug, Default)]
@@ -31,6 +35,8 @@ pub struct Identity {
     pub home: Option<Arc<str>>,
     /// If this is empty, only resource policies can allow the user anything.
     pub policies: Vec<Policy>,
+    /// The values of `aws:PrincipalTag`.
+    pub tags: Tags,
 }
 
 /// A set of rights that users can assume for a limited time.
@@ -47,4 +53,6 @@ pub struct Role {
     pub user: Option<Arc<str>>,
     /// The longest session, in seconds.
     pub session_s_max: i64,
+    /// The values of `aws:PrincipalTag` in its sessions.
+    pub tags: Tags,
 }

@@ -1,7 +1,7 @@
 //! Texts and ARNs with wildcards and policy variables.
 
-use crate::request::Type;
-use crate::{Key, Request, is_account};
+use crate::Request;
+use crate::key::{Selector, Type};
 
 /// How a pattern is read.
 #[derive(Clone, Copy, Debug)]
@@ -13,14 +13,21 @@ pub(crate) struct Syntax {
     pub(crate) ignores_case: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Token {
     Char(char),
     /// `?`
     One,
     /// `*`
     Any,
-    Variable(Key),
+    Variable(Box<Variable>),
+}
+
+/// Like `${aws:PrincipalTag/team, 'none'}`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Variable {
+    key: Selector,
+    default: Option<String>,
 }
 
 /// A pattern for a whole text.
@@ -63,11 +70,13 @@ impl Pattern {
         }
         let (mut tokens, mut inserted) = (Vec::new(), 0);
         for token in &self.tokens {
-            let Token::Variable(key) = token else {
-                tokens.push(*token);
+            let Token::Variable(variable) = token else {
+                tokens.push(token.clone());
                 continue;
             };
-            let Some(value) = request.value(*key) else { return false };
+            let default = || variable.default.as_deref().map(Into::into);
+            let value = request.values(&variable.key).next().or_else(default);
+            let Some(value) = value else { return false };
             inserted += value.chars().count();
             if inserted > text.len() {
                 return false;
@@ -76,6 +85,12 @@ impl Pattern {
             tokens.extend(value.chars().map(Token::Char));
         }
         Pattern { tokens, ignores_case: self.ignores_case }.matches_plain(text)
+    }
+
+    pub(crate) fn needs_format_4(&self) -> bool {
+        self.tokens.iter().any(|token| {
+            matches!(token, Token::Variable(v) if v.key.needs_format_4 || v.default.is_some())
+        })
     }
 
     /// Whether `text` matches a pattern without variables. Only the last `*` is ever retried, so
@@ -110,11 +125,26 @@ fn variable(name: &str) -> Result<Token, String> {
         "*" => Ok(Token::Char('*')),
         "?" => Ok(Token::Char('?')),
         "$" => Ok(Token::Char('$')),
-        name => match Key::parse(name)? {
-            (key, Type::Text) => Ok(Token::Variable(key)),
-            _ => Err(format!("the key \"{name}\" cannot be used as a variable")),
-        },
+        text => {
+            let parts = text.strip_suffix('\'').and_then(|text| text.split_once(", '"));
+            let (name, default) = parts.map_or((text, None), |(name, d)| (name, Some(d.into())));
+            let key = Selector::parse(name)?;
+            if !matches!(key.kind, Type::Text | Type::Tag) {
+                return Err(format!("the key \"{name}\" cannot be used as a variable"));
+            }
+            Ok(Token::Variable(Box::new(Variable { key, default })))
+        }
     }
+}
+
+/// Whether a part of an ARN can match an account number, or is empty.
+fn is_account_pattern(part: &[Token]) -> bool {
+    let is_digit = |token: &Token| matches!(token, Token::Char(char) if char.is_ascii_digit());
+    let is_letter = |token: &Token| matches!(token, Token::Char(char) if char.is_alphabetic());
+    let has_wildcard = part.iter().any(|token| matches!(token, Token::One | Token::Any));
+    matches!(part, [] | [Token::Variable(_), ..])
+        || part.len() == 12 && part.iter().all(is_digit)
+        || has_wildcard && !part.iter().any(is_letter)
 }
 
 /// The parts of an ARN that are compared: service, account and resource.
@@ -128,34 +158,38 @@ pub(crate) fn arn(text: &str) -> Option<Arn<'_>> {
 
 /// A pattern for each part of an [`Arn`].
 #[derive(Clone, Debug)]
-pub(crate) struct ArnPattern([Pattern; 3]);
+pub(crate) struct ArnPattern {
+    parts: [Pattern; 3],
+    needs_format_4: bool,
+}
 
 impl ArnPattern {
     pub(crate) fn parse(text: &str, syntax: Syntax) -> Result<ArnPattern, String> {
         // The names of variables have colons, so the text is split after they were read.
-        let Pattern { tokens, ignores_case } = Pattern::parse(text, syntax)?;
+        let whole = Pattern::parse(text, syntax)?;
+        let needs_format_4 = whole.needs_format_4();
+        let Pattern { tokens, ignores_case } = whole;
         let parts: Vec<&[Token]> = tokens.splitn(6, |token| *token == Token::Char(':')).collect();
         // A wildcard at the end also stands for the parts that are missing.
         let is_whole = parts.len() == 6 || tokens.last() == Some(&Token::Any);
-        let is_number = |account: &str| {
-            account.is_empty()
-                || is_account(account)
-                || account.starts_with("${")
-                || account.contains(['*', '?']) && !account.contains(char::is_alphabetic)
-        };
-        let has_account = text.split(':').nth(4).is_none_or(is_number);
+        let has_account = parts.get(4).is_none_or(|part| is_account_pattern(part));
         if !(is_whole && has_account && (text == "*" || text.starts_with("arn:"))) {
             return Err(format!(
                 "\"{text}\" must be * or an ARN like arn:aws:sqs:*:123456789012:orders"
             ));
         }
-        Ok(ArnPattern([2, 4, 5].map(|at| {
+        let parts = [2, 4, 5].map(|at| {
             let tokens = parts.get(at).map_or_else(|| vec![Token::Any], |part| part.to_vec());
             Pattern { tokens, ignores_case }
-        })))
+        });
+        Ok(ArnPattern { parts, needs_format_4 })
+    }
+
+    pub(crate) fn needs_format_4(&self) -> bool {
+        self.needs_format_4
     }
 
     pub(crate) fn matches(&self, arn: Arn<'_>, request: &Request<'_>) -> bool {
-        self.0.iter().zip(arn).all(|(pattern, part)| pattern.matches(part, request))
+        self.parts.iter().zip(arn).all(|(pattern, part)| pattern.matches(part, request))
     }
 }

@@ -42,7 +42,10 @@ pub struct PolicyError(String);
 
 /// A parsed policy.
 #[derive(Clone, Debug)]
-pub struct Policy(Vec<Statement>);
+pub struct Policy {
+    statements: Vec<Statement>,
+    needs_format_4: bool,
+}
 
 /// The value of a member like `Action`, or of its opposite like `NotAction`.
 #[derive(Clone, Debug)]
@@ -129,6 +132,11 @@ impl Statement {
         })
     }
 
+    fn needs_format_4(&self) -> bool {
+        self.resources.items.iter().any(ArnPattern::needs_format_4)
+            || self.conditions.iter().any(Condition::needs_format_4)
+    }
+
     /// Whether it applies to `request`, and how closely it names the principal.
     fn applies(&self, request: &Request<'_>) -> Match {
         let arn = [request.resource_service(), request.account, request.resource];
@@ -156,31 +164,41 @@ impl Policy {
     /// # Errors
     /// If it is malformed or too large, or has anything that would not be enforced.
     pub fn parse(text: &str, kind: Kind) -> Result<Policy, PolicyError> {
-        statements(text, kind).map(Policy).map_err(PolicyError)
+        read_policy(text, kind).map_err(PolicyError)
     }
 
     /// Reads a policy that was checked when it was stored. One that this release cannot read,
     /// because a later release wrote it, denies everything.
     pub fn stored(text: &str, kind: Kind) -> Policy {
-        Policy::parse(text, kind).unwrap_or_else(|_| Policy(vec![Statement::DENY_ALL]))
+        let deny_all = |_| Policy { statements: vec![Statement::DENY_ALL], needs_format_4: false };
+        Policy::parse(text, kind).unwrap_or_else(deny_all)
+    }
+
+    /// Whether releases before data format 4 cannot read it. If one of them led, the policy would
+    /// deny everything.
+    pub fn needs_format_4(&self) -> bool {
+        self.needs_format_4
     }
 
     /// Whether its answer to the same request can change as time passes.
     pub fn depends_on_time(&self) -> bool {
-        self.0.iter().flat_map(|statement| &statement.conditions).any(Condition::depends_on_time)
+        self.statements
+            .iter()
+            .flat_map(|statement| &statement.conditions)
+            .any(Condition::depends_on_time)
     }
 
     pub(crate) fn denies(&self, request: &Request<'_>) -> bool {
-        self.0.iter().any(|statement| statement.denies && statement.applies(request) != Match::None)
+        self.statements.iter().any(|each| each.denies && each.applies(request) != Match::None)
     }
 
     pub(crate) fn allows(&self, request: &Request<'_>) -> Match {
-        let allowing = self.0.iter().filter(|statement| !statement.denies);
+        let allowing = self.statements.iter().filter(|statement| !statement.denies);
         allowing.map(|statement| statement.applies(request)).max().unwrap_or(Match::None)
     }
 }
 
-fn statements(text: &str, kind: Kind) -> Result<Vec<Statement>, String> {
+fn read_policy(text: &str, kind: Kind) -> Result<Policy, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("the policy has {} bytes; the limit is {BYTES_MAX}", text.len()));
     }
@@ -196,6 +214,13 @@ fn statements(text: &str, kind: Kind) -> Result<Vec<Statement>, String> {
     let read = |(value, number)| {
         Statement::parse(value, kind, syntax).map_err(|why| format!("statement {number}: {why}"))
     };
-    let all = items(members.get("Statement").ok_or("Statement is missing")?);
-    all.iter().zip(1_usize..).map(read).collect()
+    let Some(all) = members.get("Statement") else {
+        // SQS itself writes such policies.
+        let empty = Policy { statements: Vec::new(), needs_format_4: true };
+        return (kind == Kind::Resource).then_some(empty).ok_or("Statement is missing".into());
+    };
+    let statements: Vec<_> =
+        items(all).iter().zip(1_usize..).map(read).collect::<Result<_, _>>()?;
+    let needs_format_4 = statements.iter().any(Statement::needs_format_4);
+    Ok(Policy { statements, needs_format_4 })
 }

@@ -52,6 +52,17 @@ impl<'p> Principal<'p> {
             Principal::Anonymous | Principal::Service(_) => None,
         }
     }
+
+    /// The ARN of a user, or of a session's role.
+    pub fn arn(self) -> Option<String> {
+        match self {
+            Principal::User { .. } => Some(self.to_string()),
+            Principal::Role { account, name, .. } => {
+                Some(format!("arn:aws:iam::{account}:role/{name}"))
+            }
+            Principal::Anonymous | Principal::Service(_) => None,
+        }
+    }
 }
 
 impl fmt::Display for Principal<'_> {

@@ -1,6 +1,11 @@
 //! The evaluator against the tables in `cases`, and its properties on policies made of their rows.
 
-use isthmus_iam::{Decision, Key, Kind, Policies, Policy, Principal, Request};
+use std::sync::LazyLock;
+
+use isthmus_iam::{
+    Context, Decision, Deployment, Key, Kind, Organization, Policies, Policy, Principal, Request,
+    TagChange, Tags, VpcEndpoint,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -12,6 +17,21 @@ const REFUSALS: &str = include_str!("cases/refusals.txt");
 
 const A: &str = "111111111111";
 const B: &str = "222222222222";
+
+fn tags<const N: usize>(pairs: [(&str, &str); N]) -> Tags {
+    pairs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+static OF_ANNA: LazyLock<Tags> = LazyLock::new(|| tags([("team", "blue")]));
+static OF_QUEUE: LazyLock<Tags> = LazyLock::new(|| tags([("Team", "blue"), ("size", "5")]));
+static TAG_CHANGE: LazyLock<TagChange> = LazyLock::new(|| TagChange {
+    set: tags([("team", "red"), ("stage", "test")]),
+    removed: vec!["old".to_owned()],
+});
+static DEPLOYMENT: LazyLock<Deployment> = LazyLock::new(|| Deployment {
+    organization: Some("o-1/r-2/ou-3".parse().expect("a path")),
+    vpc_endpoints: vec!["10.0.0.0/8=vpc-1/vpce-1".parse().expect("an endpoint")],
+});
 
 fn rows(table: &str) -> impl Iterator<Item = [&str; 3]> {
     table.lines().filter(|line| !line.starts_with('#')).map(|line| {
@@ -43,6 +63,15 @@ fn request(changes: &str) -> Request<'_> {
         address: given("ip=").unwrap_or("10.1.2.3").parse().ok().filter(|_| who != "sns"),
         is_secure: given("tls=").is_some(),
         keys: if who == "sns" { of_topic } else { &[] },
+        context: Context {
+            deployment: given("org=").map(|_| &*DEPLOYMENT),
+            region: Some("eu-west-1"),
+            role_created_ms: Some(1),
+            principal_tags: (who == "anna").then(|| &*OF_ANNA),
+            resource_tags: Some(&OF_QUEUE),
+            tag_change: given("tags=").map(|_| &*TAG_CHANGE),
+            ..Context::default()
+        },
     }
 }
 
@@ -137,6 +166,32 @@ fn what_is_not_understood_is_refused_and_denies_everything_if_stored() {
         let stored = Policy::stored(&text, kind);
         let policies = Policies { resource: Some(&stored), ..Policies::default() };
         assert_eq!(policies.decide(&request("")), Decision::Denied("resource-based"));
+    }
+}
+
+#[test]
+fn policies_that_older_releases_refuse_need_format_4() {
+    let needs = |text: &str| Policy::parse(text, Kind::Resource).expect(text).needs_format_4();
+    assert!(needs(r#"{"Id":"default"}"#));
+    for (cell, expected) in [
+        (r#"StringEquals aws:SourceAccount "${aws:username}""#, false),
+        (r#"StringEquals aws:SourceVpce "x""#, true),
+        (r#"StringEquals aws:username "${aws:PrincipalTag/a}""#, true),
+        (r#"ArnLike aws:SourceArn "arn:aws:sns:*:*:${aws:PrincipalTag/a}""#, true),
+        (r#""Resource":"arn:aws:sqs:${aws:RequestedRegion}:*:*""#, true),
+        (r#""Resource":"arn:aws:sqs:*:*:${aws:username, 'a'}""#, true),
+    ] {
+        assert_eq!(needs(&document(&[statement("Allow", cell)])), expected, "{cell}");
+    }
+}
+
+#[test]
+fn malformed_organizations_and_endpoints_are_refused() {
+    for text in ["", "a1b2", "o-", "o-1/ou-3", "o-1//", "o-1/r-2/*"] {
+        assert!(text.parse::<Organization>().is_err(), "{text}");
+    }
+    for text in ["10.0.0.0/8", "10.0.0.0/33=vpc-1/vpce-1", "::/0=vpce-1/vpc-1", "::/0=vpc-1"] {
+        assert!(text.parse::<VpcEndpoint>().is_err(), "{text}");
     }
 }
 

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 pub use isthmus_iam::{Identity, Role};
-use isthmus_iam::{Kind, Policy, check_unique_names, is_name};
-use isthmus_model::{SettingKey, SettingKind, Table, Value};
+use isthmus_iam::{Kind, Policy, Tags, check_unique_names, is_name};
+use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, Table, Value};
 use serde_json::{Value as Json, json};
 
 use crate::key_ring::now_ms;
@@ -14,6 +14,7 @@ use crate::user::{entry, text};
 use crate::{Directory, FormError};
 
 const POLICIES: &str = "policies";
+const TAGS: &str = "tags";
 const TRUST: &str = "trust_policy";
 const DURATION: &str = "max_session_duration";
 const CREATED: &str = "created_at";
@@ -21,25 +22,35 @@ const CREATED: &str = "created_at";
 /// Policies of one user or role. All of them are evaluated for each request.
 const POLICIES_MAX: usize = 20;
 
+const TAGS_MAX: usize = 50;
+
 /// The longest session of a role that sets no other limit, in seconds.
 const DURATION_DEFAULT_S: i64 = 3_600;
 
-/// The names and texts of the policies in a setting.
-fn texts(table: &Table) -> impl Iterator<Item = (&str, &str)> {
-    let policies = match table.get(POLICIES) {
-        Some(Value::Map(policies)) => &policies.0[..],
+/// The names and texts of the policies or tags in a setting.
+fn texts<'t>(table: &'t Table, field: &str) -> impl Iterator<Item = (&'t str, &'t str)> + use<'t> {
+    let entries = match table.get(field) {
+        Some(Value::Map(entries)) => &entries.0[..],
         _ => &[],
     };
-    policies.iter().map(|(name, text)| (name.as_str(), text.as_str().unwrap_or_default()))
+    entries.iter().map(|(name, text)| (name.as_str(), text.as_str().unwrap_or_default()))
 }
 
 fn policies(table: &Table) -> Vec<Policy> {
-    texts(table).map(|(_, text)| Policy::stored(text, Kind::Identity)).collect()
+    texts(table, POLICIES).map(|(_, text)| Policy::stored(text, Kind::Identity)).collect()
+}
+
+fn tags(table: &Table) -> Tags {
+    texts(table, TAGS).map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
 }
 
 /// Reads a user's setting. It never fails, because without the setting the user could do more.
 pub(crate) fn identity(table: &Table) -> Identity {
-    Identity { home: text(table, "vhost").ok().map(Arc::from), policies: policies(table) }
+    Identity {
+        home: text(table, "vhost").ok().map(Arc::from),
+        policies: policies(table),
+        tags: tags(table),
+    }
 }
 
 pub(crate) fn role(table: &Table) -> Result<Role, FormError> {
@@ -50,6 +61,7 @@ pub(crate) fn role(table: &Table) -> Result<Role, FormError> {
         policies: policies(table),
         user: text(table, "user").ok().map(Arc::from),
         session_s_max: number(DURATION).unwrap_or(DURATION_DEFAULT_S),
+        tags: tags(table),
     })
 }
 
@@ -101,6 +113,25 @@ fn documents(given: &Json) -> Result<Table, FormError> {
     }
 }
 
+fn given_tags(given: &Json) -> Result<Table, FormError> {
+    let tag = |(name, value): (&String, &Json)| {
+        let value = value.as_str().filter(|value| value.chars().count() <= 256)?;
+        (1..=128).contains(&name.chars().count()).then(|| entry(name, value))
+    };
+    let tags = match given {
+        Json::Null => Some(Vec::new()),
+        Json::Object(all) if all.len() <= TAGS_MAX => all.iter().map(tag).collect(),
+        _ => None,
+    };
+    tags.map(Table).ok_or_else(|| {
+        let rule = format!(
+            "must be an object with at most {TAGS_MAX} strings of up to 256 characters, by names \
+             of 1 to 128"
+        );
+        FormError::new(TAGS, rule)
+    })
+}
+
 /// The setting `key`, of a user's policies or of a role, as `given` describes it. A role that is in
 /// `directory` keeps its sessions.
 ///
@@ -109,14 +140,16 @@ fn documents(given: &Json) -> Result<Table, FormError> {
 pub fn table(key: &SettingKey, given: &Json, directory: &Directory) -> Result<Table, FormError> {
     let is_role = key.kind == SettingKind::Role;
     let known: &[&str] = match is_role {
-        true => &["name", "vhost", POLICIES, TRUST, "user", DURATION],
-        false => &["name", "vhost", POLICIES],
+        true => &["name", "vhost", POLICIES, TAGS, TRUST, "user", DURATION],
+        false => &["name", "vhost", POLICIES, TAGS],
     };
     let fields = given.as_object().ok_or_else(|| FormError::new("body", "must be an object"))?;
     if let Some(other) = fields.keys().find(|name| !known.contains(&name.as_str())) {
         return Err(FormError::new(other, format!("is unknown; use {}", known.join(", "))));
     }
     let mut table = vec![(POLICIES.to_owned(), Value::Map(documents(&given[POLICIES])?))];
+    let tags = Some(given_tags(&given[TAGS])?).filter(|tags| !tags.is_empty());
+    table.extend(tags.map(|tags| (TAGS.to_owned(), Value::Map(tags))));
     let optional = if is_role { "user" } else { "vhost" };
     match &given[optional] {
         Json::Null => {}
@@ -143,15 +176,45 @@ pub fn table(key: &SettingKey, given: &Json, directory: &Directory) -> Result<Ta
 
 /// A setting as JSON that [`table`] reads again.
 pub fn shown(key: &SettingKey, table: &Table) -> Json {
-    let policies: Json = texts(table).map(|(name, text)| (name, parsed(text))).collect();
+    let policies: Json = texts(table, POLICIES).map(|(name, text)| (name, parsed(text))).collect();
     let (name, field) = (&*key.name, |name| text(table, name).ok());
-    match key.kind {
+    let mut shown = match key.kind {
         SettingKind::Role => json!({
             "name": name, "vhost": &*key.vhost, POLICIES: policies, "user": field("user"),
             TRUST: field(TRUST).map(parsed), DURATION: table.get(DURATION).and_then(Value::as_i64),
         }),
         _ => json!({ "name": name, "vhost": field("vhost"), POLICIES: policies }),
+    };
+    // Earlier releases refuse to import the field.
+    if table.get(TAGS).is_some() {
+        shown[TAGS] = json!(tags(table));
     }
+    shown
+}
+
+/// Checks that the setting of a user or role can be stored before data format 4.
+///
+/// # Errors
+/// If older nodes could not read it.
+pub fn check_before_format_4(table: &Table) -> Result<(), CommandError> {
+    let trust = text(table, TRUST).ok().map(|text| Policy::stored(text, Kind::Trust));
+    let is_new = policies(table).iter().chain(&trust).any(Policy::needs_format_4);
+    refuse_if(is_new || table.get(TAGS).is_some())
+}
+
+/// The same for the attribute `Policy` of a queue.
+///
+/// # Errors
+/// If older nodes could not read it.
+pub fn check_queue_policy_before_format_4(given: &Json) -> Result<(), CommandError> {
+    refuse_if(
+        given.as_str().is_some_and(|text| Policy::stored(text, Kind::Resource).needs_format_4()),
+    )
+}
+
+fn refuse_if(is_new: bool) -> Result<(), CommandError> {
+    let text = || format!("these condition keys or tags cannot be stored yet: {NOT_YET}");
+    if is_new { Err(CommandError::Precondition(text())) } else { Ok(()) }
 }
 
 /// Checks the attribute `Policy` of a queue.

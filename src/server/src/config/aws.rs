@@ -2,7 +2,7 @@
 
 pub(super) mod sns;
 
-use isthmus_aws::is_account;
+use isthmus_aws::{VpcEndpoint, is_account};
 
 use super::value::{Setting, Value};
 
@@ -13,6 +13,10 @@ pub(crate) struct Aws {
     pub(crate) url: Url,
     /// Virtual hosts by the numbers of their accounts.
     pub(crate) accounts: Accounts,
+    /// The organization that IAM policies see.
+    pub(crate) organization: Organization,
+    /// The VPC endpoints that IAM policies see.
+    pub(crate) vpc_endpoints: VpcEndpoints,
     /// `[aws.sns]`
     pub(crate) sns: sns::Sns,
     /// The user whose permissions bound unsigned requests; empty for that of the key `test`.
@@ -59,6 +63,28 @@ impl Setting for Accounts {
             accounts.push((id.to_owned(), vhost.to_owned()));
         }
         Ok(Self(accounts))
+    }
+}
+
+/// The id or path of an organization, if one is set.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Organization(pub(crate) Option<isthmus_aws::Organization>);
+
+impl Setting for Organization {
+    fn read(value: &Value) -> Result<Self, String> {
+        let text = String::read(value)?;
+        (!text.is_empty()).then(|| text.parse()).transpose().map(Self)
+    }
+}
+
+/// Client networks, each with its VPC and endpoint.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct VpcEndpoints(pub(crate) Vec<VpcEndpoint>);
+
+impl Setting for VpcEndpoints {
+    fn read(value: &Value) -> Result<Self, String> {
+        let texts = Vec::<String>::read(value)?;
+        texts.iter().map(|text| text.parse()).collect::<Result<_, _>>().map(Self)
     }
 }
 

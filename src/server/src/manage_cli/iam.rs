@@ -41,7 +41,21 @@ enum IamCommand {
         /// The user
         name: String,
     },
-    /// Create or change a role. It keeps its policies
+    /// Replace the tags of a user who has policies; conditions see them as aws:PrincipalTag/NAME
+    SetUserTags {
+        /// The user
+        name: String,
+        #[command(flatten)]
+        tags: Tags,
+    },
+    /// Replace the tags of a role
+    SetRoleTags {
+        #[command(flatten)]
+        role: Role,
+        #[command(flatten)]
+        tags: Tags,
+    },
+    /// Create or change a role. It keeps its policies and tags
     PutRole {
         #[command(flatten)]
         role: Role,
@@ -87,6 +101,26 @@ struct Document {
     policy: String,
     /// A JSON file with the policy
     file: PathBuf,
+}
+
+#[derive(Debug, Args)]
+struct Tags {
+    /// The new tags; none removes all
+    #[arg(value_name = "NAME=VALUE", value_parser = tag)]
+    pairs: Vec<(String, String)>,
+}
+
+fn tag(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write it like team=billing")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+fn set_tags(broker: &Broker, owner: &str, tags: &Tags) -> Result<(), ManageError> {
+    let mut whole = broker.get(owner)?;
+    whole["tags"] = tags.pairs.iter().cloned().collect();
+    broker.put(owner, &whole)?;
+    say("the tags are set");
+    Ok(())
 }
 
 /// A policy as text, so that the broker's errors name lines of the file.
@@ -142,6 +176,8 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
         IamCommand::DeleteRolePolicy { role, policy } => {
             delete_policy(broker, &of_role(role), policy)?
         }
+        IamCommand::SetUserTags { name, tags } => set_tags(broker, &of_user(name), tags)?,
+        IamCommand::SetRoleTags { role, tags } => set_tags(broker, &of_role(role), tags)?,
         IamCommand::ClearUser { name } => {
             broker.delete(&of_user(name))?;
             say(&format!("{name} has no policies; the broker's permissions apply"));
@@ -157,6 +193,7 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
             let body = json!({
                 "trust_policy": read(file)?, "policies": before.map(|role| &role["policies"]),
                 "user": acts_as, "max_session_duration": max_session_duration,
+                "tags": before.map(|role| &role["tags"]),
             });
             broker.put(&of_role(role), &body)?;
             say(&format!("role {} is set", role.name));

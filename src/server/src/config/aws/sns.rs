@@ -23,6 +23,8 @@ pub(crate) struct Sns {
     pub(crate) certificate_url: Url,
     pub(crate) topics_max: u32,
     pub(crate) subscriptions_max: u32,
+    /// Whether a queue without a policy refuses notifications.
+    pub(crate) require_queue_policy: bool,
     pub(crate) mail_relay: String,
     pub(crate) mail_from: String,
     pub(crate) mail_user: String,
@@ -43,6 +45,7 @@ impl Default for Sns {
             certificate_url: Url::default(),
             topics_max: 100_000,
             subscriptions_max: 100_000,
+            require_queue_policy: false,
             mail_relay: String::new(),
             mail_from: String::new(),
             mail_user: String::new(),
