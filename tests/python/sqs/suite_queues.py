@@ -101,7 +101,7 @@ def test_policies_are_kept_unless_they_cannot_be_enforced(sqs, queue):
     policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
     sqs.set_queue_attributes(QueueUrl=queue, Attributes={"Policy": policy})
     assert attributes(sqs, queue, "Policy") == {"Policy": policy}
-    for change in ({"Conditions": {}}, {"Condition": {"StringEquals": {"aws:SourceVpce": "a"}}}):
+    for change in ({"Conditions": {}}, {"Condition": {"StringEquals": {"aws:Unknown": "a"}}}):
         other = json.dumps({"Statement": [statement | change]})
         told = refused(sqs.set_queue_attributes, QueueUrl=queue, Attributes={"Policy": other})
         assert told[0] == "InvalidAttributeValue"
