@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
-use isthmus_model::{Annotations, Delivery};
+use isthmus_model::{Annotations, Delivery, QueueDescription, Taken};
 
 use crate::text::{escape_noncharacters, json_text};
 
@@ -17,10 +17,32 @@ pub const BODY: char = '\u{1}';
 /// The placeholder for the base64 of the stored body.
 pub const BODY_BASE64: char = '\u{2}';
 
-/// The broker's SNS, as bridges use it.
+/// A queue of this broker.
+pub struct SqsQueue {
+    /// The region in its ARN.
+    pub region: String,
+    /// Its virtual host.
+    pub vhost: String,
+    /// Its name.
+    pub name: String,
+    /// Its attributes.
+    pub description: QueueDescription,
+}
+
+/// The broker's SNS and SQS, as bridges use them.
 pub trait Notifications: Send + Sync {
     /// Waits until SNS is ready. Fails with the reason if envelopes cannot be signed.
     fn forwarder(&self) -> BoxFuture<'_, Result<Box<dyn Forwarder>, String>>;
+
+    /// The number of a virtual host's account.
+    fn account(&self, vhost: &str) -> String;
+
+    /// What ReceiveMessage would return for `taken`, in JSON.
+    fn show<'a>(
+        &'a self,
+        queue: SqsQueue,
+        taken: &'a Taken,
+    ) -> BoxFuture<'a, Result<Vec<u8>, String>>;
 }
 
 /// Marks the copies of notifications.

@@ -2,6 +2,7 @@
 //! looks the same whether the broker serves SQS or is a client of it.
 
 mod attribute;
+pub mod checksum;
 pub mod edits;
 pub mod forward;
 pub mod head;

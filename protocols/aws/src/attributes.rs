@@ -7,9 +7,9 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+pub(crate) use isthmus_aws_mapping::checksum::md5_of_all;
 use isthmus_aws_mapping::text::is_legal;
 use isthmus_aws_mapping::{ATTRIBUTES_MAX, Attribute, NAME_BYTES_MAX, is_name};
-use md5::{Digest, Md5};
 
 use self::mistakes::{Mistake, Rules};
 pub(crate) use self::number::trim_numbers;
@@ -154,31 +154,6 @@ fn read_one<'v>(
         Cow::Owned(text) => Cow::Owned(text.into_bytes()),
     };
     Ok(Attribute { name, kind, value })
-}
-
-/// The MD5 that clients compute over attributes; `None` if there are none.
-pub(crate) fn md5_of_all<'a, 'b: 'a>(
-    attributes: impl IntoIterator<Item = &'a Attribute<'b>>,
-) -> Option<[u8; 16]> {
-    let mut sorted: Vec<&Attribute<'_>> = attributes.into_iter().collect();
-    if sorted.is_empty() {
-        return None;
-    }
-    sorted.sort_by(|one, other| one.name.cmp(&other.name));
-    let mut hash = Md5::new();
-    for attribute in sorted {
-        add_to(&mut hash, attribute.name.as_bytes());
-        add_to(&mut hash, attribute.kind.as_bytes());
-        hash.update([if attribute.is_binary() { 2 } else { 1 }]);
-        add_to(&mut hash, &attribute.value);
-    }
-    Some(hash.finalize().into())
-}
-
-/// Adds bytes behind their number.
-fn add_to(hash: &mut Md5, bytes: &[u8]) {
-    hash.update(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
-    hash.update(bytes);
 }
 
 #[cfg(test)]

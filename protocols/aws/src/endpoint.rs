@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::BoxFuture;
-use isthmus_aws_mapping::forward::{Forwarder, Notifications};
+use isthmus_aws_mapping::forward::{Forwarder, Notifications, SqsQueue};
 use isthmus_broker::{Author, Broker, Closing, Environment, Peer, ServiceRunner, Stream, User};
 use isthmus_iam::Deployment;
 use isthmus_model::CommandError;
@@ -200,6 +200,21 @@ impl Endpoint {
 }
 
 impl Notifications for Endpoint {
+    fn account(&self, vhost: &str) -> String {
+        self.0.accounts.of(vhost).to_string()
+    }
+
+    fn show<'a>(
+        &'a self,
+        queue: SqsQueue,
+        taken: &'a isthmus_model::Taken,
+    ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
+        Box::pin(async {
+            let shown = self.0.show_taken(queue, taken).await;
+            shown.map_err(|error| error.message.into_owned())
+        })
+    }
+
     fn forwarder(&self) -> BoxFuture<'_, Result<Box<dyn Forwarder>, String>> {
         Box::pin(async {
             match EnvelopeForwarder::new(Arc::clone(&self.0)).await {

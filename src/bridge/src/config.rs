@@ -9,9 +9,7 @@ use isthmus_outbound::aws::CredentialSource;
 use serde::Deserialize;
 
 use crate::context::Trust;
-use crate::definition::{
-    Credentials, Definition, EndKinds, Input, Output, Password, Service, Spelling, Uri,
-};
+use crate::definition::{Credentials, Definition, EndKinds, Password, Service, Spelling, Uri};
 use crate::message::matches_any;
 
 /// See the module's documentation.
@@ -69,7 +67,7 @@ pub struct AwsGrant {
     vhosts: Vec<String>,
     /// Which credentials; `default` if not set.
     credentials: Option<String>,
-    /// Queue URLs, topic ARNs and `s3://BUCKET`. Each may end in `*`.
+    /// Queue URLs, ARNs of topics and functions, and `s3://BUCKET`. Each may end in `*`.
     resources: Vec<String>,
     /// Whether bridges may also receive from these queues, and so empty them.
     #[serde(default)]
@@ -145,7 +143,7 @@ fn flatten(table: &Table, prefix: &str, out: &mut Table) {
             ("" | "src-" | "dest-", "aws", Value::Map(aws)) => {
                 flatten(aws, &format!("{prefix}aws-"), out)
             }
-            ("src-" | "dest-", "amqp" | "amqp10" | "mqtt" | "sqs" | "sns", _) => {
+            ("src-" | "dest-", "amqp" | "amqp10" | "mqtt" | "sqs" | "sns" | "lambda", _) => {
                 add(
                     "protocol",
                     Value::String(if key == "amqp" { "amqp091" } else { key }.to_owned()),
@@ -216,11 +214,7 @@ impl Config {
             names_files |=
                 ["cacertfile", "certfile", "keyfile"].iter().any(|name| uri.option(name).is_some());
         }
-        if let Input::Sqs(service, _) = &definition.input {
-            self.allow_service(vhost, trust, service)?;
-            names_files |= service.ca_file.is_some();
-        }
-        if let Output::Aws(service, _) = &definition.output {
+        for service in definition.input.service().into_iter().chain(definition.output.service()) {
             self.allow_service(vhost, trust, service)?;
             names_files |= service.ca_file.is_some();
         }

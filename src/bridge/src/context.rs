@@ -14,6 +14,7 @@ use rand::seq::SliceRandom;
 use crate::aws::outbound::History;
 use crate::definition::{Definition, Password, Place, Service, Uri};
 use crate::end::{Failure, Work};
+use crate::link::Link;
 use crate::message::hash;
 use crate::meter::Meter;
 use crate::stored::{Key, Owner, Plan};
@@ -48,6 +49,9 @@ pub(crate) struct Context {
     pub(crate) name: Arc<str>,
     pub(crate) definition: Definition,
     pub(crate) meter: Arc<Meter>,
+    /// The two directions of the link to AWS.
+    pub(crate) uplink: Link,
+    pub(crate) downlink: Link,
     /// Tells the bridge's virtual host from those of all other clusters.
     pub(crate) vhost_mark: String,
     /// Tells the bridge from all others.
@@ -88,7 +92,11 @@ impl Context {
         let vhost_mark = format!("{:012x}", hash(&[origin.as_bytes(), vhost.as_bytes()]) >> 80);
         let mark = format!("{vhost_mark}.{:08x}", hash(&[name.as_bytes()]) >> 96);
         let shared = Arc::clone(shared);
+        let link =
+            |end: Option<&Service>| Link::new(end.map(|aws| aws.timeout).unwrap_or_default());
         Ok(Context {
+            uplink: link(definition.output.service()),
+            downlink: link(definition.input.service()),
             shared,
             vhost,
             name,

@@ -1,6 +1,7 @@
 //! The two ends of a bridge, as each protocol implements them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_model::CommandError;
@@ -10,6 +11,9 @@ use crate::meter::State;
 
 /// Characters of an error that are kept: the other side chooses some of them.
 const TEXT_MAX: usize = 500;
+
+/// The size of a batch, unless the destination has its own limit.
+const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The future that an end returns.
 pub type Work<'a, T = ()> = BoxFuture<'a, Result<T, Failure>>;
@@ -132,6 +136,19 @@ impl Window {
     }
 }
 
+/// What a source queue does with the messages that are given back to it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LeaseTerms {
+    /// Whether it holds back the rest of their groups.
+    pub is_fifo: bool,
+    /// Its visibility timeout, if one is set.
+    pub visibility: Option<Duration>,
+    /// It removes a message that has been received this often.
+    pub receives_max: Option<u32>,
+    /// Whether it then dead-letters the message.
+    pub dead_letters: bool,
+}
+
 /// Where messages come from. After a failure it is closed and opened again; what was not accepted
 /// must then be delivered again.
 pub trait Source: Send {
@@ -154,6 +171,15 @@ pub trait Source: Send {
     fn return_expired(&mut self, _receipts: &[Receipt]) -> bool {
         false
     }
+
+    /// `Some` if it implements [`Source::give_back`].
+    fn lease_terms(&self) -> Option<LeaseTerms> {
+        None
+    }
+
+    /// Returns messages to their queue. With a `delay` their delivery has failed, and they are hidden
+    /// for that long; without, it does not count.
+    fn give_back(&mut self, _receipts: &[Receipt], _delay: Option<Duration>) {}
 
     /// Called every second for upkeep; must not wait for the network. Returns how many messages
     /// wait at the source, if that is known.
@@ -181,6 +207,8 @@ pub enum Verdict {
     Known,
     /// It is refused for now.
     Retry(Failure),
+    /// A function has failed to process it, for this reason. The attempt counts.
+    Failed(String),
     /// It, or another message of its batch, will never be accepted. Each is sent again alone.
     Suspect,
     /// It will never be accepted, for this reason.
@@ -206,6 +234,11 @@ pub trait Destination: Send {
     /// Sends a batch in order and waits for the answers. `verdicts` has one for each message and
     /// begins as all [`Verdict::Unsent`]. They count after a failure too.
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a>;
+
+    /// Only a batch of one message is larger than this.
+    fn batch_bytes_max(&self) -> usize {
+        BATCH_BYTES_MAX
+    }
 
     /// Keeps the connection alive between batches, and returns when it fails. Must be cancel safe.
     fn idle(&mut self) -> Work<'_> {

@@ -7,6 +7,7 @@ use isthmus_model::{Table, Value};
 use crate::amqp091::decode::{Decoder, Event};
 use crate::aws::errors::Error;
 use crate::aws::inbound::Inbound;
+use crate::aws::lambda::response;
 use crate::aws::shapes::{BatchResult, QueueResponse};
 use crate::config::Config;
 use crate::definition::Definition;
@@ -20,6 +21,8 @@ pub fn parse(bytes: &[u8]) {
     assert_eq!(events(bytes, usize::MAX), events(bytes, 3));
     Error::of_response(StatusCode::BAD_REQUEST, bytes);
     BatchResult::of_sns(bytes).ok();
+    response::function_error(bytes);
+    response::failed_items(bytes, &["1"].into()).ok();
     let response: QueueResponse = serde_json::from_slice(bytes).unwrap_or_default();
     for received in response.messages.unwrap_or_default() {
         let mut inbound = Inbound::new(received, "queue", true, 0);
@@ -64,6 +67,8 @@ mod tests {
         b"src-uri=amqps://u:${secret.a}@[::1]:1/%2f?heartbeat=1\nsrc-queue=q\ndest-exchange-key=${header.a}.b",
         b"src-queue=q\ndest-protocol=sns\ndest-uri=arn:aws:sns:eu-west-1:1:t\naws-bucket=b",
         br#"{"Messages":[{"MessageId":"1","ReceiptHandle":"h","Body":"aGk=","MessageAttributes":{"a":{"DataType":"Binary","BinaryValue":"aGk="}}}]}"#,
+        b"src-queue=q\ndest-protocol=lambda\ndest-uri=arn:aws:lambda:eu-west-1:1:function:f:1",
+        br#"{"batchItemFailures":[{"itemIdentifier":"1"}]}"#,
         b"<R><PublishBatchResult><Failed><member><Id>1</Id></member></Failed></PublishBatchResult></R>",
     ];
 

@@ -1,15 +1,12 @@
 //! Messages that wait to be sent, and which of them may go next.
 
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use tokio::time::Instant;
 
 use crate::definition::Order;
 use crate::message::Message;
-
-/// A batch ends once it has this many bytes.
-const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// A message's group, if groups are kept apart.
 type Key = Option<String>;
@@ -32,6 +29,10 @@ pub(crate) struct Closed(Vec<Key>);
 impl Lanes {
     pub(crate) fn new(order: Order) -> Lanes {
         Lanes { order, lanes: HashMap::new(), open: VecDeque::new(), next_expiry: None }
+    }
+
+    pub(crate) fn order(&self) -> Order {
+        self.order
     }
 
     /// The lane of `message`, which is made if it is not there.
@@ -104,28 +105,40 @@ impl Lanes {
         !self.open.is_empty()
     }
 
-    /// Whether open lanes hold `count` messages.
-    pub(crate) fn has_waiting(&self, count: usize) -> bool {
-        self.open.iter().take(count).map(|key| self.lanes[key].len()).sum::<usize>() >= count
+    /// Whether open lanes hold `count` messages, or `bytes`.
+    pub(crate) fn has_waiting(&self, count: usize, bytes: usize) -> bool {
+        let waiting = self.open.iter().flat_map(|key| &self.lanes[key]).take(count);
+        let (found, sum) =
+            waiting.fold((0, 0), |(found, sum), each| (found + 1, sum + each.bytes()));
+        found >= count || sum >= bytes
     }
 
-    /// The next batch, of at most `max` messages.
-    pub(crate) fn take(&mut self, mut max: usize) -> (Vec<Message>, Closed) {
+    /// The next batch, of at most `max` messages. Only a single message exceeds `bytes_max`.
+    pub(crate) fn take(&mut self, mut max: usize, bytes_max: usize) -> (Vec<Message>, Closed) {
         let (mut batch, mut closed, mut bytes) = (Vec::new(), Vec::new(), 0);
         let share = self.share();
         while batch.len() < max
             && let Some(key) = self.open.pop_front()
         {
             let Some(lane) = self.lanes.get_mut(&key) else { continue };
+            let before = batch.len();
             for _ in 0..share {
-                let fits =
-                    |next: &mut Message| batch.is_empty() || !next.is_suspect && batch.len() < max;
+                let fits = |next: &mut Message| {
+                    batch.is_empty()
+                        || !next.is_suspect
+                            && batch.len() < max
+                            && bytes + next.bytes() <= bytes_max
+                };
                 let Some(message) = lane.pop_front_if(fits) else { break };
                 bytes += message.bytes();
-                if message.is_suspect || bytes >= BATCH_BYTES_MAX {
+                if message.is_suspect {
                     max = 0;
                 }
                 batch.push(message);
+            }
+            if batch.len() == before {
+                self.open.push_front(key);
+                break;
             }
             closed.push(key);
         }
@@ -133,6 +146,17 @@ impl Lanes {
             self.finish(Closed(std::mem::take(&mut closed)), Vec::new());
         }
         (batch, Closed(closed))
+    }
+
+    /// Closes the lanes of messages that will come back to them.
+    pub(crate) fn close(&mut self, messages: &[Message]) -> Closed {
+        let ordered = messages.iter().filter(|_| self.order != Order::None);
+        let keys: BTreeSet<Key> = ordered.map(|each| each.properties.group_id.clone()).collect();
+        self.open.retain(|key| !keys.contains(key));
+        for key in &keys {
+            self.lanes.entry(key.clone()).or_default();
+        }
+        Closed(keys.into_iter().collect())
     }
 
     /// A batch is answered. The messages in `again` go back to their places.
@@ -168,17 +192,19 @@ mod tests {
             for (tag, group) in (0..).zip(&groups) {
                 let mut message = Message { is_suspect: tag % 7 == 3, ..Message::default() };
                 (message.receipt.tag, message.properties.group_id) = (tag, Some(group.to_string()));
+                message.body = vec![0; tag as usize % 5].into();
                 lanes.push(message);
             }
             let (mut under_way, mut arrived) = (Vec::new(), Vec::new());
             while lanes.is_ready() || !under_way.is_empty() {
                 while lanes.is_ready() && under_way.len() < 3 {
-                    under_way.push(lanes.take(4));
+                    under_way.push(lanes.take(4, 6));
                 }
                 let at = choices.next().unwrap_or(0) % under_way.len();
                 let (batch, closed) = under_way.remove(at);
                 let max = if batch.iter().any(|message| message.is_suspect) { 1 } else { 4 };
                 prop_assert!((1..=max).contains(&batch.len()));
+                prop_assert!(batch.iter().map(Message::bytes).sum::<usize>() <= 6);
                 let (again, stored): (Vec<_>, _) =
                     batch.into_iter().partition(|_| choices.next() == Some(0));
                 arrived.extend(stored.iter().map(|message| message.receipt.tag as usize));

@@ -24,6 +24,7 @@ mod extension;
 #[doc(hidden)]
 pub mod fuzzing;
 mod lanes;
+mod link;
 mod local;
 mod manage;
 mod message;
@@ -41,7 +42,7 @@ mod worker;
 
 pub use config::{AwsGrant, Config, Configured, Secret};
 pub use definition::{EndKinds, Keys};
-pub use end::{Cause, Destination, Failure, Received, Source, Verdict, Window, Work};
+pub use end::{Cause, Destination, Failure, LeaseTerms, Received, Source, Verdict, Window, Work};
 pub use extension::{DestinationFactory, EndContext, EndKind, SourceFactory};
 pub use manage::Action;
 pub use message::{Id, Message, Receipt};

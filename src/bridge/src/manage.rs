@@ -283,6 +283,11 @@ async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {
             entry.map_or_else(|reason| json!({ "not_sent": reason }), |entry| entry.show()),
         );
     }
+    if let Output::Lambda(service, how) = &cx.definition.output {
+        let origin = aws::lambda::event::Origin::of(cx, service);
+        let record = aws::lambda::event::record(cx, service, how, &origin, &message);
+        return Some(record.unwrap_or_else(|reason| json!({ "not_sent": reason })));
+    }
     let headers = message.properties.headers.0.iter();
     Some(json!({
         "exchange": message.exchange,

@@ -75,6 +75,26 @@ pub struct Message {
     pub retry_id: Id,
     /// Whether it is sent in a batch of its own, to find out if the destination refuses it.
     pub(crate) is_suspect: bool,
+    /// Only on its way to a function.
+    pub(crate) reception: Option<Box<Reception>>,
+}
+
+/// What a function is told about the deliveries of a message.
+#[derive(Debug)]
+pub(crate) struct Reception {
+    /// How often the source has delivered it, this time included.
+    pub(crate) count: u32,
+    /// How often the bridge has sent it since.
+    pub(crate) invocations: u32,
+    pub(crate) first_ms: u64,
+    /// The message as this broker's ReceiveMessage returns it.
+    pub(crate) view: Option<serde_json::Value>,
+}
+
+impl Reception {
+    pub(crate) fn new(count: u32, now_ms: u64) -> Reception {
+        Reception { count, invocations: 0, first_ms: now_ms, view: None }
+    }
 }
 
 impl Message {
@@ -114,6 +134,20 @@ impl Message {
     /// Tells receivers that they may have got it before.
     pub(crate) fn mark_possible_duplicate(&mut self) {
         self.set_header(POSSIBLE_DUPLICATE, Value::Bool(true));
+    }
+
+    /// The destination may have seen it, and will get it again.
+    pub(crate) fn count_attempt(&mut self) {
+        self.redelivered = true;
+        self.mark_possible_duplicate();
+        if let Some(reception) = &mut self.reception {
+            reception.invocations += 1;
+        }
+    }
+
+    /// The `ApproximateReceiveCount` of the next attempt.
+    pub(crate) fn receive_count(&self) -> u32 {
+        self.reception.as_ref().map_or(1, |each| each.count.saturating_add(each.invocations))
     }
 
     /// An id for sources that assign none, if the publisher gave the message one. Publishers reuse

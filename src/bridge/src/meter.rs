@@ -67,6 +67,8 @@ pub(crate) struct Counts {
     /// Recognised by their notes, and not stored again.
     pub(crate) deduplicated: u64,
     pub(crate) rejected: u64,
+    /// Attempts that a function has failed.
+    pub(crate) failed: u64,
     pub(crate) filtered: u64,
     pub(crate) looped: u64,
     pub(crate) unroutable: u64,
@@ -103,6 +105,8 @@ pub(crate) struct Figures {
     /// Messages that wait at the source.
     pub(crate) backlog: Option<u64>,
     pub(crate) in_flight: u64,
+    /// The bytes that may be in flight to or from SQS and SNS.
+    pub(crate) window_bytes: Option<usize>,
     /// The age of the oldest message in flight.
     pub(crate) oldest: Option<Duration>,
     /// Messages a second.
@@ -189,7 +193,7 @@ impl Meter {
     /// The bridge has given its messages back.
     pub(crate) fn let_go(&self) {
         let mut figures = self.lock();
-        figures.failures[Part::DeadLetters as usize] = None;
+        (figures.failures[Part::DeadLetters as usize], figures.window_bytes) = (None, None);
         (figures.in_flight, figures.oldest, figures.backlog, figures.rate) = (0, None, None, 0.0);
     }
 }

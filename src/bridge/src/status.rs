@@ -32,6 +32,9 @@ fn in_words(status: &Json, end: &str) -> String {
             uri.rsplit(['/', ':']).next().unwrap_or(uri)
         );
     }
+    if field("protocol") == Some("lambda") {
+        return format!("Lambda {}", uri.split_once(":function:").map_or(uri, |(_, name)| name));
+    }
     let kinds = ["queue", "exchange", "address", "topic", "topics"];
     let mut words = kinds
         .iter()
@@ -102,6 +105,7 @@ impl Bridges {
             "since": meter.since_ms,
             "backlog": figures.backlog,
             "in_flight": figures.in_flight,
+            "window_bytes": figures.window_bytes,
             "oldest_seconds": figures.oldest.map(seconds),
             "rate": figures.rate.round() as u64,
             "last_progress_seconds": seconds(without_progress),

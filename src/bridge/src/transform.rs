@@ -62,7 +62,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     if message.redelivered && !(is_local && message.properties.durable) {
         message.mark_possible_duplicate();
     }
-    if !matches!(output, Output::Local(..) | Output::Aws(..)) {
+    if !matches!(output, Output::Local(..) | Output::Aws(..) | Output::Lambda(..)) {
         // An earlier bridge's id is replaced: an application may have copied it to a new message.
         let given = message.properties.headers.get(DEDUPLICATION);
         if given.is_none_or(|id| id.as_str().is_some_and(|id| id.starts_with(OWN_ID))) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -19,6 +20,9 @@ use crate::{Error, Network, Pending, Proxy, Tls};
 /// The default time allowed for connecting to one address, for a proxy's response, and for the TLS
 /// handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A Lambda function may be silent for 15 minutes, and NAT gateways forget a connection after four.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
 
 /// A byte stream in both directions.
 pub trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
@@ -241,7 +245,7 @@ impl Connector {
             let allowed = share.unwrap_or(STEP_TIMEOUT);
             failure = Some(match timeout(allowed, TcpStream::connect(address)).await {
                 Ok(Ok(socket)) => {
-                    socket.set_nodelay(true).map_err(|error| unreachable(server, &error))?;
+                    configure(&socket).map_err(|error| unreachable(server, &error))?;
                     return Ok(Box::new(socket));
                 }
                 Ok(Err(error)) => unreachable(server, &error),
@@ -259,6 +263,11 @@ async fn resolve(server: &Origin) -> Result<Vec<SocketAddr>, Error> {
 
 fn unreachable(server: &Origin, reason: &dyn Display) -> Error {
     Error::Connect(format!("cannot connect to {}: {reason}", authority(&server.host, server.port)))
+}
+
+fn configure(socket: &TcpStream) -> std::io::Result<()> {
+    socket.set_nodelay(true)?;
+    SockRef::from(socket).set_tcp_keepalive(&KEEPALIVE)
 }
 
 /// Host and port as URLs write them.

@@ -1,5 +1,7 @@
 //! ReceiveMessage.
 
+mod bridged;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -153,7 +155,7 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
     }
     let bytes: u64 =
         taken.deliveries.iter().map(|run| run.batch.body_bytes(run.record, run.len)).sum();
-    let mut answer = call.answer(usize::try_from(bytes + 400 * count).unwrap_or_default());
+    let answer = call.answer(usize::try_from(bytes + 400 * count).unwrap_or_default());
     let url = |name: &str| call.url(&account.id, name);
     let writer = Writer {
         url: &url,
@@ -172,16 +174,7 @@ pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<A
         first_receives: &shared.first_receives,
         now_ms: call.env().now_ms(),
     };
-    let messages = taken.deliveries.iter().flat_map(|run| (0..run.len).map(move |at| (run, at)));
-    // Amazon spells it so where it answers a form in JSON.
-    let name = if answer.is_to_form() { "messages" } else { "Messages" };
-    let mut written = Ok(());
-    answer.objects(Names(name, "Message"), messages, |answer, (run, at)| {
-        if written.is_ok() {
-            written = writer.write(answer, run, at);
-        }
-    });
-    written.map(|()| answer)
+    writer.write_all(answer)
 }
 
 /// How long a poll waits: up to 0.3 % longer than it asks, so that idle polls end in groups. Waking
@@ -267,6 +260,20 @@ struct Writer<'w> {
 }
 
 impl<'w> Writer<'w> {
+    fn write_all(&self, mut answer: Answer) -> Result<Answer, Error> {
+        let messages =
+            self.taken.deliveries.iter().flat_map(|run| (0..run.len).map(move |at| (run, at)));
+        // Amazon spells it so where it answers a form in JSON.
+        let name = if answer.is_to_form() { "messages" } else { "Messages" };
+        let mut written = Ok(());
+        answer.objects(Names(name, "Message"), messages, |answer, (run, at)| {
+            if written.is_ok() {
+                written = self.write(answer, run, at);
+            }
+        });
+        written.map(|()| answer)
+    }
+
     /// Writes the `at`-th message of a run.
     fn write(&self, answer: &mut Answer, run: &'w Delivery, at: u32) -> Result<(), Error> {
         let sequence = run.first + u64::from(at);

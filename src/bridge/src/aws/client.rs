@@ -1,4 +1,4 @@
-//! Signed requests to SQS, SNS and S3. Retries are left to the callers.
+//! Signed requests to SQS, SNS, S3 and Lambda. Retries are left to the callers.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Builder;
-use hyper::{Method, Request};
+use hyper::{Method, Request, Response};
 use isthmus_outbound::HttpClient;
 use isthmus_outbound::aws::{CredentialSource, Signer};
+use isthmus_outbound::aws::{FunctionArn, InvocationType};
 use percent_encoding::utf8_percent_encode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +18,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::errors::Error;
+use super::exchange::exchange;
 use super::shapes::{BatchRequest, BatchResult, ESCAPED, Form, QueueResponse, topic_attributes};
 use crate::context::Context;
 use crate::definition::{Bucket, Credentials, Service};
@@ -25,9 +27,6 @@ use crate::meter::State;
 
 /// Ten messages of 1 MiB, of which JSON may write each byte as six.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-
-/// The time that an object of S3 may take, beside the usual timeout.
-const OBJECT_TIME: Duration = Duration::from_secs(120);
 
 /// X-Ray's HTTP header. It is not signed, because load balancers add to it.
 const TRACE_ID: &str = "x-amzn-trace-id";
@@ -124,7 +123,20 @@ impl Client {
             .method(method)
             .uri(url)
             .header(CONTENT_TYPE, "application/octet-stream");
-        self.call("s3", head, body, OBJECT_TIME).await
+        self.call("s3", head, body, Duration::ZERO).await
+    }
+
+    /// Invokes the function, which may run for `wait`.
+    pub(super) async fn invoke(
+        &self,
+        kind: InvocationType,
+        event: Bytes,
+        wait: Duration,
+    ) -> Result<Response<Bytes>, Error> {
+        let function =
+            FunctionArn::parse(&self.service.resource).expect("the definition is checked");
+        let head = function.invocation(self.url.trim_end_matches('/'), kind);
+        self.request("lambda", head, event, wait).await
     }
 
     /// A numeric attribute of the queue or topic. Many policies allow only to send or to receive, so
@@ -155,6 +167,16 @@ impl Client {
         body: Bytes,
         wait: Duration,
     ) -> Result<Bytes, Error> {
+        self.request(service, head, body, wait).await.map(Response::into_body)
+    }
+
+    async fn request(
+        &self,
+        service: &str,
+        head: Builder,
+        body: Bytes,
+        wait: Duration,
+    ) -> Result<Response<Bytes>, Error> {
         let mut request = head
             .body(body)
             .map_err(|error| Error::new("invalid request", &error.to_string(), true))?;
@@ -165,16 +187,19 @@ impl Client {
             if let Some(trace) = &trace {
                 signed.headers_mut().insert(TRACE_ID, trace.clone());
             }
-            let response = self.http.send(signed, self.service.timeout + wait).await;
+            let response = exchange(&self.cx, &self.service, &self.http, signed, wait).await;
             self.cx.meter.count_request(
                 began,
                 response.as_ref().is_ok_and(|each| each.status().is_success()),
             );
             let response = response?;
             if response.status().is_success() {
-                return Ok(response.into_body());
+                return Ok(response);
             }
-            let error = Error::of_response(response.status(), response.body());
+            let error = match service {
+                "lambda" => Error::of_lambda(&response),
+                _ => Error::of_response(response.status(), response.body()),
+            };
             // If our clock is off, the request is signed again with the service's time.
             if !(std::mem::take(&mut is_first)
                 && error.failure.state == State::Refused

@@ -93,7 +93,7 @@ impl AwsDestination {
     async fn send_batch(&self, batch: &[Message], verdicts: &mut [Verdict]) -> Result<(), Failure> {
         let (mut entries, mut places) =
             (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
-        let mut room = self.message_bytes_max.max(BATCH_BYTES_MIN);
+        let mut room = self.batch_bytes_max();
         for (at, message) in batch.iter().enumerate() {
             match self.entry(message).await.map_err(|error| error.failure.at("S3"))? {
                 Ok(entry) if entry.bytes > room || !self.can_join(&entries, &entry) => break,
@@ -110,20 +110,7 @@ impl AwsDestination {
         }
         let results = match self.request(&entries).await {
             Ok(results) => results,
-            Err(error) => {
-                if error.is_in_doubt || error.blames_message() {
-                    places.iter().for_each(|at| verdicts[*at] = Verdict::InDoubt);
-                } else {
-                    places
-                        .iter()
-                        .for_each(|at| verdicts[*at] = Verdict::Retry(error.failure.clone()));
-                }
-                if !error.blames_message() {
-                    return Err(error.failure);
-                }
-                Verdict::blame(verdicts, &error.failure);
-                return Ok(());
-            }
+            Err(error) => return error.apply(places.into_iter(), verdicts),
         };
         let (mut result, mut figures) = (Ok(()), self.client.cx.meter.lock());
         for (entry, at) in entries.iter().zip(places) {
@@ -147,6 +134,10 @@ impl AwsDestination {
 impl Destination for AwsDestination {
     fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
         Box::pin(self.send_batch(batch, verdicts))
+    }
+
+    fn batch_bytes_max(&self) -> usize {
+        self.message_bytes_max.max(BATCH_BYTES_MIN)
     }
 
     fn share(&self) -> Option<Box<dyn Destination>> {

@@ -1,9 +1,11 @@
 //! AWS's errors, in the classes that decide what a bridge does next.
 
-use hyper::StatusCode;
+use bytes::Bytes;
+use hyper::{Response, StatusCode};
+use isthmus_outbound::aws::lambda_error_code;
 use serde::Deserialize;
 
-use crate::end::{Cause, Failure};
+use crate::end::{Cause, Failure, Verdict};
 use crate::meter::State;
 
 /// Codes that ask for fewer requests, beside all with `Throttl` in them.
@@ -14,8 +16,13 @@ const SLOW_DOWN: [&str; 4] =
 const PASSING: [&str; 3] = ["RequestTimeout", "RequestTimeoutException", "PriorRequestNotComplete"];
 
 /// Codes that blame a message.
-const BAD_MESSAGE: [&str; 4] =
-    ["BatchRequestTooLong", "InvalidMessageContents", "ParameterValueInvalid", "EntityTooLarge"];
+const BAD_MESSAGE: [&str; 5] = [
+    "BatchRequestTooLong",
+    "InvalidRequestContentException",
+    "InvalidMessageContents",
+    "ParameterValueInvalid",
+    "EntityTooLarge",
+];
 
 /// Parts of codes that blame the credentials, the queue or topic, or its key; in lower case.
 const OUTAGE: [&str; 11] = [
@@ -91,6 +98,24 @@ impl Error {
             .or_else(|| quick_xml::de::from_reader(body).ok().map(|all: Wrapped| all.error))
             .or_else(|| quick_xml::de::from_reader(body).ok())
             .unwrap_or_default();
+        Error::of_details(status, details)
+    }
+
+    /// The error of an invocation that Lambda has refused.
+    pub(super) fn of_lambda(response: &Response<Bytes>) -> Error {
+        let details: Details = serde_json::from_slice(response.body()).unwrap_or_default();
+        let code = lambda_error_code(response).unwrap_or_default();
+        let mut error = Error::of_details(response.status(), Details { code, ..details });
+        // With these, the function could not be started: its network, key or image is at fault.
+        let is_of_setup = response.status() == StatusCode::BAD_GATEWAY && !error.code.contains(' ');
+        error.is_in_doubt &= !is_of_setup;
+        if matches!(response.status().as_u16(), 401..=410) {
+            error.failure.cause = Cause::Outage;
+        }
+        error
+    }
+
+    fn of_details(status: StatusCode, details: Details) -> Error {
         let code = if details.code.is_empty() { format!("HTTP {status}") } else { details.code };
         let mut error = Error::new(
             &code,
@@ -114,6 +139,24 @@ impl Error {
             is_in_doubt: true,
             ..Error::new("the response is not one of SQS or SNS", "", false)
         }
+    }
+
+    /// Sets the verdicts at the `places` of a request that has failed as a whole.
+    pub(super) fn apply(
+        self,
+        places: impl Iterator<Item = usize>,
+        verdicts: &mut [Verdict],
+    ) -> Result<(), Failure> {
+        let verdict = match self.is_in_doubt || self.blames_message() {
+            true => Verdict::InDoubt,
+            false => Verdict::Retry(self.failure.clone()),
+        };
+        places.for_each(|at| verdicts[at] = verdict.clone());
+        if !self.blames_message() {
+            return Err(self.failure);
+        }
+        Verdict::blame(verdicts, &self.failure);
+        Ok(())
     }
 
     /// Whether a request was refused because of one of its messages.

@@ -1,9 +1,11 @@
-//! Ends at SQS and SNS. Bodies that are too large for them go through S3.
+//! Ends at SQS, SNS and Lambda. Bodies that are too large for SQS and SNS go through S3.
 
 mod client;
 pub(crate) mod destination;
 pub(crate) mod errors;
+mod exchange;
 pub(crate) mod inbound;
+pub(crate) mod lambda;
 pub(crate) mod outbound;
 mod payloads;
 pub(crate) mod shapes;

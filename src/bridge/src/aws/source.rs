@@ -28,6 +28,12 @@ const BATCH_MAX: usize = 10;
 const POLLS_MAX: usize = 16;
 const POLLS_WITH_BUCKET_MAX: usize = 2;
 
+/// Roughly what a response adds to each message.
+const ENTRY_BYTES: usize = 700;
+
+/// SQS's limit.
+const VISIBILITY_MAX_S: u64 = 43_200;
+
 /// Polling stops while this many objects in S3 are being retried.
 const RETRIES_MAX: usize = 20;
 
@@ -72,6 +78,8 @@ struct SqsSource {
     polls_wanted: usize,
     /// Messages that the polls under way may bring.
     asked: usize,
+    /// The average size of recent messages; `None` before the first.
+    message_bytes: Option<usize>,
     unread: Unread,
     last_tag: u64,
     leases: HashMap<Id, Lease>,
@@ -106,6 +114,7 @@ pub(crate) async fn open(
         unsettled: 0,
         polls_wanted: 1,
         asked: 0,
+        message_bytes: None,
         unread: Unread::default(),
         last_tag: 0,
         leases: HashMap::new(),
@@ -137,7 +146,7 @@ async fn check_permissions(client: &Client) -> Result<(), Failure> {
 }
 
 async fn poll(client: &Client, how: Receiving, max: usize) -> Result<Vec<Inbound>, Error> {
-    let url = &client.service.resource;
+    let (url, began) = (&client.service.resource, Instant::now());
     let request = json!({
         "QueueUrl": url,
         "MaxNumberOfMessages": max,
@@ -152,7 +161,11 @@ async fn poll(client: &Client, how: Receiving, max: usize) -> Result<Vec<Inbound
     for received in response.messages.unwrap_or_default().into_iter().take(max) {
         all.push(Inbound::new(received, queue, how.unwraps_sns, client.cx.env().now_ms()));
     }
-    all.iter_mut().for_each(|inbound| inbound.message.start_expiry());
+    for inbound in &mut all {
+        inbound.message.start_expiry();
+        // The visibility timeout has been running during the download.
+        inbound.received_at = began;
+    }
     Ok(all)
 }
 
@@ -195,6 +208,9 @@ impl SqsSource {
     fn start_polls(&mut self, room: usize) {
         let size = usize::from(self.window.size(self.client.cx.definition.prefetch));
         let room = room.min(size.saturating_sub(self.unsettled));
+        let link = &self.client.cx.downlink;
+        let fitting = self.message_bytes.map_or(BATCH_MAX, |bytes| (link.window() / bytes).max(1));
+        let room = room.min(fitting);
         // Nothing more is received while deletions lag behind.
         while self.polls.len() < self.polls_wanted
             && self.deletions.is_empty()
@@ -204,7 +220,11 @@ impl SqsSource {
             if max == 0 || max < BATCH_MAX && !self.polls.is_empty() {
                 return;
             }
-            let (client, how) = (Arc::clone(&self.client), self.how);
+            // The visibility cannot be extended before the response has arrived.
+            let download = link.duration((self.asked + max) * self.message_bytes.unwrap_or(0));
+            let visibility_s =
+                (2 * download.as_secs()).clamp(self.how.visibility_s, VISIBILITY_MAX_S);
+            let (client, how) = (Arc::clone(&self.client), Receiving { visibility_s, ..self.how });
             self.polls
                 .push(Box::pin(async move { Done::Polled(max, poll(&client, how, max).await) }));
             self.asked += max;
@@ -289,6 +309,10 @@ impl SqsSource {
 
     /// Delivers the messages that have their bodies, and retries the others.
     fn pass_on(&mut self, received: Vec<Inbound>) {
+        let bytes: usize = received.iter().map(|each| ENTRY_BYTES + each.message.bytes()).sum();
+        if let Some(mean) = bytes.checked_div(received.len()) {
+            self.message_bytes = Some(mean.midpoint(self.message_bytes.unwrap_or(mean)));
+        }
         let mut delayed: Vec<Vec<Inbound>> = Vec::new();
         for inbound in received {
             let group = &inbound.message.properties.group_id;

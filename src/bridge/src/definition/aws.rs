@@ -1,20 +1,22 @@
-//! The keys of ends at SQS and SNS.
+//! The keys of ends at SQS, SNS and Lambda.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use isthmus_outbound::aws::CredentialSource;
 
+use isthmus_outbound::aws::{FunctionArn, standard_endpoint};
+
 use super::keys::Keys;
 use super::uri::{HTTP, is_plain};
 use super::{Password, Template, Uri};
 
-/// A queue or a topic, and how it is reached.
+/// A queue, a topic or a function, and how it is reached.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) is_sns: bool,
     pub(crate) is_source: bool,
-    /// The queue's URL, or the topic's ARN.
+    /// The queue's URL, or the ARN of the others.
     pub(crate) resource: String,
     pub(crate) region: String,
     /// Where requests go.
@@ -83,7 +85,8 @@ impl Service {
         self.resource.ends_with(".fifo")
     }
 
-    pub(super) fn read(keys: &Keys<'_>, end: &str, is_sns: bool) -> Result<Service, String> {
+    pub(super) fn read(keys: &Keys<'_>, end: &str, name: &str) -> Result<Service, String> {
+        let is_sns = name == "sns";
         // `dest-aws-region` is for one end, `aws-region` for both.
         let key = |name: &str| {
             let (own, shared) = (format!("{end}-aws-{name}"), format!("aws-{name}"));
@@ -92,7 +95,11 @@ impl Service {
         };
         let uri_key = format!("{end}-uri");
         let given = keys.texts(&uri_key)?.pop().unwrap_or_default();
-        let parsed = if is_sns { topic(&given) } else { queue(&given) };
+        let parsed = match name {
+            "sns" => topic(&given),
+            "lambda" => function(&given),
+            _ => queue(&given),
+        };
         let (mut url, own_region) = parsed.map_err(|problem| keys.error(&uri_key, problem))?;
         let region = keys.text(&key("region"))?.map(str::to_owned).or(own_region);
         let region = region.filter(|region| is_region(region));
@@ -101,7 +108,7 @@ impl Service {
         let endpoint = keys.parsed(&key("endpoint"), endpoint_of)?;
         let s3 = keys.parsed(&key("s3-endpoint"), endpoint_of)?;
         let store = s3.as_ref().or(endpoint.as_ref().filter(|uri| may_serve_s3(&uri.host)));
-        let resource = if is_sns { given } else { url.to_string() };
+        let resource = if name == "sqs" { url.to_string() } else { given };
         url.path.clear();
         let service = Service {
             is_sns,
@@ -185,6 +192,13 @@ fn topic(arn: &str) -> Result<(Uri, Option<String>), String> {
         }
         _ => Err("must be a topic ARN, such as arn:aws:sns:REGION:ACCOUNT:NAME".to_owned()),
     }
+}
+
+/// The endpoint and the region of a function's ARN.
+fn function(arn: &str) -> Result<(Uri, Option<String>), String> {
+    let expected = "must be a function ARN, such as arn:aws:lambda:REGION:ACCOUNT:function:NAME";
+    let region = FunctionArn::parse(arn).ok_or(expected)?.region;
+    Ok((Uri::parse(&standard_endpoint("lambda", region), HTTP)?, Some(region.to_owned())))
 }
 
 impl Bucket {

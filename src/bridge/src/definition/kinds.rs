@@ -73,6 +73,11 @@ impl Default for EndKinds {
                 |reader| Err(reader.keys.error("src-protocol", SNS_AS_SOURCE)),
                 |reader, _, _| reader.aws_destination(true),
             ),
+            Kind::new(
+                "lambda",
+                |reader| Err(reader.keys.error("src-protocol", "Lambda cannot be a source")),
+                |reader, input, _| reader.lambda_destination(input),
+            ),
         ])
     }
 }

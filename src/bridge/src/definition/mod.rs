@@ -4,6 +4,7 @@ mod amqp10;
 mod aws;
 mod keys;
 mod kinds;
+mod lambda;
 mod read;
 mod template;
 #[cfg(test)]
@@ -20,6 +21,7 @@ pub(crate) use self::aws::{Bucket, Credentials, Overflow, Receiving, Sending, Se
 pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
+pub(crate) use self::lambda::Invoking;
 pub(crate) use self::template::Template;
 pub(crate) use self::uri::{Password, Uri};
 use crate::extension::{DestinationFactory, SourceFactory};
@@ -71,6 +73,7 @@ pub(crate) enum Output {
     Amqp10(Vec<Uri>, String),
     Mqtt(MqttServer),
     Aws(Box<Service>, Sending),
+    Lambda(Box<Service>, Invoking),
     /// Of a kind that another crate has added.
     Registered(Box<dyn DestinationFactory>),
 }
@@ -149,7 +152,36 @@ impl Changes {
     }
 }
 
+impl Output {
+    pub(crate) fn service(&self) -> Option<&Service> {
+        match self {
+            Output::Aws(service, _) | Output::Lambda(service, _) => Some(service),
+            _ => None,
+        }
+    }
+}
+
 impl Input {
+    pub(crate) fn service(&self) -> Option<&Service> {
+        if let Input::Sqs(service, _) = self { Some(service) } else { None }
+    }
+
+    /// The name of the queue, if it is one.
+    pub(crate) fn queue_name(&self) -> Option<&str> {
+        match self {
+            Input::Local(_, from) | Input::Amqp091(_, from) => Some(&from.queue.name),
+            Input::Amqp10(_, address) => address.rsplit('/').next(),
+            Input::Sqs(service, _) => service.resource.rsplit('/').next(),
+            Input::Mqtt(..) | Input::Registered(_) => None,
+        }
+    }
+
+    /// Whether a function gets its messages as an SQS client receives them, and not by a consumer.
+    /// Only a consumer has a selector and arguments.
+    pub(crate) fn can_lease(&self, leaves_unselected: bool) -> bool {
+        matches!(self, Input::Local(_, from) if from.arguments.is_empty()) && !leaves_unselected
+    }
+
     /// Whether the bridge gets copies of messages, instead of emptying somebody's queue.
     pub(crate) fn subscribes(&self) -> bool {
         matches!(self, Input::Mqtt(..))
@@ -177,6 +209,16 @@ impl Input {
 }
 
 impl Definition {
+    /// Whether it is asked to change headers or properties.
+    pub(crate) fn changes_content(&self) -> bool {
+        let changes = &self.changes;
+        self.hops > 0
+            || changes.adds_forward_headers
+            || changes.adds_timestamp
+            || !(changes.removed_headers.is_empty() && changes.text_headers.is_empty())
+            || !(changes.other_headers.is_empty() && changes.properties.is_empty())
+    }
+
     /// The queues between which it moves messages, each as its place and its name.
     pub(crate) fn queues(&self) -> Option<[(String, String); 2]> {
         let remote = |uris: &[Uri]| {
@@ -231,7 +273,7 @@ impl Definition {
             Output::Amqp091(uris, _)
             | Output::Amqp10(uris, _)
             | Output::Mqtt(MqttServer { uris, .. }) => uris.as_slice(),
-            Output::Local(..) | Output::Aws(..) | Output::Registered(_) => &[],
+            Output::Local(..) | Output::Aws(..) | Output::Lambda(..) | Output::Registered(_) => &[],
         };
         from.iter().chain(to)
     }

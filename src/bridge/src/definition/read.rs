@@ -13,8 +13,8 @@ use super::keys::{Keys, Spelling};
 use super::kinds::{EndKinds, Kind};
 use super::uri::{AMQP, MQTT, Scheme};
 use super::{
-    Changes, Consuming, Definition, Input, MqttServer, Order, Output, Place, Queue, Receiving,
-    Sending, Service, Template, Unroutable, Uri,
+    Changes, Consuming, Definition, Input, Invoking, MqttServer, Order, Output, Place, Queue,
+    Receiving, Sending, Service, Template, Unroutable, Uri,
 };
 use crate::message::hash;
 use crate::pump::Goal;
@@ -99,7 +99,8 @@ impl Reader<'_> {
         }
         let selector =
             keys.parsed("filter", |text| Selector::parse(text).map_err(|e| e.to_string()))?;
-        let (order, linger) = self.batching(&output)?;
+        let (order, linger) = self.batching(&input, &output)?;
+        let leaves_unselected = selector.is_some() && self.leaves_unselected(&input)?;
         let usual_hops = match (&input, &output) {
             // Loops among these are refused when they are defined, so messages stay untouched.
             (Input::Local(..), Output::Local(_, Some(_)))
@@ -107,6 +108,7 @@ impl Reader<'_> {
             {
                 0
             }
+            (_, Output::Lambda(..)) => 0,
             _ => 16,
         };
         let policies = [
@@ -123,13 +125,10 @@ impl Reader<'_> {
             Ok::<_, String>(keys.number(key, 0..=max)?.filter(|s| *s > 0).map(Duration::from_secs))
         };
         Ok(Definition {
-            prefetch: match keys.number("src-prefetch-count", 0..=65_535)? {
-                None | Some(0) => 1000,
-                Some(count) => count as u16,
-            },
+            prefetch: self.prefetch(&output, input.can_lease(leaves_unselected))?,
             order,
             linger,
-            leaves_unselected: selector.is_some() && self.leaves_unselected(&input)?,
+            leaves_unselected,
             selector,
             changes,
             hops: keys.number("hops", 0..=255)?.unwrap_or(usual_hops) as usize,
@@ -147,9 +146,24 @@ impl Reader<'_> {
         })
     }
 
-    fn batching(&self, output: &Output) -> Result<(Order, Duration), String> {
+    fn prefetch(&self, output: &Output, can_lease: bool) -> Result<u16, String> {
+        const KEY: &str = "src-prefetch-count";
+        let given = self.keys.number(KEY, 0..=65_535)?.filter(|count| *count > 0);
+        let given = given.map(|count| count as u16);
+        match output {
+            Output::Lambda(_, how) => {
+                how.prefetch(given, can_lease).map_err(|problem| self.keys.error(KEY, problem))
+            }
+            _ => Ok(given.unwrap_or(1000)),
+        }
+    }
+
+    fn batching(&self, input: &Input, output: &Output) -> Result<(Order, Duration), String> {
         let orders = [("none", Order::None), ("batch", Order::Batch), ("strict", Order::Strict)];
         let order = self.keys.word("order", &orders)?;
+        if let Output::Lambda(_, how) = output {
+            return Ok((order.unwrap_or(Invoking::usual_order(input)), how.batching_window));
+        }
         let Output::Aws(service, _) = output else {
             let strict = order.filter(|order| *order == Order::Strict);
             return Ok((strict.unwrap_or(Order::None), Duration::ZERO));
@@ -233,13 +247,20 @@ impl Reader<'_> {
     }
 
     pub(super) fn sqs_source(&mut self) -> Result<Input, String> {
-        Ok(Input::Sqs(self.service("src", false)?, Receiving::read(&self.keys)?))
+        Ok(Input::Sqs(self.service("src", "sqs")?, Receiving::read(&self.keys)?))
     }
 
     pub(super) fn aws_destination(&mut self, is_sns: bool) -> Result<Output, String> {
-        let service = self.service("dest", is_sns)?;
+        let service = self.service("dest", if is_sns { "sns" } else { "sqs" })?;
         let sending = Sending::read(&self.keys, &service)?;
         Ok(Output::Aws(service, sending))
+    }
+
+    pub(super) fn lambda_destination(&mut self, input: &Input) -> Result<Output, String> {
+        let mut service = self.service("dest", "lambda")?;
+        let invoking = Invoking::read(&self.keys, &service, input)?;
+        service.bucket = None;
+        Ok(Output::Lambda(service, invoking))
     }
 
     fn uris(&mut self, end: &str, scheme: Scheme) -> Result<Vec<Uri>, String> {
@@ -387,8 +408,8 @@ impl Reader<'_> {
         Ok(topics)
     }
 
-    fn service(&mut self, end: &str, is_sns: bool) -> Result<Box<Service>, String> {
-        let service = Service::read(&self.keys, end, is_sns)?;
+    fn service(&mut self, end: &str, name: &str) -> Result<Box<Service>, String> {
+        let service = Service::read(&self.keys, end, name)?;
         self.shown.push((format!("{end}-uri"), service.resource.clone()));
         Ok(Box::new(service))
     }

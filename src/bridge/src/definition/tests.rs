@@ -8,6 +8,9 @@ use crate::context::Trust;
 
 const SQS: &str = "src-queue=q dest-protocol=sqs dest-uri=https://sqs.eu-west-1.amazonaws.com/1/";
 
+const LAMBDA: &str =
+    "src-queue=q dest-protocol=lambda dest-uri=arn:aws:lambda:eu-west-1:1:function:";
+
 /// Reads `key=value` pairs that are separated by spaces.
 fn read(pairs: &str) -> Result<Definition, String> {
     crate::fuzzing::definition(&pairs.replace(' ', "\n"))
@@ -29,6 +32,10 @@ fn errors_name_the_key_and_never_the_password() {
         ("src-queue=a dest-exchange-key=${secret.a}", "unknown variable"),
         ("src-queue=a ack-mode=no-ack delete-after=5", "src-delete-after: cannot be a number"),
         ("src-queue=a src-uri=amqp://h filter=a=1", "unselected: only a queue of this broker"),
+        (&format!("{LAMBDA}../f"), "must be a function ARN"),
+        (&format!("{LAMBDA}f aws-bucket=b"), "aws-bucket: a function"),
+        (&format!("{LAMBDA}f dest-delay=5"), "dest-delay: unknown key"),
+        (&format!("{LAMBDA}f src-prefetch-count=5"), "at least the batch size"),
         (&format!("{SQS}q.fifo dest-delay=5"), "dest-delay"),
         (&format!("{SQS}q/../../2/other"), "must be a queue URL"),
         (&format!("{SQS}q aws-region=a.example/"), "aws-region"),
@@ -100,6 +107,7 @@ fn the_machines_credentials_need_a_grant() {
     assert!(allows("/", Trust::Policymaker, "shop-1 aws-endpoint=https://b.example/"));
     assert!(!allows("other", Trust::Administrator, "shop-1"));
     assert!(!allows("/", Trust::Policymaker, "shop-1 aws-ca-file=ca.pem"));
+    assert!(config.allow("/", Trust::Administrator, &valid(&format!("{LAMBDA}f"))).is_err());
     let receiver =
         valid("src-protocol=sqs src-uri=https://sqs.eu-west-1.amazonaws.com/1/shop-1 dest-queue=q");
     assert!(config.allow("/", Trust::Administrator, &receiver).is_err());

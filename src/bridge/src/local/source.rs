@@ -1,5 +1,7 @@
 //! Consumes a queue of this broker.
 
+mod leased;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::sync::Arc;
@@ -8,14 +10,17 @@ use std::time::Duration;
 use isthmus_amqp091::codec::deaths;
 use isthmus_broker::{Answer, Client, Consume, Consumer, Message as Delivered, Receive, User};
 use isthmus_model::{
-    Action, AttachMode, BindingDef, CommandError, Destination, EncodingId, Encodings, IdSalt,
-    Outcome, RecordFlags, Resource, Settlement, SharedFilter, Span, Table, TopologyChange,
+    Action, AttachMode, BindingDef, CommandError, Delivery, Destination, EncodingId, Encodings,
+    IdSalt, Outcome, QueueDescription, RecordFlags, Resource, Settlement, SharedFilter, Span,
+    Table, TopologyChange,
 };
 use isthmus_selector::Selected;
+use tokio::time::Instant;
 
+use self::leased::LeasedSource;
 use super::{change, ensure_queue};
 use crate::context::{Context, check_access};
-use crate::definition::{Consuming, Place};
+use crate::definition::{Consuming, Output, Place};
 use crate::end::{Failure, Received, Source, Work};
 use crate::expiry::Expiry;
 use crate::message::{Id, Message, Receipt, hash, matches_any};
@@ -65,7 +70,7 @@ pub(crate) async fn open(
         Some(endpoint) => Some(endpoint.forwarder().await.map_err(Failure::temporary)?),
         None => None,
     };
-    Ok(Box::new(LocalSource {
+    let source = LocalSource {
         expects_notifications: forwarder.is_some(),
         must_yield: false,
         forwarder,
@@ -82,7 +87,16 @@ pub(crate) async fn open(
         settling: VecDeque::new(),
         ticks: 0,
         queue_ttl_ms: None,
-    }))
+    };
+    let definition = &cx.definition;
+    match &definition.output {
+        Output::Lambda(function, how)
+            if definition.input.can_lease(definition.leaves_unselected) =>
+        {
+            LeasedSource::open(source, &function.region, how.batch_size).await
+        }
+        _ => Ok(Box::new(source)),
+    }
 }
 
 /// Deletes or unbinds the bridge's own queue, if it has one.
@@ -102,7 +116,7 @@ pub(crate) async fn retire(
 /// The first message of `queue`, which stays there.
 pub(crate) async fn peek(client: &Client, queue: &str, encodings: Encodings) -> Option<Message> {
     let look = Receive { max: 1, wait: Duration::ZERO, mode: AttachMode::Browse, lease: None };
-    Some(convert(client.receive(queue, look).await.ok()?.first()?, encodings))
+    Some(convert(client.receive(queue, look).await.ok()?.first()?.delivery(), encodings))
 }
 
 fn binding(from: &Consuming) -> Option<BindingDef> {
@@ -115,8 +129,8 @@ fn binding(from: &Consuming) -> Option<BindingDef> {
 }
 
 /// The message as a consumer would see it.
-fn convert(delivered: &Delivered, encodings: Encodings) -> Message {
-    let ((batch, record), delivery) = (delivered.record(), delivered.delivery());
+fn convert(delivery: &Delivery, encodings: Encodings) -> Message {
+    let (batch, record) = (&*delivery.batch, &delivery.batch.records[delivery.record as usize]);
     let slice = |span: Span| batch.chunk.slice(span.start as usize..span.end() as usize);
     let annotations = delivery.annotations.as_deref();
     let mut head = slice(record.head);
@@ -134,8 +148,8 @@ fn convert(delivered: &Delivered, encodings: Encodings) -> Message {
     let exchange = annotations.and_then(|moved| moved.exchange.as_deref());
     let routing_key = annotations.and_then(|moved| moved.routing_key.as_deref());
     Message {
-        exchange: exchange.unwrap_or(delivered.exchange()).to_owned(),
-        routing_key: routing_key.unwrap_or(delivered.routing_key()).to_owned(),
+        exchange: exchange.unwrap_or(batch.exchange(record)).to_owned(),
+        routing_key: routing_key.unwrap_or(batch.routing_key(record)).to_owned(),
         properties,
         head: Some((batch.encoding, head)),
         keeps_head: annotations.is_none() && !record.flags.has(RecordFlags::MORE_KEYS),
@@ -149,8 +163,8 @@ fn convert(delivered: &Delivered, encodings: Encodings) -> Message {
 
 impl LocalSource {
     /// Starts the clock with what the queue has left of the message's time to live.
-    fn start_expiry(&self, message: &mut Message, delivered: &Delivered) {
-        let (record, delivery) = (delivered.record().1, delivered.delivery());
+    fn start_expiry(&self, message: &mut Message, delivery: &Delivery, arrived_at: Instant) {
+        let record = &delivery.batch.records[delivery.record as usize];
         let is_spent = record.flags.has(RecordFlags::TTL_SPENT)
             || delivery.annotations.as_ref().is_some_and(|moved| moved.expiry_spent());
         if is_spent {
@@ -158,7 +172,7 @@ impl LocalSource {
         }
         let [own_ms, queue_ms] = [record.ttl_ms.get().filter(|_| !is_spent), self.queue_ttl_ms]
             .map(|ttl| ttl.map(|ms| ms.saturating_sub(delivery.waited_ms)));
-        message.expiry = Expiry::new(delivered.arrived_at(), own_ms, queue_ms);
+        message.expiry = Expiry::new(arrived_at, own_ms, queue_ms);
     }
 
     fn settle(&mut self, receipts: &[Receipt], outcome: Outcome) {
@@ -168,23 +182,24 @@ impl LocalSource {
     }
 
     fn take(&mut self, delivered: &Delivered) -> Message {
-        let mut message = convert(delivered, self.cx.shared.broker.encodings());
+        let message = self.message(delivered.delivery(), delivered.arrived_at());
+        self.unsettled.insert(message.receipt.tag, delivered.settled(Outcome::Accept));
+        message
+    }
+
+    /// The one message of `delivery`, with a new tag.
+    fn message(&mut self, delivery: &Delivery, arrived_at: Instant) -> Message {
+        let mut message = convert(delivery, self.cx.shared.broker.encodings());
         if let Some(forwarder) = &self.forwarder {
             let removes =
                 |name: &str| matches_any(&self.cx.definition.changes.removed_headers, name);
-            match forwarder.annotations(
-                &self.vhost,
-                &self.from.queue.name,
-                delivered.delivery(),
-                &removes,
-            ) {
+            match forwarder.annotations(&self.vhost, &self.from.queue.name, delivery, &removes) {
                 Ok(annotations) => message.notification = annotations,
                 Err(reason) => message.rejection = Some(reason),
             }
         }
-        let settlement = delivered.settled(Outcome::Accept);
-        let (queue, sequence) = (settlement.queue.0.to_be_bytes(), settlement.first.to_be_bytes());
-        let id = match delivered.delivery().salt {
+        let (queue, sequence) = (delivery.queue.0.to_be_bytes(), delivery.first.to_be_bytes());
+        let id = match delivery.salt {
             // Stored before format 4: the destination may already know it by this id.
             IdSalt::NONE => hash(&[
                 self.cx.vhost_mark.as_bytes(),
@@ -196,10 +211,29 @@ impl LocalSource {
             salt => hash(&[&salt.0.to_be_bytes(), &queue, &sequence]),
         };
         self.last_tag += 1;
-        self.unsettled.insert(self.last_tag, settlement);
         message.receipt = Receipt { tag: self.last_tag, id: Some(id) };
-        self.start_expiry(&mut message, delivered);
+        self.start_expiry(&mut message, delivery, arrived_at);
         message
+    }
+
+    /// The upkeep of each second.
+    async fn review(&mut self) -> Result<QueueDescription, Failure> {
+        // The broker checks a consumer only when it attaches, and a bridge stays for ever.
+        let name = &self.from.queue.name;
+        check_access(&*self.user, &self.vhost, &[(Action::Read, Resource::Queue(name))]).await?;
+        if let Some(binding) =
+            binding(&self.from).filter(|_| self.ticks.is_multiple_of(REBIND_TICKS))
+        {
+            change(&self.client, TopologyChange::Bind(binding)).await?;
+        }
+        self.ticks += 1;
+        if let Some(forwarder) = &mut self.forwarder {
+            forwarder.refresh().await.map_err(Failure::temporary)?;
+        }
+        let queue = self.client.describe_queue(name).await?;
+        self.is_durable = queue.is_durable;
+        self.queue_ttl_ms = queue.options.message_ttl_ms;
+        Ok(queue)
     }
 }
 
@@ -274,25 +308,7 @@ impl Source for LocalSource {
     }
 
     fn tick(&mut self) -> Work<'_, Option<u64>> {
-        Box::pin(async {
-            // The broker checks a consumer only when it attaches, and a bridge stays for ever.
-            let name = &self.from.queue.name;
-            check_access(&*self.user, &self.vhost, &[(Action::Read, Resource::Queue(name))])
-                .await?;
-            if let Some(binding) =
-                binding(&self.from).filter(|_| self.ticks.is_multiple_of(REBIND_TICKS))
-            {
-                change(&self.client, TopologyChange::Bind(binding)).await?;
-            }
-            self.ticks += 1;
-            if let Some(forwarder) = &mut self.forwarder {
-                forwarder.refresh().await.map_err(Failure::temporary)?;
-            }
-            let queue = self.client.describe_queue(name).await?;
-            self.is_durable = queue.is_durable;
-            self.queue_ttl_ms = queue.options.message_ttl_ms;
-            Ok(Some(queue.ready))
-        })
+        Box::pin(async { Ok(Some(self.review().await?.ready)) })
     }
 
     fn close(mut self: Box<Self>) -> Work<'static> {

@@ -53,7 +53,7 @@ impl Pump<'_> {
     pub(super) fn review_intake(&mut self, now: Instant) {
         let quiet = now - self.active_at;
         let has_error = self.cx.meter.lock().failures[Part::Destination as usize].is_some();
-        let patience = if has_error { super::IDLE_AFTER } else { super::STALLED_AFTER };
+        let patience = if has_error { super::IDLE_AFTER } else { self.stalled_after() };
         self.intake.is_blocked = self.batches > 0 && quiet >= patience;
     }
 

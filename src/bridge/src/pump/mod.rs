@@ -6,6 +6,8 @@
 mod intake;
 mod isolation;
 mod pace;
+mod redrive;
+mod sending;
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -18,12 +20,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use self::intake::Intake;
-use self::isolation::{Attempt, Isolation, Step};
+use self::isolation::{Isolation, Step};
 use self::pace::Pace;
+use self::sending::{Sent, send};
 use crate::backoff;
 use crate::context::Context;
-use crate::definition::{Output, Unroutable};
-use crate::end::{Destination, Failure, Received, Source, Verdict};
+use crate::definition::{Input, Order, Output};
+use crate::end::{Destination, Failure, Received, Source};
 use crate::lanes::{Closed, Lanes};
 use crate::local::dead_letters;
 use crate::message::{Id, Message, Receipt};
@@ -70,15 +73,6 @@ enum Done {
     DeadLettered(Vec<Receipt>),
 }
 
-struct Sent {
-    began: Instant,
-    destination: Box<dyn Destination>,
-    batch: Vec<Message>,
-    closed: Closed,
-    verdicts: Vec<Verdict>,
-    result: Result<(), Failure>,
-}
-
 /// What the pump remembers of an unsettled message.
 struct Held {
     bytes: usize,
@@ -101,6 +95,7 @@ pub(crate) struct Pump<'g> {
     is_dead_lettering: bool,
     lanes: Lanes,
     rejected: Vec<Message>,
+    delayed: redrive::Delayed,
     /// By their tags.
     held: BTreeMap<u64, Held>,
     held_bytes: usize,
@@ -123,6 +118,10 @@ impl<'g> Pump<'g> {
         source: Box<dyn Source>,
         goals: &'g mut [Goal; 2],
     ) -> Self {
+        let order = match (cx.definition.order, source.lease_terms()) {
+            (Order::None, Some(terms)) if terms.is_fifo => Order::Batch,
+            (order, _) => order,
+        };
         Pump {
             cx: Arc::clone(cx),
             goals,
@@ -133,12 +132,13 @@ impl<'g> Pump<'g> {
             is_opening: false,
             batches: 0,
             is_dead_lettering: false,
-            lanes: Lanes::new(cx.definition.order),
+            lanes: Lanes::new(order),
+            delayed: redrive::Delayed::new(),
             rejected: Vec::new(),
             held: BTreeMap::new(),
             held_bytes: 0,
             confirmed: Vec::new(),
-            pace: Pace::new(&cx.definition),
+            pace: Pace::new(cx),
             intake: Intake::default(),
             isolation: Isolation::default(),
             linger_until: None,
@@ -238,7 +238,11 @@ impl<'g> Pump<'g> {
         if self.isolation.lacks_probe() {
             self.pace.resume_at = received_at;
         }
+        let policy = self.redrive_policy();
         for mut message in messages {
+            if let Some(policy) = policy {
+                self.receive(&mut message, policy);
+            }
             let (bytes, waited_ms) = (message.bytes(), message.waited_ms);
             self.held.insert(message.receipt.tag, Held { bytes, received_at, waited_ms });
             self.held_bytes += bytes;
@@ -260,9 +264,6 @@ impl<'g> Pump<'g> {
 
     /// The pump is done with these messages.
     fn release(&mut self, receipts: &[Receipt]) {
-        for held in receipts.iter().filter_map(|receipt| self.held.remove(&receipt.tag)) {
-            self.held_bytes -= held.bytes;
-        }
         for goal in self.goals.iter_mut() {
             if let Goal::Count(left) | Goal::Backlog(Some(left)) = goal {
                 *left = left.saturating_sub(receipts.len() as u64);
@@ -272,6 +273,14 @@ impl<'g> Pump<'g> {
             self.intake.note_progress();
             self.active_at = Instant::now();
             self.cx.meter.lock().progress_at = Some(self.active_at);
+        }
+        self.let_go(receipts);
+    }
+
+    /// The pump no longer holds these messages.
+    fn let_go(&mut self, receipts: &[Receipt]) {
+        for held in receipts.iter().filter_map(|receipt| self.held.remove(&receipt.tag)) {
+            self.held_bytes -= held.bytes;
         }
         let mut figures = self.cx.meter.lock();
         (figures.in_flight, figures.remaining) =
@@ -306,6 +315,7 @@ impl<'g> Pump<'g> {
     /// Starts whatever can start. Returns when to look again, if something waits for a time.
     fn dispatch(&mut self) -> Option<Instant> {
         let now = Instant::now();
+        self.resume_delayed(now);
         self.expire(now);
         if !self.rejected.is_empty() && !std::mem::replace(&mut self.is_dead_lettering, true) {
             let storing =
@@ -326,13 +336,15 @@ impl<'g> Pump<'g> {
         if self.isolation.is_active() {
             return self.isolate(now);
         }
-        while self.batches < self.pace.requests() && self.lanes.is_ready() {
+        while self.lanes.is_ready() && self.pace.has_room(self.batches) {
+            let max = self.pace.batch;
+            let bytes_max = self.destination.as_ref()?.batch_bytes_max();
+            let bytes_max = bytes_max.min(self.pace.batch_bytes_max());
             let linger_until = *self.linger_until.get_or_insert(now + self.cx.definition.linger);
-            if now < linger_until && !self.lanes.has_waiting(self.pace.batch) {
+            if now < linger_until && !self.lanes.has_waiting(max, bytes_max) {
                 return Some(linger_until);
             }
-            let max = self.pace.batch;
-            self.start_batch(|lanes| lanes.take(max))?;
+            self.start_batch(|lanes| lanes.take(max, bytes_max))?;
         }
         None
     }
@@ -345,7 +357,8 @@ impl<'g> Pump<'g> {
         let shared = self.destination.as_ref()?.share();
         let destination = shared.or_else(|| self.destination.take())?;
         let (batch, closed) = take(&mut self.lanes);
-        self.jobs.push(Box::pin(send(Arc::clone(&self.cx), destination, batch, closed)));
+        let transfer = self.pace.start(&batch);
+        self.jobs.push(Box::pin(send(Arc::clone(&self.cx), destination, batch, closed, transfer)));
         (self.batches, self.linger_until) = (self.batches + 1, None);
         Some(())
     }
@@ -395,118 +408,6 @@ impl<'g> Pump<'g> {
         }
     }
 
-    fn finish_batch(&mut self, sent: Sent) {
-        let may_be_message = self.record_attempt(&sent);
-        let Sent { destination, batch, closed, verdicts, result, .. } = sent;
-        let count = batch.len();
-        let (again, refusal) = self.follow_verdicts(batch, verdicts);
-        if again.len() < count {
-            self.pace.succeed();
-        }
-        self.lanes.finish(closed, again);
-        self.batches -= 1;
-        // A shared destination has no connection to lose. After a refusal it reads its secrets again.
-        let is_lost = result
-            .as_ref()
-            .is_err_and(|failure| failure.state == State::Refused || destination.share().is_none());
-        self.destination = (!is_lost).then_some(destination);
-        match result.err().or(refusal) {
-            // Isolation makes its own pauses.
-            Some(failure) if may_be_message && self.isolation.is_active() => {
-                self.cx.meter.fail(Part::Destination, &failure, Duration::ZERO);
-            }
-            Some(failure) if may_be_message => {
-                let delay = self.cx.definition.reconnect_delay.filter(|_| is_lost);
-                self.pause(&failure, delay.or(Some(backoff::FIRST)));
-            }
-            Some(failure) => self.fail(&failure, is_lost),
-            None => self.cx.meter.recover(Part::Destination),
-        }
-    }
-
-    /// Tells isolation how a batch went. Returns whether it has a failure that a message may have
-    /// caused.
-    fn record_attempt(&mut self, sent: &Sent) -> bool {
-        let (mut accepted, mut failed) = (Vec::new(), Vec::new());
-        for (message, verdict) in sent.batch.iter().zip(&sent.verdicts) {
-            let tag = message.receipt.tag;
-            match (verdict, &sent.result) {
-                (Verdict::Accepted, _) => accepted.push(tag),
-                (Verdict::Retry(failure), Ok(())) if !failure.is_outage() => {
-                    failed.push((tag, failure.clone(), true));
-                }
-                (Verdict::InDoubt | Verdict::Retry(_), Err(failure)) if !failure.is_outage() => {
-                    failed.push((tag, failure.clone(), false));
-                }
-                (Verdict::Unsent, _) => {}
-                _ => self.isolation.forget(tag),
-            }
-        }
-        let (began, len, has_failed) = (sent.began, sent.batch.len(), !failed.is_empty());
-        self.isolation.record(Attempt { began, len, accepted, failed }, Instant::now());
-        has_failed
-    }
-
-    /// Settles or dead-letters what is decided. Returns the rest, and why the first of it was refused.
-    fn follow_verdicts(
-        &mut self,
-        batch: Vec<Message>,
-        verdicts: Vec<Verdict>,
-    ) -> (Vec<Message>, Option<Failure>) {
-        let (mut settled, mut again, mut refusal) = (Vec::new(), Vec::new(), None);
-        let is_local = matches!(self.cx.definition.output, Output::Local(..));
-        let policy = self.cx.definition.unroutable;
-        let mut figures = self.cx.meter.lock();
-        let counts = &mut figures.counts;
-        for (mut message, verdict) in batch.into_iter().zip(verdicts) {
-            let tag = message.receipt.tag;
-            let mut is_done = matches!(verdict, Verdict::Accepted | Verdict::Known);
-            match verdict {
-                Verdict::Accepted => {
-                    counts.forwarded += 1;
-                    counts.bytes += message.body.len() as u64;
-                }
-                Verdict::Known => counts.deduplicated += 1,
-                Verdict::Unsent => {}
-                Verdict::InDoubt | Verdict::Suspect => {
-                    message.is_suspect |= verdict == Verdict::Suspect;
-                    message.redelivered = true;
-                    message.mark_possible_duplicate();
-                    counts.repeated += 1;
-                }
-                Verdict::Rejected(reason) => message.rejection = Some(reason),
-                Verdict::Retry(failure) => match (failure.state, policy) {
-                    (State::Unroutable, Unroutable::Drop) => {
-                        counts.unroutable += 1;
-                        is_done = true;
-                    }
-                    (State::Unroutable, Unroutable::DeadLetter) => {
-                        message.rejection = Some(failure.text.to_string());
-                    }
-                    (state, _) => {
-                        // Another broker may have routed it to other queues beside the full one.
-                        if state == State::Full && !is_local && !message.exchange.is_empty() {
-                            message.mark_possible_duplicate();
-                        }
-                        refusal = refusal.or(Some(failure));
-                    }
-                },
-            }
-            match message.rejection {
-                None if !is_done => {
-                    again.push(message);
-                    continue;
-                }
-                None => settled.push(message.receipt),
-                Some(_) => self.rejected.push(message),
-            }
-            self.isolation.forget(tag);
-        }
-        drop(figures);
-        self.settle(&settled);
-        (again, refusal)
-    }
-
     /// The destination itself has failed.
     fn fail(&mut self, failure: &Failure, reconnects: bool) {
         self.isolation.clear();
@@ -516,6 +417,10 @@ impl<'g> Pump<'g> {
     fn pause(&mut self, failure: &Failure, first: Option<Duration>) {
         let pause = self.pace.fail(self.cx.env(), failure, first);
         self.cx.meter.fail(Part::Destination, failure, pause);
+    }
+
+    fn stalled_after(&self) -> Duration {
+        STALLED_AFTER + self.pace.allowance() + self.cx.definition.linger
     }
 
     async fn tick(&mut self) -> Result<(), Failure> {
@@ -539,9 +444,14 @@ impl<'g> Pump<'g> {
             self.pace.succeed();
         }
         let mut figures = self.cx.meter.lock();
+        figures.window_bytes = match (&self.cx.definition.input, &self.cx.definition.output) {
+            (_, Output::Aws(..)) => Some(self.cx.uplink.window()),
+            (Input::Sqs(..), _) => Some(self.cx.downlink.window()),
+            _ => None,
+        };
         figures.state = match () {
             () if !self.is_started => State::Starting,
-            () if !self.held.is_empty() && quiet >= STALLED_AFTER => State::Stalled,
+            () if !self.held.is_empty() && quiet >= self.stalled_after() => State::Stalled,
             () if self.goals[1] != Goal::Never => State::Draining,
             () if is_idle => State::Idle,
             () => State::Running,
@@ -561,20 +471,4 @@ async fn idle(destination: &mut Option<Box<dyn Destination>>) -> Result<(), Fail
         Some(destination) => destination.idle().await,
         None => pending().await,
     }
-}
-
-async fn send(
-    cx: Arc<Context>,
-    mut destination: Box<dyn Destination>,
-    mut batch: Vec<Message>,
-    closed: Closed,
-) -> Done {
-    let (began, mut verdicts) = (Instant::now(), vec![Verdict::Unsent; batch.len()]);
-    batch.iter_mut().for_each(|message| message.update_ttl(began));
-    let result = destination.send(&batch, &mut verdicts).await;
-    // Requests to AWS are counted one by one, because they are billed. Local batches are no requests.
-    if !matches!(cx.definition.output, Output::Aws(..) | Output::Local(..)) {
-        cx.meter.count_request(began, result.is_ok());
-    }
-    Done::Sent(Sent { began, destination, batch, closed, verdicts, result })
 }

@@ -6,15 +6,22 @@ use isthmus_broker::Environment;
 use tokio::time::Instant;
 
 use crate::backoff::Backoff;
-use crate::definition::{Definition, Output};
+use crate::context::Context;
+use crate::definition::Output;
 use crate::end::Failure;
+use crate::link::{Link, Transfer};
+use crate::message::Message;
 use crate::meter::State;
 
 /// AWS's limit for a batch.
 const AWS_BATCH_MAX: usize = 10;
 
-/// Requests to AWS that may be under way.
+/// Requests to SQS or SNS that may be in flight.
 const AWS_REQUESTS_MAX: usize = 64;
+
+/// Roughly what a request to AWS, and each of its entries, adds to the messages.
+const REQUEST_BYTES: usize = 700;
+const ENTRY_BYTES: usize = 200;
 
 /// Messages in a batch to a broker.
 const BROKER_BATCH_MAX: usize = 2_000;
@@ -22,31 +29,66 @@ const BROKER_BATCH_MAX: usize = 2_000;
 /// See the module's documentation.
 pub(super) struct Pace {
     is_aws: bool,
+    /// Only for SQS and SNS: the duration of a function says nothing about the link.
+    link: Option<Link>,
+    /// How long a function may run.
+    function_timeout: Duration,
     backoff: Backoff,
     /// Nothing is sent before this time.
     pub(super) resume_at: Instant,
     /// Messages in the next batch.
     pub(super) batch: usize,
     requests: usize,
+    requests_max: usize,
     was_throttled: bool,
 }
 
+/// Roughly the size of a request with these messages.
+pub(super) fn request_bytes(batch: &[Message]) -> usize {
+    REQUEST_BYTES + batch.iter().map(|message| ENTRY_BYTES + message.bytes()).sum::<usize>()
+}
+
 impl Pace {
-    pub(super) fn new(definition: &Definition) -> Pace {
-        let is_aws = matches!(definition.output, Output::Aws(..));
+    pub(super) fn new(cx: &Context) -> Pace {
+        let output = &cx.definition.output;
+        let (batch, requests, function_timeout) = match output {
+            Output::Aws(..) => (AWS_BATCH_MAX, AWS_REQUESTS_MAX, Duration::ZERO),
+            Output::Lambda(_, how) => (how.batch_size, how.concurrency, how.function_timeout),
+            _ => (BROKER_BATCH_MAX, 1, Duration::ZERO),
+        };
         Pace {
-            is_aws,
+            is_aws: output.service().is_some(),
+            link: matches!(output, Output::Aws(..)).then(|| cx.uplink.clone()),
+            function_timeout,
             backoff: Backoff::default(),
             resume_at: Instant::now(),
-            batch: if is_aws { AWS_BATCH_MAX } else { BROKER_BATCH_MAX },
-            requests: AWS_REQUESTS_MAX,
+            batch,
+            requests,
+            requests_max: requests,
             was_throttled: false,
         }
     }
 
-    /// Batches that may be under way. A destination that keeps failing is probed with one.
-    pub(super) fn requests(&self) -> usize {
-        if self.is_aws && !self.keeps_failing() { self.requests } else { 1 }
+    /// Whether another batch may join those in flight. A destination that keeps failing is probed
+    /// with one.
+    pub(super) fn has_room(&self, batches: usize) -> bool {
+        batches < if self.keeps_failing() { 1 } else { self.requests }
+            && self.link.as_ref().is_none_or(Link::has_room)
+    }
+
+    /// Half of the window, so that the link is busy while one request waits for its response.
+    pub(super) fn batch_bytes_max(&self) -> usize {
+        self.link.as_ref().map_or(usize::MAX, |link| link.window() / 2)
+    }
+
+    /// Counts a batch against the window.
+    pub(super) fn start(&self, batch: &[Message]) -> Option<Transfer> {
+        Some(self.link.as_ref()?.start(request_bytes(batch), Instant::now()))
+    }
+
+    /// How much longer than usual the batches in flight may take.
+    pub(super) fn allowance(&self) -> Duration {
+        self.link.as_ref().map_or(self.function_timeout, |link| link.allowance(0))
     }
 
     pub(super) fn keeps_failing(&self) -> bool {
@@ -86,7 +128,7 @@ impl Pace {
     /// A second has passed.
     pub(super) fn tick(&mut self) {
         if !std::mem::take(&mut self.was_throttled) {
-            self.requests = (self.requests + 1).min(AWS_REQUESTS_MAX);
+            self.requests = (self.requests + 1).min(self.requests_max);
         }
     }
 }

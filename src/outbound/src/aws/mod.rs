@@ -4,6 +4,7 @@ mod chain;
 mod context;
 mod endpoints;
 mod files;
+mod lambda;
 mod service;
 
 use std::fmt;
@@ -29,6 +30,7 @@ use tokio::time::{Instant, timeout};
 use self::context::{Host, context};
 pub use self::endpoints::{Environment, is_region, standard_endpoint};
 pub use self::files::parse as parse_shared_file;
+pub use self::lambda::{FunctionArn, InvocationType, lambda_error_code};
 pub use self::service::{Service, ServiceSettings};
 use crate::{Error, Network, Pending, with_causes};
 

@@ -1,11 +1,13 @@
 //! Response bodies.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-use super::Origin;
 use super::transport::Counted;
+use super::{Origin, within};
 use crate::{Error, Pending};
 
 /// A response body that is still to be read. Dropping it before its end closes the connection.
@@ -39,6 +41,24 @@ impl Body {
                 return Err(Error::Broken(format!("the response is longer than {max} bytes")));
             }
             Ok(body)
+        })
+    }
+
+    /// Reads the body up to the client's limit, however long that takes.
+    ///
+    /// # Errors
+    /// If the connection breaks, or nothing arrives for `pause`.
+    #[inline(never)]
+    pub fn read_unless_stalled(mut self, pause: Duration) -> Pending<'static, Bytes> {
+        Box::pin(async move {
+            let mut body = Vec::new();
+            while body.len() <= self.bytes_max
+                && let Some(chunk) = within(pause, self.chunk()).await?
+            {
+                body.extend_from_slice(&chunk);
+            }
+            body.truncate(self.bytes_max);
+            Ok(body.into())
         })
     }
 

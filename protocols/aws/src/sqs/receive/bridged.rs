@@ -1,0 +1,44 @@
+//! Messages that a bridge has taken for a Lambda function, as ReceiveMessage would return them.
+
+use isthmus_aws_mapping::forward::SqsQueue;
+use isthmus_model::Taken;
+
+use super::{Shown, Wanted, Writer};
+use crate::address::url;
+use crate::answer::Answer;
+use crate::endpoint::Shared;
+use crate::error::Error;
+use crate::protocol::Protocol;
+use crate::sns::{Reader, signer_for};
+use crate::sqs::SERVICE;
+use crate::sqs::handle::Sealer;
+use crate::sqs::queue::{Naming, Queue};
+
+impl Shared {
+    /// The response in JSON, with all attributes.
+    pub(crate) async fn show_taken(&self, of: SqsQueue, taken: &Taken) -> Result<Vec<u8>, Error> {
+        let SqsQueue { region, vhost, name, description } = of;
+        let signer = signer_for(self, &vhost, &name, &taken.deliveries).await?;
+        let account = self.accounts.of(&vhost);
+        let base = self.options.url.as_deref().unwrap_or("http://localhost");
+        let writer = Writer {
+            url: &|name: &str| url(base, &account, name),
+            notifications: Reader {
+                shared: self,
+                vhost: &vhost,
+                queue: &name,
+                signer: signer.as_deref(),
+            },
+            queue: &Queue::new(&name, description),
+            shown: &Shown { system: vec!["All".to_owned()], attributes: vec![Wanted::All] },
+            naming: Naming { region: &region, account: &account },
+            encodings: self.broker.encodings(),
+            sealer: Sealer::new(&*self.handles),
+            taken,
+            first_receives: &self.first_receives,
+            now_ms: self.env.now_ms(),
+        };
+        let answer = Answer::new(Protocol::Json, SERVICE.xml, "ReceiveMessage", 0);
+        Ok(writer.write_all(answer)?.finish("").into())
+    }
+}

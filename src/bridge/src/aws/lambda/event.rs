@@ -1,0 +1,149 @@
+//! The records of an SQS event.
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use isthmus_aws_mapping::Attribute;
+use isthmus_aws_mapping::checksum::{md5_of_all, md5_of_text};
+use isthmus_model::{EncodingId, Value};
+use serde_json::{Map, Value as Json, json};
+
+use crate::aws::outbound;
+use crate::context::Context;
+use crate::definition::{Input, Invoking, Order, Service};
+use crate::message::{Message, hash};
+
+/// The account of a source that is no queue of SQS or of this broker.
+const NO_ACCOUNT: &str = "000000000000";
+
+/// The queue that events name as their source.
+pub(crate) struct Origin {
+    arn: String,
+    region: String,
+}
+
+impl Origin {
+    pub(crate) fn of(cx: &Context, function: &Service) -> Origin {
+        let input = &cx.definition.input;
+        let (region, account) = match input {
+            Input::Sqs(queue, _) => {
+                (&queue.region, queue.resource.rsplit('/').nth(1).map(str::to_owned))
+            }
+            Input::Local(place, _) => {
+                (&function.region, cx.shared.endpoint.get().map(|aws| aws.account(&place.vhost)))
+            }
+            _ => (&function.region, None),
+        };
+        let partition = function.resource.split(':').nth(1).unwrap_or_default();
+        let account = account.as_deref().unwrap_or(NO_ACCOUNT);
+        let name = input.queue_name().unwrap_or(&cx.name);
+        let arn = format!("arn:{partition}:sqs:{region}:{account}:{name}");
+        Origin { arn, region: region.clone() }
+    }
+}
+
+/// The record of `message`, or why it can have none.
+pub(crate) fn record(
+    cx: &Context,
+    function: &Service,
+    how: &Invoking,
+    origin: &Origin,
+    message: &Message,
+) -> Result<Json, String> {
+    let view = message.reception.as_ref().and_then(|reception| reception.view.as_ref());
+    let entry;
+    let (body, attributes) = match view.filter(|_| !cx.definition.changes_content()) {
+        Some(view) => (&view["Body"], &view["MessageAttributes"]),
+        None => {
+            entry = outbound::entry(message, function, &how.sending, None)?.show();
+            (&entry["MessageBody"], &entry["MessageAttributes"])
+        }
+    };
+    let view = view.map_or_else(|| Cow::Owned(remote_view(cx, message)), Cow::Borrowed);
+    let mut system = view["Attributes"].clone();
+    system["ApproximateReceiveCount"] = message.receive_count().to_string().into();
+    if let Some(group) = &message.properties.group_id {
+        system["MessageGroupId"] = group.as_str().into();
+    }
+    let attributes: Vec<_> = attributes.as_object().into_iter().flatten().collect();
+    let mut record = json!({
+        "messageId": view["MessageId"],
+        "receiptHandle": view["ReceiptHandle"],
+        "body": body,
+        "attributes": system,
+        "messageAttributes": attributes.iter().map(in_lambdas_casing).collect::<Map<_, _>>(),
+        "md5OfBody": hex(md5_of_text(body.as_str().unwrap_or_default())),
+        "eventSource": "aws:sqs",
+        "eventSourceARN": origin.arn,
+        "awsRegion": origin.region,
+    });
+    if let Some(md5) = md5_of_all(&attributes.iter().map(decoded).collect::<Vec<_>>()) {
+        record["md5OfMessageAttributes"] = hex(md5).into();
+    }
+    Ok(record)
+}
+
+/// The id, handle and system attributes of a message that was not received through this broker's SQS.
+fn remote_view(cx: &Context, message: &Message) -> Json {
+    let (properties, own_id) = (&message.properties, message.retry_id);
+    let is_of_sqs = matches!(cx.definition.input, Input::Sqs(..))
+        || matches!(message.head, Some((EncodingId::AWS, _)));
+    let id = properties.message_id.as_ref().and_then(Value::as_str).filter(|_| is_of_sqs);
+    let handle = hash(&[&own_id.to_be_bytes(), &message.receive_count().to_be_bytes()]);
+    let first_ms = message.reception.as_ref().map_or(cx.env().now_ms(), |each| each.first_ms);
+    let mut system = json!({
+        "SentTimestamp": first_ms.saturating_sub(message.waited_ms).to_string(),
+        "SenderId": properties.user_id.as_deref().unwrap_or(NO_ACCOUNT),
+        "ApproximateFirstReceiveTimestamp": first_ms.to_string(),
+    });
+    if let Some(trace) = properties.headers.get("AWSTraceHeader").and_then(Value::as_str) {
+        system["AWSTraceHeader"] = trace.into();
+    }
+    if cx.definition.order != Order::None {
+        system["MessageGroupId"] = "default".into();
+        system["MessageDeduplicationId"] = format!("{own_id:032x}").into();
+        // It must grow, also after the source's tags have started again.
+        system["SequenceNumber"] =
+            format!("{first_ms:013}{:07}", message.receipt.tag % 10_000_000).into();
+    }
+    json!({
+        "MessageId": id.map_or_else(|| uuid(own_id), str::to_owned),
+        "ReceiptHandle": STANDARD.encode(handle.to_be_bytes()),
+        "Attributes": system,
+    })
+}
+
+fn in_lambdas_casing((name, value): &(&String, &Json)) -> (String, Json) {
+    let mut shown =
+        json!({ "stringListValues": [], "binaryListValues": [], "dataType": value["DataType"] });
+    for (from, to) in [("StringValue", "stringValue"), ("BinaryValue", "binaryValue")] {
+        if let Some(value) = value.get(from) {
+            shown[to] = value.clone();
+        }
+    }
+    ((*name).clone(), shown)
+}
+
+fn decoded<'j>(&(name, value): &(&'j String, &'j Json)) -> Attribute<'j> {
+    let text = |field: &str| value[field].as_str();
+    Attribute {
+        name: name.as_str().into(),
+        kind: text("DataType").unwrap_or_default().into(),
+        value: match text("BinaryValue") {
+            Some(base64) => STANDARD.decode(base64).unwrap_or_default().into(),
+            None => text("StringValue").unwrap_or_default().as_bytes().into(),
+        },
+    }
+}
+
+fn hex(md5: [u8; 16]) -> String {
+    format!("{:032x}", u128::from_be_bytes(md5))
+}
+
+/// `id` as a UUID of version 4.
+fn uuid(id: u128) -> String {
+    let text = format!("{id:032x}");
+    let [a, b, c, d, e] = [0..8, 8..12, 13..16, 17..20, 20..32].map(|part| &text[part]);
+    format!("{a}-{b}-4{c}-8{d}-{e}")
+}

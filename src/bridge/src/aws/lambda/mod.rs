@@ -1,0 +1,135 @@
+//! Invokes a Lambda function with batches of messages, as an SQS event source mapping does.
+
+pub(crate) mod event;
+pub(crate) mod response;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use isthmus_outbound::aws::InvocationType;
+
+use self::event::Origin;
+use super::client::Client;
+use crate::context::Context;
+use crate::definition::{Invoking, Service};
+use crate::end::{Destination, Failure, Verdict, Work};
+use crate::message::Message;
+
+/// Lambda's limit for the request of a synchronous invocation.
+const EVENT_BYTES_MAX: usize = 6 << 20;
+
+const EVENT_START: &[u8] = br#"{"Records":["#;
+const EVENT_END: &[u8] = b"]}";
+
+#[derive(Clone)]
+struct LambdaDestination {
+    client: Arc<Client>,
+    how: Arc<Invoking>,
+    origin: Arc<Origin>,
+}
+
+/// A message in an event.
+struct Invoked {
+    /// Its place in the batch.
+    at: usize,
+    id: String,
+}
+
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    service: &Service,
+    how: &Invoking,
+) -> Result<Box<dyn Destination>, Failure> {
+    let client = Client::new(cx, service)?;
+    // Only for a test: emulators run the function even so.
+    if cx.is_test {
+        let tried = client.invoke(InvocationType::DryRun, Bytes::new(), Duration::ZERO).await;
+        tried.map_err(|error| error.failure)?;
+    }
+    let origin = Arc::new(Origin::of(cx, service));
+    Ok(Box::new(LambdaDestination { client, how: Arc::new(how.clone()), origin }))
+}
+
+impl LambdaDestination {
+    /// The event with as much of `batch` as fits.
+    fn event(&self, batch: &[Message], verdicts: &mut [Verdict]) -> (Bytes, Vec<Invoked>) {
+        let (mut event, mut invoked) = (EVENT_START.to_vec(), Vec::new());
+        let Client { cx, service, .. } = &*self.client;
+        for (at, message) in batch.iter().enumerate() {
+            let record = match event::record(cx, service, &self.how, &self.origin, message) {
+                Ok(record) => record,
+                Err(reason) => {
+                    verdicts[at] = Verdict::Rejected(reason);
+                    continue;
+                }
+            };
+            let json = record.to_string();
+            let bytes = EVENT_START.len() + json.len() + EVENT_END.len();
+            if bytes > EVENT_BYTES_MAX {
+                verdicts[at] = Verdict::Rejected(format!(
+                    "its event has {bytes} bytes, and Lambda's limit is {EVENT_BYTES_MAX}"
+                ));
+                continue;
+            }
+            if !invoked.is_empty() {
+                if event.len() + 1 + json.len() + EVENT_END.len() > EVENT_BYTES_MAX {
+                    break;
+                }
+                event.push(b',');
+            }
+            event.extend_from_slice(json.as_bytes());
+            let id = record["messageId"].as_str().unwrap_or_default().to_owned();
+            invoked.push(Invoked { at, id });
+        }
+        event.extend_from_slice(EVENT_END);
+        (event.into(), invoked)
+    }
+
+    async fn invoke(&self, batch: &[Message], verdicts: &mut [Verdict]) -> Result<(), Failure> {
+        let (event, invoked) = self.event(batch, verdicts);
+        if invoked.is_empty() {
+            return Ok(());
+        }
+        let kind = InvocationType::RequestResponse;
+        let response = match self.client.invoke(kind, event, self.how.function_timeout).await {
+            Ok(response) => response,
+            Err(error) => return error.apply(invoked.iter().map(|each| each.at), verdicts),
+        };
+        // Any other status means that the function has not run, or not to its end.
+        if response.status() != StatusCode::OK {
+            let status = response.status();
+            return Err(Failure::refused(format!("the response {status} is not one of Lambda")));
+        }
+        let ids: HashSet<&str> = invoked.iter().map(|each| each.id.as_str()).collect();
+        let failures = match response.headers().contains_key("x-amz-function-error") {
+            true => Err(response::function_error(response.body())),
+            false if self.how.reports_failures => response::failed_items(response.body(), &ids),
+            false => Ok(HashSet::new()),
+        };
+        for Invoked { at, id } in &invoked {
+            verdicts[*at] = match &failures {
+                Ok(failed) if !failed.contains(id) => Verdict::Accepted,
+                Ok(_) => Verdict::Failed("reported in batchItemFailures".to_owned()),
+                Err(reason) => Verdict::Failed(reason.clone()),
+            };
+        }
+        Ok(())
+    }
+}
+
+impl Destination for LambdaDestination {
+    fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
+        Box::pin(self.invoke(batch, verdicts))
+    }
+
+    fn batch_bytes_max(&self) -> usize {
+        EVENT_BYTES_MAX
+    }
+
+    fn share(&self) -> Option<Box<dyn Destination>> {
+        Some(Box::new(self.clone()))
+    }
+}

@@ -1,0 +1,66 @@
+//! What a function's response says about its batch.
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+
+/// The type and the message of a function error.
+pub(crate) fn function_error(body: &[u8]) -> String {
+    let error: Value = serde_json::from_slice(body).unwrap_or_default();
+    let parts = ["errorType", "errorMessage"].iter().filter_map(|field| error[field].as_str());
+    // It becomes a header of the dead letter.
+    let text: String = parts.collect::<Vec<_>>().join(": ").chars().take(400).collect();
+    if text.is_empty() { "unhandled error".to_owned() } else { text }
+}
+
+/// The ids in `batchItemFailures`. As at AWS, an invalid report fails the whole batch.
+pub(crate) fn failed_items(body: &[u8], ids: &HashSet<&str>) -> Result<HashSet<String>, String> {
+    let invalid = |problem: &str| format!("invalid partial batch response: {problem}");
+    if body.trim_ascii().is_empty() {
+        return Ok(HashSet::new());
+    }
+    let response: Value = serde_json::from_slice(body).map_err(|_| invalid("it is not JSON"))?;
+    if !(response.is_object() || response.is_null() || response == "") {
+        return Err(invalid("it is not an object"));
+    }
+    let items = match &response["batchItemFailures"] {
+        Value::Null => &[],
+        Value::Array(items) => items.as_slice(),
+        _ => return Err(invalid("batchItemFailures is not a list")),
+    };
+    let id = |item: &Value| match item["itemIdentifier"].as_str() {
+        Some(id) if ids.contains(id) => Ok(id.to_owned()),
+        None | Some("") => Err(invalid("an itemIdentifier is missing, null or empty")),
+        Some(_) => Err(invalid("an itemIdentifier is no messageId of the batch")),
+    };
+    items.iter().map(id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_are_read_by_the_rules_of_aws() {
+        let list = |items: &str| format!(r#"{{"batchItemFailures":{items}}}"#);
+        let count = |body: &str| {
+            failed_items(body.as_bytes(), &HashSet::from(["a", "b"])).ok().map(|ids| ids.len())
+        };
+        for success in ["", "null", "{}", r#"{"statusCode":500}"#, &list("[]"), &list("null")] {
+            assert_eq!(count(success), Some(0), "{success}");
+        }
+        assert_eq!(count(&list(r#"[{"itemIdentifier":"a"},{"itemIdentifier":"a"}]"#)), Some(1));
+        for failure in [
+            "{",
+            "[]",
+            &list("1"),
+            &list(r#"["a"]"#),
+            &list(r#"[{"itemIdentifier":""}]"#),
+            &list(r#"[{"itemIdentifier":null}]"#),
+            &list(r#"[{"ItemIdentifier":"a"}]"#),
+            &list(r#"[{"itemIdentifier":"a"},{"itemIdentifier":"c"}]"#),
+        ] {
+            assert_eq!(count(failure), None, "{failure}");
+        }
+    }
+}

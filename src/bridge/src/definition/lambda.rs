@@ -1,0 +1,76 @@
+//! The keys of a destination that is a Lambda function.
+
+use std::time::Duration;
+
+use isthmus_model::Table;
+
+use super::keys::{Keys, Spelling};
+use super::{Input, Order, Sending, Service};
+
+/// The longest that a function can run.
+const FUNCTION_TIMEOUT_MAX_S: u64 = 900;
+
+/// How a function is invoked. The settings are those of an event source mapping.
+#[derive(Clone)]
+pub(crate) struct Invoking {
+    pub(crate) batch_size: usize,
+    pub(crate) batching_window: Duration,
+    pub(crate) concurrency: usize,
+    pub(crate) function_timeout: Duration,
+    /// Whether responses are read for `batchItemFailures`.
+    pub(crate) reports_failures: bool,
+    /// These two default to the source queue's.
+    pub(crate) retry_delay: Option<Duration>,
+    pub(crate) receives_max: Option<u32>,
+    /// How a message becomes one of SQS.
+    pub(crate) sending: Sending,
+}
+
+impl Invoking {
+    pub(super) fn read(
+        keys: &Keys<'_>,
+        service: &Service,
+        input: &Input,
+    ) -> Result<Invoking, String> {
+        let is_for_source =
+            matches!(input, Input::Sqs(..)) && keys.get("dest-aws-bucket").is_none();
+        if service.bucket.is_some() && !is_for_source {
+            return Err(keys.error("aws-bucket", "a function gets its messages in the event"));
+        }
+        let seconds = |key, range| keys.number(key, range).map(|s| s.map(Duration::from_secs));
+        let function_timeout = seconds("dest-function-timeout", 1..=FUNCTION_TIMEOUT_MAX_S)?;
+        Ok(Invoking {
+            batch_size: keys.number("dest-batch-size", 1..=10_000)?.unwrap_or(10) as usize,
+            batching_window: seconds("dest-batching-window", 0..=300)?.unwrap_or_default(),
+            concurrency: keys.number("dest-max-concurrency", 1..=1_000)?.unwrap_or(10) as usize,
+            function_timeout: function_timeout
+                .unwrap_or(Duration::from_secs(FUNCTION_TIMEOUT_MAX_S)),
+            reports_failures: keys.flag("dest-report-batch-item-failures")?,
+            retry_delay: seconds("dest-retry-delay", 0..=43_200)?,
+            receives_max: keys.number("dest-max-receive-count", 1..=1_000)?.map(|max| max as u32),
+            sending: Sending::read(&Keys::new(&Table::default(), Spelling::Parameter), service)?,
+        })
+    }
+
+    /// The order, unless the definition sets one.
+    pub(super) fn usual_order(input: &Input) -> Order {
+        match input.queue_name() {
+            Some(name) if name.ends_with(".fifo") => Order::Batch,
+            _ => Order::None,
+        }
+    }
+
+    /// The prefetch count: what is `given`, or enough to have the next batch of each invocation ready.
+    pub(super) fn prefetch(&self, given: Option<u16>, is_leased: bool) -> Result<u16, String> {
+        let usual = u16::try_from(2 * self.batch_size * self.concurrency).unwrap_or(u16::MAX);
+        match given {
+            Some(count) if usize::from(count) < self.batch_size => {
+                Err(format!("must be at least the batch size, {}", self.batch_size))
+            }
+            Some(count) => Ok(count),
+            None if is_leased => Ok(usual),
+            // Failed messages wait in the bridge.
+            None => Ok(usual.max(1_000)),
+        }
+    }
+}

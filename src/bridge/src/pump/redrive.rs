@@ -1,0 +1,151 @@
+//! Messages that a function has failed: they are retried after a delay, and finally dead-lettered.
+//!
+//! If the source lends its messages, they go back to it, so that their count is durable and they
+//! take no room here. Otherwise the pump keeps them, and keeps their groups closed.
+
+use std::collections::{HashSet, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Pump;
+use crate::definition::{Order, Output};
+use crate::end::{Failure, Verdict};
+use crate::lanes::Closed;
+use crate::message::{Message, Receipt, Reception};
+
+/// The defaults, unless the source queue has its own.
+const DELAY: Duration = Duration::from_secs(30);
+const RECEIVES_MAX: u32 = 10;
+
+/// Messages that the pump keeps until a time, oldest first, with the lanes that wait for them.
+pub(super) type Delayed = VecDeque<(Instant, Closed, Vec<Message>)>;
+
+#[derive(Clone, Copy)]
+pub(super) struct Policy {
+    delay: Duration,
+    receives_max: u32,
+    /// Whether messages wait at the source.
+    gives_back: bool,
+    /// Whether the source queue moves them to its own dead-letter queue.
+    source_dead_letters: bool,
+}
+
+impl Pump<'_> {
+    /// `None` unless the destination is a function.
+    pub(super) fn redrive_policy(&self) -> Option<Policy> {
+        let definition = &self.cx.definition;
+        let Output::Lambda(_, how) = &definition.output else { return None };
+        let terms = self.source.lease_terms();
+        // Only a FIFO queue holds a group back behind a message that was returned to it.
+        let gives_back = terms.is_some_and(|terms| {
+            self.lanes.order() == Order::None || terms.is_fifo && definition.changes.group.is_none()
+        });
+        let terms = terms.unwrap_or_default();
+        let limit = terms.receives_max.unwrap_or(u32::MAX);
+        let has_redrive = terms.dead_letters && terms.receives_max.is_some();
+        let own = how.receives_max.unwrap_or(if has_redrive { limit } else { RECEIVES_MAX });
+        Some(Policy {
+            delay: how.retry_delay.or(terms.visibility).unwrap_or(DELAY),
+            receives_max: own.min(limit),
+            gives_back,
+            source_dead_letters: gives_back && has_redrive && own >= limit,
+        })
+    }
+
+    /// Starts to count how often a new message is given to the function.
+    pub(super) fn receive(&self, message: &mut Message, policy: Policy) {
+        let (count, now_ms) = (1 + u32::from(message.redelivered), self.cx.env().now_ms());
+        message.reception.get_or_insert_with(|| Box::new(Reception::new(count, now_ms)));
+        policy.isolate_last_attempt(message);
+    }
+
+    /// Deals with the messages that a batch has failed, each with its reason. The rest of the batch
+    /// is back in the lanes.
+    pub(super) fn redrive(&mut self, failed: Vec<(Message, String)>) {
+        let Some(policy) = self.redrive_policy() else {
+            return failed.into_iter().for_each(|(message, reason)| self.reject(message, reason));
+        };
+        let (now, mut retried) = (Instant::now(), Vec::new());
+        // The destination works, so the bridge is neither stalled nor stuck.
+        self.active_at = now;
+        self.intake.note_progress();
+        let notice = Failure::temporary(&failed[0].1).at("function");
+        self.cx.meter.note_error(notice, false, policy.delay);
+        for (mut message, reason) in failed {
+            let attempts = message.receive_count() - 1;
+            if attempts >= policy.receives_max && !policy.source_dead_letters {
+                self.reject(message, format!("it failed on attempt {attempts}: {reason}"));
+            } else {
+                policy.isolate_last_attempt(&mut message);
+                retried.push(message);
+            }
+        }
+        if policy.gives_back {
+            self.give_back(&retried, policy);
+        } else if !retried.is_empty() {
+            self.delayed.push_back((now + policy.delay, self.lanes.close(&retried), retried));
+        }
+    }
+
+    /// Returns failed messages to the source, and with them what follows in their groups.
+    fn give_back(&mut self, failed: &[Message], policy: Policy) {
+        let groups: HashSet<_> = failed.iter().map(|each| &each.properties.group_id).collect();
+        let later = match self.lanes.order() {
+            Order::None => Vec::new(),
+            _ => self.lanes.remove(|each| groups.contains(&each.properties.group_id)),
+        };
+        let mut returned: [Vec<Receipt>; 3] = Default::default();
+        let [delayed, visible, unsent] = &mut returned;
+        for message in failed {
+            // After its last attempt the queue dead-letters it, which need not wait.
+            let count = message.reception.as_ref().map_or(1, |reception| reception.count);
+            let list = if count >= policy.receives_max { &mut *visible } else { &mut *delayed };
+            list.push(message.receipt);
+        }
+        for message in &later {
+            // A count would let a queue without a dead-letter queue drop it at its delivery limit.
+            let counts = message.reception.as_ref().is_some_and(|reception| {
+                reception.invocations > 0 && reception.count < policy.receives_max
+            });
+            let list = if counts { &mut *visible } else { &mut *unsent };
+            list.push(message.receipt);
+        }
+        let delays = [Some(policy.delay), Some(Duration::ZERO), None];
+        for (receipts, delay) in returned.iter().zip(delays).filter(|(all, _)| !all.is_empty()) {
+            receipts.iter().for_each(|receipt| self.isolation.forget(receipt.tag));
+            self.source.give_back(receipts, delay);
+            self.let_go(receipts);
+        }
+    }
+
+    /// Puts the messages whose delay is over back into their lanes.
+    pub(super) fn resume_delayed(&mut self, now: Instant) {
+        while let Some((_, closed, messages)) = self.delayed.pop_front_if(|(at, ..)| *at <= now) {
+            self.lanes.finish(closed, messages);
+        }
+    }
+}
+
+impl Policy {
+    /// The last attempt is a batch of its own, so that one bad message does not take the others of
+    /// its batches to the dead-letter queue.
+    fn isolate_last_attempt(self, message: &mut Message) {
+        message.is_suspect |= message.receive_count() >= self.receives_max.max(2);
+    }
+}
+
+/// Takes back the success of whatever follows a failed message of its group in an ordered batch.
+pub(super) fn keep_order(order: Order, batch: &[Message], verdicts: &mut [Verdict]) {
+    let mut failed = HashSet::new();
+    for (message, verdict) in batch.iter().zip(verdicts).filter(|_| order != Order::None) {
+        let group = &message.properties.group_id;
+        match verdict {
+            Verdict::Failed(_) => {
+                failed.insert(group);
+            }
+            Verdict::Accepted if failed.contains(group) => *verdict = Verdict::InDoubt,
+            _ => {}
+        }
+    }
+}
