@@ -1,10 +1,16 @@
-//! Subscriptions of Lambda functions, at the one endpoint that the operator has configured.
+//! Subscriptions of Lambda functions, which are invoked with the operator's credentials.
+
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use hyper::header::CONTENT_TYPE;
-use hyper::{Request, Response, StatusCode};
-use isthmus_outbound::aws::Signer;
-use isthmus_outbound::{Connector, HttpClient};
+use hyper::{Response, StatusCode};
+use isthmus_outbound::aws::{
+    CredentialSource, FunctionArn, InvocationType, Service, ServiceSettings, lambda_error_code,
+    standard_endpoint,
+};
+use isthmus_outbound::{Connector, Error, Network};
+use parking_lot::Mutex;
 
 use crate::{ATTEMPT_TIMEOUT, Envelope, Failure, RESPONSE_BYTES_MAX};
 
@@ -12,37 +18,63 @@ use crate::{ATTEMPT_TIMEOUT, Envelope, Failure, RESPONSE_BYTES_MAX};
 const INVALID_EVENT: [&str; 2] =
     ["InvalidRequestContentException", "InvalidParameterValueException"];
 
-/// The name in `arn:aws:lambda:REGION:ACCOUNT:function:NAME[:QUALIFIER]`.
-pub fn function_name(arn: &str) -> Option<&str> {
-    parse(arn).map(|(name, _)| name)
-}
-
-/// The name and the qualifier. Both are safe in a URL.
-fn parse(arn: &str) -> Option<(&str, Option<&str>)> {
-    let is_plain = |part: &&str| {
-        (1..=128).contains(&part.len())
-            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_$".contains(&byte))
-    };
-    let parts: Vec<&str> = arn.splitn(8, ':').collect();
-    match parts[..] {
-        ["arn", _, "lambda", _, _, "function", name, ..] if parts.iter().all(is_plain) => {
-            Some((name, parts.get(7).copied()))
-        }
-        _ => None,
-    }
-}
+/// Regions whose clients are kept. Subscribers can make up any number of them.
+const REGIONS_MAX: usize = 64;
 
 /// Invokes functions.
 pub struct Lambda {
-    client: HttpClient,
+    network: Network,
+    connector: Connector,
     endpoint: String,
-    signer: Option<Signer>,
+    region: String,
+    credentials: Option<CredentialSource>,
+    by_region: Mutex<HashMap<String, Arc<Service>>>,
 }
 
 impl Lambda {
-    /// Sends requests to `endpoint`, a scheme and a host; unsigned without a `signer`.
-    pub fn new(connector: Connector, endpoint: String, signer: Option<Signer>) -> Lambda {
-        Lambda { client: HttpClient::new(connector, RESPONSE_BYTES_MAX), endpoint, signer }
+    /// Sends requests to `endpoint`, unsigned without `credentials`. If that is AWS's own endpoint for
+    /// `region`, functions of other regions are invoked at theirs.
+    ///
+    /// # Errors
+    /// If the endpoint or the region cannot be used.
+    pub fn new(
+        network: Network,
+        connector: Connector,
+        endpoint: &str,
+        region: &str,
+        credentials: Option<CredentialSource>,
+    ) -> Result<Lambda, Error> {
+        let (endpoint, region) = (endpoint.trim_end_matches('/').to_owned(), region.to_owned());
+        let by_region = Mutex::default();
+        let lambda = Lambda { network, connector, endpoint, region, credentials, by_region };
+        lambda.service(&lambda.region)?;
+        Ok(lambda)
+    }
+
+    /// The configured region.
+    pub fn region(&self) -> &str {
+        &self.region
+    }
+
+    fn service(&self, region: &str) -> Result<Arc<Service>, Error> {
+        let mut services = self.by_region.lock();
+        if let Some(service) = services.get(region) {
+            return Ok(Arc::clone(service));
+        }
+        let is_standard = self.endpoint == standard_endpoint("lambda", &self.region);
+        let standard = is_standard.then(|| standard_endpoint("lambda", region));
+        let settings = ServiceSettings {
+            name: "lambda",
+            region,
+            endpoint: Some(standard.as_ref().unwrap_or(&self.endpoint)),
+            credentials: self.credentials.clone(),
+            response_bytes_max: RESPONSE_BYTES_MAX,
+        };
+        let service = Service::with_connector(&self.network, settings, self.connector.clone())?;
+        if services.len() >= REGIONS_MAX {
+            services.retain(|kept, _| *kept == self.region);
+        }
+        Ok(Arc::clone(services.entry(region.to_owned()).or_insert(Arc::new(service))))
     }
 
     /// Makes one attempt to invoke a function asynchronously.
@@ -51,36 +83,23 @@ impl Lambda {
     /// Unless the endpoint accepts the event in time.
     pub async fn invoke(
         &self,
-        function_arn: &str,
+        function: FunctionArn<'_>,
         subscription_arn: &str,
         envelope: &Envelope<'_>,
     ) -> Result<(), Failure> {
-        let malformed = || Failure::Permanent(format!("{function_arn} is not a function's ARN"));
-        let (name, qualifier) = parse(function_arn).ok_or_else(malformed)?;
-        let query = qualifier.map(|name| format!("?Qualifier={name}")).unwrap_or_default();
-        let path = format!("/2015-03-31/functions/{name}/invocations{query}").replace('$', "%24");
-        let mut request = Request::post(format!("{}{path}", self.endpoint))
-            .header(CONTENT_TYPE, "application/json")
-            .header("x-amz-invocation-type", "Event")
-            .body(envelope.to_event(subscription_arn).into())?;
-        if let Some(signer) = &self.signer {
-            request = signer.sign("lambda", request).await?;
-        }
-        let response = self.client.send(request, ATTEMPT_TIMEOUT).await?;
-        if response.status().is_success() {
-            return Ok(());
-        }
-        if let Some(signer) = &self.signer {
-            signer.correct_clock(&response);
-        }
-        Err(failure(&response))
+        let event = envelope.to_event(subscription_arn).into();
+        let request = function.invocation("", InvocationType::Event).body(event)?;
+        let service = self.service(function.region)?;
+        let response = service.send(request, ATTEMPT_TIMEOUT).await?;
+        if response.status().is_success() { Ok(()) } else { Err(failure(&response)) }
     }
 }
 
 /// Only an invalid event or a missing function is final. The operator can fix the rest, such as the
 /// broker's credentials, or it passes, such as an update of the function.
 fn failure(response: &Response<Bytes>) -> Failure {
-    let (status, code) = (response.status(), error_code(response));
+    // The error's message is left out: it may quote the request with its session token.
+    let (status, code) = (response.status(), lambda_error_code(response));
     let is_final = match status {
         StatusCode::NOT_FOUND
         | StatusCode::PAYLOAD_TOO_LARGE
@@ -91,15 +110,6 @@ fn failure(response: &Response<Bytes>) -> Failure {
     let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
     let why = format!("the endpoint answered {status}{code}");
     if is_final { Failure::Permanent(why) } else { Failure::Temporary(why) }
-}
-
-/// AWS's error code. Its message is left out: it may quote the request with its session token.
-fn error_code(response: &Response<Bytes>) -> Option<String> {
-    let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
-    let header = response.headers().get("x-amzn-errortype").and_then(|value| value.to_str().ok());
-    let code = header.or(body["__type"].as_str())?.split(':').next()?.rsplit('#').next()?;
-    let is_plain = code.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    (is_plain && (1..=64).contains(&code.len())).then(|| code.to_owned())
 }
 
 #[cfg(test)]
@@ -129,11 +139,16 @@ mod tests {
     }
 
     #[test]
-    fn an_arn_cannot_choose_another_path() {
-        let arn = |rest: &str| format!("arn:aws:lambda:eu-west-1:000000000000:function:{rest}");
-        assert_eq!(parse(&arn("resize:$LATEST")), Some(("resize", Some("$LATEST"))));
-        for rest in ["", "..", "a/b", "a?b", "a:b&c", "a:b:c"] {
-            assert_eq!(parse(&arn(rest)), None, "{rest}");
+    fn only_the_standard_endpoint_follows_the_region() {
+        for (configured, expected) in [
+            ("https://lambda.eu-west-1.amazonaws.com/", "https://lambda.us-east-2.amazonaws.com"),
+            ("http://127.0.0.1:9001", "http://127.0.0.1:9001"),
+        ] {
+            let network = Network::default();
+            let lambda =
+                Lambda::new(network.clone(), network.connector(), configured, "eu-west-1", None);
+            let service = lambda.and_then(|lambda| lambda.service("us-east-2")).expect("valid");
+            assert_eq!(service.endpoint(), expected);
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_admin::{Api, TopicMetrics, Topics};
-use isthmus_aws::notify::outbound::aws::Signer;
+use isthmus_aws::notify::outbound::aws::Environment as Aws;
 use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
 use isthmus_aws::{Endpoint, SnsOptions, TopicStats};
@@ -63,11 +63,13 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
 
     let source = (!sns.lambda_credentials.is_empty()).then(|| sns.lambda_credentials.parse());
     let source = source.transpose().map_err(of_key("lambda.credentials"))?;
-    let signer = source.map(|source| Signer::new(&network, source, &sns.lambda_region));
-    let endpoint = Some(sns.lambda_endpoint.0.clone()).filter(|url| !url.is_empty());
+    let lambda = Some(&sns.lambda_endpoint.0).filter(|url| !url.is_empty()).map(|endpoint| {
+        let connector = Aws::of(&network, source.as_ref()).connector(ca_file)?;
+        Lambda::new(network.clone(), connector, endpoint, &sns.lambda_region, source)
+    });
     Ok(SnsOptions {
         mailer: mailer.transpose().map_err(of_key("mail"))?,
-        lambda: endpoint.map(|url| Lambda::new(connector.clone(), url, signer)),
+        lambda: lambda.transpose().map_err(of_key("lambda"))?,
         web_hooks: WebHooks::new(connector, Arc::new(guard)),
         topics_max: sns.topics_max as usize,
         subscriptions_max: sns.subscriptions_max as usize,

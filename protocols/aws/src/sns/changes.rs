@@ -6,7 +6,8 @@ use isthmus_broker::{Author, Client};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_iam::{Key, TagChange};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table};
-use isthmus_notify::{function_name, is_mail_address};
+use isthmus_notify::is_mail_address;
+use isthmus_notify::outbound::aws::FunctionArn;
 use tokio::sync::OwnedMutexGuard;
 
 use super::actor::{Actor, Need, stored_subscriber};
@@ -205,7 +206,7 @@ pub(super) fn validate_endpoint(
         }
         Protocol::Lambda => {
             options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
-            function_name(endpoint).map(drop).ok_or_else(|| invalid("Lambda endpoint ARN"))
+            FunctionArn::parse(endpoint).map(drop).ok_or_else(|| invalid("Lambda endpoint ARN"))
         }
     }
 }
@@ -371,7 +372,12 @@ impl Actor<'_> {
         validate_endpoint(&self.shared.sns.options, topic, protocol, endpoint)?;
         match protocol {
             Protocol::Sqs => self.check_queue(topic, endpoint).await,
-            Protocol::Lambda => routing::check_function(&mut *self.access().await?, endpoint).await,
+            Protocol::Lambda => {
+                let (mut access, vhost) = (self.access().await?, &topic.key.vhost);
+                super::functions::resolve(self.shared, &mut *access, vhost, endpoint, false)
+                    .await
+                    .map(drop)
+            }
             Protocol::Http | Protocol::Https | Protocol::Email | Protocol::EmailJson => Ok(()),
         }
     }

@@ -445,7 +445,8 @@ impl Courier {
         } else if *protocol == Protocol::Lambda {
             let lambda =
                 options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
-            lambda.invoke(endpoint, arn, envelope).await
+            let function = routing::function(&self.shared, &self.subscription).await?;
+            lambda.invoke(function, arn, envelope).await
         } else {
             let mailer = options.mailer.as_ref().ok_or_else(|| missing("aws.sns.mail.relay"))?;
             let as_json = *protocol == Protocol::EmailJson;

@@ -19,6 +19,7 @@ mod delivery;
 mod ended;
 mod fifo;
 mod filter;
+mod functions;
 pub(crate) mod links;
 mod management;
 mod mark;

@@ -1,19 +1,18 @@
 //! Whether a subscription may get messages, and by which binding.
 
 use isthmus_broker::{Access, Client};
-use isthmus_model::{Action, BindingDef, CommandError, Destination, Table, Value, binding};
-use isthmus_notify::function_name;
+use isthmus_model::{BindingDef, CommandError, Destination, Table, Value, binding};
+use isthmus_notify::outbound::aws::FunctionArn;
 
 use super::actor::{Need, stored_subscriber};
 use super::filter::SCOPE;
 use super::mark::{Mark, mix};
 use super::subscription::{FILTER_POLICY, Protocol, Subscription, queue_of};
 use super::topic::Topic;
-use super::{EXCHANGE, QUEUE_PREFIX, invalid};
+use super::{EXCHANGE, QUEUE_PREFIX, functions, invalid};
 use crate::access::Route;
-use crate::call::may;
 use crate::endpoint::Shared;
-use crate::error::{Code, Error};
+use crate::error::Error;
 use crate::head::parse_uuid;
 use crate::sqs::queue::Queue;
 
@@ -45,7 +44,7 @@ pub(super) async fn check_topic(shared: &Shared, subscription: &Subscription) ->
 pub(super) async fn check_endpoint(shared: &Shared, to: &Subscription) -> Result<(), Error> {
     match to.protocol {
         Protocol::Sqs => check_queue(shared, to, &to.endpoint).await,
-        Protocol::Lambda => check_function(&mut *access_of(shared, to).await?, &to.endpoint).await,
+        Protocol::Lambda => function(shared, to).await.map(drop),
         // These endpoints have agreed themselves.
         Protocol::Http | Protocol::Https | Protocol::Email | Protocol::EmailJson => Ok(()),
     }
@@ -62,16 +61,13 @@ pub(super) async fn check_queue(
     stored_subscriber(&of.subscriber)?.may_deliver(shared, &route).await
 }
 
-/// Functions are invoked with the operator's credentials, so each needs a permission of its own.
-pub(super) async fn check_function(access: &mut dyn Access, arn: &str) -> Result<(), Error> {
-    let name = format!("lambda.{}", function_name(arn).unwrap_or_default());
-    if may(access, Action::Write, &name).await {
-        return Ok(());
-    }
-    Err(Error::new(
-        Code::AccessDenied,
-        format!("the subscriber needs write permission on '{name}'"),
-    ))
+/// The function that a Lambda subscription may invoke.
+pub(super) async fn function<'a>(
+    shared: &'a Shared,
+    of: &'a Subscription,
+) -> Result<FunctionArn<'a>, Error> {
+    let mut access = access_of(shared, of).await?;
+    functions::resolve(shared, &mut *access, &of.key.vhost, &of.endpoint, true).await
 }
 
 /// The subscribed queue, if it is in the topic's virtual host.
