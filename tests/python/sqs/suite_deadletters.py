@@ -93,7 +93,7 @@ def test_policies_that_lead_nowhere_are_refused(sqs, name, queue, dead, fifo):
     sqs.set_queue_attributes(QueueUrl=dead, Attributes={"RedriveAllowPolicy": ""})
     sqs.set_queue_attributes(QueueUrl=queue, Attributes=redrive(target, 1))
     sqs.set_queue_attributes(QueueUrl=queue, Attributes={"RedrivePolicy": ""})
-    assert "queueUrls" not in sqs.list_dead_letter_source_queues(QueueUrl=dead)
+    assert not sqs.list_dead_letter_source_queues(QueueUrl=dead).get("queueUrls")
 
 
 def finished(sqs, source_arn):

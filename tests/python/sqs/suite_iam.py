@@ -280,7 +280,7 @@ def test_definitions_carry_policies(broker: Broker, sqs: Any, user: Signer, name
         assert first["Attributes"] == second["Attributes"]
         assert refused(copy.purge_queue, QueueUrl=fifo)[0] == "AccessDenied"
         assert api(other, "POST", "definitions", own)[0] == 204
-        for text, code in ((policy(), "exists"), ("{}", "invalid")):
+        for text, code in ((policy(), "exists"), ("[]", "invalid")):
             own["queues"][0]["attributes"]["Policy"] = text
             assert api(other, "POST", "definitions", own)[1]["left_out"][0]["code"] == code
         api(other, "DELETE", f"users/{name}")

@@ -4,9 +4,11 @@ ISTHMUS_OLD_BIN and ISTHMUS_OLD_BIN_3 name them. Otherwise the long form builds 
 short form is skipped.
 """
 
+import json
 import os
 import subprocess
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pika
 import pytest
@@ -15,6 +17,7 @@ from broker import Broker, DidNotStart
 from cluster import Cluster, Node
 from helpers import eventually, get_all
 from rawstomp import Stomp
+from test_mqtt import api
 
 RELEASES = {2: ("6153206", "ISTHMUS_OLD_BIN"), 3: ("dfe51ce2", "ISTHMUS_OLD_BIN_3")}
 ROOT = Path(__file__).resolve().parents[3]
@@ -76,6 +79,26 @@ def bind_with_a_filter(node: Node) -> None:
         connection.channel().queue_bind("kept", "amq.topic", "k", {"x-jms-selector": "a = 1"})
 
 
+def store_vpc_conditions(node: Node) -> list[bool]:
+    """Whether a user, a topic and a queue each get a policy with a key of format 4."""
+    statement = {"Effect": "Allow", "Action": "*", "Resource": "*",
+                 "Condition": {"Null": {"aws:SourceVpce": "true"}}}
+    attributes = {"Policy": json.dumps({"Statement": [statement | {"Principal": "*"}]})}
+    queue = {"vhost": "/", "name": "guarded", "durable": True, "attributes": attributes}
+
+    def is_stored(method: str, path: str, body: dict) -> bool:
+        try:
+            answer = json.dumps(api(node, method, path, body))
+        except HTTPError as error:
+            answer = error.read().decode()
+            assert "every node of the cluster" in answer
+        return "every node of the cluster" not in answer
+
+    return [is_stored("PUT", "iam/users/guest/policies/p", {"Statement": [statement]}),
+            is_stored("PUT", "topics/%2F/guarded", {"attributes": attributes}),
+            is_stored("POST", "definitions", {"queues": [queue]})]
+
+
 def upgrade(cluster: Cluster, number: int) -> None:
     cluster.nodes[number].stop()
     install(cluster.nodes[number], None)
@@ -99,6 +122,7 @@ def test_cluster_is_upgraded_node_by_node(tmp_path: Path, old_binary: Path, old_
             if old_format == 2:
                 with pytest.raises(pika.exceptions.AMQPError, match="every node of the cluster"):
                     bind_with_a_filter(new)
+            assert not any(store_vpc_conditions(new))
             # The old standby comes to lead, over a log that the new release has written.
             publish(cluster.transfer(3), sent)
         # A member that is away holds the new format up, too.
@@ -110,6 +134,7 @@ def test_cluster_is_upgraded_node_by_node(tmp_path: Path, old_binary: Path, old_
         upgrade(cluster, 3)
         eventually(lambda: all(node.status()["format"] == 4 for node in cluster.running), 30)
         bind_with_a_filter(cluster.leader())
+        assert all(store_vpc_conditions(cluster.leader()))
         publish(cluster.leader(), sent)
         cluster.kill(1, 2, 3)
         assert kept(cluster.heal()) == sent

@@ -127,10 +127,11 @@ fn published_vectors_are_accepted() {
         ),
         (
             "GET",
+            // Not a published vector: `+` is signed as `%20`.
             "/?c+d".into(),
             &[],
             TWO,
-            "ae684ce3aadc299e3ac7d9216fcc039c7edf40dea57cf5b3005821dd2f176654",
+            "d573b107c10bb56ab7c4326c0262d74b504fb89179918e60c9897080942ebe02",
         ),
         (
             "GET",
