@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use isthmus_broker::{Client, Denied, Entering, Environment, Limits, Peer, Unrestricted, User};
 use isthmus_model::{Action, CommandError, Resource};
@@ -11,7 +10,6 @@ use isthmus_outbound::aws::{self, CredentialSource};
 use isthmus_outbound::{Connector, Tls};
 use rand::seq::SliceRandom;
 
-use crate::aws::outbound::History;
 use crate::definition::{Definition, Password, Place, Service, Uri};
 use crate::end::{Failure, Work};
 use crate::link::Link;
@@ -58,10 +56,6 @@ pub(crate) struct Context {
     pub(crate) mark: String,
     /// Whether the ends are only tried: then they declare nothing and subscribe to nothing.
     pub(crate) is_test: bool,
-    /// Of a destination at AWS.
-    pub(crate) history: History,
-    /// Whether an MQTT source has had its session, which the server should have kept since.
-    pub(crate) had_session: AtomicBool,
     owner: Arc<dyn User>,
     pub(crate) trust: Trust,
 }
@@ -105,8 +99,6 @@ impl Context {
             vhost_mark,
             mark,
             is_test: false,
-            history: History::default(),
-            had_session: AtomicBool::new(false),
             owner,
             trust,
         })

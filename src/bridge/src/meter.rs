@@ -8,6 +8,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::amqp10::recent::Recent;
+use crate::aws::outbound::History;
 use crate::end::Failure;
 
 /// Upper bounds of the histogram of request durations, in seconds.
@@ -117,6 +118,8 @@ pub(crate) struct Figures {
     pub(crate) remaining: Option<u64>,
     /// Whether the last connection to the source ended without progress; `None` before the first.
     pub(crate) was_stuck: Option<bool>,
+    /// Identifies the session that an MQTT source has had last.
+    pub(crate) mqtt_session: Option<u128>,
     logged_at: Option<Instant>,
 }
 
@@ -125,14 +128,21 @@ pub(crate) struct Figures {
 pub(crate) struct Meter {
     env: Environment,
     pub(crate) since_ms: u64,
-    /// Kept here because it must outlive connections and workers.
+    /// These two are kept here because they must outlive connections and workers.
     pub(crate) recent: Mutex<Recent>,
+    pub(crate) history: History,
     figures: Mutex<Figures>,
 }
 
 impl Meter {
     pub(crate) fn new(env: Environment) -> Meter {
-        Meter { since_ms: env.now_ms(), env, recent: Mutex::default(), figures: Mutex::default() }
+        Meter {
+            since_ms: env.now_ms(),
+            env,
+            recent: Mutex::default(),
+            history: History::default(),
+            figures: Mutex::default(),
+        }
     }
 
     /// The time since the bridge was started.

@@ -355,7 +355,8 @@ impl<'w> Writer<'w> {
         });
         if !self.shown.attributes.is_empty() {
             let mut all: Vec<Attribute<'_>> = head.attributes().collect();
-            let is_as_sent = !trim_numbers(&mut all);
+            // A head without a sender is from a remote queue, whose numbers are final.
+            let is_as_sent = head.field(Field::Sender).is_none() || !trim_numbers(&mut all);
             let md5 = head.field(Field::AttributesMd5).and_then(|md5| md5.try_into().ok());
             self.write_attributes(answer, &all, md5.filter(|_| is_as_sent));
         }

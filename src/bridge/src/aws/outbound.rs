@@ -71,13 +71,16 @@ pub(super) fn entry_to_send<'m>(
     pointer: Option<String>,
 ) -> Result<Entry<'m>, String> {
     let mut entry = entry(message, service, how, pointer.clone())?;
-    if entry.lacks_path && cx.definition.hops > 0 && cx.history.may_be_looping(message, &entry) {
+    if entry.lacks_path
+        && cx.definition.hops > 0
+        && cx.meter.history.may_be_looping(message, &entry)
+    {
         entry = build(message, service, how, pointer, true)?;
     }
     if let Some(head) = message.aws_head()
         && let Some(id) = head.text(Field::DeduplicationId)
         && entry.message_deduplication_id.as_deref() == Some(id)
-        && !cx.history.may_use_id(id, head.fixed.sent_ms, cx.env().now_ms())
+        && !cx.meter.history.may_use_id(id, head.fixed.sent_ms, cx.env().now_ms())
     {
         entry.message_deduplication_id = Some(own_id(message));
     }

@@ -3,7 +3,6 @@
 //! A server answers in order, so a PINGRESP confirms the acknowledgements before its PINGREQ.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use isthmus_model::EncodingId;
@@ -18,7 +17,7 @@ use super::{Connection, Role};
 use crate::context::Context;
 use crate::definition::{Input, MqttServer};
 use crate::end::{Failure, Received, Source, Work};
-use crate::message::{Id, Message, Receipt, Unread};
+use crate::message::{Id, Message, Receipt, Unread, hash};
 
 /// The exchange at which topics of all protocols meet.
 const TOPIC_EXCHANGE: &str = "amq.topic";
@@ -73,7 +72,7 @@ pub(crate) async fn open(
         ..Inbox::default()
     };
     if !cx.is_test {
-        note_session(cx, terms.has_session);
+        note_session(cx, server, terms.has_session);
         let subscriptions = subscriptions.as_subscriptions();
         connection.send(&Packet::Subscribe(Subscribe {
             packet_id: 1,
@@ -91,11 +90,15 @@ pub(crate) async fn open(
 
 /// Without its session, the server has kept nothing for the bridge. After a restart of this broker,
 /// a lost session looks like the first one.
-fn note_session(cx: &Context, is_present: bool) {
-    let is_expected = cx.had_session.swap(true, Ordering::Relaxed);
+fn note_session(cx: &Context, server: &MqttServer, is_present: bool) {
+    let origins: String = server.uris.iter().map(|uri| uri.origin()).collect();
+    let session =
+        hash(&[origins.as_bytes(), server.client_id.as_deref().unwrap_or_default().as_bytes()]);
+    let is_expected = cx.meter.lock().mqtt_session.replace(session) == Some(session);
     if !is_present && is_expected {
         let text = "the MQTT server has lost the bridge's session, and with it the messages that \
                     waited or were published meanwhile; enable persistence at the server";
+        // The meter may not log it so soon after the error of the connection.
         tracing::warn!("{text}");
         cx.meter.note_error(Failure::temporary(text), false, Duration::ZERO);
     } else if !is_present {

@@ -1,5 +1,5 @@
-//! What a bridge remembers of the messages that it has sent to AWS. It lives in memory, so a restart or
-//! a failover begins anew.
+//! What a bridge remembers of the messages that it has sent to AWS. It is kept in memory, so it is
+//! lost in a restart or a failover.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,6 +23,7 @@ const LATE_MS: u64 = 1_000;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
+#[derive(Debug)]
 pub(crate) struct History {
     /// By their content: messages that went without the mark for loop detection.
     unmarked: Mutex<Recent<Repeats>>,
@@ -30,7 +31,7 @@ pub(crate) struct History {
     late: Mutex<Recent<u64>>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Repeats {
     count: u32,
     /// Of the latest, so that retries do not count.
@@ -91,6 +92,7 @@ impl History {
 
 /// A bounded map whose entries expire. When it is full it refuses new keys: evicting old ones would
 /// hide every loop that holds more messages than the map.
+#[derive(Debug)]
 struct Recent<V> {
     entries: HashMap<u64, (Instant, V)>,
     len_max: usize,
