@@ -184,7 +184,7 @@ bench: build $(VENV)/requirements.txt
 soak: build $(VENV)/requirements.txt peers-rabbitmq-all
 	$(PYTEST) -m soak --timeout=3600 -rP
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
-	$(PYTEST_BRIDGES) suite_kills.py --timeout=3600 -rP
+	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP
 	cd tests/clients/aws-sdk-rust && cargo build --target-dir target
 	export ISTHMUS_TEST_PROGRAM=$(abspath tests/clients/aws-sdk-rust/target/debug/isthmus-test-aws-sdk); \
 	$(PYTEST_SQS) suite_program.py

@@ -118,3 +118,15 @@ def test_lost_pubacks_repeat_nothing(near: Site, far: Client, name: str) -> None
         near.wait(name, deduplicated=3)
         until(lambda: near.notes(name) == 0)
     assert near.bodies(f"{name}.back", 3) == numbers(3)
+
+
+def test_a_lost_session_is_reported(near: Site, far: Client, name: str) -> None:
+    with Link(far.ports["mqtt"]) as link:
+        source = {"src_protocol": "mqtt", "src_uri": f"mqtt://{link.address}", "src_topics": name}
+        near.bridge(name, src_client_id=name, dest_queue=name, **source)
+        near.wait_open(name)
+        assert "lost the bridge's session" not in near.log()
+        # A clean start ends the session.
+        with link.outage(), Device(far.ports["mqtt"], client_id=name):
+            pass
+        until(lambda: "lost the bridge's session" in near.log())
