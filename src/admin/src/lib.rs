@@ -20,4 +20,6 @@ pub use api::{Api, ApiError, BridgeAction, Bridges, OtherNodes, TopicMetrics, To
 pub use axum::Router;
 pub use health::{Role, Status};
 pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connection};
-pub use metrics::{Alarms, Cluster, Count, Expiry, Histogram, Metrics, Snapshot, Traces};
+pub use metrics::{
+    Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, Snapshot, Traces,
+};

@@ -69,6 +69,9 @@ fn examine(config: &Arc<Config>) {
         Ok(definitions) => definitions.log_preview(config),
         Err(error) => tracing::warn!("{error}"),
     }
+    if let Err(error) = crate::cloudwatch::Target::new(config) {
+        tracing::warn!("{error}");
+    }
     if let Err(error) = Collector::new(&config.traces) {
         tracing::warn!("{error}");
     }

@@ -12,6 +12,7 @@ mod broker;
 mod certs_cli;
 mod check_cli;
 mod cli;
+mod cloudwatch;
 mod cluster;
 mod cluster_cli;
 mod config;

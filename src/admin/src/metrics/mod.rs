@@ -126,6 +126,8 @@ pub struct Snapshot {
     pub expiries: Vec<Expiry>,
     /// Spans for OpenTelemetry, if messages are traced.
     pub traces: Option<Traces>,
+    /// The export to CloudWatch, if it is on.
+    pub cloudwatch: Option<CloudWatchExport>,
     /// What endpoints of other services count.
     pub counts: Vec<Count>,
 }
@@ -139,6 +141,17 @@ pub struct Traces {
     pub spans_dropped_total: u64,
     /// Messages that were not looked at, because too many came at once.
     pub messages_skipped_total: u64,
+}
+
+/// The export of queue metrics to CloudWatch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CloudWatchExport {
+    /// Data points that CloudWatch has accepted.
+    pub data_points_total: u64,
+    /// Exports that failed.
+    pub failures_total: u64,
+    /// Why metrics are missing at present, if any are.
+    pub problem: Option<String>,
 }
 
 /// A count since the start.

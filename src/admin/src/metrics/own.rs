@@ -19,6 +19,12 @@ pub(super) fn write(page: &mut Page, now: &Snapshot, usage: &ProcessUsage, statu
     if let Some(traces) = &now.traces {
         write_traces(page, traces);
     }
+    if let Some(export) = &now.cloudwatch {
+        let help = "Data points that CloudWatch has accepted";
+        page.counter("isthmus_cloudwatch_data_points_total", help, export.data_points_total);
+        let help = "Exports to CloudWatch that failed";
+        page.counter("isthmus_cloudwatch_failures_total", help, export.failures_total);
+    }
     for family in now.counts.chunk_by(|one, next| one.name == next.name) {
         page.family(family[0].name, Type::Counter, family[0].help);
         for Count { name, reason, total, .. } in family {

@@ -1,5 +1,6 @@
 //! `[aws]`
 
+pub(crate) mod cloudwatch;
 pub(super) mod sns;
 
 use isthmus_aws::{VpcEndpoint, is_account};
@@ -17,6 +18,8 @@ pub(crate) struct Aws {
     pub(crate) organization: Organization,
     /// The VPC endpoints that IAM policies see.
     pub(crate) vpc_endpoints: VpcEndpoints,
+    /// `[aws.cloudwatch]`
+    pub(crate) cloudwatch: cloudwatch::CloudWatch,
     /// `[aws.sns]`
     pub(crate) sns: sns::Sns,
     /// The user whose permissions bound unsigned requests; empty for that of the key `test`.

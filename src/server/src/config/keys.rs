@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::aws::sns;
+use super::cloudwatch;
 use super::elsewhere::instead_of;
 use super::listen::{ListenAddrs, Listeners, ServerNames};
 use super::mqtt::topic_prefix;
@@ -40,6 +41,7 @@ impl Keys {
         keys.extend(listener_keys(protocols));
         keys.extend(mqtt_keys());
         keys.extend(stomp_and_aws_keys());
+        keys.extend(cloudwatch_keys());
         keys.extend(openwire_keys());
         keys.extend(traces_keys());
         keys.extend(bridge_keys());
@@ -331,6 +333,44 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         plain("aws.sns.lambda.region", |c| &mut c.aws.sns.lambda_region),
         plain("aws.sns.lambda.credentials", |c| &mut c.aws.sns.lambda_credentials),
         plain("aws.anonymous_user", |c| &mut c.aws.anonymous_user),
+    ]
+}
+
+fn cloudwatch_keys() -> Vec<Key> {
+    let path = |key: &str| format!("aws.cloudwatch.{key}");
+    let intervals = TimeSpan::secs(1)..=TimeSpan::secs(3_600);
+    vec![
+        checked(
+            &path("queues"),
+            |c| &mut c.aws.cloudwatch.queues,
+            |all| cloudwatch::patterns(all).map(drop),
+        ),
+        checked(&path("vhost"), |c| &mut c.aws.cloudwatch.vhost, |name| empty_or(name, vhost_name)),
+        ranged(&path("queues_max"), |c| &mut c.aws.cloudwatch.queues_max, 1..=10_000),
+        checked(
+            &path("metrics"),
+            |c| &mut c.aws.cloudwatch.metrics,
+            |all| cloudwatch::metrics(all),
+        ),
+        checked(
+            &path("namespace"),
+            |c| &mut c.aws.cloudwatch.namespace,
+            |name| cloudwatch::namespace(name),
+        ),
+        checked(
+            &path("dimensions"),
+            |c| &mut c.aws.cloudwatch.dimensions,
+            |all| cloudwatch::dimensions(&all.0),
+        ),
+        ranged(&path("interval"), |c| &mut c.aws.cloudwatch.interval, intervals),
+        plain(&path("high_resolution"), |c| &mut c.aws.cloudwatch.high_resolution),
+        plain(&path("region"), |c| &mut c.aws.cloudwatch.region),
+        plain(&path("endpoint"), |c| &mut c.aws.cloudwatch.endpoint),
+        checked(
+            &path("credentials"),
+            |c| &mut c.aws.cloudwatch.credentials,
+            |source| cloudwatch::credentials(source),
+        ),
     ]
 }
 

@@ -10,6 +10,7 @@ use tokio::net::TcpListener;
 use crate::alarms::Alarms;
 use crate::any::{self, Detection, Gate};
 use crate::broker::Broker;
+use crate::cloudwatch::Target;
 use crate::cluster::{self, Certificates, Clients, Operations, Peers};
 use crate::config::Config;
 use crate::connections::Connections;
@@ -35,6 +36,7 @@ pub(super) struct Reported {
     pub(super) status: Arc<Status>,
     pub(super) connections: Connections,
     pub(super) alarms: Alarms,
+    pub(super) cloudwatch: Option<Arc<Target>>,
 }
 
 impl Management {
@@ -46,11 +48,12 @@ impl Management {
         peers: Option<&Peers>,
         (http, https, tls): (Vec<TcpListener>, Vec<TcpListener>, Option<&Tls>),
     ) -> Management {
-        let Reported { status, connections, alarms } = reported;
+        let Reported { status, connections, alarms, cloudwatch } = reported;
         let figures = Figures {
             connections: connections.clone(),
             connections_max: config.limits.connections_max.into(),
             alarms,
+            cloudwatch,
             tls: tls.cloned(),
             peers: peers.map(|peers| Arc::clone(peers.certificates())),
             broker: OnceLock::new(),
@@ -116,6 +119,8 @@ struct Figures {
     connections: Connections,
     connections_max: u64,
     alarms: Alarms,
+    /// `None` if no metrics are exported.
+    cloudwatch: Option<Arc<Target>>,
     /// `None` without a certificate.
     tls: Option<Tls>,
     /// `None` for a node that is in no cluster.
@@ -148,6 +153,7 @@ impl Metrics for Figures {
                 .map(|dated: Dated| dated.figure())
                 .collect(),
             alarms: self.alarms.figures(),
+            cloudwatch: self.cloudwatch.as_deref().map(Target::status),
             traces: self.traces.get().map(|outbox| outbox.figures()),
             ..self.broker.get().map(Broker::figures).unwrap_or_default()
         }

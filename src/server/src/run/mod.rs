@@ -24,6 +24,7 @@ use tokio::signal::unix::Signal;
 
 pub(crate) use self::server::{Server, node_name};
 use crate::broker::{Broker, BrokerError};
+use crate::cloudwatch::CloudWatchError;
 use crate::cluster::{self, ClusterError, Peers};
 use crate::config::Config;
 use crate::data_dir::DataDirError;
@@ -60,6 +61,9 @@ pub(crate) enum RunError {
     /// Messages cannot be traced.
     #[error(transparent)]
     Traces(#[from] CollectorError),
+    /// Metrics cannot be exported.
+    #[error(transparent)]
+    CloudWatch(#[from] CloudWatchError),
     /// An address cannot be listened on.
     #[error(transparent)]
     Listen(#[from] ListenError),

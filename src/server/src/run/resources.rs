@@ -1,9 +1,12 @@
 //! The first step of a start: what may be wrong with an installation is found before anything runs.
 
+use std::sync::Arc;
+
 use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 
 use super::RunError;
+use crate::cloudwatch::Target;
 use crate::config::{Config, HTTP, ListenAddrs};
 use crate::data_dir::DataDir;
 use crate::definitions::Definitions;
@@ -27,6 +30,8 @@ pub(super) struct Resources {
     pub(super) definitions: Definitions,
     /// `None` if messages are not traced.
     pub(super) collector: Option<Collector>,
+    /// `None` if no metrics are exported.
+    pub(super) cloudwatch: Option<Arc<Target>>,
     /// Their addresses are taken. They listen once the broker has started.
     pub(super) client_listeners: ClientListeners,
     /// These listen already.
@@ -49,6 +54,7 @@ impl Resources {
         let tls = if config.tls.is_on() { Some(Tls::load(config)?) } else { None };
         let definitions = Definitions::read(config)?;
         let collector = Collector::new(&config.traces)?;
+        let cloudwatch = Target::new(config)?;
         let client_listeners = ClientListeners::bind(config).await?;
         let http = listen(config, HTTP.plain.name).await?;
         let https = listen(config, HTTP.tls.name).await?;
@@ -58,6 +64,7 @@ impl Resources {
             tls,
             definitions,
             collector,
+            cloudwatch,
             client_listeners,
             http,
             https,

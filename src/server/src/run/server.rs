@@ -18,6 +18,7 @@ use super::restored::PauseMonitor;
 use super::{RunError, VERSION};
 use crate::alarms::Alarms;
 use crate::broker::{Broker, open_storage};
+use crate::cloudwatch::Exporter;
 use crate::cluster::{self, Clients, Peers};
 use crate::config::{Config, HTTP};
 use crate::connections::Connections;
@@ -57,6 +58,8 @@ pub(crate) struct Server {
     management: Management,
     /// `None` if messages are not traced.
     traces: Option<Traces>,
+    /// `None` if no metrics are exported.
+    cloudwatch: Option<Exporter>,
     /// The last field: the directory stays locked until everything else is dropped.
     _data_dir: DataDir,
 }
@@ -89,6 +92,7 @@ impl Server {
             status: Arc::clone(&status),
             connections: connections.clone(),
             alarms: alarms.clone(),
+            cloudwatch: resources.cloudwatch.clone(),
         };
         let http = (http, https, tls.as_ref());
         let management = Management::start(&config, reported, &users, peers.as_deref(), http);
@@ -118,6 +122,7 @@ impl Server {
         background.spawn(async move { match api.keep_key_ring().await {} });
         background.spawn(users.clone().store_rehashed(Arc::clone(&management.api)));
         let mut server = Server {
+            cloudwatch: resources.cloudwatch.map(|to| Exporter::new(to, broker.inner().clone())),
             config,
             status,
             tls,
@@ -152,6 +157,9 @@ impl Server {
         hand_over(&self.broker).await;
         self.accepting.shutdown().await;
         self.close_connections().await;
+        if let Some(exporter) = &self.cloudwatch {
+            exporter.stop().await;
+        }
         self.leader_services.stop().await;
         self.background.shutdown().await;
         self.broker.stop().await;
@@ -226,6 +234,9 @@ impl Server {
         self.broker.aws().start_move_tasks(runner);
         let (broker, resumes) = (self.broker.inner().clone(), self.config.resume_outgoing);
         runner.start(PauseMonitor { broker, resumes });
+        if let Some(exporter) = &self.cloudwatch {
+            runner.start(exporter.clone());
+        }
         if let Some(interval) = self.config.mqtt.sys_interval.0 {
             let (broker, connections) = (self.broker.clone(), self.connections.clone());
             let exchange = self.config.mqtt.exchange.clone();

@@ -97,6 +97,7 @@ pub(super) struct Sample {
     certificates: Vec<(String, i64)>,
     logins: Logins,
     is_paused_after_restore: bool,
+    cloudwatch_problem: Option<String>,
     /// Other nodes that are short of something, and of what.
     pub(super) short_nodes: Vec<(String, &'static str)>,
 }
@@ -181,6 +182,7 @@ impl Sample {
             certificates: certificates(figures),
             logins,
             is_paused_after_restore: figures.is_paused_after_restore,
+            cloudwatch_problem: figures.cloudwatch.clone().and_then(|export| export.problem),
             short_nodes: Vec::new(),
         }
     }
@@ -226,6 +228,14 @@ pub(super) fn judge(before: &VecDeque<Sample>, now: &Sample) -> Vec<Finding> {
         title: "Bridges and outgoing SNS deliveries are paused".to_owned(),
         reason: "This broker was restored from a backup. Messages wait in their queues.".to_owned(),
         advice: "Make sure that the original broker is stopped, then resume them.",
+        about: About::Node,
+    }));
+    findings.extend(now.cloudwatch_problem.as_ref().map(|problem| Finding {
+        kind: "cloudwatch_export",
+        severity: Severity::Warning,
+        title: "Queue metrics are missing in CloudWatch".to_owned(),
+        reason: format!("Alarms and scaling policies get no data: {problem}."),
+        advice: "Check [aws.cloudwatch], the network and the permission cloudwatch:PutMetricData.",
         about: About::Node,
     }));
     findings.extend(of_cluster(now));
@@ -571,6 +581,7 @@ mod tests {
             certificates: Vec::new(),
             logins: Logins { guest_is_local: Some(true), ..Logins::default() },
             is_paused_after_restore: false,
+            cloudwatch_problem: None,
             short_nodes: Vec::new(),
         }
     }
