@@ -8,7 +8,18 @@ import pytest
 
 from broker import Broker, binary
 from helpers import eventually
-from iam import FIRST, Signer, allow, anonymous, deny, make_role, make_user, protect, restrict, trusting
+from iam import (
+    FIRST,
+    Signer,
+    allow,
+    anonymous,
+    deny,
+    make_role,
+    make_user,
+    protect,
+    restrict,
+    trusting,
+)
 from suite_iam import sends
 from suite_revocation import poll_during
 from test_mqtt import api
