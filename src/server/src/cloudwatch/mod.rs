@@ -33,6 +33,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Counters are gone once the term has ended, so they are sampled between exports too.
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
+/// How long a sample may delay a hand-over.
+const SAMPLE_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// A setting of the exporter that cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("aws.cloudwatch: {0}")]
@@ -181,17 +184,17 @@ impl Exporter {
         Exporter { target, broker, queues: Arc::default() }
     }
 
-    /// Sends the counts since the last export, before the broker stops.
-    pub(crate) async fn stop(&self) {
-        self.flush(true).await;
+    /// Reads the counters for a later [`Exporter::flush`], unless a slow export is in progress.
+    pub(crate) async fn sample(&self) {
+        if let Ok(mut queues) = timeout(SAMPLE_TIMEOUT, self.queues.lock()).await {
+            queues::sample(&self.broker, &mut queues).await;
+        }
     }
 
-    async fn flush(&self, may_lead: bool) {
+    /// Sends the counts between the last export and the last sample.
+    pub(crate) async fn flush(&self) {
         let flush = async {
             let mut queues = self.queues.lock().await;
-            if may_lead {
-                queues::sample(&self.broker, &mut queues).await;
-            }
             self.send(&mut queues, |metric, value| METRICS[metric].is_counter && value > 0.0).await;
         };
         timeout(FLUSH_TIMEOUT, flush).await.ok();
@@ -231,11 +234,9 @@ impl LeaderService for Exporter {
             loop {
                 tokio::select! {
                     biased;
-                    _ = exports.tick() => self.export().await,
-                    () = sleep(SAMPLE_EVERY) => {
-                        queues::sample(&self.broker, &mut self.queues.lock().await).await
-                    }
-                };
+                    _ = exports.tick() => self.export().await.unwrap_or_default(),
+                    () = sleep(SAMPLE_EVERY) => self.sample().await,
+                }
             }
         })
     }
@@ -243,7 +244,7 @@ impl LeaderService for Exporter {
     fn step_down(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             // No sample: if this node leads again already, its counters have restarted.
-            self.flush(false).await;
+            self.flush().await;
             self.target.error.lock().take();
             self.target.excess.lock().take();
         })

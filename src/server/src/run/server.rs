@@ -154,11 +154,14 @@ impl Server {
     pub(crate) async fn stop(mut self) {
         self.status.set_ready(false);
         self.bridges.stop().await;
+        if let Some(exporter) = &self.cloudwatch {
+            exporter.sample().await;
+        }
         hand_over(&self.broker).await;
         self.accepting.shutdown().await;
         self.close_connections().await;
         if let Some(exporter) = &self.cloudwatch {
-            exporter.stop().await;
+            exporter.flush().await;
         }
         self.leader_services.stop().await;
         self.background.shutdown().await;
