@@ -70,6 +70,9 @@ pub enum Field {
     Property = 14,
     /// A header, encoded like an attribute.
     Header = 15,
+    /// The phone number or platform endpoint of a direct publish, or the channel of a captured
+    /// message. Only SNS's own queues have it. Since format 4.
+    Recipient = 20,
 }
 
 /// What each message has.

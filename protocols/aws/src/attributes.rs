@@ -60,7 +60,8 @@ pub(crate) fn read_of_notification<'v>(
     let attributes = read_map(fields.within("MessageAttributes"), Names::ENTRIES, Rules::Sns)?;
     for Attribute { name, .. } in &attributes {
         // Applications set these for subscribers by SMS and mobile push.
-        if !is_name(name.strip_prefix("AWS.SNS.").unwrap_or(name)) {
+        let own = name.strip_prefix("AWS.SNS.").or_else(|| name.strip_prefix("AWS.MM.SMS."));
+        if !is_name(own.unwrap_or(name)) {
             return Err(Rules::Sns.error(name, Mistake::Name));
         }
     }

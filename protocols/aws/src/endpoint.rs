@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use crate::address::Accounts;
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
+use crate::sns::mobile::{self, MobileErrors, MobileSections};
 use crate::sns::{
     self, Changed, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions, TopicStats,
 };
@@ -132,6 +133,7 @@ impl Endpoint {
     /// imported, so that their subscriptions get the first publish.
     pub fn start_topic_routing(&self, runner: &mut ServiceRunner) {
         runner.start(Reconciler(Arc::clone(&self.0)));
+        runner.start(mobile::DirectDeliveries(Arc::clone(&self.0)));
     }
 
     /// Runs SQS's message move tasks on the leader.
@@ -174,6 +176,43 @@ impl Endpoint {
         request: Value,
     ) -> Pin<Box<dyn Future<Output = Result<Value, CommandError>> + Send>> {
         Box::pin(sns::manage(Arc::clone(&self.0), user, author, request))
+    }
+
+    /// The definitions of SMS and mobile push, of one virtual host or of all.
+    pub fn export_mobile(&self, vhost: Option<&str>) -> MobileSections {
+        mobile::export(&self.0, vhost)
+    }
+
+    /// Imports such definitions for an administrator.
+    #[inline(never)]
+    pub fn import_mobile(
+        &self,
+        author: Option<Author>,
+        sections: MobileSections,
+    ) -> BoxFuture<'static, Result<MobileErrors, CommandError>> {
+        Box::pin(mobile::import(Arc::clone(&self.0), author, sections))
+    }
+
+    /// Executes a request of the management API about SMS, mobile push or captured messages.
+    #[inline(never)]
+    pub fn manage_mobile(
+        &self,
+        user: Arc<dyn User>,
+        author: Option<Author>,
+        request: Value,
+    ) -> BoxFuture<'static, Result<Value, CommandError>> {
+        Box::pin(mobile::manage(Arc::clone(&self.0), user, author, request))
+    }
+
+    /// Encrypts the credentials of platform applications with the key ring's newest key.
+    #[inline(never)]
+    pub fn renew_secrets(&self) -> BoxFuture<'static, Result<(), CommandError>> {
+        Box::pin(mobile::renew_secrets(Arc::clone(&self.0)))
+    }
+
+    /// For what a provider of SMS or push refuses the broker's credentials, and why.
+    pub fn refused_credentials(&self) -> Vec<(String, String)> {
+        mobile::refused_credentials(&self.0)
     }
 
     /// Waits until subscriptions follow the permissions as they are now. `false` if this node has

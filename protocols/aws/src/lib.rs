@@ -51,5 +51,8 @@ pub use endpoint::{Endpoint, Options};
 pub use isthmus_iam::{Deployment, Organization, VpcEndpoint};
 pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
+pub use sns::mobile::{
+    Grant, MobileErrors, MobileOptions, MobileSections, preview_mobile_definitions,
+};
 pub use sns::{ImportErrors, SnsOptions, TopicStats, compile_filter_policy, preview_definitions};
 pub use stats::Stats;

@@ -15,11 +15,25 @@ pub(crate) enum Discard {
     QueueFull,
     /// It was put into an internal queue, and not published to the topic.
     NotPublished,
+    /// The TTL of a push notification has passed.
+    Expired,
+    /// The platform endpoint or its application is disabled, or the device token is dead.
+    EndpointDisabled,
+    /// The phone number has opted out.
+    OptedOut,
 }
 
 /// The labels of [`Discard`], in its order.
-const DISCARDS: [&str; 5] =
-    ["rejected", "retries_exhausted", "unsubscribed", "queue_full", "not_published"];
+const DISCARDS: [&str; 8] = [
+    "rejected",
+    "retries_exhausted",
+    "unsubscribed",
+    "queue_full",
+    "not_published",
+    "expired",
+    "endpoint_disabled",
+    "opted_out",
+];
 
 /// Counts since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +62,14 @@ pub struct Stats {
     pub sns_failed_attempts: u64,
     /// Notifications moved to the dead-letter queue of their subscription.
     pub sns_dead_lettered: u64,
+    /// SMS that the provider has accepted.
+    pub sns_sms_sent: u64,
+    /// Publishes of SMS that the rate limit has refused.
+    pub sns_sms_throttled: u64,
+    /// Push notifications that the provider has accepted.
+    pub sns_push_sent: u64,
+    /// SMS, push notifications and mails that were captured.
+    pub sns_captured: u64,
     /// RSA signatures made for envelopes.
     pub sns_signatures: u64,
     /// Notifications that were given up, by reason.
@@ -69,6 +91,10 @@ pub(crate) struct Counts {
     pub(crate) sns_delivered: AtomicU64,
     pub(crate) sns_failed_attempts: AtomicU64,
     pub(crate) sns_dead_lettered: AtomicU64,
+    pub(crate) sns_sms_sent: AtomicU64,
+    pub(crate) sns_sms_throttled: AtomicU64,
+    pub(crate) sns_push_sent: AtomicU64,
+    pub(crate) sns_captured: AtomicU64,
     pub(crate) sns_signatures: Arc<AtomicU64>,
     sns_discarded: [AtomicU64; DISCARDS.len()],
 }
@@ -98,6 +124,10 @@ impl Counts {
             sns_delivered: now(&self.sns_delivered),
             sns_failed_attempts: now(&self.sns_failed_attempts),
             sns_dead_lettered: now(&self.sns_dead_lettered),
+            sns_sms_sent: now(&self.sns_sms_sent),
+            sns_sms_throttled: now(&self.sns_sms_throttled),
+            sns_push_sent: now(&self.sns_push_sent),
+            sns_captured: now(&self.sns_captured),
             sns_signatures: now(&self.sns_signatures),
             sns_discarded: std::array::from_fn(|at| (DISCARDS[at], now(&self.sns_discarded[at]))),
         }

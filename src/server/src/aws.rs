@@ -164,6 +164,22 @@ pub(crate) fn counts(stats: &Stats) -> Vec<Count> {
             "Notifications moved to a subscription's dead-letter queue",
             stats.sns_dead_lettered,
         ),
+        ("isthmus_sns_sms_sent_total", "SMS that the provider has accepted", stats.sns_sms_sent),
+        (
+            "isthmus_sns_sms_throttled_total",
+            "Publishes of SMS that the rate limit has refused",
+            stats.sns_sms_throttled,
+        ),
+        (
+            "isthmus_sns_push_sent_total",
+            "Push notifications that the provider has accepted",
+            stats.sns_push_sent,
+        ),
+        (
+            "isthmus_sns_captured_total",
+            "SMS, push notifications and mails that were captured",
+            stats.sns_captured,
+        ),
         ("isthmus_sns_signatures_total", "RSA signatures made for envelopes", stats.sns_signatures),
         (
             "isthmus_sns_notifications_dropped_total",

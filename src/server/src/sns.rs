@@ -68,6 +68,7 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
         Lambda::new(network.clone(), connector, endpoint, &sns.lambda_region, source)
     });
     Ok(SnsOptions {
+        mobile: Default::default(),
         mailer: mailer.transpose().map_err(of_key("mail"))?,
         lambda: lambda.transpose().map_err(of_key("lambda"))?,
         web_hooks: WebHooks::new(connector, Arc::new(guard)),

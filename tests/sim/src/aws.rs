@@ -78,6 +78,7 @@ pub(crate) fn endpoint(broker: &Broker, env: Environment) -> Endpoint {
         web_hooks,
         mailer: None,
         lambda: None,
+        mobile: Default::default(),
         signs_for_queues: Some(false),
         certificate_url: None,
         topics_max: usize::MAX,

@@ -191,6 +191,14 @@ impl Subscriber {
         self.actor(shared).await.ok()?.principal().arn()
     }
 
+    /// The user whose permissions and grants count.
+    ///
+    /// # Errors
+    /// If the user or the role was deleted.
+    pub(crate) fn acting_user(&self, shared: &Shared) -> Result<Arc<dyn User>, Error> {
+        self.current(shared).map(|(_, user)| user)
+    }
+
     /// The subscriber's permissions in a virtual host.
     ///
     /// # Errors

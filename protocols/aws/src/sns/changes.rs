@@ -15,7 +15,7 @@ use super::attributes::{Attributes, among_attributes, are_same};
 use super::catalog::{self, Scan, Selection};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
-use super::{Changed, SnsOptions, delivery, ended, invalid, routing};
+use super::{Changed, SnsOptions, delivery, ended, invalid, mobile, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::policy::check_format;
@@ -57,6 +57,7 @@ impl<'c> Change<'c> {
         for policy in topics.filter_map(|(key, table)| Topic::read(key, table.as_ref()?)?.policy) {
             check_format(&self.shared.broker, &policy)?;
         }
+        mobile::check_format(self.shared, &settings)?;
         let operator = self.shared.broker.operator().await?;
         if let Some(author) = self.author {
             operator.act_for(author);
@@ -201,8 +202,15 @@ pub(super) fn validate_endpoint(
             checked.map_err(|why| invalid(format!("Endpoint Reason: {why}")))
         }
         Protocol::Email | Protocol::EmailJson => {
-            options.mailer.as_ref().ok_or_else(|| missing("aws.sns.mail.relay"))?;
+            if options.mailer.is_none() && !options.mobile.capture {
+                return Err(missing(
+                    "aws.sns.mail.relay, or aws.sns.capture = true for development",
+                ));
+            }
             if is_mail_address(endpoint) { Ok(()) } else { Err(invalid("Email address")) }
+        }
+        Protocol::Sms | Protocol::Application => {
+            mobile::validate(&options.mobile, topic, protocol, endpoint)
         }
         Protocol::Lambda => {
             options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
@@ -307,6 +315,7 @@ impl Actor<'_> {
         attributes: &Attributes,
     ) -> Result<Subscription, Error> {
         let change = self.begin().await;
+        let endpoint = &*mobile::normalized(protocol, endpoint);
         let keys = [(Key::SnsProtocol, protocol.name()), (Key::SnsEndpoint, endpoint)];
         let topic = self.look_up(Need::Read, name, &keys).await?.ok_or_else(no_topic)?;
         self.check_endpoint(&topic, protocol, endpoint).await?;
@@ -377,6 +386,9 @@ impl Actor<'_> {
                 super::functions::resolve(self.shared, &mut *access, vhost, endpoint, false)
                     .await
                     .map(drop)
+            }
+            Protocol::Sms | Protocol::Application => {
+                mobile::check_subscription(self, protocol, endpoint)
             }
             Protocol::Http | Protocol::Https | Protocol::Email | Protocol::EmailJson => Ok(()),
         }

@@ -20,7 +20,7 @@ use super::changes::{
 use super::management::{command_error, texts};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{DEFAULT_REGION, Topic, no_topic};
-use super::{Changed, Sns, SnsOptions, delivery, invalid};
+use super::{Changed, Sns, SnsOptions, delivery, invalid, mobile};
 use crate::access::{Subscriber, SubscriberDefinition};
 use crate::address::{Accounts, arn};
 use crate::endpoint::{Options, Shared};
@@ -268,6 +268,10 @@ impl<'p> Planner<'p> {
         };
         let endpoint = if protocol == Protocol::Sqs && !entry.endpoint.starts_with("arn:") {
             arn(topic.region(), &account, &entry.endpoint)
+        } else if protocol.is_mobile() {
+            let from = entry.account.as_deref().unwrap_or_default();
+            let moved = mobile::relocated(&entry.endpoint, from, &account);
+            moved.unwrap_or_else(|| mobile::normalized(protocol, &entry.endpoint))
         } else {
             relocated(&entry.endpoint).unwrap_or(entry.endpoint)
         };

@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::mobile::{self, Miss, Pace};
 use super::notification::{Addressing, Notification};
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
@@ -32,7 +33,7 @@ use crate::sqs::send;
 use crate::stats::{Discard, add};
 
 /// How long a taken message waits for one of the node's outgoing requests to end.
-const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Outlasts that wait, an attempt and a dead letter.
 const LEASE: Duration = ATTEMPT_TIMEOUT.saturating_add(Duration::from_secs(10));
@@ -44,7 +45,7 @@ const LINGER_MS: u32 = 1_000;
 const HELD_MS: u64 = 20_000;
 
 /// A subscription logs one failure in this many seconds.
-const LOG_EVERY_S: i64 = 60;
+pub(super) const LOG_EVERY_S: i64 = 60;
 
 /// For this many seconds after a subscription of another server is deleted, its messages still get a
 /// first attempt. So a publish just before arrives, and Unsubscribe still stops a flood.
@@ -110,11 +111,9 @@ async fn empty_outbox(
     let client = service_client(&shared.broker, &key.vhost).await?;
     let current = || shared.sns.catalog().of_outbox(key);
     if current().is_none_or(|(_, subscription)| subscription.protocol != Protocol::Sqs) {
-        let mut settings = shared.broker.settings();
-        let resumed = settings.wait_for(|settings| RestorePause::of(settings).is_none());
-        resumed.await.map(drop).map_err(|_| CommandError::NotLeader)?;
+        wait_until_resumed(shared).await?;
     }
-    let mut attempts = JoinSet::new();
+    let (mut attempts, pace) = (JoinSet::new(), Arc::<Pace>::default());
     while let Some((topic, subscription)) = current() {
         let window: usize = match subscription.protocol {
             Protocol::Sqs if topic.is_fifo() => 4,
@@ -122,9 +121,10 @@ async fn empty_outbox(
             _ if subscription.ended_s.is_some() && !is_in_grace(shared, &subscription, &topic) => {
                 64
             }
-            Protocol::Email | Protocol::EmailJson => 1,
+            Protocol::Email | Protocol::EmailJson | Protocol::Sms => 1,
             // Endpoints that hang must not hold all of the node's requests.
             _ if subscription.status.lock().last_error.is_some() => 2,
+            Protocol::Application => 4,
             Protocol::Http | Protocol::Https | Protocol::Lambda => 16,
         };
         while attempts.try_join_next().is_some() {}
@@ -134,31 +134,27 @@ async fn empty_outbox(
         let rate = subscription.delivery(&topic).and_then(|policy| policy.rate_max());
         let rate = rate.filter(|_| subscription.ended_s.is_none());
         let max = if topic.is_fifo() { ORDERED_MAX } else { (window - attempts.len()) as u32 };
-        let take = |token| Take {
-            token,
-            queue: subscription.outbox().into(),
-            max: rate.map_or(max, |rate| max.min(rate.get().div_ceil(10))),
-            wait_ms: if is_crowded() { 0 } else { LINGER_MS },
-            lease_ms: LEASE.as_millis() as u64,
-            attempt: 0,
-        };
-        let runs = match client.take(take).await {
-            // As many messages wait for a retry as a queue can hide.
-            Err(CommandError::Limit(_)) => {
-                sleep(Duration::from_secs(1)).await;
-                if is_crowded() {
-                    break;
-                }
-                continue;
+        let max = rate.map_or(max, |rate| max.min(rate.get().div_ceil(10)));
+        let wait_ms = if is_crowded() { 0 } else { LINGER_MS };
+        let Some(entries) = take(&client, &subscription.outbox(), max, wait_ms).await? else {
+            if is_crowded() {
+                break;
             }
-            taken => taken?.deliveries,
+            continue;
         };
         // Either may have changed during the wait.
         let Some((topic, subscription)) = current() else { break };
-        let (shared, client) = (Arc::clone(shared), client.clone());
-        let policy = subscription.delivery(&topic);
-        let courier = Arc::new(Courier { shared, client, topic, subscription, policy });
-        let entries: Vec<_> = runs.iter().flat_map(Entry::each).collect();
+        let (policy, is_sms) =
+            (subscription.delivery(&topic), subscription.protocol == Protocol::Sms);
+        let (client, own_pace) = (client.clone(), Arc::clone(&pace));
+        let courier = Arc::new(Courier {
+            shared: Arc::clone(shared),
+            client,
+            topic,
+            subscription,
+            policy,
+            pace: own_pace,
+        });
         let count = entries.len() as u64;
         if !courier.topic.is_fifo() {
             for entry in entries {
@@ -170,12 +166,45 @@ async fn empty_outbox(
         if let Some(rate) = rate {
             sleep(Duration::from_secs(count) / rate.get()).await;
         }
+        if is_sms {
+            while attempts.join_next().await.is_some() {}
+            // The slot must be used before another outbox gets its turn.
+            if pace.wait(shared).await {
+                continue;
+            }
+        }
         if is_crowded() || (count == 0 && attempts.is_empty()) {
             break;
         }
     }
     while attempts.join_next().await.is_some() {}
     Ok(())
+}
+
+/// Nothing goes to other servers while a restored broker is paused.
+pub(super) async fn wait_until_resumed(shared: &Shared) -> Result<(), CommandError> {
+    let mut settings = shared.broker.settings();
+    let resumed = settings.wait_for(|settings| RestorePause::of(settings).is_none());
+    resumed.await.map(drop).map_err(|_| CommandError::NotLeader)
+}
+
+/// Takes messages for one attempt each. `None`, after a pause, if as many messages wait for a retry as
+/// a queue can hide.
+pub(super) async fn take(
+    client: &Client,
+    outbox: &str,
+    max: u32,
+    wait_ms: u32,
+) -> Result<Option<Vec<Entry>>, CommandError> {
+    let lease_ms = LEASE.as_millis() as u64;
+    let take = |token| Take { token, queue: outbox.into(), max, wait_ms, lease_ms, attempt: 0 };
+    match client.take(take).await {
+        Err(CommandError::Limit(_)) => {
+            sleep(Duration::from_secs(1)).await;
+            Ok(None)
+        }
+        taken => Ok(Some(taken?.deliveries.iter().flat_map(Entry::each).collect())),
+    }
 }
 
 /// See [`GRACE_S`]. A throttled endpoint gets none, since its outbox is drained at full speed.
@@ -185,7 +214,7 @@ fn is_in_grace(shared: &Shared, subscription: &Subscription, topic: &Topic) -> b
 }
 
 /// One message that is taken from an outbox.
-struct Entry(Delivery);
+pub(super) struct Entry(pub(super) Delivery);
 
 impl Entry {
     fn each(run: &Delivery) -> impl Iterator<Item = Entry> {
@@ -195,7 +224,7 @@ impl Entry {
         })
     }
 
-    fn change(&self, to: LeaseEnd) -> LeaseChange {
+    pub(super) fn change(&self, to: LeaseEnd) -> LeaseChange {
         let Delivery { queue, first, salt, epoch, .. } = self.0;
         LeaseChange { queue, sequence: first, salt, epoch, to }
     }
@@ -214,6 +243,7 @@ struct Courier {
     subscription: Arc<Subscription>,
     /// Only web hooks have one.
     policy: Option<DeliveryPolicy>,
+    pace: Arc<Pace>,
 }
 
 impl Courier {
@@ -309,8 +339,21 @@ impl Courier {
         } else {
             &self.shared.sns.requests
         };
+        let mut rejection = Discard::Rejected;
         let result = if subscription.protocol == Protocol::Sqs {
             self.enqueue(std::slice::from_ref(entry), &subscription.endpoint).await
+        } else if subscription.protocol.is_mobile() {
+            let sending =
+                mobile::notify(&self.shared, &self.topic, subscription, &entry.0, &self.pace);
+            // Boxed, so that other attempts do not have room for it.
+            match Box::pin(sending).await {
+                Ok(()) => Ok(()),
+                Err(Miss::Deferred) => return LeaseEnd::NotDelivered,
+                Err(Miss::Failed(failure, reason, _)) => {
+                    rejection = reason;
+                    Err(failure)
+                }
+            }
         } else if let Ok(_place) = timeout(PLACE_TIMEOUT, places.acquire()).await {
             self.send(&message).await
         } else {
@@ -324,7 +367,7 @@ impl Courier {
         add(&self.topic.counts.failed_attempts, 1);
         subscription.status.lock().failed_attempts += 1;
         let reason = match (&failure, self.retries().delay(entry.0.delivery_count)) {
-            (Failure::Permanent(_), _) => Discard::Rejected,
+            (Failure::Permanent(_), _) => rejection,
             (_, None) => Discard::RetriesExhausted,
             _ if subscription.ended_s.is_some() && subscription.protocol != Protocol::Sqs => {
                 Discard::Unsubscribed
@@ -352,7 +395,7 @@ impl Courier {
     fn retries(&self) -> RetryPolicy {
         match (&self.policy, self.subscription.protocol) {
             (Some(policy), _) => policy.retries(),
-            (None, Protocol::Email | Protocol::EmailJson) => RetryPolicy::MAIL,
+            (None, protocol) if protocol.is_mail() || protocol.is_mobile() => RetryPolicy::MAIL,
             (None, _) => RetryPolicy::SERVICES,
         }
     }
@@ -448,8 +491,12 @@ impl Courier {
             let function = routing::function(&self.shared, &self.subscription).await?;
             lambda.invoke(function, arn, envelope).await
         } else {
+            let (as_json, vhost) = (*protocol == Protocol::EmailJson, &self.topic.key.vhost);
+            if options.mobile.capture {
+                return mobile::capture_mail(&self.shared, vhost, endpoint, as_json, envelope)
+                    .await;
+            }
             let mailer = options.mailer.as_ref().ok_or_else(|| missing("aws.sns.mail.relay"))?;
-            let as_json = *protocol == Protocol::EmailJson;
             mailer.send(endpoint, self.topic.get("DisplayName"), as_json, envelope).await
         }
     }

@@ -9,6 +9,7 @@
 //!   otherwise to an outbox that `delivery` empties. `fifo` topics have a queue before the exchange.
 //!   An outbox outlives a subscription that has `ended` until it is empty.
 //! - **Receiving**: each copy has a `mark`, by which the `reader` makes a `notification` of it.
+//! - **SMS and mobile push** are in `mobile`.
 
 mod actor;
 mod attributes;
@@ -24,6 +25,7 @@ pub(crate) mod links;
 mod management;
 mod mark;
 mod metrics;
+pub(crate) mod mobile;
 mod notification;
 mod operations;
 mod publish;
@@ -77,6 +79,8 @@ pub struct SnsOptions {
     pub mailer: Option<Mailer>,
     /// Delivers to `lambda`, if an endpoint is configured.
     pub lambda: Option<Lambda>,
+    /// Delivers to phones and devices.
+    pub mobile: mobile::MobileOptions,
     /// Whether the envelopes in queues are signed. `None` leaves it to the behaviour flag.
     pub signs_for_queues: Option<bool>,
     /// What `SigningCertURL` begins with, if not with the broker's own URL.
@@ -102,6 +106,7 @@ pub(crate) struct Sns {
     pub(crate) signing: signing::Signing,
     requests: Semaphore,
     mails: Semaphore,
+    mobile: mobile::Mobile,
 }
 
 impl Sns {
@@ -116,6 +121,7 @@ impl Sns {
             signing: signing::Signing::default(),
             requests: Semaphore::new(REQUESTS_MAX),
             mails: Semaphore::new(MAILS_MAX),
+            mobile: mobile::Mobile::default(),
         }
     }
 

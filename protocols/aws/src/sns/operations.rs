@@ -16,7 +16,7 @@ use super::catalog::after;
 use super::changes::{check_tags, tagged};
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::{ACTIONS, Arn, Topic};
-use super::{invalid, links, publish, wording};
+use super::{invalid, links, mobile, publish, wording};
 use crate::address::is_account;
 use crate::answer::{Answer, XmlStyle};
 use crate::call::Call;
@@ -55,6 +55,27 @@ pub(crate) static SERVICE: Service = Service {
         Operation::new("UntagResource", ON_RESOURCE),
         Operation::new("ListTagsForResource", ON_RESOURCE),
         Operation::new("GetDataProtectionPolicy", ON_RESOURCE),
+        Operation::new("CheckIfPhoneNumberIsOptedOut", MOBILE),
+        Operation::new("CreatePlatformApplication", MOBILE),
+        Operation::new("CreatePlatformEndpoint", MOBILE),
+        Operation::new("CreateSMSSandboxPhoneNumber", MOBILE),
+        Operation::new("DeleteEndpoint", MOBILE),
+        Operation::new("DeletePlatformApplication", MOBILE),
+        Operation::new("DeleteSMSSandboxPhoneNumber", MOBILE),
+        Operation::new("GetEndpointAttributes", MOBILE),
+        Operation::new("GetPlatformApplicationAttributes", MOBILE),
+        Operation::new("GetSMSAttributes", MOBILE),
+        Operation::new("GetSMSSandboxAccountStatus", MOBILE),
+        Operation::new("ListEndpointsByPlatformApplication", MOBILE),
+        Operation::new("ListOriginationNumbers", MOBILE),
+        Operation::new("ListPhoneNumbersOptedOut", MOBILE),
+        Operation::new("ListPlatformApplications", MOBILE),
+        Operation::new("ListSMSSandboxPhoneNumbers", MOBILE),
+        Operation::new("OptInPhoneNumber", MOBILE),
+        Operation::new("SetEndpointAttributes", MOBILE),
+        Operation::new("SetPlatformApplicationAttributes", MOBILE),
+        Operation::new("SetSMSAttributes", MOBILE),
+        Operation::new("VerifySMSSandboxPhoneNumber", MOBILE),
     ],
     unknown_operation: unsupported,
 };
@@ -65,18 +86,14 @@ const ON_TOPIC: Execute = |c, f| execute(c, manage(c, f, Some("TopicArn")));
 const ON_SUBSCRIPTION: Execute = |c, f| execute(c, manage(c, f, Some("SubscriptionArn")));
 const ON_RESOURCE: Execute = |c, f| execute(c, manage(c, f, Some("ResourceArn")));
 
-/// Parts of the names of operations that are left out.
-const LEFT_OUT: [&str; 6] =
-    ["SMS", "Phone", "Origination", "Platform", "Endpoint", "DataProtection"];
+const MOBILE: Execute = |c, f| execute(c, mobile::operate(c, f));
 
 /// Items of a list in one answer.
 const PAGE: usize = 100;
 
 fn unsupported(action: &str) -> Error {
-    if LEFT_OUT.iter().any(|part| action.contains(part)) {
-        return invalid(format!(
-            "{action}: this broker has no SMS, mobile push or data protection"
-        ));
+    if action.contains("DataProtection") {
+        return invalid(format!("{action}: this broker has no data protection policies"));
     }
     Error::new(Code::InvalidAction, format!("The action {action} is not valid for SNS."))
 }
@@ -173,7 +190,7 @@ fn present<'v>(fields: Fields<'v, '_>, name: &str) -> Result<Cow<'v, str>, Error
     fields.text(name)?.ok_or_else(|| Error::missing(name))
 }
 
-fn attributes(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
+pub(super) fn attributes(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
     let given = fields.within("Attributes").text_map(Names::ENTRIES, ("key", "value"))?;
     Ok(given.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
 }
@@ -185,7 +202,7 @@ fn one_attribute(fields: Fields<'_, '_>) -> Result<Attributes, Error> {
     Ok([(name.into(), value.into())].into())
 }
 
-fn write_attributes(answer: &mut Answer, attributes: Attributes) {
+pub(super) fn write_attributes(answer: &mut Answer, attributes: Attributes) {
     answer.map(
         Names("Attributes", "entry"),
         ("key", "value"),

@@ -12,7 +12,7 @@ use isthmus_notify::{Digest, Envelope, SignatureVersion};
 use super::actor::{Actor, Need};
 use super::subscription::Protocol;
 use super::topic::{Arn, Topic};
-use super::{EXCHANGE, fifo, invalid};
+use super::{EXCHANGE, fifo, invalid, mobile};
 use crate::answer::Answer;
 use crate::attributes::{self, TRACE_HEADER};
 use crate::batch;
@@ -36,21 +36,7 @@ struct Published<'v> {
 
 impl<'v> Published<'v> {
     fn read(fields: Fields<'v, '_>, topic: &Topic) -> Result<Published<'v>, Error> {
-        let body = fields.text("Message")?.filter(|text| !text.is_empty());
-        let subject = fields.text("Subject")?;
-        if subject.as_deref().is_some_and(|text| {
-            !(1..=100).contains(&text.chars().count()) || text.contains(char::is_control)
-        }) {
-            return Err(invalid("Subject"));
-        }
-        let mut message = Message {
-            body: body.ok_or_else(|| invalid("Empty message"))?,
-            body_md5: None,
-            attributes: attributes::read_of_notification(fields)?,
-            group: visible(fields, "MessageGroupId")?,
-            deduplication_id: visible(fields, "MessageDeduplicationId")?,
-            ..Message::default()
-        };
+        let (mut message, subject) = read_message(fields)?;
         check_ids(&mut message, topic)?;
         let bytes = message.bytes();
         let variants = match fields.text("MessageStructure")?.as_deref() {
@@ -86,6 +72,28 @@ impl<'v> Published<'v> {
     }
 }
 
+/// A message with its subject, whoever it is for.
+pub(super) fn read_message<'v>(
+    fields: Fields<'v, '_>,
+) -> Result<(Message<'v>, Option<Cow<'v, str>>), Error> {
+    let body = fields.text("Message")?.filter(|text| !text.is_empty());
+    let subject = fields.text("Subject")?;
+    if subject.as_deref().is_some_and(|text| {
+        !(1..=100).contains(&text.chars().count()) || text.contains(char::is_control)
+    }) {
+        return Err(invalid("Subject"));
+    }
+    let message = Message {
+        body: body.ok_or_else(|| invalid("Empty message"))?,
+        body_md5: None,
+        attributes: attributes::read_of_notification(fields)?,
+        group: visible(fields, "MessageGroupId")?,
+        deduplication_id: visible(fields, "MessageDeduplicationId")?,
+        ..Message::default()
+    };
+    Ok((message, subject))
+}
+
 /// Checks the group and the deduplication id, and fills in the latter where the content gives it.
 fn check_ids(message: &mut Message<'_>, topic: &Topic) -> Result<(), Error> {
     let why = match (topic.is_fifo(), &message.group, &message.deduplication_id) {
@@ -110,10 +118,8 @@ fn check_ids(message: &mut Message<'_>, topic: &Topic) -> Result<(), Error> {
 /// Leaves the `default` of a JSON structure in `body`, and returns the other texts by their keys. Those
 /// without a subscriber here are kept too, for bridges to SNS.
 fn split_structure(body: &mut Cow<'_, str>) -> Result<BTreeMap<String, String>, Error> {
-    let structure: Json<'_> = serde_json::from_str(body)
-        .map_err(|_| invalid("Message Structure - JSON message body failed to parse"))?;
     let mut variants = BTreeMap::new();
-    if let Json::Map(members) = structure {
+    if let Json::Map(members) = parse_structure(body)? {
         // A space ends the key in a head, and no protocol has one.
         for (key, value) in members.into_iter().filter(|(key, _)| !key.contains(' ')) {
             match value {
@@ -122,10 +128,17 @@ fn split_structure(body: &mut Cow<'_, str>) -> Result<BTreeMap<String, String>, 
             };
         }
     }
-    let default = variants.remove("default");
-    let missing = || invalid("Message Structure - No default entry in JSON message body");
-    *body = default.ok_or_else(missing)?.into();
+    *body = variants.remove("default").ok_or_else(no_default)?.into();
     Ok(variants)
+}
+
+pub(super) fn parse_structure(body: &str) -> Result<Json<'_>, Error> {
+    serde_json::from_str(body)
+        .map_err(|_| invalid("Message Structure - JSON message body failed to parse"))
+}
+
+pub(super) fn no_default() -> Error {
+    invalid("Message Structure - No default entry in JSON message body")
 }
 
 /// A message's id, and its number in a FIFO topic.
@@ -200,8 +213,9 @@ fn refusal(why: PublishRefusal) -> Error {
 
 /// Publish
 pub(super) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    if fields.text("PhoneNumber")?.is_some() {
-        return Err(invalid("PhoneNumber Reason: this broker does not send SMS"));
+    if mobile::is_direct(fields)? {
+        // Boxed, so that a publish to a topic does not have room for it.
+        return Box::pin(mobile::publish(call, fields)).await;
     }
     let arn = fields.text("TopicArn")?.or(fields.text("TargetArn")?);
     let arn = arn

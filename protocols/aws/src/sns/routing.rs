@@ -45,6 +45,7 @@ pub(super) async fn check_endpoint(shared: &Shared, to: &Subscription) -> Result
     match to.protocol {
         Protocol::Sqs => check_queue(shared, to, &to.endpoint).await,
         Protocol::Lambda => function(shared, to).await.map(drop),
+        Protocol::Sms | Protocol::Application => super::mobile::check_subscriber(shared, to),
         // These endpoints have agreed themselves.
         Protocol::Http | Protocol::Https | Protocol::Email | Protocol::EmailJson => Ok(()),
     }

@@ -31,11 +31,21 @@ pub(super) enum Protocol {
     Email,
     EmailJson,
     Lambda,
+    Sms,
+    Application,
 }
 
 impl Protocol {
-    pub(super) const ALL: [Protocol; 6] =
-        [Self::Sqs, Self::Http, Self::Https, Self::Email, Self::EmailJson, Self::Lambda];
+    pub(super) const ALL: [Protocol; 8] = [
+        Self::Sqs,
+        Self::Http,
+        Self::Https,
+        Self::Email,
+        Self::EmailJson,
+        Self::Lambda,
+        Self::Sms,
+        Self::Application,
+    ];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -45,6 +55,8 @@ impl Protocol {
             Protocol::Email => "email",
             Protocol::EmailJson => "email-json",
             Protocol::Lambda => "lambda",
+            Protocol::Sms => "sms",
+            Protocol::Application => "application",
         }
     }
 
@@ -66,9 +78,13 @@ impl Protocol {
         matches!(self, Protocol::Email | Protocol::EmailJson)
     }
 
+    pub(super) fn is_mobile(self) -> bool {
+        matches!(self, Protocol::Sms | Protocol::Application)
+    }
+
     /// Whether the endpoint must agree. For the others, the subscriber's permissions decide.
     pub(super) fn needs_confirmation(self) -> bool {
-        !matches!(self, Protocol::Sqs | Protocol::Lambda)
+        self.is_web_hook() || self.is_mail()
     }
 }
 

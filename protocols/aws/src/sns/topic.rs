@@ -23,7 +23,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// The region of topics that are not created through SNS.
 pub(super) const DEFAULT_REGION: &str = "us-east-1";
 
-const MESSAGE_BYTES: usize = 256 * 1024;
+pub(super) const MESSAGE_BYTES: usize = 256 * 1024;
 
 /// What a topic's default policy allows its own account, and what AddPermission may grant.
 pub(super) const ACTIONS: [&str; 8] = [

@@ -43,7 +43,10 @@ impl Settings {
     }
 
     /// The settings from `first` on that have its kind and its virtual host.
-    fn starting_at(&self, first: SettingKey) -> impl Iterator<Item = (&SettingKey, &Arc<Table>)> {
+    pub fn starting_at(
+        &self,
+        first: SettingKey,
+    ) -> impl Iterator<Item = (&SettingKey, &Arc<Table>)> {
         let (kind, vhost) = (first.kind, Arc::clone(&first.vhost));
         self.map.range(first..).take_while(move |(key, _)| key.kind == kind && key.vhost == vhost)
     }

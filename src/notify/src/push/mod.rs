@@ -82,11 +82,6 @@ impl Platform {
         [self.0].into_iter().chain((self.provider() == Provider::Fcm).then_some("FCM"))
     }
 
-    /// The keys of all platforms.
-    pub fn all_keys() -> impl Iterator<Item = &'static str> {
-        Platform::NAMES.into_iter().flat_map(|name| Platform(name).keys())
-    }
-
     fn is_sandbox(self) -> bool {
         self.0.ends_with("_SANDBOX")
     }

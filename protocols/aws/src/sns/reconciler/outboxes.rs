@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use isthmus_broker::QueueName;
+use isthmus_notify::push::Provider;
 use tokio::sync::Semaphore;
 use tokio::task::{self, JoinSet};
 
 use crate::endpoint::Shared;
 use crate::sns::subscription::Protocol;
-use crate::sns::{QUEUE_PREFIX, delivery};
+use crate::sns::{QUEUE_PREFIX, delivery, mobile};
 
 /// Outboxes of one protocol that are served at a time. If more have messages, they take turns.
 const ACTIVE_MAX: usize = 1_024;
@@ -23,8 +24,8 @@ struct Outboxes {
     running: BTreeMap<QueueName, bool>,
     tasks: JoinSet<()>,
     names: HashMap<task::Id, QueueName>,
-    /// By protocol, so that slow mail does not hold up queues.
-    slots: HashMap<Protocol, Arc<Semaphore>>,
+    /// By protocol and push provider, so that slow mail does not hold up queues, nor FCM APNs.
+    slots: HashMap<(Protocol, Option<Provider>), Arc<Semaphore>>,
 }
 
 /// Runs until it is dropped, with the term.
@@ -62,7 +63,8 @@ impl Outboxes {
         let id = outbox.1.strip_prefix(QUEUE_PREFIX).unwrap_or_default();
         let Some(owner) = self.shared.sns.catalog().of_id(&outbox.0, id) else { return };
         let new = || Arc::new(Semaphore::new(ACTIVE_MAX));
-        let slots = Arc::clone(self.slots.entry(owner.protocol).or_insert_with(new));
+        let kind = (owner.protocol, mobile::push_provider(&owner));
+        let slots = Arc::clone(self.slots.entry(kind).or_insert_with(new));
         let (shared, key) = (Arc::clone(&self.shared), owner.key.clone());
         let task = self.tasks.spawn(async move {
             let _slot = slots.acquire().await;

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::sns::routing::{self, Plan, SUBSCRIPTION};
 use crate::sns::subscription::Subscription;
 use crate::sns::topic::Topic;
-use crate::sns::{EXCHANGE, QUEUE_PREFIX, apply, delivery, fifo, own_queue};
+use crate::sns::{EXCHANGE, QUEUE_PREFIX, apply, delivery, fifo, mobile, own_queue};
 use crate::sqs::settings::is_fifo;
 use crate::stats::Discard;
 
@@ -75,7 +75,8 @@ pub(super) fn existing(
             }
         }
         for name in topology.unsorted_queues(vhost).into_iter().flatten().map(|q| &*q.def.name) {
-            let Some(id) = name.strip_prefix(QUEUE_PREFIX) else { continue };
+            let id = name.strip_prefix(QUEUE_PREFIX);
+            let Some(id) = id.filter(|_| !name.starts_with(mobile::QUEUE_PREFIX)) else { continue };
             let owner = shared.sns.catalog().of_id(vhost, id).map(|owner| owner.key.clone());
             let owner = owner.or_else(|| intakes.get(&(Arc::clone(vhost), name.into())).cloned());
             // A queue without an owner gets a key that no setting has, and so is deleted.
