@@ -178,7 +178,7 @@ bench: build $(VENV)/requirements.txt
 	tools/load/load-peers
 	status=0; for load in cluster backlog growth syncs import bridges sqs sns console scheduler; do \
 	  tools/python tools/load/load_$$load.py || status=$$?; \
-	done; exit $$status
+	done; tools/python tools/load/sns_scale.py || status=$$?; exit $$status
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 soak: build $(VENV)/requirements.txt peers-rabbitmq-all
