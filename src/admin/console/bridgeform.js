@@ -16,12 +16,14 @@ import { button } from './user.js'
  * @property {'src' | 'dest'} [end] if only one has it
  * @property {string} [example]
  * @property {boolean} [isList]
+ * @property {boolean} [isFlag]
  */
 
 /** @type {[string, string][]} */
 const PROTOCOLS = [['local', 'This broker'], ['amqp091', 'AMQP 0-9-1 broker'], ['amqp10', 'AMQP 1.0 broker'],
-  ['mqtt', 'MQTT broker'], ['sqs', 'Amazon SQS'], ['sns', 'Amazon SNS']]
-const [QUEUES, AWS] = [['local', 'amqp091'], ['sqs', 'sns']]
+  ['mqtt', 'MQTT broker'], ['sqs', 'Amazon SQS'], ['sns', 'Amazon SNS'], ['lambda', 'AWS Lambda']]
+const ONLY_DESTINATIONS = ['sns', 'lambda']
+const [QUEUES, AWS] = [['local', 'amqp091'], ['sqs', 'sns', 'lambda']]
 
 /** @type {Input[]} */
 const INPUTS = [
@@ -30,6 +32,12 @@ const INPUTS = [
   { key: 'uri', label: 'URI', protocols: ['mqtt'], isList: true, example: 'mqtts://user:${secret.NAME}@host' },
   { key: 'uri', label: 'Queue URL', protocols: ['sqs'], example: 'https://sqs.REGION.amazonaws.com/ACCOUNT/NAME' },
   { key: 'uri', label: 'Topic ARN', protocols: ['sns'], example: 'arn:aws:sns:REGION:ACCOUNT:NAME' },
+  { key: 'uri', label: 'Function ARN', protocols: ['lambda'], example: 'arn:aws:lambda:REGION:ACCOUNT:function:NAME' },
+  { key: 'batch-size', label: 'Batch size', protocols: ['lambda'], end: 'dest', example: '10' },
+  { key: 'batching-window', label: 'Batching window in seconds', protocols: ['lambda'], end: 'dest', example: '0' },
+  { key: 'max-concurrency', label: 'Maximum concurrency', protocols: ['lambda'], end: 'dest', example: '10' },
+  { key: 'report-batch-item-failures', label: 'Report batch item failures', protocols: ['lambda'], end: 'dest',
+    isFlag: true },
   { key: 'queue', label: 'Queue', protocols: QUEUES },
   { key: 'exchange', label: 'Or exchange', protocols: QUEUES },
   { key: 'exchange-key', label: 'With routing key', protocols: QUEUES },
@@ -54,12 +62,15 @@ function endFields(end, rest) {
     return value
   }
   const chosen = take('protocol') ?? (rest[`${end}-uri`] ? 'amqp091' : 'local')
-  const protocol = select({ oninput: show }, PROTOCOLS.filter(([name]) => name !== 'sns' || end === 'dest'), chosen)
+  const offered = PROTOCOLS.filter(([name]) => end === 'dest' || !ONLY_DESTINATIONS.includes(name))
+  const protocol = select({ oninput: show }, offered, chosen)
   const inputs = INPUTS.filter((input) => (input.end ?? end) === end).map((input) => {
     const before = input.protocols.includes(chosen) ? take(input.key) : undefined
-    const control = el('input', { value: [before ?? ''].flat().join(', '), placeholder: input.example,
-      spellcheck: 'false', autocomplete: 'off' })
-    return { ...input, before, control, node: field(input.label, control) }
+    const control = input.isFlag ? el('input', { type: 'checkbox', checked: before === true })
+      : el('input', { value: [before ?? ''].flat().join(', '), placeholder: input.example,
+        spellcheck: 'false', autocomplete: 'off' })
+    const node = input.isFlag ? el('label', { class: 'check' }, control, input.label) : field(input.label, control)
+    return { ...input, before, control, node }
   })
   function show() {
     for (const { node, protocols } of inputs) node.hidden = !protocols.includes(protocol.value)
@@ -67,10 +78,11 @@ function endFields(end, rest) {
   function read() {
     /** @type {Definition} */
     const keys = { [`${end}-protocol`]: protocol.value }
-    for (const { key, isList, before, control, node } of inputs) {
+    for (const { key, isList, isFlag, before, control, node } of inputs) {
       // What nobody has touched stays as it is: an empty exchange is the default exchange.
       const typed = isList && control.value ? control.value.split(/,\s+/) : control.value || undefined
-      const value = control.value === control.defaultValue ? before : typed
+      const text = control.value === control.defaultValue ? before : typed
+      const value = isFlag ? control.checked || undefined : text
       if (!node.hidden && value !== undefined) keys[`${end}-${key}`] = value
     }
     return keys

@@ -23,6 +23,7 @@ import { button } from '../user.js'
  * @property {number} since
  * @property {number | null} backlog
  * @property {number} in_flight
+ * @property {number | null} window_bytes
  * @property {number | null} oldest_seconds
  * @property {number} rate
  * @property {Record<string, number>} counts
@@ -66,11 +67,13 @@ const FACTS = [
   ['Virtual host', (b) => b.vhost],
   ['Defined by', (b) => b.type === 'static' ? 'the configuration file' : b.owner ?? ''],
   ['Backlog', (b) => `${backlog(b)}, ${count(b.in_flight)} in flight`],
+  ['Window', (b) => b.window_bytes ? `${bytes(b.window_bytes)} in flight at most` : ''],
   ['Oldest message', oldest],
   ['Rate', (b) => `${rate(b.rate)} a second`],
   ['Forwarded', (b) => `${count(b.counts.forwarded)} (${bytes(b.counts.bytes)}) since ${date(b.since)}`],
   ['Requests', (b) => `${count(b.counts.requests)}, ${count(b.counts.requests_failed)} failed`],
   ['Sent again', (b) => ifAny(b.counts.repeated)],
+  ['Failed by the function', (b) => ifAny(b.counts.failed)],
   ['Dead-lettered', (b) => ifAny(b.counts.rejected)],
   ['Filtered out', (b) => ifAny(b.counts.filtered)],
   ['Stopped in a loop', (b) => ifAny(b.counts.looped)],
@@ -111,7 +114,7 @@ export function bridges() {
     problems.node.hidden = troubled.length === 0
   }
   const about = el('p', { class: 'muted' }, 'A bridge moves messages between this broker, other brokers, ',
-    'SQS and SNS. It removes a message from its source only after the destination has confirmed it.')
+    'SQS, SNS and Lambda. It removes a message from its source only after the destination has confirmed it.')
   const actions = el('div', { class: 'actions' }, button('New bridge', () => editBridge(), { tag: 'policymaker' }))
   return { title: 'Bridges', refresh, content: [about, actions, list.node, problems.node] }
 }

@@ -35,7 +35,7 @@ const GROUP_HEADER: &str = "JMSXGroupID";
 /// Gives `message` the group in its header, so that the bridge keeps that group's order. To an SQS
 /// client's standard queue the header is just an attribute.
 pub(crate) fn adopt_group(message: &mut Message, output: &Output) {
-    if let Output::Aws(service, _) = output
+    if let Some(service) = output.service()
         && message.properties.group_id.is_none()
         && (service.is_fifo() || message.aws_head().is_none())
     {

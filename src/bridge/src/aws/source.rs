@@ -47,6 +47,10 @@ const BACKLOG: &str = "ApproximateNumberOfMessages";
 /// Messages that are remembered because their deletion was refused.
 const UNDELETED_MAX: usize = 10_000;
 
+/// Deleted messages that are remembered. If a download outlasts their visibility timeout, another
+/// poll may be bringing a copy.
+const DELETED_MAX: usize = 2 * POLLS_MAX * BATCH_MAX;
+
 /// A message that is received and not yet deleted.
 struct Lease {
     handle: String,
@@ -86,6 +90,7 @@ struct SqsSource {
     deletions: VecDeque<Id>,
     /// Forwarded messages whose receipt handles had expired. They are deleted when they come again.
     undeleted: VecDeque<Id>,
+    deleted: VecDeque<Id>,
     confirmed: Vec<Id>,
     backlog: Option<u64>,
     counted_at: Instant,
@@ -120,6 +125,7 @@ pub(crate) async fn open(
         leases: HashMap::new(),
         deletions: VecDeque::new(),
         undeleted: VecDeque::new(),
+        deleted: VecDeque::new(),
         confirmed: Vec::new(),
         backlog,
         counted_at: Instant::now(),
@@ -286,10 +292,8 @@ impl SqsSource {
             {
                 continue;
             }
-            if message.redelivered
-                && let Some(at) = self.undeleted.iter().position(|known| *known == id)
-            {
-                self.deletions.extend(self.undeleted.remove(at));
+            if self.was_forwarded(id, message.redelivered, received_at) {
+                self.deletions.push_back(id);
                 self.client.cx.meter.lock().counts.deduplicated += 1;
                 continue;
             }
@@ -305,6 +309,16 @@ impl SqsSource {
             payloads::fetch_all(&client, &mut new).await;
             Done::Fetched(new)
         }));
+    }
+
+    /// Whether the message is a copy of one that was forwarded.
+    fn was_forwarded(&mut self, id: Id, is_redelivered: bool, polled_at: Instant) -> bool {
+        // Of two copies, the first delivery may be the one that arrives last.
+        if !is_redelivered && polled_at.elapsed().as_secs() < self.how.visibility_s {
+            return false;
+        }
+        let at = self.undeleted.iter().position(|known| *known == id);
+        at.and_then(|at| self.undeleted.remove(at)).is_some() || self.deleted.contains(&id)
     }
 
     /// Delivers the messages that have their bodies, and retries the others.
@@ -350,7 +364,10 @@ impl SqsSource {
         let mut result = Ok(());
         for (at, id) in ids.into_iter().enumerate() {
             match results.of(&at.to_string()) {
-                Ok(()) => self.confirmed.push(id),
+                Ok(()) => {
+                    self.confirmed.push(id);
+                    self.deleted.push_back(id);
+                }
                 Err(error) if error.is_final() => self.undeleted.push_back(id),
                 Err(error) => {
                     self.deletions.push_back(id);
@@ -360,6 +377,7 @@ impl SqsSource {
             }
             self.leases.remove(&id);
         }
+        self.deleted.drain(..self.deleted.len().saturating_sub(DELETED_MAX));
         self.confirmed
             .extend(self.undeleted.drain(..self.undeleted.len().saturating_sub(UNDELETED_MAX)));
         result

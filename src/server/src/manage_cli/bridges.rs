@@ -135,7 +135,8 @@ fn show(broker: &Broker, mut bridge: Value) {
         return say(&format!("{bridge:#}"));
     }
     add_words(&mut bridge);
-    let columns = COLUMNS.iter().chain(&[("owner", "owner"), ("in flight", "in_flight")]);
+    let more = [("owner", "owner"), ("in flight", "in_flight"), ("window bytes", "window_bytes")];
+    let columns = COLUMNS.iter().chain(&more);
     let fields = columns.filter_map(|(label, field)| Some((*label, bridge.get(field)?)));
     let counts = bridge["counts"].as_object().into_iter().flatten();
     for (label, value) in fields.chain(counts.map(|(label, count)| (label.as_str(), count))) {

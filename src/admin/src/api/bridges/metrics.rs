@@ -6,19 +6,21 @@ use super::super::Api;
 use crate::metrics::{Page, Type};
 
 /// Gauges: the field of the status, which is also the end of the metric's name, and its help.
-const GAUGES: [(&str, &str); 4] = [
+const GAUGES: [(&str, &str); 5] = [
     ("backlog", "Messages that wait at the source"),
     ("in_flight", "Messages taken from the source and not yet settled"),
+    ("window_bytes", "Bytes that may be in flight to or from SQS and SNS"),
     ("oldest_seconds", "The age of the oldest waiting message"),
     ("last_progress_seconds", "Time since the bridge last settled a message"),
 ];
 
 /// The counts that are values of the label `result`.
-const RESULTS: [&str; 9] = [
+const RESULTS: [&str; 10] = [
     "forwarded",
     "repeated",
     "deduplicated",
     "rejected",
+    "failed",
     "filtered",
     "looped",
     "unroutable",

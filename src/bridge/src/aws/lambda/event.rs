@@ -60,10 +60,11 @@ pub(crate) fn record(
             (&entry["MessageBody"], &entry["MessageAttributes"])
         }
     };
+    let has_own_group = view.is_none() || cx.definition.changes.group.is_some();
     let view = view.map_or_else(|| Cow::Owned(remote_view(cx, message)), Cow::Borrowed);
     let mut system = view["Attributes"].clone();
     system["ApproximateReceiveCount"] = message.receive_count().to_string().into();
-    if let Some(group) = &message.properties.group_id {
+    if let Some(group) = message.properties.group_id.as_ref().filter(|_| has_own_group) {
         system["MessageGroupId"] = group.as_str().into();
     }
     let attributes: Vec<_> = attributes.as_object().into_iter().flatten().collect();
