@@ -13,6 +13,7 @@ import { connect } from './pages/connect.js'
 import { connection, connections } from './pages/connections.js'
 import { definitions } from './pages/definitions.js'
 import { messages } from './pages/messages.js'
+import { application, mobile } from './pages/mobile.js'
 import { mqtt } from './pages/mqtt.js'
 import { policies } from './pages/policies.js'
 import { queue } from './pages/queue.js'
@@ -49,6 +50,7 @@ const PAGES = [
     open: (r) => r.names.length ? connection(r) : connections(r) },
   { page: 'mqtt', label: 'MQTT', open: mqtt },
   { page: 'topics', label: 'SNS topics', open: (r) => r.names.length > 1 ? topic(r) : topics(r) },
+  { page: 'mobile', label: 'SMS and push', open: (r) => r.names.length > 2 ? application(r) : mobile(r) },
   { page: 'scheduled', label: 'Scheduled', open: scheduled },
   { page: 'transactions', label: 'Transactions', open: transactions },
   { page: 'bridges', label: 'Bridges', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },

@@ -27,6 +27,7 @@ import { headersFrom } from './publish.js'
 const EXAMPLES = {
   sqs: 'The queue’s name or ARN', https: 'https://example.com/hook', http: 'http://example.com/hook',
   email: 'ops@example.com', 'email-json': 'ops@example.com', lambda: 'The function’s ARN',
+  sms: '+15555550123', application: 'The platform endpoint’s ARN',
 }
 
 /**

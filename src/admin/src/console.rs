@@ -69,6 +69,7 @@ const FILES: &[(&str, &[u8])] = embedded![
     "pages/connections.js",
     "pages/definitions.js",
     "pages/messages.js",
+    "pages/mobile.js",
     "pages/mqtt.js",
     "pages/policies.js",
     "pages/queue.js",

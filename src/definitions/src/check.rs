@@ -168,8 +168,11 @@ impl Checker {
             self.section(&mut document, "queues", Checker::queue),
             self.section(&mut document, "bindings", Checker::binding),
         ];
-        self.section(&mut document, "topics", Checker::sns_topic);
+        self.section(&mut document, "topics", Checker::sns_entry::<0>);
         self.section(&mut document, "subscriptions", Checker::sns_subscription);
+        self.section(&mut document, "platform_applications", Checker::sns_application);
+        self.section(&mut document, "platform_endpoints", Checker::sns_entry::<3>);
+        self.section(&mut document, "sms", Checker::sns_entry::<4>);
         self.unknown_sections(document);
         plan.topics = self.topics;
         plan.left_out = self.left_out;
@@ -548,9 +551,20 @@ impl Checker {
         Ok(Some(topology(entry, TopologyChange::Bind(def))))
     }
 
-    fn sns_topic(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
-        self.topics[0].push(entry.clone());
+    /// Leaves an entry of the `SECTION`-th section of SNS to SNS.
+    fn sns_entry<const SECTION: usize>(
+        &mut self,
+        entry: &Value,
+    ) -> Result<Option<Change>, LeftOut> {
+        self.topics[SECTION].push(entry.clone());
         Ok(None)
+    }
+
+    fn sns_application(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
+        if let Some(user) = entry["owner"]["user"].as_str() {
+            self.must_exist("platform_applications", entry, user)?;
+        }
+        self.sns_entry::<2>(entry)
     }
 
     fn sns_subscription(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {

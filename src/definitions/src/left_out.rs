@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 pub(crate) const CORRECT: &str = "correct it in the definitions and import them again";
 
 /// The sections of a document, with the fields that identify an object in each.
-const IDENTIFIED_BY: [(&str, &[&str]); 16] = [
+const IDENTIFIED_BY: [(&str, &[&str]); 19] = [
     ("vhosts", &["name"]),
     ("users", &["name"]),
     ("access_keys", &["id"]),
@@ -26,6 +26,9 @@ const IDENTIFIED_BY: [(&str, &[&str]); 16] = [
     ("topics", &["vhost", "name"]),
     // Not the endpoint: this is logged, and URLs often hold secrets.
     ("subscriptions", &["vhost", "topic", "protocol", "id"]),
+    ("platform_applications", &["vhost", "platform", "name"]),
+    ("platform_endpoints", &["vhost", "platform", "application", "id"]),
+    ("sms", &["vhost"]),
 ];
 
 /// Something in a document of definitions that was not imported. As JSON it is part of the API: the

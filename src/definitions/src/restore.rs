@@ -183,10 +183,15 @@ fn named(definition: &Definition) -> (&'static str, Value) {
                     ("subscriptions", json!({ "vhost": &*key.vhost, "topic": topic, "id": id }))
                 }
                 SettingKind::PlatformApplication => {
-                    ("platform_applications", object(&key.vhost, &key.name))
+                    let (platform, name) = key.name.split_once('/').unwrap_or_default();
+                    (
+                        "platform_applications",
+                        json!({ "vhost": &*key.vhost, "platform": platform, "name": name }),
+                    )
                 }
                 SettingKind::PlatformEndpoint => {
-                    ("platform_endpoints", object(&key.vhost, &key.name))
+                    let id = key.name.rsplit('/').next();
+                    ("platform_endpoints", json!({ "vhost": &*key.vhost, "id": id }))
                 }
                 SettingKind::Sms => ("sms", object(&key.vhost, &key.name)),
                 SettingKind::IdentityPolicy => ("iam_users", json!({ "name": &*key.name })),

@@ -1,4 +1,4 @@
-//! The topics and subscriptions of SNS in definitions. Whoever serves SNS knows their fields.
+//! The sections of SNS in definitions. Whoever serves SNS knows their fields.
 
 use futures_util::future::BoxFuture;
 use isthmus_broker::Author;
@@ -8,13 +8,14 @@ use serde_json::Value;
 use crate::definitions::blocking;
 use crate::{Definitions, Document, Error, LeftOut};
 
-pub(crate) const SECTIONS: [&str; 2] = ["topics", "subscriptions"];
+pub(crate) const SECTIONS: [&str; 5] =
+    ["topics", "subscriptions", "platform_applications", "platform_endpoints", "sms"];
 
-/// The sections `topics` and `subscriptions` of definitions.
-pub type TopicSections = [Vec<Value>; 2];
+/// The sections `topics`, `subscriptions`, `platform_applications`, `platform_endpoints` and `sms`.
+pub type TopicSections = [Vec<Value>; 5];
 
-/// For both sections: the index of each entry that cannot be imported, and why.
-pub type TopicErrors = [Vec<(usize, CommandError)>; 2];
+/// For each section: the index of each entry that cannot be imported, and why.
+pub type TopicErrors = [Vec<(usize, CommandError)>; 5];
 
 /// Exports and imports the topics and subscriptions of SNS.
 pub trait TopicDefinitions: Send + Sync {

@@ -24,6 +24,7 @@ mod listeners;
 mod logging;
 mod manage_cli;
 mod memory;
+mod mobile;
 mod net;
 mod protocols;
 mod ring_secret;

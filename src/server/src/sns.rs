@@ -12,7 +12,7 @@ use isthmus_admin::{Api, TopicMetrics, Topics};
 use isthmus_aws::notify::outbound::aws::Environment as Aws;
 use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
-use isthmus_aws::{Endpoint, SnsOptions, TopicStats};
+use isthmus_aws::{Endpoint, MobileSections, SnsOptions, TopicStats};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
 use isthmus_definitions::{TopicDefinitions, TopicErrors, TopicSections};
 use isthmus_model::CommandError;
@@ -67,8 +67,12 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
         let connector = Aws::of(&network, source.as_ref()).connector(ca_file)?;
         Lambda::new(network.clone(), connector, endpoint, &sns.lambda_region, source)
     });
+    let own_cas =
+        ca_file.map(|file| Tls::new(Some(file), None)).transpose().map_err(of_key("ca_file"))?;
+    let of_providers = own_cas.into_iter().fold(network.connector(), Connector::with_tls);
     Ok(SnsOptions {
-        mobile: Default::default(),
+        mobile: crate::mobile::options(&sns.mobile, &network, of_providers)
+            .map_err(of_key("sms"))?,
         mailer: mailer.transpose().map_err(of_key("mail"))?,
         lambda: lambda.transpose().map_err(of_key("lambda"))?,
         web_hooks: WebHooks::new(connector, Arc::new(guard)),
@@ -82,7 +86,19 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
 /// What a new broker would not import of topics and subscriptions. Wrong settings are reported elsewhere.
 pub(crate) fn preview(config: &Config, sections: &TopicSections) -> TopicErrors {
     let Ok(sns) = options(config) else { return TopicErrors::default() };
-    isthmus_aws::preview_definitions(crate::aws::options(config), &sns, sections)
+    let ((topics, mobile), options) = (split(sections), crate::aws::options(config));
+    let of_topics = isthmus_aws::preview_definitions(options.clone(), &sns, &topics);
+    joined(of_topics, isthmus_aws::preview_mobile_definitions(options, &sns, &mobile))
+}
+
+/// The sections of topics and subscriptions, and those of SMS and mobile push.
+fn split(sections: &TopicSections) -> ([Vec<Value>; 2], MobileSections) {
+    let [topics, subscriptions, mobile @ ..] = sections.clone();
+    ([topics, subscriptions], mobile)
+}
+
+fn joined<T>([topics, subscriptions]: [T; 2], [applications, endpoints, sms]: [T; 3]) -> [T; 5] {
+    [topics, subscriptions, applications, endpoints, sms]
 }
 
 /// Lets `api` manage topics, and starts routing them.
@@ -174,7 +190,7 @@ struct Managed(Endpoint);
 
 impl TopicDefinitions for Managed {
     fn export(&self, vhost: Option<&str>) -> TopicSections {
-        self.0.export_topics(vhost)
+        joined(self.0.export_topics(vhost), self.0.export_mobile(vhost))
     }
 
     fn import<'a>(
@@ -182,7 +198,12 @@ impl TopicDefinitions for Managed {
         author: Option<Author>,
         sections: &'a TopicSections,
     ) -> BoxFuture<'a, Result<TopicErrors, CommandError>> {
-        self.0.import_topics(author, sections)
+        Box::pin(async move {
+            // Opt-outs first, so that no imported subscription reaches such a number.
+            let (topics, mobile) = split(sections);
+            let of_mobile = self.0.import_mobile(author.clone(), mobile).await?;
+            Ok(joined(self.0.import_topics(author, &topics).await?, of_mobile))
+        })
     }
 }
 
@@ -194,6 +215,23 @@ impl Topics for Managed {
         request: Value,
     ) -> BoxFuture<'_, Result<Value, CommandError>> {
         self.0.manage_topics(user, author, request)
+    }
+
+    fn manage_mobile(
+        &self,
+        user: Arc<dyn User>,
+        author: Option<Author>,
+        request: Value,
+    ) -> BoxFuture<'_, Result<Value, CommandError>> {
+        self.0.manage_mobile(user, author, request)
+    }
+
+    fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>> {
+        self.0.renew_secrets()
+    }
+
+    fn refused_credentials(&self) -> Vec<(String, String)> {
+        self.0.refused_credentials()
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {

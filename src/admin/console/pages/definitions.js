@@ -22,7 +22,10 @@ const SECTIONS = [['vhosts', 'virtual host', 'virtual hosts'], ['users', 'user',
   ['permissions', 'permission', 'permissions'], ['policies', 'policy', 'policies'],
   ['exchanges', 'exchange', 'exchanges'], ['queues', 'queue', 'queues'],
   ['bindings', 'binding', 'bindings'], ['topics', 'SNS topic', 'SNS topics'],
-  ['subscriptions', 'SNS subscription', 'SNS subscriptions']]
+  ['subscriptions', 'SNS subscription', 'SNS subscriptions'],
+  ['platform_applications', 'platform application', 'platform applications'],
+  ['platform_endpoints', 'platform endpoint', 'platform endpoints'],
+  ['sms', 'set of SMS settings', 'sets of SMS settings']]
 
 /** @returns {import('../main.js').Page} */
 export function definitions() {
@@ -58,7 +61,7 @@ export function definitions() {
   return { title: 'Definitions', content: [
     el('p', {}, 'Virtual hosts, users with the hashes of their passwords, permissions, policies, ',
       'exchanges, queues, bindings, SNS topics and subscriptions, in RabbitMQ’s format. ',
-      'Messages and access keys are not included.'),
+      'Messages, access keys and the credentials of push providers are not included.'),
     field('What', scope),
     el('h2', {}, 'Export'),
     el('div', { class: 'actions' }, button('Download', exportAll, { tag: 'administrator' })),

@@ -135,6 +135,7 @@ function place(about) {
   // About none of them in particular.
   if (kind === 'exchange') return link('exchanges')
   if (kind === 'connection') return link('connections')
+  if (kind === 'provider') return link('mobile')
   return kind === 'user' || kind === 'key_ring' ? link('users') : link('cluster')
 }
 

@@ -87,11 +87,13 @@ impl Api {
             is_ring_locked: self.key_ring().state() == RingState::Locked,
             is_open: self.status.listeners().iter().any(|one| !one.address.ip().is_loopback()),
         };
+        let refused = self.topics.get().map(|sns| sns.refused_credentials()).unwrap_or_default();
         let sample = move || {
             let figures = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
             known.sort(&view.topology);
             let mut sample = Sample::new(Instant::now(), &figures, &view, &known, logins);
             sample.short_nodes = short_nodes;
+            sample.refused_credentials = refused;
             sample
         };
         apart(sample).await
@@ -103,7 +105,7 @@ pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Va
     let findings = api.findings().await?;
     let is_shown = |about: &About| match about {
         About::Queue { vhost, .. } => seen.iter().any(|seen| seen == vhost),
-        About::User(_) | About::KeyRing => caller.is(Tag::Administrator),
+        About::User(_) | About::KeyRing | About::Provider(_) => caller.is(Tag::Administrator),
         About::Node | About::Exchanges | About::Connections => true,
     };
     let shown = findings.iter().filter(|(finding, _)| is_shown(&finding.about));
@@ -117,6 +119,7 @@ fn show(finding: &Finding, since: u64) -> Value {
         About::Exchanges => json!({ "kind": "exchange" }),
         About::Connections => json!({ "kind": "connection" }),
         About::User(name) => json!({ "kind": "user", "name": name }),
+        About::Provider(_) => json!({ "kind": "provider" }),
         About::KeyRing => json!({ "kind": "key_ring" }),
         About::Queue { vhost, name } => {
             json!({ "kind": "queue", "vhost": &**vhost, "name": &**name })

@@ -114,23 +114,26 @@ pub(super) async fn rotate(
         let _guard = api.changing.lock().await;
         let mut operator = api.operator().await?;
         // An interrupted rotation may have left some under the key that goes now.
-        renew_access_keys(&api, &mut operator).await?;
+        renew_secrets(&api, &mut operator).await?;
         let table = api.key_ring().rotated(discard).map_err(refused)?;
         set_with(&mut operator, KeyRing::setting(), Some(table)).await?;
-        renew_access_keys(&api, &mut operator).await
+        renew_secrets(&api, &mut operator).await
     });
     rotating.await.map_err(|_| ApiError::Unavailable)??;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Encrypts all access keys with the newest key.
-async fn renew_access_keys(api: &Api, operator: &mut Client) -> Result<(), ApiError> {
+/// Encrypts all access keys, and the credentials that SNS has stored, with the newest key.
+async fn renew_secrets(api: &Api, operator: &mut Client) -> Result<(), ApiError> {
     let settings = api.settings().await?;
     for (key, table) in settings.of_kind(SettingKind::AccessKey) {
         let renewed = api.access_keys.renewed(&key.name, table).map_err(refused)?;
         if renewed.is_some() {
             set_with(operator, key.clone(), renewed).await?;
         }
+    }
+    if let Some(topics) = api.topics.get() {
+        topics.renew_secrets().await?;
     }
     Ok(())
 }

@@ -34,6 +34,7 @@ mod login;
 mod matches;
 mod may;
 mod messages;
+mod mobile;
 mod nodes;
 mod object_metrics;
 mod openapi;

@@ -17,9 +17,9 @@ use super::caller::{Caller, Tag};
 use super::{
     Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, checks,
     columns, connection_groups, connections, consumers, definitions, exchanges, fetch, findings,
-    fixed, iam, jobs, keys, limits, login, matches, may, messages, nodes, openapi, overview,
-    parameters, permissions, policies, publish, queues, retained, route, scheduled, sessions,
-    topics, trace, transactions, users, vhosts,
+    fixed, iam, jobs, keys, limits, login, matches, may, messages, mobile, nodes, openapi,
+    overview, parameters, permissions, policies, publish, queues, retained, route, scheduled,
+    sessions, topics, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -197,6 +197,21 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/topics/{vhost}/{name}/subscriptions" management topics::subscribe "Subscribe an endpoint";
     put    "/api/topics/{vhost}/{name}/subscriptions/{id}" management topics::change "Set attributes of a subscription";
     delete "/api/topics/{vhost}/{name}/subscriptions/{id}" management topics::unsubscribe "End a subscription";
+
+    // SMS and mobile push. Users other than administrators need a grant.
+    get    "/api/sns/{vhost}/applications" management mobile::list_applications "Platform applications, from the page `from` on";
+    put    "/api/sns/{vhost}/applications/{platform}/{name}" management mobile::put_application "Create a platform application, or set its attributes";
+    delete "/api/sns/{vhost}/applications/{platform}/{name}" management mobile::delete_application "Delete a platform application, with its endpoints";
+    get    "/api/sns/{vhost}/applications/{platform}/{name}/endpoints" management mobile::list_endpoints "The endpoints of a platform application, from the page `from` on";
+    post   "/api/sns/{vhost}/applications/{platform}/{name}/endpoints" management mobile::create_endpoint "Register a device token";
+    put    "/api/sns/{vhost}/applications/{platform}/{name}/endpoints/{id}" management mobile::change_endpoint "Set attributes of a platform endpoint";
+    delete "/api/sns/{vhost}/applications/{platform}/{name}/endpoints/{id}" management mobile::delete_endpoint "Delete a platform endpoint";
+    get    "/api/sns/{vhost}/sms" management mobile::get_sms "The SMS attributes, the rate limit and the backlog";
+    put    "/api/sns/{vhost}/sms" management mobile::put_sms "Set SMS attributes";
+    get    "/api/sns/{vhost}/sms/opt-outs" management mobile::list_opt_outs "Phone numbers that have opted out, from the page `from` on";
+    post   "/api/sns/{vhost}/sms/opt-outs" management mobile::set_opt_out "Record or remove an opt-out";
+    get    "/api/sns/{vhost}/captured" management mobile::list_captured "Captured SMS, push notifications and mail, newest first";
+    delete "/api/sns/{vhost}/captured" management mobile::purge_captured "Delete the captured messages";
 
     // Virtual hosts.
     get    "/api/vhosts" management vhosts::list "All virtual hosts";

@@ -32,6 +32,20 @@ pub trait Topics: TopicDefinitions {
         request: Value,
     ) -> BoxFuture<'_, Result<Value, CommandError>>;
 
+    /// The same for SMS, mobile push and captured messages.
+    fn manage_mobile(
+        &self,
+        user: Arc<dyn User>,
+        author: Option<Author>,
+        request: Value,
+    ) -> BoxFuture<'_, Result<Value, CommandError>>;
+
+    /// Encrypts the credentials of platform applications with the key ring's newest key.
+    fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>>;
+
+    /// For what a provider of SMS or push refuses the broker's credentials, and why.
+    fn refused_credentials(&self) -> Vec<(String, String)>;
+
     /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
     /// ceased to lead before they did.
     fn catch_up(&self) -> BoxFuture<'_, bool>;

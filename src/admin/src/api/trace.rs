@@ -120,7 +120,9 @@ struct Reader {
 
 impl Reader {
     async fn may_read_queue(&mut self, queue: &str) -> bool {
-        self.may_read(Resource::Queue(queue), None).await
+        // No permission opens the queues of SNS, which hold SMS and captured messages.
+        (self.sees_all || !queue.starts_with("amq.sns."))
+            && self.may_read(Resource::Queue(queue), None).await
     }
 
     /// Whether a binding could bring the user messages with this routing key.

@@ -1,6 +1,7 @@
 //! `[aws]`
 
 pub(crate) mod cloudwatch;
+pub(super) mod mobile;
 pub(super) mod sns;
 
 use isthmus_aws::{VpcEndpoint, is_account};

@@ -42,6 +42,7 @@ impl Keys {
         keys.extend(mqtt_keys());
         keys.extend(stomp_and_aws_keys());
         keys.extend(cloudwatch_keys());
+        keys.extend(mobile_keys());
         keys.extend(openwire_keys());
         keys.extend(traces_keys());
         keys.extend(bridge_keys());
@@ -395,6 +396,35 @@ fn outgoing_keys() -> Vec<Key> {
         plain("outgoing.no_proxy", |c| &mut c.outgoing.settings.no_proxy),
         plain("outgoing.web_hook_proxy", |c| &mut c.outgoing.settings.web_hook_proxy),
         plain("outgoing.ca_file", |c| &mut c.outgoing.settings.ca_file),
+    ]
+}
+
+fn mobile_keys() -> Vec<Key> {
+    let url = |name: &str, field: fn(&mut Config) -> &mut String| {
+        checked(&format!("aws.sns.push.{name}"), field, |url| super::aws::mobile::provider_url(url))
+    };
+    vec![
+        plain("aws.sns.capture", |c| &mut c.aws.sns.mobile.capture),
+        plain("aws.sns.grants", |c| &mut c.aws.sns.mobile.grants),
+        ranged(
+            "aws.sns.sms.messages_per_minute",
+            |c| &mut c.aws.sns.mobile.sms_per_minute,
+            1..=1_000_000,
+        ),
+        plain("aws.sns.sms.gateway", |c| &mut c.aws.sns.mobile.sms_gateway),
+        plain("aws.sns.sms.format", |c| &mut c.aws.sns.mobile.sms_format),
+        plain("aws.sns.sms.body", |c| &mut c.aws.sns.mobile.sms_body),
+        plain("aws.sns.sms.headers", |c| &mut c.aws.sns.mobile.sms_headers),
+        plain("aws.sns.sms.region", |c| &mut c.aws.sns.mobile.sms_region),
+        plain("aws.sns.sms.endpoint", |c| &mut c.aws.sns.mobile.sms_endpoint),
+        plain("aws.sns.sms.credentials", |c| &mut c.aws.sns.mobile.sms_credentials),
+        plain("aws.sns.push.providers", |c| &mut c.aws.sns.mobile.push_providers),
+        url("fcm_url", |c| &mut c.aws.sns.mobile.push_urls.fcm),
+        url("fcm_token_url", |c| &mut c.aws.sns.mobile.push_urls.fcm_token),
+        url("apns_url", |c| &mut c.aws.sns.mobile.push_urls.apns),
+        url("apns_sandbox_url", |c| &mut c.aws.sns.mobile.push_urls.apns_sandbox),
+        url("adm_url", |c| &mut c.aws.sns.mobile.push_urls.adm),
+        url("adm_token_url", |c| &mut c.aws.sns.mobile.push_urls.adm_token),
     ]
 }
 

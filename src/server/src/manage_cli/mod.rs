@@ -9,6 +9,7 @@ mod bridges;
 mod iam;
 mod keys;
 mod messages;
+mod mobile;
 mod objects;
 mod scheduled;
 mod table;
@@ -72,6 +73,12 @@ pub(crate) enum ManageCommand {
     Queues(objects::QueuesArgs),
     /// List and change the topics and subscriptions of SNS, and test their filters
     Topics(topics::TopicsArgs),
+    /// List and change the platform applications and endpoints of mobile push
+    Push(mobile::MobileArgs<mobile::PushCommand>),
+    /// Show and change the SMS attributes and opt-outs
+    Sms(mobile::MobileArgs<mobile::SmsCommand>),
+    /// Show the SMS, push notifications and mail that aws.sns.capture has kept
+    Captured(mobile::MobileArgs<mobile::CapturedCommand>),
     /// List and close connections
     Connections(objects::ConnectionsArgs),
     /// List consumers
@@ -155,6 +162,9 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Status(args) => objects::status(&to(&args.target)?),
         ManageCommand::Queues(args) => objects::queues(&to(&args.target)?, args),
         ManageCommand::Topics(args) => topics::topics(&to(&args.target)?, args),
+        ManageCommand::Push(args) => mobile::push(&to(&args.target)?, args),
+        ManageCommand::Sms(args) => mobile::sms(&to(&args.target)?, args),
+        ManageCommand::Captured(args) => mobile::captured(&to(&args.target)?, args),
         ManageCommand::Connections(args) => objects::connections(&to(&args.target)?, args),
         ManageCommand::Consumers(args) => objects::consumers(&to(&args.target)?, args),
         ManageCommand::Scheduled(args) => scheduled::run(&to(&args.target)?, args),

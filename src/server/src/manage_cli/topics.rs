@@ -25,7 +25,7 @@ struct Topic {
 }
 
 #[derive(Debug, Args)]
-struct Attributes {
+pub(crate) struct Attributes {
     /// An attribute by its name in SNS; can be given several times
     #[arg(long = "attribute", short = 'a', value_name = "NAME=VALUE", value_parser = pair)]
     attributes: Vec<(String, String)>,
@@ -36,7 +36,7 @@ impl Attributes {
         self.attributes.iter().map(|(name, text)| (name.clone(), value(text))).collect()
     }
 
-    fn texts(&self) -> Map<String, Value> {
+    pub(super) fn texts(&self) -> Map<String, Value> {
         self.with(|text| text.into())
     }
 }
@@ -66,9 +66,10 @@ enum TopicsCommand {
     Subscribe {
         #[command(flatten)]
         of: Topic,
-        /// sqs, http, https, email, email-json or lambda
+        /// sqs, http, https, email, email-json, lambda, sms or application
         protocol: String,
-        /// A queue's name or ARN, a URL, an e-mail address, or a function's ARN
+        /// A queue's name or ARN, a URL, an e-mail address, a phone number, or the ARN of a function
+        /// or a platform endpoint
         endpoint: String,
         #[command(flatten)]
         with: Attributes,

@@ -135,6 +135,12 @@ fn changed(action: Action, definition: &Definition) -> Changed {
                 Some((component, name)) => {
                     changed(kind, &key.vhost, &format!("{component}: {name}"))
                 }
+                // A phone number must not be logged whole.
+                None if key.kind == SettingKind::Sms && key.name.starts_with('+') => {
+                    let end =
+                        key.name.get(key.name.len().saturating_sub(2).max(7)..).unwrap_or_default();
+                    changed("sms_opt_out", &key.vhost, &format!("+***{end}"))
+                }
                 None => changed(kind, &key.vhost, &key.name),
             }
         }

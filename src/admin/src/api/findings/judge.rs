@@ -61,7 +61,12 @@ pub(super) enum About {
     Connections,
     User(&'static str),
     KeyRing,
-    Queue { vhost: Arc<str>, name: Arc<str> },
+    /// That of SMS, or of a platform application.
+    Provider(String),
+    Queue {
+        vhost: Arc<str>,
+        name: Arc<str>,
+    },
 }
 
 /// Something that an operator should know.
@@ -100,6 +105,8 @@ pub(super) struct Sample {
     cloudwatch_problem: Option<String>,
     /// Other nodes that are short of something, and of what.
     pub(super) short_nodes: Vec<(String, &'static str)>,
+    /// For what a provider of SMS or push refuses the broker's credentials, and why.
+    pub(super) refused_credentials: Vec<(String, String)>,
 }
 
 /// Who can log in from where.
@@ -184,6 +191,7 @@ impl Sample {
             is_paused_after_restore: figures.is_paused_after_restore,
             cloudwatch_problem: figures.cloudwatch.clone().and_then(|export| export.problem),
             short_nodes: Vec::new(),
+            refused_credentials: Vec::new(),
         }
     }
 }
@@ -237,6 +245,14 @@ pub(super) fn judge(before: &VecDeque<Sample>, now: &Sample) -> Vec<Finding> {
         reason: format!("Alarms and scaling policies get no data: {problem}."),
         advice: "Check [aws.cloudwatch], the network and the permission cloudwatch:PutMetricData.",
         about: About::Node,
+    }));
+    findings.extend(now.refused_credentials.iter().take(NAMED_MAX).map(|(what, why)| Finding {
+        kind: "provider_credentials",
+        severity: Severity::Urgent,
+        title: format!("The credentials for {what} do not work"),
+        reason: format!("Deliveries fail: {why}."),
+        advice: "Set valid credentials. Waiting messages are retried for about six hours.",
+        about: About::Provider(what.clone()),
     }));
     findings.extend(of_cluster(now));
     findings.extend(of_queues(before, now));
@@ -583,6 +599,7 @@ mod tests {
             is_paused_after_restore: false,
             cloudwatch_problem: None,
             short_nodes: Vec::new(),
+            refused_credentials: Vec::new(),
         }
     }
 

@@ -25,6 +25,7 @@ pub(crate) struct Sns {
     pub(crate) subscriptions_max: u32,
     /// Whether a queue without a policy refuses notifications.
     pub(crate) require_queue_policy: bool,
+    pub(crate) mobile: super::mobile::Mobile,
     pub(crate) mail_relay: String,
     pub(crate) mail_from: String,
     pub(crate) mail_user: String,
@@ -46,6 +47,7 @@ impl Default for Sns {
             topics_max: 100_000,
             subscriptions_max: 100_000,
             require_queue_policy: false,
+            mobile: super::mobile::Mobile::default(),
             mail_relay: String::new(),
             mail_from: String::new(),
             mail_user: String::new(),
