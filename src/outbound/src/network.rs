@@ -61,6 +61,11 @@ impl Network {
         Network(Arc::new(Inner { settings, tls, variables, follows_variables: OnceLock::new() }))
     }
 
+    #[cfg(test)]
+    pub(crate) fn without_variables() -> Network {
+        Network::of(NetworkSettings::default(), Tls::system(), BTreeMap::new())
+    }
+
     /// Applies the proxy variables whenever `is_enabled` returns true. Without this call they are
     /// ignored.
     pub fn follow_variables_while(&self, is_enabled: impl Fn() -> bool + Send + Sync + 'static) {
@@ -75,11 +80,11 @@ impl Network {
     /// A connector with the configured proxy and CAs, for addresses that the operator has chosen,
     /// such as push providers and SMS gateways. [`aws::Service`](crate::aws::Service) is for AWS.
     pub fn connector(&self) -> Connector {
-        let direct = Connector::new(self.tls());
         let NetworkSettings { proxy, no_proxy, .. } = &self.0.settings;
         if proxy.is_some() {
-            return self.through(direct, proxy.as_ref());
+            return self.configured_connector();
         }
+        let direct = Connector::new(self.tls());
         let proxy = |name: &str| {
             let invalid = |why| Error::Invalid(format!("{}: {why}", name.to_ascii_uppercase()));
             self.proxy_variable(name).map(|url| url.parse::<Proxy>().map_err(invalid))
@@ -93,6 +98,11 @@ impl Network {
         direct.with_proxies(Proxies { secure, plain, exceptions }, Some(self.clone()))
     }
 
+    /// As [`Network::connector`], but ignores the variables.
+    pub fn configured_connector(&self) -> Connector {
+        self.through(Connector::new(self.tls()), self.0.settings.proxy.as_ref())
+    }
+
     /// A connector for web hooks, whose addresses subscribers choose. It ignores the variables.
     pub fn web_hook_connector(&self) -> Connector {
         self.through(Connector::new(self.tls()), self.0.settings.web_hook_proxy.as_ref())
@@ -103,9 +113,14 @@ impl Network {
         self.0.tls.clone()
     }
 
+    /// The file with the configured CAs, for clients that have their own TLS.
+    pub fn ca_file(&self) -> Option<&Path> {
+        self.0.settings.ca_file()
+    }
+
     /// As [`Network::tls`], with one more CA file.
     pub(crate) fn tls_and(&self, ca_file: &Path) -> Result<Tls, Error> {
-        Tls::system_and(&Vec::from_iter(self.0.settings.ca_file().into_iter().chain([ca_file])))
+        Tls::system_and(&Vec::from_iter(self.ca_file().into_iter().chain([ca_file])))
     }
 
     fn through(&self, direct: Connector, proxy: Option<&Proxy>) -> Connector {

@@ -140,6 +140,24 @@ impl Environment {
 mod tests {
     use super::*;
 
+    /// `suite_outgoing.py` compares the table with botocore's rules.
+    #[test]
+    fn endpoints_are_those_of_botocore() {
+        for line in include_str!("endpoints.txt").lines() {
+            let words: Vec<_> = line.split(' ').collect();
+            let variants = [(false, false), (true, false), (false, true), (true, true)];
+            for (host, (fips, dual)) in words[2..].iter().zip(variants).filter(|(h, _)| **h != "-")
+            {
+                let profile = [("use_fips_endpoint", fips), ("use_dualstack_endpoint", dual)];
+                let profile =
+                    profile.map(|(key, is_on)| (key.to_owned(), is_on.to_string())).into();
+                let network = Network::without_variables();
+                let environment = Environment { network, profile, services: Section::new() };
+                assert_eq!(environment.endpoint(words[0], words[1]), format!("https://{host}"));
+            }
+        }
+    }
+
     #[test]
     fn only_service_hosts_are_well_known() {
         let known = "sqs.eu-west-1.amazonaws.com sns-fips.us-east-1.api.aws \

@@ -60,6 +60,11 @@ impl Files {
         let keys = parts.iter().flatten().flat_map(|part| Section::clone(part));
         parts.iter().any(Option::is_some).then(|| keys.collect())
     }
+
+    pub(super) fn existing_profile(&self, name: &str) -> Result<Section, String> {
+        let profile = self.profile(name);
+        profile.ok_or_else(|| format!("profile '{name}' does not exist in {}", self.places))
+    }
 }
 
 /// The profile that the environment selects, if any.

@@ -1,9 +1,10 @@
-//! Finds AWS credentials and signs requests with them (Signature Version 4), both by reqsign.
+//! Requests to AWS: endpoints and credentials as boto3 finds them, and signatures (Signature
+//! Version 4) by reqsign.
 
-mod chain;
-mod context;
+mod credentials;
 mod endpoints;
 mod files;
+mod hashes;
 mod lambda;
 mod service;
 
@@ -17,22 +18,18 @@ use bytes::Bytes;
 use hyper::header::{DATE, HeaderValue};
 use hyper::{Request, Response};
 use reqsign_aws_core::signing::{SigV4SigningOptions, sign_request_parts};
-use reqsign_aws_core::{
-    AssumeRoleWithWebIdentityCredentialProvider, Credential, ECSCredentialProvider,
-    EnvCredentialProvider, IMDSv2CredentialProvider, PercentEncodingMode, StaticCredentialProvider,
-};
+use reqsign_aws_core::{Credential, PercentEncodingMode};
 use reqsign_core::hash::hex_sha256;
 use reqsign_core::time::Timestamp;
-use reqsign_core::{Context, ProvideCredentialDyn};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use self::context::{Host, context};
 pub use self::endpoints::{Environment, is_region, standard_endpoint};
 pub use self::files::parse as parse_shared_file;
+use self::hashes::Hashes;
 pub use self::lambda::{FunctionArn, InvocationType, lambda_error_code};
 pub use self::service::{Service, ServiceSettings};
-use crate::{Error, Network, Pending, with_causes};
+use crate::{Error, Network, Pending};
 
 /// Credentials are renewed this long before they expire. Those without an expiry are read again at
 /// this interval, because their file may have changed.
@@ -72,7 +69,7 @@ pub enum CredentialSource {
     WebIdentity,
     /// The credentials endpoint of ECS or EKS.
     Container,
-    /// EC2's instance metadata, version 2.
+    /// EC2's instance metadata.
     Instance,
 }
 
@@ -110,35 +107,11 @@ impl fmt::Debug for CredentialSource {
     }
 }
 
-type Provider = Box<dyn ProvideCredentialDyn<Credential = Credential>>;
-
-impl CredentialSource {
-    fn provider(&self, region: &str) -> Provider {
-        let web_identity = || {
-            let provider = AssumeRoleWithWebIdentityCredentialProvider::new();
-            provider.with_region(region.to_owned()).with_regional_sts_endpoint()
-        };
-        match self {
-            Self::Static { key_id, secret, token } => {
-                let key = StaticCredentialProvider::new(key_id, secret);
-                Box::new(token.iter().fold(key, |key, token| key.with_session_token(token)))
-            }
-            Self::Default => Box::new(chain::Chain(web_identity())),
-            Self::Environment => Box::new(EnvCredentialProvider::new()),
-            Self::Profile(name) => Box::new(chain::Profile(name.clone())),
-            Self::WebIdentity => Box::new(web_identity()),
-            Self::Container => Box::new(ECSCredentialProvider::new()),
-            Self::Instance => Box::new(IMDSv2CredentialProvider::new()),
-        }
-    }
-}
-
 /// Signs requests for one region. It looks for credentials at the first request, and renews them
 /// before they expire.
 pub struct Signer {
     source: CredentialSource,
-    provider: Provider,
-    context: Context,
+    network: Network,
     region: String,
     /// The credentials, and when to renew them.
     cached: Mutex<Option<(Arc<Credential>, Instant)>>,
@@ -148,11 +121,10 @@ pub struct Signer {
 
 impl Signer {
     /// A signer with credentials from `source`.
-    pub fn new(_network: &Network, source: CredentialSource, region: &str) -> Signer {
+    pub fn new(network: &Network, source: CredentialSource, region: &str) -> Signer {
         Signer {
-            provider: source.provider(region),
             source,
-            context: context(),
+            network: network.clone(),
             region: region.to_owned(),
             cached: Mutex::new(None),
             skew_s: AtomicI64::new(0),
@@ -188,10 +160,10 @@ impl Signer {
             },
             uses_s3_express_session_token: false,
         };
-        let signed = hex_sha256(&Host, &body).and_then(|hash| {
+        let signed = hex_sha256(&Hashes, &body).and_then(|hash| {
             head.headers.insert("x-amz-content-sha256", HeaderValue::try_from(hash)?);
             let now = Timestamp::from_second(self.now_s())?;
-            sign_request_parts(&Host, &mut head, credential, None, now, options)
+            sign_request_parts(&Hashes, &mut head, credential, None, now, options)
         });
         signed.map_err(|error| Error::Invalid(format!("cannot sign the request: {error}")))?;
         Ok(Request::from_parts(head, body))
@@ -239,12 +211,16 @@ impl Signer {
     }
 
     async fn search(&self) -> Result<Credential, Error> {
-        let search = self.provider.provide_credential_dyn(&self.context);
+        let search = credentials::find(&self.network, &self.source, &self.region);
         let reason = match timeout(SEARCH_TIMEOUT, search).await {
-            Ok(Ok(Some(credential))) => return Ok(credential),
-            Ok(Ok(None)) => "none are set".to_owned(),
-            Ok(Err(error)) => with_causes(&error),
-            Err(_) => "timed out".to_owned(),
+            Ok(Ok(found)) => match found.expires_in {
+                Some(end) if self.seconds_left(&found) <= Some(0) => {
+                    format!("they expired at {end}; check their source and this machine's clock")
+                }
+                _ => return Ok(found),
+            },
+            Ok(Err(reason)) => reason,
+            Err(_) => format!("the source did not respond within {SEARCH_TIMEOUT:?}"),
         };
         Err(Error::Invalid(format!("no AWS credentials from source '{:?}': {reason}", self.source)))
     }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::Tls;
+use crate::{Network, NetworkSettings, Tls};
 
 /// Answers with each request's host and target. Returns its address and counts connections.
 async fn echo_server() -> (String, Arc<AtomicUsize>) {
@@ -146,4 +146,33 @@ fn blocking_client_streams_and_limits_responses() {
     assert_eq!(text, format!("/path \"{address}\""));
     let error = client.send(request(), None).expect_err("too long");
     assert_eq!(error.to_string(), "the response is longer than 3 bytes");
+}
+
+#[tokio::test]
+async fn speaks_http2_with_prior_knowledge_through_a_tunnel() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it is bound");
+    // It is the proxy and then the server, so the URL below has its address too.
+    tokio::spawn(async move {
+        let (mut socket, mut head) = (listener.accept().await.expect("a client").0, Vec::new());
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(socket.read_u8().await.expect("read"));
+        }
+        assert!(head.starts_with(format!("CONNECT {address} ").as_bytes()));
+        socket.write_all(b"HTTP/1.0 200 Connection established\r\n\r\n").await.expect("written");
+        let version = hyper::service::service_fn(|request: Request<Incoming>| async move {
+            Ok::<_, Infallible>(Response::new(format!("{:?}", request.version())))
+        });
+        let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        server.serve_connection(TokioIo::new(socket), version).await
+    });
+    let proxy = Some(address.to_string().parse().expect("a proxy"));
+    let network = Network::new(&NetworkSettings { proxy, ..NetworkSettings::default() });
+    let client = HttpClient::http2(network.expect("no file is read").connector(), 100);
+    for _ in 0..2 {
+        assert_eq!(
+            get(&client, format!("http://{address}/")).await.expect("a response"),
+            "HTTP/2.0"
+        );
+    }
 }
