@@ -211,6 +211,16 @@ impl Config {
         let mut names_files = false;
         for uri in definition.uris() {
             self.allow_password(vhost, uri.password.as_ref(), uri)?;
+            // Behind a shared load balancer, the TLS name decides who gets the secret.
+            let server_name = uri.option("server_name_indication");
+            if trust == Trust::Policymaker
+                && matches!(uri.password, Some(Password::Secret(_)))
+                && server_name.is_some_and(|name| !name.eq_ignore_ascii_case(&uri.host))
+            {
+                return Err(
+                    "only administrators may use a secret with server_name_indication".into()
+                );
+            }
             names_files |=
                 ["cacertfile", "certfile", "keyfile"].iter().any(|name| uri.option(name).is_some());
         }

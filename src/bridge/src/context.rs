@@ -71,7 +71,7 @@ impl Context {
     ) -> Result<Context, CommandError> {
         let Key { vhost, name } = key.clone();
         let definition = shared.config.read(&vhost, &name, &plan.value);
-        let definition = definition.map_err(CommandError::Invalid)?;
+        let mut definition = definition.map_err(CommandError::Invalid)?;
         let trust = shared.trust(&plan.owner).ok_or_else(|| {
             CommandError::Refused(format!(
                 "its owner '{}' is no longer a policymaker or an administrator; define the bridge again to take it over",
@@ -79,6 +79,9 @@ impl Context {
             ))
         })?;
         shared.config.allow(&vhost, trust, &definition).map_err(CommandError::Refused)?;
+        if shared.network.follows_variables() {
+            definition.follow_environment(&shared.network).map_err(CommandError::Invalid)?;
+        }
         let owner = match &plan.owner {
             Owner::User(name) => (shared.users)(name),
             _ => Arc::new(Itself("(bridge)".into())),

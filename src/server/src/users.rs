@@ -53,6 +53,9 @@ pub(crate) enum UsersError {
     /// Access tokens cannot be verified.
     #[error("auth.oauth2: {0}")]
     OAuth2(#[from] isthmus_oauth2::ConfigError),
+    /// The CAs for their keys cannot be read.
+    #[error(transparent)]
+    Outgoing(#[from] crate::config::OutgoingError),
     /// The secret of the key ring cannot be read.
     #[error(transparent)]
     Secret(#[from] SecretError),
@@ -78,12 +81,13 @@ fn http_backend(auth: &Auth, directory: &SharedDirectory) -> Result<Option<Http>
 
 /// The authentication backends, in the order in which a login tries them.
 fn backends(
-    auth: &Auth,
+    config: &Config,
     directory: &SharedDirectory,
     hashing: &Hashing,
     http: Option<&Http>,
     rehashed: &mpsc::Sender<Rehashed>,
 ) -> Result<Vec<Box<dyn Asked>>, UsersError> {
+    let auth = &config.auth;
     let mut backends: Vec<Box<dyn Asked>> = Vec::new();
     for backend in &auth.backends.0 {
         let directory = Arc::clone(directory);
@@ -94,7 +98,11 @@ fn backends(
                 Box::new(Internal::new(Arc::new(users), directory, auth.certificate_user.0))
             }
             Backend::OAuth2 => {
-                let verifier = isthmus_oauth2::Verifier::new(auth.oauth2.config())?;
+                let network = config.outgoing.network()?;
+                let verifier = isthmus_oauth2::Verifier::new(isthmus_oauth2::Config {
+                    network,
+                    ..auth.oauth2.config()
+                })?;
                 Box::new(OAuth2::new(verifier, directory))
             }
             Backend::Http => Box::new(http.expect("it was created for this entry").clone()),
@@ -127,7 +135,7 @@ impl Users {
         let (sender, rehashed) = mpsc::channel(REHASHED_MAX);
         let rehashed = Arc::new(Mutex::new(rehashed));
         let http = http_backend(auth, &directory)?;
-        let backends = backends(auth, &directory, &hashing, http.as_ref(), &sender)?;
+        let backends = backends(config, &directory, &hashing, http.as_ref(), &sender)?;
         let logins =
             Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
         let key_ring = ring_secret::key_ring(config)?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use isthmus_outbound::Network;
 use serde::Deserialize;
 
 use crate::error::ConfigError;
@@ -68,6 +69,9 @@ pub struct Config {
     pub jwks_url: Option<String>,
     /// PEM certificates of the authorities trusted for `jwks_url`, in place of the system's.
     pub ca_file: Option<PathBuf>,
+    /// The proxy for `jwks_url`, and its CAs if there is no `ca_file`.
+    #[serde(skip)]
+    pub network: Network,
     /// The time limit of a request for keys, in milliseconds.
     pub timeout_ms: u64,
     /// Seconds after which keys are fetched again from `jwks_url`.
@@ -104,6 +108,7 @@ impl Default for Config {
             jwks_file: None,
             jwks_url: None,
             ca_file: None,
+            network: Network::default(),
             timeout_ms: 5_000,
             refresh_seconds: 3_600,
             min_refresh_seconds: 10,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::{ACCEPT, LOCATION};
 use hyper::{HeaderMap, Request};
-use isthmus_outbound::{Connector, Error, HttpClient, Tls, add_default_headers, within};
+use isthmus_outbound::{Error, HttpClient, Network, Tls, add_default_headers, within};
 use url::Url;
 
 use crate::error::KeysError;
@@ -24,14 +24,16 @@ pub(crate) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Fetches `url`, trusting the authorities in `ca_file` or, without it, the system's.
+    /// Fetches `url`, trusting the CAs in `ca_file` or, without it, those of `network`.
     pub(crate) fn new(
         url: &str,
+        network: &Network,
         ca_file: Option<&Path>,
         timeout: Duration,
     ) -> Result<Self, KeysError> {
-        let tls = ca_file.map_or_else(|| Ok(Tls::system()), trusting)?;
-        let client = HttpClient::new(Connector::new(tls).with_timeout(timeout), MAX_BYTES);
+        let tls = ca_file.map_or_else(|| Ok(network.tls()), trusting)?;
+        let connector = network.configured_connector().with_tls(tls).with_timeout(timeout);
+        let client = HttpClient::new(connector, MAX_BYTES);
         Ok(Self { client, url: url.to_owned(), timeout })
     }
 
@@ -93,7 +95,8 @@ mod tests {
     use super::*;
 
     fn fetcher(url: &str) -> Fetcher {
-        Fetcher::new(url, None, Duration::from_secs(30)).expect("no file is read")
+        Fetcher::new(url, &Network::default(), None, Duration::from_secs(30))
+            .expect("no file is read")
     }
 
     /// `/N` redirects to `/N-1`, and `/0` has the content.

@@ -162,7 +162,8 @@ impl Keys {
             (None, url) => {
                 let timeout = Duration::from_millis(config.timeout_ms);
                 let url = url.as_deref().unwrap_or_default();
-                let fetcher = Fetcher::new(url, config.ca_file.as_deref(), timeout)?;
+                let fetcher =
+                    Fetcher::new(url, &config.network, config.ca_file.as_deref(), timeout)?;
                 let max_age = Duration::from_secs(config.refresh_seconds);
                 (Source::Url(Box::new(fetcher)), min_interval, max_age)
             }

@@ -3,9 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use isthmus_outbound::aws::CredentialSource;
-
-use isthmus_outbound::aws::{FunctionArn, standard_endpoint};
+use isthmus_outbound::aws::{CredentialSource, FunctionArn, is_region, standard_endpoint};
 
 use super::keys::Keys;
 use super::uri::{HTTP, is_plain};
@@ -45,6 +43,8 @@ pub(crate) struct Bucket {
     pub(crate) name: String,
     /// What the URLs of its objects begin with.
     pub(crate) url: Uri,
+    /// Whether that is AWS's, and not an endpoint that the definition sets.
+    pub(super) is_standard: bool,
 }
 
 /// How messages are received from SQS.
@@ -142,17 +142,8 @@ fn is_loopback(host: &str) -> bool {
         || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// A region becomes part of host names, so it must be one label.
-fn is_region(text: &str) -> bool {
-    !text.is_empty() && is_plain(text) && !text.contains('.')
-}
-
-fn domain(region: &str) -> &'static str {
-    if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" }
-}
-
 /// An endpoint may have a path, as behind a gateway.
-fn endpoint_of(text: &str) -> Result<Uri, String> {
+pub(super) fn endpoint_of(text: &str) -> Result<Uri, String> {
     let uri = Uri::parse_remote(text, HTTP)?;
     match uri.path.split_terminator('/').all(is_segment) {
         true => Ok(uri),
@@ -187,7 +178,7 @@ fn queue(url: &str) -> Result<(Uri, Option<String>), String> {
 fn topic(arn: &str) -> Result<(Uri, Option<String>), String> {
     match arn.split(':').collect::<Vec<_>>()[..] {
         ["arn", _, "sns", region, _, name] if is_region(region) && is_plain(name) => {
-            let url = format!("https://sns.{region}.{}", domain(region));
+            let url = standard_endpoint("sns", region);
             Ok((Uri::parse(&url, HTTP)?, Some(region.to_owned())))
         }
         _ => Err("must be a topic ARN, such as arn:aws:sns:REGION:ACCOUNT:NAME".to_owned()),
@@ -206,13 +197,24 @@ impl Bucket {
         if !is_plain(name) || name.starts_with('.') {
             return Err("must be the name of an S3 bucket".to_owned());
         }
-        let url = match endpoint {
-            Some(endpoint) => format!("{}/{name}", endpoint.to_string().trim_end_matches('/')),
-            // S3's certificates do not cover names with dots.
-            None if name.contains('.') => format!("https://s3.{region}.{}/{name}", domain(region)),
-            None => format!("https://{name}.s3.{region}.{}", domain(region)),
+        match endpoint {
+            Some(endpoint) => Bucket::under(name, endpoint),
+            None => Bucket::at_aws(name, &standard_endpoint("s3", region)),
+        }
+    }
+
+    pub(super) fn under(name: &str, endpoint: &Uri) -> Result<Bucket, String> {
+        let url = format!("{}/{name}", endpoint.to_string().trim_end_matches('/'));
+        Ok(Bucket { name: name.to_owned(), url: Uri::parse(&url, HTTP)?, is_standard: false })
+    }
+
+    pub(super) fn at_aws(name: &str, endpoint: &str) -> Result<Bucket, String> {
+        // S3's certificates do not cover names with dots.
+        let url = match name.contains('.') {
+            true => format!("{endpoint}/{name}"),
+            false => endpoint.replacen("://", &format!("://{name}."), 1),
         };
-        Ok(Bucket { name: name.to_owned(), url: Uri::parse(&url, HTTP)? })
+        Ok(Bucket { name: name.to_owned(), url: Uri::parse(&url, HTTP)?, is_standard: true })
     }
 }
 

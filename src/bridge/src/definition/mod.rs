@@ -2,6 +2,7 @@
 
 mod amqp10;
 mod aws;
+mod environment;
 mod keys;
 mod kinds;
 mod lambda;

@@ -147,6 +147,7 @@ impl OAuth2 {
             jwks_file: path(&self.jwks_file),
             jwks_url: text(&self.jwks_url),
             ca_file: path(&self.ca_file),
+            network: Default::default(),
             timeout_ms: millis(self.timeout),
             refresh_seconds: self.refresh_interval.0.as_secs(),
             min_refresh_seconds: self.min_refresh_interval.0.as_secs(),
