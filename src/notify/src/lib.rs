@@ -28,7 +28,7 @@ pub use lambda::Lambda;
 pub use mail::{Mailer, Relay, is_mail_address, mail_content};
 pub use signer::{Digest, SignatureVersion, Signer, SigningKey};
 pub use undelivered::Undelivered;
-pub use web_hook::{Post, WebHooks};
+pub use web_hook::{Post, WebHooks, has_login, masked};
 
 /// How long an endpoint has to answer.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -1,16 +1,44 @@
 //! Subscriptions by HTTP and HTTPS.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_TYPE, USER_AGENT};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use hyper::{Request, Response, StatusCode, Uri};
-use isthmus_outbound::{Connector, HttpClient};
+use isthmus_outbound::{Connector, Error, HttpClient, Login, within};
 
 use crate::{ATTEMPT_TIMEOUT, Envelope, Failure, Guard, RESPONSE_BYTES_MAX};
 
 const URL_BYTES_MAX: usize = 2_048;
+
+/// Only such URLs may have a login.
+const SECURE: &str = "https://";
+
+/// What Amazon shows instead of a password.
+const MASK: &str = "****";
+
+/// Whether `endpoint` is a web hook's URL with a user name or a password.
+pub fn has_login(endpoint: &str) -> bool {
+    login_in(endpoint).is_some()
+}
+
+/// `endpoint` as it may be shown: the password of a web hook is replaced by `****`.
+pub fn masked(endpoint: &str) -> Cow<'_, str> {
+    match login_in(endpoint).and_then(|login| Some((login, login.split_once(':')?.0))) {
+        Some((login, user)) => {
+            let rest = &endpoint[SECURE.len() + login.len()..];
+            format!("{SECURE}{user}:{MASK}{rest}").into()
+        }
+        None => endpoint.into(),
+    }
+}
+
+fn login_in(endpoint: &str) -> Option<&str> {
+    let authority = endpoint.strip_prefix(SECURE)?.split(['/', '?', '#']).next()?;
+    authority.rsplit_once('@').map(|(login, _)| login)
+}
 
 /// Where and how an envelope is posted.
 #[derive(Clone, Copy, Debug)]
@@ -56,14 +84,17 @@ impl WebHooks {
         let uri: Uri = url.parse().map_err(|error| format!("not a URL: {error}"))?;
         let authority = uri.authority().filter(|authority| !authority.host().is_empty());
         let authority = authority.ok_or("the URL has no host")?;
-        if authority.as_str().contains('@') {
-            return Err(
-                "the URL must not have a user or password; verify signatures instead".into()
-            );
+        if authority.as_str().contains('@') && !has_login(url) {
+            return Err("a user name and password in the URL need https".into());
+        }
+        if login_in(url).and_then(|login| login.split_once(':')).is_some_and(|(_, p)| p == MASK) {
+            return Err(format!("replace {MASK} in the URL with the password"));
         }
         let port = match authority.port_u16() {
             Some(port) => port,
-            None if authority.as_str() != authority.host() => return Err("invalid port".into()),
+            None if authority.as_str().rsplit('@').next() != Some(authority.host()) => {
+                return Err("invalid port; percent-encode '/', '?' and '#' in a password".into());
+            }
             None if uri.scheme_str() == Some("https") => 443,
             None => 80,
         };
@@ -95,7 +126,20 @@ impl WebHooks {
             }
             false => request.body(envelope.to_json()),
         };
-        outcome(&self.client.send(request?.map(Bytes::from), ATTEMPT_TIMEOUT).await?)
+        outcome(&within(ATTEMPT_TIMEOUT, self.send(request?.map(Bytes::from))).await?)
+    }
+
+    /// As at Amazon, the URL's login is sent only in response to a challenge.
+    async fn send(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
+        let Some(login) = Login::of(request.uri()) else {
+            return self.client.send(request, ATTEMPT_TIMEOUT).await;
+        };
+        let response = self.client.send(request.clone(), ATTEMPT_TIMEOUT).await?;
+        let answer = (response.status() == StatusCode::UNAUTHORIZED)
+            .then(|| login.answer(response.headers(), request.method(), request.uri()));
+        let Some(answer) = answer.flatten() else { return Ok(response) };
+        request.headers_mut().insert(AUTHORIZATION, answer);
+        self.client.send(request, ATTEMPT_TIMEOUT).await
     }
 }
 
@@ -105,8 +149,28 @@ fn outcome(response: &Response<Bytes>) -> Result<(), Failure> {
     if status.is_success() {
         return Ok(());
     }
-    let note = if status.is_redirection() { "; redirects are not followed" } else { "" };
+    let note = match status {
+        StatusCode::UNAUTHORIZED => {
+            "; check the login in the URL, and that WWW-Authenticate offers Basic or Digest"
+        }
+        _ if status.is_redirection() => "; redirects are not followed",
+        _ => "",
+    };
     let why = format!("the endpoint answered {status}{note}");
     let is_temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
     Err(if is_temporary { Failure::Temporary(why) } else { Failure::Permanent(why) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_password_is_masked() {
+        assert_eq!(masked("https://ann:a:b@c@host:8443/x@y"), "https://ann:****@host:8443/x@y");
+        for same in ["https://ann@host/", "https://host:1/a:b@c", "ann@example.com", "arn:aws:sqs"]
+        {
+            assert_eq!(masked(same), same);
+        }
+    }
 }

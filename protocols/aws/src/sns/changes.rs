@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Client};
+use isthmus_broker::{Author, Client, FORMAT_4};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_iam::{Key, TagChange};
-use isthmus_model::{CommandError, SettingKey, SettingKind, Table};
-use isthmus_notify::is_mail_address;
+use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, Table};
 use isthmus_notify::outbound::aws::FunctionArn;
+use isthmus_notify::{has_login, is_mail_address};
 use tokio::sync::OwnedMutexGuard;
 
 use super::actor::{Actor, Need, stored_subscriber};
@@ -58,6 +58,15 @@ impl<'c> Change<'c> {
             check_format(&self.shared.broker, &policy)?;
         }
         mobile::check_format(self.shared, &settings)?;
+        // Older nodes would deliver without the login, and drop what the endpoint then refuses.
+        let stores_login = |(key, table): &(SettingKey, Option<Table>)| {
+            let endpoint = table.as_ref().and_then(|table| table.get("endpoint")?.as_str());
+            key.kind == SettingKind::Subscription && endpoint.is_some_and(has_login)
+        };
+        if self.shared.broker.format().in_use < FORMAT_4 && settings.iter().any(stores_login) {
+            let why = format!("a web hook with a login cannot be used yet: {NOT_YET}");
+            return Err(CommandError::Precondition(why).into());
+        }
         let operator = self.shared.broker.operator().await?;
         if let Some(author) = self.author {
             operator.act_for(author);
@@ -361,6 +370,13 @@ impl Actor<'_> {
         self.check_attributes(&topic, &subscription, attributes).await?;
         change.store_and_tell(&subscription).await?;
         Ok(subscription)
+    }
+
+    /// Only the subscriber and administrators get the password in a web hook's URL.
+    pub(super) async fn may_see_login(&self, subscription: &Subscription) -> bool {
+        self.user.tags().iter().any(|tag| tag == "administrator")
+            || stored_subscriber(&subscription.subscriber)
+                .is_ok_and(|subscriber| *subscriber.user() == **self.user.name())
     }
 
     /// Whether the subscriber has lost a permission that the subscription needs.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use isthmus_broker::{Author, User};
 use isthmus_filter_policy::{Document, FilterPolicy, Scope};
 use isthmus_model::CommandError;
+use isthmus_notify::masked;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -226,7 +227,7 @@ fn show(shared: &Shared, subscription: &Subscription) -> Value {
         "id": subscription.id(),
         "arn": subscription.arn,
         "protocol": subscription.protocol.name(),
-        "endpoint": subscription.endpoint,
+        "endpoint": masked(&subscription.endpoint),
         "queue": routing::local_queue(shared, subscription),
         "state": if subscription.state.is_active() { "confirmed" } else { subscription.state.name() },
         "user": subscriber.as_ref().map(|subscriber| subscriber.user()),
@@ -279,7 +280,7 @@ async fn test(actor: &Actor<'_>, topic: &Topic, test: Test) -> Result<Value, Err
         };
         let (id, matches) = (one.id(), reason.is_none());
         let endpoint = routing::local_queue(actor.shared, &one).unwrap_or(&one.endpoint);
-        Ok(json!({ "id": id, "endpoint": endpoint, "matches": matches, "reason": reason }))
+        Ok(json!({ "id": id, "endpoint": masked(endpoint), "matches": matches, "reason": reason }))
     };
     subscriptions(actor, topic).await?.into_iter().map(verdict).collect()
 }
