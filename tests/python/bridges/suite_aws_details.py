@@ -105,7 +105,7 @@ def test_changes_of_the_definition_leave_other_attributes_exact(near, local, sqs
 
 
 def test_a_dead_letter_keeps_its_types(near, local, sqs, name):
-    url, price = make_queue(sqs, name), attribute("19.90", "Number")
+    url, price = make_queue(sqs, name), attribute("1.50e0", "Number")
     sqs.send_message(QueueUrl=url, MessageBody="m", MessageAttributes={"price": price})
     nowhere = {"dest_exchange": "amq.direct", "unroutable": "dead-letter"}
     near.bridge(name, dead_letter_queue=name, **from_sqs(url, ""), **nowhere)
