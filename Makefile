@@ -82,7 +82,8 @@ test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	exit $$status
 
 test-bridges: build $(VENV)/requirements.txt | $(RESULTS)
-	$(PYTEST_BRIDGES) -n 4 --dist=loadfile --ignore suite_peers.py --junitxml $(RESULTS)/bridges.xml
+	$(PYTEST_BRIDGES) -n 4 --dist=loadfile --ignore suite_peers.py \
+	  --ignore suite_minio.py --ignore suite_prometheus.py --junitxml $(RESULTS)/bridges.xml
 
 .PHONY: test-peers peers-rabbitmq peers-rabbitmq-all peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
 test-peers: peers-rabbitmq peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
@@ -181,10 +182,13 @@ bench: build $(VENV)/requirements.txt
 	done; tools/python tools/load/sns_scale.py || status=$$?; exit $$status
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
+# It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO.
 soak: build $(VENV)/requirements.txt peers-rabbitmq-all
 	$(PYTEST) -m soak --timeout=3600 -rP
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
 	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP
+	tools/build/apt-install prometheus
+	$(PYTEST_BRIDGES) suite_prometheus.py suite_minio.py
 	cd tests/clients/aws-sdk-rust && cargo build --target-dir target
 	export ISTHMUS_TEST_PROGRAM=$(abspath tests/clients/aws-sdk-rust/target/debug/isthmus-test-aws-sdk); \
 	$(PYTEST_SQS) suite_program.py
