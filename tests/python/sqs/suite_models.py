@@ -95,7 +95,7 @@ def check_sns(response: Any, model: OperationModel) -> None:
     if response.status_code != 200:
         assert (root.tag, names(root)) == (f"{SNS}ErrorResponse", ["Error", "RequestId"])
         assert names(root[0]) == ["Type", "Code", "Message"]
-        errors = [shape.metadata["error"] for shape in model.error_shapes]
+        errors = [each.metadata["error"] for each in model.error_shapes if "error" in each.metadata]
         modelled = [("Sender", each["code"], each["httpStatusCode"]) for each in errors]
         modelled.append(("Sender", "ValidationError", 400))  # common to all operations
         assert (root[0][0].text, root[0][1].text, response.status_code) in modelled, model.name
