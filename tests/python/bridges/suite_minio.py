@@ -70,6 +70,7 @@ def test_no_event_from_minio_is_lost(tmp_path: Path) -> None:
             assert summary(envelope) == "s3:ObjectCreated:Put pets%2Fcat.jpg"
             assert envelope["MessageAttributes"].keys() >= {"minio-bucket", "minio-event"}
             until(lambda: stored() == 0)
+            until(lambda: "rabbitmq_global_messages_confirmed_total 3\n" in site.get("/metrics")[1])
 
             site.kill()
             offline = [f"offline-{n}.jpg" for n in range(20)]

@@ -84,9 +84,9 @@ fn a_delayed_message_counts_once_it_is_visible() {
     let taken = take_one(&mut rig);
     assert_eq!(age_ms(&rig), 1_000);
     delete(&mut rig, &taken);
-    rig.advance_ms(3_000);
+    rig.advance_ms(4_000);
     rig.run();
-    assert_eq!(age_ms(&rig), 5_000);
+    assert_eq!(age_ms(&rig), 6_000);
 }
 
 #[test]
