@@ -101,6 +101,7 @@ impl Inbound {
             receipt: Receipt { tag: 0, id: Some(id) },
             routing_key: queue.to_owned(),
             properties,
+            property_bytes: attributes.iter().map(Attribute::bytes).sum(),
             body: body.into(),
             redelivered: system.get("ApproximateReceiveCount").is_some_and(|count| count != "1"),
             waited_ms: sent_ms.map_or(0, |ms| now_ms.saturating_sub(ms.unsigned_abs())),
