@@ -23,10 +23,27 @@ pub struct Relay<'r> {
     pub url: &'r str,
     /// The sender's address.
     pub from: &'r str,
+    /// The name in `EHLO`. If it is empty, `host_name` is used if that is fully qualified, and else
+    /// the sender's domain: many relays refuse any other name.
+    pub hello_name: &'r str,
+    /// This machine's name.
+    pub host_name: &'r str,
     /// The user and the password.
     pub login: Option<(&'r str, &'r str)>,
-    /// Authorities that are trusted beside the system's, in PEM.
+    /// CAs that are trusted in addition to the system's, in PEM.
     pub authorities: Option<&'r [u8]>,
+}
+
+impl Relay<'_> {
+    fn greeting(&self, from: &Mailbox) -> Result<String, String> {
+        let is_qualified = self.host_name.contains('.') && !self.host_name.starts_with("localhost");
+        match self.hello_name {
+            "" if is_qualified => Ok(self.host_name.to_owned()),
+            "" => Ok(from.email.domain().to_owned()),
+            name if name.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(name.to_owned()),
+            _ => Err("hello_name must be a host name, such as broker.example.com".to_owned()),
+        }
+    }
 }
 
 /// Sends mail.
@@ -55,9 +72,9 @@ impl Mailer {
         };
         let login =
             relay.login.map(|(user, password)| Credentials::new(user.into(), password.into()));
-        let transport =
-            Smtp { host: host.to_owned(), port: url.port_u16().unwrap_or(port), tls, login };
         let from = relay.from.parse().map_err(|_| "set `from` to the sender's e-mail address")?;
+        let (port, hello_name) = (url.port_u16().unwrap_or(port), relay.greeting(&from)?);
+        let transport = Smtp { host: host.to_owned(), port, hello_name, tls, login };
         Ok(Mailer { transport: Arc::new(transport), from })
     }
 

@@ -18,6 +18,7 @@ const ABOUT_SENDER: [&str; 3] = [" 5.7.", " 5.1.7 ", " 5.1.8 "];
 pub(crate) struct Smtp {
     pub(crate) host: String,
     pub(crate) port: u16,
+    pub(crate) hello_name: String,
     pub(crate) tls: Tls,
     pub(crate) login: Option<Credentials>,
 }
@@ -33,7 +34,7 @@ impl Smtp {
     }
 
     fn connect(&self) -> Result<SmtpConnection, Error> {
-        let (address, name) = ((&*self.host, self.port), ClientId::default());
+        let (address, name) = ((&*self.host, self.port), ClientId::Domain(self.hello_name.clone()));
         let implicit = if let Tls::Wrapper(tls) = &self.tls { Some(tls) } else { None };
         let mut connection =
             SmtpConnection::connect(address, Some(ATTEMPT_TIMEOUT), &name, implicit, None)?;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_admin::{Api, TopicMetrics, Topics};
-use isthmus_aws::notify::outbound::aws::Environment as Aws;
 use isthmus_aws::notify::outbound::{Connector, Tls};
+use isthmus_aws::notify::outbound::aws::Environment as Aws;
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
 use isthmus_aws::{Endpoint, MobileSections, SnsOptions, TopicStats};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
@@ -47,15 +47,19 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
     let sns = &config.aws.sns;
     let network = config.outgoing.network()?;
     let ca_file = Some(&*sns.ca_file).filter(|path| !path.as_os_str().is_empty());
-    let tls = ca_file.map_or_else(|| Ok(Tls::system()), |file| Tls::new(Some(file), None));
-    let connector = Connector::new(tls.map_err(of_key("ca_file"))?);
+    let tls = ca_file.map_or_else(|| Ok(network.tls()), |file| Tls::new(Some(file), None));
+    let connector = network.web_hook_connector().with_tls(tls.map_err(of_key("ca_file"))?);
     let networks = sns.targets.iter().map(|text| parse_network(text)).collect::<Result<_, _>>();
     let guard = Guard::new(networks.map_err(of_key("targets"))?, sns.ports.0.clone());
 
-    let authorities = ca_file.map(std::fs::read).transpose().map_err(of_key("ca_file"))?;
+    let authorities = ca_file.or(network.ca_file()).map(std::fs::read);
+    let authorities = authorities.transpose().map_err(of_key("ca_file"))?;
+    let system = rustix::system::uname();
     let relay = Relay {
         url: &sns.mail_relay,
         from: &sns.mail_from,
+        hello_name: &sns.mail_hello_name,
+        host_name: system.nodename().to_str().unwrap_or_default(),
         login: (!sns.mail_user.is_empty()).then(|| (&*sns.mail_user, sns.mail_password.0.reveal())),
         authorities: authorities.as_deref(),
     };

@@ -328,6 +328,7 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         ranged("aws.sns.subscriptions_max", |c| &mut c.aws.sns.subscriptions_max, 1..=12_500_000),
         plain("aws.sns.mail.relay", |c| &mut c.aws.sns.mail_relay),
         plain("aws.sns.mail.from", |c| &mut c.aws.sns.mail_from),
+        plain("aws.sns.mail.hello_name", |c| &mut c.aws.sns.mail_hello_name),
         plain("aws.sns.mail.user", |c| &mut c.aws.sns.mail_user),
         plain("aws.sns.mail.password", |c| &mut c.aws.sns.mail_password),
         plain("aws.sns.lambda.endpoint", |c| &mut c.aws.sns.lambda_endpoint),
