@@ -76,7 +76,6 @@ def test_attributes_as_terraform_sets_them(sns: BaseClient, topic: Topic) -> Non
     assert wanted.items() <= sns.get_topic_attributes(TopicArn=topic.arn)["Attributes"].items()
     for wrong in [("Policy", "{"), ("SignatureVersion", "3")]:
         assert wrong[0] in invalid(topic.set, *wrong)
-    assert "SMS" in invalid(sns.get_sms_attributes)
 
 
 def test_permissions_are_statements(sns: BaseClient, topic: Topic) -> None:
@@ -107,7 +106,7 @@ def test_subscribing_again(sns: BaseClient, sqs: BaseClient, topic: Topic) -> No
     assert (shown["RawMessageDelivery"], shown["PendingConfirmation"]) == ("true", "false")
     assert invalid(topic.subscribe, queue.url) == "SQS endpoint ARN"
     assert "FIFO SQS Queues" in invalid(topic.subscribe, f"{queue.arn}.fifo")
-    assert "does not support sms" in invalid(topic.subscribe, "+15550100", "sms")
+    assert "does not support firehose" in invalid(topic.subscribe, queue.arn, "firehose")
     assert "nested" in invalid(topic.subscribe, queue.arn, FilterPolicy={"a": {"b": [1]}})
     assert "invalid arn" in invalid(topic.subscribe, queue.arn, RedrivePolicy={"a": 1})
 
