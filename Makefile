@@ -82,7 +82,7 @@ test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	exit $$status
 
 test-bridges: build $(VENV)/requirements.txt | $(RESULTS)
-	$(PYTEST_BRIDGES) -n 4 --dist=loadfile --ignore suite_peers.py \
+	$(PYTEST_BRIDGES) -n 4 --dist=loadfile --ignore suite_peers.py --ignore suite_tinyproxy.py \
 	  --ignore suite_minio.py --ignore suite_prometheus.py --junitxml $(RESULTS)/bridges.xml
 
 .PHONY: test-peers peers-rabbitmq peers-rabbitmq-all peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
@@ -133,11 +133,12 @@ peers-mosquitto: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install mosquitto mosquitto-clients
 	$(PYTEST) -m mosquitto --junitxml $(RESULTS)/mosquitto.xml
 
-# Bridges to and from Debian's RabbitMQ and Mosquitto, in a network namespace that has only loopback.
+# Bridges with Debian's RabbitMQ, Mosquitto and tinyproxy, in a network namespace that has only loopback.
 peers-bridges: build $(VENV)/requirements.txt | $(RESULTS)
-	tools/build/apt-install rabbitmq-server mosquitto
+	tools/build/apt-install rabbitmq-server mosquitto tinyproxy-bin
 	unshare --user --map-root-user --net $(VENV)/bin/python $(PYTHON_TESTS)/support/loopback.py \
-	  $(VENV)/bin/pytest $(PYTHON_TESTS)/bridges/suite_peers.py --junitxml $(RESULTS)/bridges-peers.xml
+	  $(VENV)/bin/pytest $(PYTHON_TESTS)/bridges/suite_{peers,tinyproxy}.py \
+	  --junitxml $(RESULTS)/bridges-peers.xml
 
 # Tools made for RabbitMQ: rabbitmqadmin and the checks for Nagios.
 peers-tools: build $(VENV)/requirements.txt | $(RESULTS)

@@ -86,8 +86,8 @@ def test_each_source_signs_and_expiring_ones_are_renewed(
     ("source", "variables", "expected"),
     [
         ("profile:works", {}, None),
-        ("profile:missing", {}, "none are set"),
-        ("default", {"PROFILE": "fails"}, "process failed"),
+        ("profile:missing", {}, "does not exist"),
+        ("default", {"PROFILE": "fails", "WEB_IDENTITY_TOKEN_FILE": ""}, "process failed"),
         ("default", {"PROFILE": "missing"}, "does not exist"),
         ("default", {"ACCESS_KEY_ID": "half"}, "AWS_SECRET_ACCESS_KEY"),
         ("default", {"WEB_IDENTITY_TOKEN_FILE": "/missing"}, "token"),
