@@ -98,7 +98,7 @@ class InvokeHandler(Handler):
         server.concurrency = max(server.concurrency, len(server.running))
         try:
             return server.handler(event, None), {}
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 (Lambda reports whatever a handler raises)
             report = {"errorType": type(error).__name__, "errorMessage": str(error)}
             return report, {"X-Amz-Function-Error": "Unhandled"}
         finally:
