@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_admin::{Api, TopicMetrics, Topics};
-use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::outbound::aws::Environment as Aws;
+use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
 use isthmus_aws::{Endpoint, MobileSections, SnsOptions, TopicStats};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
