@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_admin::{Api, TopicMetrics, Topics};
+use isthmus_aws::notify::outbound::Tls;
 use isthmus_aws::notify::outbound::aws::Environment as Aws;
-use isthmus_aws::notify::outbound::{Connector, Tls};
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
 use isthmus_aws::{Endpoint, MobileSections, SnsOptions, TopicStats};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
@@ -48,7 +48,8 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
     let network = config.outgoing.network()?;
     let ca_file = Some(&*sns.ca_file).filter(|path| !path.as_os_str().is_empty());
     let tls = ca_file.map_or_else(|| Ok(network.tls()), |file| Tls::new(Some(file), None));
-    let connector = network.web_hook_connector().with_tls(tls.map_err(of_key("ca_file"))?);
+    let tls = tls.map_err(of_key("ca_file"))?;
+    let connector = network.web_hook_connector().with_tls(tls.clone());
     let networks = sns.targets.iter().map(|text| parse_network(text)).collect::<Result<_, _>>();
     let guard = Guard::new(networks.map_err(of_key("targets"))?, sns.ports.0.clone());
 
@@ -71,11 +72,8 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
         let connector = Aws::of(&network, source.as_ref()).connector(ca_file)?;
         Lambda::new(network.clone(), connector, endpoint, &sns.lambda_region, source)
     });
-    let own_cas =
-        ca_file.map(|file| Tls::new(Some(file), None)).transpose().map_err(of_key("ca_file"))?;
-    let of_providers = own_cas.into_iter().fold(network.connector(), Connector::with_tls);
     Ok(SnsOptions {
-        mobile: crate::mobile::options(&sns.mobile, &network, of_providers)
+        mobile: crate::mobile::options(&sns.mobile, &network, network.connector().with_tls(tls))
             .map_err(of_key("sms"))?,
         mailer: mailer.transpose().map_err(of_key("mail"))?,
         lambda: lambda.transpose().map_err(of_key("lambda"))?,

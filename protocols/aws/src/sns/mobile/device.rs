@@ -1,7 +1,6 @@
 //! A platform endpoint: a device's token within an application.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use isthmus_broker::Settings;
 use isthmus_model::{SettingKey, SettingKind, Table};
@@ -140,11 +139,10 @@ impl TokenIndex {
     /// An endpoint of the same application with the same token.
     pub(super) fn same_as(&self, device: &Device) -> Option<Device> {
         let (digest, first) = (device.digest(), SettingKey::global(device.key.kind, ""));
-        let vhost: &Arc<str> = &device.key.vhost;
         self.entries
             .range((digest, first)..)
             .take_while(|(other, _)| *other == digest)
             .filter_map(|(_, key)| Device::read(key, self.settings.get(key)?))
-            .find(|other| other.key.vhost == *vhost && other.token() == device.token())
+            .find(|other| other.key.vhost == device.key.vhost && other.token() == device.token())
     }
 }
