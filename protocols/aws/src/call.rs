@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::{Access, Client, Denied, Environment};
+use isthmus_broker::{Access, Client, Environment, decide};
 use isthmus_model::{Action, Resource};
 
 use crate::address::is_account;
@@ -94,20 +94,13 @@ impl<'c> Call<'c> {
 
 /// Whether a user may do `action` to a queue.
 pub(crate) async fn may(access: &mut dyn Access, action: Action, queue: &str) -> bool {
-    let is_allowed = loop {
-        let checked = access.check(action, Resource::Queue(queue)).and_then(|()| match action {
+    let check = |access: &mut dyn Access| {
+        access.check(action, Resource::Queue(queue)).and_then(|()| match action {
             Action::Write => access.check_direct_send(queue),
             Action::Read | Action::Configure => Ok(()),
-        });
-        let asking = match checked {
-            Ok(()) => break true,
-            Err(Denied::Refused(_)) => break false,
-            Err(Denied::Asking(asking)) => asking,
-        };
-        asking.await;
+        })
     };
-    access.decided();
-    is_allowed
+    decide(access, check).await.is_ok()
 }
 
 /// Whether a user may do anything to a queue.

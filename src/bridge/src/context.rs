@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
 
-use isthmus_broker::{Client, Denied, Entering, Environment, Limits, Peer, Unrestricted, User};
+use isthmus_broker::{Client, Entering, Environment, Limits, Peer, Unrestricted, User, decide};
 use isthmus_model::{Action, CommandError, Resource};
 use isthmus_outbound::aws::{self, CredentialSource};
 use isthmus_outbound::{Connector, Tls};
@@ -219,13 +219,7 @@ pub(crate) async fn check_access(
 ) -> Result<(), CommandError> {
     let mut access = user.enter(&vhost.into()).await?;
     for (action, resource) in needed {
-        loop {
-            match access.check(*action, *resource) {
-                Ok(()) => break,
-                Err(Denied::Refused(error)) => return Err(error),
-                Err(Denied::Asking(asking)) => asking.await,
-            }
-        }
+        decide(&mut *access, |access| access.check(*action, *resource)).await?;
     }
     Ok(())
 }

@@ -39,6 +39,25 @@ pub enum Denied {
 /// A question to somebody who takes his time.
 pub type Asking = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+/// Runs `check` until it has an answer, and waits for the user's backend in between.
+///
+/// # Errors
+/// The refusal.
+pub async fn decide(
+    access: &mut dyn Access,
+    check: impl Fn(&mut dyn Access) -> Result<(), Denied>,
+) -> Result<(), CommandError> {
+    let result = loop {
+        match check(access) {
+            Ok(()) => break Ok(()),
+            Err(Denied::Refused(error)) => break Err(error),
+            Err(Denied::Asking(asking)) => asking.await,
+        }
+    };
+    access.decided();
+    result
+}
+
 impl fmt::Debug for Denied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

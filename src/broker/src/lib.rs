@@ -70,7 +70,7 @@ pub use isthmus_storage as storage;
 
 pub use access::{
     Access, Asking, Authenticate, DeliveryChecks, Denied, Entering, Limits, Login, Rates,
-    Unrestricted, User,
+    Unrestricted, User, decide,
 };
 pub use activemq::{DestinationStatistics, Destinations};
 pub use backup::{Backup, BackupError};

@@ -12,7 +12,7 @@ use isthmus_model::jobs::{Job, JobId, JobOp};
 use isthmus_model::{Action, Command, CommandError, ManageOp, Reply, Resource, Sequence, Time};
 
 use crate::Client;
-use crate::access::{Access, Denied};
+use crate::access::{Access, Denied, decide};
 
 /// Destinations whose permission is remembered.
 const KNOWN_MAX: usize = 10_000;
@@ -173,14 +173,7 @@ impl<S: Manage> Scheduler<S> {
         if let Some(is_allowed) = self.known.get(&key) {
             return Ok(*is_allowed);
         }
-        let refusal = loop {
-            match check(&mut *self.access, action, to) {
-                Ok(()) => break None,
-                Err(Denied::Refused(error)) => break Some(error),
-                Err(Denied::Asking(asking)) => asking.await,
-            }
-        };
-        self.access.decided();
+        let refusal = decide(&mut *self.access, |access| check(access, action, to)).await.err();
         let is_allowed = match refusal {
             Some(error) if error.is_temporary() => return Err(error),
             refusal => refusal.is_none(),

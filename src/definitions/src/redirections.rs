@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_broker::policy::{Names, Need};
-use isthmus_broker::{Access, Denied, Policy, User};
+use isthmus_broker::{Access, Denied, Policy, User, decide};
 use isthmus_model::jms::TOPIC_EXCHANGE;
 use isthmus_model::{Action, CommandError, Resource, SettingKey, Table};
 
@@ -29,14 +29,10 @@ impl Definitions {
         let mut access = user.enter(&key.vhost).await?;
         for need in &needs {
             let refused = |why| CommandError::Refused(format!("policy key '{}': {why}", need.key));
-            while let Err(denied) = check_name(&mut *access, need) {
-                match denied {
-                    Denied::Asking(asking) => asking.await,
-                    Denied::Refused(CommandError::Refused(why)) => return Err(refused(why)),
-                    Denied::Refused(error) => return Err(error),
-                }
+            match decide(&mut *access, |access| check_name(access, need)).await {
+                Err(CommandError::Refused(why)) => return Err(refused(why)),
+                checked => checked?,
             }
-            access.decided();
             if let Names::StartingWith(prefix) = &need.names
                 && !self.covers(user, &key.vhost, need, prefix)
             {

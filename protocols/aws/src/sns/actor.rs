@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::{Access, Author, Client, Denied, User};
+use isthmus_broker::{Access, Author, Client, Denied, User, decide};
 use isthmus_iam::{Key, TagChange};
 use isthmus_model::{Action, Resource};
 
@@ -44,15 +44,7 @@ impl Need {
     }
 
     pub(super) async fn check(self, access: &mut dyn Access, topic: &str) -> Result<(), Error> {
-        let answer = loop {
-            match self.ask(access, topic) {
-                Ok(()) => break Ok(()),
-                Err(Denied::Refused(error)) => break Err(error.into()),
-                Err(Denied::Asking(asking)) => asking.await,
-            }
-        };
-        access.decided();
-        answer
+        Ok(decide(access, |access| self.ask(access, topic)).await?)
     }
 }
 

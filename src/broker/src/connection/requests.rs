@@ -15,7 +15,7 @@ use isthmus_model::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Common, Connection};
-use crate::access::{Access, Denied, check_later, with_delivery_checks};
+use crate::access::{Access, check_later, decide, with_delivery_checks};
 use crate::activemq::serve_statistics;
 use crate::owned::Owned;
 use crate::refusals::RefusalKind;
@@ -80,15 +80,7 @@ impl Requester {
 
 /// Whether the user may do something, after asking its backend if necessary.
 pub(crate) async fn check_now(access: &mut dyn Access, what: &Use) -> Result<(), CommandError> {
-    let result = loop {
-        match check_later(access, &mut Owned::default(), what) {
-            Ok(()) => break Ok(()),
-            Err(Denied::Refused(error)) => break Err(error),
-            Err(Denied::Asking(asking)) => asking.await,
-        }
-    };
-    access.decided();
-    result
+    decide(access, |access| check_later(access, &mut Owned::default(), what)).await
 }
 
 /// Serves a request. An error fails the client's send.
