@@ -86,6 +86,8 @@ impl From<&PublishException> for Fault {
                 .with(format!("there is no exchange '{}': declare it first", to.exchange)),
             PublishRefusal::Full => Exception::ResourceAllocation
                 .with(format!("a queue of {to} is full: consume from it, or raise its limits")),
+            PublishRefusal::TooLarge => Exception::Jms
+                .with(format!("the message exceeds the MaximumMessageSize of a queue of {to}")),
             PublishRefusal::InternalExchange | PublishRefusal::Forbidden => {
                 Exception::Security.with(format!("the user may not publish to {to}"))
             }

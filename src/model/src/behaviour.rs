@@ -10,14 +10,18 @@ use crate::{SettingKey, SettingKind};
 pub enum Behaviour {
     /// SQS consumers behind a bridge get the envelope of an SNS notification.
     BridgeEnvelopes,
+    /// Bridges to AWS keep the deduplication id of an SQS or SNS client, and all its attributes.
+    BridgePassthrough,
     /// JMS queues dead-letter what ActiveMQ dead-letters.
     JmsDeadLetters,
     /// Only its owner may use the queue of a JMS subscription with a client id.
     PrivateSubscriptions,
-    /// Requests to AWS follow `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
+    /// Requests to AWS follow the environment's proxy and endpoint variables.
     ProxyVariables,
     /// SNS signs the envelopes that queues get.
     SignedEnvelopes,
+    /// A queue's `DelaySeconds` and `MaximumMessageSize` apply to the publishers of every protocol.
+    SqsQueueSettings,
     /// A listener that is configured at its default address must get its port.
     StrictListeners,
     /// Selectors compare values by their types, as ActiveMQ does.
@@ -30,10 +34,12 @@ impl Behaviour {
     /// Every flag.
     pub const ALL: &[Behaviour] = &[
         Behaviour::BridgeEnvelopes,
+        Behaviour::BridgePassthrough,
         Behaviour::JmsDeadLetters,
         Behaviour::PrivateSubscriptions,
         Behaviour::ProxyVariables,
         Behaviour::SignedEnvelopes,
+        Behaviour::SqsQueueSettings,
         Behaviour::StrictListeners,
         Behaviour::TypedSelectors,
         Behaviour::VirtualTopicQueues,
@@ -43,10 +49,12 @@ impl Behaviour {
     pub fn name(self) -> &'static str {
         match self {
             Behaviour::BridgeEnvelopes => "bridge-envelopes",
+            Behaviour::BridgePassthrough => "bridge-passthrough",
             Behaviour::JmsDeadLetters => "jms-dead-letters",
             Behaviour::PrivateSubscriptions => "private-subscriptions",
             Behaviour::ProxyVariables => "proxy-variables",
             Behaviour::SignedEnvelopes => "signed-envelopes",
+            Behaviour::SqsQueueSettings => "sqs-queue-settings",
             Behaviour::StrictListeners => "strict-listeners",
             Behaviour::TypedSelectors => "typed-selectors",
             Behaviour::VirtualTopicQueues => "virtual-topic-queues",
@@ -59,6 +67,9 @@ impl Behaviour {
             Behaviour::BridgeEnvelopes => {
                 "SQS consumers behind a bridge get the envelope of an SNS notification"
             }
+            Behaviour::BridgePassthrough => {
+                "Bridges to AWS keep the sender's deduplication id, and more than ten attributes of an SNS client"
+            }
             Behaviour::JmsDeadLetters => {
                 "JMS queues move expired and rejected persistent messages to ActiveMQ.DLQ"
             }
@@ -66,10 +77,13 @@ impl Behaviour {
                 "Other users cannot consume from, purge or delete a JMS subscription with a client id"
             }
             Behaviour::ProxyVariables => {
-                "Requests to AWS use the proxy in HTTPS_PROXY or HTTP_PROXY, except for the hosts in NO_PROXY"
+                "Requests to AWS follow HTTPS_PROXY, HTTP_PROXY and NO_PROXY, and bridges follow AWS's endpoint variables"
             }
             Behaviour::SignedEnvelopes => {
                 "SNS signs the envelopes that queues get, unless aws.sns.sign_for_queues is false"
+            }
+            Behaviour::SqsQueueSettings => {
+                "A queue's DelaySeconds and MaximumMessageSize also apply to AMQP, MQTT, STOMP and JMS publishers"
             }
             Behaviour::StrictListeners => {
                 "The broker does not start if the port of a configured aws or awss listener is in use"

@@ -97,6 +97,8 @@ pub enum PublishRefusal {
     Unroutable,
     /// A queue is full and refuses, or its exchange would keep more than it may.
     Full,
+    /// Its body exceeds a queue's `MaximumMessageSize`.
+    TooLarge,
     /// There is no such exchange.
     NoExchange,
     /// The exchange is internal.

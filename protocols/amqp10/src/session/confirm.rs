@@ -13,7 +13,9 @@ use crate::codec::{
     ACCEPTED, Binary, Disposition, Encoded, Flow, Item, Map, RECEIVER, RELEASED, Symbol,
     TransactionalState,
 };
-use crate::fault::{Fault, LIMIT_EXCEEDED, NOT_FOUND, RESOURCE_DELETED, UNAUTHORIZED};
+use crate::fault::{
+    Fault, LIMIT_EXCEEDED, MESSAGE_TOO_LARGE, NOT_FOUND, RESOURCE_DELETED, UNAUTHORIZED,
+};
 
 /// How many messages a publisher may have sent beyond those that the broker has stored. It gets
 /// new credit once half of that can be granted.
@@ -73,6 +75,10 @@ pub(super) fn refusal(exception: &PublishException) -> Fault {
             info: Encoded::of(&Map(&[(Symbol("reason"), &Symbol("maxlen"))])),
             ..Fault::new(LIMIT_EXCEEDED, format!("a queue is full and refuses messages for {to}"))
         },
+        PublishRefusal::TooLarge => Fault::new(
+            MESSAGE_TOO_LARGE,
+            format!("the message exceeds the MaximumMessageSize of a queue for {to}"),
+        ),
         PublishRefusal::InternalExchange => {
             Fault::new(UNAUTHORIZED, format!("exchange '{exchange}' is internal"))
         }

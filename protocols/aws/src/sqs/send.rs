@@ -169,6 +169,10 @@ pub(crate) fn refusal(why: PublishRefusal) -> Error {
             Code::RequestThrottled,
             "The queue is full. Try again once it has been read.",
         ),
+        PublishRefusal::TooLarge => Error::new(
+            Code::InvalidParameterValue,
+            "The message exceeds the queue's MaximumMessageSize.",
+        ),
         PublishRefusal::Forbidden => {
             Error::new(Code::AccessDenied, "Access to the queue is denied.")
         }

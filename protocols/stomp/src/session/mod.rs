@@ -309,6 +309,10 @@ fn not_taken(exception: &PublishException) -> Fault {
                 "a queue for '{to}' is full and refuses messages: consume from it, or raise its limits"
             ),
         ),
+        PublishRefusal::TooLarge => Fault::new(
+            "Limit reached",
+            format!("the message exceeds the MaximumMessageSize of a queue for '{to}'"),
+        ),
         PublishRefusal::NoExchange => {
             Fault::new("Not found", format!("there is no exchange '{exchange}': declare it first"))
         }

@@ -89,6 +89,9 @@ pub(super) fn refused(refusal: PublishRefusal, vhost: &str, exchange: &str) -> A
             let text = "rejected Unable to publish message. Check queue limits.";
             ApiError::Invalid(text.to_owned())
         }
+        PublishRefusal::TooLarge => {
+            ApiError::Invalid("the message exceeds the queue's MaximumMessageSize".to_owned())
+        }
         PublishRefusal::NoExchange => {
             CommandError::NotFound(format!("no exchange '{exchange}' in vhost '{vhost}'")).into()
         }

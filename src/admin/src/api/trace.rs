@@ -13,7 +13,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use isthmus_broker::{Access, Denied, Trace, TraceEvent, Traced, TracedClient, User};
+use isthmus_broker::{Access, Trace, TraceEvent, Traced, TracedClient, User, decide};
 use isthmus_model::{
     Action, Batch, CommandError, Delivery, Encodings, Outcome, PublishRefusal, QueueId, Resource,
     Sequence, Settlement,
@@ -132,21 +132,14 @@ impl Reader {
 
     async fn may_read(&mut self, resource: Resource<'_>, key: Option<&str>) -> bool {
         let Some(access) = &mut self.access else { return false };
-        let may_read = loop {
-            let checked = match (access.check(Action::Read, resource), resource, key) {
+        let check =
+            |access: &mut dyn Access| match (access.check(Action::Read, resource), resource, key) {
                 (Ok(()), Resource::Exchange(exchange), Some(key)) => {
                     access.check_topic(Action::Read, exchange, key)
                 }
                 (checked, ..) => checked,
             };
-            match checked {
-                Ok(()) => break true,
-                Err(Denied::Refused(_)) => break false,
-                Err(Denied::Asking(asking)) => asking.await,
-            }
-        };
-        access.decided();
-        may_read
+        decide(&mut **access, check).await.is_ok()
     }
 
     async fn may_read_any(&mut self, queues: &[Arc<str>]) -> bool {
@@ -506,6 +499,7 @@ fn reason(refusal: PublishRefusal) -> &'static str {
     match refusal {
         PublishRefusal::Unroutable => "no queue is bound for it",
         PublishRefusal::Full => "a queue is full",
+        PublishRefusal::TooLarge => "it exceeds a queue's MaximumMessageSize",
         PublishRefusal::NoExchange => "there is no such exchange",
         PublishRefusal::InternalExchange => "the exchange is internal",
         PublishRefusal::Forbidden => "its publisher has no permission",

@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_aws_mapping::Attribute;
 use isthmus_aws_mapping::head::Field;
+use isthmus_model::Behaviour;
 
 use self::content::Content;
 use self::fit::{Fitted, Room};
@@ -59,7 +60,7 @@ pub(crate) fn entry<'m>(
     how: &Sending,
     pointer: Option<String>,
 ) -> Result<Entry<'m>, String> {
-    build(message, service, how, pointer, false)
+    build(message, service, how, pointer, Demands::default())
 }
 
 /// As [`entry`], corrected by what the bridge has sent before.
@@ -70,17 +71,20 @@ pub(super) fn entry_to_send<'m>(
     how: &Sending,
     pointer: Option<String>,
 ) -> Result<Entry<'m>, String> {
-    let mut entry = entry(message, service, how, pointer.clone())?;
+    let passes = cx.shared.broker.settings().borrow().is_enabled(Behaviour::BridgePassthrough);
+    let demands = Demands { path: false, ten_attributes: !passes };
+    let mut entry = build(message, service, how, pointer.clone(), demands)?;
     if entry.lacks_path
         && cx.definition.hops > 0
         && cx.meter.history.may_be_looping(message, &entry)
     {
-        entry = build(message, service, how, pointer, true)?;
+        entry = build(message, service, how, pointer, Demands { path: true, ..demands })?;
     }
     if let Some(head) = message.aws_head()
         && let Some(id) = head.text(Field::DeduplicationId)
         && entry.message_deduplication_id.as_deref() == Some(id)
-        && !cx.meter.history.may_use_id(id, head.fixed.sent_ms, cx.env().now_ms())
+        && how.deduplication_id.is_none()
+        && !(passes && cx.meter.history.may_use_id(id, head.fixed.sent_ms, cx.env().now_ms()))
     {
         entry.message_deduplication_id = Some(own_id(message));
     }
@@ -101,12 +105,21 @@ fn deduplication_id(message: &Message, how: &Sending) -> String {
     id.filter(|id| !id.is_empty()).map_or_else(|| own_id(message), |id| legal_id(&id))
 }
 
+/// What an entry must have beyond the bridge's definition.
+#[derive(Clone, Copy, Default)]
+struct Demands {
+    /// The mark for loop detection.
+    path: bool,
+    /// At most ten attributes, also if an SNS client has published more.
+    ten_attributes: bool,
+}
+
 fn build<'m>(
     message: &'m Message,
     service: &Service,
     how: &Sending,
     pointer: Option<String>,
-    needs_path: bool,
+    demands: Demands,
 ) -> Result<Entry<'m>, String> {
     let Content { mut body, mut candidates, subject, trace_header, is_structure } =
         Content::of(message, service, how);
@@ -119,7 +132,9 @@ fn build<'m>(
         body = pointer.into();
     }
     let bytes_max = how.message_bytes_max.map_or(usize::MAX, |max| max as usize);
-    let room = Room { service, how, bytes: bytes_max.saturating_sub(body.len()), needs_path };
+    let bytes = bytes_max.saturating_sub(body.len());
+    let room = Room { service, how, bytes, needs_path: demands.path };
+    candidates.has_many &= !demands.ten_attributes;
     let Fitted { mut attributes, is_trimmed, lacks_path } = candidates.fit(&room)?;
     if message.aws_head().is_none() {
         attributes.iter_mut().for_each(|attribute| remove_label(attribute, service));

@@ -168,6 +168,9 @@ pub(super) fn explain(
         PublishRefusal::Full => {
             Failure::new(State::Full, format!("a queue for key '{key}' is full"))
         }
+        PublishRefusal::TooLarge => Failure::refused(format!(
+            "the message exceeds the MaximumMessageSize of a queue for key '{key}'"
+        )),
         PublishRefusal::NoExchange => Failure::refused(format!("there is no {exchange}")),
         PublishRefusal::InternalExchange => Failure::refused(format!("{exchange} is internal")),
         PublishRefusal::Forbidden => {
@@ -226,7 +229,9 @@ impl LocalDestination {
             if exception.refusal == PublishRefusal::NoExchange && !self.has_exchange {
                 failure.state = State::Unroutable;
             }
-            if self.has_queue && failure.state == State::Unroutable {
+            if exception.refusal == PublishRefusal::TooLarge {
+                *awaited[at] = Verdict::Rejected(failure.text.to_string());
+            } else if self.has_queue && failure.state == State::Unroutable {
                 // Opening the destination again declares the queue.
                 (*awaited[at], result) = (Verdict::Unsent, Err(failure));
             } else {

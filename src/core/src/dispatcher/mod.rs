@@ -173,6 +173,7 @@ impl Dispatcher {
     pub fn committed(&mut self, ledger: &Ledger) {
         self.turn.logs_attributes = has_attributes(ledger);
         self.turn.jms_dead_letters = has_jms_dead_letters(ledger);
+        self.turn.sqs_queue_settings = ledger.settings().is_enabled(Behaviour::SqsQueueSettings);
         self.turn.typed_selectors = ledger.settings().is_enabled(Behaviour::TypedSelectors);
         self.turn.virtual_topic_queues =
             ledger.settings().is_enabled(Behaviour::VirtualTopicQueues);

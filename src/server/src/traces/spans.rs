@@ -324,6 +324,7 @@ fn reason(refusal: PublishRefusal) -> &'static str {
     match refusal {
         PublishRefusal::Unroutable => "unroutable",
         PublishRefusal::Full => "queue_full",
+        PublishRefusal::TooLarge => "too_large",
         PublishRefusal::NoExchange => "no_exchange",
         PublishRefusal::InternalExchange => "internal_exchange",
         PublishRefusal::Forbidden => "forbidden",

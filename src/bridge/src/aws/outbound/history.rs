@@ -81,12 +81,19 @@ impl History {
 
     /// Whether a message can go with its sender's deduplication id. A sender may use an id again after
     /// five minutes, but a backlog brings both messages to AWS at once, which would drop the second.
+    ///
+    /// A message that has waited for that long never uses the id, so a long backlog is safe even if a
+    /// restart empties this history.
     pub(super) fn may_use_id(&self, id: &str, sent_ms: u64, now_ms: u64) -> bool {
+        let age_ms = now_ms.saturating_sub(sent_ms);
+        if age_ms >= DEDUPLICATION_MS {
+            return false;
+        }
         let (key, mut late) = (hash(&[id.as_bytes()]) as u64, self.late.lock());
         if late.get(key).is_some_and(|first_ms| first_ms.abs_diff(sent_ms) >= DEDUPLICATION_MS) {
             return false;
         }
-        now_ms.saturating_sub(sent_ms) <= LATE_MS || late.put(key, sent_ms)
+        age_ms <= LATE_MS || late.put(key, sent_ms)
     }
 }
 
@@ -142,10 +149,11 @@ mod tests {
 
     #[test]
     fn a_backlog_does_not_turn_a_reused_id_into_a_duplicate() {
-        let (history, now_ms) = (History::default(), 3_600_000);
-        assert!(history.may_use_id("id", 0, now_ms));
-        assert!(!history.may_use_id("id", DEDUPLICATION_MS, now_ms));
-        assert!(history.may_use_id("id", 0, now_ms), "a retry");
-        assert!(history.may_use_id("other", DEDUPLICATION_MS, now_ms));
+        let (history, minute) = (History::default(), 60_000);
+        assert!(history.may_use_id("id", 0, 4 * minute));
+        assert!(history.may_use_id("id", 0, 4 * minute + 1), "a retry");
+        assert!(!history.may_use_id("id", 6 * minute, 6 * minute));
+        assert!(history.may_use_id("other", 6 * minute, 6 * minute));
+        assert!(!History::default().may_use_id("id", 0, 5 * minute), "it has waited too long");
     }
 }

@@ -323,8 +323,17 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         let (mut at, end) = (record, record + len);
+        // SNS has checked its own copies, and what is repeated or promised was accepted before.
+        let is_new = routed.checks == Checks::All && routed.mark.is_none();
+        let bytes_max = self.body_bytes_max(id).filter(|_| is_new);
         while at < end {
-            at += match self.router().admit(id, batch, at, end - at, routed.checks) {
+            if bytes_max.is_some_and(|max| batch.records[at as usize].body.len > max) {
+                routed.refuse(batch, at, 1, PublishRefusal::TooLarge);
+                at += 1;
+                continue;
+            }
+            let len = if bytes_max.is_some() { 1 } else { end - at };
+            at += match self.router().admit(id, batch, at, len, routed.checks) {
                 Admission::Admitted { len, key } => {
                     self.place(id, batch, at, len, routed);
                     if let Some(key) = key {
@@ -348,6 +357,12 @@ impl Ingress<'_> {
                 Admission::NoQueue => return,
             };
         }
+    }
+
+    /// The largest body that a queue takes from publishers, if that is limited.
+    #[inline]
+    pub(super) fn body_bytes_max(&self, id: QueueId) -> Option<u32> {
+        self.queues.get(id)?.body_bytes_max().filter(|_| self.turn.sqs_queue_settings)
     }
 
     /// Dead-letters a message that a full queue refuses, if the queue is to do so.
@@ -374,7 +389,8 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         let Some(queue) = self.queues.get_mut(id) else { return };
-        let delay = queue.delay_ms().and_then(|ms| delay_lease(self.turn.clock.log, ms));
+        let delay_ms = queue.delay_ms().filter(|_| self.turn.sqs_queue_settings);
+        let delay = delay_ms.and_then(|ms| delay_lease(self.turn.clock.log, ms));
         let Some(placement) = queue.accept(batch, record, len) else {
             let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();
             let run = MessageRun { annotations, ..self.turn.new_run(batch, record, len) };

@@ -18,6 +18,12 @@ const ATTRIBUTES_BYTES: u64 = 256;
 /// The argument that [`attributes::DELIVERY_LIMIT`] stands for.
 const DELIVERY_LIMIT_ARGUMENT: &str = "x-delivery-limit";
 
+/// The attribute that limits the size of a message: bytes, as text.
+const MESSAGE_SIZE: &str = "MaximumMessageSize";
+
+/// SQS's default, and its highest value. Other protocols may exceed it.
+const MESSAGE_SIZE_DEFAULT: u32 = 1 << 20;
+
 /// Set by the broker on a queue that nobody needs any more, while its many bindings are removed: the next
 /// leader goes on with that.
 const DYING: &str = "amq.dying";
@@ -92,6 +98,12 @@ pub(crate) fn after_changes(mut set: Table, changes: Table) -> Table {
 }
 
 impl Queue {
+    /// The largest body that it takes from publishers, if that was limited.
+    #[inline]
+    pub(crate) fn body_bytes_max(&self) -> Option<u32> {
+        self.rare()?.body_bytes_max
+    }
+
     /// Lets attributes hold, but for [`Groups::Sticky`], which concerns its consumers.
     pub(super) fn set_attributes(&mut self, set: &Arc<Table>) {
         if set.is_empty() && self.attributes().is_none() {
@@ -101,6 +113,8 @@ impl Queue {
         let rare = self.rare_mut();
         rare.retention = number(set, attributes::RETENTION_MS).map(Retention::new);
         rare.delay_ms = delay_ms_of(set);
+        let size = set.get(MESSAGE_SIZE).and_then(Value::as_str).and_then(|text| text.parse().ok());
+        rare.body_bytes_max = size.filter(|bytes| *bytes < MESSAGE_SIZE_DEFAULT);
         rare.attributes = Some(Arc::clone(set));
         let policies = self.policies().clone();
         self.set_policies(policies);

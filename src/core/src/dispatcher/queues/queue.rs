@@ -160,6 +160,8 @@ pub(crate) struct RareState {
     pub(crate) retention: Option<Retention>,
     /// If a delivery delay was set, in milliseconds.
     pub(super) delay_ms: Option<u32>,
+    /// If the size of its messages' bodies is limited.
+    pub(super) body_bytes_max: Option<u32>,
 }
 
 impl Queue {

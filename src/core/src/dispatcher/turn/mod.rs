@@ -39,6 +39,8 @@ pub(crate) struct Turn {
     pub(crate) logs_attributes: bool,
     /// Whether [`Behaviour::JmsDeadLetters`] is enabled.
     pub(crate) jms_dead_letters: bool,
+    /// Whether [`Behaviour::SqsQueueSettings`] is enabled.
+    pub(crate) sqs_queue_settings: bool,
     /// Whether [`Behaviour::TypedSelectors`] is enabled.
     pub(crate) typed_selectors: bool,
     /// Whether [`Behaviour::VirtualTopicQueues`] is enabled.
@@ -63,6 +65,7 @@ impl Turn {
             proposals: Proposals::default(),
             logs_attributes: has_attributes(ledger),
             jms_dead_letters: has_jms_dead_letters(ledger),
+            sqs_queue_settings: ledger.settings().is_enabled(Behaviour::SqsQueueSettings),
             typed_selectors: ledger.settings().is_enabled(Behaviour::TypedSelectors),
             virtual_topic_queues: ledger.settings().is_enabled(Behaviour::VirtualTopicQueues),
             routings: options.salt(ledger.term()).0,

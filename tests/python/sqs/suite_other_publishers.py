@@ -1,0 +1,57 @@
+"""A queue's delay and size limit, for the publishers of other protocols."""
+
+import pika
+import pytest
+
+from broker import Broker
+from test_mqtt import api
+from wire import connect
+
+DURABLE = pika.BasicProperties(delivery_mode=2)
+
+
+@pytest.fixture
+def channel(broker):
+    with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection:
+        yield connection.channel()
+
+
+def counts(sqs, url):
+    found = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])["Attributes"]
+    return [int(found[f"ApproximateNumberOfMessages{kind}"]) for kind in ("", "Delayed")]
+
+
+def test_a_larger_body_is_refused(sqs, name, channel):
+    url = sqs.create_queue(QueueName=name, Attributes={"MaximumMessageSize": "1024"})["QueueUrl"]
+    channel.confirm_delivery()
+    channel.basic_publish("", name, b"x" * 1024, DURABLE)
+    with pytest.raises(pika.exceptions.NackError):
+        channel.basic_publish("", name, b"x" * 1025, DURABLE)
+    assert counts(sqs, url) == [1, 0]
+    sqs.set_queue_attributes(QueueUrl=url, Attributes={"MaximumMessageSize": "1048576"})
+    channel.basic_publish("", name, b"x" * (2 << 20), DURABLE)
+    assert counts(sqs, url) == [2, 0]
+
+
+def test_a_transaction_with_a_larger_body_fails(sqs, name, channel):
+    sqs.create_queue(QueueName=name, Attributes={"MaximumMessageSize": "1024"})
+    channel.tx_select()
+    channel.basic_publish("", name, b"x" * 1025, DURABLE)
+    with pytest.raises(pika.exceptions.ChannelClosedByBroker):
+        channel.tx_commit()
+
+
+def test_neither_applies_without_the_flag(tmp_path):
+    with (
+        Broker(tmp_path / "data") as broker,
+        pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp)) as connection,
+    ):
+        sqs, channel = connect(f"http://127.0.0.1:{broker.ports['aws']}"), connection.channel()
+        attributes = {"MaximumMessageSize": "1024", "DelaySeconds": "600"}
+        url = sqs.create_queue(QueueName="q", Attributes=attributes)["QueueUrl"]
+        channel.confirm_delivery()
+        channel.basic_publish("", "q", b"delayed", DURABLE)
+        assert counts(sqs, url) == [0, 1]
+        api(broker, "PUT", "behaviours/sqs-queue-settings", {"enabled": False})
+        channel.basic_publish("", "q", b"x" * 1025, DURABLE)
+        assert counts(sqs, url) == [1, 1]
