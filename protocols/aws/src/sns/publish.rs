@@ -207,9 +207,9 @@ fn refusal(why: PublishRefusal) -> Error {
             Code::THROTTLED,
             "A queue that is bound to this topic is full; the other subscribers got the message.",
         ),
-        PublishRefusal::TooLarge => invalid(
-            "Message too long for a queue that is bound to this topic; the other subscribers got it.",
-        ),
+        PublishRefusal::TooLarge => {
+            invalid("Message too long for a queue that is bound to this topic.")
+        }
         _ => Error::new(Code::AUTHORIZATION_ERROR, "Publishing to the topic is not allowed."),
     }
 }

@@ -120,7 +120,8 @@ pub(super) fn reason_of(error: &CommandError) -> ReasonCode {
 
 fn reason_of_refusal(refusal: PublishRefusal) -> ReasonCode {
     match refusal {
-        PublishRefusal::Full | PublishRefusal::TooLarge => ReasonCode::QUOTA_EXCEEDED,
+        PublishRefusal::Full => ReasonCode::QUOTA_EXCEEDED,
+        PublishRefusal::TooLarge => ReasonCode::PACKET_TOO_LARGE,
         PublishRefusal::Unroutable => ReasonCode::NO_MATCHING_SUBSCRIBERS,
         PublishRefusal::Forbidden => ReasonCode::NOT_AUTHORIZED,
         PublishRefusal::NoExchange | PublishRefusal::InternalExchange => {
@@ -360,11 +361,18 @@ impl MqttSession {
     /// that was not taken must not be acknowledged: the connection ends instead
     /// [MQTT-3.3.5-2 of 3.1.1].
     pub(super) fn acknowledge(&mut self, kind: AckKind, packet_id: u16, reason: ReasonCode) {
+        let is_too_large = reason == ReasonCode::PACKET_TOO_LARGE;
         if self.version() != Version::V5 && reason.is_error() {
+            let why = match is_too_large {
+                true => "a message exceeds a queue's MaximumMessageSize",
+                false => "a message was refused",
+            };
             self.end();
-            self.note_close_reason(reason, Some("a message was refused"));
+            self.note_close_reason(reason, Some(why));
             return;
         }
+        // An acknowledgement must not have that code.
+        let reason = if is_too_large { ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR } else { reason };
         let ack = Ack { reason, ..Ack::success(packet_id) };
         // Without properties it is never too long.
         let _ = ack.write(kind, self.version(), self.outbox.buf());

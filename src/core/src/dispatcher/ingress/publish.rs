@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use isthmus_model::{
     Annotations, Batch, DeathReason, DiscardReason, Overflow, PublishException, PublishRefusal,
-    QueueId, RecordFlags, Sequence, SessionId,
+    QueueId, Record, RecordFlags, Sequence, SessionId,
 };
 
 use super::Ingress;
@@ -197,7 +197,7 @@ impl Ingress<'_> {
                 self.topology_editor().declare_holding_queue_of_vhost(vhost);
             }
             let mut queues = self.routing.take_buffer();
-            let route = self.router().route(vhost, batch, first, &mut queues);
+            let mut route = self.router().route(vhost, batch, first, &mut queues);
             if route.refusal == Some(PublishRefusal::Unroutable)
                 && let Some((ledger, session)) = sender
                 && (self.recreate_for(ledger, session, vhost, batch, record)
@@ -211,6 +211,9 @@ impl Ingress<'_> {
                 self.routing.return_buffer(queues);
                 continue;
             }
+            if routed.checks == Checks::All {
+                self.limit_size(&mut route, &records[first..], &queues);
+            }
             if let Some(skipped) = skipped {
                 queues.retain(|queue| !skipped.contains(queue));
             }
@@ -221,6 +224,7 @@ impl Ingress<'_> {
                 self.stats.count_routed(vhost, exchange, len as u64, queues.len() as u64);
             }
             if (route.filtered_out > 0 || !route.marks.is_empty())
+                && route.refusal != Some(PublishRefusal::TooLarge)
                 && let Some((ledger, _)) = sender
             {
                 let topic = (vhost, batch.routing_key(record));
@@ -323,17 +327,8 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         let (mut at, end) = (record, record + len);
-        // SNS has checked its own copies, and what is repeated or promised was accepted before.
-        let is_new = routed.checks == Checks::All && routed.mark.is_none();
-        let bytes_max = self.body_bytes_max(id).filter(|_| is_new);
         while at < end {
-            if bytes_max.is_some_and(|max| batch.records[at as usize].body.len > max) {
-                routed.refuse(batch, at, 1, PublishRefusal::TooLarge);
-                at += 1;
-                continue;
-            }
-            let len = if bytes_max.is_some() { 1 } else { end - at };
-            at += match self.router().admit(id, batch, at, len, routed.checks) {
+            at += match self.router().admit(id, batch, at, end - at, routed.checks) {
                 Admission::Admitted { len, key } => {
                     self.place(id, batch, at, len, routed);
                     if let Some(key) = key {
@@ -359,10 +354,22 @@ impl Ingress<'_> {
         }
     }
 
-    /// The largest body that a queue takes from publishers, if that is limited.
+    /// Refuses a message for all of `queues` if it is too large for one: a client that sends it again
+    /// would otherwise duplicate it in the others. Shortens `route` to the messages that fare alike.
     #[inline]
-    pub(super) fn body_bytes_max(&self, id: QueueId) -> Option<u32> {
-        self.queues.get(id)?.body_bytes_max().filter(|_| self.turn.sqs_queue_settings)
+    pub(super) fn limit_size(&self, route: &mut Route, records: &[Record], queues: &[QueueId]) {
+        if !self.turn.sqs_queue_settings || route.refusal.is_some() {
+            return;
+        }
+        let limit = |id: &QueueId| {
+            // SNS has its own limit for the copies of subscriptions.
+            self.queues.get(*id)?.body_bytes_max().filter(|_| route.marks.of(*id).is_none())
+        };
+        let Some(max) = queues.iter().filter_map(limit).min() else { return };
+        let is_too_large = records[0].body.len > max;
+        let alike = records[..route.len].iter().take_while(|r| (r.body.len > max) == is_too_large);
+        route.len = alike.count();
+        route.refusal = is_too_large.then_some(PublishRefusal::TooLarge);
     }
 
     /// Dead-letters a message that a full queue refuses, if the queue is to do so.

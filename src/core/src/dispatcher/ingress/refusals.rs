@@ -110,12 +110,13 @@ impl Ingress<'_> {
         let mut first = 0;
         while first < batch.records.len() {
             routes.clear();
-            let route = self.router().route(vhost, batch, first, &mut routes);
+            let mut route = self.router().route(vhost, batch, first, &mut routes);
             if route.refusal == Some(PublishRefusal::Unroutable)
                 && self.recreate_for(ledger, session, vhost, batch, &batch.records[first])
             {
                 continue;
             }
+            self.limit_size(&mut route, &batch.records[first..], &routes);
             let len = route.len;
             let refuse = |record: usize, refusal| PublishException {
                 batch: Arc::clone(batch),
@@ -128,17 +129,11 @@ impl Ingress<'_> {
                 None if route.is_duplicate => {}
                 None => {
                     let is_for = |id: &QueueId| skipped.is_none_or(|queues| !queues.contains(id));
-                    let unmarked =
-                        routes.iter().filter(|id| is_for(id) && route.marks.of(**id).is_none());
-                    let bytes_max = unmarked.filter_map(|id| self.body_bytes_max(*id)).min();
                     routes.retain(|id| self.may_refuse(*id) && is_for(id));
-                    for record in first..first + len {
-                        if bytes_max.is_some_and(|max| batch.records[record].body.len > max) {
-                            refused.push(refuse(record, PublishRefusal::TooLarge));
-                        } else if !self.have_room_for(&routes, batch, record as u32, taken) {
-                            refused.push(refuse(record, PublishRefusal::Full));
-                        }
-                    }
+                    let full = (first..first + len).filter(|record| {
+                        !self.have_room_for(&routes, batch, *record as u32, taken)
+                    });
+                    refused.extend(full.map(|record| refuse(record, PublishRefusal::Full)));
                 }
             }
             first += len;
