@@ -202,7 +202,7 @@ mod tests {
         }
         for (query, expected) in [
             ("Action=Publish&Version=2012-11-05", "is not valid for this endpoint."),
-            ("Action=GetSMSAttributes", "is not valid for this endpoint."),
+            ("Action=PutDataProtectionPolicy", "is not valid for this endpoint."),
             ("Action=PutDataProtectionPolicy&Version=2010-03-31", "no data protection policies"),
             ("Action=AssumeRole&Version=2010-03-31", "is not valid for SNS."),
         ] {
