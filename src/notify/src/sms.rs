@@ -16,6 +16,8 @@ use crate::{ATTEMPT_TIMEOUT, RESPONSE_BYTES_MAX, Undelivered};
 
 const CHARACTERS_MAX: usize = 1_600;
 
+const EXCERPT_BYTES: usize = 200;
+
 /// The message attribute with the sender's name.
 pub const SENDER_ID: &str = "AWS.SNS.SMS.SenderID";
 /// The message attribute that is `Promotional` or `Transactional`.
@@ -172,6 +174,27 @@ pub struct Gateway<'g> {
     pub headers: &'g BTreeMap<String, String>,
 }
 
+/// Reads the URL of a gateway.
+///
+/// # Errors
+/// How to write it. The text does not quote the URL, which may have a password.
+pub fn gateway_url(text: &str) -> Result<Uri, &'static str> {
+    let is_valid = |url: &Uri| {
+        let address = url.authority().and_then(|all| all.as_str().rsplit('@').next());
+        let has_valid_port = url.port_u16().is_some() || address == url.host();
+        matches!(url.scheme_str(), Some("http" | "https")) && has_valid_port
+    };
+    let advice =
+        "write it like https://HOST/PATH, and percent-encode '/', '?' and '#' in a password";
+    text.parse().ok().filter(is_valid).ok_or(advice)
+}
+
+/// The start of a gateway's response, for the log. Digits are hidden, since it may quote the number.
+fn excerpt(body: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&body[..body.len().min(EXCERPT_BYTES)]);
+    text.replace(|c: char| c.is_ascii_digit(), "#")
+}
+
 struct HttpGateway {
     client: HttpClient,
     url: Uri,
@@ -194,9 +217,7 @@ impl SmsProvider {
     /// # Errors
     /// What is wrong with the settings.
     pub fn gateway(connector: Connector, gateway: &Gateway<'_>) -> Result<SmsProvider, String> {
-        let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https"));
-        let url = gateway.url.parse().ok().filter(is_http);
-        let url = url.ok_or("write the gateway like https://HOST/PATH")?;
+        let url = gateway_url(gateway.url)?;
         let template: Value = match gateway.body.is_empty() {
             true => PLACEHOLDERS.iter().map(|name| (*name, format!("${name}"))).collect(),
             false => Value::Object(gateway.body.clone()),
@@ -264,7 +285,12 @@ impl HttpGateway {
         let mut request = request.body(Bytes::from(body))?;
         request.headers_mut().extend(self.headers.clone());
         add_default_headers(&mut request);
-        let status = self.client.send(request, ATTEMPT_TIMEOUT).await?.status();
+        let response = self.client.send(request, ATTEMPT_TIMEOUT).await?;
+        let status = response.status();
+        if !status.is_success() {
+            // Not in the error, which users without a grant see: it may quote the message.
+            tracing::debug!(%status, response = excerpt(response.body()), "SMS gateway error");
+        }
         let why = answered("the SMS gateway", status, None);
         match status {
             _ if status.is_success() => Ok(()),

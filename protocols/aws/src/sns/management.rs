@@ -5,7 +5,6 @@ use std::sync::Arc;
 use isthmus_broker::{Author, User};
 use isthmus_filter_policy::{Document, FilterPolicy, Scope};
 use isthmus_model::CommandError;
-use isthmus_notify::masked;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -148,7 +147,7 @@ async fn execute(
                 endpoint = queue_arn_prefix(actor, &*existing?) + &endpoint;
             }
             let made = actor.subscribe(name, protocol, &endpoint, &texts(attributes)).await?;
-            return Ok(show(actor.shared, &made));
+            return Ok(show(actor, &made));
         }
         Operation::Change { attributes } => {
             actor.set_subscription_attributes(name, id, &texts(attributes)).await?;
@@ -220,15 +219,15 @@ async fn subscriptions(actor: &Actor<'_>, topic: &Topic) -> Result<Vec<Arc<Subsc
     Ok(first)
 }
 
-fn show(shared: &Shared, subscription: &Subscription) -> Value {
+fn show(actor: &Actor<'_>, subscription: &Subscription) -> Value {
     let subscriber = stored_subscriber(&subscription.subscriber).ok();
     let status = subscription.status.lock();
     json!({
         "id": subscription.id(),
         "arn": subscription.arn,
         "protocol": subscription.protocol.name(),
-        "endpoint": masked(&subscription.endpoint),
-        "queue": routing::local_queue(shared, subscription),
+        "endpoint": actor.shown_endpoint(subscription),
+        "queue": routing::local_queue(actor.shared, subscription),
         "state": if subscription.state.is_active() { "confirmed" } else { subscription.state.name() },
         "user": subscriber.as_ref().map(|subscriber| subscriber.user()),
         "attributes": subscription.attributes,
@@ -246,7 +245,7 @@ async fn get(actor: &Actor<'_>, topic: &Topic) -> Result<Value, Error> {
     let client = super::service_client(&actor.shared.broker, &actor.vhost).await?;
     let mut rows = Vec::new();
     for subscription in &all {
-        let mut row = show(actor.shared, subscription);
+        let mut row = show(actor, subscription);
         let described = client.describe_queue(&subscription.outbox()).await.ok();
         row["waiting"] = described.map(|queue| queue.ready + queue.taken + queue.delayed).into();
         rows.push(row);
@@ -279,8 +278,9 @@ async fn test(actor: &Actor<'_>, topic: &Topic, test: Test) -> Result<Value, Err
             false => Some("the subscription is not confirmed".to_owned()),
         };
         let (id, matches) = (one.id(), reason.is_none());
-        let endpoint = routing::local_queue(actor.shared, &one).unwrap_or(&one.endpoint);
-        Ok(json!({ "id": id, "endpoint": masked(endpoint), "matches": matches, "reason": reason }))
+        let endpoint = routing::local_queue(actor.shared, &one)
+            .map_or_else(|| actor.shown_endpoint(&one), Into::into);
+        Ok(json!({ "id": id, "endpoint": endpoint, "matches": matches, "reason": reason }))
     };
     subscriptions(actor, topic).await?.into_iter().map(verdict).collect()
 }

@@ -10,7 +10,7 @@ use isthmus_iam::TagChange;
 use isthmus_model::{SettingKey, SettingKind};
 use serde_json::json;
 
-use isthmus_notify::{has_login, masked};
+use isthmus_notify::has_login;
 
 use super::actor::{Actor, Need, stored_subscriber};
 use super::attributes::{Attributes, among_attributes, flag};
@@ -173,8 +173,8 @@ async fn manage(
             let (topic, subscription) = actor.shared.sns.catalog().subscription(&key)?;
             let mut shown = subscription.shown(&topic);
             // Amazon returns the password here, and Terraform compares it with its own.
-            if has_login(&subscription.endpoint) && !actor.may_see_login(&subscription).await {
-                shown.insert("Endpoint".to_owned(), masked(&subscription.endpoint).into_owned());
+            if !(has_login(&subscription.endpoint) && actor.may_see_login(&subscription).await) {
+                shown.insert("Endpoint".to_owned(), actor.shown_endpoint(&subscription).into());
             }
             if let Ok(subscriber) = stored_subscriber(&subscription.subscriber)
                 && let Some(arn) = subscriber.principal_arn(actor.shared).await
@@ -392,7 +392,7 @@ async fn list_subscriptions(
         out.text("SubscriptionArn", arn);
         out.text("Owner", &actor.account);
         out.text("Protocol", one.protocol.name());
-        out.text("Endpoint", &masked(&one.endpoint));
+        out.text("Endpoint", &actor.shown_endpoint(&one));
         out.text("TopicArn", one.topic_arn());
     });
     Ok(())

@@ -394,7 +394,15 @@ fn openwire_keys() -> Vec<Key> {
 fn outgoing_keys() -> Vec<Key> {
     vec![
         plain("outgoing.proxy", |c| &mut c.outgoing.settings.proxy),
-        plain("outgoing.no_proxy", |c| &mut c.outgoing.settings.no_proxy),
+        checked(
+            "outgoing.no_proxy",
+            |c| &mut c.outgoing.settings.no_proxy,
+            |all| {
+                sns::networks(&Vec::from_iter(
+                    all.iter().filter(|entry| entry.contains('/')).cloned(),
+                ))
+            },
+        ),
         plain("outgoing.web_hook_proxy", |c| &mut c.outgoing.settings.web_hook_proxy),
         plain("outgoing.ca_file", |c| &mut c.outgoing.settings.ca_file),
     ]
@@ -406,13 +414,17 @@ fn mobile_keys() -> Vec<Key> {
     };
     vec![
         plain("aws.sns.capture", |c| &mut c.aws.sns.mobile.capture),
-        plain("aws.sns.grants", |c| &mut c.aws.sns.mobile.grants),
+        checked("aws.sns.grants", |c| &mut c.aws.sns.mobile.grants, super::aws::mobile::grants),
         ranged(
             "aws.sns.sms.messages_per_minute",
             |c| &mut c.aws.sns.mobile.sms_per_minute,
             1..=1_000_000,
         ),
-        plain("aws.sns.sms.gateway", |c| &mut c.aws.sns.mobile.sms_gateway),
+        checked(
+            "aws.sns.sms.gateway",
+            |c| &mut c.aws.sns.mobile.sms_gateway,
+            super::aws::mobile::gateway,
+        ),
         plain("aws.sns.sms.format", |c| &mut c.aws.sns.mobile.sms_format),
         plain("aws.sns.sms.body", |c| &mut c.aws.sns.mobile.sms_body),
         plain("aws.sns.sms.headers", |c| &mut c.aws.sns.mobile.sms_headers),

@@ -197,6 +197,8 @@ pub(super) fn sms(broker: &Broker, args: &MobileArgs<SmsCommand>) -> Result<(), 
         Some(command @ (SmsCommand::OptOut { number } | SmsCommand::OptIn { number })) => {
             let opted_out = matches!(command, SmsCommand::OptOut { .. });
             broker.post(&opt_outs, &json!({ "phone_number": number, "opted_out": opted_out }))?;
+            let stored = isthmus_aws::notify::sms::PhoneNumber::parse(number);
+            let number = stored.as_ref().map_or(&**number, |stored| stored.reveal());
             say(&format!("{number} is opted {}", if opted_out { "out" } else { "in" }));
         }
     }

@@ -1,5 +1,7 @@
 """SMS through a mock of an HTTP gateway, and through another broker in the role of Amazon SNS."""
 
+import json
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import parse_qsl
@@ -7,7 +9,7 @@ from urllib.parse import parse_qsl
 import pytest
 from botocore.client import BaseClient
 
-from broker import Broker, DidNotStart
+from broker import Broker, DidNotStart, binary
 from helpers import eventually
 from iam import allow, make_user, restrict
 from test_mqtt import api
@@ -142,10 +144,14 @@ def test_a_publisher_needs_a_grant_unless_the_topic_is_open(
     sender: Broker, gateway: Providers
 ) -> None:
     granted, plain = make_user(sender, "us-alerts").sns, make_user(sender, "other").sns
-    closed, opened = Topic(granted, DisplayName="Ops"), Topic(granted, "open-alerts")
+    closed, opened = Topic(granted, DisplayName="Operations team"), Topic(granted, "open-alerts")
     dead = Queue(sns_and_sqs(sender)[1])
     arn = closed.subscribe(NUMBER, "sms", RedrivePolicy=dead.as_redrive)
     assert closed.subscribe("1-555-555-0123", "sms") == arn
+    for user, is_shown in [(granted, True), (plain, False)]:
+        [listed] = user.list_subscriptions_by_topic(TopicArn=closed.arn)["Subscriptions"]
+        read = user.get_subscription_attributes(SubscriptionArn=arn)["Attributes"]
+        assert listed["Endpoint"] == read["Endpoint"] == (NUMBER if is_shown else "+15***23")
     opened.subscribe(NUMBER, "sms")
     plain.publish(TopicArn=closed.arn, Message="no grant")
     for topic in [closed, opened]:
@@ -154,7 +160,7 @@ def test_a_publisher_needs_a_grant_unless_the_topic_is_open(
     assert sorted(dead.messages(2)) == ["by AMQP", "no grant"]
     assert gateway.next().json["text"] == "by AMQP"
     granted.publish(TopicArn=closed.arn, **structure(default="long", sms="short"))
-    assert gateway.next().json["text"] == "Ops> short"
+    assert gateway.next().json["text"] == "Operations> short"
 
 
 def test_a_form_with_a_login_and_the_rate_limit(tmp_path: Path, gateway: Providers) -> None:
@@ -204,3 +210,22 @@ def test_through_sns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         [got] = api(amazon, "GET", "sns/%2F/captured")[1]["items"]
         assert (got["to"], got["text"]) == (NUMBER, "a+b &c")
         assert got["attributes"] == {"AWS.SNS.SMS.MaxPrice": "0.5"}
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "advice"),
+    [
+        ("grants", '[{users = ["a"], vhosts = ["/"], sms = ["+49.*"]}]', "matches nothing"),
+        ("grants", '[{users = ["a"], vhosts = ["/"], push = ["FCM/shop"]}]', "matches nothing"),
+        ("sms.gateway", "http://account:se/cret@127.0.0.1/sms", "percent-encode"),
+    ],
+)
+def test_settings_that_cannot_work_are_refused(
+    tmp_path: Path, key: str, value: str, advice: str
+) -> None:
+    (tmp_path / "isthmus.toml").write_text(
+        f"aws.sns.{key} = {value if key == 'grants' else json.dumps(value)}"
+    )
+    command = [binary(), "check", tmp_path / "isthmus.toml"]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 1 and advice in result.stderr and "cret" not in result.stderr

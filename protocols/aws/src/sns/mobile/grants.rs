@@ -3,6 +3,7 @@
 //! They cost money and reach people, so no permission pattern gives that right: `.*` is too common.
 
 use isthmus_broker::User;
+use isthmus_notify::push::Platform;
 use isthmus_notify::sms::PhoneNumber;
 use serde::Deserialize;
 
@@ -29,6 +30,31 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// # Errors
+    /// The first entry that can match nothing.
+    pub fn check(&self) -> Result<(), String> {
+        let wrong = |all: &[String], key: &str, example: &str, is_valid: fn(&str, bool) -> bool| {
+            let is_wrong = |entry: &&String| {
+                let start = entry.strip_suffix('*');
+                *entry != "*" && !is_valid(start.unwrap_or(entry), start.is_some())
+            };
+            let entry = all.iter().find(is_wrong)?;
+            Some(format!("{key}: `{entry}` matches nothing; write it like {example}"))
+        };
+        let is_number = |text: &str, _| {
+            text.strip_prefix('+').is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_digit()))
+        };
+        let is_application = |text: &str, is_prefix: bool| match text.split_once('/') {
+            Some((platform, _)) => Platform::from_name(platform).is_some(),
+            None => is_prefix && Platform::NAMES.iter().any(|name| name.starts_with(text)),
+        };
+        let is_topic = |text: &str, _| !text.contains([':', '^', '$', '*']);
+        let problem = wrong(&self.sms, "sms", "\"+15555550123\" or \"+49*\"", is_number)
+            .or_else(|| wrong(&self.push, "push", "\"GCM/shop\" or \"APNS/*\"", is_application))
+            .or_else(|| wrong(&self.open_topics, "open_topics", "\"alerts\"", is_topic));
+        problem.map_or(Ok(()), Err)
+    }
+
     fn covers(&self, reach: Reach<'_>) -> bool {
         match reach {
             Reach::Phone(number) => is_among(&self.sms, number.reveal()),

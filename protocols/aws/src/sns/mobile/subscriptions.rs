@@ -1,16 +1,17 @@
 //! Subscriptions with the protocols `sms` and `application`.
 
+use std::borrow::Cow;
 use std::net::Ipv4Addr;
 
 use isthmus_broker::Peer;
 use isthmus_model::{Delivery, SettingKey, SettingKind, Table};
-use isthmus_notify::Failure;
 use isthmus_notify::push::Provider;
 use isthmus_notify::sms::PhoneNumber;
+use isthmus_notify::{Failure, masked};
 
 use super::application::{Application, PlatformArn};
 use super::device::Device;
-use super::grants::Rights;
+use super::grants::{Reach, Rights};
 use super::rate::Pace;
 use super::sending::{Attempt, Miss};
 use super::{MobileOptions, Recipient, require_format_4, settings};
@@ -21,6 +22,9 @@ use crate::sns::actor::{Actor, stored_subscriber};
 use crate::sns::subscription::{Protocol, Subscription};
 use crate::sns::topic::Topic;
 use crate::sns::{EXCHANGE, invalid};
+
+/// How much of a display name an SMS has, as at AWS.
+const PREFIX_CHARACTERS: usize = 10;
 
 fn recipient(protocol: Protocol, endpoint: &str) -> Result<Recipient, Error> {
     if protocol == Protocol::Application {
@@ -131,6 +135,23 @@ fn authorize(shared: &Shared, of: &Subscription, run: &Delivery) -> Result<Recip
     Ok(to)
 }
 
+/// The part of a topic's display name that an SMS begins with. Setting it needs no grant.
+fn prefix(name: &str) -> &str {
+    name.char_indices().nth(PREFIX_CHARACTERS).map_or(name, |(end, _)| &name[..end])
+}
+
+impl Actor<'_> {
+    /// A subscription's endpoint without its password, and its phone number only for those who may
+    /// manage that number.
+    pub(in crate::sns) fn shown_endpoint<'s>(&self, of: &'s Subscription) -> Cow<'s, str> {
+        let number = PhoneNumber::parse(&of.endpoint).filter(|_| of.protocol == Protocol::Sms);
+        match number.filter(|number| self.rights().may_manage(Reach::Phone(number)).is_err()) {
+            Some(number) => number.to_string().into(),
+            None => masked(&of.endpoint),
+        }
+    }
+}
+
 /// Tries a message from the outbox of a subscription once.
 pub(in crate::sns) async fn notify(
     shared: &Shared,
@@ -140,6 +161,6 @@ pub(in crate::sns) async fn notify(
     pace: &Pace,
 ) -> Result<(), Miss> {
     let to = authorize(shared, subscription, run).map_err(Failure::from)?;
-    let (vhost, display_name) = (&subscription.key.vhost, topic.get("DisplayName"));
+    let (vhost, display_name) = (&subscription.key.vhost, topic.get("DisplayName").map(prefix));
     Attempt { shared, vhost, run, display_name, pace: Some(pace) }.send(&to).await
 }

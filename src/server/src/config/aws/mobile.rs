@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use isthmus_aws::Grant;
 use isthmus_aws::notify::push::{Provider, PushUrls};
+use isthmus_aws::notify::sms::gateway_url;
 use isthmus_ldap::Secret;
 use serde_json::{Map, Value};
 
@@ -77,6 +78,17 @@ impl Setting for Providers {
             Provider::from_name(name).ok_or_else(|| format!("`{name}` is not fcm, apns or adm"))
         };
         Vec::<String>::read(value)?.iter().map(provider).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+pub(crate) fn grants(all: &Structured<Vec<Grant>>) -> Result<(), String> {
+    all.0.iter().try_for_each(Grant::check)
+}
+
+pub(crate) fn gateway(url: &Password) -> Result<(), String> {
+    match url.0.reveal() {
+        "" => Ok(()),
+        url => gateway_url(url).map(drop).map_err(str::to_owned),
     }
 }
 
