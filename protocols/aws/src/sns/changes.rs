@@ -399,7 +399,10 @@ impl Actor<'_> {
             Protocol::Sqs => self.check_queue(topic, endpoint).await,
             Protocol::Lambda => {
                 let (mut access, vhost) = (self.access().await?, &topic.key.vhost);
-                super::functions::resolve(self.shared, &mut *access, vhost, endpoint, false)
+                // Programs subscribe again at each start.
+                let is_stored =
+                    self.shared.sns.catalog().of_endpoint(topic, protocol, endpoint).is_some();
+                super::functions::resolve(self.shared, &mut *access, vhost, endpoint, is_stored)
                     .await
                     .map(drop)
             }
