@@ -156,7 +156,7 @@ def test_failures_are_reported_and_lose_no_count(recorder: Recorder, tmp_path: P
         assert "403 Forbidden (AccessDenied)" in export_finding(site)["reason"]
         recorder.refuses = False
         until(lambda: "CloudWatch export has recovered" in site.log())
-        assert site.log().count("CloudWatch export is failing") == 1
+        assert site.log().count("queue metrics are missing in CloudWatch") == 1
         assert recorder.values("member.1.Value")[0] == "4"
 
 

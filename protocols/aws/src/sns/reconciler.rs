@@ -313,7 +313,7 @@ impl<'t> Term<'t> {
                 return Err(CommandError::NotLeader);
             }
             if !has_failed {
-                tracing::warn!(%key, reason = &*error.message, "SNS routing failed; retrying");
+                tracing::warn!(%key, reason = &*error.message, "cannot update the routing of an SNS subscription or topic; retrying every second");
             }
             self.failed.insert(key.clone(), error);
         }

@@ -163,7 +163,10 @@ fn advance(queues: &mut [Queue], points: &[Point], factor: f64) {
 fn report(slot: &Mutex<Option<String>>, problem: Option<String>) {
     let mut slot = slot.lock();
     match (&*slot, &problem) {
-        (None, Some(problem)) => tracing::warn!(problem, "CloudWatch export is failing"),
+        (None, Some(problem)) => tracing::warn!(
+            problem,
+            "queue metrics are missing in CloudWatch; check [aws.cloudwatch]"
+        ),
         (Some(problem), None) => tracing::info!(problem, "CloudWatch export has recovered"),
         _ => {}
     }

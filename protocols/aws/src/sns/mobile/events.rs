@@ -99,7 +99,12 @@ pub(super) async fn report(
     if let Err(error) = publish(shared, application, topic, body.to_string()).await {
         shared.counts.discard(Discard::Rejected, 1);
         let (application, reason) = (&application.arn, &*error.message);
-        tracing::warn!(application, topic, reason, "dropped an event of a platform application");
+        tracing::warn!(
+            application,
+            topic,
+            reason,
+            "cannot publish an endpoint event to its topic; dropped the event"
+        );
     }
 }
 

@@ -200,7 +200,11 @@ impl Wirer<'_> {
         let mut status = subscription.status.lock();
         let blocked = blocked.map(|error| error.message.into_owned());
         if let Some(reason) = blocked.as_ref().filter(|_| blocked != status.blocked) {
-            tracing::warn!(subscription = subscription.arn, reason, "SNS subscription is blocked");
+            tracing::warn!(
+                subscription = subscription.arn,
+                reason,
+                "SNS subscription is blocked, and gets no messages until the cause is fixed"
+            );
         }
         status.blocked = blocked;
         status.lacks_outbox = wiring.queue.is_none();
