@@ -76,14 +76,36 @@ export function setText(element, text) {
 }
 
 /**
- * A label with its control.
+ * Like `fill`, but children that are unchanged stay, and with them focus and selection. Listeners are
+ * not compared, so they must depend only on what the child shows.
+ * @param {Element} element
+ * @param {...Child} children
+ */
+export function patch(element, ...children) {
+  const next = present(children).map((child) => child instanceof Node ? child : new Text(child))
+  const old = [...element.childNodes]
+  const kept = next.map((child, i) => old[i]?.isEqualNode(child) && !next.includes(old[i]) ? old[i] : child)
+  for (const child of old) if (!kept.includes(child)) child.remove()
+  kept.forEach((child, i) => {
+    if (element.childNodes[i] !== child) element.insertBefore(child, element.childNodes[i] ?? null)
+  })
+}
+
+let fields = 0
+
+/**
+ * A control with its label.
  * @param {string} label
  * @param {HTMLElement} control
  * @param {string} [hint]
+ * @param {HTMLElement} [suffix] beside the control, such as a unit
  */
-export function field(label, control, hint) {
-  return el('label', { class: 'field' }, el('span', {}, label), control,
-    hint && el('small', {}, hint))
+export function field(label, control, hint, suffix) {
+  control.id ||= `field-${fields += 1}`
+  if (hint) control.setAttribute('aria-describedby', `${control.id}-hint`)
+  return el('div', { class: 'field' }, el('label', { for: control.id }, label),
+    suffix ? el('div', { class: 'joined' }, control, suffix) : control,
+    hint && el('small', { id: `${control.id}-hint` }, hint))
 }
 
 /**

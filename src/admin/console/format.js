@@ -1,9 +1,11 @@
-// Figures as people read them.
+// Numbers, sizes and times as people read them.
 
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
+const tenths = new Intl.NumberFormat('en', { maximumFractionDigits: 1 })
+const hundredths = new Intl.NumberFormat('en', { maximumFractionDigits: 2 })
 const short = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 })
-const clock = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium' })
-const moment = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium' })
+const clock = new Intl.DateTimeFormat(undefined, { timeStyle: 'medium', hourCycle: 'h23' })
+const moment = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' })
 
 /** @param {number} n */
 export const count = (n) => whole.format(n)
@@ -17,7 +19,7 @@ export const count = (n) => whole.format(n)
 export const counted = (n, one, many = `${one}s`) => `${whole.format(n)} ${n === 1 ? one : many}`
 
 /** @param {number} n */
-export const rate = (n) => Math.abs(n) >= 100 ? whole.format(n) : short.format(n)
+export const rate = (n) => (Math.abs(n) >= 100 ? whole : Math.abs(n) >= 0.1 ? tenths : hundredths).format(n)
 
 /** @param {number} n */
 export function bytes(n) {
@@ -41,6 +43,9 @@ export function duration(seconds) {
   const rest = next ? Math.floor((seconds % length) / next[0]) : 0
   return `${Math.floor(seconds / length)} ${name}${rest && next ? ` ${rest} ${next[1]}` : ''}`
 }
+
+/** How long ago something happened. @param {number} ms */
+export const ago = (ms) => Date.now() - ms < 5_000 ? 'just now' : `${duration((Date.now() - ms) / 1_000)} ago`
 
 /** @param {number} ms */
 export const time = (ms) => clock.format(ms)

@@ -1,7 +1,7 @@
 // Figures over time, as the broker has kept them: by the second for 10 minutes, by the minute for a day.
 
 import { get } from './api.js'
-import { Series } from './chart.js'
+import { Series } from './ui/chart.js'
 
 /** Rates are measured over this time, or between neighbours that are further apart. */
 const RATE_MS = 5_000

@@ -29,66 +29,15 @@ const PAGE: &str = include_str!("../console/index.html");
 
 macro_rules! embedded {
     ($($path:literal),* $(,)?) => {
-        &[$(($path, include_bytes!(concat!("../console/", $path)).as_slice())),*]
+        &[$((
+            $path,
+            include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/console/", $path)).as_slice(),
+        )),*]
     };
 }
 
-/// What the page loads, by path.
-const FILES: &[(&str, &[u8])] = embedded![
-    "accesskeys.js",
-    "api.js",
-    "behaviours.js",
-    "binding.js",
-    "body.js",
-    "bridgeform.js",
-    "chart.js",
-    "console.css",
-    "dialog.js",
-    "dom.js",
-    "errands.js",
-    "flow.js",
-    "format.js",
-    "history.js",
-    "iam.js",
-    "icon.svg",
-    "jobs.js",
-    "keyring.js",
-    "list.js",
-    "login.js",
-    "main.js",
-    "maytest.js",
-    "message.js",
-    "messagelist.js",
-    "mqttclient.js",
-    "mqtttry.js",
-    "pages/access.js",
-    "pages/activity.js",
-    "pages/bridges.js",
-    "pages/cluster.js",
-    "pages/connect.js",
-    "pages/connections.js",
-    "pages/definitions.js",
-    "pages/messages.js",
-    "pages/mobile.js",
-    "pages/mqtt.js",
-    "pages/policies.js",
-    "pages/queue.js",
-    "pages/queues.js",
-    "pages/routing.js",
-    "pages/scheduled.js",
-    "pages/start.js",
-    "pages/topics.js",
-    "pages/transactions.js",
-    "policyform.js",
-    "poll.js",
-    "preview.js",
-    "publish.js",
-    "routetest.js",
-    "search.js",
-    "snippets.js",
-    "subscription.js",
-    "user.js",
-];
+/// What the page loads, by path; `build.rs` lists it.
+const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console_files.rs"));
 
 /// A hash of all files: any change gives every one of them a new URL.
 static HASH: LazyLock<String> = LazyLock::new(|| {
@@ -161,9 +110,6 @@ fn content_type(path: &str) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::path::Path as FilePath;
-
     use super::*;
 
     async fn answer(response: Response) -> (StatusCode, String, String) {
@@ -171,29 +117,6 @@ mod tests {
         let caching = response.headers()[header::CACHE_CONTROL].to_str().expect("text").to_owned();
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.expect("a body");
         (status, caching, String::from_utf8(body.to_vec()).expect("text"))
-    }
-
-    fn paths_below(directory: &FilePath, prefix: &str, paths: &mut Vec<String>) {
-        for entry in fs::read_dir(directory).expect("a directory") {
-            let entry = entry.expect("an entry");
-            let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
-            if entry.path().is_dir() {
-                paths_below(&entry.path(), &format!("{name}/"), paths);
-            } else {
-                paths.push(name);
-            }
-        }
-    }
-
-    #[test]
-    fn every_file_is_embedded() {
-        let mut paths = Vec::new();
-        let directory = FilePath::new(env!("CARGO_MANIFEST_DIR")).join("console");
-        paths_below(&directory, "", &mut paths);
-        paths.retain(|path| path != "index.html");
-        paths.sort();
-        let embedded: Vec<&str> = FILES.iter().map(|(path, _)| *path).collect();
-        assert_eq!(embedded, paths);
     }
 
     #[tokio::test]

@@ -1,11 +1,11 @@
 // Export and import of everything that was declared.
 
 import { get, path } from '../api.js'
-import { ask } from '../dialog.js'
 import { el, field, fill, select } from '../dom.js'
 import { counted } from '../format.js'
-import { table } from '../list.js'
-import { button } from '../user.js'
+import { button } from '../ui/button.js'
+import { ask } from '../ui/dialog.js'
+import { table } from '../ui/table.js'
 
 /**
  * What the broker left out of an import.
@@ -27,7 +27,7 @@ const SECTIONS = [['vhosts', 'virtual host', 'virtual hosts'], ['users', 'user',
   ['platform_endpoints', 'platform endpoint', 'platform endpoints'],
   ['sms', 'set of SMS settings', 'sets of SMS settings']]
 
-/** @returns {import('../main.js').Page} */
+/** @returns {import('../routes.js').Page} */
 export function definitions() {
   const scope = select({}, [['', 'The whole broker']])
   const error = el('p', { class: 'error', role: 'alert' })

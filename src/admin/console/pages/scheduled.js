@@ -1,13 +1,13 @@
 // Scheduled messages of JMS, STOMP and AMQP 1.0 clients.
 
 import { get, path } from '../api.js'
-import { ask } from '../dialog.js'
 import { el, field, fill, setText } from '../dom.js'
 import { bytes, count, counted, date, duration } from '../format.js'
-import { table } from '../list.js'
 import { refreshNow } from '../poll.js'
-import { button } from '../user.js'
-import { vhostSelect } from './queues.js'
+import { button } from '../ui/button.js'
+import { ask } from '../ui/dialog.js'
+import { table } from '../ui/table.js'
+import { vhostSelect } from './queues/queues.js'
 
 /**
  * @typedef {object} Job
@@ -23,7 +23,7 @@ import { vhostSelect } from './queues.js'
 
 const ROWS_MAX = 100
 
-/** @returns {import('../main.js').Page} */
+/** @returns {import('../routes.js').Page} */
 export function scheduled() {
   /** @type {HTMLSelectElement | undefined} */
   let vhost

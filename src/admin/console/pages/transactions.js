@@ -1,11 +1,11 @@
 // Prepared two-phase (XA) transactions, which an administrator can complete.
 
 import { get, path } from '../api.js'
-import { ask } from '../dialog.js'
 import { el, setText } from '../dom.js'
 import { counted, date } from '../format.js'
-import { table } from '../list.js'
-import { button } from '../user.js'
+import { button } from '../ui/button.js'
+import { ask } from '../ui/dialog.js'
+import { table } from '../ui/table.js'
 
 /**
  * @typedef {object} Transaction
@@ -23,7 +23,7 @@ import { button } from '../user.js'
 /** The oldest are shown: those are the abandoned ones. */
 const ROWS_MAX = 200
 
-/** @returns {import('../main.js').Page} */
+/** @returns {import('../routes.js').Page} */
 export function transactions() {
   const verdict = el('p', { class: 'verdict' })
   const rows = table({

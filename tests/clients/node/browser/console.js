@@ -3,6 +3,10 @@
 // among them.
 
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { after, afterEach, before } from 'node:test'
 
 import { chromium } from 'playwright-core'
 
@@ -29,6 +33,13 @@ export async function api(base, method, path, body) {
 /** What browsers had to say since this was last emptied. */
 export const messages = []
 
+/** With ISTHMUS_CONSOLE_SOURCES, the console's files come from that directory: an edit needs no build. */
+async function useSources(context) {
+  const sources = process.env.ISTHMUS_CONSOLE_SOURCES
+  const file = /\/console\/[0-9a-f]{16}\/(.+)$/
+  if (sources) await context.route(file, (route) => route.fulfill({ path: join(sources, file.exec(route.request().url())[1]) }))
+}
+
 export async function visit(browser, address, { width = 1280, colorScheme = 'light' } = {}) {
   const context = await browser.newContext({ colorScheme, viewport: { width, height: 800 } })
   const page = await context.newPage()
@@ -39,6 +50,7 @@ export async function visit(browser, address, { width = 1280, colorScheme = 'lig
     messages.push(`a dialog: ${dialog.message()}`)
     dialog.dismiss()
   })
+  await useSources(context)
   await page.goto(address)
   return page
 }
@@ -65,4 +77,42 @@ export async function open(page, address) {
     location.hash = hash
   }), `#/${address}`)
   await page.locator('main[aria-busy="false"]').waitFor()
+}
+
+const AXE = createRequire(import.meta.url).resolve('axe-core/axe.min.js')
+
+/** Checks what is on the screen, an open dialog included: no error, no sideways scrolling, WCAG 2.2 AA. */
+export async function checkPage(page, what = page.url()) {
+  assert.equal(await page.locator('.stale:visible').count(), 0, `${what} shows a failure`)
+  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
+  assert.ok(overflow <= 0, `${what} is ${overflow} px too wide`)
+  // The debugger runs it, which no Content-Security-Policy holds back.
+  if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(`(() => { ${readFileSync(AXE, 'utf8')} })()`)
+  const violations = await page.evaluate(async () => {
+    const tags = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa']
+    const result = await window.axe.run(document, { runOnly: tags, resultTypes: ['violations'], preload: false })
+    return result.violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html)}`)
+  })
+  assert.deepEqual(violations, [], what)
+}
+
+/** The ports of the broker's listeners, by name. */
+export const PORTS = JSON.parse(process.env.ISTHMUS_TEST_PORTS ?? '{}')
+
+/**
+ * One page for all tests of a file, logged in as guest: `page` and `dialog` are set once the tests run.
+ * `api` asks the same broker.
+ */
+export function session() {
+  const base = process.env.ISTHMUS_TEST_CONSOLE
+  const shared = { base, api: (...request) => api(base, ...request) }
+  before(async () => {
+    shared.browser = await launch()
+    shared.page = await visit(shared.browser, base)
+    shared.dialog = shared.page.locator('dialog')
+    await logIn(shared.page)
+  })
+  after(() => shared.browser?.close())
+  afterEach(() => assert.deepEqual(messages.splice(0), []))
+  return shared
 }

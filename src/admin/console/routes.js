@@ -1,0 +1,93 @@
+// Which page an address means. Addresses are those of RabbitMQ's console, so that bookmarks work.
+
+import { access } from './pages/access/access.js'
+import { activity } from './pages/audit-log.js'
+import { bridge, bridges } from './pages/bridges/bridges.js'
+import { cluster } from './pages/cluster/cluster.js'
+import { connect } from './pages/connect/connect.js'
+import { connection, connections } from './pages/connections/connections.js'
+import { definitions } from './pages/definitions.js'
+import { exchange, exchanges } from './pages/exchanges/exchanges.js'
+import { application, mobile } from './pages/mobile/mobile.js'
+import { mqtt } from './pages/mqtt/mqtt.js'
+import { overview } from './pages/overview/overview.js'
+import { policies } from './pages/policies/policies.js'
+import { messages } from './pages/queues/messages.js'
+import { queue } from './pages/queues/queue.js'
+import { queues } from './pages/queues/queues.js'
+import { scheduled } from './pages/scheduled.js'
+import { topic, topics } from './pages/topics/topics.js'
+import { transactions } from './pages/transactions.js'
+
+/** @typedef {import('./dom.js').Child} Child */
+/** @typedef {{ page: string, names: string[], query: URLSearchParams }} Route */
+
+/**
+ * The frame shows the heading, and a breadcrumb if the address has names.
+ * @typedef {object} Page
+ * @property {string} title
+ * @property {Child} [description] a line below the title
+ * @property {Child} [badges] beside the title
+ * @property {Child[]} [actions] opposite the title
+ * @property {Child[]} content
+ * @property {() => Promise<void>} [refresh] called again and again while the page is visible
+ */
+
+/**
+ * @typedef {object} Entry
+ * @property {string} page
+ * @property {string} label
+ * @property {import('./ui/icons.js').IconName} icon
+ * @property {string} [group] the heading of the group that this entry begins
+ * @property {boolean} [isMain] in the tab bar on phones
+ * @property {(route: Route) => Page} open
+ */
+
+/** @type {Entry[]} */
+export const PAGES = [
+  { page: 'overview', label: 'Overview', icon: 'overview', isMain: true, open: overview },
+
+  { page: 'queues', label: 'Queues', icon: 'queue', group: 'Messaging', isMain: true,
+    open: (r) => r.names[2] === 'messages' ? messages(r) : r.names.length > 1 ? queue(r) : queues(r) },
+  { page: 'exchanges', label: 'Exchanges', icon: 'exchange',
+    open: (r) => r.names.length > 1 ? exchange(r) : exchanges(r) },
+  { page: 'topics', label: 'SNS topics', icon: 'topic', open: (r) => r.names.length > 1 ? topic(r) : topics(r) },
+  { page: 'bridges', label: 'Bridges', icon: 'bridge', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },
+  { page: 'scheduled', label: 'Scheduled', icon: 'clock', open: scheduled },
+  { page: 'transactions', label: 'Transactions', icon: 'transaction', open: transactions },
+  { page: 'mobile', label: 'SMS and push', icon: 'phone',
+    open: (r) => r.names.length > 2 ? application(r) : mobile(r) },
+
+  { page: 'connections', label: 'Connections', icon: 'connection', group: 'Clients', isMain: true,
+    open: (r) => r.names.length ? connection(r) : connections(r) },
+  { page: 'mqtt', label: 'MQTT', icon: 'device', open: mqtt },
+  { page: 'connect', label: 'Connect a client', icon: 'code', open: connect },
+
+  { page: 'users', label: 'Users and access', icon: 'users', group: 'Administration', open: access },
+  { page: 'policies', label: 'Policies', icon: 'policy', open: policies },
+  { page: 'cluster', label: 'Cluster', icon: 'server', open: cluster },
+  { page: 'audit-log', label: 'Audit log', icon: 'audit', open: activity },
+  { page: 'definitions', label: 'Definitions', icon: 'file', open: definitions },
+]
+
+/** Addresses of RabbitMQ's console and of earlier releases. */
+const ALIASES = new Map(Object.entries({
+  '': 'overview', start: 'overview', activity: 'audit-log', channels: 'connections', nodes: 'cluster',
+  vhosts: 'users', shovels: 'bridges', 'dynamic-shovels': 'bridges',
+}))
+
+/** @returns {Route} */
+export function route() {
+  const [path, query] = location.hash.replace(/^#\/?/, '').split('?')
+  const [page, ...names] = path.split('/').map(decoded)
+  return { page: ALIASES.get(page) ?? page, names, query: new URLSearchParams(query) }
+}
+
+/** @param {string} part */
+function decoded(part) {
+  try {
+    return decodeURIComponent(part)
+  } catch {
+    return part
+  }
+}
