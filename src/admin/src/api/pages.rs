@@ -36,6 +36,11 @@ pub(super) trait Row {
     /// The name that is filtered by.
     fn name(&self) -> Cow<'_, str>;
 
+    /// Whether `filter` accepts one of the texts that the row is found by: by default its name.
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        filter(&self.name())
+    }
+
     /// The value of a field by which lists are often sorted, without making JSON of the row; `None`
     /// for other fields.
     fn key(&self, field: &str) -> Option<Key<'_>> {
@@ -210,7 +215,7 @@ impl Part {
         let mut filtered = if self.having.takes_empty() { left_out } else { 0 };
         let places = pace::each(0..total).filter_map(|number| {
             let place = if self.reverse { total - 1 - number } else { number };
-            let fits = names.has(|| rows[place].name()) && has_figures(&rows[place]);
+            let fits = names.has(&rows[place]) && has_figures(&rows[place]);
             filtered += usize::from(fits);
             fits.then_some(place)
         });
@@ -388,12 +393,21 @@ impl Names {
         Ok(Names::Matching(pattern))
     }
 
-    fn has<'n>(&self, name: impl FnOnce() -> Cow<'n, str>) -> bool {
+    fn has(&self, row: &impl Row) -> bool {
         match self {
             Names::All => true,
-            Names::Containing(part) => name().to_lowercase().contains(part),
-            Names::Matching(pattern) => pattern.is_match(&name()),
+            Names::Containing(part) => row.matches(|text| lower_case(text).contains(part)),
+            Names::Matching(pattern) => row.matches(|text| pattern.is_match(text)),
         }
+    }
+}
+
+/// `text` in lower case. Most names already are, and are not copied.
+pub(super) fn lower_case(text: &str) -> Cow<'_, str> {
+    if text.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+        Cow::Borrowed(text)
+    } else {
+        Cow::Owned(text.to_lowercase())
     }
 }
 
