@@ -1,0 +1,132 @@
+// The nodes with their role, health, memory and disk.
+
+import { get, health, metrics } from '../../api.js'
+import { el, link, patch } from '../../dom.js'
+import { bytes, count, duration } from '../../format.js'
+import { badge, badges, status } from '../../ui/badge.js'
+import { card, meter, properties } from '../../ui/card.js'
+import { icon } from '../../ui/icons.js'
+import { may } from '../../user.js'
+
+/**
+ * A node that does not answer has no version and no statistics.
+ * @typedef {object} Node
+ * @property {string} name
+ * @property {boolean} running
+ * @property {string} [cluster_role] none without a cluster
+ * @property {number | null} [log_entries_behind]
+ * @property {number | null} [last_heard_ms] how long ago the leader heard from it
+ * @property {boolean} [being_drained]
+ * @property {number} [uptime] in milliseconds
+ * @property {string} [version]
+ * @property {number} [mem_used]
+ * @property {number | null} [mem_limit]
+ * @property {boolean} [mem_alarm]
+ * @property {number | null} [disk_free]
+ * @property {number | null} [disk_total]
+ * @property {number} [disk_free_limit]
+ * @property {boolean} [disk_free_alarm]
+ * @property {number} [fd_used]
+ * @property {number} [fd_total]
+ * @property {number} [sockets_used]
+ * @property {number} [processors]
+ * @property {number} [cpu_seconds]
+ * @property {number} [log_size]
+ */
+
+/** @type {Record<string, string>} */
+const ROLES = { leader: 'Leader', standby: 'Standby', joining: 'Joining' }
+
+/**
+ * All nodes. Without a leader, or without the monitoring tag, only the node that serves this page.
+ * @returns {Promise<{ nodes: Node[], isComplete: boolean }>}
+ */
+export async function getNodes() {
+  const nodes = may('monitoring') ? await get('nodes').catch(() => null) : null
+  return nodes ? { nodes, isComplete: true } : { nodes: [await thisNode()], isComplete: false }
+}
+
+/** @returns {Promise<Node>} */
+async function thisNode() {
+  const [own, found] = await Promise.all([health(), metrics().catch(() => new Map())])
+  return {
+    name: 'This node', running: true, cluster_role: own.role === 'single' ? undefined : own.role,
+    being_drained: own.status !== 'ready', uptime: own.uptime_s * 1_000, version: own.version,
+    mem_used: found.get('process_resident_memory_bytes'), mem_limit: found.get('memory_limit_bytes'),
+    mem_alarm: own.alarms.includes('memory'), disk_free_alarm: own.alarms.includes('disk'),
+    disk_free: found.get('disk_free_bytes'), disk_free_limit: found.get('disk_free_limit_bytes'),
+    disk_total: found.get('disk_size_bytes'), fd_used: found.get('process_open_fds'),
+    fd_total: found.get('process_max_fds'), sockets_used: found.get('connections'),
+    cpu_seconds: found.get('process_cpu_seconds_total'), log_size: found.get('log_size_bytes'),
+  }
+}
+
+/** @param {Node} node */
+function state(node) {
+  if (!node.running) return status('Down', 'danger')
+  if (node.mem_alarm) return status('Memory alarm', 'danger')
+  if (node.disk_free_alarm) return status('Disk alarm', 'danger')
+  return node.being_drained ? status('Not ready', 'warning') : status('Running', 'ok')
+}
+
+/** @param {Node} node */
+const role = ({ running, cluster_role: name }) =>
+  running && badge(name ? ROLES[name] ?? name : 'Single node', name === 'leader' ? 'info' : 'neutral')
+
+/** @param {Node} node */
+function meters(node) {
+  const { mem_used: used, mem_limit: limit, disk_free: free, disk_total: total, disk_free_limit: least = 0 } = node
+  if (!node.running) {
+    const silent = node.last_heard_ms ? ` for ${duration(Math.floor(node.last_heard_ms / 1_000))}` : ''
+    return [el('p', { class: 'muted' }, `The leader has not heard from this node${silent}.`)]
+  }
+  if (used === undefined) return [el('p', { class: 'muted' }, 'This node did not report its statistics.')]
+  // Both bars are full where the alarm begins.
+  const disk = typeof free === 'number' && meter('Disk',
+    node.disk_free_alarm ? 1 : total ? (total - free) / Math.max(1, total - least) : least / free,
+    total ? `${bytes(free)} free of ${bytes(total)}` : `${bytes(free)} free`)
+  return [meter('Memory', node.mem_alarm ? 1 : limit ? used / limit : 0,
+    limit ? `${bytes(used)} of ${bytes(limit)}` : bytes(used)), disk]
+}
+
+/** @param {Node} node */
+const uptime = ({ uptime: ms }) => ms ? duration(ms < 60_000 ? ms / 1_000 : Math.floor(ms / 60_000) * 60) : null
+
+/** One line for each node, for the top of the Overview. */
+export function nodeHealth() {
+  const list = el('ul', { class: 'node-list', 'aria-label': 'Nodes' })
+  const node = card({ isFlush: true }, list)
+  node.hidden = true
+
+  async function refresh() {
+    const { nodes } = await getNodes()
+    while (list.children.length > nodes.length) list.lastElementChild?.remove()
+    nodes.forEach((one, i) => {
+      const details = [one.version && `Version ${one.version}`, uptime(one) && `up ${uptime(one)}`]
+      // Patched part by part, so that the link keeps the focus.
+      patch(list.children[i] ?? list.appendChild(el('li')), icon('server'),
+        el('a', { href: link('cluster') }, one.name), badges(state(one), role(one)),
+        el('small', {}, details.filter(Boolean).join(' · ')), el('div', { class: 'node-meters' }, ...meters(one)))
+    })
+    node.hidden = false
+  }
+  return { node, refresh }
+}
+
+/** Everything that is known about a node. @param {Node} node */
+export function nodeCard(node) {
+  const known = (/** @type {number | null | undefined} */ n, /** @type {(n: number) => string} */ text) =>
+    typeof n === 'number' && node.version ? text(n) : null
+  const details = properties([
+    ['Version', node.version],
+    ['Uptime', uptime(node)],
+    ['Connections', known(node.sockets_used, count)],
+    ['Open files', known(node.fd_used, (n) => node.fd_total ? `${count(n)} of ${count(node.fd_total)}` : count(n))],
+    ['CPU time', known(node.cpu_seconds, duration)],
+    ['Log size', known(node.log_size, bytes)],
+    ['Disk alarm below', known(node.disk_free_limit, (n) => `${bytes(n)} free`)],
+    node.cluster_role !== undefined && node.cluster_role !== 'leader' && ['Replication lag',
+      typeof node.log_entries_behind === 'number' ? `${count(node.log_entries_behind)} entries` : null],
+  ], { isNarrow: true })
+  return card({ title: node.name, actions: [badges(state(node), role(node))] }, ...meters(node), details.node)
+}

@@ -1,0 +1,154 @@
+// Health findings: the card on the Overview, the badge that sums them up, and notices for detail pages.
+
+import { get } from '../../api.js'
+import { el, link, patch } from '../../dom.js'
+import { count, counted, date, duration } from '../../format.js'
+import { badge, status } from '../../ui/badge.js'
+import { actions, button, linkButton } from '../../ui/button.js'
+import { card, notice } from '../../ui/card.js'
+import { ask } from '../../ui/dialog.js'
+import { icon } from '../../ui/icons.js'
+
+/**
+ * The object of a finding.
+ * @typedef {object} About
+ * @property {string} kind such as `queue`, `exchange`, `topic`, `bridge` or `node`
+ * @property {string} [vhost]
+ * @property {string} [name]
+ * @property {string} [subscription] the id of a topic's subscription
+ */
+
+/**
+ * @typedef {object} Finding
+ * @property {string} kind
+ * @property {'urgent' | 'warning' | 'note'} severity
+ * @property {string} title
+ * @property {string} reason
+ * @property {string} advice
+ * @property {About | null} about
+ * @property {About[]} [related] other objects that it affects, such as a bridge's source queue
+ * @property {number} since
+ */
+
+/** More findings than this are folded. */
+const SHOWN = 5
+
+const SEVERITIES = /** @type {const} */ ({
+  urgent: { label: 'Urgent', tone: 'danger' },
+  warning: { label: 'Warning', tone: 'warning' },
+  note: { label: 'Note', tone: 'info' },
+})
+
+/**
+ * The current findings, or those about one object. An older leader ignores the filter.
+ * @param {About} [about]
+ * @returns {Promise<Finding[]>}
+ */
+export async function getFindings(about) {
+  const { findings } = await get(about ? `findings?${new URLSearchParams({ ...about })}` : 'findings')
+  return findings
+}
+
+/** The overall state. Notes do not count. @param {Finding[]} findings */
+export function healthBadge(findings) {
+  const [urgent, warnings] = ['urgent', 'warning'].map((name) => findings.filter((one) => one.severity === name).length)
+  if (urgent > 0) return status(counted(urgent, 'urgent problem'), 'danger')
+  return warnings > 0 ? status(counted(warnings, 'warning'), 'warning') : status('Healthy', 'ok')
+}
+
+export function findingsCard() {
+  const list = el('ul', { class: 'finding-list' })
+  const more = el('button', { type: 'button', class: 'quiet', onclick: () => {
+    isExpanded = !isExpanded
+    update(latest)
+  } })
+  const foot = el('div', { class: 'finding-more' }, more)
+  const problems = card({ title: 'Health', isFlush: true }, list, foot)
+  const allClear = notice('ok', el('b', {}, 'No problems found. '),
+    el('span', { class: 'muted' }, 'Nodes, queues, bridges and SNS deliveries are checked continuously.'))
+  const node = el('div', { class: 'slot' })
+  let isExpanded = false
+  /** @type {Finding[]} */
+  let latest = []
+
+  /** @param {Finding[]} findings */
+  function update(findings) {
+    latest = findings
+    patch(list, ...(isExpanded ? findings : findings.slice(0, SHOWN)).map(row))
+    foot.hidden = findings.length <= SHOWN
+    more.setAttribute('aria-expanded', String(isExpanded))
+    patch(more, isExpanded ? 'Show fewer' : `Show ${count(Math.max(0, findings.length - SHOWN))} more`)
+    const shown = findings.length > 0 ? problems : allClear
+    if (node.firstChild !== shown) node.replaceChildren(shown)
+  }
+  return { node, update }
+}
+
+/**
+ * Notices for the findings that concern one object, for a `slot`.
+ * @param {Finding[]} findings
+ * @param {About} about fields that are left out match everything
+ */
+export function findingNotices(findings, about) {
+  const matches = (/** @type {About | null} */ other) => other !== null &&
+    Object.entries(about).every(([field, value]) => other[/** @type {keyof About} */ (field)] === value)
+  return findings.filter((one) => [one.about, ...one.related ?? []].some(matches)).map((finding) => {
+    const { severity, title, reason, advice } = finding
+    // A link to the page that is open would lead nowhere.
+    const next = action(finding, location.hash.split('?')[0])
+    return notice(SEVERITIES[severity].tone, el('b', {}, title), el('p', {}, reason),
+      el('p', { class: 'muted' }, advice), next && actions(next))
+  })
+}
+
+/** @param {Finding} finding */
+function row(finding) {
+  const { severity, title, reason, advice, about, since } = finding
+  const { label, tone } = SEVERITIES[severity]
+  const minutes = Math.floor((Date.now() - since) / 60_000)
+  const where = about?.vhost && about.vhost !== '/' && `in ${about.vhost}`
+  return el('li', { class: tone }, icon(tone),
+    el('div', {},
+      el('div', { class: 'finding-title' }, el('b', {}, title), badge(label, tone), where && el('small', {}, where),
+        minutes >= 1 && el('small', { title: `Since ${date(since)}` }, `for ${duration(minutes * 60)}`)),
+      el('p', {}, reason, ' ', el('span', { class: 'muted' }, advice))),
+    action(finding))
+}
+
+/** @param {Finding} finding @param {string} [here] an address that is not offered */
+function action({ kind, title, about }, here) {
+  if (kind === 'paused_after_restore') return button('Resume', resumeOutgoing, { tag: 'administrator' })
+  const [label, href] = target(kind, about)
+  return href !== here && linkButton(label, href, { name: `${label}: ${title}` })
+}
+
+/** @param {string} finding its kind @param {About | null} about @returns {[label: string, href: string]} */
+function target(finding, about) {
+  const { kind, vhost = '', name, subscription } = about ?? {}
+  switch (kind) {
+    case 'queue':
+      return finding === 'dead_letters' ? ['View messages', link('queues', vhost, name ?? '', 'messages')]
+        : ['View queue', link('queues', vhost, name ?? '')]
+    case 'exchange':
+      return name === undefined ? ['View exchanges', link('exchanges')]
+        : ['View exchange', link('exchanges', vhost, name || 'amq.default')]
+    case 'topic':
+      return subscription ? ['View subscription', link('topics', vhost, name ?? '', subscription)]
+        : ['View topic', link('topics', vhost, name ?? '')]
+    case 'bridge': return ['View bridge', link('bridges', vhost, name ?? '')]
+    case 'connection': return ['View connections', link('connections')]
+    case 'provider': return ['View SMS and push', link('mobile')]
+    case 'user':
+    case 'key_ring': return ['View users', link('users')]
+    default: return ['View cluster', link('cluster')]
+  }
+}
+
+function resumeOutgoing() {
+  ask({
+    title: 'Resume bridges and outgoing deliveries?', action: 'Resume',
+    content: [el('p', {}, 'This broker will consume from and send to the same systems as the ' +
+      'original. Messages that the original sent after the backup are sent again.')],
+    requests: () => [{ method: 'POST', path: 'restore/resume' }], done: 'Resumed.',
+  })
+}
