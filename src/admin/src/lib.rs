@@ -8,6 +8,7 @@ mod api;
 mod console;
 mod health;
 mod http;
+mod internal;
 pub mod jolokia_syntax;
 mod metrics;
 mod mirror;

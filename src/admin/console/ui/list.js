@@ -74,7 +74,10 @@ export function serverList(options) {
     const [path, own] = options.path(selection.vhost).split('?')
     const kind = options.kinds?.find((one) => one.name === selection.kind)
     const all = [own, words, kind?.query, !selection.isToggled && options.toggle?.off]
-    return get(`${path}?${all.filter(Boolean).join('&')}`)
+    const merged = new URLSearchParams(all.filter(Boolean).join('&'))
+    // The API takes each of these once, with commas.
+    for (const key of ['having', 'without']) if (merged.has(key)) merged.set(key, merged.getAll(key).join())
+    return get(`${path}?${merged}`)
   })
 }
 

@@ -26,6 +26,11 @@ impl Having {
         self.some.iter().chain(&self.none)
     }
 
+    /// Whether rows must not have this field.
+    pub(super) fn excludes(&self, field: &str) -> bool {
+        self.none.iter().any(|name| name == field)
+    }
+
     /// Whether a row fits that has none of these fields.
     pub(super) fn takes_empty(&self) -> bool {
         self.some.is_empty()

@@ -190,6 +190,11 @@ impl Part {
         self.having.fields().map(String::as_str)
     }
 
+    /// Whether rows that have this field are left out.
+    pub(super) fn excludes(&self, field: &str) -> bool {
+        self.having.excludes(field)
+    }
+
     /// How many rows there are up to the end of the page, and whether they are counted from the
     /// end of the list. `None` without a page, and with a filter by name.
     pub(super) fn reach(&self) -> Option<(usize, bool)> {

@@ -22,7 +22,7 @@ use super::pages::{Key, Part, Row};
 use super::view::{View, apart};
 use super::{Api, ApiError, ApiState, consumers, stats, vhosts};
 use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Ranges, Wanted, now_ms, queue_point};
-use crate::pace;
+use crate::{internal, pace};
 
 /// Lists up to this length show exact figures; those of longer ones may be a second old.
 const EXACT_MAX: usize = 500;
@@ -91,6 +91,7 @@ impl Row for Listed<'_> {
         Some(match field {
             "name" => Key::Text(self.name()),
             "vhost" => Key::Text(Cow::Borrowed(self.vhost)),
+            "internal" => Key::Text(internal::purpose(&self.entry.def).unwrap_or_default().into()),
             "consumers" => Key::Number(self.figures().consumers.into()),
             "message_bytes_ready" => Key::Number(self.figures().ready_bytes as f64),
             _ => return None,
@@ -134,6 +135,7 @@ fn declared(vhost: &str, def: &QueueDef) -> Value {
         "auto_delete": def.auto_delete,
         "arguments": convert::object(&def.arguments),
         "state": "running",
+        "internal": internal::purpose(def),
     })
 }
 
@@ -167,7 +169,8 @@ async fn listed(
     let shared = Shared { view, node: api.node_name(), at_ms: now_ms() };
     let (part, shared, places, rows) = apart(move || {
         queues.sort(&shared.view.topology);
-        let wanted = wanted(&part).unwrap_or(Wanted::ALL);
+        let hidden = Marks::INTERNAL.when(part.excludes("internal"));
+        let wanted = Wanted { hidden, ..wanted(&part).unwrap_or(Wanted::ALL) };
         let (found, left_out) = queues.select(sees, wanted, shared.at_ms);
         let rows = found.map(|(Placed { vhost, entry }, known)| Listed {
             shared: &shared,
@@ -210,12 +213,13 @@ fn wanted(part: &Part) -> Option<Wanted> {
             | match (field, series_of(field)) {
                 (_, Some((_, true))) => Marks::RATES,
                 (_, Some((series, false))) => Marks::series(series),
+                ("internal", None) => Marks::INTERNAL,
                 ("consumers", None) => Marks::CONSUMERS,
                 ("message_bytes_ready", None) => Marks::MESSAGES,
                 (_, None) => return None,
             };
     }
-    Some(Wanted { marks, others, from_end })
+    Some(Wanted { others, from_end, ..Wanted::with(marks) })
 }
 
 /// The present figures of those queues that still exist, in order.

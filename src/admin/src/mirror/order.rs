@@ -11,7 +11,7 @@ use isthmus_model::{IdMap, QueueId};
 use slab::Slab;
 
 use super::{QUEUE_SERIES, RATE_MS};
-use crate::pace;
+use crate::{internal, pace};
 
 /// A set of things that a queue may have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,6 +26,10 @@ impl Marks {
     pub(crate) const RATES: Marks = Marks::series(QUEUE_SERIES.len() + 1);
     /// It was declared with a dead-letter exchange.
     pub(crate) const DEAD_LETTERS: Marks = Marks::series(QUEUE_SERIES.len() + 2);
+    /// See [`internal::purpose`].
+    pub(crate) const INTERNAL: Marks = Marks::series(QUEUE_SERIES.len() + 3);
+    /// The marks that follow from its declaration, and never change.
+    const DECLARED: Marks = Marks(Marks::DEAD_LETTERS.0 | Marks::INTERNAL.0);
 
     /// This figure of [`QUEUE_SERIES`] is above 0.
     pub(crate) const fn series(series: usize) -> Marks {
@@ -33,7 +37,7 @@ impl Marks {
     }
 
     /// These marks if `is_so`, otherwise none.
-    pub(super) fn when(self, is_so: bool) -> Marks {
+    pub(crate) fn when(self, is_so: bool) -> Marks {
         if is_so { self } else { Marks::NONE }
     }
 }
@@ -60,8 +64,8 @@ impl QueueSummary {
         QueueSummary { marks, rates_until_s: seconds(changed_ms + RATE_MS) }
     }
 
-    fn with_dead_letters(self, is_so: bool) -> QueueSummary {
-        QueueSummary { marks: self.marks | Marks::DEAD_LETTERS.when(is_so), ..self }
+    fn with_declared(self, marks: Marks) -> QueueSummary {
+        QueueSummary { marks: self.marks | Marks(marks.0 & Marks::DECLARED.0), ..self }
     }
 
     fn has_any(self, wanted: Marks, at_s: u32) -> bool {
@@ -94,6 +98,8 @@ pub(crate) struct Wanted {
     pub(crate) others: usize,
     /// and whether those are the last instead of the first.
     pub(crate) from_end: bool,
+    /// Queues that have one of these are neither wanted nor counted.
+    pub(crate) hidden: Marks,
 }
 
 impl Wanted {
@@ -101,7 +107,7 @@ impl Wanted {
 
     /// Only those that have one of `marks`.
     pub(crate) const fn with(marks: Marks) -> Wanted {
-        Wanted { marks, others: 0, from_end: false }
+        Wanted { marks, others: 0, from_end: false, hidden: Marks::NONE }
     }
 }
 
@@ -183,7 +189,9 @@ impl Order {
                 self.queues.insert(Placed { vhost: Arc::clone(vhost), entry: (*entry).clone() });
             self.summaries.resize(self.summaries.len().max(slot + 1), QueueSummary::default());
             let has_dead_letters = entry.def.options.dead_letter_exchange.is_some();
-            self.summaries[slot] = summary_of(entry.id).with_dead_letters(has_dead_letters);
+            let declared = Marks::DEAD_LETTERS.when(has_dead_letters)
+                | Marks::INTERNAL.when(internal::purpose(&entry.def).is_some());
+            self.summaries[slot] = summary_of(entry.id).with_declared(declared);
             let slot = u32::try_from(slot).expect("no memory holds 2^32 queues");
             self.slots.insert(entry.id, slot);
             sorted.push(slot);
@@ -196,7 +204,7 @@ impl Order {
     pub(super) fn mark(&mut self, id: QueueId, summary: QueueSummary) {
         if let Some(&slot) = self.slots.get(&id) {
             let kept = &mut self.summaries[slot as usize];
-            *kept = summary.with_dead_letters(kept.has_any(Marks::DEAD_LETTERS, 0));
+            *kept = summary.with_declared(kept.marks);
         }
     }
 
@@ -224,7 +232,12 @@ impl Order {
             let (first, mut others) = (found.len(), wanted.others);
             for number in pace::each(0..slots.len()) {
                 let slot = slots[if wanted.from_end { slots.len() - 1 - number } else { number }];
-                if !self.summaries[slot as usize].has_any(wanted.marks, at_s) {
+                let summary = self.summaries[slot as usize];
+                if summary.has_any(wanted.hidden, at_s) {
+                    continue;
+                }
+                all += 1;
+                if !summary.has_any(wanted.marks, at_s) {
                     let Some(fewer) = others.checked_sub(1) else { continue };
                     others = fewer;
                 }
@@ -233,7 +246,6 @@ impl Order {
             if wanted.from_end {
                 found[first..].reverse();
             }
-            all += slots.len();
         }
         let left_out = all - found.len();
         (found, left_out)
@@ -310,12 +322,27 @@ mod tests {
         order.follow(&topology, |_| QueueSummary::default());
         order.mark(QueueId(3), QueueSummary::new(Marks::NONE, 60_000));
         let select = |vhosts: &str, from_end, at_ms| {
-            let wanted = Wanted { marks: Marks::RATES, others: 1, from_end };
+            let wanted = Wanted { others: 1, from_end, ..Wanted::with(Marks::RATES) };
             let (found, left_out) = order.select(|vhost| vhosts.contains(vhost), wanted, at_ms);
             (found.iter().map(|queue| queue.entry.id.0).collect::<Vec<_>>(), left_out)
         };
         assert_eq!(select("ab", false, 60_000), (vec![1, 3, 6], 5));
         assert_eq!(select("ab", true, 60_000 + RATE_MS), (vec![3, 5, 8], 5));
         assert_eq!(select("a", true, 61_000 + RATE_MS), (vec![5], 4));
+    }
+
+    #[test]
+    fn hidden_queues_are_neither_selected_nor_counted() {
+        let (mut topology, mut order) = (with_vhosts(), Order::default());
+        for (id, name) in ["a", "mqtt-subscription-a", "x", "y"].into_iter().enumerate() {
+            declare(&mut topology, "a", name, id + 1);
+        }
+        order.follow(&topology, |_| QueueSummary::default());
+        order.mark(QueueId(2), QueueSummary::new(Marks::CONSUMERS, 0));
+        let wanted =
+            Wanted { others: 2, hidden: Marks::INTERNAL, ..Wanted::with(Marks::CONSUMERS) };
+        let (found, left_out) = order.select(|_| true, wanted, 0);
+        let ids: Vec<_> = found.iter().map(|queue| queue.entry.id.0).collect();
+        assert_eq!((ids, left_out), (vec![1, 3], 1));
     }
 }
