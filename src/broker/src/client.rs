@@ -54,9 +54,10 @@ mod notes;
 mod session;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use isthmus_contract::{Command, ManageOp, Publish};
+use isthmus_contract::{Command, Description, ManageOp, Publish};
 use isthmus_model::{
     Attach, AttachMode, Batch, CommandError, Credit, PublishException, Reply, SessionId,
     Settlement, SharedFilter, Shortage, Table, Time, Token, Transfer,
@@ -136,6 +137,21 @@ impl Client {
     /// Says on whose behalf this client changes definitions, where it was not opened for a user.
     pub fn act_for(&self, author: Author) {
         self.0.act_for(author);
+    }
+
+    /// Sets what operators see of a client that was opened for a user.
+    pub fn describe(&self, description: Description) {
+        if let Some(connection) = self.0.connection() {
+            connection.set_description(description);
+        }
+    }
+
+    /// Adds to the bytes that operators see for a client that was opened for a user.
+    pub fn count_bytes(&self, received: u64, sent: u64) {
+        if let Some(connection) = self.0.connection() {
+            connection.traffic.received.fetch_add(received, Ordering::Relaxed);
+            connection.traffic.sent.fetch_add(sent, Ordering::Relaxed);
+        }
     }
 
     /// Whether the broker has ended the session, so that every request is refused: an operator has

@@ -62,10 +62,10 @@ pub use isthmus_cluster as cluster;
 pub use isthmus_core::policy::{Effective, Policies};
 pub use isthmus_core::topology::{QueueEntry, Topology};
 pub use isthmus_core::{
-    Backlog, ConsumerStatus, Counters, ExchangeCounters, QueueChanges, QueueCounters, QueueFigures,
-    QueueStatus, QueueTotals, TopicCounters, Watch,
+    Backlog, ClientStatus, ConsumerStatus, Counters, ExchangeCounters, QueueChanges, QueueCounters,
+    QueueFigures, QueueStatus, QueueTotals, TopicCounters, Watch,
 };
-pub use isthmus_core::{branches, filtering, policy, topology};
+pub use isthmus_core::{branches, clients, filtering, policy, retained, topology};
 pub use isthmus_storage as storage;
 
 pub use access::{

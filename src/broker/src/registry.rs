@@ -362,6 +362,11 @@ impl OpenConnection {
         *self.questions.senders.lock() = Some(Vec::new());
     }
 
+    /// Sets the description of a client within the process, which has no task that could answer.
+    pub(crate) fn set_description(&self, description: Description) {
+        *self.questions.answer.lock() = Some(Arc::new(description));
+    }
+
     /// Asks for a description; `None` if nobody would answer.
     fn ask(&self) -> Option<oneshot::Receiver<Arc<Description>>> {
         let (sender, answer) = oneshot::channel();

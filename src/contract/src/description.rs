@@ -20,6 +20,25 @@ pub struct Description {
     pub channels_max: Option<u16>,
     /// Its channels, by number; none if the protocol has no channels.
     pub channels: Vec<ChannelDescription>,
+    /// Its topic filters, if the protocol subscribes by filter rather than by consumer (MQTT).
+    pub subscriptions: Vec<SubscriptionDescription>,
+}
+
+/// A subscription to a topic filter, with MQTT's options.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SubscriptionDescription {
+    /// The filter as the client wrote it, including `$share/GROUP/`.
+    pub filter: Box<str>,
+    /// The granted QoS.
+    pub qos: u8,
+    /// Whether the client's own messages are left out.
+    pub no_local: bool,
+    /// Whether messages keep their retain flag.
+    pub retain_as_published: bool,
+    /// When retained messages are sent: 0 always, 1 if the subscription is new, 2 never.
+    pub retain_handling: u8,
+    /// The subscription identifier.
+    pub id: Option<u32>,
 }
 
 /// A channel of a connection.

@@ -50,6 +50,11 @@ pub trait Filter: fmt::Debug + Send + Sync {
     fn next(&self, _priority: u8, first: Sequence) -> Range<Sequence> {
         first..Sequence::MAX
     }
+
+    /// The condition as operators see it, such as the text of a JMS selector.
+    fn text(&self) -> Option<Arc<str>> {
+        None
+    }
 }
 
 /// A filter that somebody holds.

@@ -202,4 +202,17 @@ impl Filter for Wanted {
         let decoding = if is_decoded { 1 + u64::from(candidate.record.head.len) / 200 } else { 0 };
         decoding + self.selected.as_ref().map_or(0, |selected| selected.looks(candidate))
     }
+
+    fn text(&self) -> Option<Arc<str>> {
+        let selector = self.selected.as_ref().and_then(Filter::text);
+        if self.equal.is_empty() {
+            return selector;
+        }
+        let compared = self.equal.iter().map(|(is_field, name, wanted)| {
+            let section = if *is_field { "properties." } else { "" };
+            format!("{section}{name} = {}", isthmus_model::json::json(wanted))
+        });
+        let all: Vec<String> = compared.chain(selector.map(|text| format!("({text})"))).collect();
+        Some(all.join(" AND ").into())
+    }
 }

@@ -30,4 +30,8 @@ impl Filter for NotLocal {
     fn looks(&self, candidate: &Candidate<'_>) -> u64 {
         self.selector.as_ref().map_or(1, |selector| selector.0.looks(candidate))
     }
+
+    fn text(&self) -> Option<Arc<str>> {
+        self.selector.as_ref()?.0.text()
+    }
 }

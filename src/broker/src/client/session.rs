@@ -19,7 +19,7 @@ use crate::mailbox::Mailbox;
 use crate::peer::Peer;
 use crate::quota::Share;
 use crate::refusals::{Refusal, RefusalKind};
-use crate::registry::Registered;
+use crate::registry::{OpenConnection, Registered};
 use crate::shard::{Input, MailboxHandle};
 
 /// For whom a client is opened.
@@ -261,6 +261,11 @@ impl ClientSession {
 
     pub(super) fn is_closed(&self) -> bool {
         self.inbox.lock().is_closed()
+    }
+
+    /// Its entry among the connections, if it was opened for a user.
+    pub(super) fn connection(&self) -> Option<&OpenConnection> {
+        self.limited.as_ref().map(|limited| &*limited.registered.connection)
     }
 
     pub(super) fn act_for(&self, author: Author) {

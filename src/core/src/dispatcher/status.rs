@@ -68,6 +68,8 @@ pub struct ConsumerStatus {
     pub is_single: bool,
     /// Whether the queue serves this one.
     pub is_active: bool,
+    /// Its selector or filter, as text.
+    pub selector: Option<Arc<str>>,
 }
 
 impl Queue {
@@ -130,6 +132,12 @@ impl Dispatcher {
         keys.filter_map(|key| self.consumer_status(key)).collect()
     }
 
+    /// The consumers of a connection, read as they are asked for.
+    pub fn consumers_of_session(&self, id: SessionId) -> impl Iterator<Item = ConsumerStatus> {
+        let keys = self.sessions.get(id).into_iter().flat_map(|session| session.consumers.values());
+        keys.filter_map(|key| self.consumer_status(*key))
+    }
+
     /// Up to `max` places of the table of consumers from `from` on, and where to go on; `None` at
     /// the end.
     pub fn consumers_from(&self, from: usize, max: usize) -> (Vec<ConsumerStatus>, Option<usize>) {
@@ -160,6 +168,7 @@ impl Dispatcher {
             is_exclusive: queue.is_exclusive,
             is_single: queue.options().single_active_consumer,
             is_active: queue.serves(key),
+            selector: consumer.filter.as_ref().and_then(|filter| filter.0.text()),
         })
     }
 
@@ -192,6 +201,11 @@ impl Dispatcher {
         max: usize,
     ) -> (Vec<ClientStatus>, Option<ClientKey>) {
         self.clients.clients_behind(&self.queues, &self.sessions, after, max)
+    }
+
+    /// The session of one client.
+    pub fn client_status(&self, key: &ClientKey) -> Option<ClientStatus> {
+        self.clients.client_status(&self.queues, &self.sessions, key)
     }
 
     /// The counters of some exchanges, each given by its virtual host and its name.

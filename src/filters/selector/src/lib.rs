@@ -31,6 +31,8 @@ mod regex;
 mod token;
 mod value;
 
+use std::sync::Arc;
+
 use thiserror::Error;
 
 pub use compiled::CompiledSelector;
@@ -54,6 +56,8 @@ const REGEXES_MAX: usize = 16;
 /// A condition on the headers of a message.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selector {
+    /// As it was written, for operators.
+    text: Arc<str>,
     expr: parse::Expr,
     /// How many headers are looked up and compared.
     operands: usize,

@@ -43,6 +43,10 @@ impl Filter for Selected {
         // Reading the headers takes a nanosecond or two a byte.
         1 + (2 * u64::from(header_bytes) + self.selector.takes_ns(header_bytes)) / LOOK_NS
     }
+
+    fn text(&self) -> Option<Arc<str>> {
+        Some(Arc::clone(&self.selector.text))
+    }
 }
 
 impl BindingFilter for Selector {

@@ -121,6 +121,7 @@ pub(crate) fn parse(text: &str) -> Result<Selector, SelectorError> {
     }
     let Parser { operands, passes, regexes, is_extended, .. } = parser;
     Ok(Selector {
+        text: text.into(),
         expr,
         operands,
         passes,

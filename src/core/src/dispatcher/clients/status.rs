@@ -63,7 +63,7 @@ impl ClientSessions {
         )
     }
 
-    fn client_status(
+    pub(crate) fn client_status(
         &self,
         queues: &Queues,
         sessions: &Sessions,
