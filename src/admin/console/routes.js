@@ -1,7 +1,7 @@
 // Which page an address means. Addresses are those of RabbitMQ's console, so that bookmarks work.
 
 import { access } from './pages/access/access.js'
-import { activity } from './pages/audit-log.js'
+import { auditLog } from './pages/audit-log.js'
 import { bridge, bridges } from './pages/bridges/bridges.js'
 import { cluster } from './pages/cluster/cluster.js'
 import { connect } from './pages/connect/connect.js'
@@ -66,7 +66,7 @@ export const PAGES = [
   { page: 'users', label: 'Users and access', icon: 'users', group: 'Administration', open: access },
   { page: 'policies', label: 'Policies', icon: 'policy', open: policies },
   { page: 'cluster', label: 'Cluster', icon: 'server', open: cluster },
-  { page: 'audit-log', label: 'Audit log', icon: 'audit', open: activity },
+  { page: 'audit-log', label: 'Audit log', icon: 'audit', open: auditLog },
   { page: 'definitions', label: 'Definitions', icon: 'file', open: definitions },
 ]
 

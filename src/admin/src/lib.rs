@@ -17,7 +17,9 @@ mod origin;
 mod pace;
 mod process;
 
-pub use api::{Api, ApiError, BridgeAction, Bridges, OtherNodes, TopicMetrics, Topics};
+pub use api::{
+    Api, ApiError, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, OtherNodes, TopicMetrics, Topics,
+};
 pub use axum::Router;
 pub use health::{Role, Status};
 pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connection};

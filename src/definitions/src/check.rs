@@ -443,11 +443,15 @@ impl Checker {
 
     fn global_parameter(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         let name = name("global_parameters", entry)?;
-        if unsupported::is_of_exported_cluster(name) {
+        let value = entry.get("value").cloned().unwrap_or_default();
+        if unsupported::is_of_exported_cluster(name, &value) {
             return Ok(None);
         }
+        parameter::check_global(name, &value).map_err(|error| {
+            let why = error.to_string();
+            LeftOut::new("global_parameters", entry, LeftOutCode::Invalid, why, CORRECT)
+        })?;
         self.left_out.extend(unsupported::global_parameter(name, entry));
-        let value = entry.get("value").cloned().unwrap_or_default();
         let key = SettingKey::global(SettingKind::GlobalParameter, name);
         let value = Some(Arc::new(parameter::table(value)));
         Ok(Some(Change::Manage(ManageOp::Set { key, value })))
@@ -491,6 +495,11 @@ impl Checker {
 
     fn policy(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
         let name = name("policies", entry)?;
+        if name.is_empty() {
+            // No route could address it.
+            let why = "its name is empty";
+            return Err(LeftOut::new("policies", entry, LeftOutCode::Invalid, why, CORRECT));
+        }
         let vhost = entry.get("vhost").and_then(Value::as_str).unwrap_or_default();
         let key = SettingKey::of_vhost(SettingKind::Policy, vhost, name);
         Ok(Some(Change::Policy(key, policy::table(fields("policies", entry)?))))

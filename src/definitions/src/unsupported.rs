@@ -2,10 +2,8 @@
 
 use serde_json::Value;
 
+use crate::objects::parameter::CLUSTER_NAME;
 use crate::{LeftOut, LeftOutCode};
-
-/// Global parameters that describe the cluster that the definitions were exported from.
-const OF_EXPORTED_CLUSTER: [&str; 2] = ["cluster_name", "internal_cluster_id"];
 
 /// Something that is imported and has no effect here.
 fn without_effect(section: &str, entry: &Value, reason: &str, action: &str) -> LeftOut {
@@ -36,9 +34,11 @@ pub(crate) fn parameter(component: &str, entry: &Value) -> Option<LeftOut> {
     Some(without_effect("parameters", entry, reason, action))
 }
 
-/// Whether a global parameter only describes the exported cluster.
-pub(crate) fn is_of_exported_cluster(name: &str) -> bool {
-    OF_EXPORTED_CLUSTER.contains(&name)
+/// Whether a global parameter only describes the exported cluster: its id, or the default name,
+/// which is that of its first node.
+pub(crate) fn is_of_exported_cluster(name: &str, value: &Value) -> bool {
+    let is_node_name = value.as_str().is_some_and(|text| text.starts_with("rabbit@"));
+    name == "internal_cluster_id" || (name == CLUSTER_NAME && is_node_name)
 }
 
 /// What a global parameter asks for in vain. The parameter itself is kept.

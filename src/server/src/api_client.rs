@@ -65,6 +65,9 @@ pub(crate) enum ApiError {
         /// What went wrong.
         error: isthmus_outbound::Error,
     },
+    /// Something other than the management API has answered.
+    #[error("{0} did not answer with JSON: check that --url is the management API")]
+    NotJson(String),
     /// The broker refuses.
     #[error("the broker refused the {what} ({status}): {reason}")]
     Refused {
@@ -145,11 +148,16 @@ impl ApiClient {
         path: &str,
         body: Option<Vec<u8>>,
     ) -> Result<Value, ApiError> {
-        let (status, value) = self.answer(method, path, body)?;
-        if (200..300).contains(&status) {
-            return Ok(value);
+        let (status, text) = self.exchange(method, path, body)?;
+        let value = serde_json::from_slice::<Value>(&text);
+        match value {
+            _ if !(200..300).contains(&status) => {
+                Err(refused(what, status, &value.unwrap_or_default()))
+            }
+            // The login page of a proxy, for example, must not count as success.
+            Err(_) if !text.is_empty() => Err(ApiError::NotJson(self.url(path))),
+            _ => Ok(value.unwrap_or_default()),
         }
-        Err(refused(what, status, &value))
     }
 
     /// The lines of an answer, each as soon as it comes.
@@ -180,10 +188,20 @@ impl ApiClient {
         path: &str,
         body: Option<Vec<u8>>,
     ) -> Result<(u16, Value), ApiError> {
+        let (status, text) = self.exchange(method, path, body)?;
+        Ok((status, serde_json::from_slice(&text).unwrap_or_default()))
+    }
+
+    fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Vec<u8>>,
+    ) -> Result<(u16, Bytes), ApiError> {
         let request = self.request(method, path, body);
         let answer = request.and_then(|request| self.client.send(request, None));
         let answer = answer.map_err(|error| ApiError::Ask { url: self.url(path), error })?;
-        Ok((answer.status().as_u16(), serde_json::from_slice(answer.body()).unwrap_or_default()))
+        Ok((answer.status().as_u16(), answer.into_body()))
     }
 
     fn url(&self, path: &str) -> String {

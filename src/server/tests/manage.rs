@@ -149,3 +149,54 @@ fn shells_can_complete_commands() {
         assert!(script.contains("policies") && script.contains("--password-file"), "{shell}");
     }
 }
+
+/// What a command that fails has written to standard error.
+fn fails(program: &Program, words: &[&str]) -> String {
+    let output = command(program, words).output().expect("it runs");
+    assert_eq!(output.status.code(), Some(1), "{words:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+fn virtual_hosts_exchanges_and_bindings_are_managed() {
+    let program = Program::start(&[], &[]);
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    let run = |line| run(&program, &words(line));
+    let fails = |line| fails(&program, &words(line));
+    run("vhosts create a/b --description Shop");
+    run("vhosts protect a/b");
+    assert!(fails("vhosts delete a/b").contains("protected"));
+    assert!(run("vhosts").lines().any(|line| line.starts_with("a/b") && line.ends_with("Shop")));
+
+    run("exchanges declare events --type topic --vhost a/b");
+    assert!(run("exchanges --vhost a/b").contains("events"));
+    run("queues declare jobs --vhost a/b");
+    run("bindings create events jobs order/#.* --vhost a/b");
+    run("bindings create events jobs order/#.* --argument n=1 --vhost a/b");
+    run("bindings create events amq.fanout --to-exchange --vhost a/b");
+    assert!(fails("exchanges delete events --if-unused --vhost a/b").contains("in use"));
+    assert!(fails("bindings delete events jobs other --vhost a/b").contains("is 'order/#.*'"));
+    run("bindings delete events jobs order/#.* --vhost a/b");
+    run("bindings delete events amq.fanout --to-exchange --vhost a/b");
+    let left = run("bindings --vhost a/b");
+    let left: Vec<&str> = left.lines().filter(|line| line.contains("events")).collect();
+    assert!(matches!(left[..], [one] if one.ends_with("{\"n\":1}")), "{left:?}");
+
+    run("exchanges delete events --vhost a/b");
+    run("vhosts unprotect a/b");
+    run("vhosts delete a/b");
+    assert!(!run("vhosts").contains("a/b"));
+}
+
+#[test]
+fn an_incomplete_import_fails_only_with_strict() {
+    let program = Program::start(&[], &[]);
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let path = file.path().to_str().expect("UTF-8");
+    let policy = r#"{"vhost": "/", "name": "", "pattern": "", "definition": {"max-length": 1}}"#;
+    std::fs::write(path, format!(r#"{{"policies": [{policy}]}}"#)).expect("written");
+    assert!(run(&program, &["definitions", "import", path]).contains("its name is empty"));
+    assert!(fails(&program, &["definitions", "import", "--strict", path]).contains("--strict"));
+    std::fs::write(path, r#"{"queues": [{"vhost": "/", "name": "q"}]}"#).expect("written");
+    run(&program, &["definitions", "import", "--strict", path]);
+}

@@ -1,17 +1,20 @@
-// Who changed what; deleted definitions can be brought back. And who failed to log in.
+// The audit log: who changed which definitions. Deleted ones can be restored.
 
-import { get, path } from '../api.js'
-import { el, setText } from '../dom.js'
-import { count, counted, date } from '../format.js'
-import { button } from '../ui/button.js'
-import { ask } from '../ui/dialog.js'
-import { table } from '../ui/table.js'
+import { el } from '../dom.js'
+import { ago, count, counted, date } from '../format.js'
+import { badge } from '../ui/badge.js'
+import { actions, button } from '../ui/button.js'
+import { card, emptyState, notice } from '../ui/card.js'
+import { ask, inform } from '../ui/dialog.js'
+import { serverList } from '../ui/list.js'
+import { rowsOf } from '../ui/table.js'
 import { may } from '../user.js'
 
 /** @typedef {{ action: 'created' | 'changed' | 'deleted', kind: string, vhost: string, name: string }} Change */
 
 /**
- * @typedef {object} Activity
+ * The changes of one request.
+ * @typedef {object} Entry
  * @property {number} id
  * @property {number} timestamp
  * @property {string} user
@@ -22,94 +25,89 @@ import { may } from '../user.js'
  * @property {boolean} can_undo
  */
 
-const NAMED_MAX = 3
+const TITLE = 'Audit log'
+
+/** @type {Record<Change['action'], [string, import('../ui/badge.js').Tone]>} */
+const ACTIONS = { created: ['Created', 'ok'], changed: ['Changed', 'info'], deleted: ['Deleted', 'danger'] }
+
+/** @type {Record<string, string>} those whose name in the API is not the label */
+const KINDS = {
+  vhost: 'Virtual host', vhost_limits: 'Virtual host limits', vhost_properties: 'Virtual host settings',
+  topic: 'SNS topic', subscription: 'SNS subscription', identity_policy: 'IAM policy', role: 'IAM role',
+  behaviour: 'Behaviour flag', sms_setting: 'SMS setting', sms_opt_out: 'SMS opt-out',
+}
 
 /** @param {Change} change */
-const named = ({ action, kind, name }) => `${action} ${kind.replaceAll('_', ' ')} ${name}`
+const kindOf = ({ kind }) => KINDS[kind] ?? kind[0].toUpperCase() + kind.slice(1).replaceAll('_', ' ')
 
-/** @param {Activity} activity */
-function summary({ changes, changes_count: all }) {
-  const shown = changes.slice(0, NAMED_MAX)
-  const more = all - shown.length
-  return `${shown.map(named).join(', ')}${more ? `, and ${counted(more, 'more change')}` : ''}`
-}
+/** @param {Change} change */
+const nameOf = (change) => change.name.replace(' -> ', ' → ') || change.vhost || kindOf(change)
+
+/** @param {Change} change */
+const placeOf = (change) => change.vhost && change.name && change.kind !== 'vhost'
+  ? `${kindOf(change)} in ${change.vhost}` : kindOf(change)
+
+/** @param {Change} change */
+const actionOf = ({ action }) => badge(...ACTIONS[action])
 
 /** @returns {import('../routes.js').Page} */
-export function activity() {
+export function auditLog() {
   if (!may('administrator')) {
-    return { title: 'Activity', content: [el('p', { class: 'muted' },
-      'Who changed what is shown to administrators.')] }
+    return { title: TITLE, content: [card({}, emptyState({ icon: 'lock', title: 'Administrators only',
+      text: 'The audit log requires the administrator tag.' }))] }
   }
-  const verdict = el('p', { class: 'verdict' })
-  const rows = table({
-    caption: 'Changes', hasHeading: false,
-    key: (/** @type {Activity} */ one) => `${one.id} ${one.changes_count} ${one.can_undo}`,
+  const list = serverList({
+    what: 'changes', path: () => 'activity', sort: 'id', isReverse: true,
+    placeholder: 'Filter by name, user or address',
+    kinds: [{ name: 'restorable', label: 'Restorable', query: 'having=can_undo' }],
+    key: (/** @type {Entry} */ entry) => `${entry.id} ${entry.changes_count} ${entry.can_undo}`,
     columns: [
-      { label: 'When', text: (a) => date(a.timestamp) },
-      { label: 'What', text: summary },
-      { label: 'Who', text: (a) => a.user || 'the broker' },
-      { label: 'From', text: (a) => `${a.address}, ${a.protocol}`, isWide: true },
-      { label: '', control: (a) => a.can_undo
-        ? button('Bring back', () => undo(a), { kind: 'quiet', name: `Bring back: ${summary(a)}` })
-        : el('span') },
+      { label: 'Time', text: (e) => date(e.timestamp), note: (e) => ago(e.timestamp), sort: 'id', isWide: true },
+      { label: 'Action', content: (e) => actionOf(e.changes[0]) },
+      { label: 'Resource', text: (e) => nameOf(e.changes[0]), note: (e) => placeOf(e.changes[0]) +
+        (e.changes_count > 1 ? `, and ${counted(e.changes_count - 1, 'more change')}` : '') },
+      { label: 'User', text: (e) => e.user || 'Broker', sort: 'user', isWide: true },
+      { label: 'Source', text: (e) => e.address, note: (e) => e.protocol, sort: 'address', isWide: true },
+      { label: '', control: (e) => actions(
+        e.can_undo && button('Restore', () => restore(e),
+          { kind: 'quiet', name: `Restore ${kindOf(e.changes[0]).toLowerCase()} ${nameOf(e.changes[0])}` }),
+        button('Details', () => details(e), { kind: 'quiet', name: `Details of change ${e.id}` })) },
     ],
+    empty: emptyState({ icon: 'audit', title: 'No changes yet',
+      text: 'Changes of queues, exchanges, users, policies and other definitions appear here.' }),
   })
-  const failed = table({
-    caption: 'Failed logins by address', empty: 'No login has failed.',
-    key: (/** @type {Attempts} */ a) => `${a.remote_address} ${a.username} ${a.protocol}`,
-    columns: [
-      { label: 'Address', text: (a) => a.remote_address },
-      { label: 'User', text: (a) => a.username },
-      { label: 'Protocol', text: (a) => a.protocol, isWide: true },
-      { label: 'Succeeded', text: (a) => count(a.auth_attempts_succeeded), isNumber: true, isWide: true },
-      { label: 'Failed', text: (a) => count(a.auth_attempts_failed), isNumber: true },
-    ],
-  })
-
-  async function refresh() {
-    /** @type {Activity[]} */
-    const all = await get('activity')
-    setText(verdict, all.length ? `The last ${counted(all.length, 'change')}. Older ones are in the log.`
-      : 'No changes since the broker started. Older ones are in the log.')
-    rows.update(all)
-    rows.node.hidden = all.length === 0
-    const node = await nodeName()
-    /** @type {Attempts[]} */
-    const attempts = node === null ? [] : await get(`${path`auth/attempts/${node}`}/source`)
-    failed.update(attempts.sort((a, b) => b.auth_attempts_failed - a.auth_attempts_failed).slice(0, 100))
-  }
-  return { title: 'Activity', refresh, content: [verdict, rows.node, failed.node] }
+  return { title: TITLE, content: list.content, refresh: list.refresh, description:
+    'The last 1,000 changes since this node became the leader. The broker’s log has all of them.' }
 }
 
-/**
- * @typedef {object} Attempts
- * @property {string} remote_address
- * @property {string} username
- * @property {string} protocol
- * @property {number} auth_attempts_succeeded
- * @property {number} auth_attempts_failed
- */
-
-/** @type {string | null} */
-let node = null
-
-/** The name under which the API knows the node that leads. */
-async function nodeName() {
-  node ??= (await get('overview')).node ?? null
-  return node
+/** @param {Entry} entry */
+function changesOf({ changes, changes_count: all }) {
+  const rows = rowsOf({
+    caption: 'Changes', key: (/** @type {Change} */ change) => JSON.stringify(change),
+    columns: [{ label: 'Action', content: actionOf }, { label: 'Resource', text: nameOf, note: placeOf }],
+  })
+  rows.update(changes)
+  return [rows.node, all > changes.length &&
+    el('p', { class: 'muted' }, `The first ${count(changes.length)} of ${count(all)} changes.`)]
 }
 
-/** @param {Activity} activity */
-function undo(activity) {
+/** @param {Entry} entry */
+function details(entry) {
+  const { timestamp, user, address, protocol } = entry
+  inform({ title: 'Change details', content: [
+    el('p', {}, `${date(timestamp)}, by `, el('b', {}, user || 'the broker'), ` from ${address} (${protocol}).`),
+    ...changesOf(entry)] })
+}
+
+/** @param {Entry} entry */
+function restore(entry) {
   ask({
-    title: 'Bring back what was deleted?', action: 'Bring back', done: 'It is there again.',
-    content: [el('ul', {}, ...activity.changes.map(({ kind, name, vhost }) => el('li', {},
-      `${kind.replaceAll('_', ' ')} ${name}`, vhost && el('small', {}, ` in ${vhost}`)))),
-    el('p', {}, 'Definitions and bindings come back as they were. Messages do not.')],
-    requests: () => [{ method: 'POST', path: `activity/${activity.id}/undo` }],
+    title: 'Restore deleted definitions', action: 'Restore', done: 'Restored.',
+    content: [...changesOf(entry),
+      notice('info', 'Definitions and bindings are restored as they were. Messages are not restored.')],
+    requests: () => [{ method: 'POST', path: `activity/${entry.id}/undo` }],
     check: ([answer]) => answer?.left_out?.length
-      ? `${counted(answer.left_out.length, 'entry', 'entries')} could not be brought back: ${
-        answer.left_out[0].reason}` : null,
+      ? `${counted(answer.left_out.length, 'definition')} could not be restored: ${answer.left_out[0].reason}`
+      : null,
   })
 }
-

@@ -1,11 +1,13 @@
-// Export and import of everything that was declared.
+// Export and import of definitions.
 
 import { get, path } from '../api.js'
 import { el, field, fill, select } from '../dom.js'
-import { counted } from '../format.js'
-import { button } from '../ui/button.js'
+import { count, counted } from '../format.js'
+import { refreshNow } from '../poll.js'
+import { actions, button } from '../ui/button.js'
+import { card, grid, notice, properties } from '../ui/card.js'
 import { ask } from '../ui/dialog.js'
-import { table } from '../ui/table.js'
+import { localList } from '../ui/list.js'
 
 /**
  * What the broker left out of an import.
@@ -17,105 +19,128 @@ import { table } from '../ui/table.js'
  * @property {string} action
  */
 
-/** @type {[string, string, string][]} the sections of a document, and what is in them */
-const SECTIONS = [['vhosts', 'virtual host', 'virtual hosts'], ['users', 'user', 'users'],
-  ['permissions', 'permission', 'permissions'], ['policies', 'policy', 'policies'],
-  ['exchanges', 'exchange', 'exchanges'], ['queues', 'queue', 'queues'],
-  ['bindings', 'binding', 'bindings'], ['topics', 'SNS topic', 'SNS topics'],
-  ['subscriptions', 'SNS subscription', 'SNS subscriptions'],
-  ['platform_applications', 'platform application', 'platform applications'],
-  ['platform_endpoints', 'platform endpoint', 'platform endpoints'],
-  ['sms', 'set of SMS settings', 'sets of SMS settings']]
+/** @type {Record<string, string>} those whose name in the document is not the label */
+const SECTIONS = { vhosts: 'Virtual hosts', topics: 'SNS topics', subscriptions: 'SNS subscriptions',
+  sms: 'SMS settings', behaviours: 'Behaviour flags' }
+
+/** @param {string} text */
+const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1)
+
+/** @param {string} section */
+const labelOf = (section) => Object.hasOwn(SECTIONS, section) ? SECTIONS[section]
+  : capitalised(section.replaceAll('_', ' '))
 
 /** @returns {import('../routes.js').Page} */
 export function definitions() {
-  const scope = select({}, [['', 'The whole broker']])
-  const error = el('p', { class: 'error', role: 'alert' })
+  const result = outcome()
+  const [from, to] = [scope('Export from'), scope('Import into')]
+  get('vhosts?columns=name').then((all) => [from, to].forEach((one) => one.offer(all)), () => {})
   const file = el('input', { type: 'file', accept: '.json,application/json' })
-  const result = el('section', { tabindex: '-1' })
-  void get('vhosts').then((/** @type {{ name: string }[]} */ all) => scope.append(
-    ...all.map(({ name }) => el('option', { value: name }, `Only the virtual host ${name}`))),
-  () => {})
-  const target = () => scope.value ? path`definitions/${scope.value}` : 'definitions'
+  const error = el('p', { class: 'error', role: 'alert' })
 
-  async function exportAll() {
+  async function preview() {
     fill(error)
-    try {
-      save(await get(target()), `isthmus-definitions-${new Date().toISOString().slice(0, 10)}.json`)
-    } catch (failure) {
-      fill(error, failure instanceof Error ? failure.message : String(failure))
-    }
-  }
-
-  async function importFile() {
-    fill(error)
-    fill(result)
     const chosen = file.files?.[0]
     if (!chosen) return fill(error, 'Choose a file first.')
     try {
-      confirm(JSON.parse(await chosen.text()), chosen.name, target(), result)
+      confirm(await read(chosen), chosen.name, to.path(), result.show)
     } catch (failure) {
-      fill(error, `${chosen.name} is not JSON: ${failure instanceof Error ? failure.message : failure}`)
+      fill(error, `Cannot import ${chosen.name}: ${failure instanceof Error ? failure.message : failure}`)
     }
   }
-  return { title: 'Definitions', content: [
-    el('p', {}, 'Virtual hosts, users with the hashes of their passwords, permissions, policies, ',
-      'exchanges, queues, bindings, SNS topics and subscriptions, in RabbitMQ’s format. ',
-      'Messages, access keys and the credentials of push providers are not included.'),
-    field('What', scope),
-    el('h2', {}, 'Export'),
-    el('div', { class: 'actions' }, button('Download', exportAll, { tag: 'administrator' })),
-    el('h2', {}, 'Import'), field('File', file, 'Exported here or by RabbitMQ 3 or 4.'),
-    el('div', { class: 'actions' }, button('Look at it and import', importFile, { tag: 'administrator' })),
-    error, result] }
+
+  const exporting = card({ title: 'Export', description: 'Download a JSON file in RabbitMQ’s format.' }, from.node,
+    notice('info', 'The file contains password hashes. Messages, access keys and the credentials of push ',
+      'providers are not included.'),
+    actions(button('Export definitions', async () => download(await get(from.path())),
+      { tag: 'administrator', icon: 'download' })))
+  const importing = card({ title: 'Import', description: 'Upload a file from Isthmus, or from RabbitMQ 3 or 4.' },
+    to.node, field('Definitions file', file), error,
+    actions(button('Preview import', preview, { tag: 'administrator', icon: 'upload', kind: 'primary' })))
+  return {
+    title: 'Definitions', content: [grid(exporting, importing), result.node], refresh: result.refresh,
+    description: 'Virtual hosts, users, permissions, policies, exchanges, queues, bindings, bridges and SNS topics.',
+  }
 }
 
-/** @param {unknown} document @param {string} name */
-function save(document, name) {
-  const url = URL.createObjectURL(new Blob([JSON.stringify(document, null, 2)],
-    { type: 'application/json' }))
-  el('a', { href: url, download: name }).click()
+/** The whole broker, or one virtual host. @param {string} label */
+function scope(label) {
+  const input = select({}, [['', 'All virtual hosts, with users and permissions']])
+  return {
+    node: field(label, input),
+    path: () => input.value ? path`definitions/${input.value}` : 'definitions',
+    /** @param {{ name: string }[]} all */
+    offer: (all) => all.forEach(({ name }) => input.append(el('option', { value: name }, `Virtual host ${name}`))),
+  }
+}
+
+/** @param {unknown} document */
+function download(document) {
+  const url = URL.createObjectURL(new Blob([JSON.stringify(document, null, 2)], { type: 'application/json' }))
+  el('a', { href: url, download: `isthmus-definitions-${new Date().toISOString().slice(0, 10)}.json` }).click()
   setTimeout(() => URL.revokeObjectURL(url), 60_000)
 }
 
+/** PowerShell writes redirected output as UTF-16. @param {File} file */
+async function read(file) {
+  const bytes = new Uint8Array(await file.arrayBuffer())
+  const encoding = { 0xff: 'utf-16le', 0xfe: 'utf-16be' }[bytes[0]] ?? 'utf-8'
+  const text = new TextDecoder(encoding, { fatal: true }).decode(bytes)
+  const document = JSON.parse(text)
+  if (typeof document !== 'object' || document === null || Array.isArray(document)) {
+    throw new Error('it must contain a JSON object, with sections such as “queues”.')
+  }
+  return { text, document }
+}
+
 /**
- * @param {Record<string, unknown>} document
+ * @param {{ text: string, document: Record<string, unknown> }} content
  * @param {string} name
  * @param {string} target
- * @param {HTMLElement} result
+ * @param {(leftOut: LeftOut[]) => void} show
  */
-function confirm(document, name, target, result) {
-  const found = SECTIONS.flatMap(([section, one, many]) => {
-    const entries = document?.[section]
-    return Array.isArray(entries) && entries.length ? [counted(entries.length, one, many)] : []
-  })
+function confirm({ text, document }, name, target, show) {
+  /** @type {[string, string][]} */
+  const found = Object.entries(document).flatMap(([section, entries]) =>
+    Array.isArray(entries) && entries.length > 0 ? [[labelOf(section), count(entries.length)]] : [])
   ask({
-    title: `Import ${name}?`, action: 'Import',
+    title: `Import ${name}`, action: 'Import', done: '',
     content: [
-      found.length ? el('ul', {}, ...found.map((words) => el('li', {}, words)))
-        : el('p', {}, 'It contains nothing that can be imported.'),
-      el('p', {}, 'Users, permissions, policies, limits, topics and subscriptions that exist are replaced. ',
-        'Queues and exchanges that exist stay as they are.')],
-    requests: () => [{ method: 'POST', path: target, body: document, file: name }],
-    done: 'Definitions imported.',
-    then: ([answer]) => showLeftOut(answer?.left_out ?? [], result),
+      found.length > 0 ? properties(found, { isNarrow: true }).node
+        : notice('warning', 'The file contains no definitions.'),
+      notice('info', 'Existing users, permissions, policies, limits, topics and subscriptions are replaced. ',
+        'Existing queues and exchanges are not changed.')],
+    // The text as it is: JavaScript would round large integers.
+    requests: () => [{ method: 'POST', path: target, body: text, file: name }],
+    then: ([answer]) => show(answer?.left_out ?? []),
   })
 }
 
-/** @param {LeftOut[]} entries @param {HTMLElement} result */
-function showLeftOut(entries, result) {
-  if (entries.length === 0) return fill(result, el('p', { class: 'verdict' }, 'Imported.'))
-  const rows = table({
-    caption: 'Left out', key: (/** @type {LeftOut} */ entry) => JSON.stringify(entry),
+/** The result of the last import. */
+function outcome() {
+  const node = el('section', { class: 'slot stack', tabindex: '-1' })
+  /** @type {LeftOut[]} */
+  let entries = []
+  const list = localList({
+    what: 'skipped definitions', title: 'Skipped definitions', load: () => entries, sort: 'section',
+    placeholder: 'Filter', key: (/** @type {LeftOut} */ entry) => JSON.stringify(entry), empty: el('div'),
     columns: [
-      { label: 'Section', text: (e) => e.section.replaceAll('_', ' ') },
-      { label: 'What', text: (e) => [...Object.values(e.object), e.field].filter(Boolean).join(' ') },
-      { label: 'Why', text: (e) => e.reason },
-      { label: 'What to do', text: (e) => e.action, isWide: true },
+      { label: 'Definition', text: (e) => [...Object.values(e.object), e.field].filter(Boolean).join(' · '),
+        note: (e) => labelOf(e.section), sort: 'section' },
+      { label: 'Reason', text: (e) => capitalised(e.reason), note: (e) => capitalised(e.action), sort: 'reason' },
     ],
   })
-  rows.update(entries)
-  fill(result, el('p', { class: 'verdict' },
-    `Imported, except for ${counted(entries.length, 'entry', 'entries')}.`), rows.node)
-  result.focus()
+
+  /** @param {LeftOut[]} leftOut */
+  function show(leftOut) {
+    entries = leftOut
+    if (entries.length === 0) fill(node, notice('ok', 'All definitions were imported.'))
+    else {
+      fill(node, notice('warning', `${counted(entries.length, 'definition')} skipped. The rest was imported.`),
+        list.node)
+    }
+    node.focus()
+    refreshNow()
+  }
+  return { node, show, refresh: list.refresh }
 }

@@ -2,11 +2,11 @@
 //! must not stumble over that.
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use serde_json::{Value, json};
 
-use super::ApiState;
+use super::{ApiError, ApiState};
 
 /// The release of RabbitMQ whose management API this is. Clients compare it with the oldest that
 /// they work with.
@@ -42,6 +42,14 @@ pub(super) async fn version(State(api): ApiState) -> Json<Value> {
 
 pub(super) async fn auth() -> Json<Value> {
     Json(json!({ "oauth_enabled": false }))
+}
+
+pub(super) async fn enable_feature_flag(Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+    if FEATURE_FLAGS.iter().any(|(known, _)| *known == name) {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    // RabbitMQ answers 400 too.
+    Err(ApiError::Invalid(format!("unsupported feature flag '{name}'; see /api/feature-flags")))
 }
 
 pub(super) async fn feature_flags() -> Json<Value> {

@@ -63,6 +63,15 @@ impl Api {
         self.others.set(others).ok();
     }
 
+    /// The names of all members.
+    pub(super) fn node_names(&self) -> Vec<String> {
+        let membership = self.broker().ok().and_then(|broker| broker.membership());
+        match membership.map(|membership| membership.status()) {
+            None => vec![own_name()],
+            Some(status) => status.peers.iter().map(|peer| name_of(&status, peer)).collect(),
+        }
+    }
+
     /// The name of this node.
     pub(super) fn node_name(&self) -> String {
         let membership = self.broker().ok().and_then(|broker| broker.membership());
@@ -75,8 +84,8 @@ impl Api {
         }
     }
 
-    /// The name of the cluster: that of its first node, as RabbitMQ has it by default.
-    pub(super) fn cluster_name(&self) -> String {
+    /// The default name of a new cluster, as in RabbitMQ.
+    pub(super) fn first_node_name(&self) -> String {
         let membership = self.broker().ok().and_then(|broker| broker.membership());
         let status = membership.map(|membership| membership.status());
         let first = status.as_ref().and_then(|status| Some((status, status.peers.first()?)));
@@ -262,10 +271,6 @@ pub(super) async fn get(
     };
     let found = all(&api).await?.into_iter().find(is_asked_for);
     found.map(Json).ok_or(ApiError::NotFound)
-}
-
-pub(super) async fn cluster_name(State(api): ApiState) -> Json<Value> {
-    Json(json!({ "name": api.cluster_name() }))
 }
 
 #[cfg(test)]

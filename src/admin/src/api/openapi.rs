@@ -1,5 +1,7 @@
 //! The OpenAPI document of the API (<https://spec.openapis.org/oas/v3.1.0>), made from the table of
-//! routes.
+//! routes and from the request bodies in `bodies.json`.
+
+use std::sync::LazyLock;
 
 use axum::Json;
 use axum::extract::State;
@@ -10,6 +12,11 @@ use super::routes::{ROUTES, Route};
 
 /// The field with the tag that a user needs.
 pub(super) const TAG_FIELD: &str = "x-user-tag";
+
+/// `schemas` by name, and `routes`: the schema for each PUT and POST, or null if it takes no body.
+static BODIES: LazyLock<Value> = LazyLock::new(|| {
+    serde_json::from_str(include_str!("bodies.json")).expect("a test reads bodies.json")
+});
 
 pub(super) async fn document(State(api): ApiState) -> Json<Value> {
     let mut paths = Map::new();
@@ -29,6 +36,7 @@ pub(super) async fn document(State(api): ApiState) -> Json<Value> {
         "servers": [{ "url": "../api" }],
         "security": [{ "basic": [] }],
         "components": {
+            "schemas": BODIES["schemas"],
             "securitySchemes": { "basic": { "type": "http", "scheme": "basic" } },
             "responses": {
                 "Refused": {
@@ -64,9 +72,37 @@ fn operation(route: &Route) -> Value {
             "default": { "$ref": "#/components/responses/Refused" },
         },
     });
+    if let Some(name) = BODIES["routes"][key(route)].as_str() {
+        let schema = json!({ "$ref": format!("#/components/schemas/{name}") });
+        operation["requestBody"] = json!({
+            "required": BODIES["schemas"][name]["required"].is_array(),
+            "content": { "application/json": { "schema": schema } },
+        });
+    }
     match route.tag {
         Some(tag) => operation[TAG_FIELD] = tag.name().into(),
         None => operation["security"] = json!([]),
     }
     operation
+}
+
+fn key(route: &Route) -> String {
+    format!("{} {}", route.method, route.path)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_put_and_post_names_its_body() {
+        let described = BODIES["routes"].as_object().unwrap();
+        let changing = ROUTES.iter().filter(|route| ["put", "post"].contains(&route.method));
+        assert_eq!(described.keys().cloned().collect::<BTreeSet<_>>(), changing.map(key).collect());
+        for name in described.values().filter_map(Value::as_str) {
+            assert!(BODIES["schemas"][name].is_object(), "{name}");
+        }
+    }
 }

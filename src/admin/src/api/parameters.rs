@@ -5,7 +5,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_definitions::objects::parameter::{
-    BRIDGE_COMPONENT, VALUE, all, all_global, check_component, table,
+    BRIDGE_COMPONENT, VALUE, all, all_global, check_component, check_global, table,
 };
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
 use serde_json::{Map, Value};
@@ -77,13 +77,8 @@ fn given(body: Body<Map<String, Value>>) -> Result<Value, ApiError> {
     body.0?.remove(VALUE).ok_or_else(|| ApiError::Invalid(format!("'{VALUE}' is missing")))
 }
 
-/// Sets a parameter to the value in `body`: 201 if it is new.
-async fn set(
-    api: &Api,
-    key: SettingKey,
-    body: Body<Map<String, Value>>,
-) -> Result<StatusCode, ApiError> {
-    let value = given(body)?;
+/// Sets a parameter: 201 if it is new.
+async fn set(api: &Api, key: SettingKey, value: Value) -> Result<StatusCode, ApiError> {
     let was_there = api.change(key, |_| Ok(Some(table(value)))).await?;
     Ok(if was_there { StatusCode::NO_CONTENT } else { StatusCode::CREATED })
 }
@@ -120,7 +115,7 @@ pub(super) async fn put(
         let action = BridgeAction::Define(convert::value(given(body)?));
         return bridges::act(&api, &caller, (&path.1, &path.2), action).await;
     }
-    set(&api, key, body).await
+    set(&api, key, given(body)?).await
 }
 
 pub(super) async fn delete(
@@ -162,7 +157,9 @@ pub(super) async fn put_global(
     body: Body<Map<String, Value>>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    set(&api, SettingKey::global(SettingKind::GlobalParameter, &name), body).await
+    let value = given(body)?;
+    check_global(&name, &value)?;
+    set(&api, SettingKey::global(SettingKind::GlobalParameter, &name), value).await
 }
 
 pub(super) async fn delete_global(

@@ -16,10 +16,10 @@ use axum::routing::MethodRouter;
 use super::caller::{Caller, Tag};
 use super::{
     Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, checks,
-    columns, connection_groups, connections, consumers, definitions, exchanges, fetch, findings,
-    fixed, iam, jobs, keys, limits, login, matches, may, messages, mobile, nodes, openapi,
-    overview, parameters, permissions, policies, publish, queues, retained, route, scheduled,
-    sessions, topics, trace, transactions, users, vhosts,
+    cluster_name, columns, connection_groups, connections, consumers, definitions, exchanges,
+    fetch, findings, fixed, iam, jobs, keys, limits, login, matches, may, messages, mobile, nodes,
+    openapi, overview, parameters, permissions, policies, publish, queues, retained, route,
+    scheduled, sessions, topics, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -82,8 +82,8 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/auth/attempts/{node}" administrator login::attempts::reset "Count logins from zero again";
     get    "/api/auth/attempts/{node}/source" monitoring login::attempts::list_sources "Failed logins, by address and name";
     delete "/api/auth/attempts/{node}/source" administrator login::attempts::reset "Count logins from zero again";
-    get    "/api/activity" administrator activity::list "Who has changed which definitions";
-    post   "/api/activity/{id}/undo" administrator activity::undo "Bring back what an activity has deleted";
+    get    "/api/activity" administrator activity::list "The audit log: recent changes of definitions, newest first";
+    post   "/api/activity/{id}/undo" administrator activity::undo "Restore the definitions that a change has deleted";
 
     // The broker as a whole.
     get    "/api/overview" management overview::overview "Totals of all objects and messages";
@@ -91,7 +91,8 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/history" monitoring overview::history "Totals by the second for 10 minutes, or by the minute for a day";
     get    "/api/nodes" monitoring nodes::list "The nodes, with memory, disk and alarms";
     get    "/api/nodes/{name}" monitoring nodes::get "A node";
-    get    "/api/cluster-name" management nodes::cluster_name "The name of the cluster";
+    get    "/api/cluster-name" management cluster_name::get "The name of the cluster";
+    put    "/api/cluster-name" administrator cluster_name::put "Rename the cluster";
 
     // Health checks: 200 if all is well, 503 if not.
     get    "/api/health/checks/alarms" management checks::alarms "No alarm blocks publishers";
@@ -327,6 +328,7 @@ pub(super) const ROUTES: &[Route] = table! {
     // What RabbitMQ's tools ask for and Isthmus does not need.
     get    "/api/extensions" management fixed::empty_list "Extensions of the console: none";
     get    "/api/feature-flags" management fixed::feature_flags "Features that clients look for";
+    put    "/api/feature-flags/{name}/enable" administrator fixed::enable_feature_flag "Enable a feature flag: all listed ones always are";
     get    "/api/deprecated-features" management fixed::empty_list "Deprecated features: none";
     get    "/api/deprecated-features/used" management fixed::empty_list "Deprecated features in use: none";
     get    "/api/nodes/{name}/memory" monitoring fixed::no_memory_breakdown "What a node uses its memory for: not told";

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::response::Response;
 use isthmus_contract::{Command, ManageOp};
 use isthmus_definitions::objects::vhost;
 use isthmus_model::{CommandError, NOT_YET, SettingKey, SettingKind, VHOST_PROTECTED};
@@ -13,13 +14,19 @@ use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
+use super::pages::Part;
 use super::view::{View, apart};
 use super::{Api, ApiError, ApiState};
 use crate::mirror::{Marks, Wanted, now_ms};
 
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    part: Part,
+) -> Result<Response, ApiError> {
     let seen = seen_by(&caller, &api).await?;
-    Ok(Json(Value::Array(statuses(&api, seen).await?)))
+    let rows = statuses(&api, seen).await?;
+    apart(move || part.of(&rows)).await?
 }
 
 /// The names of all virtual hosts, sorted.
@@ -50,6 +57,9 @@ pub(super) async fn get(
 async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiError> {
     let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     let View { topology, settings, .. } = api.view().await?;
+    // The leader serves a virtual host for every node.
+    let running = api.node_names().into_iter().map(|node| (node, Value::from("running")));
+    let cluster_state = Value::Object(running.collect());
     let status = move |name: &Arc<str>, (ready, unacked): (u64, u64)| {
         let properties = settings.get(&vhost::key(name));
         let mut shown = vhost::to_json(name, properties.map(|table| &**table));
@@ -57,6 +67,7 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiErro
             ("messages".to_owned(), (ready + unacked).into()),
             ("messages_ready".to_owned(), ready.into()),
             ("messages_unacknowledged".to_owned(), unacked.into()),
+            ("cluster_state".to_owned(), cluster_state.clone()),
             ("tracing".to_owned(), false.into()),
         ]);
         Value::Object(shown)
@@ -89,8 +100,8 @@ pub(super) async fn put(
     let is_new = declare(&api, &vhost).await?;
     let creator = caller.user.name();
     if is_new && api.directory.load().user(creator).is_some() {
-        // As in RabbitMQ, the creator gets full permissions. One whom another backend knows has his own;
-        // whoever gets his name here later must not find them.
+        // As in RabbitMQ, the creator gets full permissions. Not a user of another backend: a local
+        // user who is later created with that name would inherit them.
         let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, creator);
         api.set(key, Some(isthmus_auth::Permission::table(".*", ".*", ".*"))).await?;
     }

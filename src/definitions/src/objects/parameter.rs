@@ -12,6 +12,29 @@ pub const BRIDGE_COMPONENT: &str = "shovel";
 /// The field of a request, and of a stored parameter, that has its value.
 pub const VALUE: &str = "value";
 
+/// The global parameter with the name that an operator has given the cluster.
+pub const CLUSTER_NAME: &str = "cluster_name";
+
+const CLUSTER_NAME_BYTES_MAX: usize = 255;
+
+/// Checks the value of a global parameter that the broker itself reads.
+///
+/// # Errors
+/// If the name of the cluster is not a short, printable string.
+pub fn check_global(name: &str, value: &Value) -> Result<(), Error> {
+    let is_valid = |text: &str| {
+        let is_printable = !text.trim().is_empty() && !text.contains(char::is_control);
+        is_printable && text.len() <= CLUSTER_NAME_BYTES_MAX
+    };
+    if name != CLUSTER_NAME || value.as_str().is_some_and(is_valid) {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!(
+        "the cluster name must be a string of 1 to {CLUSTER_NAME_BYTES_MAX} bytes without control \
+         characters"
+    )))
+}
+
 /// A parameter as it is stored.
 pub fn table(value: Value) -> Table {
     Table(vec![(VALUE.to_owned(), convert::value(value))])

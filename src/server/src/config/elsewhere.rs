@@ -10,7 +10,7 @@ const ELSEWHERE: [(&str, &str); 42] = [
     ("auth_oauth2", "[auth.oauth2]"),
     ("channel_max", "`limits.channels_max`"),
     ("cluster_formation", "`cluster.nodes`"),
-    ("cluster_name", "`cluster.nodes`; the cluster gets its name by itself"),
+    ("cluster_name", "`isthmus cluster-name NAME`, or the global parameter in `definitions.file`"),
     ("connection_max", "`limits.connections_max`"),
     ("default_pass", "`definitions.file` for the first users, or the management API"),
     ("default_permissions", "`definitions.file` for the first users, or the management API"),

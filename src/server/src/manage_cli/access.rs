@@ -1,13 +1,12 @@
-//! Users, permissions, policies and definitions.
+//! Users, permissions and policies.
 
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::objects::{arguments, list_path};
-use super::table::cell;
 use super::user_import::{ImportArgs, import};
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::{password_from_file, password_from_terminal, segment};
@@ -140,31 +139,6 @@ enum PoliciesCommand {
     Delete {
         /// Its name
         name: String,
-    },
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct DefinitionsArgs {
-    #[command(flatten)]
-    pub(super) target: Target,
-    /// Only those of this virtual host
-    #[arg(long, value_name = "NAME", global = true)]
-    vhost: Option<String>,
-    #[command(subcommand)]
-    command: DefinitionsCommand,
-}
-
-#[derive(Debug, Subcommand)]
-enum DefinitionsCommand {
-    /// Write everything that is declared to a file, or to standard output
-    Export {
-        /// The file
-        file: Option<PathBuf>,
-    },
-    /// Import a file, also one that RabbitMQ has exported
-    Import {
-        /// The file; "-" for standard input
-        file: PathBuf,
     },
 }
 
@@ -308,61 +282,7 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
     Ok(())
 }
 
-pub(super) fn definitions(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageError> {
-    let path = list_path("/api/definitions", args.vhost.as_deref());
-    match &args.command {
-        DefinitionsCommand::Export { file } => {
-            let text = format!("{:#}\n", broker.get(&path)?);
-            match file {
-                // It has the hashes of passwords.
-                Some(file) => write_private(file, &text).map_err(|error| failed(file, &error))?,
-                None => say(text.trim_end()),
-            }
-        }
-        DefinitionsCommand::Import { file } => {
-            let mut content = Vec::new();
-            match file.as_os_str() == "-" {
-                true => io::stdin().lock().read_to_end(&mut content).map(drop),
-                false => std::fs::read(file).map(|read| content = read),
-            }
-            .map_err(|error| failed(file, &error))?;
-            let answer = broker.api.send("import", "POST", &path, Some(content))?;
-            if broker.json {
-                say(&format!("{answer:#}"));
-                return Ok(());
-            }
-            let left_out = answer["left_out"].as_array().map_or(&[][..], Vec::as_slice);
-            for one in left_out {
-                // If only a field is left out, the rest of the object is imported.
-                let field = match &one["field"] {
-                    Value::Null => String::new(),
-                    field => format!("{} of ", cell(field)),
-                };
-                let names = one["object"].as_object().into_iter().flatten();
-                let names = names.map(|(name, value)| format!(" {name} '{}'", cell(value)));
-                let object = names.collect::<Vec<_>>().join(",");
-                let [section, reason, action] =
-                    ["section", "reason", "action"].map(|part| cell(&one[part]));
-                say(&format!("left out: {field}{section}{object}: {reason}; {action}"));
-            }
-            say(&match left_out.len() {
-                0 => "all definitions are imported".to_owned(),
-                count => format!("the other definitions are imported; {count} were left out"),
-            });
-        }
-    }
-    Ok(())
-}
-
-fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(path)?.write_all(text.as_bytes())
-}
-
-fn failed(path: &Path, what: &io::Error) -> ManageError {
+pub(super) fn failed(path: &Path, what: &io::Error) -> ManageError {
     ManageError::File { path: path.display().to_string(), what: what.to_string() }
 }
 
@@ -374,6 +294,5 @@ mod tests {
     fn paths_name_any_object() {
         assert_eq!(permission("/", "a/b"), "/api/permissions/%2F/a%2Fb");
         assert_eq!(list_path("/api/queues", Some("a b")), "/api/queues/a%20b");
-        assert_eq!(cell(&serde_json::Value::Null), "-");
     }
 }

@@ -6,17 +6,20 @@ mod address;
 mod backup;
 mod behaviours;
 mod bridges;
+mod definitions;
 mod iam;
 mod keys;
 mod messages;
 mod mobile;
 mod objects;
+mod routing;
 mod scheduled;
 mod table;
 mod topics;
 mod trace;
 mod transactions;
 mod user_import;
+mod vhosts;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -71,6 +74,14 @@ pub(crate) enum ManageCommand {
     Status(objects::StatusArgs),
     /// List, declare, purge and delete queues
     Queues(objects::QueuesArgs),
+    /// List, declare and delete exchanges
+    Exchanges(routing::ExchangesArgs),
+    /// List, create and delete bindings
+    Bindings(routing::BindingsArgs),
+    /// List, create and delete virtual hosts
+    Vhosts(vhosts::VhostsArgs),
+    /// Show or change the name of the cluster
+    ClusterName(vhosts::ClusterNameArgs),
     /// List and change the topics and subscriptions of SNS, and test their filters
     Topics(topics::TopicsArgs),
     /// List and change the platform applications and endpoints of mobile push
@@ -101,7 +112,7 @@ pub(crate) enum ManageCommand {
     #[command(alias = "bridge")]
     Bridges(bridges::BridgesArgs),
     /// Export and import definitions
-    Definitions(access::DefinitionsArgs),
+    Definitions(definitions::DefinitionsArgs),
     /// Show the key ring, with which the broker encrypts logins and access keys, and change it
     Keys(keys::KeysArgs),
     /// Back up the data of a running broker
@@ -161,6 +172,10 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
     match command {
         ManageCommand::Status(args) => objects::status(&to(&args.target)?),
         ManageCommand::Queues(args) => objects::queues(&to(&args.target)?, args),
+        ManageCommand::Exchanges(args) => routing::exchanges(&to(&args.target)?, args),
+        ManageCommand::Bindings(args) => routing::bindings(&to(&args.target)?, args),
+        ManageCommand::Vhosts(args) => vhosts::run(&to(&args.target)?, args),
+        ManageCommand::ClusterName(args) => vhosts::cluster_name(&to(&args.target)?, args),
         ManageCommand::Topics(args) => topics::topics(&to(&args.target)?, args),
         ManageCommand::Push(args) => mobile::push(&to(&args.target)?, args),
         ManageCommand::Sms(args) => mobile::sms(&to(&args.target)?, args),
@@ -176,7 +191,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Permissions(args) => access::permissions(&to(&args.target)?, args),
         ManageCommand::Policies(args) => access::policies(&to(&args.target)?, args),
         ManageCommand::Bridges(args) => bridges::bridges(&to(&args.target)?, args),
-        ManageCommand::Definitions(args) => access::definitions(&to(&args.target)?, args),
+        ManageCommand::Definitions(args) => definitions::run(&to(&args.target)?, args),
         ManageCommand::Backup(args) => backup::back_up(args, config),
         ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
         ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),

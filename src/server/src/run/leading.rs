@@ -50,6 +50,7 @@ impl Preparation {
         }
         self.users.make_first(self.broker.inner(), &self.config).await?;
         self.definitions.import(&self.api).await?;
+        self.api.keep_cluster_name().await.map_err(RunError::ClusterName)?;
         Ok(())
     }
 }

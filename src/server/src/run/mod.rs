@@ -52,6 +52,9 @@ pub(crate) enum RunError {
     /// Nobody could log in.
     #[error(transparent)]
     Users(#[from] UsersError),
+    /// The cluster's default name cannot be stored.
+    #[error("cannot store the cluster name: {0}")]
+    ClusterName(isthmus_admin::ApiError),
     /// The definitions cannot be imported.
     #[error(transparent)]
     Definitions(#[from] DefinitionsError),

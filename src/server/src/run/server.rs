@@ -184,6 +184,7 @@ impl Server {
     ) -> Result<Clients, RunError> {
         let Some(peers) = &self.peers else {
             definitions.import(&self.management.api).await?;
+            self.management.api.keep_cluster_name().await.map_err(RunError::ClusterName)?;
             Arc::clone(&self.bridges).start(&mut self.leader_services, self.broker.inner().leads());
             return Ok(Clients::alone());
         };

@@ -153,6 +153,10 @@ impl Changed {
         (self.action == Action::Deleted && self.kind == "user").then_some(&*self.name)
     }
 
+    pub(super) fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        [&*self.name, &*self.vhost, self.kind, self.action.name()].into_iter().any(filter)
+    }
+
     pub(super) fn is_access_policy(&self) -> bool {
         matches!(self.kind, QUEUE_POLICY | TOPIC_POLICY | "identity_policy" | "role")
     }

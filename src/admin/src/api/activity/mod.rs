@@ -5,6 +5,7 @@
 
 mod change;
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,6 +23,8 @@ use tokio::sync::watch;
 
 use self::change::{Action, Changed};
 use super::caller::{Caller, Tag};
+use super::pages::{Key, Part, Row};
+use super::view::apart;
 use super::{ApiError, ApiState, request};
 
 /// Activities that are remembered.
@@ -214,7 +217,13 @@ impl Activity {
         }
     }
 
-    /// Why what was deleted cannot be brought back.
+    /// A copy without the deleted definitions.
+    fn summary(&self) -> Activity {
+        let (author, changes) = (self.author.clone(), self.changes.clone());
+        Activity { author, changes, deleted: Vec::new(), ..*self }
+    }
+
+    /// Why what was deleted cannot be restored.
     fn why_final(&self, now: SystemTime) -> Option<&'static str> {
         let is_over = now.duration_since(self.at).is_ok_and(|age| age > KEPT);
         self.final_because.or(is_over.then_some("deleted definitions are kept for an hour"))
@@ -236,11 +245,45 @@ impl Activity {
     }
 }
 
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+/// An entry in the list.
+struct Listed<'a>(&'a Activity, SystemTime);
+
+impl Row for Listed<'_> {
+    fn name(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.0.author.user)
+    }
+
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        let Activity { author, changes, .. } = self.0;
+        filter(&author.user)
+            || filter(&author.address.ip().to_canonical().to_string())
+            || changes.iter().any(|change| change.matches(&filter))
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        (field == "id").then_some(Key::Number(self.0.id as f64))
+    }
+
+    fn show(&self) -> Value {
+        self.0.show(self.1)
+    }
+}
+
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    part: Part,
+) -> Result<Response, ApiError> {
     caller.must_be(Tag::Administrator)?;
     api.activities.catch_up(api.broker()?.changes());
-    let (last, now) = (api.activities.last.lock(), SystemTime::now());
-    Ok(Json(last.activities.iter().rev().map(|activity| activity.show(now)).collect()))
+    // A copy, because choosing rows yields to other work, and new changes need the lock.
+    let entries =
+        api.activities.last.lock().activities.iter().rev().map(Activity::summary).collect();
+    apart(move || {
+        let (entries, now): (Vec<Activity>, _) = (entries, SystemTime::now());
+        part.of(&entries.iter().map(|entry| Listed(entry, now)).collect::<Vec<_>>())
+    })
+    .await?
 }
 
 /// Brings back what an activity has deleted: definitions, never messages. Answers 204, or 200 with what

@@ -18,7 +18,7 @@ use super::caller::{Caller, Tag};
 use super::{Api, ApiError, ApiState, request};
 
 /// The largest document, in bytes.
-pub(crate) const BYTES_MAX: usize = 32 << 20;
+pub const BYTES_MAX: usize = 32 << 20;
 
 impl Api {
     /// The broker's definitions. Within a request, its user is the author of changes.

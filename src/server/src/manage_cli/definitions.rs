@@ -1,0 +1,113 @@
+//! `isthmus definitions`.
+
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use isthmus_admin::DEFINITIONS_BYTES_MAX;
+use serde_json::Value;
+
+use super::access::failed;
+use super::objects::list_path;
+use super::table::cell;
+use super::{Broker, ManageError, Target, say};
+
+#[derive(Debug, Args)]
+pub(crate) struct DefinitionsArgs {
+    #[command(flatten)]
+    pub(super) target: Target,
+    /// Only this virtual host
+    #[arg(long, value_name = "NAME", global = true)]
+    vhost: Option<String>,
+    #[command(subcommand)]
+    command: DefinitionsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum DefinitionsCommand {
+    /// Write all definitions to a file, or to standard output
+    Export {
+        /// The file
+        file: Option<PathBuf>,
+    },
+    /// Import a file that Isthmus or RabbitMQ has exported
+    Import {
+        /// The file; "-" for standard input
+        file: PathBuf,
+        /// Exit with 1 if anything is left out; the rest is still imported
+        #[arg(long)]
+        strict: bool,
+    },
+}
+
+pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageError> {
+    let path = list_path("/api/definitions", args.vhost.as_deref());
+    match &args.command {
+        DefinitionsCommand::Export { file } => {
+            let text = format!("{:#}\n", broker.get(&path)?);
+            match file {
+                // It contains password hashes.
+                Some(file) => write_private(file, &text).map_err(|error| failed(file, &error))?,
+                None => say(text.trim_end()),
+            }
+        }
+        DefinitionsCommand::Import { file, strict } => {
+            let content = read(file).map_err(|error| failed(file, &error))?;
+            let answer = broker.api.send("import", "POST", &path, Some(content))?;
+            let left_out = answer["left_out"].as_array().map_or(&[][..], Vec::as_slice);
+            if broker.json {
+                say(&format!("{answer:#}"));
+            } else {
+                report(left_out);
+            }
+            if *strict && !left_out.is_empty() {
+                let what = "not all definitions were imported, and --strict is set".to_owned();
+                return Err(ManageError::File { path: file.display().to_string(), what });
+            }
+        }
+    }
+    Ok(())
+}
+
+fn read(file: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match file.as_os_str() == "-" {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(std::fs::File::open(file)?),
+    };
+    let mut content = Vec::new();
+    source.take(DEFINITIONS_BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
+    if content.len() > DEFINITIONS_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "larger than the limit of {} MiB; split it, for example by virtual host",
+            DEFINITIONS_BYTES_MAX >> 20
+        )));
+    }
+    Ok(content)
+}
+
+fn report(left_out: &[Value]) {
+    for one in left_out {
+        // If only a field is left out, the rest of the object is imported.
+        let field = match &one["field"] {
+            Value::Null => String::new(),
+            field => format!("{} of ", cell(field)),
+        };
+        let names = one["object"].as_object().into_iter().flatten();
+        let names = names.map(|(name, value)| format!(" {name} '{}'", cell(value)));
+        let object = names.collect::<Vec<_>>().join(",");
+        let [section, reason, action] =
+            ["section", "reason", "action"].map(|part| cell(&one[part]));
+        say(&format!("left out: {field}{section}{object}: {reason}; {action}"));
+    }
+    say(&match left_out.len() {
+        0 => "all definitions are imported".to_owned(),
+        count => format!("the other definitions are imported; {count} were left out"),
+    });
+}
+
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path)?.write_all(text.as_bytes())
+}

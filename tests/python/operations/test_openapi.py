@@ -1,0 +1,65 @@
+"""The request bodies of the OpenAPI document are what the broker accepts."""
+
+from broker import Broker
+from test_management import ask
+
+# Each example is sent to a route with these names, in this order. `{id}` comes from an earlier answer.
+NAMES = {
+    "/vhosts/{vhost}": {"vhost": "staging"},
+    "/users/{user}": {},
+    "/queues/{vhost}/{name}": {},
+    "/exchanges/{vhost}/{name}": {},
+    "/parameters/{component}/{vhost}/{name}": {"component": "shovel"},
+    "/topics/{vhost}/{name}": {"name": "uploads"},
+    "/topics/{vhost}/{name}/subscriptions": {"name": "uploads"},
+    "/topics/{vhost}/{name}/subscriptions/{id}": {"name": "uploads"},
+    "/access-keys": {},
+    "/access-keys/{id}": {},
+    "/sns/{vhost}/applications/{platform}/{name}": {},
+    "/sns/{vhost}/applications/{platform}/{name}/endpoints": {},
+    "/sns/{vhost}/applications/{platform}/{name}/endpoints/{id}": {},
+    "/iam/users/{name}": {"name": "billing"},
+    "/iam/users/{name}/policies/{policy}": {"name": "billing"},
+    "/user-limits/{name}/{limit}": {"name": "billing"},
+    "/vhost-limits/{name}/{limit}": {"name": "staging"},
+    "/behaviours/{name}": {"name": "typed-selectors"},
+}
+USUAL = {
+    "vhost": "%2F",
+    "name": "orders",
+    "user": "billing",
+    "exchange": "amq.topic",
+    "limit": "max-connections",
+    "source": "orders",
+    "kind": "q",
+    "destination": "orders",
+    "platform": "GCM",
+    "policy": "send",
+}
+
+
+def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path):
+    with Broker(tmp_path / "data", {"aws.sns.capture": "true"}) as broker:
+        document = ask(broker, "GET", "openapi.json").json
+        paths, sent, last_id = document["paths"], set(), None
+        for path in [*NAMES, *(path for path in paths if path not in NAMES)]:
+            for method in "put", "post":
+                body = paths[path].get(method, {}).get("requestBody")
+                if body is None:
+                    continue
+                name = body["content"]["application/json"]["schema"]["$ref"].split("/")[-1]
+                schema = document["components"]["schemas"][name]
+                example = schema["examples"][0]
+                assert set(schema.get("required", [])) <= set(example) <= set(schema["properties"])
+                if name == "Backup":
+                    example = {"directory": str(tmp_path / "backup")}
+                usual = (
+                    USUAL | {"id": last_id} | ({"name": "uploads"} if "/topics/" in path else {})
+                )
+                target = path[1:].format_map(usual | NAMES.get(path, {}))
+                answer = ask(broker, method.upper(), target, example)
+                assert answer.status < 300, (target, answer.json)
+                if isinstance(answer.json, dict):
+                    last_id = answer.json.get("id", last_id)
+                sent.add(name)
+        assert sent == set(document["components"]["schemas"])
