@@ -190,6 +190,12 @@ impl Deliverer<'_> {
         if range.first < below {
             len = len.min(below - range.first);
         }
+        // With strict groups, new messages lie among the returned ones too.
+        let (is_returned, alike) = match queue.ready.groups() {
+            Some(groups) if range.returned() => groups.delivered_from(range.first),
+            _ => (range.returned(), len),
+        };
+        let len = len.min(alike);
         let turns = fair_turn(queue.ready.len(), queue.consumers.len());
         let Some(part) = queue.find(ledger, range.first, len) else {
             panic!("queue {id}: message {} is ready and nowhere", range.first);
@@ -199,7 +205,7 @@ impl Deliverer<'_> {
             self.queues.read_ahead_from(ledger, id, range.first);
             return ConsumerTurn::WaitsForPage;
         };
-        let redelivered = range.returned() || run.first < below;
+        let redelivered = is_returned || run.first < below;
         let is_held = range.returned() && self.clients.is_held(id);
         let allowance = Allowance { messages: allowance.messages.min(turns), ..allowance };
         let Some(queue) = self.queues.get(id) else { return ConsumerTurn::HasSeenAll };

@@ -191,6 +191,15 @@ impl GroupLine {
         self.delivered.next_from(sequence).is_some_and(|(first, _)| first == sequence)
     }
 
+    /// Whether a message was delivered in this term, and for how many from it on the answer is the same.
+    pub(crate) fn delivered_from(&self, sequence: Sequence) -> (bool, u64) {
+        match self.delivered.next_from(sequence) {
+            Some((first, len)) if first == sequence => (true, len),
+            Some((first, _)) => (false, first - sequence),
+            None => (false, u64::MAX),
+        }
+    }
+
     /// Messages are delivered.
     pub(crate) fn deliver(&mut self, first: Sequence, len: u64) {
         self.delivered.add(first, len);
