@@ -178,6 +178,16 @@ impl Endpoint {
         Box::pin(sns::manage(Arc::clone(&self.0), user, author, request))
     }
 
+    /// Collects a list of the management API: topics, subscriptions, or those of SMS and push.
+    #[inline(never)]
+    pub fn list_sns(
+        &self,
+        user: Arc<dyn User>,
+        request: Value,
+    ) -> BoxFuture<'static, Result<sns::Listing, CommandError>> {
+        Box::pin(sns::Listing::collect(Arc::clone(&self.0), user, request))
+    }
+
     /// The definitions of SMS and mobile push, of one virtual host or of all.
     pub fn export_mobile(&self, vhost: Option<&str>) -> MobileSections {
         mobile::export(&self.0, vhost)

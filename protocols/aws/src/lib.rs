@@ -54,5 +54,7 @@ pub use keys::{AccessKey, AccessKeys, HandleKeys};
 pub use sns::mobile::{
     Grant, MobileErrors, MobileOptions, MobileSections, preview_mobile_definitions,
 };
-pub use sns::{ImportErrors, SnsOptions, TopicStats, compile_filter_policy, preview_definitions};
+pub use sns::{
+    ImportErrors, Listing, SnsOptions, TopicStats, compile_filter_policy, preview_definitions,
+};
 pub use stats::Stats;

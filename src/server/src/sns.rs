@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_admin::{Api, TopicMetrics, Topics};
+use isthmus_admin::{Api, SnsList, TopicMetrics, Topics};
 use isthmus_aws::notify::outbound::Tls;
 use isthmus_aws::notify::outbound::aws::Environment as Aws;
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
-use isthmus_aws::{Endpoint, MobileSections, SnsOptions, TopicStats};
+use isthmus_aws::{Endpoint, Listing, MobileSections, SnsOptions, TopicStats};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
 use isthmus_definitions::{TopicDefinitions, TopicErrors, TopicSections};
 use isthmus_model::CommandError;
@@ -209,6 +209,38 @@ impl TopicDefinitions for Managed {
     }
 }
 
+/// A list of SNS, as the management API reads it.
+struct Listed(Listing);
+
+impl SnsList for Listed {
+    fn count(&self) -> usize {
+        self.0.count()
+    }
+
+    fn texts(&self, row: usize) -> [&str; 3] {
+        self.0.texts(row)
+    }
+
+    fn text(&self, row: usize, field: &str) -> Option<&str> {
+        self.0.text(row, field)
+    }
+
+    fn number(&self, row: usize, field: &str) -> Option<u64> {
+        self.0.number(row, field)
+    }
+
+    fn show(&self, row: usize) -> Value {
+        self.0.show(row)
+    }
+
+    fn complete<'l>(
+        &'l self,
+        rows: &'l [usize],
+    ) -> BoxFuture<'l, Result<Vec<Value>, CommandError>> {
+        self.0.complete(rows)
+    }
+}
+
 impl Topics for Managed {
     fn manage(
         &self,
@@ -226,6 +258,15 @@ impl Topics for Managed {
         request: Value,
     ) -> BoxFuture<'_, Result<Value, CommandError>> {
         self.0.manage_mobile(user, author, request)
+    }
+
+    fn list(
+        &self,
+        user: Arc<dyn User>,
+        request: Value,
+    ) -> BoxFuture<'_, Result<Box<dyn SnsList>, CommandError>> {
+        let listing = self.0.list_sns(user, request);
+        Box::pin(async { Ok(Box::new(Listed(listing.await?)) as Box<dyn SnsList>) })
     }
 
     fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>> {

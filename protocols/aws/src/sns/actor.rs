@@ -83,6 +83,17 @@ impl<'a> Actor<'a> {
         Ok((actor, client))
     }
 
+    /// A user of the management API.
+    pub(super) fn of_user(
+        shared: &'a Arc<Shared>,
+        user: &'a Arc<dyn User>,
+        vhost: &str,
+        author: Option<Author>,
+    ) -> Actor<'a> {
+        let account = shared.accounts.of(vhost).into_owned();
+        Actor { shared, user, vhost: vhost.into(), account, call: None, author, tag_change: None }
+    }
+
     pub(super) async fn access(&self) -> Result<Box<dyn Access>, Error> {
         Ok(self.user.enter(&self.vhost).await?)
     }

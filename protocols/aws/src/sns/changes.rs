@@ -458,7 +458,7 @@ impl Actor<'_> {
     }
 
     /// A subscription that the actor may change: their own, or any of a topic that they configure.
-    async fn own_subscription(
+    pub(super) async fn own_subscription(
         &self,
         name: &str,
         id: &str,

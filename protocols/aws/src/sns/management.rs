@@ -1,24 +1,29 @@
 //! Topics for the management API, in JSON. Changes need the same permissions as in SNS.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use isthmus_broker::{Author, User};
 use isthmus_filter_policy::{Document, FilterPolicy, Scope};
 use isthmus_model::CommandError;
+use isthmus_notify::push::Platform;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::actor::{Actor, Need, stored_subscriber};
+use super::actor::Actor;
 use super::attributes::Attributes;
-use super::catalog::{SLICE, Scan, Selection, after};
+use super::catalog::Selection;
 use super::changes::tagged;
-use super::subscription::{Protocol, Subscription};
+use super::listing::{Item, with_backlogs};
+use super::rows::{SubscriptionRow, TopicRow, may_see_subscriptions, visit};
+use super::subscription::{FILTER_POLICY, Protocol, State, Subscription, no_subscription};
 use super::topic::{DEFAULT_REGION, Topic};
-use super::{INVALID, invalid, routing};
+use super::{INVALID, invalid, publish, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 
-/// Subscriptions of a topic that are shown.
+/// Subscriptions that a topic or a test shows.
 const SHOWN_MAX: usize = 1_000;
 
 /// The names in a route's path, with what it asks for.
@@ -36,27 +41,50 @@ struct Request {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Operation {
-    List {},
-    Get {},
-    Put {
-        region: Option<String>,
-        #[serde(default)]
-        attributes: Map<String, Value>,
-        #[serde(default)]
-        tags: Attributes,
+    Get {
+        subscriptions: bool,
     },
+    Put(Put),
     Delete {},
+    Publish(Publish),
     Subscribe {
         protocol: String,
         endpoint: String,
         #[serde(default)]
         attributes: Map<String, Value>,
     },
+    GetSubscription {},
     Change {
         attributes: Map<String, Value>,
     },
+    RequestConfirmation {},
     Unsubscribe {},
     Test(Test),
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Put {
+    region: Option<String>,
+    attributes: Map<String, Value>,
+    /// Null removes a tag.
+    tags: BTreeMap<String, Option<String>>,
+    /// Refuses to change a topic that exists.
+    create_only: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Publish {
+    message: String,
+    subject: Option<String>,
+    group_id: Option<String>,
+    deduplication_id: Option<String>,
+    #[serde(default)]
+    attributes: Map<String, Value>,
+    /// What subscribers of some protocols get instead of `message`.
+    #[serde(default)]
+    protocol_messages: Attributes,
 }
 
 /// A message that is compared with filter policies, and not published.
@@ -92,16 +120,7 @@ pub(crate) async fn manage(
 ) -> Result<Value, CommandError> {
     let Request { vhost, name, id, request } = serde_json::from_value(request)
         .map_err(|error| CommandError::Invalid(error.to_string()))?;
-    let (account, vhost) = (shared.accounts.of(&vhost).into_owned(), vhost.into());
-    let actor = Actor {
-        shared: &shared,
-        user: &user,
-        vhost,
-        account,
-        call: None,
-        author,
-        tag_change: None,
-    };
+    let actor = Actor::of_user(&shared, &user, &vhost, author);
     execute(&actor, &name, &id, request).await.map_err(command_error)
 }
 
@@ -127,34 +146,97 @@ async fn execute(
 ) -> Result<Value, Error> {
     let existing = actor.shared.sns.catalog().topic(&actor.vhost, name);
     match operation {
-        Operation::List {} => return Ok(list(actor).await),
-        Operation::Get {} => return get(actor, &*existing?).await,
+        Operation::Get { subscriptions } => return get(actor, &existing?, subscriptions).await,
         Operation::Test(message) => return test(actor, &*existing?, message).await,
-        Operation::Put { attributes, tags, .. } if existing.is_ok() => {
-            actor
-                .change_topic(name, |topic| tagged(&topic.with(&texts(attributes))?, tags))
-                .await?;
-        }
-        Operation::Put { region, attributes, tags } => {
-            let region = region.as_deref().unwrap_or(DEFAULT_REGION);
-            let arn = actor.create_topic(name, region, &texts(attributes), tags).await?;
-            return Ok(json!({ "arn": arn }));
-        }
+        Operation::Put(asked) => return put(actor, name, existing.is_ok(), asked).await,
         Operation::Delete {} => actor.delete_topic(name).await?,
+        Operation::Publish(message) => {
+            return publish::for_operator(actor, name, &parameters(message)?.to_string()).await;
+        }
         Operation::Subscribe { protocol, mut endpoint, attributes } => {
             let protocol = Protocol::parse(&protocol)?;
             if protocol == Protocol::Sqs && !endpoint.starts_with("arn:") {
                 endpoint = queue_arn_prefix(actor, &*existing?) + &endpoint;
             }
-            let made = actor.subscribe(name, protocol, &endpoint, &texts(attributes)).await?;
-            return Ok(show(actor, &made));
+            let created = actor.subscribe(name, protocol, &endpoint, &texts(attributes)).await?;
+            // The catalog's copy has the delivery status.
+            let stored = actor.shared.sns.catalog().subscriptions.get(&created.key).cloned();
+            let row = SubscriptionRow::new(actor, stored.unwrap_or_else(|| Arc::new(created)));
+            return Ok(row.show(actor.shared));
         }
+        Operation::GetSubscription {} => return get_subscription(actor, &*existing?, id).await,
         Operation::Change { attributes } => {
             actor.set_subscription_attributes(name, id, &texts(attributes)).await?;
+        }
+        Operation::RequestConfirmation {} => {
+            let (_, pending) = actor.own_subscription(name, id).await?;
+            if pending.state != State::Pending {
+                return Err(invalid("the subscription is already confirmed"));
+            }
+            actor.subscribe(name, pending.protocol, &pending.endpoint, &Attributes::new()).await?;
         }
         Operation::Unsubscribe {} => actor.unsubscribe(name, id).await?,
     }
     Ok(Value::Null)
+}
+
+async fn put(actor: &Actor<'_>, name: &str, exists: bool, asked: Put) -> Result<Value, Error> {
+    let Put { region, attributes, tags, create_only } = asked;
+    let attributes = texts(attributes);
+    let set = tags.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
+    if !exists {
+        let region = region.as_deref().unwrap_or(DEFAULT_REGION);
+        return Ok(json!({ "arn": actor.create_topic(name, region, &attributes, set).await? }));
+    }
+    if create_only {
+        return Err(invalid(format!("a topic named '{name}' already exists")));
+    }
+    let edit = |topic: &Topic| {
+        let mut topic = topic.with(&attributes)?;
+        topic.tags.retain(|key, _| !tags.contains_key(key));
+        tagged(&topic, set)
+    };
+    actor.change_topic(name, edit).await?;
+    Ok(Value::Null)
+}
+
+/// A message as the parameters of Publish.
+fn parameters(asked: Publish) -> Result<Value, Error> {
+    let Publish { mut message, subject, group_id, deduplication_id, attributes, .. } = asked;
+    let mut by_protocol = asked.protocol_messages;
+    let is_known = |key: &&String| {
+        Protocol::ALL.iter().any(|protocol| protocol.name() == key.as_str())
+            || Platform::NAMES.contains(&key.as_str())
+    };
+    if let Some(unknown) = by_protocol.keys().find(|key| !is_known(key)) {
+        let (protocols, platforms) = (Protocol::ALL.map(Protocol::name), Platform::NAMES);
+        let all = format!("{}, {}", protocols.join(", "), platforms.join(", "));
+        return Err(invalid(format!("protocol_messages: '{unknown}' is not one of {all}")));
+    }
+    let structure = (!by_protocol.is_empty() && !message.is_empty()).then_some("json");
+    if structure.is_some() {
+        by_protocol.insert("default".to_owned(), message);
+        message = json!(by_protocol).to_string();
+    }
+    let typed = |(name, value): (String, Value)| {
+        let kind = match value {
+            // It has a `DataType` of its own.
+            Value::Object(_) => return (name, value),
+            Value::Number(_) => "Number",
+            Value::Array(_) => "String.Array",
+            _ => "String",
+        };
+        (name, json!({ "DataType": kind, "StringValue": text(value) }))
+    };
+    let attributes: Map<String, Value> = attributes.into_iter().map(typed).collect();
+    Ok(json!({
+        "Message": message,
+        "MessageStructure": structure,
+        "Subject": subject,
+        "MessageGroupId": group_id,
+        "MessageDeduplicationId": deduplication_id,
+        "MessageAttributes": { "entry": attributes },
+    }))
 }
 
 /// The ARN of a queue beside the topic, without its name.
@@ -162,99 +244,54 @@ fn queue_arn_prefix(actor: &Actor<'_>, topic: &Topic) -> String {
     crate::address::arn(topic.region(), &actor.account, "")
 }
 
-async fn list(actor: &Actor<'_>) -> Value {
-    let (mut rows, mut last) = (Vec::new(), Topic::key(&actor.vhost, ""));
-    loop {
-        let next = after(&actor.shared.sns.catalog().topics, last).next().cloned();
-        let Some(topic) = next else { return rows.into() };
-        rows.push(summary(actor.shared, &topic).await);
-        last = topic.key.clone();
-        tokio::task::consume_budget().await;
-    }
-}
-
-/// Calls `each` with the subscriptions of a topic, a slice at a time.
-async fn visit(shared: &Shared, topic: &Topic, mut each: impl FnMut(Vec<Arc<Subscription>>)) {
-    let mut scan = Scan::new(Selection::Topic(topic.key.clone()));
-    loop {
-        let slice = scan.next(&shared.sns.catalog(), SLICE);
-        each(slice);
-        if scan.is_done() {
-            return;
-        }
-        tokio::task::yield_now().await;
-    }
-}
-
-async fn summary(shared: &Shared, topic: &Topic) -> Value {
-    let [confirmed, pending, _] = shared.sns.catalog().counts(&topic.key);
-    let mut failing = 0;
-    visit(shared, topic, |slice| {
-        failing += slice.iter().filter(|one| one.status.lock().problem().is_some()).count();
-    })
-    .await;
-    json!({
-        "name": &*topic.key.name,
-        "vhost": &*topic.key.vhost,
-        "arn": topic.arn,
-        "fifo": topic.is_fifo(),
-        "subscriptions_confirmed": confirmed,
-        "subscriptions_pending": pending,
-        "subscriptions_failing": failing,
-    })
-}
-
-/// The URLs of endpoints often hold secrets, so seeing the virtual host is not enough.
-async fn subscriptions(actor: &Actor<'_>, topic: &Topic) -> Result<Vec<Arc<Subscription>>, Error> {
-    if !actor.user.tags().iter().any(|tag| tag == "administrator") {
-        actor.may(Need::Any, &topic.key.name).await?;
-    }
-    let mut first = Vec::new();
-    visit(actor.shared, topic, |slice| {
-        first.extend(slice);
-        first.sort_by(|one, other| one.endpoint.cmp(&other.endpoint));
+/// Up to [`SHOWN_MAX`] subscriptions by their endpoints. Those that `matter` are left out last.
+async fn first_subscriptions(
+    actor: &Actor<'_>,
+    topic: &Topic,
+    matters: fn(&Subscription) -> bool,
+) -> Vec<SubscriptionRow> {
+    let mut first: Vec<(bool, SubscriptionRow)> = Vec::new();
+    visit(actor.shared, Selection::Topic(topic.key.clone()), |slice| {
+        let rows = slice.into_iter().map(|one| (!matters(&one), SubscriptionRow::new(actor, one)));
+        first.extend(rows);
+        first.sort_by(|(a, one), (b, other)| (a, one.endpoint()).cmp(&(b, other.endpoint())));
         first.truncate(SHOWN_MAX);
     })
     .await;
-    Ok(first)
+    let mut first: Vec<_> = first.into_iter().map(|(_, row)| row).collect();
+    first.sort_by(|one, other| one.endpoint().cmp(other.endpoint()));
+    first
 }
 
-fn show(actor: &Actor<'_>, subscription: &Subscription) -> Value {
-    let subscriber = stored_subscriber(&subscription.subscriber).ok();
-    let status = subscription.status.lock();
-    json!({
-        "id": subscription.id(),
-        "arn": subscription.arn,
-        "protocol": subscription.protocol.name(),
-        "endpoint": actor.shown_endpoint(subscription),
-        "queue": routing::local_queue(actor.shared, subscription),
-        "state": if subscription.state.is_active() { "confirmed" } else { subscription.state.name() },
-        "user": subscriber.as_ref().map(|subscriber| subscriber.user()),
-        "attributes": subscription.attributes,
-        "direct": status.direct,
-        "delivered": status.delivered,
-        "failed_attempts": status.failed_attempts,
-        "dead_lettered": status.dead_lettered,
-        "dropped": status.dropped,
-        "problem": status.problem(),
-    })
-}
-
-async fn get(actor: &Actor<'_>, topic: &Topic) -> Result<Value, Error> {
-    let all = subscriptions(actor, topic).await?;
-    let client = super::service_client(&actor.shared.broker, &actor.vhost).await?;
-    let mut rows = Vec::new();
-    for subscription in &all {
-        let mut row = show(actor, subscription);
-        let described = client.describe_queue(&subscription.outbox()).await.ok();
-        row["waiting"] = described.map(|queue| queue.ready + queue.taken + queue.delayed).into();
-        rows.push(row);
-    }
-    let mut shown = summary(actor.shared, topic).await;
+async fn get(
+    actor: &Actor<'_>,
+    topic: &Arc<Topic>,
+    with_subscriptions: bool,
+) -> Result<Value, Error> {
+    may_see_subscriptions(actor, &topic.key.name).await?;
+    let mut shown = TopicRow::of(actor.shared, topic).await.show(actor.shared);
     shown["attributes"] = json!(topic.attributes);
     shown["tags"] = json!(topic.tags);
     shown["queue_arn_prefix"] = queue_arn_prefix(actor, topic).into();
-    shown["subscriptions"] = rows.into();
+    shown["dead_lettered"] = topic.counts.dead_lettered.load(Ordering::Relaxed).into();
+    shown["dropped"] = topic.counts.dropped.load(Ordering::Relaxed).into();
+    if with_subscriptions {
+        let rows = first_subscriptions(actor, topic, |_| true).await;
+        let items = rows.iter().map(|row| row as &dyn Item).collect();
+        shown["subscriptions"] = with_backlogs(actor.shared, items).await?.into();
+    }
+    Ok(shown)
+}
+
+async fn get_subscription(actor: &Actor<'_>, topic: &Topic, id: &str) -> Result<Value, Error> {
+    may_see_subscriptions(actor, &topic.key.name).await?;
+    let key = Subscription::key(&actor.vhost, &topic.key.name, id);
+    let found = actor.shared.sns.catalog().subscriptions.get(&key).cloned();
+    let row = SubscriptionRow::new(actor, found.ok_or_else(no_subscription)?);
+    let mut shown = with_backlogs(actor.shared, vec![&row]).await?.pop().unwrap_or_default();
+    let delivery = row.subscription.delivery(topic).map(|policy| policy.shown_for_subscription());
+    shown["effective_delivery_policy"] = delivery.into();
+    shown["queue_arn_prefix"] = queue_arn_prefix(actor, topic).into();
     Ok(shown)
 }
 
@@ -272,15 +309,25 @@ async fn test(actor: &Actor<'_>, topic: &Topic, test: Test) -> Result<Value, Err
         let reason = mismatch(FilterPolicy::parse(&text(policy), scope).map_err(invalid)?);
         return Ok(json!([{ "matches": reason.is_none(), "reason": reason }]));
     }
-    let verdict = |one: Arc<Subscription>| {
+    may_see_subscriptions(actor, &topic.key.name).await?;
+    let verdict = |row: SubscriptionRow| {
+        let one = &row.subscription;
         let reason = match one.state.is_active() {
             true => one.filter()?.and_then(mismatch),
             false => Some("the subscription is not confirmed".to_owned()),
         };
-        let (id, matches) = (one.id(), reason.is_none());
-        let endpoint = routing::local_queue(actor.shared, &one)
-            .map_or_else(|| actor.shown_endpoint(&one), Into::into);
-        Ok(json!({ "id": id, "endpoint": endpoint, "matches": matches, "reason": reason }))
+        let blocked = one.status.lock().blocked.clone();
+        Ok(json!({
+            "id": one.id(),
+            "protocol": one.protocol.name(),
+            "endpoint": routing::local_queue(actor.shared, one).unwrap_or(row.endpoint()),
+            "matches": reason.is_none(),
+            "reason": reason,
+            "blocked": blocked,
+        }))
     };
-    subscriptions(actor, topic).await?.into_iter().map(verdict).collect()
+    let may_miss = |one: &Subscription| {
+        one.get(FILTER_POLICY).is_some() || one.status.lock().blocked.is_some()
+    };
+    first_subscriptions(actor, topic, may_miss).await.into_iter().map(verdict).collect()
 }

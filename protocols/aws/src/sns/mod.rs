@@ -4,6 +4,7 @@
 //!   parsed. `definitions` exports and imports them.
 //! - **Requests** come from SDKs (`operations`, `publish`), from the management API (`management`)
 //!   and from `links`. They make their `changes` as an `actor`, whose permissions are checked.
+//!   The management API's long lists are a `listing` of `rows`.
 //! - **Routing**: on the leader, the `reconciler` gives each subscription one binding, with its
 //!   `filter`. The binding leads straight to the subscribed queue where that is possible, and
 //!   otherwise to an outbox that `delivery` empties. `fifo` topics have a queue before the exchange.
@@ -22,6 +23,7 @@ mod fifo;
 mod filter;
 mod functions;
 pub(crate) mod links;
+mod listing;
 mod management;
 mod mark;
 mod metrics;
@@ -32,6 +34,7 @@ mod publish;
 mod reader;
 mod reconciler;
 mod routing;
+mod rows;
 mod signing;
 mod subscription;
 mod topic;
@@ -51,6 +54,7 @@ use self::catalog::Catalog;
 pub use self::definitions::{ImportErrors, preview_definitions};
 pub(crate) use self::definitions::{export, import};
 pub use self::filter::compile_filter_policy;
+pub use self::listing::Listing;
 pub(crate) use self::management::manage;
 pub use self::metrics::TopicStats;
 pub(crate) use self::notification::Notification;

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use isthmus_aws_mapping::Attribute;
 use isthmus_aws_mapping::json::Value as Json;
@@ -44,6 +45,15 @@ impl<'v> Published<'v> {
             _ => BTreeMap::new(),
         };
         Ok(Published { message, subject, variants, bytes })
+    }
+
+    /// Reads a message that is not part of a batch.
+    fn read_single(fields: Fields<'v, '_>, topic: &Topic) -> Result<Published<'v>, Error> {
+        let message = Published::read(fields, topic)?;
+        if message.bytes > topic.message_bytes_max() {
+            return Err(invalid("Message too long"));
+        }
+        Ok(message)
     }
 
     /// What the signature of its envelope for queues covers.
@@ -151,17 +161,19 @@ fn write_receipt(answer: &mut Answer, (id, sequence): &Receipt) {
     }
 }
 
+/// Publishes as `actor`, whose session is `client`.
 async fn store<'v>(
-    call: &Call<'v>,
+    actor: &Actor<'v>,
     client: &Client,
     topic: &Topic,
     mut messages: Vec<Published<'v>>,
 ) -> Result<Vec<Result<Receipt, Error>>, Error> {
-    let trace = attributes::trace_header_of(call.headers);
+    let trace = actor.call.and_then(|call| attributes::trace_header_of(call.headers));
+    let shared = actor.shared;
     let bytes = messages.iter().map(|m| m.bytes).sum();
-    let mut draft = Draft::new(call.env(), EXCHANGE, &topic.key.name, messages.len(), bytes);
-    let (ids, sender) = (message_ids(call.env(), messages.len()), call.caller.user.name());
-    let (shared, sent_ms) = (&call.connection.shared, draft.sent_ms());
+    let mut draft = Draft::new(&shared.env, EXCHANGE, &topic.key.name, messages.len(), bytes);
+    let (ids, sender) = (message_ids(&shared.env, messages.len()), actor.user.name());
+    let sent_ms = draft.sent_ms();
     let digests = |version| {
         messages.iter().zip(&ids).map(|(one, id)| one.digest(topic, id, sent_ms, version)).collect()
     };
@@ -226,15 +238,29 @@ pub(super) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
     let arn = Arn::parse(&arn, "TopicArn")?;
     let (actor, client) = Actor::of_call(call, Some(arn.account)).await?;
     let topic = actor.topic(Need::Write, arn.topic).await?;
-    let message = Published::read(fields, &topic)?;
-    if message.bytes > topic.message_bytes_max() {
-        return Err(invalid("Message too long"));
-    }
+    let message = Published::read_single(fields, &topic)?;
     let mut answer = super::operations::answer(call);
-    for receipt in store(call, &client, &topic, vec![message]).await? {
+    for receipt in store(&actor, &client, &topic, vec![message]).await? {
         write_receipt(&mut answer, &receipt?);
     }
     Ok(answer)
+}
+
+/// Publish for the management API. `parameters` are those of Publish, in JSON.
+pub(super) async fn for_operator(
+    actor: &Actor<'_>,
+    name: &str,
+    parameters: &str,
+) -> Result<serde_json::Value, Error> {
+    let topic = actor.topic(Need::Write, name).await?;
+    let parameters: Json<'_> = serde_json::from_str(parameters).map_err(invalid)?;
+    let fields = Fields::of(&parameters, crate::protocol::Protocol::Json);
+    let message = Published::read_single(fields, &topic)?;
+    let access = actor.access().await?;
+    let client = actor.shared.broker.client(Arc::clone(&actor.vhost), access).await?;
+    let (id, sequence) = store(actor, &client, &topic, vec![message]).await?.remove(0)?;
+    let sequence = sequence.map(sequence_number);
+    Ok(serde_json::json!({ "message_id": uuid(&id), "sequence_number": sequence }))
 }
 
 /// PublishBatch. As at SNS, an invalid entry fails the whole request.
@@ -253,7 +279,7 @@ pub(super) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         let text = "The length of all the messages put together is more than the limit.";
         return Err(Error::new(Code::BatchRequestTooLong, text));
     }
-    let receipts = store(call, &client, &topic, messages).await?.into_iter();
+    let receipts = store(&actor, &client, &topic, messages).await?.into_iter();
     let results: Vec<_> =
         ids.into_iter().zip(receipts.map(|r| r.map_err(Error::for_sns))).collect();
     let mut answer = super::operations::answer(call);

@@ -16,9 +16,10 @@ use serde_json::Value;
 
 use super::body::Body;
 use super::caller::Caller;
-use super::pages::{Part, Row};
+use super::pages::{Key, Part, Row};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, exchanges, vhosts};
+use crate::pace;
 
 /// Identifies a binding among those with the same source and destination, as in RabbitMQ: the
 /// routing key, and a hash of the arguments that is stable while the process runs. `~` separates
@@ -57,21 +58,50 @@ pub(super) fn show(vhost: &str, binding: &BindingDef) -> Value {
     shown
 }
 
-/// A binding in a list.
-struct Listed {
-    vhost: Arc<str>,
-    binding: BindingDef,
+/// A binding in a list. Only those that the default exchange implies are owned.
+struct Listed<'t> {
+    vhost: &'t str,
+    binding: Cow<'t, BindingDef>,
 }
 
-impl Row for Listed {
+impl Listed<'_> {
+    fn destination(&self) -> (&str, &'static str) {
+        match &self.binding.destination {
+            Destination::Queue(name) => (name, "queue"),
+            Destination::Exchange(name) => (name, "exchange"),
+        }
+    }
+}
+
+impl Row for Listed<'_> {
     fn name(&self) -> Cow<'_, str> {
         Cow::Borrowed(&self.binding.source)
     }
 
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        [&*self.binding.source, self.destination().0, &*self.binding.routing_key]
+            .into_iter()
+            .any(filter)
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        let text = match field {
+            "name" | "source" => &*self.binding.source,
+            "destination" => self.destination().0,
+            "destination_type" => self.destination().1,
+            "routing_key" => &*self.binding.routing_key,
+            "vhost" => self.vhost,
+            _ => return None,
+        };
+        Some(Key::Text(text.into()))
+    }
+
     fn show(&self) -> Value {
-        show(&self.vhost, &self.binding)
+        show(self.vhost, &self.binding)
     }
 }
+
+type Bindings<'t> = Vec<Cow<'t, BindingDef>>;
 
 /// The binding to a queue that the default exchange implies.
 fn implied(queue: &Arc<str>) -> BindingDef {
@@ -83,30 +113,34 @@ fn implied(queue: &Arc<str>) -> BindingDef {
     }
 }
 
+fn borrowed<'t>(all: Option<impl Iterator<Item = &'t BindingDef>>) -> Bindings<'t> {
+    pace::each(all.into_iter().flatten()).map(Cow::Borrowed).collect()
+}
+
 /// Every binding of a virtual host, including those of the default exchange.
-fn of_vhost(topology: &Topology, vhost: &str) -> Vec<BindingDef> {
+fn of_vhost<'t>(topology: &'t Topology, vhost: &str) -> Bindings<'t> {
     let mut all = from(topology, vhost, "");
-    all.extend(topology.bindings(vhost).ok().into_iter().flatten().cloned());
+    all.extend(borrowed(topology.bindings(vhost).ok()));
     all
 }
 
 /// The bindings whose source is an exchange.
-fn from(topology: &Topology, vhost: &str, source: &str) -> Vec<BindingDef> {
+fn from<'t>(topology: &'t Topology, vhost: &str, source: &str) -> Bindings<'t> {
     if source.is_empty() {
         let queues = topology.queues(vhost).unwrap_or_default();
-        return queues.into_iter().map(|queue| implied(&queue.def.name)).collect();
+        return pace::each(queues).map(|queue| Cow::Owned(implied(&queue.def.name))).collect();
     }
-    topology.bindings_from(vhost, source).ok().into_iter().flatten().cloned().collect()
+    borrowed(topology.bindings_from(vhost, source).ok())
 }
 
 /// The bindings that lead to a queue or an exchange.
-fn to(topology: &Topology, vhost: &str, end: &Destination) -> Vec<BindingDef> {
+fn to<'t>(topology: &'t Topology, vhost: &str, end: &Destination) -> Bindings<'t> {
     let implied = match end {
         Destination::Queue(name) if topology.queue(vhost, name).is_ok() => Some(implied(name)),
         _ => None,
     };
-    let declared = topology.bindings_to(vhost, end).ok().into_iter().flatten().cloned();
-    implied.into_iter().chain(declared).collect()
+    let declared = borrowed(topology.bindings_to(vhost, end).ok());
+    implied.into_iter().map(Cow::Owned).chain(declared).collect()
 }
 
 /// The requested part of what `find` finds in a virtual host.
@@ -114,14 +148,14 @@ async fn listed(
     api: &Api,
     part: Part,
     vhosts: Vec<Arc<str>>,
-    find: impl Fn(&Topology, &str) -> Vec<BindingDef> + Send + 'static,
+    find: impl for<'t> Fn(&'t Topology, &str) -> Bindings<'t> + Send + 'static,
 ) -> Result<Response, ApiError> {
     let topology = api.view().await?.topology;
     apart(move || {
         let mut rows = Vec::new();
         for vhost in &vhosts {
             let found = find(&topology, vhost).into_iter();
-            rows.extend(found.map(|binding| Listed { vhost: Arc::clone(vhost), binding }));
+            rows.extend(found.map(|binding| Listed { vhost, binding }));
         }
         part.of(&rows)
     })
@@ -194,12 +228,12 @@ pub(super) async fn list_between(
 ) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
     let end = destination(&kind, &name)?;
-    let between = move |topology: &Topology, vhost: &str| {
+    listed(&api, part, vec![vhost.into()], move |topology, vhost| {
         let mut all = to(topology, vhost, &end);
         all.retain(|binding| *binding.source == *exchanges::name_in_path(&source));
         all
-    };
-    listed(&api, part, vec![vhost.into()], between).await
+    })
+    .await
 }
 
 pub(super) async fn post(
@@ -229,7 +263,7 @@ async fn find(
     let found = to(&topology, &vhost, &end)
         .into_iter()
         .find(|binding| *binding.source == *source && is_identified_by(binding, &properties));
-    found.map(|binding| (vhost, binding)).ok_or(ApiError::NotFound)
+    found.map(|binding| (vhost, binding.into_owned())).ok_or(ApiError::NotFound)
 }
 
 pub(super) async fn get(

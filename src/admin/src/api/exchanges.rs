@@ -57,14 +57,17 @@ impl Row for Listed {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
-        if field == "name" {
-            return Some(Key::Text(self.name()));
+        match field {
+            "name" => Some(Key::Text(self.name())),
+            "vhost" => Some(Key::Text(Cow::Borrowed(&self.vhost))),
+            "type" if !self.def.delayed => Some(Key::Text(self.def.kind.name().into())),
+            "internal" => Some(Key::Other(self.def.internal.into())),
+            _ => field.starts_with("message_stats").then(|| {
+                let mut stats = json!({});
+                self.add_stats(&mut stats);
+                field_of(&stats, field)
+            }),
         }
-        field.starts_with("message_stats").then(|| {
-            let mut stats = json!({});
-            self.add_stats(&mut stats);
-            field_of(&stats, field)
-        })
     }
 
     fn show(&self) -> Value {
@@ -155,10 +158,13 @@ pub(super) async fn get(
     Path((vhost, name)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let view = api.view().await?;
+    let view = Arc::new(api.view().await?);
     let def =
         view.topology.exchange(&vhost, name_in_path(&name)).map_err(|_| ApiError::NotFound)?;
-    Ok(Json(show(&view, &vhost, def)))
+    let def = Arc::clone(def);
+    let mut row = Listed { view, vhost: vhost.into(), def, counted: None };
+    Listed::complete(&api, std::slice::from_mut(&mut row)).await?;
+    Ok(Json(row.show()))
 }
 
 pub(super) async fn put(

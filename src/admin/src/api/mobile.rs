@@ -1,7 +1,6 @@
 //! SMS, mobile push and captured messages. This module checks who sees the virtual host; whoever
 //! serves SNS checks the grants.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
@@ -13,12 +12,15 @@ use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::Caller;
+use super::pages::Part;
+use super::sns_lists::{self, Names};
 use super::{Api, ApiError, ApiState, request};
 
 #[derive(Deserialize)]
 pub(super) struct Selection {
     /// The `next` of the previous page.
     from: Option<String>,
+    page: Option<String>,
     /// Of captured messages: `sms`, `push` or `mail`.
     channel: Option<String>,
 }
@@ -43,8 +45,8 @@ macro_rules! handlers {
         pub(super) async fn $operation(
             State(api): ApiState,
             caller: Caller,
-            Path(names): Path<BTreeMap<String, String>>,
-            Query(Selection { from, channel }): Query<Selection>,
+            Path(names): Path<Names>,
+            Query(Selection { from, channel, .. }): Query<Selection>,
             body: Body<Value>,
         ) -> Result<Response, ApiError> {
             let mut asked = json!(names);
@@ -55,7 +57,30 @@ macro_rules! handlers {
     )*};
 }
 
-handlers!(list_applications: OK, put_application: CREATED, delete_application: OK);
-handlers!(list_endpoints: OK, create_endpoint: CREATED, change_endpoint: OK, delete_endpoint: OK);
-handlers!(get_sms: OK, put_sms: OK, list_opt_outs: OK, set_opt_out: OK);
+handlers!(get_application: OK, put_application: CREATED, delete_application: OK);
+handlers!(create_endpoint: CREATED, change_endpoint: OK, delete_endpoint: OK);
+handlers!(get_sms: OK, put_sms: OK, set_opt_out: OK);
 handlers!(list_captured: OK, purge_captured: OK);
+
+/// Handlers of lists. With `page` they answer as other lists do, and otherwise by a cursor.
+macro_rules! lists {
+    ($($operation:ident: $kind:literal),*) => {$(
+        pub(super) async fn $operation(
+            State(api): ApiState,
+            caller: Caller,
+            Path(names): Path<Names>,
+            Query(Selection { from, page, .. }): Query<Selection>,
+            part: Part,
+        ) -> Result<Response, ApiError> {
+            if page.is_some() {
+                return sns_lists::answer(&api, &caller, $kind, names, part).await;
+            }
+            let mut asked = json!(names);
+            asked["from"] = from.into();
+            asked["request"][stringify!($operation)] = json!({});
+            ask(&api, &caller, asked, StatusCode::OK).await
+        }
+    )*};
+}
+
+lists!(list_applications: "applications", list_endpoints: "endpoints", list_opt_outs: "opt_outs");

@@ -54,6 +54,7 @@ mod routes;
 mod scheduled;
 mod search;
 mod sessions;
+mod sns_lists;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -84,6 +85,7 @@ pub use self::error::ApiError;
 use self::login::{Cookies, Failures};
 pub use self::nodes::OtherNodes;
 pub use self::object_metrics::TopicMetrics;
+pub use self::sns_lists::SnsList;
 pub use self::topics::Topics;
 use crate::mirror::Mirror;
 use crate::{Metrics, Status};

@@ -1,18 +1,25 @@
 //! Policies and operator policies.
 
+use std::borrow::Cow;
+use std::collections::HashSet;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use axum::response::Response;
 use isthmus_definitions::objects::policy;
-use isthmus_model::{SettingKey, SettingKind};
+use isthmus_model::{SettingKey, SettingKind, Table};
 use serde_json::{Map, Value};
 
 use super::body::Body;
 use super::caller::Caller;
-use super::{Api, ApiError, ApiState};
+use super::pages::{Key, Part, Row};
+use super::view::apart;
+use super::{Api, ApiError, ApiState, vhosts};
+use crate::pace;
 
 /// The kind of policy that a request is about, by its path.
 pub(super) struct Kind(pub(super) SettingKind);
@@ -26,24 +33,61 @@ impl<S: Send + Sync> FromRequestParts<S> for Kind {
     }
 }
 
-/// All policies of a kind, in virtual hosts that `caller` may see.
-async fn all(api: &Api, caller: &Caller, kind: SettingKind) -> Result<Vec<Value>, ApiError> {
-    let settings = api.settings().await?;
-    let mut shown = Vec::new();
-    for (key, table) in settings.of_kind(kind) {
-        if caller.sees(&key.vhost).await {
-            shown.push(policy::to_json(key, table));
+struct Listed<'s>(&'s SettingKey, &'s Table);
+
+impl Listed<'_> {
+    fn pattern(&self) -> &str {
+        self.1.get("pattern").and_then(|pattern| pattern.as_str()).unwrap_or_default()
+    }
+}
+
+impl Row for Listed<'_> {
+    fn name(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.0.name)
+    }
+
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        filter(&self.0.name) || filter(self.pattern())
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        match field {
+            "name" => Some(Key::Text(self.name())),
+            "vhost" => Some(Key::Text(Cow::Borrowed(&self.0.vhost))),
+            "pattern" => Some(Key::Text(self.pattern().into())),
+            _ => None,
         }
     }
-    Ok(shown)
+
+    fn show(&self) -> Value {
+        policy::to_json(self.0, self.1)
+    }
+}
+
+/// The requested part of the policies of a kind in some virtual hosts.
+async fn listed(
+    api: &Api,
+    kind: SettingKind,
+    vhosts: HashSet<Arc<str>>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    let settings = api.settings().await?;
+    apart(move || {
+        let seen =
+            pace::each(settings.of_kind(kind)).filter(|(key, _)| vhosts.contains(&key.vhost));
+        part.of(&seen.map(|(key, table)| Listed(key, table)).collect::<Vec<_>>())
+    })
+    .await?
 }
 
 pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     Kind(kind): Kind,
-) -> Result<Json<Value>, ApiError> {
-    Ok(Json(Value::Array(all(&api, &caller, kind).await?)))
+    part: Part,
+) -> Result<Response, ApiError> {
+    let seen = vhosts::seen_by(&caller, &api).await?;
+    listed(&api, kind, seen.into_iter().collect(), part).await
 }
 
 pub(super) async fn list_of_vhost(
@@ -51,11 +95,10 @@ pub(super) async fn list_of_vhost(
     caller: Caller,
     Kind(kind): Kind,
     Path(vhost): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+    part: Part,
+) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let mut policies = all(&api, &caller, kind).await?;
-    policies.retain(|policy| policy["vhost"] == *vhost);
-    Ok(Json(Value::Array(policies)))
+    listed(&api, kind, HashSet::from([vhost.into()]), part).await
 }
 
 pub(super) async fn get(
@@ -65,9 +108,8 @@ pub(super) async fn get(
     Path((vhost, name)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    let policies = all(&api, &caller, kind).await?;
-    let found = policies.into_iter().find(|p| p["vhost"] == *vhost && p["name"] == *name);
-    found.map(Json).ok_or(ApiError::NotFound)
+    let (settings, key) = (api.settings().await?, SettingKey::of_vhost(kind, &vhost, &name));
+    settings.get(&key).map(|table| Json(policy::to_json(&key, table))).ok_or(ApiError::NotFound)
 }
 
 pub(super) async fn put(

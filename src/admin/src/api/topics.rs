@@ -1,12 +1,10 @@
 //! The topics and subscriptions of SNS. This module checks who sees the virtual host; the rest is
 //! the work of whoever serves SNS.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{Path, Request, State};
+use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -14,12 +12,14 @@ use futures_util::future::BoxFuture;
 use isthmus_broker::{Author, User};
 use isthmus_definitions::TopicDefinitions;
 use isthmus_model::CommandError;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::Caller;
-use super::pages::{Part, Row};
-use super::{Api, ApiError, ApiState, TopicMetrics, request, vhosts};
+use super::pages::Part;
+use super::sns_lists::{self, Names, SnsList};
+use super::{Api, ApiError, ApiState, TopicMetrics, request};
 
 /// Serves SNS.
 pub trait Topics: TopicDefinitions {
@@ -39,6 +39,13 @@ pub trait Topics: TopicDefinitions {
         author: Option<Author>,
         request: Value,
     ) -> BoxFuture<'_, Result<Value, CommandError>>;
+
+    /// Collects the list `{"of": KIND, "vhosts": […], "name": …, "platform": …}`.
+    fn list(
+        &self,
+        user: Arc<dyn User>,
+        request: Value,
+    ) -> BoxFuture<'_, Result<Box<dyn SnsList>, CommandError>>;
 
     /// Encrypts the credentials of platform applications with the key ring's newest key.
     fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>>;
@@ -91,7 +98,7 @@ macro_rules! handlers {
         pub(super) async fn $operation(
             State(api): ApiState,
             caller: Caller,
-            Path(names): Path<BTreeMap<String, String>>,
+            Path(names): Path<Names>,
             body: Body<Value>,
         ) -> Result<Response, ApiError> {
             let mut asked = json!(names);
@@ -104,39 +111,45 @@ macro_rules! handlers {
     )*};
 }
 
-handlers!(get: OK, put: CREATED, delete: OK, test: OK);
-handlers!(subscribe: CREATED, change: OK, unsubscribe: OK);
+handlers!(put: CREATED, delete: OK, publish: OK, test: OK);
+handlers!(subscribe: CREATED, get_subscription: OK, change: OK, unsubscribe: OK);
+handlers!(request_confirmation: OK);
 
-struct TopicRow(Value);
+#[derive(Deserialize)]
+pub(super) struct Shown {
+    /// `false` leaves them out.
+    subscriptions: Option<bool>,
+}
 
-impl Row for TopicRow {
-    fn name(&self) -> Cow<'_, str> {
-        self.0["name"].as_str().unwrap_or_default().into()
-    }
-
-    fn show(&self) -> Value {
-        self.0.clone()
-    }
+pub(super) async fn get(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    Query(shown): Query<Shown>,
+) -> Result<Json<Value>, ApiError> {
+    let request = json!({ "get": { "subscriptions": shown.subscriptions.unwrap_or(true) } });
+    let asked = json!({ "vhost": vhost, "name": name, "request": request });
+    Ok(Json(ask(&api, &caller, asked).await?))
 }
 
 /// The topics of one virtual host, or of all that the caller sees.
 pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
-    vhost: Option<Path<String>>,
+    names: Option<Path<Names>>,
     part: Part,
 ) -> Result<Response, ApiError> {
-    let vhosts = match vhost {
-        Some(Path(vhost)) => vec![vhost.into()],
-        None => vhosts::seen_by(&caller, &api).await?,
-    };
-    let mut rows = Vec::new();
-    for vhost in vhosts {
-        let asked = json!({ "vhost": &*vhost, "request": { "list": {} } });
-        if let Value::Array(topics) = ask(&api, &caller, asked).await? {
-            rows.extend(topics.into_iter().map(TopicRow));
-        }
-    }
-    let chosen = part.choose(&rows)?;
-    Ok(part.answer(&chosen, chosen.places.iter().map(|place| rows[*place].show())))
+    let names = names.map(|Path(names)| names).unwrap_or_default();
+    sns_lists::answer(&api, &caller, "topics", names, part).await
+}
+
+/// The subscriptions of one topic, of one virtual host, or all that the caller sees.
+pub(super) async fn list_subscriptions(
+    State(api): ApiState,
+    caller: Caller,
+    names: Option<Path<Names>>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    let names = names.map(|Path(names)| names).unwrap_or_default();
+    sns_lists::answer(&api, &caller, "subscriptions", names, part).await
 }

@@ -7,13 +7,13 @@ use isthmus_model::CommandError;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::application::Application;
 use super::outbox::queue_name;
-use super::sending::credentials_problem;
+use super::rows::show_endpoint;
 use super::sms::phone_number;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::sns::actor::Actor;
+use crate::sns::listing::{Item, with_backlogs};
 use crate::sns::management::{command_error, texts};
 use crate::sns::service_client;
 use crate::sns::topic::DEFAULT_REGION;
@@ -39,6 +39,7 @@ struct Request {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Operation {
     ListApplications {},
+    GetApplication {},
     PutApplication { region: Option<String>, attributes: Map<String, Value> },
     DeleteApplication {},
     ListEndpoints {},
@@ -66,17 +67,7 @@ pub(crate) async fn manage(
         let is_safe = text.starts_with("unknown field") || text.starts_with("missing field");
         CommandError::Invalid(if is_safe { text } else { "a field has the wrong type".to_owned() })
     })?;
-    let (account, vhost) =
-        (shared.accounts.of(&request.vhost).into_owned(), (*request.vhost).into());
-    let actor = Actor {
-        shared: &shared,
-        user: &user,
-        vhost,
-        account,
-        call: None,
-        author,
-        tag_change: None,
-    };
+    let actor = Actor::of_user(&shared, &user, &request.vhost, author);
     execute(&actor, request).await.map_err(command_error)
 }
 
@@ -86,6 +77,10 @@ async fn execute(actor: &Actor<'_>, request: Request) -> Result<Value, Error> {
     let options = &actor.shared.sns.options.mobile;
     match request {
         Operation::ListApplications {} => return applications(actor, from).await,
+        Operation::GetApplication {} => {
+            let application = actor.application(path).await?;
+            return Ok(with_backlogs(actor.shared, vec![&application]).await?.pop().into());
+        }
         Operation::PutApplication { region, attributes } => {
             let (region, attributes) =
                 (region.as_deref().unwrap_or(DEFAULT_REGION), texts(attributes));
@@ -100,10 +95,7 @@ async fn execute(actor: &Actor<'_>, request: Request) -> Result<Value, Error> {
         Operation::DeleteApplication {} => actor.delete_application(path).await?,
         Operation::ListEndpoints {} => {
             let (application, page) = actor.devices(path, from).await?;
-            let items = page.items.iter().map(|device| {
-                let arn = application.endpoint_arn(device.id());
-                json!({ "id": device.id(), "arn": arn, "attributes": device.shown() })
-            });
+            let items = page.items.iter().map(|device| show_endpoint(&application, device));
             return Ok(json!({ "items": items.collect::<Value>(), "next": page.next_token }));
         }
         Operation::CreateEndpoint { attributes } => {
@@ -114,8 +106,7 @@ async fn execute(actor: &Actor<'_>, request: Request) -> Result<Value, Error> {
         }
         Operation::DeleteEndpoint {} => actor.delete_device(path, &id).await?,
         Operation::GetSms {} => {
-            let (attributes, waiting) =
-                (actor.sms_attributes().await?, waiting(actor, None).await?);
+            let (attributes, waiting) = (actor.sms_attributes().await?, waiting_sms(actor).await?);
             let limit = options.sms_per_minute;
             return Ok(
                 json!({ "attributes": attributes, "waiting": waiting, "messages_per_minute": limit }),
@@ -142,25 +133,15 @@ async fn execute(actor: &Actor<'_>, request: Request) -> Result<Value, Error> {
     Ok(Value::Null)
 }
 
-/// The direct publishes that are not delivered yet.
-async fn waiting(actor: &Actor<'_>, application: Option<&Application>) -> Result<u64, Error> {
+/// The SMS messages that were published directly and are not delivered yet.
+async fn waiting_sms(actor: &Actor<'_>) -> Result<u64, Error> {
     let client = service_client(&actor.shared.broker, &actor.vhost).await?;
-    let outbox = client.describe_queue(&queue_name(application)).await;
+    let outbox = client.describe_queue(&queue_name(None)).await;
     Ok(outbox.map_or(0, |queue| queue.ready + queue.taken + queue.delayed))
 }
 
 async fn applications(actor: &Actor<'_>, from: Option<&str>) -> Result<Value, Error> {
-    let (page, mut items) = (actor.applications(from).await?, Vec::new());
-    for application in &page.items {
-        let waiting = waiting(actor, Some(application)).await?;
-        items.push(json!({
-            "platform": application.platform.name(),
-            "name": application.name(),
-            "arn": application.arn,
-            "attributes": application.shown(),
-            "waiting": waiting,
-            "problem": credentials_problem(actor.shared, application),
-        }));
-    }
-    Ok(json!({ "items": items, "next": page.next_token }))
+    let page = actor.applications(from).await?;
+    let items = page.items.iter().map(|application| application as &dyn Item).collect();
+    Ok(json!({ "items": with_backlogs(actor.shared, items).await?, "next": page.next_token }))
 }

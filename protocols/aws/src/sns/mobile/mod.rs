@@ -20,6 +20,7 @@ mod operations;
 mod outbox;
 mod publish;
 mod rate;
+mod rows;
 mod sending;
 mod sms;
 mod subscriptions;
@@ -45,6 +46,7 @@ pub(super) use self::operations::operate;
 pub(crate) use self::outbox::DirectDeliveries;
 pub(super) use self::publish::{is_direct, publish};
 pub(super) use self::rate::Pace;
+pub(super) use self::rows::{add_applications, add_endpoints, add_opt_outs};
 pub(super) use self::sending::Miss;
 pub(crate) use self::sending::refused_credentials;
 pub(super) use self::subscriptions::{
