@@ -7,8 +7,10 @@ import { cluster } from './pages/cluster/cluster.js'
 import { connect } from './pages/connect/connect.js'
 import { connection, connections } from './pages/connections/connections.js'
 import { definitions } from './pages/definitions.js'
-import { exchange, exchanges } from './pages/exchanges/exchanges.js'
-import { application, mobile } from './pages/mobile/mobile.js'
+import { exchange } from './pages/exchanges/exchange.js'
+import { exchanges } from './pages/exchanges/exchanges.js'
+import { application } from './pages/mobile/application.js'
+import { mobile } from './pages/mobile/mobile.js'
 import { mqtt } from './pages/mqtt/mqtt.js'
 import { overview } from './pages/overview/overview.js'
 import { policies } from './pages/policies/policies.js'
@@ -16,7 +18,9 @@ import { messages } from './pages/queues/messages.js'
 import { queue } from './pages/queues/queue.js'
 import { queues } from './pages/queues/queues.js'
 import { scheduled } from './pages/scheduled.js'
-import { topic, topics } from './pages/topics/topics.js'
+import { subscription } from './pages/topics/subscription.js'
+import { topic } from './pages/topics/topic.js'
+import { topics } from './pages/topics/topics.js'
 import { transactions } from './pages/transactions.js'
 
 /** @typedef {import('./dom.js').Child} Child */
@@ -50,8 +54,9 @@ export const PAGES = [
   { page: 'queues', label: 'Queues', icon: 'queue', group: 'Messaging', isMain: true,
     open: (r) => r.names[2] === 'messages' ? messages(r) : r.names.length > 1 ? queue(r) : queues(r) },
   { page: 'exchanges', label: 'Exchanges', icon: 'exchange',
-    open: (r) => r.names.length > 1 ? exchange(r) : exchanges(r) },
-  { page: 'topics', label: 'SNS topics', icon: 'topic', open: (r) => r.names.length > 1 ? topic(r) : topics(r) },
+    open: (r) => r.names.length > 1 ? exchange(r) : exchanges() },
+  { page: 'topics', label: 'SNS topics', icon: 'topic',
+    open: (r) => r.names.length > 2 ? subscription(r) : r.names.length > 1 ? topic(r) : topics() },
   { page: 'bridges', label: 'Bridges', icon: 'bridge', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },
   { page: 'scheduled', label: 'Scheduled', icon: 'clock', open: scheduled },
   { page: 'transactions', label: 'Transactions', icon: 'transaction', open: transactions },

@@ -67,7 +67,7 @@ const TYPING_MS = 150
  * @param {Options<Row> & { path: (vhost: string) => string }} options `path` may have a query
  */
 export function serverList(options) {
-  return list(options, (selection) => {
+  return list(options, async (selection) => {
     const { page, name, sort, isReverse } = selection
     const words = new URLSearchParams({ page: String(page), page_size: String(PAGE_SIZE), name, sort,
       sort_reverse: String(isReverse) })
@@ -77,7 +77,9 @@ export function serverList(options) {
     const merged = new URLSearchParams(all.filter(Boolean).join('&'))
     // The API takes each of these once, with commas.
     for (const key of ['having', 'without']) if (merged.has(key)) merged.set(key, merged.getAll(key).join())
-    return get(`${path}?${merged}`)
+    const answer = await get(`${path}?${merged}`)
+    // An older leader does not page every list.
+    return Array.isArray(answer) ? pageOf(answer, options, selection) : answer
   })
 }
 
@@ -87,17 +89,24 @@ export function serverList(options) {
  * @param {Options<Row> & { load: (selection: Selection) => Row[] | Promise<Row[]> }} options
  */
 export function localList(options) {
-  const texts = options.columns.flatMap((column) => column ? [column.text, column.note] : [])
-  return list(options, async (selection) => {
-    const { page, name, vhost, sort, isReverse } = selection
-    const all = await options.load(selection)
-    const wanted = name.toLowerCase()
-    const found = all.filter((row) => (!vhost || valueAt(row, 'vhost') === vhost) &&
-      (!wanted || texts.some((text) => text?.(row).toLowerCase().includes(wanted))))
-    found.sort((a, b) => compare(valueAt(a, sort), valueAt(b, sort)) * (isReverse ? -1 : 1))
-    return { items: found.slice((page - 1) * PAGE_SIZE, page * PAGE_SIZE), total_count: all.length,
-      filtered_count: found.length, page_count: Math.ceil(found.length / PAGE_SIZE) }
-  })
+  return list(options, async (selection) => pageOf(await options.load(selection), options, selection))
+}
+
+/**
+ * @template Row
+ * @param {Row[]} all
+ * @param {Options<Row>} options
+ * @param {Selection} selection
+ * @returns {Paged<Row>}
+ */
+function pageOf(all, { columns }, { page, name, vhost, sort, isReverse }) {
+  const texts = columns.flatMap((column) => column ? [column.text, column.note] : [])
+  const wanted = name.toLowerCase()
+  const found = all.filter((row) => (!vhost || valueAt(row, 'vhost') === vhost) &&
+    (!wanted || texts.some((text) => text?.(row).toLowerCase().includes(wanted))))
+  found.sort((a, b) => compare(valueAt(a, sort), valueAt(b, sort)) * (isReverse ? -1 : 1))
+  return { items: found.slice((page - 1) * PAGE_SIZE, page * PAGE_SIZE), total_count: all.length,
+    filtered_count: found.length, page_count: Math.ceil(found.length / PAGE_SIZE) }
 }
 
 /** @param {any} row @param {string} field */

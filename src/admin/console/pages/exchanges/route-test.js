@@ -1,12 +1,18 @@
-// Where would a message go, and why? Nothing is published.
+// Shows where a message would be routed, and why. Nothing is published.
 
 import { change, path } from '../../api.js'
 import { el, field, fill, link } from '../../dom.js'
-import { counted } from '../../format.js'
-import { headersFrom } from '../queues/publish.js'
+import { count, counted } from '../../format.js'
+import { badge } from '../../ui/badge.js'
+import { actions } from '../../ui/button.js'
+import { card, notice } from '../../ui/card.js'
+import { argumentsField, optional } from '../../ui/form.js'
+import { icon } from '../../ui/icons.js'
+import { milliseconds } from '../policies/keys.js'
 import { argumentsOf } from './binding.js'
 
 /** @typedef {import('./binding.js').Binding} Binding */
+/** @typedef {import('../../dom.js').Child} Child */
 
 /**
  * What one exchange does with the message.
@@ -28,68 +34,73 @@ import { argumentsOf } from './binding.js'
  * @property {{ type: string, name: string, selector: string | null }[]} targets
  */
 
-/** @param {string} vhost @param {Hop} hop */
-function forwarded(vhost, { policy, mode, targets }) {
-  return el('li', {}, el('b', {}, `Policy ${policy}`), ' ', el('small', {}, `forward-mode ${mode}`),
-    el('ul', {}, ...targets.map(({ type, name, selector }) => el('li', {},
-      el('span', { class: 'muted' }, `${selector ?? 'no condition'} → `),
-      type === 'queue' ? el('a', { href: link('queues', vhost, name) }, name) : `${name} (topic)`)),
-    targets.length === 0 && el('li', { class: 'muted' }, 'No selector matches')))
-}
+/** @typedef {{ queues: string[], steps: Step[], forwarding?: Hop[], reason: string | null }} Answer */
 
-/** @param {string} vhost @param {Binding} binding */
-function followed(vhost, binding) {
-  const { destination, destination_type: type, routing_key: key } = binding
-  const why = [key && `key ${key}`, argumentsOf(binding)].filter(Boolean).join(', ') || 'no condition'
-  return el('li', {}, el('span', { class: 'muted' }, `${why} → `),
-    el('a', { href: link(type === 'queue' ? 'queues' : 'exchanges', vhost, destination) }, destination),
-    type === 'exchange' && el('span', { class: 'muted' }, ' (exchange)'))
-}
+/** Matching bindings that are listed for one exchange. */
+const LISTED_MAX = 50
+
+/** @param {string} vhost @param {string} type @param {string} name @param {string} why */
+const target = (vhost, type, name, why) => el('li', {}, icon('arrow'),
+  type === 'topic' ? el('span', {}, name) : el('a', { href: link(`${type}s`, vhost, name) }, name),
+  badge(type[0].toUpperCase() + type.slice(1)), why && el('span', { class: 'muted' }, why))
+
+/** @param {string} text */
+const remark = (text) => el('li', { class: 'muted' }, text)
+
+/** @param {string} name @param {string} kind @param {Child[]} lines */
+const stage = (name, kind, lines) => el('li', {}, el('p', {}, el('b', {}, name), ' ', badge(kind, 'info')),
+  el('ul', {}, ...lines))
+
+/** @param {string} vhost @param {Hop} hop */
+const forwarded = (vhost, { policy, mode, targets }) => stage(`Policy ${policy}`, mode, [
+  ...targets.map(({ type, name, selector }) => target(vhost, type, name, selector ?? '')),
+  targets.length === 0 && remark('No selector matches.')])
 
 /** @param {string} vhost @param {Step} step */
-function taken(vhost, step) {
-  const name = step.exchange || 'Default exchange'
-  const skipped = step.bindings_total - step.bindings.length
-  return el('li', {}, el('b', {}, name), ' ', el('small', {}, step.type),
-    step.delay_ms !== null && el('p', {}, `Waits here for ${step.delay_ms} ms first.`),
-    step.random && step.bindings.length > 1 && el('p', {}, 'Follows one of these bindings, at random.'),
-    el('ul', {}, ...step.bindings.map((binding) => followed(vhost, binding)),
-      step.exchange !== '' && skipped > 0 && el('li', { class: 'muted' },
-        `${counted(skipped, 'other binding')} ${skipped === 1 ? 'does' : 'do'} not match`),
-      step.alternate !== null && el('li', {}, 'No binding matches: on to the alternate exchange ',
-        el('a', { href: link('exchanges', vhost, step.alternate) }, step.alternate))))
+function routed(vhost, { exchange, type, bindings, bindings_total: total, random, alternate, delay_ms: delay }) {
+  const [unlisted, skipped] = [bindings.length - LISTED_MAX, total - bindings.length]
+  /** @param {Binding} binding */
+  const why = (binding) => [binding.routing_key && `Key ${binding.routing_key}`, argumentsOf(binding)]
+    .filter(Boolean).join(', ')
+  return stage(exchange || 'Default exchange', type, [
+    delay !== null && remark(`The message waits here for ${milliseconds(delay)}.`),
+    random && bindings.length > 1 && remark('It follows one of these bindings at random.'),
+    ...bindings.slice(0, LISTED_MAX).map((one) => target(vhost, one.destination_type, one.destination, why(one))),
+    unlisted > 0 && remark(`${count(unlisted)} more ${unlisted === 1 ? 'matches' : 'match'}.`),
+    exchange !== '' && skipped > 0 && remark(`${counted(skipped, 'binding does', 'bindings do')} not match.`),
+    alternate !== null && target(vhost, 'exchange', alternate, 'Alternate exchange')])
 }
 
-/**
- * The form and its answer.
- * @param {string} vhost
- * @param {string} exchange
- */
-export function routeTest(vhost, exchange) {
-  const key = el('input', { spellcheck: 'false', placeholder: 'order.new' })
-  const headers = el('textarea', { rows: 1, spellcheck: 'false', class: 'code', placeholder: 'region=eu' })
-  const answer = el('div', { class: 'answer', role: 'status' })
+/** @param {Answer} answer */
+function verdict({ queues, steps, reason }) {
+  if (reason) return notice('warning', `The message would reach no queue: ${reason}.`)
+  const isRandom = queues.length > 1 && steps.some((step) => step.random)
+  return notice('ok', `The message ${isRandom ? 'could' : 'would'} reach `,
+    `${queues.length === 1 ? queues[0] : counted(queues.length, 'queue')}.`)
+}
 
-  async function ask() {
+/** @param {string} vhost @param {string} exchange */
+export function routeTest(vhost, exchange) {
+  const key = el('input', { autocapitalize: 'none', spellcheck: 'false', placeholder: 'order.new' })
+  const headers = argumentsField('header')
+  const payload = el('textarea', { class: 'code', rows: 3, spellcheck: 'false' })
+  const result = el('div', { class: 'slot stack', role: 'status' })
+
+  /** @param {SubmitEvent} event */
+  async function test(event) {
+    event.preventDefault()
     try {
-      const body = { routing_key: key.value, properties: { headers: headersFrom(headers.value) } }
-      /** @type {{ queues: string[], steps: Step[], forwarding: Hop[], reason: string | null }} */
-      const { queues, steps, forwarding, reason } = await change('POST',
-        `${path`exchanges/${vhost}/${exchange || 'amq.default'}`}/route`, body)
-      const isRandom = queues.length > 1 && steps.some((step) => step.random)
-      fill(answer,
-        el('p', { class: reason ? 'verdict bad' : 'verdict' }, reason ? `It would reach no queue: ${reason}.`
-          : `It ${isRandom ? 'could' : 'would'} reach ${queues.length === 1 ? queues[0] : counted(queues.length, 'queue')}.`),
-        el('ol', { class: 'steps' }, ...steps.map((step) => taken(vhost, step)),
-          ...forwarding.map((hop) => forwarded(vhost, hop))))
-    } catch (failure) {
-      fill(answer, el('p', { class: 'error' }, failure instanceof Error ? failure.message : String(failure)))
+      /** @type {Answer} */
+      const answer = await change('POST', path`exchanges/${vhost}/${exchange || 'amq.default'}/route`,
+        { routing_key: key.value, properties: { headers: headers.value() }, payload: payload.value })
+      fill(result, verdict(answer), el('ol', { class: 'route-steps' }, ...answer.steps.map((step) => routed(vhost, step)),
+        ...(answer.forwarding ?? []).map((hop) => forwarded(vhost, hop))))
+    } catch (error) {
+      fill(result, notice('danger', error instanceof Error ? error.message : String(error)))
     }
   }
-  return el('section', {}, el('h2', {}, 'Where would a message go?'),
-    el('form', { class: 'bar', onsubmit: (/** @type {Event} */ event) => {
-      event.preventDefault()
-      void ask()
-    } }, field('Routing key', key), field('Headers, one a line', headers), el('button', {}, 'Test')),
-    answer)
+  return card({ title: 'Test a message', description: 'See which queues a message would reach. Nothing is published.' },
+    el('form', { class: 'stack test-form', onsubmit: test }, field('Routing key', key),
+      optional('Headers and body', false, headers.node, field('Body', payload, 'Only filter policies look at it.')),
+      actions(el('button', {}, icon('test'), 'Test'))), result)
 }

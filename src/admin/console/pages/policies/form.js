@@ -1,57 +1,22 @@
-// The fields for the keys of a policy.
+// The dialog that creates or edits a policy.
 
+import { path } from '../../api.js'
 import { el, field, select } from '../../dom.js'
+import { ask } from '../../ui/dialog.js'
+import { argumentsField, bytesField, millisecondsField, numberField, optional, picker, row, vhostField }
+  from '../../ui/form.js'
+import { GROUPS } from './keys.js'
+import { policyPreview } from './preview.js'
 
-/**
- * @typedef {object} Setting
- * @property {string} name
- * @property {string} label
- * @property {'integer' | 'number' | 'text' | 'flag' | 'targets' | string[]} type a list is a choice
- * @property {string} [hint]
- * @property {boolean} [isForOperators]
- */
+/** @typedef {import('./keys.js').Key} Key */
+/** @typedef {import('./keys.js').Target} Target */
+/** @typedef {{ node: HTMLElement, value: () => unknown }} Input its value is null if the key is not set */
 
-/** @type {Setting[]} */
-const COMMON = [
-  { name: 'message-ttl', label: 'Messages expire after (ms)', type: 'integer', isForOperators: true },
-  { name: 'expires', label: 'Unused queues expire after (ms)', type: 'integer', isForOperators: true },
-  { name: 'max-length', label: 'Messages at most', type: 'integer', isForOperators: true },
-  { name: 'max-length-bytes', label: 'Bytes at most', type: 'integer', isForOperators: true },
-  { name: 'delivery-limit', label: 'Redeliveries at most', type: 'integer', isForOperators: true },
-  { name: 'dead-letter-exchange', label: 'Dead-letter exchange', type: 'text' },
-]
+/** @type {Record<string, string>} */
+export const SCOPES = { queues: 'Queues', classic_queues: 'Classic queues', quorum_queues: 'Quorum queues',
+  exchanges: 'Exchanges', all: 'Queues and exchanges', topics: 'Topics' }
 
-/** @type {[string, Setting[]][]} */
-const GROUPS = [
-  ['Dead-letter queues', [
-    { name: 'dead-letter-queue', label: 'Dead-letter queue', type: 'text',
-      hint: 'Such as DLQ.{queue}. It is created when it is needed.' },
-    { name: 'expiry-queue', label: 'Queue for expired messages', type: 'text' },
-    { name: 'dead-letter-expired', label: 'Keep expired messages', type: 'flag' },
-    { name: 'dead-letter-non-persistent', label: 'Keep non-persistent messages', type: 'flag' },
-  ]],
-  ['Delayed retries', [
-    { name: 'delayed-retry-type', label: 'Delayed messages', type: ['failed', 'returned', 'all', 'disabled'],
-      isForOperators: true },
-    { name: 'delayed-retry-poison', label: 'Retry poison messages of JMS consumers', type: 'flag' },
-    { name: 'delayed-retry-min', label: 'First delay (ms)', type: 'integer', isForOperators: true },
-    { name: 'delayed-retry-max', label: 'Longest delay (ms)', type: 'integer', isForOperators: true },
-    { name: 'delayed-retry-multiplier', label: 'Multiplier', type: 'number' },
-  ]],
-  ['Forwarding', [
-    { name: 'forward-to', label: 'Targets, one per line', type: 'targets',
-      hint: 'Such as queue://audit, or topic://orders.big WHERE total > 1000' },
-    { name: 'forward-mode', label: 'Mode', type: ['copy', 'divert', 'only'],
-      hint: 'The source keeps all messages (copy), those that no target takes (divert), or none (only).' },
-  ]],
-  ['More settings', [
-    { name: 'expires-when-empty', label: 'Delete empty, unused queues after (ms)', type: 'integer' },
-    { name: 'last-value-key', label: 'Last-value header', type: 'text', hint: 'Such as _AMQ_LVQ_NAME' },
-    { name: 'virtual-topic-prefix', label: 'Virtual topic prefix', type: 'text', hint: 'Such as Consumer.*.' },
-  ]],
-]
-
-/** @typedef {{ queue?: string, topic?: string, selector?: string }} Target */
+const AMOUNTS = { count: numberField, bytes: bytesField, time: millisecondsField }
 
 /** @param {Target} target */
 const lineOf = ({ queue, topic, selector }) =>
@@ -63,57 +28,96 @@ function targetOf(line) {
   return { [kind.toLowerCase()]: name, ...selector && { selector } }
 }
 
-/** @param {Setting} setting @param {unknown} value */
-function control({ type }, value) {
+/** @param {Key} key @param {any} value @param {() => string} vhost @returns {Input} */
+function inputFor({ label, type, hint, min }, value, vhost) {
+  if (type === 'count' || type === 'bytes' || type === 'time') {
+    return AMOUNTS[type](label, { value, hint, min: Math.min(min ?? 0, value ?? 0) })
+  }
+  if (type === 'exchange') {
+    const name = picker(label, () => path`exchanges/${vhost()}`, { hint, value: value === '' ? 'amq.default' : value })
+    return { node: name.node, value: () => name.value() === 'amq.default' ? '' : name.value() || null }
+  }
+  /** @param {HTMLElement & { value: string }} input @param {(text: string) => unknown} read */
+  const of = (input, read) => ({ node: field(label, input, hint), value: () => input.value ? read(input.value) : null })
   if (type === 'targets') {
-    const lines = /** @type {Target[]} */ (value ?? []).map(lineOf)
-    return el('textarea', { rows: 3, spellcheck: 'false', class: 'code' }, lines.join('\n'))
+    return of(el('textarea', { rows: 3, class: 'code', spellcheck: 'false' }, (value ?? []).map(lineOf).join('\n')),
+      (text) => text.split('\n').map((line) => line.trim()).filter(Boolean).map(targetOf))
   }
-  if (type === 'flag' || Array.isArray(type)) {
-    return select({}, [['', 'Not set'], ...type === 'flag' ? ['true', 'false'] : type], String(value ?? ''))
-  }
-  return el('input', { type: type === 'text' ? 'text' : 'number', step: type === 'number' && 'any',
-    min: 0, placeholder: value === '' ? 'Default exchange' : 'Not set', value: /** @type {string} */ (value) })
+  if (type === 'fraction') return of(el('input', { type: 'number', step: 'any', min: 0, value }), Number)
+  if (type === 'text') return of(el('input', { value, autocapitalize: 'none', spellcheck: 'false' }), String)
+  const choices = type === 'flag' ? { true: 'Yes', false: 'No' } : type
+  return of(select({}, [['', 'Not set'], ...Object.entries(choices)], String(value ?? '')),
+    (text) => type === 'flag' ? text === 'true' : text)
 }
 
-/** @param {Setting} setting @param {string} text */
-function valueOf({ type }, text) {
-  if (type === 'targets') return text.split('\n').map((line) => line.trim()).filter(Boolean).map(targetOf)
-  if (type === 'flag') return text === 'true'
-  return type === 'integer' || type === 'number' ? Number(text) : text
-}
-
-/**
- * The fields for a definition, and a function that reads it back.
- * @param {Record<string, unknown>} before
- * @param {boolean} isForOperators
- */
-export function definitionFields(before, isForOperators) {
-  /** @type {{ setting: Setting, input: { value: string }, initial: string }[]} */
-  const inputs = []
-  const fields = (/** @type {Setting[]} */ settings) => settings
-    .filter((setting) => !isForOperators || setting.isForOperators)
-    .map((setting) => {
-      const input = control(setting, before[setting.name])
-      inputs.push({ setting, input, initial: input.value })
-      return field(setting.label, input, setting.hint)
+/** @param {Record<string, unknown>} before @param {boolean} isForOperators @param {() => string} vhost */
+function definitionFields(before, isForOperators, vhost) {
+  const isNew = Object.keys(before).length === 0
+  const groups = GROUPS.flatMap(({ title, scopes, keys }, i) => {
+    const inputs = keys.filter((key) => !isForOperators || key.isForOperators).map((key) => {
+      const input = inputFor(key, before[key.name], vhost)
+      return { name: key.name, initial: JSON.stringify(input.value()), ...input }
     })
-  const groups = GROUPS.flatMap(([title, settings]) => {
-    const content = fields(settings)
-    const open = settings.some(({ name }) => name in before)
-    return content.length === 0 ? [] : [el('details', { open }, el('summary', {}, title), ...content)]
+    const isOpen = inputs.some(({ name }) => name in before) || (isNew && (i === 0 || !scopes.includes('queues')))
+    const nodes = inputs.map((input) => input.node)
+    // Two fields make a row.
+    const rows = title === 'Forwarding' ? nodes : nodes.flatMap((_, n) => n % 2 ? [] : [row(...nodes.slice(n, n + 2))])
+    return inputs.length === 0 ? [] : [{ scopes, inputs, node: optional(title, isOpen, ...rows) }]
   })
-  const content = [...fields(COMMON), ...groups]
+  const inputs = groups.flatMap((group) => group.inputs)
+  const unlabelled = Object.entries(before).filter(([key]) => !inputs.some(({ name }) => name === key))
+  const others = argumentsField('key', Object.fromEntries(unlabelled))
+
+  /** Hides the groups that have no effect there, unless they have values. @param {string} applyTo */
+  function setScope(applyTo) {
+    const wanted = applyTo === 'all' ? ['queues', 'exchanges'] : [applyTo === 'streams' ? 'queues' : applyTo.replace(/.*_/, '')]
+    for (const { scopes, node } of groups) {
+      const controls = /** @type {NodeListOf<HTMLInputElement>} */ (node.querySelectorAll('[id]:is(input, select, textarea)'))
+      node.hidden = !scopes.some((scope) => wanted.includes(scope)) && [...controls].every(({ value }) => !value)
+    }
+  }
 
   function definition() {
-    const entries = { ...before }
-    for (const { setting, input: { value }, initial } of inputs) {
-      // What nobody has touched stays: an empty name is the default exchange, not none.
-      if (value === initial) continue
-      if (value === '') delete entries[setting.name]
-      else entries[setting.name] = valueOf(setting, value)
+    const entries = others.value()
+    for (const { name, initial, value } of inputs) {
+      // What was not touched stays exactly as it is, such as an empty routing key.
+      const now = JSON.stringify(value()) === initial ? before[name] ?? null : value()
+      if (now === null) continue
+      if (name in entries) throw new Error(`The key “${name}” is set twice.`)
+      entries[name] = now
     }
+    if (Object.keys(entries).length === 0) throw new Error('Set at least one value, such as a maximum length.')
     return entries
   }
-  return { content, definition }
+  return { setScope, definition,
+    content: [...groups.map((group) => group.node), optional('Other keys', unlabelled.length > 0, others.node)] }
+}
+
+/** @param {import('./policies.js').Kind} kind @param {import('./policies.js').Policy} [policy] the one to edit */
+export async function editPolicy({ path: base, one, isForOperators }, policy) {
+  const chosen = policy ? null : await vhostField()
+  const vhost = () => policy?.vhost ?? chosen?.value() ?? ''
+  const name = el('input', { required: true, value: policy?.name, autocapitalize: 'none', spellcheck: 'false' })
+  const pattern = el('input', { required: true, value: policy?.pattern, class: 'code', autocapitalize: 'none',
+    spellcheck: 'false' })
+  const fields = definitionFields(policy?.definition ?? {}, isForOperators, vhost)
+  const offered = Object.keys(SCOPES).filter((key) => !isForOperators || key.endsWith('queues'))
+  const scope = select({ onchange: () => fields.setScope(scope.value) },
+    [...new Set([...offered, policy?.['apply-to'] ?? 'queues'])].map(
+      (key) => /** @type {[string, string]} */ ([key, SCOPES[key] ?? key])), policy?.['apply-to'])
+  const priority = el('input', { type: 'number', value: policy?.priority ?? 0, required: true })
+  const preview = policyPreview(base, () => ({ vhost: vhost(), name: name.value, pattern: pattern.value,
+    'apply-to': scope.value, priority: priority.value || '0' }), [chosen?.input, name, pattern, scope, priority])
+  fields.setScope(scope.value)
+  ask({
+    title: policy ? `Edit ${policy.name}` : `Create ${one}`, action: policy ? 'Save' : `Create ${one}`,
+    done: 'Policy saved.', isWide: true,
+    content: [
+      row(!policy && field('Name', name, 'A policy with the same name is replaced.'), chosen?.node,
+        field('Pattern', pattern, 'A regular expression for names, such as ^orders\\.')),
+      row(field('Apply to', scope), field('Priority', priority, 'If several policies match, the highest wins.')),
+      preview, ...fields.content],
+    requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`, body: {
+      pattern: pattern.value, 'apply-to': scope.value, priority: Number(priority.value), definition: fields.definition() } }],
+  })
 }

@@ -5,58 +5,58 @@ import { el, fill } from '../../dom.js'
 import { count, counted } from '../../format.js'
 
 const WAIT_MS = 300
-const NAMED_MAX = 12
+const NAMED_MAX = 8
 
 /** @typedef {{ name: string, replaces: string | null, overridden_by: string | null }} Match */
 /** @typedef {{ matching: number, applies_to: number, items: Match[] }} Matches */
 
+/** @param {string} text */
+const hint = (text) => el('p', { class: 'muted' }, text)
+
 /** @param {Match} match */
 const named = ({ name, replaces, overridden_by: other }) => el('li', {}, name,
-  replaces && el('small', {}, ` in place of ${replaces}`),
-  other && el('small', {}, ` no: ${other} has priority`))
+  replaces && el('small', {}, ` (replaces ${replaces})`), other && el('small', {}, ` (overridden by ${other})`))
 
 /** @param {string} what @param {Matches} matches */
 function list(what, { matching, applies_to: applies, items }) {
   if (matching === 0) return null
   const overridden = matching - applies
-  return el('div', {}, el('b', {}, `Applies to ${counted(applies, what)}`),
-    overridden > 0 && `, and to ${count(overridden)} more not: another policy has priority there`,
+  return el('div', {}, el('b', {}, `Applies to ${counted(applies, what)}.`),
+    overridden > 0 && ` Another policy takes precedence for ${count(overridden)} more.`,
     el('ul', {}, ...items.slice(0, NAMED_MAX).map(named),
       matching > NAMED_MAX && el('li', { class: 'muted' }, `and ${count(matching - NAMED_MAX)} more`)))
 }
 
 /**
- * @param {'policies' | 'operator-policies'} kind
+ * @param {string} base `policies` or `operator-policies`
  * @param {() => { vhost: string, name: string, pattern: string, 'apply-to': string, priority: string }} wanted
- * @param {HTMLElement[]} controls what it depends on
+ * @param {(HTMLElement | undefined)[]} controls what it depends on
  */
-export function policyPreview(kind, wanted, controls) {
-  const node = el('div', { class: 'preview', role: 'status' })
+export function policyPreview(base, wanted, controls) {
+  const node = el('div', { class: 'preview', role: 'status', tabindex: '0', 'aria-label': 'Preview' })
   /** @type {number | undefined} */
   let timer
 
-  async function look() {
-    const { vhost, ...asked } = wanted()
-    if (!asked.pattern) return fill(node, el('p', { class: 'muted' }, 'A pattern shows what it applies to.'))
-    if (asked['apply-to'] === 'topics') {
-      return fill(node, 'It applies to the routing keys at amq.topic that match.')
-    }
-    try {
-      const found = await get(`${kind}/${path`${vhost}`}/matches?${new URLSearchParams(asked)}`)
-      if (JSON.stringify(wanted()) !== JSON.stringify({ vhost, ...asked })) return
-      const lists = [list('queue', found.queues), list('exchange', found.exchanges)].filter(Boolean)
-      fill(node, ...lists, lists.length === 0 &&
-        'No queue or exchange has such a name now. It will apply to those that are made later.')
-    } catch (error) {
-      fill(node, el('p', { class: 'error' }, error instanceof Error ? error.message : String(error)))
-    }
+  /** @param {ReturnType<typeof wanted>} policy */
+  async function describe({ vhost, ...asked }) {
+    if (!asked.pattern) return [hint('Enter a pattern to see what the policy would apply to.')]
+    if (asked['apply-to'] === 'topics') return [hint('Applies to the matching routing keys at amq.topic.')]
+    const found = await get(`${base}/${path`${vhost}`}/matches?${new URLSearchParams(asked)}`)
+    const lists = [list('queue', found.queues), list('exchange', found.exchanges)].filter(Boolean)
+    return lists.length > 0 ? lists : [hint('Nothing matches yet. The policy also applies to what is created later.')]
+  }
+
+  async function update() {
+    const asked = wanted()
+    const content = await describe(asked).catch((error) => [el('p', { class: 'error' }, error.message)])
+    if (JSON.stringify(wanted()) === JSON.stringify(asked)) fill(node, ...content)
   }
   for (const control of controls) {
-    control.addEventListener('input', () => {
+    control?.addEventListener('input', () => {
       clearTimeout(timer)
-      timer = setTimeout(look, WAIT_MS)
+      timer = setTimeout(update, WAIT_MS)
     })
   }
-  void look()
+  void update()
   return node
 }

@@ -1,133 +1,106 @@
-// Dialogs for the subscriptions of a topic, and the test of filter policies.
+// The page of one subscription of an SNS topic.
 
-import { change, path } from '../../api.js'
-import { el, field, fill, select } from '../../dom.js'
-import { ask } from '../../ui/dialog.js'
-import { headersFrom } from '../queues/publish.js'
+import { path } from '../../api.js'
+import { el, link, setText } from '../../dom.js'
+import { count, date } from '../../format.js'
+import { badge } from '../../ui/badge.js'
+import { actions, button } from '../../ui/button.js'
+import { card, emptyState, grid, notice, properties, slot, stats } from '../../ui/card.js'
+import { codeBlock, copyable } from '../../ui/copy.js'
+import { objectPage } from '../../ui/object-page.js'
+import { deadLetterQueue, deleteSubscription, editSubscription, endpointOf, protocolName, requestConfirmation }
+  from './subscription-form.js'
+import { subscriptionStatus } from './subscriptions.js'
+import { indented } from './topic-form.js'
 
-/** @typedef {import('./topics.js').Topic} Topic */
+/** @typedef {import('./subscriptions.js').Subscription} Subscription */
 
-/**
- * @typedef {object} Subscription
- * @property {string} id
- * @property {string} protocol
- * @property {string} endpoint
- * @property {string | null} queue the endpoint's name, if it is a queue of the same virtual host
- * @property {'pending' | 'confirmed' | 'unsubscribed'} state
- * @property {Record<string, string>} attributes
- * @property {boolean} direct
- * @property {number | null} waiting
- * @property {number} delivered
- * @property {number} dead_lettered
- * @property {number} dropped
- * @property {string | null} problem
- */
+/** The broker deletes a subscription that has been inactive for this long. */
+const INACTIVE_MS = 2 * 86_400_000
 
-/** @type {Record<string, string>} */
-const EXAMPLES = {
-  sqs: 'The queue’s name or ARN', https: 'https://example.com/hook', http: 'http://example.com/hook',
-  email: 'ops@example.com', 'email-json': 'ops@example.com', lambda: 'The function’s ARN',
-  sms: '+15555550123', application: 'The platform endpoint’s ARN',
-}
+/** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
+export function subscription({ names: [vhost, topic, id] }) {
+  const back = `${link('topics', vhost, topic)}?tab=subscriptions`
+  const endpoint = el('span')
 
-/**
- * A field for JSON and the like.
- * @param {string | undefined} text
- * @param {string} placeholder
- */
-export const code = (text, placeholder) =>
-  el('textarea', { rows: 3, spellcheck: 'false', class: 'code', placeholder }, text)
+  /** @param {() => Subscription} current */
+  function build(current) {
+    const [notices, totals, details, filter, retries] = [slot(), stats(), properties(), slot(), slot()]
 
-/**
- * Compares a message with filter policies, without publishing it.
- * @param {string} vhost
- * @param {string} topic
- * @param {() => { policy: string, scope: string }} [draft] tried in place of the stored policies
- */
-export function filterTest(vhost, topic, draft) {
-  const attributes = code('', 'region=eu\nprice=120')
-  const body = code('', '{"order": {"price": 120}}')
-  const answer = el('div', { class: 'answer', role: 'status' })
-
-  async function test() {
-    try {
-      const message = { attributes: headersFrom(attributes.value), body: body.value, ...draft?.() }
-      /** @type {{ endpoint?: string, reason: string | null }[]} */
-      const verdicts = await change('POST', path`topics/${vhost}/${topic}/test`, message)
-      fill(answer, verdicts.length === 0 && 'The topic has no subscriptions.',
-        ...verdicts.map(({ endpoint = 'The subscription', reason }) =>
-          el('p', { class: reason && 'muted' }, el('b', {}, endpoint),
-            reason ? ` would not get it: ${reason}.` : ' would get it.')))
-    } catch (failure) {
-      fill(answer, el('p', { class: 'error' }, /** @type {Error} */ (failure).message))
+    async function refresh() {
+      const now = current()
+      const { FilterPolicy: policy } = now.attributes
+      setText(endpoint, ` to ${endpointOf(now)}`)
+      notices.update(...problems(now))
+      totals.update(headlines(now))
+      details.update(detailsOf(now))
+      filter.update(policy ? codeBlock(indented(policy), 'filter policy')
+        : emptyState({ title: 'No filter policy', text: 'The subscription receives all messages of the topic.' }))
+      retries.update(codeBlock(indented(now.effective_delivery_policy ?? ''), 'delivery policy'))
     }
+    return { refresh, content: [notices.node, totals.node, card({ title: 'Details' }, details.node),
+      grid(card({ title: 'Filter policy' }, filter.node),
+        current().effective_delivery_policy !== null && card({ title: 'Effective delivery policy' }, retries.node))] }
   }
-  return [el('div', { class: 'bar' }, field('Attributes, one a line', attributes), field('Body', body),
-    el('button', { type: 'button', onclick: test }, 'Test')), answer]
-}
 
-/**
- * The fields for a subscription's attributes.
- * @param {Topic} topic
- * @param {Record<string, string>} set
- */
-function attributeFields({ vhost, name, queue_arn_prefix: prefix }, set) {
-  const policy = code(set.FilterPolicy, 'None, or like {"region": ["eu"]}')
-  const scope = select({}, [['MessageAttributes', 'Attributes and headers'], ['MessageBody', 'The JSON body']],
-    set.FilterPolicyScope)
-  const raw = el('input', { type: 'checkbox', checked: Boolean(set.RawMessageDelivery) })
-  const target = JSON.parse(set.RedrivePolicy ?? '{}').deadLetterTargetArn ?? ''
-  const dead = el('input', { value: target.replace(prefix, ''), placeholder: 'None', spellcheck: 'false' })
-  const delivery = code(set.DeliveryPolicy, '{"healthyRetryPolicy": {"numRetries": 10}}')
-  const draft = () => ({ policy: policy.value.trim() || '{}', scope: scope.value })
   return {
-    content: [field('Filter policy', policy), field('The filter looks at', scope),
-      el('details', {}, el('summary', {}, 'Try the filter'), ...filterTest(vhost, name, draft)),
-      el('label', { class: 'check' }, raw, 'Deliver the message alone, without an envelope (raw)'),
-      field('Dead-letter queue', dead, 'Gets what cannot be delivered. Without one, that is dropped.'),
-      el('details', {}, el('summary', {}, 'Retries of a web hook'), field('Delivery policy', delivery))],
-    read: () => ({
-      FilterPolicy: policy.value.trim(), FilterPolicyScope: scope.value, RawMessageDelivery: raw.checked,
-      DeliveryPolicy: delivery.value.trim(),
-      RedrivePolicy: dead.value &&
-        { deadLetterTargetArn: dead.value.startsWith('arn:') ? dead.value : prefix + dead.value },
+    title: 'Subscription',
+    description: el('span', {}, 'Delivers from ', el('a', { href: back }, topic), endpoint),
+    ...objectPage({
+      what: 'Subscription', path: path`topics/${vhost}/${topic}/subscriptions/${id}`, back: ['View topic', back], build,
+      badges: (/** @type {Subscription} */ now) => [badge(protocolName(now.protocol)), subscriptionStatus(now)],
+      actions: (current) => [
+        button('Delete', () => deleteSubscription(current(), back), { kind: 'danger' }),
+        button('Edit', () => editSubscription(current()), { kind: 'primary', icon: 'edit' }),
+      ],
     }),
   }
 }
 
-/** @param {Topic} topic */
-export function subscribe(topic) {
-  const endpoint = el('input', { required: true, spellcheck: 'false', placeholder: EXAMPLES.sqs })
-  const protocol = select({ onchange: () => { endpoint.placeholder = EXAMPLES[protocol.value] } },
-    topic.fifo ? ['sqs'] : Object.keys(EXAMPLES))
-  const { content, read } = attributeFields(topic, {})
-  ask({
-    title: `Subscribe to ${topic.name}`, action: 'Subscribe', done: 'Subscription made.',
-    content: [field('Protocol', protocol),
-      field('Endpoint', endpoint, 'Web hooks and e-mail addresses are asked to confirm.'), ...content],
-    requests: () => [{ method: 'POST', path: path`topics/${topic.vhost}/${topic.name}/subscriptions`,
-      body: { protocol: protocol.value, endpoint: endpoint.value, attributes: read() } }],
-  })
+/** @param {Subscription} now */
+function problems(now) {
+  const { state, blocked, last_error: error } = now
+  const end = date(now.state_since + INACTIVE_MS)
+  const fate = now.attributes.RedrivePolicy ? 'Messages that cannot be delivered go to the dead-letter queue.'
+    : 'Messages that cannot be delivered are dropped, because there is no dead-letter queue.'
+  return [
+    state === 'pending' && notice('warning', el('b', {}, 'Pending confirmation'),
+      el('p', {}, 'The endpoint receives no messages until it opens the link in the confirmation request. ',
+        `Otherwise the subscription is deleted on ${end}.`),
+      actions(button('Resend confirmation request', () => requestConfirmation(now)))),
+    state === 'unsubscribed' && notice('info', el('b', {}, 'The endpoint has unsubscribed'),
+      el('p', {}, `It can restore the subscription with its link until ${end}.`)),
+    blocked !== null && notice('danger', el('b', {}, 'Deliveries are blocked'), el('p', {}, blocked),
+      el('p', { class: 'muted' }, 'The endpoint receives no messages until the cause is fixed.')),
+    blocked === null && error !== null && notice('danger', el('b', {}, 'The last delivery attempt failed'),
+      el('p', {}, error), state === 'confirmed' && el('p', { class: 'muted' }, fate)),
+  ]
 }
 
-/** @param {Topic} topic @param {string} id */
-const pathOf = ({ vhost, name }, id) => path`topics/${vhost}/${name}/subscriptions/${id}`
+/** @param {Subscription} now @returns {import('../../ui/card.js').Stat[]} */
+const headlines = ({ direct, waiting, delivered, failed_attempts: failed, dead_lettered: dead, dropped }) => [
+  { label: 'Backlog', value: count(waiting ?? 0) },
+  direct ? { label: 'Delivered', value: '–', note: 'Counted by the queue' } : { label: 'Delivered', value: count(delivered) },
+  { label: 'Failed attempts', value: count(failed), tone: failed > 0 && 'warning' },
+  { label: 'Dead-lettered', value: count(dead), tone: dead > 0 && 'warning' },
+  { label: 'Dropped', value: count(dropped), tone: dropped > 0 && 'danger' },
+]
 
-/** @param {Topic} topic @param {Subscription} subscription */
-export function changeSubscription(topic, { id, queue, endpoint, attributes }) {
-  const { content, read } = attributeFields(topic, attributes)
-  ask({
-    title: `Subscription of ${queue ?? endpoint}`, action: 'Save', done: 'Subscription changed.', content,
-    requests: () => [{ method: 'PUT', path: pathOf(topic, id), body: { attributes: read() } }],
-  })
-}
-
-/** @param {Topic} topic @param {Subscription} subscription */
-export function unsubscribe(topic, { id, queue, endpoint }) {
-  ask({
-    title: `Unsubscribe ${queue ?? endpoint}?`, action: 'Unsubscribe', isDangerous: true,
-    content: [el('p', {}, `It gets no new messages from ${topic.name}. A queue still gets its backlog. `,
-      'That of other endpoints is dead-lettered, or discarded if there is no dead-letter queue.')],
-    requests: () => [{ method: 'DELETE', path: pathOf(topic, id) }], done: 'Subscription removed.',
-  })
+/** @param {Subscription} now @returns {import('../../ui/card.js').Property[]} */
+function detailsOf(now) {
+  const { vhost, queue, attributes } = now
+  const queueLink = (/** @type {string} */ name) => el('a', { href: link('queues', vhost, name) }, name)
+  const dead = deadLetterQueue(now)
+  return [
+    ['ARN', copyable(now.arn, 'ARN')],
+    ['Endpoint', copyable(now.endpoint, 'endpoint')],
+    queue !== null && ['Queue', queueLink(queue)],
+    ['Delivery', now.direct ? 'Directly to the queue' : 'Through an outbox, with retries'],
+    ['Raw message delivery', attributes.RawMessageDelivery ? 'Enabled' : 'Disabled'],
+    ['Dead-letter queue', dead && !dead.startsWith('arn:') ? queueLink(dead) : dead],
+    Boolean(attributes.FilterPolicy) &&
+      ['Filter policy scope', attributes.FilterPolicyScope ? 'Message body' : 'Message attributes'],
+    ['Subscribed by', now.user],
+    ['Last error', now.last_error],
+  ]
 }

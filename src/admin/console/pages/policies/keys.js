@@ -1,0 +1,96 @@
+// The keys of a policy's definition: their labels, and their values in human units.
+
+import { bytes, count, duration, plain } from '../../format.js'
+
+/**
+ * @typedef {object} Key
+ * @property {string} name
+ * @property {string} label
+ * @property {'count' | 'bytes' | 'time' | 'fraction' | 'text' | 'exchange' | 'flag' | 'targets' |
+ *   Record<string, string>} type an object is a choice: values with their labels
+ * @property {string} [hint]
+ * @property {number} [min]
+ * @property {boolean} [isForOperators]
+ */
+
+/** @typedef {{ title: string, scopes: ('queues' | 'exchanges' | 'topics')[], keys: Key[] }} Group */
+/** @typedef {{ queue?: string, topic?: string, selector?: string }} Target */
+
+/** @type {Group[]} */
+export const GROUPS = [
+  { title: 'Limits and expiry', scopes: ['queues'], keys: [
+    { name: 'max-length', label: 'Maximum length', type: 'count', hint: 'In messages.', isForOperators: true },
+    { name: 'max-length-bytes', label: 'Maximum size', type: 'bytes', hint: 'Of all message bodies.', isForOperators: true },
+    { name: 'overflow', label: 'Overflow', isForOperators: true, type: { 'drop-head': 'Drop oldest',
+      'reject-publish': 'Reject new', 'reject-publish-dlx': 'Reject and dead-letter new' } },
+    { name: 'message-ttl', label: 'Message TTL', type: 'time', isForOperators: true },
+    { name: 'expires', label: 'Queue TTL', type: 'time', isForOperators: true,
+      hint: 'An unused queue is deleted with its messages.' },
+    { name: 'expires-when-empty', label: 'Empty queue TTL', type: 'time', hint: 'An unused, empty queue is deleted.' },
+  ] },
+  { title: 'Dead-lettering', scopes: ['queues'], keys: [
+    { name: 'dead-letter-exchange', label: 'Dead-letter exchange', type: 'exchange',
+      hint: 'amq.default is the default exchange.' },
+    { name: 'dead-letter-routing-key', label: 'Dead-letter routing key', type: 'text',
+      hint: 'By default, the message’s own.' },
+    { name: 'dead-letter-queue', label: 'Dead-letter queue', type: 'text', hint: 'Such as DLQ.{queue}. Created on demand.' },
+    { name: 'expiry-queue', label: 'Expiry queue', type: 'text', hint: 'Receives expired messages.' },
+    { name: 'dead-letter-expired', label: 'Dead-letter expired messages', type: 'flag' },
+    { name: 'dead-letter-non-persistent', label: 'Dead-letter non-persistent messages', type: 'flag' },
+  ] },
+  { title: 'Redelivery', scopes: ['queues'], keys: [
+    { name: 'delivery-limit', label: 'Delivery limit', type: 'count', min: -1, isForOperators: true,
+      hint: 'Retries of a failed delivery; -1 for no limit.' },
+    { name: 'consumer-timeout', label: 'Consumer timeout', type: 'time', isForOperators: true },
+    { name: 'delayed-retry-type', label: 'Delayed retry', isForOperators: true,
+      type: { failed: 'Failed messages', returned: 'Returned messages', all: 'All messages', disabled: 'Disabled' } },
+    { name: 'delayed-retry-poison', label: 'Retry JMS poison messages', type: 'flag' },
+    { name: 'delayed-retry-min', label: 'Minimum retry delay', type: 'time', isForOperators: true },
+    { name: 'delayed-retry-max', label: 'Maximum retry delay', type: 'time', isForOperators: true },
+    { name: 'delayed-retry-multiplier', label: 'Backoff multiplier', type: 'fraction' },
+  ] },
+  { title: 'Unroutable messages', scopes: ['exchanges'], keys: [
+    { name: 'alternate-exchange', label: 'Alternate exchange', type: 'exchange',
+      hint: 'Receives the messages that match no binding.' },
+  ] },
+  { title: 'Forwarding', scopes: ['queues', 'topics'], keys: [
+    { name: 'forward-to', label: 'Forward to', type: 'targets',
+      hint: 'One per line, such as queue://audit or topic://orders.big WHERE total > 1000' },
+    { name: 'forward-mode', label: 'Forward mode', type: { copy: 'Copy', divert: 'Divert', only: 'Forward only' },
+      hint: 'The source keeps all messages (copy), those that no target takes (divert), or none.' },
+  ] },
+  { title: 'JMS', scopes: ['queues'], keys: [
+    { name: 'last-value-key', label: 'Last-value key', type: 'text', hint: 'A header, such as _AMQ_LVQ_NAME.' },
+    { name: 'virtual-topic-prefix', label: 'Virtual topic prefix', type: 'text', hint: 'Such as Consumer.*.' },
+  ] },
+]
+
+const KEYS = new Map(GROUPS.flatMap(({ keys }) => keys.map((key) => [key.name, key])))
+
+/** A time, exactly: `duration` alone would round. @param {number} ms */
+export function milliseconds(ms) {
+  if (ms % 1_000 !== 0) return `${count(ms)} ms`
+  const seconds = ms / 1_000
+  const isExact = seconds < 3_600 || seconds % (seconds < 86_400 ? 60 : 3_600) === 0
+  return isExact ? duration(seconds) : `${count(seconds)} s`
+}
+
+/** @param {Key['type']} type @param {any} value @returns {string} */
+function inWords(type, value) {
+  if (typeof type === 'object') return type[value] ?? plain(value)
+  switch (type) {
+    case 'count': return value < 0 ? 'Unlimited' : count(value)
+    case 'bytes': return bytes(value)
+    case 'time': return milliseconds(value)
+    case 'flag': return value ? 'Yes' : 'No'
+    case 'exchange': return value || 'Default exchange'
+    case 'targets': return value.map((/** @type {Target} */ { queue, topic }) => queue ?? topic).join(', ')
+    default: return plain(value)
+  }
+}
+
+/** One entry of a definition, such as "Message TTL: 1 d". @param {string} name @param {unknown} value */
+export function describe(name, value) {
+  const key = KEYS.get(name)
+  return key ? `${key.label}: ${inWords(key.type, value)}` : `${name}: ${plain(value)}`
+}

@@ -1,0 +1,143 @@
+// Dialogs that create, edit and delete a subscription of an SNS topic.
+
+import { path } from '../../api.js'
+import { el, field, fill, select } from '../../dom.js'
+import { ask } from '../../ui/dialog.js'
+import { checkbox, choice, optional, picker } from '../../ui/form.js'
+import { draftTest } from './filter-test.js'
+import { changesOf, documentField } from './topic-form.js'
+
+/** @typedef {import('./subscriptions.js').Subscription} Subscription */
+
+const CONFIRMS = 'The endpoint must confirm the subscription before it receives messages.'
+
+/** @type {Record<string, { label: string, field: string, example?: string, hint?: string }>} */
+export const PROTOCOLS = {
+  sqs: { label: 'SQS', field: 'Queue' },
+  https: { label: 'HTTPS', field: 'URL', example: 'https://example.com/hook', hint: CONFIRMS },
+  http: { label: 'HTTP', field: 'URL', example: 'http://example.com/hook', hint: CONFIRMS },
+  email: { label: 'Email', field: 'Email address', example: 'ops@example.com', hint: CONFIRMS },
+  'email-json': { label: 'Email (JSON)', field: 'Email address', example: 'ops@example.com', hint: CONFIRMS },
+  lambda: { label: 'Lambda', field: 'Function ARN', example: 'arn:aws:lambda:us-east-1:000000000000:function:resize' },
+  sms: { label: 'SMS', field: 'Phone number', example: '+15555550123' },
+  application: { label: 'Mobile push', field: 'Platform endpoint ARN' },
+}
+
+/** @param {string} protocol */
+export const protocolName = (protocol) => PROTOCOLS[protocol]?.label ?? protocol
+
+/** @param {Subscription} subscription */
+export const endpointOf = ({ queue, endpoint }) => queue ?? endpoint.replace(/^arn:.*?:(endpoint\/|function:)/, '')
+
+/**
+ * The name of the dead-letter queue, or its ARN if it is in another account. Regions are not compared.
+ * @param {{ attributes: Record<string, string>, queue_arn_prefix: string }} subscription
+ * @returns {string}
+ */
+export function deadLetterQueue({ attributes, queue_arn_prefix: prefix }) {
+  const arn = JSON.parse(attributes.RedrivePolicy ?? '{}').deadLetterTargetArn ?? ''
+  const parts = arn.split(':')
+  return parts[4] === prefix.split(':')[4] ? parts.slice(5).join(':') : arn
+}
+
+/** @param {string} vhost */
+const queuesOf = (vhost) => () => path`queues/${vhost}?without=internal`
+
+/**
+ * The fields for a subscription's attributes.
+ * @param {{ vhost: string, topic: string, attributes: Record<string, string>, queue_arn_prefix: string }} old
+ * @param {string} initial the protocol
+ */
+function settings(old, initial) {
+  const { vhost, topic, attributes: set, queue_arn_prefix: prefix } = old
+  const raw = checkbox('Raw message delivery', { value: Boolean(set.RawMessageDelivery),
+    hint: 'Deliver the message body alone, without the JSON envelope.' })
+  const scope = choice('Filter policy scope', [{ name: 'MessageAttributes', label: 'Message attributes' },
+    { name: 'MessageBody', label: 'Message body' }], set.FilterPolicyScope ? 'MessageBody' : 'MessageAttributes')
+  const filter = documentField('Filter policy', { value: set.FilterPolicy, rows: 5, placeholder: '{"region": ["eu"]}',
+    hint: 'Without one, the subscription receives all messages.' })
+  const dead = picker('Dead-letter queue', queuesOf(vhost), { value: deadLetterQueue(old),
+    hint: 'A name or an ARN. Without one, messages that cannot be delivered are dropped.' })
+  const delivery = documentField('Delivery policy', { value: set.DeliveryPolicy, rows: 5,
+    placeholder: '{"healthyRetryPolicy": {"numRetries": 10}}', hint: 'It overrides the topic’s delivery policy.' })
+  const retries = optional('Delivery retries', Boolean(set.DeliveryPolicy), delivery.node)
+
+  /** @param {string} protocol */
+  function setProtocol(protocol) {
+    retries.hidden = !protocol.startsWith('http')
+    raw.node.hidden = retries.hidden && protocol !== 'sqs'
+  }
+  setProtocol(initial)
+  const attributes = changesOf(() => {
+    const target = dead.value()
+    return {
+      FilterPolicy: filter.value(), FilterPolicyScope: scope.value(),
+      RawMessageDelivery: String(!raw.node.hidden && raw.value()), DeliveryPolicy: retries.hidden ? '' : delivery.value(),
+      RedrivePolicy: target && JSON.stringify({ deadLetterTargetArn: target.startsWith('arn:') ? target : prefix + target }),
+    }
+  })
+  const draft = () => ({ policy: filter.value() || '{}', scope: scope.value() })
+  return { setProtocol, attributes, content: [raw.node,
+    optional('Message filtering', Boolean(set.FilterPolicy), scope.node, filter.node, draftTest(vhost, topic, draft)),
+    optional('Redrive policy', Boolean(set.RedrivePolicy), dead.node), retries] }
+}
+
+/** @param {import('./topics.js').Topic} topic @param {() => void} then */
+export function createSubscription({ vhost, name, fifo, queue_arn_prefix }, then) {
+  const fields = settings({ vhost, topic: name, attributes: {}, queue_arn_prefix }, 'sqs')
+  const protocol = select({ onchange: showEndpoint }, (fifo ? ['sqs'] : Object.keys(PROTOCOLS)).map(
+    (key) => /** @type {[string, string]} */ ([key, protocolName(key)])))
+  const queue = picker('Queue', queuesOf(vhost), { isRequired: true, placeholder: 'Select or type a queue',
+    hint: 'A queue of this virtual host, or the ARN of any queue.' })
+  const other = el('input', { required: true, autocapitalize: 'none', spellcheck: 'false' })
+  const endpoint = el('div', {}, queue.node)
+
+  function showEndpoint() {
+    const { field: label, example = '', hint } = PROTOCOLS[protocol.value]
+    other.placeholder = example
+    other.removeAttribute('aria-describedby')
+    fill(endpoint, protocol.value === 'sqs' ? queue.node : field(label, other, hint))
+    fields.setProtocol(protocol.value)
+  }
+  ask({
+    title: `Subscribe to ${name}`, action: 'Create subscription', done: 'Subscription created.', then,
+    content: [field('Protocol', protocol), endpoint, ...fields.content],
+    requests: () => [{ method: 'POST', path: path`topics/${vhost}/${name}/subscriptions`, body: {
+      protocol: protocol.value, endpoint: protocol.value === 'sqs' ? queue.value() : other.value.trim(),
+      attributes: fields.attributes() } }],
+  })
+}
+
+/** @param {Subscription} subscription */
+const pathOf = ({ vhost, topic, id }) => path`topics/${vhost}/${topic}/subscriptions/${id}`
+
+/** @param {Subscription} subscription */
+export function editSubscription(subscription) {
+  const { content, attributes } = settings(subscription, subscription.protocol)
+  ask({
+    title: `Edit the subscription of ${endpointOf(subscription)}`, action: 'Save', done: 'Subscription saved.', content,
+    requests: () => [{ method: 'PUT', path: pathOf(subscription), body: { attributes: attributes() } }],
+  })
+}
+
+/** @param {Subscription} subscription */
+export function requestConfirmation(subscription) {
+  ask({
+    title: 'Resend the confirmation request?', action: 'Resend', done: 'Confirmation requested.',
+    content: [el('p', {}, `The link will be sent to ${subscription.endpoint} again.`,
+      subscription.protocol.startsWith('email') && ' An address gets at most one request per minute.')],
+    requests: () => [{ method: 'POST', path: `${pathOf(subscription)}/request-confirmation` }],
+  })
+}
+
+/** @param {Subscription} subscription @param {string} next the address to open afterwards */
+export function deleteSubscription(subscription, next) {
+  ask({
+    title: `Delete the subscription of ${endpointOf(subscription)}?`, action: 'Delete', isDangerous: true,
+    content: [el('p', {}, `It will receive no new messages from ${subscription.topic}. `,
+      subscription.protocol === 'sqs' ? 'The queue still receives what was already published.'
+        : 'Its backlog is dead-lettered, or dropped if there is no dead-letter queue.')],
+    requests: () => [{ method: 'DELETE', path: pathOf(subscription) }],
+    done: 'Subscription deleted.', then: () => { location.hash = next },
+  })
+}

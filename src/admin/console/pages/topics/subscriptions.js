@@ -1,0 +1,76 @@
+// The list of subscriptions, of one topic or of all.
+
+import { path } from '../../api.js'
+import { link } from '../../dom.js'
+import { count } from '../../format.js'
+import { badge, badges, status } from '../../ui/badge.js'
+import { button } from '../../ui/button.js'
+import { emptyState } from '../../ui/card.js'
+import { serverList } from '../../ui/list.js'
+import { explained } from '../../ui/object-page.js'
+import { endpointOf, protocolName } from './subscription-form.js'
+
+/**
+ * Lists lack the last two fields.
+ * @typedef {object} Subscription
+ * @property {string} id
+ * @property {string} arn
+ * @property {string} vhost
+ * @property {string} topic
+ * @property {string} protocol
+ * @property {string} endpoint
+ * @property {string | null} queue the endpoint's name, if it is a queue of the same virtual host
+ * @property {'pending' | 'confirmed' | 'unsubscribed'} state
+ * @property {number} state_since
+ * @property {string | null} user
+ * @property {Record<string, string>} attributes
+ * @property {boolean} direct messages go straight to the queue, and are counted there
+ * @property {number | null} waiting
+ * @property {number} delivered
+ * @property {number} failed_attempts
+ * @property {number} dead_lettered
+ * @property {number} dropped
+ * @property {string | null} blocked
+ * @property {string | null} last_error
+ * @property {string | null} effective_delivery_policy
+ * @property {string} queue_arn_prefix
+ */
+
+/** @param {Subscription} subscription */
+export function subscriptionStatus({ state, blocked, last_error: error }) {
+  if (state === 'unsubscribed') return status('Unsubscribed', 'neutral')
+  if (state === 'pending') return status('Pending confirmation', 'warning')
+  return blocked ? status('Blocked', 'danger') : error ? status('Failing', 'danger') : status('Confirmed', 'ok')
+}
+
+/** @param {Subscription} subscription */
+const options = ({ attributes }) => badges(attributes.FilterPolicy && badge('Filter'),
+  attributes.RawMessageDelivery && badge('Raw'), attributes.RedrivePolicy && badge('DLQ'))
+
+/** @param {{ vhost: string, name: string, subscribe: () => void }} [topic] without one, those of all topics */
+export function subscriptionList(topic) {
+  return explained(serverList({
+    what: 'subscriptions', sort: 'endpoint', hasVhosts: !topic, key: (/** @type {Subscription} */ s) => s.arn,
+    path: (vhost) => topic ? path`topics/${topic.vhost}/${topic.name}/subscriptions`
+      : vhost ? path`topic-subscriptions/${vhost}` : 'topic-subscriptions',
+    placeholder: topic ? 'Filter by endpoint or ID' : 'Filter by endpoint, topic or ID',
+    kinds: [
+      { name: 'failing', label: 'Failing', query: 'having=problem' },
+      { name: 'pending', label: 'Pending', query: 'having=pending_confirmation' },
+    ],
+    columns: [
+      { label: 'Endpoint', sort: 'endpoint', text: endpointOf, href: (s) => link('topics', s.vhost, s.topic, s.id) },
+      !topic && { label: 'Topic', sort: 'topic', isWide: true, text: (s) => s.topic,
+        href: (s) => link('topics', s.vhost, s.topic), note: (s) => s.vhost === '/' ? '' : `in ${s.vhost}` },
+      { label: 'Protocol', sort: 'protocol', isWide: true, text: (s) => protocolName(s.protocol) },
+      { label: 'Status', sort: 'problem', content: subscriptionStatus },
+      { label: 'Options', isWide: true, content: options },
+      { label: 'Backlog', isNumber: true, isWide: true, text: (s) => count(s.waiting ?? 0) },
+      { label: 'Dropped', sort: 'dropped', isNumber: true, isWide: true, text: (s) => count(s.dropped) },
+    ],
+    empty: emptyState({ icon: 'inbox', title: 'No subscriptions yet',
+      text: topic ? 'Subscribe a queue, a webhook or another endpoint to receive this topic’s messages.'
+        : 'Open a topic to subscribe a queue, a webhook or another endpoint to it.',
+      actions: topic ? [button('Create subscription', topic.subscribe, { icon: 'plus' })] : [] }),
+  }))
+}
