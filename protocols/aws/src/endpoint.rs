@@ -220,9 +220,9 @@ impl Endpoint {
         Box::pin(mobile::renew_secrets(Arc::clone(&self.0)))
     }
 
-    /// For what a provider of SMS or push refuses the broker's credentials, and why.
-    pub fn refused_credentials(&self) -> Vec<(String, String)> {
-        mobile::refused_credentials(&self.0)
+    /// Failed SNS deliveries, for the health model. With many subscriptions this takes a while.
+    pub fn delivery_health(&self) -> Value {
+        crate::sns::health::report(&self.0)
     }
 
     /// Waits until subscriptions follow the permissions as they are now. `false` if this node has

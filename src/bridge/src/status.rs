@@ -1,5 +1,6 @@
 //! Bridges as the management API shows them. No password is in it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -50,6 +51,17 @@ fn in_words(status: &Json, end: &str) -> String {
     }
 }
 
+/// The virtual host and name of the source, if it is a queue of this broker.
+fn local_source<'d>(
+    plan: &Plan,
+    definition: &'d Result<Definition, String>,
+) -> Option<(&'d str, &'d str)> {
+    // Nobody has checked what a bridge without an owner may read.
+    let definition = definition.as_ref().ok().filter(|_| plan.owner != Owner::Nobody)?;
+    let Input::Local(place, from) = &definition.input else { return None };
+    Some((&place.vhost, &from.queue.name))
+}
+
 impl Bridges {
     /// The status of all bridges, or of those with this virtual host and name. It never waits for a
     /// worker or for another broker.
@@ -65,20 +77,35 @@ impl Bridges {
                 if vhost.is_none_or(|vhost| *vhost == *key.vhost)
                     && name.is_none_or(|name| *name == *key.name)
                 {
-                    all.push(self.status(&key, &plan, &meter).await);
+                    let definition = self.shared.config.read(&key.vhost, &key.name, &plan.value);
+                    let mut figures = meter.lock().clone();
+                    if let Some(source) = local_source(&plan, &definition) {
+                        self.measure_lag(source, &mut figures).await;
+                    }
+                    all.push(Self::status(&key, &plan, &meter, &definition, &figures));
                 }
             }
             all
         })
     }
 
-    async fn status(&self, key: &Key, plan: &Plan, meter: &Meter) -> Json {
-        let definition = self.shared.config.read(&key.vhost, &key.name, &plan.value);
-        let mut figures = meter.lock().clone();
-        // Nobody has checked what a bridge without an owner may read.
-        if let Some(definition) = definition.as_ref().ok().filter(|_| plan.owner != Owner::Nobody) {
-            self.measure_lag(definition, &mut figures).await;
-        }
+    /// The status of all bridges, without asking their source queues.
+    pub fn summaries(&self) -> Vec<Json> {
+        let summary = |(key, plan, meter): (Key, Plan, Arc<Meter>)| {
+            let definition = self.shared.config.read(&key.vhost, &key.name, &plan.value);
+            let figures = meter.lock().clone();
+            Self::status(&key, &plan, &meter, &definition, &figures)
+        };
+        self.running().into_iter().map(summary).collect()
+    }
+
+    fn status(
+        key: &Key,
+        plan: &Plan,
+        meter: &Meter,
+        definition: &Result<Definition, String>,
+        figures: &Figures,
+    ) -> Json {
         let failure = figures.failures.iter().flatten().next();
         let reason = (definition.as_ref().err().map(String::as_str))
             .or(failure.map(|failure| &*failure.text))
@@ -116,7 +143,11 @@ impl Bridges {
         for (field, text) in definition.iter().flat_map(|definition| &definition.shown) {
             status[field.replace('-', "_")] = text.as_str().into();
         }
-        if definition.is_ok() {
+        if let Some((vhost, name)) = local_source(plan, definition) {
+            status["source_queue"] = json!({ "vhost": vhost, "name": name });
+        }
+        if let Ok(definition) = definition {
+            status["dead_letter_queue"] = definition.dead_letter_queue.as_str().into();
             (status["from"], status["to"]) =
                 (in_words(&status, "src").into(), in_words(&status, "dest").into());
         }
@@ -124,11 +155,9 @@ impl Bridges {
     }
 
     /// Asks a local source queue itself, so that a paused or failing bridge shows its lag too.
-    async fn measure_lag(&self, definition: &Definition, figures: &mut Figures) -> Option<()> {
-        let Input::Local(place, from) = &definition.input else { return None };
-        let (broker, queue) = (&self.shared.broker, &from.queue.name);
-        let client =
-            broker.client(place.vhost.as_str().into(), Box::new(Unrestricted)).await.ok()?;
+    async fn measure_lag(&self, (vhost, queue): (&str, &str), figures: &mut Figures) -> Option<()> {
+        let broker = &self.shared.broker;
+        let client = broker.client(vhost.into(), Box::new(Unrestricted)).await.ok()?;
         let ready = client.describe_queue(queue).await.ok()?.ready;
         figures.backlog = Some(ready);
         if ready > 0 && figures.in_flight == 0 {

@@ -41,6 +41,10 @@ impl isthmus_admin::Bridges for Managed {
         self.0.list(vhost, name)
     }
 
+    fn summaries(&self) -> Vec<Json> {
+        self.0.summaries()
+    }
+
     fn act<'a>(
         &'a self,
         user: &'a dyn User,

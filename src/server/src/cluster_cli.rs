@@ -17,6 +17,9 @@ use crate::manage_cli::Address;
 const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// A member that was silent for this long is down, as in the health model.
+const SILENT_MS_MAX: u64 = 3_000;
+
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -231,7 +234,7 @@ fn show(status: &Value) {
     ));
     let members = status.get("members").and_then(Value::as_array).cloned().unwrap_or_default();
     say(&format!(
-        "{:<24} {:<24} {:<8} {:>10} {:>10}",
+        "{:<24} {:<24} {:<8} {:>10} {:>10}  state",
         "node", "address", "role", "lag", "silent ms"
     ));
     for member in &members {
@@ -242,17 +245,31 @@ fn show(status: &Value) {
             (false, false) => "learner",
         };
         say(&format!(
-            "{:<24} {:<24} {:<8} {:>10} {:>10}",
+            "{:<24} {:<24} {:<8} {:>10} {:>10}  {}",
             // The heading says it already.
             name(member, &members).trim_start_matches("node "),
             member.get("address").and_then(Value::as_str).unwrap_or("-"),
             role,
             number(member, "lag"),
             number(member, "silent_ms"),
+            state(member, &members, &status["member"]),
         ));
     }
     if let Some(text) = format_held_back(status, &members) {
         say(&text);
+    }
+}
+
+/// Whether a member is running. Only the leader knows that of others; `asked` is the member that has
+/// answered.
+fn state(member: &Value, members: &[Value], asked: &Value) -> &'static str {
+    let is_leaders_view = members.iter().any(|one| one["lag"].is_u64());
+    match member["silent_ms"].as_u64() {
+        Some(..SILENT_MS_MAX) => "running",
+        _ if member["member"] == *asked => "running",
+        _ if !is_leaders_view => "unknown",
+        _ if member["leader"] == true => "running",
+        _ => "down",
     }
 }
 

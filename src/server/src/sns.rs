@@ -273,8 +273,8 @@ impl Topics for Managed {
         self.0.renew_secrets()
     }
 
-    fn refused_credentials(&self) -> Vec<(String, String)> {
-        self.0.refused_credentials()
+    fn health(&self) -> Value {
+        self.0.delivery_health()
     }
 
     fn catch_up(&self) -> BoxFuture<'_, bool> {

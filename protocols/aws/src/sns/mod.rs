@@ -22,6 +22,7 @@ mod ended;
 mod fifo;
 mod filter;
 mod functions;
+pub(crate) mod health;
 pub(crate) mod links;
 mod listing;
 mod management;

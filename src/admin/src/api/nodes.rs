@@ -17,7 +17,7 @@ use super::fixed::RABBITMQ_VERSION;
 use super::pages::Part;
 use super::view::apart;
 use super::{Api, ApiError, ApiState};
-use crate::metrics::{Alarms, Metrics};
+use crate::metrics::Metrics;
 use crate::process::ProcessUsage;
 
 /// The other nodes of a cluster, which know their own memory and disk.
@@ -28,7 +28,7 @@ pub trait OtherNodes: Send + Sync + 'static {
 }
 
 /// A member counts as running if the leader has heard of it within this time.
-const HEARD_WITHIN: Duration = Duration::from_secs(3);
+pub(super) const HEARD_WITHIN: Duration = Duration::from_secs(3);
 
 /// The exchange types, with what RabbitMQ says of them.
 pub(super) const EXCHANGE_TYPES: [(&str, &str); 10] = [
@@ -115,8 +115,7 @@ fn name_of(status: &ClusterStatus, member: &PeerStatus) -> String {
 fn own_figures(metrics: Option<&Arc<dyn Metrics>>) -> Value {
     let usage = ProcessUsage::read();
     let snapshot = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
-    let Alarms { memory, disk, memory_limit_bytes, disk_free_limit_bytes, disk_free_bytes } =
-        snapshot.alarms;
+    let alarms = snapshot.alarms;
     let fds_max = limit(usage.max_fds);
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     json!({
@@ -131,12 +130,15 @@ fn own_figures(metrics: Option<&Arc<dyn Metrics>>) -> Value {
         "proc_total": limit(getrlimit(Resource::Nproc).current),
         "mem_used": usage.resident_bytes,
         // Without a limit, the machine's memory is the limit.
-        "mem_limit": memory_limit_bytes.or_else(machine_memory_bytes),
-        "mem_alarm": memory,
+        "mem_limit": alarms.memory_limit_bytes.or_else(machine_memory_bytes),
+        "mem_alarm": alarms.memory,
         "mem_calculation_strategy": "rss",
-        "disk_free": disk_free_bytes,
-        "disk_free_limit": disk_free_limit_bytes,
-        "disk_free_alarm": disk,
+        "disk_free": alarms.disk_free_bytes,
+        "disk_total": alarms.disk_size_bytes,
+        "disk_free_limit": alarms.disk_free_limit_bytes,
+        "disk_free_alarm": alarms.disk,
+        "cpu_seconds": usage.cpu_seconds,
+        "log_size": snapshot.log_bytes,
     })
 }
 
@@ -192,22 +194,22 @@ async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
     if let Some(status) = &status {
         for peer in &status.peers {
             let is_own = peer.peer.id == status.id;
-            let is_running = is_own || peer.silent.is_some_and(|silent| silent < HEARD_WITHIN);
+            let member = Member::of(status, peer, None);
             let found = match is_own {
                 true => Some(std::mem::take(&mut own)),
                 false => figures.remove(&peer.peer.id.0).filter(Value::is_object),
             };
             let mut node = found.unwrap_or_else(no_figures);
-            node["running"] = is_running.into();
+            node["running"] = member.is_running.into();
             node["cluster_role"] = match (status.leader, peer.is_voter) {
                 (Some(leader), _) if leader == peer.peer.id => "leader",
                 (_, true) => "standby",
                 (_, false) => "joining",
             }
             .into();
-            let behind = peer.matched.map(|matched| status.last.saturating_sub(matched));
-            node["log_entries_behind"] = behind.into();
-            nodes.insert(name_of(status, peer), node);
+            node["log_entries_behind"] = member.lag.into();
+            node["last_heard_ms"] = member.silent.map(|silent| silent.as_millis() as u64).into();
+            nodes.insert(member.name, node);
         }
     }
     if !own.is_null() {
@@ -233,22 +235,44 @@ async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
     Ok(described.collect())
 }
 
-/// The other nodes that are short of something, by name, and of what.
-pub(super) async fn short(api: &Api) -> Vec<(String, &'static str)> {
-    if api.others.get().is_none() {
-        return Vec::new();
-    }
-    let own = api.node_name();
-    let nodes = all(api).await.unwrap_or_default();
-    let mut short = Vec::new();
-    for node in nodes.iter().filter(|node| node["name"] != *own) {
-        for (alarm, what) in [("mem_alarm", "memory"), ("disk_free_alarm", "disk")] {
-            if let (true, Some(name)) = (node[alarm] == true, node["name"].as_str()) {
-                short.push((name.to_owned(), what));
-            }
+/// A member of the cluster, as the leader sees it.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) name: String,
+    pub(super) is_voter: bool,
+    pub(super) is_running: bool,
+    /// How long ago it last answered, if it has in this term.
+    pub(super) silent: Option<Duration>,
+    /// Log entries that it lacks.
+    pub(super) lag: Option<u64>,
+    /// The alarms of a standby: `memory`, `disk`.
+    pub(super) alarms: Vec<&'static str>,
+}
+
+impl Member {
+    fn of(status: &ClusterStatus, peer: &PeerStatus, figures: Option<&Value>) -> Member {
+        let is_set = |field: &str| figures.is_some_and(|figures| figures[field] == true);
+        let alarms = [("mem_alarm", "memory"), ("disk_free_alarm", "disk")].into_iter();
+        Member {
+            name: name_of(status, peer),
+            is_voter: peer.is_voter,
+            is_running: peer.peer.id == status.id
+                || peer.silent.is_some_and(|silent| silent < HEARD_WITHIN),
+            silent: peer.silent,
+            lag: peer.matched.map(|matched| status.last.saturating_sub(matched)),
+            alarms: alarms.filter(|(field, _)| is_set(field)).map(|(_, name)| name).collect(),
         }
     }
-    short
+}
+
+/// All members; none without a cluster.
+pub(super) async fn members(api: &Api) -> Vec<Member> {
+    let Some(others) = api.others.get() else { return Vec::new() };
+    let figures = others.figures().await;
+    let membership = api.broker().ok().and_then(|broker| broker.membership());
+    let Some(status) = membership.map(|membership| membership.status()) else { return Vec::new() };
+    let member = |peer: &PeerStatus| Member::of(&status, peer, figures.get(&peer.peer.id.0));
+    status.peers.iter().map(member).collect()
 }
 
 pub(super) async fn list(State(api): ApiState, part: Part) -> Result<Response, ApiError> {

@@ -180,6 +180,11 @@ impl Part {
         self.sort.iter().chain(self.having.fields()).any(is_one)
     }
 
+    /// Whether one page is requested, and not the whole list.
+    pub(super) fn is_paged(&self) -> bool {
+        self.page.is_some()
+    }
+
     /// The field that rows are sorted by.
     pub(super) fn sorted_by(&self) -> Option<&str> {
         self.sort.as_deref()

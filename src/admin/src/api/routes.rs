@@ -87,7 +87,7 @@ pub(super) const ROUTES: &[Route] = table! {
 
     // The broker as a whole.
     get    "/api/overview" management overview::overview "Totals of all objects and messages";
-    get    "/api/findings" management findings::list "What is wrong, why, and what to do";
+    get    "/api/findings" management findings::list "Health findings, optionally about one object: ?kind=&vhost=&name=";
     get    "/api/history" monitoring overview::history "Totals by the second for 10 minutes, or by the minute for a day";
     get    "/api/nodes" monitoring nodes::list "The nodes, with memory, disk and alarms";
     get    "/api/nodes/{name}" monitoring nodes::get "A node";

@@ -50,8 +50,8 @@ pub trait Topics: TopicDefinitions {
     /// Encrypts the credentials of platform applications with the key ring's newest key.
     fn renew_secrets(&self) -> BoxFuture<'_, Result<(), CommandError>>;
 
-    /// For what a provider of SMS or push refuses the broker's credentials, and why.
-    fn refused_credentials(&self) -> Vec<(String, String)>;
+    /// Failed deliveries, for the health model. Called on a thread that may block.
+    fn health(&self) -> Value;
 
     /// Waits until subscriptions follow the permissions as they are now. `false` if this node has
     /// ceased to lead before they did.

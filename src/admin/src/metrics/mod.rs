@@ -231,6 +231,8 @@ pub struct Alarms {
     pub disk_free_limit_bytes: u64,
     /// Bytes free on the file system of the data directory, if the system says.
     pub disk_free_bytes: Option<u64>,
+    /// The size of that file system, in bytes.
+    pub disk_size_bytes: Option<u64>,
 }
 
 /// Gathers the figures and writes them, for all requests of a second together.
@@ -256,12 +258,18 @@ impl Scrapes {
         Scrapes { status, metrics, latest: Arc::default() }
     }
 
-    /// The page `/metrics`; `None` if gathering has failed.
-    pub(crate) async fn page(&self, format: Format, identity: &Identity) -> Option<String> {
+    /// The page `/metrics`, with what `more` adds; `None` if gathering has failed.
+    pub(crate) async fn page(
+        &self,
+        format: Format,
+        identity: &Identity,
+        more: impl FnOnce(&mut Page),
+    ) -> Option<String> {
         let gathered = self.gather().await?;
         let mut page = Page::new(format);
         let Gathered { snapshot, usage } = &*gathered;
         own::write(&mut page, snapshot, usage, &self.status);
+        more(&mut page);
         write_identity(&mut page, identity, self.status.version());
         rabbitmq::write(&mut page, snapshot, usage, &self.status);
         Some(page.finish())

@@ -130,6 +130,10 @@ fn alarms(page: &mut Page, now: &Alarms) {
         let help = "Free disk space on the file system of the data directory";
         page.measure("isthmus_disk_free_bytes", help, bytes as f64);
     }
+    if let Some(bytes) = now.disk_size_bytes {
+        let help = "Size of the file system of the data directory";
+        page.measure("isthmus_disk_size_bytes", help, bytes as f64);
+    }
 }
 
 fn write_cluster(page: &mut Page, now: &Cluster) {

@@ -8,6 +8,12 @@ pub(super) fn disk_free_bytes(directory: &Path) -> Option<u64> {
     stat.f_bavail.checked_mul(stat.f_frsize)
 }
 
+/// The size of the file system of `directory`, in bytes.
+pub(super) fn disk_size_bytes(directory: &Path) -> Option<u64> {
+    let stat = rustix::fs::statvfs(directory).ok()?;
+    stat.f_blocks.checked_mul(stat.f_frsize).filter(|bytes| *bytes > 0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -70,6 +70,11 @@ impl Alarms {
         self.state.lock().figures
     }
 
+    /// The same with the size of the disk, which may be resized. Blocks.
+    pub(crate) fn report(&self) -> Figures {
+        Figures { disk_size_bytes: disk::disk_size_bytes(&self.data_dir), ..self.figures() }
+    }
+
     /// Checks for ever, and tells the broker and the health checks.
     pub(crate) async fn watch(self, broker: Broker, status: Arc<Status>) -> Infallible {
         let mut pause = Duration::ZERO;

@@ -14,6 +14,7 @@ mod mobile;
 mod objects;
 mod routing;
 mod scheduled;
+mod status;
 mod table;
 mod topics;
 mod trace;
@@ -70,8 +71,8 @@ impl Target {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ManageCommand {
-    /// Show whether a running broker is well; exits with 1 if it is not
-    Status(objects::StatusArgs),
+    /// Show a running broker's health; exits with 1 if it is not ready or has an alarm
+    Status(status::StatusArgs),
     /// List, declare, purge and delete queues
     Queues(objects::QueuesArgs),
     /// List, declare and delete exchanges
@@ -170,7 +171,7 @@ pub(crate) enum ManageError {
 pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), ManageError> {
     let to = |target| Broker::new(target, config);
     match command {
-        ManageCommand::Status(args) => objects::status(&to(&args.target)?),
+        ManageCommand::Status(args) => status::status(&to(&args.target)?, args),
         ManageCommand::Queues(args) => objects::queues(&to(&args.target)?, args),
         ManageCommand::Exchanges(args) => routing::exchanges(&to(&args.target)?, args),
         ManageCommand::Bindings(args) => routing::bindings(&to(&args.target)?, args),

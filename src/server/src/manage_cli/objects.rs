@@ -1,17 +1,10 @@
-//! The broker as a whole, and its queues, connections and consumers.
+//! Queues, connections and consumers.
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::table::cell;
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
-
-#[derive(Debug, Args)]
-pub(crate) struct StatusArgs {
-    #[command(flatten)]
-    pub(super) target: Target,
-}
 
 #[derive(Debug, Args)]
 pub(crate) struct QueuesArgs {
@@ -82,46 +75,6 @@ pub(crate) struct ConsumersArgs {
 }
 
 /// Shows whether the broker is well.
-pub(super) fn status(broker: &Broker) -> Result<(), ManageError> {
-    let (health, ready) = broker.api.answer("GET", "/health/ready", None)?;
-    let overview = broker.get("/api/overview")?;
-    let is_well = health == 200 && ready["alarms"].as_array().is_some_and(Vec::is_empty);
-    if broker.json {
-        say(&format!("{:#}", json!({ "health": ready, "overview": overview })));
-    } else {
-        let number = |path: &str| cell(overview.pointer(path).unwrap_or(&Value::Null));
-        let alarms = match cell(&ready["alarms"]) {
-            none if none.is_empty() => "none".to_owned(),
-            alarms => format!("{alarms}: publishers are held back"),
-        };
-        let messages = format!(
-            "{} ({} ready, {} unacknowledged)",
-            number("/queue_totals/messages"),
-            number("/queue_totals/messages_ready"),
-            number("/queue_totals/messages_unacknowledged"),
-        );
-        let state = if health == 200 { "serving clients" } else { "not serving clients" };
-        let uptime = uptime(ready["uptime_s"].as_u64().unwrap_or(0));
-        for (what, value) in [
-            ("state", format!("{state} ({})", cell(&ready["role"]))),
-            ("version", cell(&ready["version"])),
-            ("running for", uptime),
-            ("alarms", alarms),
-            ("connections", number("/object_totals/connections")),
-            ("queues", number("/object_totals/queues")),
-            ("consumers", number("/object_totals/consumers")),
-            ("messages", messages),
-        ] {
-            say(&format!("{what:<12} {value}"));
-        }
-        if overview["paused_after_restore"] == true {
-            say("\nRESTORED FROM A BACKUP: bridges and outgoing SNS deliveries are paused.");
-            say("Once the original broker is stopped, run `isthmus resume-outgoing`.");
-        }
-    }
-    if is_well { Ok(()) } else { Err(ManageError::Unwell) }
-}
-
 /// A time in its two largest units.
 pub(super) fn uptime(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);

@@ -152,7 +152,7 @@ impl Metrics for Figures {
                 .chain(self.peers.iter().flat_map(|certificates| certificates.dates()))
                 .map(|dated: Dated| dated.figure())
                 .collect(),
-            alarms: self.alarms.figures(),
+            alarms: self.alarms.report(),
             cloudwatch: self.cloudwatch.as_deref().map(Target::status),
             traces: self.traces.get().map(|outbox| outbox.figures()),
             ..self.broker.get().map(Broker::figures).unwrap_or_default()

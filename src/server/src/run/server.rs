@@ -120,6 +120,7 @@ impl Server {
         let mut background = JoinSet::new();
         let api = Arc::clone(&management.api);
         background.spawn(async move { match api.keep_key_ring().await {} });
+        background.spawn(Arc::clone(&management.api).watch_health(&config.mqtt.exchange));
         background.spawn(users.clone().store_rehashed(Arc::clone(&management.api)));
         let mut server = Server {
             cloudwatch: resources.cloudwatch.map(|to| Exporter::new(to, broker.inner().clone())),

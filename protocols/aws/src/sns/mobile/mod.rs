@@ -47,8 +47,7 @@ pub(crate) use self::outbox::DirectDeliveries;
 pub(super) use self::publish::{is_direct, publish};
 pub(super) use self::rate::Pace;
 pub(super) use self::rows::{add_applications, add_endpoints, add_opt_outs};
-pub(super) use self::sending::Miss;
-pub(crate) use self::sending::refused_credentials;
+pub(super) use self::sending::{Miss, failing_providers};
 pub(super) use self::subscriptions::{
     check_format, check_subscriber, check_subscription, normalized, notify, push_provider,
     relocated, validate,

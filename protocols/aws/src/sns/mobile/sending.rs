@@ -9,6 +9,7 @@ use isthmus_notify::push::{Content, Lifetime, Provider, Push, Sender};
 use isthmus_notify::sms::{PhoneNumber, Sms};
 use isthmus_notify::{ATTEMPT_TIMEOUT, Failure, Undelivered};
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -77,14 +78,47 @@ impl From<Undelivered> for Miss {
 struct Link {
     revision: String,
     sender: Option<Arc<Sender>>,
-    /// Why the credentials were refused, until a notification is accepted.
-    refusal: Option<String>,
+    failures: Failures,
+}
+
+/// What has gone wrong at a provider since it last accepted a message.
+#[derive(Clone, Default)]
+struct Failures {
+    credentials: Option<String>,
+    in_a_row: u64,
+    last_error: Option<String>,
+}
+
+impl Failures {
+    fn note<T>(&mut self, result: &Result<T, Undelivered>) {
+        match result {
+            Ok(_) => *self = Failures::default(),
+            Err(Undelivered::Credentials(why)) => self.credentials = Some(why.clone()),
+            Err(Undelivered::Temporary(why) | Undelivered::Rejected(why)) => {
+                self.in_a_row += 1;
+                self.last_error = Some(why.clone());
+            }
+            // These concern one recipient or message.
+            Err(Undelivered::Gone(_) | Undelivered::Expired) => {}
+        }
+    }
+
+    fn report(&self, name: &str) -> Option<Value> {
+        (self.credentials.is_some() || self.in_a_row > 0).then(|| {
+            json!({
+                "name": name,
+                "credentials_error": self.credentials,
+                "failures_in_a_row": self.in_a_row,
+                "error": self.last_error,
+            })
+        })
+    }
 }
 
 /// The connections to providers, and how they are doing.
 pub(super) struct Providers {
     links: Mutex<BTreeMap<SettingKey, Link>>,
-    sms_refusal: Mutex<Option<String>>,
+    sms_failures: Mutex<Failures>,
     sms_requests: Semaphore,
     /// By [`Provider`].
     push_requests: [Semaphore; 3],
@@ -94,7 +128,7 @@ impl Default for Providers {
     fn default() -> Providers {
         Providers {
             links: Mutex::default(),
-            sms_refusal: Mutex::default(),
+            sms_failures: Mutex::default(),
             sms_requests: Semaphore::new(REQUESTS_MAX),
             push_requests: std::array::from_fn(|_| Semaphore::new(REQUESTS_MAX)),
         }
@@ -121,35 +155,30 @@ impl Providers {
     }
 }
 
-/// Why an application cannot send because of its credentials.
-pub(super) fn credentials_problem(shared: &Shared, application: &Application) -> Option<String> {
+fn failures_of(shared: &Shared, application: &Application) -> Failures {
     if !application.has_credentials() && !shared.sns.options.mobile.capture {
-        return Some(NO_CREDENTIALS.to_owned());
+        return Failures { credentials: Some(NO_CREDENTIALS.to_owned()), ..Failures::default() };
     }
     let links = shared.sns.mobile.providers.links.lock();
-    let link = links.get(&application.key).filter(|link| link.revision == application.revision)?;
-    link.refusal.clone()
+    let link = links.get(&application.key).filter(|link| link.revision == application.revision);
+    link.map(|link| link.failures.clone()).unwrap_or_default()
 }
 
-/// The providers that refuse the broker's credentials: for what, and why.
-pub(crate) fn refused_credentials(shared: &Shared) -> Vec<(String, String)> {
-    let sms = shared.sns.mobile.providers.sms_refusal.lock().clone();
+/// Why an application cannot send because of its credentials.
+pub(super) fn credentials_problem(shared: &Shared, application: &Application) -> Option<String> {
+    failures_of(shared, application).credentials
+}
+
+/// The providers whose last request failed, for the health model.
+pub(in crate::sns) fn failing_providers(shared: &Shared) -> Vec<Value> {
+    let sms = shared.sns.mobile.providers.sms_failures.lock().report("SMS");
     let now = settings(shared);
     let applications = Application::all(&now).filter_map(|application| {
         let SettingKey { vhost, name, .. } = &application.key;
-        let why = credentials_problem(shared, &application)?;
-        Some((format!("the platform application {name} in {vhost}"), why))
+        let failures = failures_of(shared, &application);
+        failures.report(&format!("the platform application {name} in {vhost}"))
     });
-    sms.map(|why| ("SMS".to_owned(), why)).into_iter().chain(applications).collect()
-}
-
-/// Updates `refusal` by the result of an attempt.
-fn note<T>(refusal: &mut Option<String>, result: &Result<T, Undelivered>) {
-    match result {
-        Ok(_) => *refusal = None,
-        Err(Undelivered::Credentials(why)) => *refusal = Some(why.clone()),
-        Err(_) => {}
-    }
+    sms.into_iter().chain(applications).collect()
 }
 
 /// The names and values of the attributes that are not binary.
@@ -210,7 +239,7 @@ impl Attempt<'_> {
             return Ok(capture(shared, self.vhost, "sms", &id, sms.to_json()).await?);
         };
         let result = in_place(&providers.sms_requests, provider.send(&sms)).await?;
-        note(&mut providers.sms_refusal.lock(), &result);
+        providers.sms_failures.lock().note(&result);
         if let Err(Undelivered::Gone(_)) = result {
             let change = Change::begin(shared, None).await;
             // If this fails, the gateway refuses the next message, too.
@@ -266,7 +295,7 @@ impl Attempt<'_> {
         if let Some(link) = providers.links.lock().get_mut(&application.key)
             && link.revision == application.revision
         {
-            note(&mut link.refusal, &result);
+            link.failures.note(&result);
         }
         match &result {
             Ok(Some(token)) => apply_feedback(shared, application, device, (TOKEN, token)).await,

@@ -2,21 +2,28 @@
 //! them. They are defined as the parameter `shovel`.
 
 pub(super) mod metrics;
+mod summaries;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use isthmus_broker::{Client, User};
 use isthmus_model::{CommandError, Value as ModelValue, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use self::summaries::BridgeRow;
+pub(super) use self::summaries::{is_failing, is_paused, source_queue, summaries};
 use super::body::Body;
 use super::caller::Caller;
-use super::{Api, ApiError, ApiState, stats};
+use super::pages::Part;
+use super::view::apart;
+use super::{Api, ApiError, ApiState, stats, vhosts};
 
 /// Something to do to a bridge.
 pub enum BridgeAction<'a> {
@@ -34,6 +41,9 @@ pub trait Bridges: Send + Sync {
         vhost: Option<&'a str>,
         name: Option<&'a str>,
     ) -> BoxFuture<'a, Vec<Value>>;
+
+    /// The status of all, without asking their source queues. Called on a thread that may block.
+    fn summaries(&self) -> Vec<Value>;
 
     /// Does `action` for `user`, and stores it through `operator`. Returns whether the bridge existed.
     fn act<'a>(
@@ -99,8 +109,25 @@ pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path(wanted): Path<Wanted>,
-) -> Result<Json<Value>, ApiError> {
-    one_or_all(seen(&api, &caller, &wanted).await?, &wanted)
+    part: Part,
+) -> Result<Response, ApiError> {
+    if wanted.name.is_some() || !part.is_paged() {
+        return Ok(one_or_all(seen(&api, &caller, &wanted).await?, &wanted)?.into_response());
+    }
+    let vhosts: HashSet<Arc<str>> = match wanted.vhost {
+        Some(vhost) => caller.must_see(&api, &vhost).await.map(|()| [vhost.into()].into())?,
+        None => vhosts::seen_by(&caller, &api).await?.into_iter().collect(),
+    };
+    let (all, node) = (summaries(&api).await?, api.node_name());
+    let page = move || {
+        let is_seen = |bridge: &Value| bridge["vhost"].as_str().is_some_and(|v| vhosts.contains(v));
+        let row = |mut bridge: Value| {
+            bridge["node"] = node.as_str().into();
+            BridgeRow(bridge)
+        };
+        part.of(&all.into_iter().filter(is_seen).map(row).collect::<Vec<_>>())
+    };
+    apart(page).await?
 }
 
 pub(super) async fn get_shovels(

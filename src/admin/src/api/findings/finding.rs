@@ -1,0 +1,163 @@
+//! A finding, and the table of their kinds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The usual grace period: long enough for a client to reconnect.
+pub(super) const GRACE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Severity {
+    Urgent,
+    Warning,
+    Note,
+}
+
+impl Severity {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Severity::Urgent => "urgent",
+            Severity::Warning => "warning",
+            Severity::Note => "note",
+        }
+    }
+}
+
+macro_rules! kinds {
+    ($($kind:ident $name:literal $severity:ident,)*) => {
+        /// Findings of equal severity are listed in this order.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub(super) enum Kind {
+            $($kind,)*
+        }
+
+        impl Kind {
+            pub(super) const ALL: &[Kind] = &[$(Kind::$kind,)*];
+
+            /// Its name in the API and in metrics.
+            pub(super) fn name(self) -> &'static str {
+                match self {
+                    $(Kind::$kind => $name,)*
+                }
+            }
+
+            /// Its usual severity.
+            pub(super) fn severity(self) -> Severity {
+                match self {
+                    $(Kind::$kind => Severity::$severity,)*
+                }
+            }
+        }
+    };
+}
+
+// docs/operations/health.md explains each, and config/monitoring/alerts.yml names some.
+kinds! {
+    MemoryAlarm "memory_alarm" Urgent,
+    DiskAlarm "disk_alarm" Urgent,
+    PausedAfterRestore "paused_after_restore" Urgent,
+    NodeAway "node_away" Urgent,
+    NodeShort "node_short" Urgent,
+    NodeBehind "node_behind" Warning,
+    NoFaultTolerance "no_fault_tolerance" Warning,
+    DiskFills "disk_fills" Warning,
+    ConnectionLimit "connection_limit" Warning,
+    FileLimit "file_limit" Warning,
+    BridgeRefused "bridge_refused" Urgent,
+    BridgeFailing "bridge_failing" Warning,
+    BridgePaused "bridge_paused" Warning,
+    BridgeFallsBehind "bridge_falls_behind" Warning,
+    SnsDropped "sns_dropped" Urgent,
+    SnsFailing "sns_failing" Warning,
+    ProviderCredentials "provider_credentials" Urgent,
+    ProviderFailing "provider_failing" Urgent,
+    Stuck "stuck" Warning,
+    FallsBehind "falls_behind" Warning,
+    UnmatchedSelector "unmatched_selector" Warning,
+    NoConsumer "no_consumer" Warning,
+    DeadLetters "dead_letters" Warning,
+    DeadLettersDiscarded "dead_letters_discarded" Warning,
+    Unroutable "unroutable" Warning,
+    Dropped "dropped" Note,
+    Reconnects "reconnects" Warning,
+    SqsRefused "sqs_refused" Warning,
+    CloudWatchExport "cloudwatch_export" Warning,
+    Certificate "certificate" Warning,
+    RevocationList "revocation_list" Warning,
+    KeyRingLocked "key_ring_locked" Warning,
+    GuestFromElsewhere "guest_from_elsewhere" Warning,
+    OnlyGuest "only_guest" Note,
+}
+
+/// A virtual host, and a name in it.
+pub(super) type Name = (Arc<str>, Arc<str>);
+
+/// What a finding is about. This decides who may see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum About {
+    /// Something that stops the clients of every virtual host.
+    Broker,
+    /// A node by its name, or the leader.
+    Node(Option<String>),
+    /// The messages of all virtual hosts.
+    Exchanges,
+    Connections,
+    User(&'static str),
+    KeyRing,
+    /// The SMS gateway, or the provider of a platform application.
+    Provider(String),
+    Queue(Name),
+    Exchange(Name),
+    Bridge(Name),
+    Topic(Name),
+    /// A topic, and the id of one of its subscriptions.
+    Subscription(Name, String),
+}
+
+/// Something that an operator should know.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Finding {
+    pub(super) kind: Kind,
+    pub(super) severity: Severity,
+    pub(super) about: About,
+    /// Other objects whose pages show it.
+    pub(super) related: Vec<About>,
+    pub(super) title: String,
+    pub(super) reason: String,
+    /// Follows the reason for administrators: it may name an endpoint that holds a secret.
+    pub(super) detail: Option<String>,
+    pub(super) advice: &'static str,
+    /// How long the condition must hold before it is reported.
+    pub(super) grace: Duration,
+}
+
+impl Finding {
+    pub(super) fn new(
+        kind: Kind,
+        about: About,
+        title: impl Into<String>,
+        reason: impl Into<String>,
+        advice: &'static str,
+    ) -> Finding {
+        Finding {
+            kind,
+            severity: kind.severity(),
+            about,
+            related: Vec::new(),
+            title: title.into(),
+            reason: reason.into(),
+            detail: None,
+            advice,
+            grace: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn after(self, grace: Duration) -> Finding {
+        Finding { grace, ..self }
+    }
+
+    /// The finding with another severity, if `condition` holds.
+    pub(super) fn graded(self, severity: Severity, condition: bool) -> Finding {
+        if condition { Finding { severity, ..self } } else { self }
+    }
+}

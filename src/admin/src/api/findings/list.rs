@@ -1,0 +1,131 @@
+//! `GET /api/findings`
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::super::caller::{Caller, Tag};
+use super::super::{ApiError, ApiState, vhosts};
+use super::finding::{About, Finding, Kind};
+
+/// The most findings of one kind in an answer.
+const LISTED_MAX: usize = 10;
+
+/// The object whose findings are wanted. What is not given matches everything.
+#[derive(Deserialize)]
+pub(in crate::api) struct Filter {
+    kind: Option<String>,
+    vhost: Option<String>,
+    name: Option<String>,
+}
+
+impl Filter {
+    fn matches(&self, about: &About) -> bool {
+        let (kind, vhost, name) = parts(about);
+        let is = |wanted: Option<&str>, value| wanted.is_none() || wanted == value;
+        let is_default_exchange = kind == "exchange" && name == Some("");
+        is(self.kind.as_deref(), Some(kind))
+            && is(self.vhost.as_deref(), vhost)
+            && (is(self.name.as_deref(), name)
+                || (is_default_exchange && self.name.as_deref() == Some("amq.default")))
+    }
+}
+
+/// The kind, virtual host and name of an object.
+fn parts(about: &About) -> (&'static str, Option<&str>, Option<&str>) {
+    let (kind, (vhost, name)) = match about {
+        About::Broker => return ("node", None, None),
+        About::Node(name) => return ("node", None, name.as_deref()),
+        About::Exchanges => return ("exchange", None, None),
+        About::Connections => return ("connection", None, None),
+        About::User(name) => return ("user", None, Some(name)),
+        About::KeyRing => return ("key_ring", None, None),
+        About::Provider(_) => return ("provider", None, None),
+        About::Queue(name) => ("queue", name),
+        About::Exchange(name) => ("exchange", name),
+        About::Bridge(name) => ("bridge", name),
+        About::Topic(name) | About::Subscription(name, _) => ("topic", name),
+    };
+    (kind, Some(vhost), Some(name))
+}
+
+struct Viewer {
+    vhosts: HashSet<Arc<str>>,
+    is_monitor: bool,
+    is_administrator: bool,
+}
+
+impl Viewer {
+    fn sees(&self, about: &About) -> bool {
+        match about {
+            About::Broker => true,
+            About::Node(_) | About::Exchanges | About::Connections => self.is_monitor,
+            About::User(_) | About::KeyRing | About::Provider(_) => self.is_administrator,
+            About::Queue(name)
+            | About::Exchange(name)
+            | About::Bridge(name)
+            | About::Topic(name)
+            | About::Subscription(name, _) => self.vhosts.contains(&name.0),
+        }
+    }
+
+    fn show(&self, finding: &Finding, since: u64) -> Value {
+        let reason = match finding.detail.as_ref().filter(|_| self.is_administrator) {
+            Some(detail) => format!("{} {detail}", finding.reason),
+            None => finding.reason.clone(),
+        };
+        let related = finding.related.iter().filter(|about| self.sees(about));
+        json!({
+            "kind": finding.kind.name(),
+            "severity": finding.severity.name(),
+            "title": finding.title,
+            "reason": reason,
+            "advice": finding.advice,
+            "about": show_about(&finding.about),
+            "related": related.map(show_about).collect::<Vec<_>>(),
+            "since": since,
+        })
+    }
+}
+
+fn show_about(about: &About) -> Value {
+    let (kind, vhost, name) = parts(about);
+    let id = if let About::Subscription(_, id) = about { Some(&id[..]) } else { None };
+    let fields = [("kind", Some(kind)), ("vhost", vhost), ("name", name), ("subscription", id)];
+    fields.into_iter().filter_map(|(field, value)| Some((field, value?))).collect()
+}
+
+pub(in crate::api) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    filter: Result<Query<Filter>, QueryRejection>,
+) -> Result<Json<Value>, ApiError> {
+    let Query(filter) = filter.map_err(|rejection| ApiError::Invalid(rejection.body_text()))?;
+    let viewer = Viewer {
+        vhosts: vhosts::seen_by(&caller, &api).await?.into_iter().collect(),
+        is_monitor: caller.is(Tag::Monitoring),
+        is_administrator: caller.is(Tag::Administrator),
+    };
+    let report = api.report().await?;
+    let (mut listed, mut omitted) = (Vec::new(), 0_u64);
+    let mut of_kind: HashMap<Kind, usize> = HashMap::new();
+    for (finding, since) in report.findings.iter().filter(|(one, _)| viewer.sees(&one.about)) {
+        let mut objects = std::iter::once(&finding.about).chain(&finding.related);
+        if !objects.any(|about| viewer.sees(about) && filter.matches(about)) {
+            continue;
+        }
+        let count = of_kind.entry(finding.kind).or_default();
+        *count += 1;
+        if *count <= LISTED_MAX {
+            listed.push(viewer.show(finding, *since));
+        } else {
+            omitted += 1;
+        }
+    }
+    Ok(Json(json!({ "findings": listed, "omitted": omitted })))
+}

@@ -1,0 +1,34 @@
+//! The health model in `/metrics`. No label has a name that a user chose.
+
+use std::collections::BTreeMap;
+
+use super::super::Api;
+use super::finding::Kind;
+use crate::metrics::{Page, Type};
+
+impl Api {
+    /// Writes the result of the last evaluation. On a standby all values are 0.
+    pub(crate) fn write_health(&self, page: &mut Page) {
+        let report = self.findings.latest();
+        let mut counts: BTreeMap<_, u64> =
+            Kind::ALL.iter().map(|kind| ((*kind, kind.severity()), 0)).collect();
+        for (finding, _) in &report.findings {
+            *counts.entry((finding.kind, finding.severity)).or_default() += 1;
+        }
+        let name = "isthmus_findings";
+        page.family(name, Type::Gauge, "Current health findings, by kind and severity");
+        for ((kind, severity), count) in counts {
+            page.sample(name, &[("kind", kind.name()), ("severity", severity.name())], count);
+        }
+
+        let (name, bridges) = ("isthmus_bridges", &report.bridges);
+        page.family(name, Type::Gauge, "Bridges that are running, paused or failing");
+        for (state, count) in &bridges.by_state {
+            page.sample(name, &[("state", state)], count);
+        }
+        let help = "Messages that wait at the sources of all bridges";
+        page.gauge("isthmus_bridges_backlog_messages", help, bridges.backlog);
+        let help = "Messages per second that all bridges forward";
+        page.gauge("isthmus_bridges_forward_rate", help, bridges.rate);
+    }
+}

@@ -1,0 +1,211 @@
+//! The health model: what is wrong, why, and what to do.
+//!
+//! The leader evaluates it every few seconds. The console and `isthmus status` read the result from
+//! `/api/findings`, and the alert rules and the dashboard from `/metrics`, so all of them agree.
+//! Each subject has a module, which keeps what it needs from earlier evaluations.
+
+mod bridges;
+mod cluster;
+mod dead_letters;
+mod finding;
+mod list;
+mod metrics;
+mod node;
+mod queue_rules;
+mod queues;
+mod security;
+mod sns;
+mod traffic;
+mod trend;
+mod words;
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+
+use self::finding::{About, Finding, Kind};
+pub(super) use self::list::list;
+use super::view::apart;
+use super::{Api, ApiError, nodes};
+use crate::mirror::now_ms;
+
+/// The time between evaluations while nobody asks.
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// How long requests share an evaluation.
+const SHARED: Duration = Duration::from_secs(2);
+
+/// The state of the health model.
+#[derive(Debug, Default)]
+pub(super) struct Watch {
+    /// Locked during an evaluation.
+    state: tokio::sync::Mutex<State>,
+    latest: parking_lot::Mutex<Arc<Report>>,
+    mqtt_exchange: OnceLock<String>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    evaluated_at: Option<Instant>,
+    requested_at: Option<Instant>,
+    onsets: Onsets,
+    node: node::Checks,
+    queues: queues::Checks,
+    bridges: bridges::Checks,
+    sns: sns::Checks,
+    traffic: traffic::Checks,
+}
+
+/// The result of an evaluation.
+#[derive(Debug, Default)]
+struct Report {
+    /// The most severe first, each with its onset in milliseconds since 1970.
+    findings: Vec<(Finding, u64)>,
+    bridges: bridges::Totals,
+}
+
+/// Since when each condition has held without interruption.
+#[derive(Debug, Default)]
+struct Onsets(HashMap<(Kind, About), (Instant, u64)>);
+
+impl Onsets {
+    /// Those of the `found` conditions that have outlasted their grace period.
+    fn confirm(&mut self, found: Vec<Finding>, now: Instant) -> Vec<(Finding, u64)> {
+        let (before, now_ms) = (std::mem::take(&mut self.0), now_ms());
+        let mut confirmed = Vec::new();
+        for finding in found {
+            let subject = (finding.kind, finding.about.clone());
+            let (onset, onset_ms) = before.get(&subject).copied().unwrap_or((now, now_ms));
+            self.0.insert(subject, (onset, onset_ms));
+            if now.duration_since(onset) >= finding.grace {
+                confirmed.push((finding, onset_ms));
+            }
+        }
+        confirmed.sort_by_key(|(finding, _)| (finding.severity, finding.kind));
+        confirmed
+    }
+}
+
+impl Watch {
+    /// Makes the next request evaluate the model again.
+    pub(super) async fn reset(&self) {
+        self.state.lock().await.requested_at = None;
+    }
+
+    fn latest(&self) -> Arc<Report> {
+        Arc::clone(&self.latest.lock())
+    }
+}
+
+fn is_within(at: Option<Instant>, time: Duration) -> bool {
+    at.is_some_and(|at| at.elapsed() < time)
+}
+
+impl Api {
+    /// Evaluates the health model for as long as the future is polled. `mqtt_exchange` is the
+    /// exchange that MQTT clients publish to.
+    #[inline(never)]
+    pub fn watch_health(self: Arc<Self>, mqtt_exchange: &str) -> BoxFuture<'static, ()> {
+        self.findings.mqtt_exchange.set(mqtt_exchange.to_owned()).ok();
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(PERIOD).await;
+                let mut state = self.findings.state.lock().await;
+                if !is_within(state.evaluated_at, SHARED) {
+                    // It fails on a node that does not lead, which has nothing to report.
+                    self.evaluate(&mut state).await.ok();
+                }
+            }
+        })
+    }
+
+    /// A recent report. Concurrent requests wait for the same evaluation.
+    async fn report(self: Arc<Self>) -> Result<Arc<Report>, ApiError> {
+        // In its own task, so that a client that disconnects does not cut an evaluation short.
+        let evaluation = tokio::spawn(async move {
+            let mut state = self.findings.state.lock().await;
+            if !is_within(state.requested_at, SHARED) {
+                self.evaluate(&mut state).await?;
+                state.requested_at = state.evaluated_at;
+            }
+            Ok(self.findings.latest())
+        });
+        evaluation.await.map_err(|_| ApiError::Unavailable)?
+    }
+
+    async fn evaluate(&self, state: &mut State) -> Result<(), ApiError> {
+        let (report, result) = match self.check(state).await {
+            Ok(report) => (report, Ok(())),
+            Err(error) => {
+                // All counters but those of SNS restart with the next term.
+                *state = State { sns: std::mem::take(&mut state.sns), ..State::default() };
+                (Report::default(), Err(error))
+            }
+        };
+        *self.findings.latest.lock() = Arc::new(report);
+        state.evaluated_at = Some(Instant::now());
+        result
+    }
+
+    async fn check(&self, state: &mut State) -> Result<Report, ApiError> {
+        let view = self.view().await?;
+        let (metrics, topics) = (self.metrics.get().cloned(), self.topics.get().cloned());
+        let (snapshot, usage, deliveries) = apart(move || {
+            let snapshot = metrics.map(|metrics| metrics.snapshot()).unwrap_or_default();
+            (snapshot, crate::process::ProcessUsage::read(), sns::Deliveries::of(topics.as_deref()))
+        })
+        .await?;
+        let all_bridges = super::bridges::summaries(self).await?;
+        let members = nodes::members(self).await;
+        let now = Instant::now();
+
+        let mut found = state.node.check(&snapshot, &usage, now);
+        found.extend(cluster::check(&members));
+        found.extend(security::check(self, &snapshot));
+        found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
+        found.extend(state.sns.check(&deliveries, now));
+        found.extend(state.traffic.check(self, &view, &snapshot, now).await?);
+        let mut roles = bridges::queue_roles(&all_bridges);
+        roles.dead_letter_queues.extend(deliveries.dead_letter_queues());
+        found.extend(state.queues.check(self, view, roles, now).await?);
+
+        let findings = state.onsets.confirm(found, now);
+        Ok(Report { findings, bridges: bridges::Totals::of(&all_bridges) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::tests::World;
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_share_an_evaluation() {
+        let world = World::start();
+        assert_eq!(world.get("findings").await.json, json!({ "findings": [], "omitted": 0 }));
+        let first = world.api.findings.state.lock().await.evaluated_at;
+        world.get("findings").await;
+        let second = world.api.findings.state.lock().await.evaluated_at;
+        assert!(first.is_some() && (first == second || !is_within(first, SHARED)));
+    }
+
+    #[test]
+    fn a_condition_must_outlast_its_grace_period_without_interruption() {
+        let (start, mut onsets) = (Instant::now(), Onsets::default());
+        let finding = |kind| Finding::new(kind, About::Broker, "", "", "");
+        let mut kinds = |seconds, found| {
+            let confirmed = onsets.confirm(found, start + Duration::from_secs(seconds));
+            confirmed.iter().map(|(finding, _)| finding.kind).collect::<Vec<_>>()
+        };
+        let slow = || finding(Kind::NoConsumer).after(Duration::from_secs(10));
+        assert_eq!(kinds(0, vec![slow()]), []);
+        assert_eq!(kinds(5, vec![]), []);
+        assert_eq!(kinds(10, vec![slow()]), []);
+        let both = vec![slow(), finding(Kind::DiskAlarm)];
+        assert_eq!(kinds(20, both), [Kind::DiskAlarm, Kind::NoConsumer]);
+    }
+}

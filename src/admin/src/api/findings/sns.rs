@@ -1,0 +1,172 @@
+//! SNS deliveries, and the providers of SMS and mobile push.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use serde::Deserialize;
+
+use super::finding::{About, Finding, GRACE, Kind, Name, Severity};
+use super::trend::Increase;
+use super::words::{counted, messages, quoted};
+use crate::Topics;
+
+/// How long a failure is reported if no further attempt shows whether it persists.
+const MEMORY: Duration = Duration::from_secs(15 * 60);
+
+/// Failures in a row that are the provider's fault rather than a message's.
+const PROVIDER_FAILURES_MIN: u64 = 5;
+
+/// What [`Topics::health`] reports.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Deliveries {
+    topics: Vec<Topic>,
+    providers: Vec<Provider>,
+    dead_letter_queues: Vec<(String, String)>,
+}
+
+/// A topic whose deliveries have failed at some time.
+#[derive(Debug, Default, Deserialize)]
+struct Topic {
+    vhost: String,
+    name: String,
+    /// Subscriptions whose last attempt failed, and the ids of the first few.
+    failing: u64,
+    failing_ids: Vec<String>,
+    error: Option<String>,
+    /// Whether one of them cannot work at all, for example because its queue is gone.
+    is_blocked: bool,
+    failed_attempts: u64,
+    dropped: u64,
+}
+
+/// A provider whose last request failed.
+#[derive(Debug, Deserialize)]
+struct Provider {
+    /// What it delivers for: `SMS`, or a platform application.
+    name: String,
+    credentials_error: Option<String>,
+    failures_in_a_row: u64,
+    error: Option<String>,
+}
+
+impl Deliveries {
+    /// Blocks.
+    pub(super) fn of(sns: Option<&dyn Topics>) -> Deliveries {
+        sns.and_then(|sns| serde_json::from_value(sns.health()).ok()).unwrap_or_default()
+    }
+
+    pub(super) fn dead_letter_queues(&self) -> impl Iterator<Item = Name> {
+        self.dead_letter_queues.iter().map(|(vhost, name)| (vhost[..].into(), name[..].into()))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    /// Failed attempts, and dropped messages.
+    topics: HashMap<Name, [Increase; 2]>,
+    providers: HashMap<String, Increase>,
+}
+
+impl Checks {
+    pub(super) fn check(&mut self, deliveries: &Deliveries, now: Instant) -> Vec<Finding> {
+        let mut before = std::mem::take(self);
+        let mut found = Vec::new();
+        for topic in &deliveries.topics {
+            let name: Name = (topic.vhost[..].into(), topic.name[..].into());
+            let [mut failed, mut dropped] = before.topics.remove(&name).unwrap_or_default();
+            let has_failed = failed.observe(topic.failed_attempts, MEMORY, now) > 0;
+            let lost = dropped.observe(topic.dropped, MEMORY, now);
+            found.extend(of_topic(topic, &name, has_failed, lost));
+            self.topics.insert(name, [failed, dropped]);
+        }
+        for provider in &deliveries.providers {
+            let mut failed = before.providers.remove(&provider.name).unwrap_or_default();
+            let has_failed = failed.observe(provider.failures_in_a_row, MEMORY, now) > 0;
+            found.extend(of_provider(provider, has_failed));
+            self.providers.insert(provider.name.clone(), failed);
+        }
+        found
+    }
+}
+
+fn of_topic(topic: &Topic, name: &Name, has_failed: bool, dropped: u64) -> Option<Finding> {
+    let about = About::Topic(name.clone());
+    let failing = format!("Deliveries to {} are failing.", counted(topic.failing, "subscription"));
+    let lost = format!("{} dropped.", messages(dropped, "was", "were"));
+    let finding = match (topic.failing > 0, dropped > 0) {
+        (true, true) => Finding::new(
+            Kind::SnsDropped,
+            about,
+            format!("Topic {} is dropping messages", topic.name),
+            format!("{lost} {failing}"),
+            "Fix the endpoint, and give the subscription a dead-letter queue.",
+        ),
+        (false, true) => Finding::new(
+            Kind::SnsDropped,
+            about,
+            format!("Topic {} dropped messages", topic.name),
+            format!("{lost} No subscription is failing now."),
+            "A dead-letter queue on the subscription would keep such messages.",
+        )
+        .graded(Severity::Note, true),
+        (true, false) if has_failed || topic.is_blocked => Finding::new(
+            Kind::SnsFailing,
+            about,
+            format!("Topic {} cannot deliver messages", topic.name),
+            failing,
+            "Check the endpoint and the subscriber's permissions before the retries run out.",
+        )
+        .after(GRACE),
+        _ => return None,
+    };
+    let subscription = |id: &String| About::Subscription(name.clone(), id.clone());
+    Some(Finding {
+        related: topic.failing_ids.iter().map(subscription).collect(),
+        detail: topic.error.as_ref().map(|error| format!("Last error: {}", quoted(error))),
+        ..finding
+    })
+}
+
+fn of_provider(provider: &Provider, has_failed: bool) -> Option<Finding> {
+    let Provider { name, failures_in_a_row: failures, .. } = provider;
+    let about = About::Provider(name.clone());
+    if let Some(error) = &provider.credentials_error {
+        return Some(Finding::new(
+            Kind::ProviderCredentials,
+            about,
+            format!("The credentials for {name} do not work"),
+            format!("Deliveries are failing: {}", quoted(error)),
+            "Set valid credentials. Waiting messages are retried for about six hours.",
+        ));
+    }
+    let error = provider.error.as_ref()?;
+    (has_failed && *failures >= PROVIDER_FAILURES_MIN).then(|| {
+        Finding::new(
+            Kind::ProviderFailing,
+            about,
+            format!("The provider for {name} is not accepting messages"),
+            format!("The last {} failed: {}", counted(*failures, "request"), quoted(error)),
+            "Check the provider's address, account and status. Rejected messages are not retried.",
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drops_are_urgent_until_the_endpoint_recovers() {
+        let (start, mut checks) = (Instant::now(), Checks::default());
+        let mut at = |minutes: u64, failing, failed_attempts, dropped| {
+            let topics = vec![Topic { failing, failed_attempts, dropped, ..Topic::default() }];
+            let deliveries = Deliveries { topics, ..Deliveries::default() };
+            let found = checks.check(&deliveries, start + Duration::from_secs(minutes * 60));
+            found.first().map(|finding| (finding.kind, finding.severity))
+        };
+        assert_eq!(at(0, 1, 1, 0), Some((Kind::SnsFailing, Severity::Warning)));
+        assert_eq!(at(1, 1, 4, 1), Some((Kind::SnsDropped, Severity::Urgent)));
+        assert_eq!(at(2, 0, 4, 1), Some((Kind::SnsDropped, Severity::Note)));
+        assert_eq!(at(20, 0, 4, 1), None);
+    }
+}
