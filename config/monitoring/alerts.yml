@@ -1,5 +1,6 @@
 # Alert rules for Prometheus: name this file under `rule_files`. See docs/operations/monitoring.md.
 groups:
+  # The health model runs on the leader. These rules also cover standbys, and a broker that is down.
   - name: isthmus
     rules:
       - alert: IsthmusDown
@@ -7,84 +8,192 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is down"
       - alert: IsthmusNotReady
         expr: isthmus_ready == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} runs, but serves no clients; its log says why"
+          summary: "{{ $labels.instance }} is running but not serving clients; check its log"
+      - alert: IsthmusNoLeader
+        expr: sum by (job) (isthmus_cluster_leader) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster {{ $labels.job }} has no leader"
       - alert: IsthmusPublishersBlocked
         expr: isthmus_alarm == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is short of {{ $labels.kind }} and holds publishers back"
+          summary: "{{ $labels.instance }} has a {{ $labels.kind }} alarm, which blocks publishers while it leads"
       - alert: IsthmusDiskFills
         expr: predict_linear(isthmus_disk_free_bytes[1h], 4 * 3600) < isthmus_disk_free_limit_bytes
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} will hold publishers back within four hours if the disk goes on to fill"
+          summary: "At the current rate, {{ $labels.instance }} will have a disk alarm within four hours"
       - alert: IsthmusConnectionsNearLimit
         expr: isthmus_connections > 0.9 * isthmus_connections_max
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} connections, nearly as many as limits.connections_max allows"
+          summary: "{{ $labels.instance }} has {{ $value }} connections, close to limits.connections_max"
       - alert: IsthmusFilesNearLimit
         expr: isthmus_process_open_fds > 0.8 * isthmus_process_max_fds
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is about to run out of file descriptors; raise LimitNOFILE"
-      - alert: IsthmusBacklogGrows
-        expr: deriv(isthmus_messages_ready[30m]) > 0 and isthmus_messages_ready > 100000
-        for: 30m
-        labels: {severity: warning}
-        annotations:
-          summary: "consumers do not keep up on {{ $labels.instance }}: {{ $value }} more messages wait each second"
-      - alert: IsthmusMessagesDropped
-        expr: increase(isthmus_messages_dropped_total[10m]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "messages that were rejected, expired or over a limit were dropped on {{ $labels.instance }}, because their queues have no dead-letter exchange"
-      - alert: IsthmusDeadLettersDiscarded
-        expr: increase(isthmus_messages_discarded_total{reason=~"dead_letter_.*"}[10m]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "dead letters reach no queue on {{ $labels.instance }}; the log names their source queue"
       - alert: IsthmusCertificateExpires
         expr: isthmus_expiry_timestamp_seconds{kind!="revocation_list"} - time() < 14 * 86400
-        labels: {severity: warning}
+        labels:
+          severity: '{{ if lt $value 172800.0 }}critical{{ else }}warning{{ end }}'
         annotations:
-          summary: "the certificate {{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: "The certificate {{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
       - alert: IsthmusRevocationListExpired
         expr: isthmus_expiry_timestamp_seconds{kind="revocation_list"} < time()
         labels: {severity: warning}
         annotations:
-          summary: "the revocation list {{ $labels.file }} on {{ $labels.instance }} has expired"
-      - alert: IsthmusNoLeader
-        expr: sum by (job) (isthmus_cluster_leader) == 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "the cluster {{ $labels.job }} has no leader"
+          summary: "The revocation list {{ $labels.file }} on {{ $labels.instance }} has expired"
+
+  # The findings that the console and `isthmus status` show. An urgent one is critical.
+  - name: isthmus-findings
+    rules:
       - alert: IsthmusNodeMissing
-        expr: isthmus_cluster_leader == 1 and isthmus_cluster_voters_heard < isthmus_cluster_voters
+        expr: isthmus_findings{kind="node_away", severity!="note"} > 0
         for: 2m
-        labels: {severity: warning}
+        labels: &by_severity
+          severity: '{{ if eq $labels.severity "urgent" }}critical{{ else }}warning{{ end }}'
         annotations:
-          summary: "the leader {{ $labels.instance }} does not hear from every node: one more failure may stop the cluster"
+          summary: "Nodes that are down: {{ $value }}"
+          description: &details "For details, open the console of {{ $labels.instance }} or run `isthmus status`."
       - alert: IsthmusNodeLags
-        expr: isthmus_cluster_lag_entries > 10000
+        expr: isthmus_findings{kind="node_behind", severity!="note"} > 0
         for: 5m
-        labels: {severity: warning}
+        labels: *by_severity
         annotations:
-          summary: "member {{ $labels.member }} is {{ $value }} log entries behind the leader"
+          summary: "Nodes that lag behind the leader: {{ $value }}"
+          description: *details
+      - alert: IsthmusNoFaultTolerance
+        expr: isthmus_findings{kind="no_fault_tolerance", severity!="note"} > 0
+        for: 10m
+        labels: *by_severity
+        annotations:
+          summary: "The cluster has two nodes, and stops if either fails"
+          description: *details
       - alert: IsthmusPausedAfterRestore
-        expr: isthmus_paused_after_restore == 1
+        expr: isthmus_findings{kind="paused_after_restore", severity!="note"} > 0
         for: 15m
-        labels: {severity: warning}
+        labels: *by_severity
         annotations:
-          summary: "bridges and SNS deliveries of {{ $labels.instance }} are paused after a restore; run `isthmus resume-outgoing`"
+          summary: "Bridges and SNS deliveries are paused after a restore; run `isthmus resume-outgoing`"
+          description: *details
+      - alert: IsthmusBridgeFailing
+        expr: isthmus_findings{kind=~"bridge_refused|bridge_failing", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Bridges that cannot forward messages: {{ $value }}"
+          description: *details
+      - alert: IsthmusBridgeBacklog
+        expr: isthmus_findings{kind=~"bridge_paused|bridge_falls_behind", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Bridges that are falling behind, or paused with a backlog: {{ $value }}"
+          description: *details
+      - alert: IsthmusSnsMessagesDropped
+        expr: isthmus_findings{kind="sns_dropped", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "SNS topics that are dropping messages: {{ $value }}"
+          description: *details
+      - alert: IsthmusSnsDeliveriesFailing
+        expr: isthmus_findings{kind="sns_failing", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "SNS topics with failing subscriptions: {{ $value }}"
+          description: *details
+      - alert: IsthmusSnsProviderFailing
+        expr: isthmus_findings{kind=~"provider_credentials|provider_failing", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "SMS or push providers that accept no messages: {{ $value }}"
+          description: *details
+      - alert: IsthmusSqsRequestsRefused
+        expr: isthmus_findings{kind="sqs_refused", severity!="note"} > 0
+        for: 10m
+        labels: *by_severity
+        annotations:
+          summary: "Most SQS requests are refused"
+          description: *details
+      - alert: IsthmusQueueNotConsumed
+        expr: isthmus_findings{kind=~"no_consumer|unmatched_selector|stuck", severity!="note"} > 0
+        for: 10m
+        labels: *by_severity
+        annotations:
+          summary: "Queues whose messages are not being consumed: {{ $value }}"
+          description: *details
+      - alert: IsthmusBacklogGrows
+        expr: isthmus_findings{kind="falls_behind", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Queues whose backlog keeps growing: {{ $value }}"
+          description: *details
+      - alert: IsthmusDeadLetters
+        expr: isthmus_findings{kind="dead_letters", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Dead-letter queues that hold messages: {{ $value }}"
+          description: *details
+      - alert: IsthmusDeadLettersDiscarded
+        expr: isthmus_findings{kind="dead_letters_discarded", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Dead letters reach no queue; the log names their source queue"
+          description: *details
+      - alert: IsthmusMessagesUnroutable
+        expr: isthmus_findings{kind="unroutable", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Exchanges with unroutable messages: {{ $value }}"
+          description: *details
+      - alert: IsthmusConnectionChurn
+        expr: isthmus_findings{kind="reconnects", severity!="note"} > 0
+        for: 10m
+        labels: *by_severity
+        annotations:
+          summary: "Clients open and close many connections per second"
+          description: *details
+      - alert: IsthmusCloudWatchExportFailing
+        expr: isthmus_findings{kind="cloudwatch_export", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Queue metrics are missing in CloudWatch"
+          description: *details
+      - alert: IsthmusKeyRingLocked
+        expr: isthmus_findings{kind="key_ring_locked", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Access keys do not work, because the key ring is locked"
+          description: *details
+      - alert: IsthmusRemoteGuest
+        expr: isthmus_findings{kind="guest_from_elsewhere", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "The user guest can log in remotely"
+          description: *details
+      - alert: IsthmusMessagesDropped
+        expr: isthmus_findings{kind="dropped"} > 0
+        labels: {severity: info}
+        annotations:
+          summary: "Rejected, expired or excess messages were dropped, because their queues have no dead-letter exchange"
