@@ -2,7 +2,8 @@
 
 import { access } from './pages/access/access.js'
 import { auditLog } from './pages/audit-log.js'
-import { bridge, bridges } from './pages/bridges/bridges.js'
+import { bridge } from './pages/bridges/bridge.js'
+import { bridges } from './pages/bridges/bridges.js'
 import { cluster } from './pages/cluster/cluster.js'
 import { connect } from './pages/connect/connect.js'
 import { connection, connections } from './pages/connections/connections.js'

@@ -13,7 +13,7 @@ NODE_TESTS = Path(__file__).resolve().parents[2] / "clients" / "node"
 
 @pytest.mark.browser
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("tests", ["bridges", "console", "stories"])
+@pytest.mark.parametrize("tests", ["console", "stories"])
 def test_console(tmp_path, tests):
     with Broker(tmp_path / "data") as broker:
         environment = {

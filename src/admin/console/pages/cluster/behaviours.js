@@ -2,45 +2,45 @@
 
 import { get } from '../../api.js'
 import { el } from '../../dom.js'
+import { status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
+import { emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { table } from '../../ui/table.js'
 
 /** @typedef {{ name: string, enabled: boolean, description: string }} Flag */
 
+/** @param {Flag} flag */
+const effect = ({ description }) => `${description[0].toUpperCase()}${description.slice(1)}.`
+
+/** @returns {import('../../ui/tabs.js').View} */
 export function behaviours() {
   const flags = table({
+    caption: 'Behaviour flags',
+    description: 'New defaults that could affect existing clients. They stay disabled after an upgrade.',
     // The state is part of the key, so that the row gets a new button.
-    caption: 'Behaviour flags', key: (/** @type {Flag} */ flag) => `${flag.name} ${flag.enabled}`,
+    key: (/** @type {Flag} */ flag) => `${flag.name} ${flag.enabled}`,
     columns: [
-      { label: 'Flag', text: (flag) => flag.name },
-      { label: 'State', text: (flag) => flag.enabled ? 'enabled' : 'disabled' },
-      { label: 'When enabled', text: (flag) => flag.description, isWide: true },
-      { label: '', isFor: 'Actions', control: toggle },
+      { label: 'Flag', content: (flag) => el('b', { class: 'flag-name' }, flag.name) },
+      { label: 'State', content: (flag) => flag.enabled ? status('Enabled', 'ok') : status('Disabled', 'neutral') },
+      { label: 'When enabled', content: effect, isWide: true },
+      { label: '', control: toggle },
     ],
+    empty: emptyState({ icon: 'server', title: 'Behaviour flags are not available',
+      text: 'The cluster has no leader, or its leader runs an older release.' }),
   })
-  flags.node.hidden = true
-  return {
-    node: flags.node,
-    async refresh() {
-      // The page must also work while the cluster has no leader.
-      const all = await get('behaviours').catch(() => null)
-      if (all) flags.update(all)
-      flags.node.hidden = all === null
-    },
-  }
+  return { content: [flags.node], refresh: async () => flags.update(await get('behaviours').catch(() => [])) }
 }
 
 /** @param {Flag} flag */
-function toggle({ name, enabled, description }) {
+function toggle(flag) {
+  const { name, enabled } = flag
   const action = enabled ? 'Disable' : 'Enable'
-  const confirm = () => {
-    ask({
-      title: `${action} ${name}?`, action,
-      content: [el('p', {}, `When enabled: ${description}.`)],
-      requests: () => [{ method: 'PUT', path: `behaviours/${name}`, body: { enabled: !enabled } }],
-      done: `${action}d ${name}.`,
-    })
-  }
+  const confirm = () => ask({
+    title: `${action} ${name}?`, action,
+    content: [el('p', {}, el('b', {}, 'When enabled: '), effect(flag))],
+    requests: () => [{ method: 'PUT', path: `behaviours/${name}`, body: { enabled: !enabled } }],
+    done: `${action}d ${name}.`,
+  })
   return button(action, confirm, { tag: 'administrator', kind: 'quiet', name: `${action} ${name}` })
 }

@@ -1,119 +1,99 @@
-// The node that serves this page, and the cluster as it sees it.
+// The cluster: its nodes, listeners and behaviour flags. The page also works without a leader.
 
-import { alarms, get, health, metrics } from '../../api.js'
-import { el, setText } from '../../dom.js'
-import { bytes, count, counted, duration } from '../../format.js'
-import { meter, slot } from '../../ui/card.js'
-import { table } from '../../ui/table.js'
+import { get } from '../../api.js'
+import { el, field, patch, setText } from '../../dom.js'
+import { count } from '../../format.js'
+import { setClusterName } from '../../frame/frame.js'
+import { refreshNow } from '../../poll.js'
+import { badges, status } from '../../ui/badge.js'
+import { button } from '../../ui/button.js'
+import { notice, slot, stats } from '../../ui/card.js'
+import { ask } from '../../ui/dialog.js'
+import { tabs } from '../../ui/tabs.js'
 import { may } from '../../user.js'
+import { findingNotices, getFindings, healthBadge } from '../overview/findings.js'
 import { behaviours } from './behaviours.js'
+import { listeners } from './listeners.js'
+import { getNodes, nodeCard } from './nodes.js'
 
-/** @typedef {{ id: string, lag: number }} Member */
+/** @typedef {import('./nodes.js').Node} Node */
 
-/**
- * @typedef {object} Node
- * @property {string} name
- * @property {boolean} running
- * @property {string} [cluster_role] none without a cluster
- * @property {number | null} [log_entries_behind]
- * @property {number} [uptime] 0 if the node does not answer
- * @property {string} [version] this, `mem_used` and `disk_free` are missing if it does not
- * @property {number} [mem_used]
- * @property {number} [disk_free]
- * @property {boolean} [mem_alarm]
- * @property {boolean} [disk_free_alarm]
- */
-
-/** @param {Node} node */
-function short({ mem_alarm: memory, disk_free_alarm: disk, mem_used: used }) {
-  if (used === undefined) return 'not known'
-  return [memory && 'memory', disk && 'disk'].filter(Boolean).join(' and ') || 'nothing'
-}
-
-/** What is not known is left empty. @param {number | null | undefined} n @param {(n: number) => string} text */
-const known = (n, text) => n === undefined || n === null ? '' : text(n)
-
-const nodeTable = () => table({
-  caption: 'Nodes', key: (/** @type {Node} */ node) => node.name,
-  columns: [
-    { label: 'Node', text: (node) => node.name },
-    { label: 'State', text: (node) => node.running ? node.cluster_role ?? 'running' : 'does not answer' },
-    { label: 'Short of', text: short },
-    { label: 'Memory', text: (node) => known(node.mem_used, bytes), isNumber: true },
-    { label: 'Free disk', text: (node) => known(node.disk_free, bytes), isNumber: true },
-    { label: 'Entries behind', text: (node) => known(node.log_entries_behind, count), isNumber: true,
-      isWide: true },
-    { label: 'Version', text: (node) => node.version ?? '', isWide: true },
-    { label: 'Running for', text: (node) => known(node.uptime || null, (ms) => duration(ms / 1000)),
-      isWide: true },
-  ],
-})
+const ABOUT = { kind: 'node' }
 
 /** @returns {import('../../routes.js').Page} */
 export function cluster() {
-  const verdict = el('p', { class: 'verdict' })
-  const memory = slot()
-  const disk = slot()
-  const labels = ['This node', 'Version', 'Running for', 'Processor time', 'Open files', 'Log on disk']
-  const figures = labels.map(() => el('dd', {}, '–'))
-  const facts = el('dl', { class: 'facts' },
-    ...labels.flatMap((label, i) => [el('dt', {}, label), figures[i]]))
-  const followers = table({
-    caption: 'Other members', key: (/** @type {Member} */ member) => member.id,
-    columns: [
-      { label: 'Member', text: (m) => m.id },
-      { label: 'Log entries behind', text: (m) => count(m.lag), isNumber: true },
-    ],
-  })
-
-  const nodes = nodeTable()
-  const flags = behaviours()
-  const seesNodes = may('monitoring')
-  nodes.node.hidden = true
+  const [state, notices, name] = [badges(), slot(), el('span')]
+  const numbers = stats(['Nodes running', 'Failures tolerated', 'Version'])
+  /** @type {Awaited<ReturnType<typeof getNodes>>} */
+  let known = { nodes: [], isComplete: true }
+  const views = tabs([
+    { name: 'nodes', label: 'Nodes', open: () => nodeCards(() => known) },
+    { name: 'listeners', label: 'Listeners', open: listeners },
+    { name: 'flags', label: 'Behaviour flags', open: behaviours },
+  ])
 
   async function refresh() {
-    const [node, found] = [await health(), await metrics()]
-    const held = await alarms().catch(() => node.alarms)
-    const figure = (/** @type {string} */ name) => found.get(name) ?? 0
-    setText(verdict, sentence(node, held, found))
-    verdict.classList.toggle('bad', held.length > 0 || node.status !== 'ready')
-    const [used, limit] = [figure('process_resident_memory_bytes'), figure('memory_limit_bytes')]
-    memory.update(meter('Memory', limit ? used / limit : 0, `${bytes(used)} of ${bytes(limit)}`))
-    const [free, least] = [figure('disk_free_bytes'), figure('disk_free_limit_bytes')]
-    disk.update(meter('Disk', least / free, `${bytes(free)} free`))
-    const words = [node.role === 'single' ? 'single node' : node.role, node.version,
-      duration(node.uptime_s), duration(figure('process_cpu_seconds_total')),
-      count(figure('process_open_fds')), bytes(figure('log_size_bytes'))]
-    words.forEach((text, i) => setText(figures[i], text))
-    const members = [...found].flatMap(([name, lag]) => {
-      const id = /^cluster_lag_entries\{member="([^"]+)"\}$/.exec(name)?.[1]
-      return id ? [{ id, lag }] : []
-    })
-    followers.update(members)
-    // Only the leader knows the other nodes. Without one, what this node says of itself still counts.
-    const all = seesNodes ? await get('nodes').catch(() => null) : null
-    if (all) nodes.update(all)
-    nodes.node.hidden = all === null
-    followers.node.hidden = all !== null || members.length === 0
-    await flags.refresh()
+    known = await getNodes()
+    const isServing = known.isComplete || !known.nodes[0].being_drained
+    // Without a leader, these requests would wait for an election.
+    const findings = isServing ? await getFindings(ABOUT).catch(() => null) : null
+    if (isServing) setText(name, (await get('cluster-name').catch(() => null))?.name ?? name.textContent)
+    const ofNodes = findings?.filter(({ about }) => about?.kind === ABOUT.kind)
+    patch(state, ofNodes ? healthBadge(ofNodes) : !isServing && status('Not serving clients', 'danger'))
+    notices.update(!isServing && notice('danger', el('b', {}, 'This node is not serving clients'),
+      el('p', {}, 'It is starting or stopping, or it cannot reach a majority of the nodes.')),
+    ...findingNotices(ofNodes ?? [], ABOUT))
+    numbers.node.hidden = !known.isComplete
+    numbers.update(summary(known.nodes))
+    await views.refresh()
   }
-  const more = el('p', { class: 'muted' }, 'Adding and removing nodes and handing over leadership: ',
-    el('code', {}, 'isthmus cluster --help'), ' on a node.')
-  return { title: 'Cluster and health', refresh,
-    content: [verdict, memory.node, disk.node, facts, nodes.node, followers.node, more, flags.node] }
+  return {
+    title: 'Cluster', description: name, badges: state, refresh,
+    actions: [button('Rename', () => rename(name.textContent), { tag: 'administrator', icon: 'edit' })],
+    content: [notices.node, numbers.node, views.node],
+  }
 }
 
-/**
- * @param {import('../../api.js').Health} node
- * @param {string[]} held
- * @param {Map<string, number>} figures
- */
-function sentence(node, held, figures) {
-  if (held.length) return `Publishers are held back: ${held.join(' and ')} ${held.length > 1 ? 'are' : 'is'} short.`
-  if (node.status !== 'ready') return 'This node does not serve clients now.'
-  if (node.role === 'single') return 'Healthy. A single node: while it is down, clients wait.'
-  const voters = figures.get('cluster_voters') ?? 0
-  if (node.role === 'standby') return `Healthy. This node follows the leader of ${counted(voters, 'node')}.`
-  const heard = figures.get('cluster_voters_heard') ?? 0
-  return `This node leads. ${count(heard)} of ${counted(voters, 'node')} are there.`
+/** @param {Node[]} nodes @returns {import('../../ui/card.js').Stat[]} */
+function summary(nodes) {
+  const running = nodes.filter((node) => node.running)
+  const voters = nodes.filter((node) => node.cluster_role !== 'joining')
+  const spare = Math.max(0, voters.filter((node) => node.running).length - Math.floor(voters.length / 2) - 1)
+  const versions = [...new Set(nodes.flatMap((node) => node.version ?? []))]
+  return [
+    { label: 'Nodes running', value: count(running.length), unit: `of ${count(nodes.length)}`,
+      tone: running.length < nodes.length && 'danger' },
+    { label: 'Failures tolerated', value: count(spare), tone: nodes.length > 1 && spare === 0 && 'warning',
+      note: nodes.length === 1 ? 'Three nodes tolerate one' : undefined },
+    { label: 'Version', value: versions.join(', ') || '–', note: versions.length > 1 ? 'Upgrade in progress' : undefined },
+  ]
+}
+
+/** @param {() => { nodes: Node[], isComplete: boolean }} latest @returns {import('../../ui/tabs.js').View} */
+function nodeCards(latest) {
+  const [cards, limited] = [el('div', { class: 'node-cards' }), slot()]
+  const commands = notice('info', 'To add or remove a node, or to transfer leadership, run ',
+    el('code', {}, 'isthmus cluster'), ' on any node.')
+
+  async function refresh() {
+    const { nodes, isComplete } = latest()
+    patch(cards, ...nodes.map(nodeCard))
+    limited.update(!isComplete && !may('monitoring') && notice('info',
+      'Only the node that serves this page is shown. The others require the monitoring tag.'))
+  }
+  return { content: [cards, limited.node, may('administrator') && commands], refresh }
+}
+
+/** @param {string} current */
+function rename(current) {
+  const input = el('input', { value: current, required: true, spellcheck: 'false', autocomplete: 'off' })
+  ask({
+    title: 'Rename cluster', action: 'Rename', done: 'Cluster renamed.',
+    content: [field('Cluster name', input, 'Shown in the console, and in the metrics label rabbitmq_cluster.')],
+    requests: () => [{ method: 'PUT', path: 'cluster-name', body: { name: input.value.trim() } }],
+    then: () => {
+      setClusterName(input.value.trim())
+      refreshNow()
+    },
+  })
 }

@@ -116,7 +116,7 @@ export function nodeHealth() {
 /** Everything that is known about a node. @param {Node} node */
 export function nodeCard(node) {
   const known = (/** @type {number | null | undefined} */ n, /** @type {(n: number) => string} */ text) =>
-    typeof n === 'number' && node.version ? text(n) : null
+    typeof n === 'number' ? text(n) : null
   const details = properties([
     ['Version', node.version],
     ['Uptime', uptime(node)],
@@ -127,6 +127,7 @@ export function nodeCard(node) {
     ['Disk alarm below', known(node.disk_free_limit, (n) => `${bytes(n)} free`)],
     node.cluster_role !== undefined && node.cluster_role !== 'leader' && ['Replication lag',
       typeof node.log_entries_behind === 'number' ? `${count(node.log_entries_behind)} entries` : null],
-  ], { isNarrow: true })
-  return card({ title: node.name, actions: [badges(state(node), role(node))] }, ...meters(node), details.node)
+  ])
+  return card({ title: node.name, actions: [badges(state(node), role(node))] },
+    el('div', { class: 'node-meters' }, ...meters(node)), node.version && details.node)
 }

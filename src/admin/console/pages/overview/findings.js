@@ -116,9 +116,9 @@ function row(finding) {
 }
 
 /** @param {Finding} finding @param {string} [here] an address that is not offered */
-function action({ kind, title, about }, here) {
+function action({ kind, title, about, related = [] }, here) {
   if (kind === 'paused_after_restore') return button('Resume', resumeOutgoing, { tag: 'administrator' })
-  const [label, href] = target(kind, about)
+  const [label, href] = target(kind, related.length === 1 && related[0].subscription ? related[0] : about)
   return href !== here && linkButton(label, href, { name: `${label}: ${title}` })
 }
 

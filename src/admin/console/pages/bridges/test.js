@@ -1,0 +1,25 @@
+// The connection test of a bridge: it reaches both ends, and moves nothing.
+
+import { el, fill } from '../../dom.js'
+import { notice } from '../../ui/card.js'
+import { codeBlock } from '../../ui/copy.js'
+
+export function connectionTest() {
+  const node = el('div', { class: 'slot stack', role: 'status' })
+
+  /** @param {() => Promise<any>} request */
+  async function run(request) {
+    fill(node, el('p', { class: 'muted' }, 'Connecting to both ends…'))
+    try {
+      const { source, destination, message } = await request()
+      const ends = Object.entries({ Source: source, Destination: destination }).map(
+        ([label, end]) => notice(end.ok ? 'ok' : 'danger', el('b', {}, `${label}: `), end.error ?? 'connected'))
+      fill(node, ...ends, message && el('h3', {}, 'First message, as it would be sent'),
+        message && codeBlock(JSON.stringify(message, null, 2), 'first message'))
+    } catch (error) {
+      fill(node, notice('danger', error instanceof Error ? error.message : String(error)))
+    }
+    node.firstElementChild?.scrollIntoView({ block: 'center' })
+  }
+  return { node, run }
+}

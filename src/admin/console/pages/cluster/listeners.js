@@ -1,0 +1,54 @@
+// The ports on which the leader accepts connections.
+
+import { get } from '../../api.js'
+import { el } from '../../dom.js'
+import { badge, badges, protocolBadge } from '../../ui/badge.js'
+import { emptyState } from '../../ui/card.js'
+import { table } from '../../ui/table.js'
+import { may } from '../../user.js'
+
+/** @typedef {{ node: string, protocol: string, ip_address: string, port: number, tls: boolean }} Listener */
+
+/** @type {Record<string, string[]>} what each listener serves */
+const SERVES = {
+  any: ['AMQP 0-9-1', 'AMQP 1.0', 'MQTT', 'STOMP', 'OpenWire'],
+  amqp: ['AMQP 0-9-1', 'AMQP 1.0'],
+  aws: ['SQS', 'SNS'],
+  http: ['Console and API', 'WebSockets'],
+}
+
+/** The listener's key in the configuration. @param {Listener} listener */
+const nameOf = ({ protocol }) => protocol.replace('/ssl', 's')
+
+/** @param {Listener} listener */
+function protocols({ protocol }) {
+  const plain = protocol === 'https' ? 'http' : protocol.replace('/ssl', '')
+  return badges(...(SERVES[plain] ?? [plain]).map((name) => protocolBadge(name)))
+}
+
+/** @param {Listener} listener */
+const address = ({ ip_address: ip, port }) => ip.includes(':') ? `[${ip}]:${port}` : `${ip}:${port}`
+
+/** @param {Listener} listener */
+const reach = ({ ip_address: ip }) => /^(127\.|::1$)/.test(ip) ? 'This machine only'
+  : ip === '0.0.0.0' || ip === '::' ? 'All interfaces' : 'One interface'
+
+/** @returns {import('../../ui/tabs.js').View} */
+export function listeners() {
+  const rows = table({
+    caption: 'Listeners', description: 'Those of the leader, as set under [listeners] in its configuration.',
+    key: (/** @type {Listener} */ listener) => `${listener.protocol} ${address(listener)}`,
+    columns: [
+      { label: 'Listener', content: (listener) => el('b', {}, nameOf(listener)) },
+      { label: 'Protocols', content: protocols, isWide: true },
+      { label: 'Address', content: (listener) => el('code', {}, address(listener)) },
+      { label: 'Reachable from', text: reach, isWide: true },
+      { label: 'Encryption', content: ({ tls }) => tls ? badge('TLS', 'ok') : badge('None') },
+    ],
+    empty: may('monitoring')
+      ? emptyState({ icon: 'connection', title: 'Listeners are not available', text: 'The cluster has no leader.' })
+      : emptyState({ icon: 'lock', title: 'Requires the monitoring tag', text: 'An administrator can add it.' }),
+  })
+  return { content: [rows.node],
+    refresh: async () => rows.update((await get('overview').catch(() => ({}))).listeners ?? []) }
+}
