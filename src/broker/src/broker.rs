@@ -12,7 +12,10 @@ use isthmus_cluster::SingleOptions;
 use isthmus_contract::{ChannelCounts, CloseReason, Description, Session, Shortage};
 use isthmus_core::filtering::Readers;
 use isthmus_core::retained::Size;
-use isthmus_core::{Counters, Formats, QueueChanges, QueueTotals, Settings, Watch};
+use isthmus_core::{
+    Counters, Formats, Links, ProtocolCounters, QueueChanges, QueueTotals, RoutingChanges,
+    Settings, Watch,
+};
 use isthmus_model::{Batch, BindingFilters, CommandError, Encodings, SessionId, Time};
 use isthmus_storage::threads::{Receiver, Threads};
 use isthmus_storage::{
@@ -106,6 +109,8 @@ impl BrokerOptions {
 pub struct Figures {
     /// Counts since the start.
     pub counters: Counters,
+    /// Traffic by protocol.
+    pub protocols: Vec<ProtocolCounters>,
     /// Totals over all queues.
     pub queues: QueueTotals,
     /// Consumers.
@@ -262,7 +267,20 @@ impl Broker {
         vhost: Arc<str>,
         access: Box<dyn Access>,
     ) -> Result<Client, CommandError> {
-        self.open_client(Opening::Granted { vhost, access }).await
+        self.client_of_protocol(vhost, access, "").await
+    }
+
+    /// As [`Broker::client`], with its traffic counted under `protocol`.
+    ///
+    /// # Errors
+    /// If there is no such virtual host.
+    pub async fn client_of_protocol(
+        &self,
+        vhost: Arc<str>,
+        access: Box<dyn Access>,
+        protocol: &'static str,
+    ) -> Result<Client, CommandError> {
+        self.open_client(Opening::Granted { vhost, access, protocol }).await
     }
 
     /// A session within the process that is in no virtual host and may change settings. What may
@@ -453,7 +471,19 @@ impl Broker {
     /// [`Dispatcher::take_queue_changes`](isthmus_core::Dispatcher::take_queue_changes).
     /// `None` if this node does not lead, or the broker has stopped.
     pub async fn take_queue_changes(&self, watch: Watch, max: usize) -> Option<QueueChanges> {
-        self.look(move |shard| shard.take_queue_changes(watch, max)).await
+        self.look(move |shard| Some(shard.dispatcher_mut()?.take_queue_changes(watch, max))).await
+    }
+
+    /// Takes the links along which messages have moved, and leaves `empty` in their place. `None` if
+    /// this node does not lead.
+    pub async fn take_links(&self, empty: Links) -> Option<Links> {
+        self.look(move |shard| Some(shard.dispatcher_mut()?.take_links(empty))).await
+    }
+
+    /// Takes up to `max` exchanges and `max` topics whose counters have changed. `None` if this node
+    /// does not lead.
+    pub async fn take_routing_changes(&self, max: usize) -> Option<RoutingChanges> {
+        self.look(move |shard| Some(shard.dispatcher_mut()?.take_routing_changes(max))).await
     }
 
     async fn look<T: Send + 'static>(
@@ -519,6 +549,7 @@ impl Broker {
             let dispatcher = shard.leader()?.dispatcher();
             Some(Figures {
                 counters: dispatcher.counters(),
+                protocols: dispatcher.protocol_counters().to_vec(),
                 queues: dispatcher.queue_totals(),
                 consumers: dispatcher.consumer_count(),
                 retained: dispatcher.retained().size(),

@@ -62,8 +62,9 @@ pub use isthmus_cluster as cluster;
 pub use isthmus_core::policy::{Effective, Policies};
 pub use isthmus_core::topology::{QueueEntry, Topology};
 pub use isthmus_core::{
-    Backlog, ClientStatus, ConsumerStatus, Counters, ExchangeCounters, QueueChanges, QueueCounters,
-    QueueFigures, QueueStatus, QueueTotals, TopicCounters, Watch,
+    Backlog, ClientStatus, ConsumerStatus, Counters, ExchangeCounters, Link, LinkCount, Links,
+    Named, ProtocolCounters, QueueChanges, QueueCounters, QueueFigures, QueueStatus, QueueTotals,
+    RoutingChanges, Stop, TopicCounters, Watch,
 };
 pub use isthmus_core::{branches, clients, filtering, policy, retained, topology};
 pub use isthmus_storage as storage;

@@ -29,7 +29,7 @@ use isthmus_core::codec::DecodeError;
 use isthmus_core::paging::PageKey;
 use isthmus_core::{
     DefinitionChange, Dispatcher, DispatcherOptions, Formats, FormatsHeard, Ledger, LogPosition,
-    QueueChanges, Watch, codec,
+    codec,
 };
 use isthmus_model::{Batch, Time};
 use isthmus_storage::threads::{Sender, Threads};
@@ -553,11 +553,10 @@ impl Shard {
         }
     }
 
-    /// Takes out queues that have changed ([`Dispatcher::take_queue_changes`]); `None` if this node
-    /// does not lead.
-    pub(crate) fn take_queue_changes(&mut self, watch: Watch, max: usize) -> Option<QueueChanges> {
+    /// The dispatcher, for observers who take its lists of changes; `None` if this node does not lead.
+    pub(crate) fn dispatcher_mut(&mut self) -> Option<&mut Dispatcher> {
         match &mut self.role {
-            Role::Leading(leading) => Some(leading.dispatcher.take_queue_changes(watch, max)),
+            Role::Leading(leading) => Some(&mut leading.dispatcher),
             Role::Standby(_) => None,
         }
     }

@@ -39,8 +39,9 @@ pub mod topology;
 
 pub use dispatcher::{
     Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
-    DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Output, QueueChanges,
-    QueueCounters, QueueFigures, QueueStatus, QueueTotals, TopicCounters, Warning, Watch,
+    DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Link, LinkCount, Links,
+    Named, Output, ProtocolCounters, QueueChanges, QueueCounters, QueueFigures, QueueStatus,
+    QueueTotals, RoutingChanges, Stop, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{

@@ -27,7 +27,7 @@ pub(crate) enum Opening {
     /// The broker itself: it is in no virtual host, and may change settings.
     Operator,
     /// Whoever has `access` in `vhost`; limits do not count.
-    Granted { vhost: Arc<str>, access: Box<dyn Access> },
+    Granted { vhost: Arc<str>, access: Box<dyn Access>, protocol: &'static str },
     /// A user, as if he had connected.
     User(Visitor),
 }
@@ -132,9 +132,15 @@ impl ClientSession {
     ) -> Result<Arc<ClientSession>, CommandError> {
         // Nobody's name: what the session does has been allowed to it by whoever opened it.
         let nobody = Arc::from("");
+        let protocol = match &opening {
+            Opening::Operator => "",
+            Opening::Granted { protocol, .. } | Opening::User(Visitor { protocol, .. }) => {
+                *protocol
+            }
+        };
         let (vhost, name, access, limited) = match opening {
             Opening::Operator => (None, nobody, None, None),
-            Opening::Granted { vhost, access } => (Some(vhost), nobody, Some(access), None),
+            Opening::Granted { vhost, access, .. } => (Some(vhost), nobody, Some(access), None),
             Opening::User(visitor) => {
                 let (vhost, name) = (Arc::clone(&visitor.vhost), Arc::clone(visitor.user.name()));
                 let (access, limited) = visitor.enter(&common, id).await?;
@@ -159,7 +165,8 @@ impl ClientSession {
         session.sort();
         let (token, answer) = session.inbox.lock().ask(0)?;
         let mailbox = MailboxHandle(Arc::clone(&session.mailbox));
-        let open = Input::Open { session: id, token, user: name, vhost, refusal: None, mailbox };
+        let open =
+            Input::Open { session: id, token, user: name, vhost, protocol, refusal: None, mailbox };
         session.common.driver.submit(open);
         match answer.await {
             Ok(_) => Ok(session),

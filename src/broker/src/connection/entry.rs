@@ -150,7 +150,9 @@ impl Connection {
         let session = self.id();
         let mailbox = MailboxHandle(Arc::clone(&self.registered.connection.mailbox));
         let (user, vhost) = (Arc::clone(user.name()), Some(vhost));
-        self.common.driver.submit(Input::Open { session, token, user, vhost, refusal, mailbox });
+        let protocol = self.session.protocol();
+        let open = Input::Open { session, token, user, vhost, protocol, refusal, mailbox };
+        self.common.driver.submit(open);
     }
 
     /// The shard has answered whether the session is in a virtual host; `error` if it is not.

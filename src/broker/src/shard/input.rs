@@ -22,6 +22,8 @@ pub enum Input {
         user: Arc<str>,
         /// The virtual host; `None` for the broker's own sessions, which are in none.
         vhost: Option<Arc<str>>,
+        /// Its protocol, for statistics; empty for the broker's own sessions.
+        protocol: &'static str,
         /// Why it may not enter, if so. A virtual host that does not exist is reported first.
         refusal: Option<CommandError>,
         /// Where its events go.

@@ -175,8 +175,11 @@ impl Leading {
             return self.held.push(input);
         }
         match input {
-            Input::Open { session, token, user, vhost, refusal, mailbox } => {
+            Input::Open { session, token, user, vhost, protocol, refusal, mailbox } => {
                 let result = self.open(session, &user, vhost.as_ref(), refusal, &mailbox.0);
+                if result.is_ok() {
+                    self.dispatcher.set_protocol(session, protocol);
+                }
                 if let (Some(notes), Some(vhost), Ok(_)) = (&mut self.notes, &vhost, &result) {
                     notes.entered(session, vhost);
                 }

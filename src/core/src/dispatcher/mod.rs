@@ -80,8 +80,9 @@ pub use self::advisories::ConsumerStatistics;
 pub use self::clients::ClientStatus;
 pub use self::sessions::Output;
 pub use self::stats::{
-    Backlog, Counters, ExchangeCounters, QueueChanges, QueueCounters, QueueFigures, QueueTotals,
-    TopicCounters, Warning, Watch,
+    Backlog, Counters, ExchangeCounters, Link, LinkCount, Links, Named, ProtocolCounters,
+    QueueChanges, QueueCounters, QueueFigures, QueueTotals, RoutingChanges, Stop, TopicCounters,
+    Warning, Watch,
 };
 pub use self::status::{ConsumerStatus, QueueStatus};
 pub use self::topology::{Definition, DefinitionChange};

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use isthmus_model::{AttachMode, ConsumerId, Credit, QueueDef, QueueId, Sequence, SessionId};
+use isthmus_model::{
+    AttachMode, ConsumerId, Credit, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
+};
 
 use super::Dispatcher;
 use super::clients::ClientStatus;
@@ -115,6 +117,11 @@ impl Dispatcher {
     pub fn figures_of(&self, ids: &[QueueId]) -> Vec<(QueueId, QueueFigures)> {
         let queue = |id: &QueueId| Some((*id, self.queues.get(*id)?.stats()));
         ids.iter().filter_map(queue).collect()
+    }
+
+    /// The options of a queue, as its arguments, attributes and policies set them.
+    pub fn queue_options(&self, id: QueueId) -> Option<&QueueOptions> {
+        self.queues.get(id).map(Queue::options)
     }
 
     /// The next message of a queue, unless it is in a page on disk.

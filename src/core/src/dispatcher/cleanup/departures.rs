@@ -141,6 +141,7 @@ impl Dispatcher {
         }
         self.cleanup.departing.remove(&id);
         let Some(session) = self.sessions.remove(id) else { return };
+        self.stats.traffic.forget_session(session.protocol);
         self.note_departure(id, &session);
 
         match (&session.client, departure.ending) {

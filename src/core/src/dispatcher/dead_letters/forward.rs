@@ -10,6 +10,7 @@ use super::{Cause, DeadLetters};
 use crate::MessageRun;
 use crate::dispatcher::advisories::Fate;
 use crate::dispatcher::routing::{Origin, Targets};
+use crate::dispatcher::stats::Stop;
 use crate::topology::SERVICE_QUEUE_PREFIX;
 
 /// When the next log entry has this many bytes, dead letters that would have to be copied into it
@@ -77,6 +78,9 @@ impl DeadLetters<'_> {
             self.stats.note_messages(self.queues, id, run, Fate::DeadLettered);
         }
         let targets = routed.unwrap_or_default();
+        for target in &targets.queues {
+            self.stats.traffic.count_passed(Stop::Queue(id), *target, 1);
+        }
         let annotations = Arc::new(annotations);
         let is_delayed = self.queues.is_holding_queue(&targets.queues);
         self.router().move_message(id, run, from, targets, &annotations, keeps);

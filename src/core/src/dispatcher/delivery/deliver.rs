@@ -193,8 +193,10 @@ impl Deliverer<'_> {
         if redelivered && consumer.flags_failed_only && run.delivery_count == 0 {
             redelivered = ledger.queue(id).is_some_and(|held| run.first < held.redelivered_below);
         }
-        if redelivered && consumer.mode != AttachMode::Browse {
-            self.stats.counters.redelivered += u64::from(run.len);
+        if consumer.mode != AttachMode::Browse {
+            let len = u64::from(run.len);
+            self.stats.counters.redelivered += if redelivered { len } else { 0 };
+            self.stats.traffic.count_delivered(self.sessions, id, session, len);
         }
         match consumer.mode {
             AttachMode::Consume => {

@@ -13,6 +13,7 @@ use crate::answers::Answer;
 use crate::dedup::{DedupKey, DedupScope};
 use crate::dispatcher::queues::{QueueEffect, delay_lease};
 use crate::dispatcher::routing::{Admission, Checks, Targets, add_placement};
+use crate::dispatcher::stats::Stop;
 use crate::dispatcher::turn::{check_leases, storable};
 use crate::leases::{Lease, LeasedRun};
 use crate::{Fact, Ledger, MessageRun, Placement};
@@ -64,6 +65,9 @@ impl Ingress<'_> {
         let batch = storable(ledger, batch);
         self.stats.counters.published += each.len() as u64;
         self.stats.counters.published_bytes += batch.body_bytes(0, each.len() as u32);
+        let protocol = self.sessions.get(session).map_or(0, |session| session.protocol);
+        self.stats.traffic.protocol(protocol).enqueued += each.len() as u64;
+        self.stats.traffic.count_sent(self.sessions, session, Stop::Queue(id), each.len() as u64);
         let mut draft = Draft::default();
         let mut enqueued = Vec::with_capacity(each.len());
         for (record, options) in each.iter().enumerate() {

@@ -114,6 +114,7 @@ impl Ingress<'_> {
         self.route_batch(Some((ledger, session)), vhost, batch, skipped.as_deref(), &mut routed);
         if let Some(session) = self.sessions.get_mut(session) {
             session.no_local = skipped;
+            self.stats.traffic.protocol(session.protocol).published += batch.records.len() as u64;
         }
         self.apply_routed(ledger, session, mark, batch, routed)
     }
@@ -218,18 +219,7 @@ impl Ingress<'_> {
                 queues.retain(|queue| !skipped.contains(queue));
             }
             let len = route.len;
-            // What is refused for another reason was never in an exchange.
-            if matches!(route.refusal, None | Some(PublishRefusal::Unroutable)) {
-                let exchange = batch.exchange(record);
-                self.stats.count_routed(vhost, exchange, len as u64, queues.len() as u64);
-            }
-            if (route.filtered_out > 0 || !route.marks.is_empty())
-                && route.refusal != Some(PublishRefusal::TooLarge)
-                && let Some((ledger, _)) = sender
-            {
-                let topic = (vhost, batch.routing_key(record));
-                self.stats.count_notifications(ledger, self.queues, topic, &route);
-            }
+            self.count_run(sender, vhost, (batch, record), &route, &queues);
             self.enqueue_routed(&route, batch, first as u32, len as u32, &queues, routed);
             self.routing.return_buffer(queues);
             first += len;
@@ -242,6 +232,34 @@ impl Ingress<'_> {
         routed.exceptions.dedup_by_key(|e| e.record);
         let refused = routed.exceptions.iter().filter(|e| e.refusal != PublishRefusal::Unroutable);
         self.stats.count_discards(DiscardReason::Refused, refused.count() as u64);
+    }
+
+    /// Counts a run that begins with `record` for its exchange, its topic and its links.
+    #[inline]
+    fn count_run(
+        &mut self,
+        sender: Option<(&Ledger, SessionId)>,
+        vhost: &Arc<str>,
+        (batch, record): (&Batch, &Record),
+        route: &Route,
+        queues: &[QueueId],
+    ) {
+        let mut topic = None;
+        if (route.filtered_out > 0 || !route.marks.is_empty())
+            && route.refusal != Some(PublishRefusal::TooLarge)
+            && let Some((ledger, _)) = sender
+        {
+            let name = (vhost, batch.routing_key(record));
+            topic = self.stats.count_notifications(ledger, self.queues, name, route);
+        }
+        // What is refused for another reason was never in an exchange.
+        if matches!(route.refusal, None | Some(PublishRefusal::Unroutable)) {
+            let (exchange, len) = (batch.exchange(record), route.len as u64);
+            let entrance = self.stats.count_routed(vhost, exchange, len, queues.len() as u64);
+            let entrance = topic.filter(|_| exchange == "amq.topic").or(entrance);
+            let sender = sender.map(|(_, session)| (&*self.sessions, session));
+            self.stats.traffic.count_routed(sender, entrance, queues, len);
+        }
     }
 
     /// Enqueues `len` records from `record` on in the queues that they were routed to.

@@ -404,6 +404,7 @@ impl LeaseManager<'_> {
         for Found { run, redelivered } in found {
             let (first, len) = (run.first, u64::from(run.len));
             self.stats.counters.fetched += len;
+            self.stats.traffic.count_delivered(self.sessions, id, to.session, len);
             self.stats.counters.redelivered += if redelivered { len } else { 0 };
             let mut epoch = epoch;
             if let Some(queue) = self.queues.get_mut(id) {

@@ -13,7 +13,7 @@ mod unread;
 
 use std::sync::Arc;
 
-use isthmus_model::{CommandError, Delivery, Event, IdMap, SessionId, Time};
+use isthmus_model::{CommandError, Delivery, Event, IdMap, IdSet, SessionId, Time};
 
 use self::send_targets::SendTargets;
 use self::suspended::Suspended;
@@ -32,6 +32,8 @@ pub(crate) struct Sessions {
     table: IdMap<SessionId, Box<Session>>,
     outputs: Vec<(SessionId, Output)>,
     send_targets: IdMap<SessionId, SendTargets>,
+    /// Those whose virtual host was deleted. They may not use a new one of the same name.
+    without_vhost: IdSet<SessionId>,
     pub(crate) suspended: Suspended,
 }
 
@@ -62,6 +64,7 @@ impl Sessions {
     /// Takes out a session that is cleaned up.
     pub(crate) fn remove(&mut self, id: SessionId) -> Option<Box<Session>> {
         self.send_targets.remove(&id);
+        self.without_vhost.remove(&id);
         self.table.remove(&id)
     }
 
@@ -111,8 +114,8 @@ impl Sessions {
         let session = Session {
             vhost: Arc::clone(vhost),
             user: Arc::clone(user),
+            protocol: 0,
             client: None,
-            has_lost_vhost: false,
             consumers: FewMap::default(),
             windows: FewMap::default(),
             unread: Unread::default(),
@@ -134,7 +137,7 @@ impl Sessions {
     pub(crate) fn vhost_of(&self, id: SessionId) -> Result<Arc<str>, CommandError> {
         match self.table.get(&id) {
             None => Err(CommandError::Invalid("the session is over".into())),
-            Some(session) if session.has_lost_vhost => {
+            Some(session) if self.without_vhost.contains(&id) => {
                 Err(CommandError::NotFound(format!("vhost '{}' is deleted", session.vhost)))
             }
             Some(session) => Ok(Arc::clone(&session.vhost)),
@@ -143,7 +146,10 @@ impl Sessions {
 
     /// The sessions of a virtual host, oldest first.
     pub(crate) fn in_vhost(&self, vhost: &str) -> Vec<SessionId> {
-        let of_vhost = self.table.iter().filter(|(_, s)| &*s.vhost == vhost && !s.has_lost_vhost);
+        let of_vhost = self
+            .table
+            .iter()
+            .filter(|(id, s)| &*s.vhost == vhost && !self.without_vhost.contains(*id));
         let mut ids: Vec<SessionId> = of_vhost.map(|(id, _)| *id).collect();
         ids.sort_unstable();
         ids
@@ -154,7 +160,7 @@ impl Sessions {
         let users = self.in_vhost(vhost);
         for user in &users {
             if let Some(session) = self.table.get_mut(user) {
-                session.has_lost_vhost = true;
+                self.without_vhost.insert(*user);
                 session.client = None;
             }
         }

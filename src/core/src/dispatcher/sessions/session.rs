@@ -21,10 +21,10 @@ type Queues = BTreeSet<QueueId>;
 pub(crate) struct Session {
     pub(crate) vhost: Arc<str>,
     pub(crate) user: Arc<str>,
+    /// Its protocol, as an index into [`crate::Dispatcher::protocol_counters`].
+    pub(crate) protocol: u8,
     /// The lasting session that it has open.
     pub(crate) client: Option<OpenClient>,
-    /// Whether its virtual host was deleted. It may not use a new one of the same name.
-    pub(super) has_lost_vhost: bool,
     /// Keys in the table of consumers.
     pub(crate) consumers: FewMap<ConsumerId, usize>,
     pub(crate) windows: FewMap<WindowId, CreditWindow>,

@@ -6,17 +6,19 @@
 mod backlog;
 mod discards;
 mod exchanges;
+mod named;
 mod notices;
 mod queues;
 mod topics;
+mod traffic;
 
 use std::sync::Arc;
 
 use isthmus_model::{DiscardReason, Discards, QueueId};
 
-use self::exchanges::ExchangeStats;
+use self::named::NamedTable;
 use self::queues::Totals;
-use self::topics::TopicStats;
+use self::traffic::Traffic;
 use super::advisories::{Advisories, Fate};
 use super::queues::{Queue, Queues};
 use crate::MessageRun;
@@ -24,18 +26,21 @@ use crate::MessageRun;
 pub use self::backlog::Backlog;
 pub(crate) use self::backlog::is_polling;
 pub use self::exchanges::ExchangeCounters;
+pub use self::named::Named;
 pub use self::queues::{QueueChanges, QueueCounters, QueueFigures, Watch};
 pub(crate) use self::queues::{QueueStats, count_delivery};
 pub use self::topics::TopicCounters;
+pub use self::traffic::{Link, LinkCount, Links, ProtocolCounters, RoutingChanges, Stop};
 
 /// See the module's documentation.
 #[derive(Default)]
 pub(crate) struct Stats {
     pub(crate) counters: Counters,
     pub(crate) advisories: Advisories,
+    pub(crate) traffic: Traffic,
     totals: Totals,
-    exchanges: ExchangeStats,
-    topics: TopicStats,
+    exchanges: NamedTable<ExchangeCounters>,
+    topics: NamedTable<TopicCounters>,
     warnings: Vec<Warning>,
     /// See [`crate::Dispatcher::take_redefined_queues`].
     redefined: Vec<(Arc<str>, Arc<str>)>,
@@ -74,7 +79,7 @@ impl Stats {
 
     pub(crate) fn forget_vhost(&mut self, vhost: &str) {
         self.exchanges.forget_vhost(vhost);
-        self.topics.remove(vhost);
+        self.topics.forget_vhost(vhost);
     }
 
     /// See [`crate::Dispatcher::take_warnings`].
@@ -138,6 +143,8 @@ pub struct Counters {
     pub redelivered: u64,
     /// Messages accepted.
     pub acknowledged: u64,
+    /// Notifications of SNS topics that went straight into subscribed queues.
+    pub notified: u64,
     /// Duplicates that were not routed, or not enqueued.
     pub deduplicated: u64,
     /// Messages that expired.

@@ -1,11 +1,10 @@
 //! Counters of SNS topics that only routing knows. The bindings of subscriptions are the marked ones.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use isthmus_model::{SettingKey, SettingKind};
 
-use super::Stats;
+use super::{Stats, Stop};
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::Queues;
@@ -21,53 +20,43 @@ pub struct TopicCounters {
     pub filtered_out: u64,
 }
 
-/// By virtual host and topic.
-pub(super) type TopicStats = HashMap<Arc<str>, HashMap<Arc<str>, TopicCounters>>;
-
 impl Stats {
     /// Counts a run of messages with the routing key `topic` that has met marked bindings.
+    /// Returns the topic, if there is one of that name.
     pub(crate) fn count_notifications(
         &mut self,
         ledger: &Ledger,
         queues: &Queues,
         (vhost, topic): (&Arc<str>, &str),
         route: &Route,
-    ) {
+    ) -> Option<Stop> {
         let marked = route.marks.marked_queues().filter_map(|id| queues.get(id));
         // A copy in an outbox is not delivered yet.
         let direct =
             marked.filter(|queue| !queue.def.name.starts_with(SERVICE_QUEUE_PREFIX)).count();
         let len = route.len as u64;
         let (delivered, filtered_out) = (len * direct as u64, len * u64::from(route.filtered_out));
-        if delivered + filtered_out == 0 {
-            return;
-        }
-        if let Some(counters) = self.topics.get_mut(vhost).and_then(|topics| topics.get_mut(topic))
-        {
-            counters.delivered += delivered;
-            counters.filtered_out += filtered_out;
-            return;
+        if filtered_out == 0 && route.marks.marked_queues().next().is_none() {
+            return None;
         }
         // With CC or forwarding, the routing key can be anything, and must not grow the table.
-        if ledger.settings().get(&SettingKey::of_vhost(SettingKind::Topic, vhost, topic)).is_some()
-        {
-            let topics = self.topics.entry(Arc::clone(vhost)).or_default();
-            topics.insert(topic.into(), TopicCounters { delivered, filtered_out });
-        }
+        let key = || SettingKey::of_vhost(SettingKind::Topic, vhost, topic);
+        let topic = self.topics.change(vhost, topic, || ledger.settings().get(&key()).is_some())?;
+        topic.counters.delivered += delivered;
+        topic.counters.filtered_out += filtered_out;
+        self.counters.notified += delivered;
+        Some(Stop::Topic(topic.id))
     }
 
     /// A topic is deleted.
     pub(crate) fn forget_topic(&mut self, topic: &SettingKey) {
-        if let Some(topics) = self.topics.get_mut(&topic.vhost) {
-            topics.remove(&topic.name);
-        }
+        self.topics.forget(&topic.vhost, &topic.name);
     }
 }
 
 impl Dispatcher {
     /// The counters of an SNS topic.
     pub fn topic_counters(&self, topic: &SettingKey) -> TopicCounters {
-        let topics = self.stats.topics.get(&topic.vhost);
-        topics.and_then(|topics| topics.get(&topic.name)).copied().unwrap_or_default()
+        self.stats.topics.get(&topic.vhost, &topic.name)
     }
 }
