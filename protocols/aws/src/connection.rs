@@ -1,12 +1,14 @@
 //! A client's connection: who signs its requests, and his way to the broker.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use isthmus_broker::{Client, Closing, Peer, Refusal, RefusalKind, User};
+use isthmus_contract::Description;
 use isthmus_front::origin::{self, is_loopback_host};
 use isthmus_iam::Role;
+use isthmus_model::{Table, Value};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -26,6 +28,9 @@ const CLIENTS_MAX: usize = 4;
 
 /// Bytes of a host that are logged: names have no more.
 const HOST_BYTES_MAX: usize = 260;
+
+/// Characters of a `User-Agent` header that are kept.
+const USER_AGENT_CHARS_MAX: usize = 300;
 
 /// How often it is asked whether a user may still come from where he is. The last use of his key is
 /// noted then, too.
@@ -88,13 +93,50 @@ pub(crate) struct Connection {
     pub(crate) closing: Closing,
     pub(crate) access_changes: tokio::sync::Mutex<AccessChanges>,
     peer: Peer,
+    /// The `User-Agent` of its first request.
+    user_agent: OnceLock<String>,
     known: Mutex<Known>,
 }
 
 impl Connection {
     pub(crate) fn new(shared: Arc<Shared>, peer: Peer, closing: Closing) -> Connection {
         let access_changes = AccessChanges::new(&shared).into();
-        Connection { shared, closing, access_changes, peer, known: Mutex::default() }
+        Connection {
+            shared,
+            closing,
+            access_changes,
+            peer,
+            user_agent: OnceLock::new(),
+            known: Mutex::default(),
+        }
+    }
+
+    /// Notes which SDK the client is.
+    pub(crate) fn identify(&self, head: &Head<'_>) {
+        self.user_agent.get_or_init(|| {
+            let agent = head.headers.text("user-agent").unwrap_or_default();
+            agent.chars().take(USER_AGENT_CHARS_MAX).collect()
+        });
+    }
+
+    /// What operators see of the client: its SDK, such as `Boto3/1.35.0`.
+    fn description(&self) -> Description {
+        let Some(agent) = self.user_agent.get().filter(|agent| !agent.is_empty()) else {
+            return Description::default();
+        };
+        Description {
+            client_name: agent.split(' ').next().map(str::to_owned),
+            client_properties: Table(vec![("user_agent".into(), Value::String(agent.clone()))]),
+            ..Description::default()
+        }
+    }
+
+    /// Counts the bytes of a request and its response. Few connections use several virtual hosts;
+    /// theirs count in the one that they entered last.
+    pub(crate) fn count_bytes(&self, (received, sent): (u64, u64)) {
+        if let Some((_, client)) = self.known.lock().clients.last() {
+            client.count_bytes(received, sent);
+        }
     }
 
     /// Whether it is encrypted.
@@ -307,6 +349,7 @@ impl Connection {
         }
         let (user, peer) = (Arc::clone(&caller.user), caller.peer.clone());
         let client = self.shared.broker.connect(user, vhost, peer, PROTOCOL).await?;
+        client.describe(self.description());
         let mut known = self.known.lock();
         let oldest = (known.clients.len() >= CLIENTS_MAX).then(|| known.clients.remove(0));
         known.clients.push((Arc::clone(vhost), client.clone()));

@@ -49,6 +49,7 @@ async fn serve_requests(connection: &Connection, wire: &mut Wire) -> io::Result<
             }
         };
         let head = request.head();
+        connection.identify(&head);
         let response = handler::handle(connection, &head, wire).await;
         let (must_close, mut response) = (response.must_close, EncodedResponse::new(response));
         is_known = is_known || connection.has_caller();
@@ -64,6 +65,7 @@ async fn serve_requests(connection: &Connection, wire: &mut Wire) -> io::Result<
             response.omit_body();
         }
         wire.respond(response).await?;
+        connection.count_bytes(wire.take_byte_counts());
         if !is_kept {
             break;
         }

@@ -21,4 +21,6 @@ mod session;
 pub use convert::MqttEncoding;
 pub use fault::{Fault, Problem, TooLong};
 pub use reason::ReasonCode;
-pub use session::{MqttSession, OwnConfig, SessionConfig};
+pub use session::{
+    MqttSession, OwnConfig, SessionConfig, own_queues, shared_queue, stored_subscription,
+};

@@ -18,8 +18,8 @@ mod pace;
 mod process;
 
 pub use api::{
-    Api, ApiError, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, OtherNodes, SnsList, TopicMetrics,
-    Topics,
+    Api, ApiError, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, MqttMapping, OtherNodes, SnsList,
+    TopicMetrics, Topics,
 };
 pub use axum::Router;
 pub use health::{Role, Status};

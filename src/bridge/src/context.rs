@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use isthmus_broker::{Client, Entering, Environment, Limits, Peer, Unrestricted, User, decide};
-use isthmus_model::{Action, CommandError, Resource};
+use isthmus_contract::Description;
+use isthmus_model::{Action, CommandError, Resource, Table, Value};
 use isthmus_outbound::aws::{self, CredentialSource};
 use isthmus_outbound::{Connector, Tls};
 use rand::seq::SliceRandom;
@@ -134,7 +135,17 @@ impl Context {
     /// Opens a session at this broker.
     pub(crate) async fn client(&self, place: &Place) -> Result<Client, CommandError> {
         let peer = Peer::plain(([127, 0, 0, 1], 0).into());
-        self.shared.broker.connect(self.user(place)?, &place.vhost, peer, "bridge").await
+        let user = self.user(place)?;
+        let client = self.shared.broker.connect(user, &place.vhost, peer, "bridge").await?;
+        let properties = [("bridge", &self.name), ("bridge_vhost", &self.vhost)];
+        let properties =
+            properties.map(|(key, text)| (key.into(), Value::String(text.to_string())));
+        client.describe(Description {
+            client_name: Some(self.name.to_string()),
+            client_properties: Table(properties.into()),
+            ..Description::default()
+        });
+        Ok(client)
     }
 
     /// Connects to one of `uris` after the other, in random order, until `log_in` succeeds.

@@ -58,12 +58,26 @@ pub(super) struct Wire {
     expects_continue: bool,
     /// One for all waits: moving a timer to a later time costs less than making one.
     timer: Pin<Box<Sleep>>,
+    /// Bytes received and sent since they were last taken.
+    byte_counts: (u64, u64),
 }
 
 impl Wire {
     pub(super) fn new(stream: Stream) -> Wire {
         let (input, timer) = (BytesMut::new(), Box::pin(sleep(HEAD_TIMEOUT)));
-        Wire { stream, input, body: Some(Body::Ended), expects_continue: false, timer }
+        Wire {
+            stream,
+            input,
+            body: Some(Body::Ended),
+            expects_continue: false,
+            timer,
+            byte_counts: (0, 0),
+        }
+    }
+
+    /// The bytes received and sent since the last call.
+    pub(super) fn take_byte_counts(&mut self) -> (u64, u64) {
+        std::mem::take(&mut self.byte_counts)
     }
 
     /// Reads the head of the next request. A client that `is_known` may be idle before it.
@@ -159,6 +173,7 @@ impl Wire {
     }
 
     async fn write(&mut self, head: &[u8], body: &[u8]) -> io::Result<()> {
+        self.byte_counts.1 += (head.len() + body.len()) as u64;
         let mut rest = head.chain(body);
         while rest.has_remaining() {
             let slices = [IoSlice::new(rest.first_ref()), IoSlice::new(rest.last_ref())];
@@ -189,6 +204,7 @@ impl Wire {
         if buffer.filled().is_empty() {
             return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
         }
+        self.byte_counts.0 += buffer.filled().len() as u64;
         self.input.extend_from_slice(buffer.filled());
         Poll::Ready(Ok(()))
     }

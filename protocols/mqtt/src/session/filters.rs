@@ -113,6 +113,11 @@ impl Filters {
         self.asked_bytes as usize
     }
 
+    /// The filters that the client has, in order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Options)> {
+        self.all.from("").filter_map(|(filter, entry)| Some((filter, entry.asked?)))
+    }
+
     /// What `filter` is wanted with.
     pub(super) fn asked(&self, filter: &str) -> Option<Options> {
         self.all.get(filter).and_then(|entry| entry.asked)

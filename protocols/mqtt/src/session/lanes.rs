@@ -72,6 +72,11 @@ impl Lane {
         }
     }
 
+    /// The name of this lane's queue for a client.
+    pub(super) fn queue(self, client: &str) -> Arc<str> {
+        format!("{PREFIX}{client}{}", self.suffix()).into()
+    }
+
     /// The longest name of a queue is that of AMQP 0-9-1, 255 bytes; what is left of them for the
     /// client's identifier.
     pub(super) const CLIENT_ID_BYTES_MAX: usize = 255 - PREFIX.len() - "qos1.nolocal".len();
@@ -79,7 +84,7 @@ impl Lane {
 
 impl MqttSession {
     pub(super) fn lane_queue(&self, lane: Lane) -> Arc<str> {
-        format!("{PREFIX}{}{}", self.client.id, lane.suffix()).into()
+        lane.queue(&self.client.id)
     }
 
     /// The queue of `lane`, as it is declared.

@@ -12,6 +12,7 @@
 //! | [`neighbours`], [`encode_once`] | deliveries that are written together |
 //! | [`withhold`] | deliveries that the user may not read |
 //! | [`gather`] | commands that take effect as a whole, and their answers |
+//! | [`describe`] | what operators are shown |
 //! | [`aliases`] | topic aliases |
 //! | [`compact_queue`] | a queue that takes little memory while it is empty |
 //!
@@ -26,6 +27,7 @@ mod client_id;
 mod compact_queue;
 mod config;
 mod connect;
+mod describe;
 mod encode_once;
 mod filters;
 mod gather;
@@ -49,7 +51,7 @@ use isthmus_contract::{
     Command, Description, Event, Input, LoginTarget, Outbox, PublishGate, Session, TokenCounter,
     TopicSubscriber, is_congested,
 };
-use isthmus_model::{SessionId, Table, Time, Value};
+use isthmus_model::{SessionId, Time};
 
 use crate::codec::{Kind, Packet, Sender, Version, frame};
 use crate::fault::{Fault, Problem};
@@ -58,6 +60,7 @@ use aliases::AssignedAliases;
 use claims::Claims;
 pub use config::{OwnConfig, SessionConfig};
 use connect::{Client, Peer, Phase};
+pub use describe::{own_queues, shared_queue, stored_subscription};
 use gather::{Gathered, Pendings};
 use incoming::Incoming;
 use login::ImplicitLogin;
@@ -326,14 +329,7 @@ impl Session for MqttSession {
     }
 
     fn describe(&self) -> Description {
-        let id = self.client.id.to_string();
-        Description {
-            client_properties: Table(vec![("client_id".to_owned(), Value::String(id.clone()))]),
-            client_name: Some(id),
-            // The client is gone after one and a half times its Keep Alive (section 3.1.2.10).
-            heartbeat_s: (self.peer.idle.timeout().as_secs() * 2 / 3) as u32,
-            ..Description::default()
-        }
+        self.description()
     }
 
     fn protocol(&self) -> &'static str {

@@ -73,6 +73,12 @@ impl Shared {
         self.0.as_ref().map_or(0, |groups| groups.bytes)
     }
 
+    /// Their filters, with the share names, in order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Options)> {
+        let all = self.0.iter().flat_map(|groups| &groups.by_filter);
+        all.map(|(filter, membership)| (&**filter, membership.options))
+    }
+
     pub(super) fn get(&self, filter: &str) -> Option<&Membership> {
         self.0.as_ref()?.by_filter.get(filter)
     }
@@ -124,7 +130,7 @@ impl Shared {
 }
 
 /// The queue of a group.
-fn queue_of(filter: &Filter<'_>) -> Arc<str> {
+pub(super) fn queue_of(filter: &Filter<'_>) -> Arc<str> {
     format!("mqtt-shared-{}/{}", filter.group.unwrap_or_default(), filter.filter).into()
 }
 

@@ -21,8 +21,8 @@ mod unsubscribe;
 use std::collections::VecDeque;
 
 use isthmus_contract::{
-    Command as Ask, CommandError, Event, Input, Outbox, PublishGate, Reply, Session, TokenCounter,
-    is_congested,
+    Command as Ask, CommandError, Description, Event, Input, Outbox, PublishGate, Reply, Session,
+    TokenCounter, is_congested,
 };
 use isthmus_model::{PublishException, PublishRefusal, Time, Token};
 
@@ -413,6 +413,11 @@ impl Session for StompSession {
 
     fn greeting_bytes_max(&self) -> usize {
         self.config.limits.head_bytes_max
+    }
+
+    fn describe(&self) -> Description {
+        let client_name = Some(self.peer.client_id.clone()).filter(|id| !id.is_empty());
+        Description { client_name, ..Description::default() }
     }
 
     fn protocol(&self) -> &'static str {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Path};
 use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine;
@@ -165,6 +165,17 @@ impl Caller {
         }
         Err(CommandError::Refused(format!("User not authorised to access virtual host {vhost}"))
             .into())
+    }
+
+    /// The virtual host that a path names, or else all that the user may see.
+    pub(super) async fn vhosts(
+        &self,
+        api: &Api,
+        named: Option<Path<String>>,
+    ) -> Result<Vec<Arc<str>>, ApiError> {
+        let Some(Path(vhost)) = named else { return super::vhosts::seen_by(self, api).await };
+        self.must_see(api, &vhost).await?;
+        Ok(vec![vhost.into()])
     }
 
     /// Refuses if `vhost` does not exist or the user may not change its policies and parameters:

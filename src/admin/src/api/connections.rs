@@ -1,4 +1,4 @@
-//! Connections, and their channels.
+//! Connections.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use isthmus_broker::{Broker, ConnectionStatus};
-use isthmus_contract::ChannelDescription;
 use isthmus_model::{SessionId, json as convert};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
@@ -20,7 +20,7 @@ use super::pages::{Completed, Key, Part, Row, write_json};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, stats};
 pub(super) use crate::mirror::connection_name as name;
-use crate::mirror::{Counted, Member};
+use crate::mirror::{Counted, Member, is_internal};
 use crate::pace;
 
 /// The fields of a connection, beside those that its session tells ([`Completed::FIELDS`]).
@@ -48,8 +48,8 @@ const OWN_FIELDS: [&str; 20] = [
 ];
 
 /// Those that a [`Member`] has.
-const LASTING_FIELDS: [&str; 6] =
-    ["name", "user", "vhost", "protocol", "peer_host", "connected_at"];
+const ROSTER_FIELDS: [&str; 7] =
+    ["name", "client", "user", "vhost", "protocol", "peer_host", "connected_at"];
 
 /// What the rows of one list share.
 struct Shared {
@@ -67,10 +67,19 @@ impl Shared {
 #[derive(Clone)]
 struct Listed {
     connection: ConnectionStatus,
+    /// [`Member::application`], for filtering rows that are not completed.
+    application: Option<Box<str>>,
     shared: Arc<Shared>,
 }
 
 impl Listed {
+    /// The client ID or connection name, or else the connection's own name.
+    fn client(&self) -> Cow<'_, str> {
+        let described = self.connection.description.as_ref().and_then(|d| d.client_name.as_deref());
+        let given = described.or(self.application.as_deref()).filter(|name| !name.is_empty());
+        given.map_or_else(|| self.name(), Cow::Borrowed)
+    }
+
     /// The server's end: the listener of its protocol.
     fn server(&self) -> Option<SocketAddr> {
         let ConnectionStatus { protocol, peer, .. } = &self.connection;
@@ -87,18 +96,20 @@ impl Listed {
     fn field(&self, field: &str) -> Option<Value> {
         let connection = &self.connection;
         let (tls, said) = (connection.peer.tls.as_deref(), connection.description.as_deref());
+        let address = remote_address(connection);
         Some(match field {
             "name" => name(connection).into(),
+            "client" => self.client().into(),
             "node" => self.shared.node.as_str().into(),
-            "type" => "network".into(),
+            "type" => if address.is_some() { "network" } else { "direct" }.into(),
             // Empty while the client logs in: RabbitMQ's clients expect a text.
             "user" => connection.user.as_deref().unwrap_or_default().into(),
             "vhost" => connection.vhost.as_deref().unwrap_or_default().into(),
             "protocol" => connection.protocol.into(),
-            "peer_host" => connection.peer.address.ip().to_string().into(),
-            "peer_port" => connection.peer.address.port().into(),
-            "host" => self.server()?.ip().to_string().into(),
-            "port" => self.server()?.port().into(),
+            "peer_host" => address.map(|address| address.ip().to_string()).into(),
+            "peer_port" => address.map(|address| address.port()).into(),
+            "host" => address.and(self.server())?.ip().to_string().into(),
+            "port" => address.and(self.server())?.port().into(),
             "connected_at" => since_ms(connection.since).into(),
             "recv_oct" => connection.received_bytes.into(),
             "send_oct" => connection.sent_bytes.into(),
@@ -125,8 +136,13 @@ impl Listed {
     }
 }
 
+/// The client's address; `None` for a bridge, which runs within the broker.
+pub(super) fn remote_address(connection: &ConnectionStatus) -> Option<SocketAddr> {
+    Some(connection.peer.address).filter(|address| !is_internal(*address))
+}
+
 /// When it was opened, in milliseconds since 1970.
-fn since_ms(since: SystemTime) -> u64 {
+pub(super) fn since_ms(since: SystemTime) -> u64 {
     let since = since.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
@@ -141,9 +157,14 @@ impl Row for &Member {
         Cow::Borrowed(&self.name)
     }
 
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        filter(&self.name) || filter(self.client()) || self.user.as_deref().is_some_and(&filter)
+    }
+
     fn key(&self, field: &str) -> Option<Key<'_>> {
         Some(match field {
             "name" => text(Some(&self.name)),
+            "client" => text(Some(self.client())),
             "user" => text(self.user.as_deref()),
             "vhost" => text(self.vhost.as_deref()),
             "protocol" => text(Some(self.protocol)),
@@ -163,9 +184,15 @@ impl Row for Listed {
         Cow::Owned(name(&self.connection))
     }
 
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        let user = self.connection.user.as_deref();
+        filter(&self.name()) || filter(&self.client()) || user.is_some_and(&filter)
+    }
+
     fn key(&self, field: &str) -> Option<Key<'_>> {
         Some(match field {
             "name" => Key::Text(self.name()),
+            "client" => Key::Text(self.client()),
             "user" => text(self.connection.user.as_deref()),
             "vhost" => text(self.connection.vhost.as_deref()),
             "protocol" => text(Some(self.connection.protocol)),
@@ -208,6 +235,7 @@ impl Row for Listed {
 
 impl Completed for Listed {
     const FIELDS: &'static [&'static str] = &[
+        "client",
         "client_properties",
         "channels",
         "timeout",
@@ -288,35 +316,64 @@ enum Of {
 }
 
 impl Of {
-    fn has(&self, vhost: Option<&str>, user: Option<&str>) -> bool {
+    fn has(&self, member: &Member) -> bool {
         match self {
             Of::All => true,
-            Of::Vhost(name) => vhost == Some(name),
-            Of::User(name) => user == Some(name),
+            Of::Vhost(name) => member.vhost.as_deref() == Some(name),
+            Of::User(name) => member.user.as_deref() == Some(name),
         }
     }
 }
 
+/// The filters of a list of connections.
+#[derive(Deserialize)]
+pub(super) struct Filters {
+    /// [`Part`] applies it. It also matches client IDs, which must be known by then.
+    #[serde(default)]
+    name: String,
+    /// The start of a protocol's name; see [`speaks`].
+    #[serde(default)]
+    protocol: String,
+}
+
+/// Whether `protocol` starts with `wanted`, ignoring case and punctuation: `mqtt`, `amqp091`.
+pub(super) fn speaks(protocol: &str, wanted: &str) -> bool {
+    fn letters(text: &str) -> impl Iterator<Item = char> {
+        text.chars().filter(|c| c.is_alphanumeric()).map(|c| c.to_ascii_lowercase())
+    }
+    let mut protocol = letters(protocol);
+    letters(wanted).all(|letter| protocol.next() == Some(letter))
+}
+
 /// The requested part of some visible connections.
-async fn listed(api: &Arc<Api>, caller: Caller, part: Part, of: Of) -> Result<Response, ApiError> {
+async fn listed(
+    api: &Arc<Api>,
+    caller: Caller,
+    part: Part,
+    of: Of,
+    filters: Filters,
+) -> Result<Response, ApiError> {
     let (shared, broker) = (Shared::new(api), api.broker()?.clone());
-    let row = move |connection| Listed { connection, shared: Arc::clone(&shared) };
-    let is_lasting = |field| LASTING_FIELDS.contains(&field);
-    if !part.sorted_by().into_iter().chain(part.filtered_by()).all(is_lasting) {
-        let api_there = Arc::clone(api);
-        let rows = apart(move || {
-            let all = pace::each(visible(&api_there, &caller)?);
-            let wanted = all.filter(|one| of.has(one.vhost.as_deref(), one.user.as_deref()));
-            Ok::<_, ApiError>(wanted.map(row).collect())
+    let row = move |member: &Member| {
+        let (connection, application) = (broker.connection(member.id)?, member.application.clone());
+        Some(Listed { connection, application, shared: Arc::clone(&shared) })
+    };
+    let with_applications = !filters.name.is_empty() || part.looks_at(&["client"]);
+    let is_wanted =
+        move |member: &&Member| of.has(member) && speaks(member.protocol, &filters.protocol);
+    let is_in_roster = |field| ROSTER_FIELDS.contains(&field);
+    if !part.sorted_by().into_iter().chain(part.filtered_by()).all(is_in_roster) {
+        let rows = with_roster(api, caller, with_applications, move |members| {
+            pace::each(members).filter(is_wanted).filter_map(row).collect::<Vec<_>>()
         });
-        return part.of_completed(api, rows.await??).await;
+        return part.of_completed(api, rows.await?).await;
     }
     // Only the connections that are shown are read.
-    let chosen = with_roster(api, caller, false, move |mut members| {
-        members.retain(|member| of.has(member.vhost.as_deref(), member.user.as_deref()));
+    let chosen = with_roster(api, caller, with_applications, move |mut members| {
+        members.retain(is_wanted);
         let chosen = part.choose(&members)?;
-        let open = pace::each(&chosen.places).filter_map(|at| broker.connection(members[*at].id));
-        let rows: Vec<Listed> = open.map(row).collect();
+        let rows: Vec<Listed> =
+            pace::each(&chosen.places).filter_map(|at| row(members[*at])).collect();
         let are_complete = rows.iter().all(Listed::is_complete);
         Ok::<_, ApiError>((part, chosen, rows, are_complete))
     });
@@ -327,32 +384,35 @@ async fn listed(api: &Arc<Api>, caller: Caller, part: Part, of: Of) -> Result<Re
 pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
+    Query(filters): Query<Filters>,
     part: Part,
 ) -> Result<Response, ApiError> {
-    listed(&api, caller, part, Of::All).await
+    listed(&api, caller, part, Of::All, filters).await
 }
 
 pub(super) async fn list_of_vhost(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
+    Query(filters): Query<Filters>,
     part: Part,
 ) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    listed(&api, caller, part, Of::Vhost(vhost)).await
+    listed(&api, caller, part, Of::Vhost(vhost), filters).await
 }
 
 pub(super) async fn list_of_user(
     State(api): ApiState,
     caller: Caller,
     Path(user): Path<String>,
+    Query(filters): Query<Filters>,
     part: Part,
 ) -> Result<Response, ApiError> {
-    listed(&api, caller, part, Of::User(user)).await
+    listed(&api, caller, part, Of::User(user), filters).await
 }
 
 /// The connection of this name, if `caller` may see it.
-fn find(api: &Api, caller: &Caller, wanted: &str) -> Result<ConnectionStatus, ApiError> {
+pub(super) fn find(api: &Api, caller: &Caller, wanted: &str) -> Result<ConnectionStatus, ApiError> {
     // Earlier releases separated the id with `#`.
     let wanted = wanted.replace('#', "-");
     let id = wanted.rsplit_once('-').and_then(|(_, id)| id.parse().ok()).map(SessionId);
@@ -367,7 +427,7 @@ pub(super) async fn get(
     Path(wanted): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     let connection = find(&api, &caller, &wanted)?;
-    let mut rows = [Listed { connection, shared: Shared::new(&api) }];
+    let mut rows = [Listed { connection, application: None, shared: Shared::new(&api) }];
     Listed::complete(&api, &mut rows).await?;
     Ok(Json(rows[0].show()))
 }
@@ -411,90 +471,12 @@ pub(super) fn close_all_of(broker: &Broker, user: &str) {
     }
 }
 
-/// A channel, as RabbitMQ shows it.
-fn show_channel(node: &str, connection: &ConnectionStatus, channel: &ChannelDescription) -> Value {
-    json!({
-        "name": channel_name(connection, channel.number),
-        "number": channel.number,
-        "node": node,
-        "vhost": connection.vhost.as_deref(),
-        "user": connection.user.as_deref(),
-        "state": "running",
-        "connection_details": details(connection),
-        "consumer_count": channel.consumers.len(),
-        "confirm": channel.confirms,
-        "transactional": channel.transacts,
-        "prefetch_count": channel.prefetch,
-        "global_prefetch_count": channel.shared_prefetch,
-        "messages_unacknowledged": channel.unacked,
-        "messages_unconfirmed": channel.unconfirmed,
-    })
-}
-
-pub(super) fn channel_name(connection: &ConnectionStatus, number: u16) -> String {
-    format!("{} ({number})", name(connection))
-}
-
 /// A connection as other objects refer to it.
 pub(super) fn details(connection: &ConnectionStatus) -> Value {
+    let address = remote_address(connection);
     json!({
         "name": name(connection),
-        "peer_host": connection.peer.address.ip().to_string(),
-        "peer_port": connection.peer.address.port(),
+        "peer_host": address.map(|address| address.ip().to_string()),
+        "peer_port": address.map(|address| address.port()),
     })
-}
-
-/// The channels of some connections.
-async fn channels_of(api: &Api, connections: &[ConnectionStatus]) -> Result<Vec<Value>, ApiError> {
-    let ids: Vec<SessionId> = connections.iter().map(|connection| connection.id).collect();
-    let described = api.broker()?.describe(&ids).await;
-    let mut described = described.iter().peekable();
-    let node = api.node_name();
-    let mut channels = Vec::new();
-    for connection in connections {
-        if let Some((_, description)) = described.next_if(|(id, _)| *id == connection.id) {
-            let of_it = description.channels.iter();
-            channels.extend(of_it.map(|channel| show_channel(&node, connection, channel)));
-        }
-    }
-    Ok(channels)
-}
-
-pub(super) async fn list_channels(
-    State(api): ApiState,
-    caller: Caller,
-    part: Part,
-) -> Result<Response, ApiError> {
-    part.of(&channels_of(&api, &visible(&api, &caller)?).await?)
-}
-
-pub(super) async fn list_channels_of_vhost(
-    State(api): ApiState,
-    caller: Caller,
-    Path(vhost): Path<String>,
-    part: Part,
-) -> Result<Response, ApiError> {
-    caller.must_see(&api, &vhost).await?;
-    let mut connections = visible(&api, &caller)?;
-    connections.retain(|connection| connection.vhost.as_deref() == Some(&*vhost));
-    part.of(&channels_of(&api, &connections).await?)
-}
-
-pub(super) async fn list_channels_of_connection(
-    State(api): ApiState,
-    caller: Caller,
-    Path(wanted): Path<String>,
-    part: Part,
-) -> Result<Response, ApiError> {
-    part.of(&channels_of(&api, &[find(&api, &caller, &wanted)?]).await?)
-}
-
-pub(super) async fn get_channel(
-    State(api): ApiState,
-    caller: Caller,
-    Path(wanted): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    let connection = wanted.rsplit_once(" (").ok_or(ApiError::NotFound)?.0;
-    let channels = channels_of(&api, &[find(&api, &caller, connection)?]).await?;
-    channels.into_iter().find(|c| c["name"] == *wanted).map(Json).ok_or(ApiError::NotFound)
 }

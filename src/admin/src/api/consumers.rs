@@ -4,18 +4,21 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::response::Response;
-use isthmus_broker::{ConnectionStatus, ConsumerStatus};
+use isthmus_broker::{ConnectionStatus, ConsumerStatus, Leader, Topology};
 use isthmus_contract::{AttachMode, Description};
-use isthmus_model::{ConsumerId, SessionId};
+use isthmus_model::{ConsumerId, Destination, JMS_SUBSCRIPTION_PREFIX, SessionId, binding};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::caller::Caller;
-use super::pages::{Completed, Part, Row};
-use super::{Api, ApiError, ApiState, connections, vhosts};
+use super::pages::{Completed, Key, Part, Row};
+use super::view::apart;
+use super::{Api, ApiError, ApiState, channels, connections, vhosts};
+use crate::pace;
 
-/// Places of the table of consumers that are looked at in one turn of the broker's core.
+/// Consumers that are read in one turn of the broker's core.
 const SLICE: usize = 1_000;
 
 /// A consumer in a list.
@@ -27,9 +30,26 @@ struct Listed {
 }
 
 impl Row for Listed {
-    /// Consumers are not filtered by a name.
     fn name(&self) -> Cow<'_, str> {
-        Cow::Borrowed("")
+        Cow::Borrowed(&self.consumer.tag)
+    }
+
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        let ConsumerStatus { tag, queue, selector, .. } = &self.consumer;
+        filter(tag) || filter(queue) || selector.as_deref().is_some_and(&filter)
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        let consumer = &self.consumer;
+        Some(match field {
+            "consumer_tag" => Key::Text(self.name()),
+            "queue.name" => Key::Text(Cow::Borrowed(&consumer.queue)),
+            "queue.vhost" => Key::Text(Cow::Borrowed(&consumer.vhost)),
+            "selector" => Key::Text(consumer.selector.as_deref().unwrap_or_default().into()),
+            "messages_unacknowledged" => Key::Number(consumer.unacked.into()),
+            "prefetch_count" => Key::Number(consumer.prefetch.unwrap_or_default().into()),
+            _ => return None,
+        })
     }
 
     fn show(&self) -> Value {
@@ -50,33 +70,41 @@ impl Completed for Listed {
         let mut ids: Vec<SessionId> = rows.iter().map(|row| row.consumer.session).collect();
         ids.sort_unstable();
         ids.dedup();
-        if ids.is_empty() {
-            return Ok(());
-        }
         let described: HashMap<SessionId, Arc<Description>> =
             broker.describe(&ids).await.into_iter().collect();
-        let all = broker.connections().into_iter();
-        let concerned = all.filter(|connection| ids.binary_search(&connection.id).is_ok());
-        let connections: HashMap<SessionId, ConnectionStatus> =
-            concerned.map(|connection| (connection.id, connection)).collect();
         let node = api.node_name();
         for Listed { consumer, channel } in rows {
             let description = described.get(&consumer.session);
             let number = description.and_then(|d| channel_of(d, consumer.id)).unwrap_or_default();
-            let connection = connections.get(&consumer.session);
-            let mut details = connection
-                .map_or_else(|| json!({}), |connection| channel_details(&node, connection, number));
+            let mut details = broker
+                .connection(consumer.session)
+                .map_or_else(|| json!({}), |one| channel_details(&node, &one, number));
             if let Some(name) = description.and_then(|d| d.client_name.as_deref()) {
                 details["user_provided_name"] = name.into();
             }
             *channel = Some(details);
+            tokio::task::consume_budget().await;
         }
         Ok(())
     }
 }
 
-fn rows(consumers: Vec<ConsumerStatus>) -> Vec<Listed> {
-    consumers.into_iter().map(|consumer| Listed { consumer, channel: None }).collect()
+/// The selector of a JMS topic subscriber, which is on the bindings of its queue.
+fn subscription_selector(topology: &Topology, consumer: &ConsumerStatus) -> Option<Arc<str>> {
+    if !consumer.queue.starts_with(JMS_SUBSCRIPTION_PREFIX) {
+        return None;
+    }
+    let queue = Destination::Queue(Arc::clone(&consumer.queue));
+    let first = topology.bindings_to(&consumer.vhost, &queue).ok()?.next()?;
+    first.arguments.get(binding::SELECTOR)?.as_str().map(Arc::from)
+}
+
+fn rows(topology: &Topology, consumers: Vec<ConsumerStatus>) -> Vec<Listed> {
+    let row = |mut consumer: ConsumerStatus| {
+        consumer.selector = subscription_selector(topology, &consumer).or(consumer.selector);
+        Listed { consumer, channel: None }
+    };
+    pace::each(consumers).map(row).collect()
 }
 
 /// Consumers with the channels and connections that they belong to.
@@ -84,7 +112,7 @@ pub(super) async fn show(
     api: &Api,
     consumers: Vec<ConsumerStatus>,
 ) -> Result<Vec<Value>, ApiError> {
-    let mut rows = rows(consumers);
+    let mut rows = rows(&api.view().await?.topology, consumers);
     Listed::complete(api, &mut rows).await?;
     Ok(rows.iter().map(Row::show).collect())
 }
@@ -95,14 +123,16 @@ fn channel_of(description: &Description, consumer: ConsumerId) -> Option<u16> {
 }
 
 fn channel_details(node: &str, connection: &ConnectionStatus, number: u16) -> Value {
+    let address = connections::remote_address(connection);
     json!({
-        "name": connections::channel_name(connection, number),
+        "name": channels::channel_name(connection, number),
         "number": number,
         "node": node,
         "user": connection.user.as_deref(),
         "connection_name": connections::name(connection),
-        "peer_host": connection.peer.address.ip().to_string(),
-        "peer_port": connection.peer.address.port(),
+        "protocol": connection.protocol,
+        "peer_host": address.map(|address| address.ip().to_string()),
+        "peer_port": address.map(|address| address.port()),
     })
 }
 
@@ -126,6 +156,7 @@ fn show_one(consumer: &ConsumerStatus) -> Value {
         "active": consumer.is_active,
         "activity_status": activity,
         "arguments": arguments,
+        "selector": consumer.selector.as_deref(),
         // None: a consumer may hold a message for as long as it likes.
         "consumer_timeout": 0,
     })
@@ -133,42 +164,100 @@ fn show_one(consumer: &ConsumerStatus) -> Value {
 
 /// The connection that a queue belongs to.
 pub(super) fn connection_details(api: &Api, owner: SessionId) -> Result<Value, ApiError> {
-    let connections = api.broker()?.connections();
-    let owner = connections.iter().find(|connection| connection.id == owner);
-    Ok(owner.map_or_else(|| json!({}), connections::details))
+    Ok(api.broker()?.connection(owner).as_ref().map_or_else(|| json!({}), connections::details))
 }
 
-/// The consumers in the virtual hosts for which `sees` is true.
-async fn listed(api: &Api, part: Part, sees: impl Fn(&str) -> bool) -> Result<Response, ApiError> {
+/// The filters of a list of consumers.
+#[derive(Deserialize)]
+pub(super) struct Filters {
+    /// Only those of the queue with this name.
+    queue: Option<String>,
+    /// Only those of the connection with this name.
+    connection: Option<String>,
+}
+
+/// The consumers of one connection or queue, if they are few enough to read in one turn.
+fn few(
+    leader: &Leader<'_>,
+    session: Option<SessionId>,
+    queue: Option<(Arc<str>, String)>,
+) -> Option<Vec<ConsumerStatus>> {
+    let dispatcher = leader.dispatcher();
+    if let Some(session) = session {
+        let found: Vec<_> = dispatcher.consumers_of_session(session).take(SLICE + 1).collect();
+        return (found.len() <= SLICE).then_some(found);
+    }
+    let (vhost, name) = queue?;
+    match dispatcher.queue_status(&vhost, &name) {
+        Some((queue, _)) => (queue.consumers <= SLICE).then(|| dispatcher.consumers_of(queue.id)),
+        None => Some(Vec::new()),
+    }
+}
+
+/// All consumers, read a slice at a time.
+async fn all(api: &Api) -> Result<Vec<ConsumerStatus>, ApiError> {
     let mut consumers = Vec::new();
     let mut from = Some(0);
     while let Some(place) = from {
-        let look = move |leader: &isthmus_broker::Leader<'_>| {
-            leader.dispatcher().consumers_from(place, SLICE)
-        };
+        let look = move |leader: &Leader<'_>| leader.dispatcher().consumers_from(place, SLICE);
         let (found, next) = api.inspect(look).await?;
-        consumers.extend(found.into_iter().filter(|consumer| sees(&consumer.vhost)));
+        consumers.extend(found);
         from = next;
     }
-    consumers.sort_by(|a, b| (&a.vhost, &a.queue, &a.tag).cmp(&(&b.vhost, &b.queue, &b.tag)));
-    part.of_completed(api, rows(consumers)).await
+    Ok(consumers)
+}
+
+/// The requested part of the consumers in `vhosts`, which are sorted.
+async fn listed(
+    api: &Api,
+    caller: &Caller,
+    part: Part,
+    vhosts: Vec<Arc<str>>,
+    Filters { queue, connection }: Filters,
+) -> Result<Response, ApiError> {
+    let connection = connection.map(|name| connections::find(api, caller, &name)).transpose()?;
+    let session = connection.map(|connection| connection.id);
+    let only_vhost = vhosts.first().filter(|_| vhosts.len() == 1).cloned();
+    let only_queue = only_vhost.zip(queue.clone());
+    let mut consumers = match api.inspect(move |leader| few(leader, session, only_queue)).await? {
+        Some(few) => few,
+        None => all(api).await?,
+    };
+    let topology = api.view().await?.topology;
+    let rows = apart(move || {
+        consumers.retain(|consumer| {
+            pace::step();
+            vhosts.binary_search(&consumer.vhost).is_ok()
+                && queue.as_deref().is_none_or(|queue| *consumer.queue == *queue)
+                && session.is_none_or(|session| consumer.session == session)
+        });
+        consumers.sort_by(|a, b| {
+            pace::step();
+            (&a.vhost, &a.queue, &a.tag).cmp(&(&b.vhost, &b.queue, &b.tag))
+        });
+        rows(&topology, consumers)
+    });
+    part.of_completed(api, rows.await?).await
 }
 
 pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
+    Query(filters): Query<Filters>,
     part: Part,
 ) -> Result<Response, ApiError> {
-    let seen = vhosts::seen_by(&caller, &api).await?;
-    listed(&api, part, move |vhost| seen.iter().any(|seen| &**seen == vhost)).await
+    let mut seen = vhosts::seen_by(&caller, &api).await?;
+    seen.sort_unstable();
+    listed(&api, &caller, part, seen, filters).await
 }
 
 pub(super) async fn list_of_vhost(
     State(api): ApiState,
     caller: Caller,
     Path(vhost): Path<String>,
+    Query(filters): Query<Filters>,
     part: Part,
 ) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    listed(&api, part, move |seen| seen == vhost).await
+    listed(&api, &caller, part, vec![vhost.into()], filters).await
 }

@@ -13,6 +13,7 @@ mod bindings;
 mod body;
 mod bridges;
 mod caller;
+mod channels;
 mod checks;
 mod cluster_name;
 mod columns;
@@ -25,8 +26,10 @@ mod exchanges;
 mod fetch;
 mod findings;
 mod fixed;
+mod global_search;
 mod having;
 mod iam;
+mod jms;
 mod jobs;
 mod jolokia;
 mod keys;
@@ -36,6 +39,7 @@ mod matches;
 mod may;
 mod messages;
 mod mobile;
+mod mqtt;
 mod nodes;
 mod object_metrics;
 mod openapi;
@@ -83,6 +87,7 @@ use self::caller::Logins;
 pub use self::definitions::BYTES_MAX as DEFINITIONS_BYTES_MAX;
 pub use self::error::ApiError;
 use self::login::{Cookies, Failures};
+pub use self::mqtt::MqttMapping;
 pub use self::nodes::OtherNodes;
 pub use self::object_metrics::TopicMetrics;
 pub use self::sns_lists::SnsList;
@@ -108,6 +113,9 @@ pub struct Api {
     /// `None` inside without a cluster.
     others: OnceLock<Arc<dyn OtherNodes>>,
     topics: OnceLock<Arc<dyn Topics>>,
+    mqtt: OnceLock<MqttMapping>,
+    /// Held during a search.
+    searching: Arc<Mutex<()>>,
     /// The virtual host of JMS clients that name none.
     jms_vhost: OnceLock<Arc<str>>,
     /// Held while a setting is read, changed and written back. Many settings are tables of which a
@@ -147,6 +155,8 @@ impl Api {
             metrics: OnceLock::new(),
             others: OnceLock::new(),
             topics: OnceLock::new(),
+            mqtt: OnceLock::new(),
+            searching: Arc::default(),
             jms_vhost: OnceLock::new(),
             changing: Arc::default(),
             matching: Arc::default(),

@@ -15,11 +15,12 @@ use axum::routing::MethodRouter;
 
 use super::caller::{Caller, Tag};
 use super::{
-    Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, checks,
-    cluster_name, columns, connection_groups, connections, consumers, definitions, exchanges,
-    fetch, findings, fixed, iam, jobs, keys, limits, login, matches, may, messages, mobile, nodes,
-    openapi, overview, parameters, permissions, policies, publish, queues, retained, route,
-    scheduled, sessions, topics, trace, transactions, users, vhosts,
+    Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, channels,
+    checks, cluster_name, columns, connection_groups, connections, consumers, definitions,
+    exchanges, fetch, findings, fixed, global_search, iam, jms, jobs, keys, limits, login, matches,
+    may, messages, mobile, mqtt, nodes, openapi, overview, parameters, permissions, policies,
+    publish, queues, retained, route, scheduled, sessions, topics, trace, transactions, users,
+    vhosts,
 };
 
 /// A row of the table.
@@ -88,6 +89,7 @@ pub(super) const ROUTES: &[Route] = table! {
     // The broker as a whole.
     get    "/api/overview" management overview::overview "Totals of all objects and messages";
     get    "/api/findings" management findings::list "Health findings, optionally about one object: ?kind=&vhost=&name=";
+    get    "/api/search" management global_search::search "Find queues, clients, topics, users and more by the text `q`";
     get    "/api/history" monitoring overview::history "Totals by the second for 10 minutes, or by the minute for a day";
     get    "/api/nodes" monitoring nodes::list "The nodes, with memory, disk and alarms";
     get    "/api/nodes/{name}" monitoring nodes::get "A node";
@@ -118,25 +120,25 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/healthchecks/node/{node}" management checks::core "The node answers";
 
     // Connections, channels and consumers.
-    get    "/api/connections" management connections::list "All connections";
+    get    "/api/connections" management connections::list "All connections; `name` also matches client IDs and users, and `protocol` filters by protocol";
     get    "/api/connections/{name}" management connections::get "A connection";
     delete "/api/connections/{name}" management connections::close "Close a connection";
-    get    "/api/connections/{name}/channels" management connections::list_channels_of_connection "The channels of a connection";
+    get    "/api/connections/{name}/channels" management channels::list_of_connection "The channels of a connection";
     get    "/api/connections/username/{user}" management connections::list_of_user "The connections of a user";
     delete "/api/connections/username/{user}" management connections::close_of_user "Close all connections of a user";
     get    "/api/connection-groups/{by}" management connection_groups::list "The largest groups of connections by application, user or address";
     get    "/api/connection-groups/{by}/connections" management connection_groups::connections "The names of the connections in the group `name`";
     get    "/api/vhosts/{vhost}/connections" management connections::list_of_vhost "The connections to a virtual host";
-    get    "/api/vhosts/{vhost}/channels" management connections::list_channels_of_vhost "The channels in a virtual host";
-    get    "/api/channels" management connections::list_channels "All channels";
-    get    "/api/channels/{channel}" management connections::get_channel "A channel";
-    get    "/api/consumers" management consumers::list "All consumers";
-    get    "/api/consumers/{vhost}" management consumers::list_of_vhost "The consumers in a virtual host";
+    get    "/api/vhosts/{vhost}/channels" management channels::list_of_vhost "The channels in a virtual host";
+    get    "/api/channels" management channels::list "All channels";
+    get    "/api/channels/{channel}" management channels::get "A channel";
+    get    "/api/consumers" management consumers::list "All consumers, or those of the `connection`";
+    get    "/api/consumers/{vhost}" management consumers::list_of_vhost "The consumers in a virtual host, or those of the `queue` or `connection`";
 
     // Scheduled messages.
     get    "/api/scheduled/{vhost}" management scheduled::list "Scheduled messages, a page at a time";
-    delete "/api/scheduled/{vhost}" management scheduled::remove_all "Remove scheduled messages";
-    delete "/api/scheduled/{vhost}/{id}" management scheduled::remove "Remove a scheduled message";
+    delete "/api/scheduled/{vhost}" management scheduled::remove_all "Delete scheduled messages";
+    delete "/api/scheduled/{vhost}/{id}" management scheduled::remove "Delete a scheduled message";
 
     // Two-phase transactions.
     get    "/api/transactions" management transactions::list "Prepared XA transactions";
@@ -144,9 +146,21 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/transactions/{vhost}/{user}/{xid}/rollback" administrator transactions::rollback "Roll back a prepared transaction";
     delete "/api/transactions/{vhost}/{user}/{xid}" administrator transactions::forget "Forget a transaction that an operator has completed";
 
-    // Sessions of MQTT.
-    get    "/api/sessions" management sessions::list "All sessions that outlive their connections";
-    get    "/api/sessions/{vhost}" management sessions::list_of_vhost "The sessions of a virtual host";
+    // MQTT clients and retained messages, and JMS subscriptions.
+    get    "/api/mqtt/clients" management mqtt::clients::list "All MQTT clients, connected or offline";
+    get    "/api/mqtt/clients/{vhost}" management mqtt::clients::list "The MQTT clients of a virtual host";
+    get    "/api/mqtt/clients/{vhost}/{client}" management mqtt::clients::get "An MQTT client";
+    get    "/api/mqtt/clients/{vhost}/{client}/subscriptions" management mqtt::clients::subscriptions "The subscriptions of an MQTT client";
+    get    "/api/mqtt/retained" management mqtt::retained::list "All retained messages; `name` is a text or a topic filter";
+    get    "/api/mqtt/retained/{vhost}" management mqtt::retained::list "The retained messages of a virtual host";
+    get    "/api/mqtt/retained/{vhost}/{topic}" management mqtt::retained::get "The retained message of a topic, with its payload";
+    delete "/api/mqtt/retained/{vhost}/{topic}" management mqtt::retained::delete "Delete the retained message of a topic";
+    get    "/api/jms/subscriptions" management jms::list "All durable and shared JMS subscriptions";
+    get    "/api/jms/subscriptions/{vhost}" management jms::list "The durable and shared JMS subscriptions of a virtual host";
+
+    // Sessions of MQTT and JMS clients.
+    get    "/api/sessions" management sessions::list "All persistent and clean sessions";
+    get    "/api/sessions/{vhost}" management sessions::list "The sessions of a virtual host";
     get    "/api/sessions/{vhost}/{client}" management sessions::get "A session";
     delete "/api/sessions/{vhost}/{client}" management sessions::end "End a session, and delete its queues";
 

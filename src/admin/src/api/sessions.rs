@@ -1,10 +1,14 @@
-//! Sessions that outlive their connections (MQTT). RabbitMQ's API has no counterpart.
+//! The sessions of MQTT and JMS clients and of bridges. RabbitMQ's API has no counterpart.
+//!
+//! [`super::mqtt`] lists MQTT clients alone, a page at a time.
 
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use isthmus_broker::clients::ClientKey;
+use isthmus_broker::{ClientStatus, Leader};
 use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{NEVER_EXPIRES, Time};
 use serde_json::{Value, json};
@@ -12,79 +16,64 @@ use serde_json::{Value, json};
 use super::caller::{Caller, Tag};
 use super::view::apart;
 use super::{Api, ApiError, ApiState};
+use crate::pace;
 
-/// Sessions that are looked at in one turn.
+/// Sessions that are read in one turn.
 const SLICE: usize = 1000;
 
-/// A session with its owner.
-struct Shown {
-    user: String,
-    vhost: String,
-    client: String,
-    json: Value,
+/// Whether `caller` may see a session of `user`: with the tag `monitoring` all, otherwise their own.
+pub(super) fn sees(caller: &Caller) -> impl Fn(&Arc<str>) -> bool + Send + use<> {
+    let only = (!caller.is(Tag::Monitoring)).then(|| Arc::clone(caller.user.name()));
+    move |user| only.as_ref().is_none_or(|only| only == user)
 }
 
-/// The sessions that `caller` may see: with the tag `monitoring` all, otherwise the caller's own.
-async fn visible(api: &Api, caller: &Caller) -> Result<Vec<Shown>, ApiError> {
+fn show(status: &ClientStatus) -> Value {
+    json!({
+        "client_id": &*status.key.client,
+        "vhost": &*status.key.vhost,
+        "user": &*status.user,
+        "connected": status.connection.is_some(),
+        "persistent": status.expiry_ms > 0,
+        "expiry_ms": (status.expiry_ms != NEVER_EXPIRES).then_some(status.expiry_ms),
+        "ends_at": (status.ends_at != Time::NEVER).then(|| status.ends_at.as_millis()),
+        "will": status.has_will,
+        "notes": status.notes,
+        "queues": status.queues.iter().map(|name| &**name).collect::<Vec<_>>(),
+    })
+}
+
+/// The sessions that `caller` may see, of one virtual host or of all.
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+) -> Result<Json<Value>, ApiError> {
+    if let Some(Path(vhost)) = &vhost {
+        caller.must_see(&api, vhost).await?;
+    }
     let mut statuses = Vec::new();
     let mut from = Some(None);
     while let Some(after) = from {
-        let look = move |leader: &isthmus_broker::Leader<'_>| {
-            leader.dispatcher().clients_behind(after.as_ref(), SLICE)
-        };
+        let look =
+            move |leader: &Leader<'_>| leader.dispatcher().clients_behind(after.as_ref(), SLICE);
         let (found, next) = api.inspect(look).await?;
         statuses.extend(found);
         from = next.map(Some);
     }
-    let own = Arc::clone(caller.user.name());
-    let all = caller.is(Tag::Monitoring);
-    // There may be many, and messages would wait while they are written down.
+    let sees = sees(&caller);
     apart(move || {
-        let seen = statuses.into_iter().filter(|status| all || status.user == own);
-        let shown = seen.map(|status| Shown {
-            user: status.user.to_string(),
-            vhost: status.key.vhost.to_string(),
-            client: status.key.client.to_string(),
-            json: json!({
-                "client_id": &*status.key.client,
-                "vhost": &*status.key.vhost,
-                "user": &*status.user,
-                "connected": status.connection.is_some(),
-                "expiry_ms": (status.expiry_ms != NEVER_EXPIRES).then_some(status.expiry_ms),
-                "ends_at": (status.ends_at != Time::NEVER).then(|| status.ends_at.as_millis()),
-                "will": status.has_will,
-                "notes": status.notes,
-                "queues": status.queues.iter().map(|name| &**name).collect::<Vec<_>>(),
-            }),
-        });
-        shown.collect()
+        let is_wanted = |status: &&ClientStatus| {
+            sees(&status.user) && vhost.as_ref().is_none_or(|vhost| *status.key.vhost == *vhost.0)
+        };
+        Json(pace::each(&statuses).filter(is_wanted).map(show).collect())
     })
     .await
 }
 
-fn array(sessions: impl Iterator<Item = Shown>) -> Json<Value> {
-    Json(Value::Array(sessions.map(|session| session.json).collect()))
-}
-
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
-    Ok(array(visible(&api, &caller).await?.into_iter()))
-}
-
-pub(super) async fn list_of_vhost(
-    State(api): ApiState,
-    caller: Caller,
-    Path(vhost): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    caller.must_see(&api, &vhost).await?;
-    let sessions = visible(&api, &caller).await?.into_iter();
-    Ok(array(sessions.filter(|session| session.vhost == vhost)))
-}
-
-/// The session of `client`, if `caller` may see it.
-async fn find(api: &Api, caller: &Caller, vhost: &str, client: &str) -> Result<Shown, ApiError> {
-    let sessions = visible(api, caller).await?;
-    let found = sessions.into_iter().find(|s| s.vhost == vhost && s.client == client);
-    found.ok_or(ApiError::NotFound)
+/// A session, if `caller` may see it.
+async fn find(api: &Api, caller: &Caller, key: ClientKey) -> Result<ClientStatus, ApiError> {
+    let found = api.inspect(move |leader| leader.dispatcher().client_status(&key)).await?;
+    found.filter(|status| sees(caller)(&status.user)).ok_or(ApiError::NotFound)
 }
 
 pub(super) async fn get(
@@ -92,7 +81,8 @@ pub(super) async fn get(
     caller: Caller,
     Path((vhost, client)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
-    Ok(Json(find(&api, &caller, &vhost, &client).await?.json))
+    let key = ClientKey { vhost: vhost.into(), client: client.into() };
+    Ok(Json(show(&find(&api, &caller, key).await?)))
 }
 
 /// Ends a session: publishes its will, deletes the queues that belong to it alone, and closes its
@@ -102,12 +92,13 @@ pub(super) async fn end(
     caller: Caller,
     Path((vhost, client)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
-    // `monitoring` allows to see all sessions, but only administrators may end those of others.
-    let session = find(&api, &caller, &vhost, &client).await?;
-    if *session.user != **caller.user.name() && !caller.is(Tag::Administrator) {
+    let key = ClientKey { vhost: vhost.into(), client: client.into() };
+    let ClientStatus { key, user, .. } = find(&api, &caller, key).await?;
+    // `monitoring` sees all sessions, but only administrators may end those of other users.
+    if user != *caller.user.name() && !caller.is(Tag::Administrator) {
         return Err(ApiError::NotFound);
     }
-    let op = ManageOp::EndSession { vhost: vhost.into(), client: client.into() };
+    let op = ManageOp::EndSession { vhost: key.vhost, client: key.client };
     api.operator().await?.ask(|token| Command::Manage { token, op }).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,24 +1,60 @@
 //! Prepared two-phase (XA) transactions. RabbitMQ's API has no counterpart.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::response::Response;
 use isthmus_broker::Topology;
 use isthmus_broker::branches::{Branch, Branches};
 use isthmus_model::{BranchKey, BranchState, Command, IdMap, ManageOp, QueueId, Resolution};
 use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
+use super::pages::{Key, Part, Row};
 use super::view::apart;
 use super::{Api, ApiError, ApiState};
 
 /// Virtual host, user and xid.
 type Named = Path<(String, String, String)>;
 
+/// A transaction in a list.
+struct Listed<'a> {
+    key: &'a BranchKey,
+    branch: &'a Branch,
+    names: &'a IdMap<QueueId, &'a str>,
+}
+
+impl Row for Listed<'_> {
+    fn name(&self) -> Cow<'_, str> {
+        self.key.xid.to_string().into()
+    }
+
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        filter(&self.name()) || filter(&self.key.user) || filter(&self.key.vhost)
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        Some(match field {
+            "xid" => Key::Text(self.name()),
+            "user" => Key::Text(Cow::Borrowed(&self.key.user)),
+            "prepared_at" => Key::Number(self.branch.prepared_at.as_millis() as f64),
+            _ => return None,
+        })
+    }
+
+    fn show(&self) -> Value {
+        show(self.key, self.branch, self.names)
+    }
+}
+
 /// The transactions that `caller` may see: with the tag `monitoring` all, otherwise the caller's own.
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    part: Part,
+) -> Result<Response, ApiError> {
     let (branches, topology) = api
         .inspect(|leader| (leader.ledger().branches().clone(), leader.ledger().topology().clone()))
         .await?;
@@ -26,9 +62,11 @@ pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Va
     apart(move || {
         let names = queue_names(&branches, &topology);
         let seen = branches.iter().filter(|(key, _)| only.as_ref().is_none_or(|u| *u == key.user));
-        Json(seen.map(|(key, branch)| show(key, branch, &names)).collect())
+        part.of(&seen
+            .map(|(key, branch)| Listed { key, branch, names: &names })
+            .collect::<Vec<_>>())
     })
-    .await
+    .await?
 }
 
 /// The names of the queues in virtual hosts that have transactions.

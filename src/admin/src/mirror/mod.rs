@@ -24,7 +24,7 @@ use isthmus_model::{QueueId, SessionId};
 
 pub(crate) use self::order::{Marks, Placed, Wanted};
 pub(crate) use self::queues::{Known, Queues};
-pub(crate) use self::roster::{Member, Roster, connection_name, session_name};
+pub(crate) use self::roster::{Member, Roster, connection_name, is_internal, session_name};
 pub(crate) use self::track::{Point, RATE_MS, Ranges, Track};
 
 /// How old the figures of a long list may be.

@@ -20,7 +20,12 @@ pub(crate) fn connection_name(connection: &ConnectionStatus) -> String {
 
 /// The same for the session of a client at `address`. Tools put it into URLs without escaping it.
 pub(crate) fn session_name(address: SocketAddr, id: SessionId) -> String {
-    format!("{address}-{id}")
+    if is_internal(address) { format!("internal-{id}") } else { format!("{address}-{id}") }
+}
+
+/// Whether this is the placeholder address of a client within the broker, such as a bridge.
+pub(crate) fn is_internal(address: SocketAddr) -> bool {
+    address.port() == 0 && address.ip().is_loopback()
 }
 
 /// A connection.
@@ -41,8 +46,17 @@ impl Member {
     fn new(connection: ConnectionStatus) -> Member {
         let name = connection_name(&connection).into();
         let ConnectionStatus { id, peer, user, vhost, protocol, since, .. } = connection;
-        let host = peer.address.ip().to_string().into();
+        let host = if is_internal(peer.address) {
+            "internal".into()
+        } else {
+            peer.address.ip().to_string().into()
+        };
         Member { id, name, host, user, vhost, protocol, since, application: None }
+    }
+
+    /// Its client ID or connection name, or else its own name.
+    pub(crate) fn client(&self) -> &str {
+        self.application.as_deref().filter(|name| !name.is_empty()).unwrap_or(&self.name)
     }
 }
 

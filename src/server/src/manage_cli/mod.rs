@@ -14,6 +14,7 @@ mod mobile;
 mod objects;
 mod routing;
 mod scheduled;
+mod search;
 mod status;
 mod table;
 mod topics;
@@ -91,6 +92,8 @@ pub(crate) enum ManageCommand {
     Sms(mobile::MobileArgs<mobile::SmsCommand>),
     /// Show the SMS, push notifications and mail that aws.sns.capture has kept
     Captured(mobile::MobileArgs<mobile::CapturedCommand>),
+    /// Find queues, clients, topics, users and more by name
+    Search(search::SearchArgs),
     /// List and close connections
     Connections(objects::ConnectionsArgs),
     /// List consumers
@@ -181,6 +184,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Push(args) => mobile::push(&to(&args.target)?, args),
         ManageCommand::Sms(args) => mobile::sms(&to(&args.target)?, args),
         ManageCommand::Captured(args) => mobile::captured(&to(&args.target)?, args),
+        ManageCommand::Search(args) => search::run(&to(&args.target)?, args),
         ManageCommand::Connections(args) => objects::connections(&to(&args.target)?, args),
         ManageCommand::Consumers(args) => objects::consumers(&to(&args.target)?, args),
         ManageCommand::Scheduled(args) => scheduled::run(&to(&args.target)?, args),

@@ -142,6 +142,7 @@ pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(),
                     ("received", "recv_oct"),
                     ("sent", "send_oct"),
                     ("state", "state"),
+                    ("client", "user_provided_name"),
                 ],
             );
         }
@@ -164,6 +165,7 @@ pub(super) fn consumers(broker: &Broker, args: &ConsumersArgs) -> Result<(), Man
             ("prefetch", "prefetch_count"),
             ("acknowledges", "ack_required"),
             ("connection", "channel_details.connection_name"),
+            ("selector", "selector"),
         ],
     );
     Ok(())

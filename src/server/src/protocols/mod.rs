@@ -24,7 +24,7 @@ use isthmus_front::first::FirstBytes;
 use isthmus_front::upgrade::Subprotocol;
 
 use crate::config::Config;
-pub(crate) use mqtt::{SYSTEM_EXCHANGE, delivery_checks};
+pub(crate) use mqtt::{SYSTEM_EXCHANGE, delivery_checks, mqtt_mapping};
 pub(crate) use openwire::IDLE_CONNECTIONS;
 
 /// The protocols of this version, in the order of the `ready` line.

@@ -3,12 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_admin::MqttMapping;
 use isthmus_broker::DeliveryChecks;
 use isthmus_contract::Session;
-use isthmus_contract::model::{EncodingId, Encodings, NEVER_EXPIRES, SessionId, Time};
+use isthmus_contract::model::{
+    Batch, EncodingId, Encodings, NEVER_EXPIRES, RecordFlags, SessionId, Time,
+};
 use isthmus_front::first::FirstBytes;
 use isthmus_front::frames::Payload;
 use isthmus_front::upgrade::Subprotocol;
+use isthmus_mqtt::codec::topic::Filter;
+use isthmus_mqtt::convert::stored::Head;
+use isthmus_mqtt::convert::topic::swapped_text;
 use isthmus_mqtt::{MqttEncoding, MqttSession, OwnConfig, SessionConfig};
 
 use super::{ListenerPair, NewClient, Protocol};
@@ -117,4 +123,25 @@ fn settings(config: &Config, encodings: Encodings) -> SessionConfig {
 
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// How the management API shows MQTT clients and retained messages.
+pub(crate) fn mqtt_mapping(config: &Config) -> MqttMapping {
+    MqttMapping {
+        exchange: config.mqtt.exchange.as_str().into(),
+        system_exchange: SYSTEM_EXCHANGE.into(),
+        swap: swapped_text,
+        matches: |filter, topic| Filter::parse(filter).is_ok_and(|filter| filter.matches(topic)),
+        qos,
+        stored_subscription: isthmus_mqtt::stored_subscription,
+        own_queues: isthmus_mqtt::own_queues,
+        shared_queue: isthmus_mqtt::shared_queue,
+    }
+}
+
+/// The QoS of a batch's first message. A persistent message of another protocol has QoS 1.
+fn qos(batch: &Batch) -> u8 {
+    let record = &batch.records[0];
+    let head = (batch.encoding == EncodingId::MQTT).then(|| Head::read(batch.head(record)));
+    head.flatten().map_or(u8::from(record.flags.has(RecordFlags::DURABLE)), |head| head.qos.bits())
 }

@@ -66,6 +66,7 @@ impl Management {
         let (hashing, access_keys) = (users.hashing.clone(), users.access_keys.clone());
         let api = Arc::new(Api::new(logins, directory, hashing, access_keys, status));
         api.set_metrics(figures.clone());
+        api.set_mqtt(crate::protocols::mqtt_mapping(config));
         api.set_jms_vhost(config.vhost_or_default(&config.openwire.vhost));
         let router = isthmus_admin::router(admin, Some(Arc::clone(&api)));
         let operations = peers.map(|peers| {

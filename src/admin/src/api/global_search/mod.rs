@@ -1,0 +1,119 @@
+//! One search over everything that has a name.
+//!
+//! It reads copies that cost the core nothing, on a thread of its own, and keeps only the best few
+//! matches of each kind. One search runs at a time.
+
+mod ranking;
+mod sns;
+mod sources;
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use self::ranking::{Group, Wanted};
+use self::sources::Sources;
+use super::caller::{Caller, Tag};
+use super::connections::with_roster;
+use super::view::apart;
+use super::{Api, ApiError, ApiState, sessions, vhosts};
+
+/// Matches of each kind that are returned by default.
+const LIMIT: usize = 5;
+
+/// The most that can be requested.
+const LIMIT_MAX: usize = 100;
+
+/// The longest text to search for, in bytes.
+const TEXT_BYTES_MAX: usize = 1024;
+
+#[derive(Deserialize)]
+pub(super) struct Parameters {
+    #[serde(default)]
+    q: String,
+    limit: Option<usize>,
+}
+
+impl Parameters {
+    fn wanted(&self) -> Result<Wanted, ApiError> {
+        let (text, limit) = (self.q.trim(), self.limit.unwrap_or(LIMIT));
+        if text.is_empty() || text.len() > TEXT_BYTES_MAX {
+            let why = format!("q must be the text to search for, of 1 to {TEXT_BYTES_MAX} bytes");
+            return Err(ApiError::Invalid(why));
+        }
+        if !(1..=LIMIT_MAX).contains(&limit) {
+            return Err(ApiError::Invalid(format!("limit must be 1 to {LIMIT_MAX}, not {limit}")));
+        }
+        Ok(Wanted::new(text, limit))
+    }
+}
+
+async fn sources(api: &Api, caller: &Caller, wanted: Wanted) -> Result<Sources, ApiError> {
+    let mut vhosts = vhosts::seen_by(caller, api).await?;
+    vhosts.sort_unstable();
+    let copy = api.inspect(|leader| {
+        (leader.dispatcher().clients().clone(), leader.dispatcher().retained().clone())
+    });
+    let (sessions, retained) = copy.await?;
+    let bridges = match api.bridges.get() {
+        Some(bridges) => bridges.list(None, None).await,
+        None => Vec::new(),
+    };
+    Ok(Sources {
+        wanted,
+        vhosts,
+        view: api.view().await?,
+        sessions,
+        retained,
+        bridges,
+        directory: api.directory.load_full(),
+        mqtt: api.mqtt.get().cloned(),
+        is_administrator: caller.is(Tag::Administrator),
+        internal_user: caller.user.is_internal().then(|| Arc::clone(caller.user.name())),
+    })
+}
+
+pub(super) async fn search(
+    State(api): ApiState,
+    caller: Caller,
+    Query(parameters): Query<Parameters>,
+) -> Result<Json<Value>, ApiError> {
+    let wanted = parameters.wanted()?;
+    // The work holds the lock, since it goes on if the client disconnects.
+    let turn = Arc::new(Arc::clone(&api.searching).lock_owned().await);
+    let sources = Arc::new(sources(&api, &caller, wanted).await?);
+    let readable = sns::readable_topics(&caller, &sources).await?;
+
+    let (of_clients, held, sees) =
+        (Arc::clone(&sources), Arc::clone(&turn), sessions::sees(&caller));
+    let clients = with_roster(&api, caller, true, move |members| {
+        let _turn = held;
+        [of_clients.mqtt_clients(&members, sees), of_clients.connections(&members)]
+    });
+    let [mqtt_clients, connections] = clients.await?;
+    apart(move || {
+        let _turn = turn;
+        let mut groups = vec![
+            sources.queues(),
+            sources.exchanges(),
+            sns::topics(&sources),
+            mqtt_clients,
+            connections,
+            sources.bridges(),
+            sns::subscriptions(&sources, readable.as_ref()),
+            sources.jms_subscriptions(),
+            sources.retained_topics(),
+            sources.users(),
+            sources.access_keys(),
+            sources.vhosts(),
+            sources.policies(),
+        ];
+        groups.retain(|group| group.best().is_some());
+        groups.sort_by_key(Group::best);
+        Json(json!({ "groups": groups.into_iter().map(Group::show).collect::<Value>() }))
+    })
+    .await
+}

@@ -1,0 +1,225 @@
+//! Retained messages under their MQTT topics.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use isthmus_broker::retained::{Retained, RetainedMessage};
+use isthmus_broker::{Access, decide};
+use isthmus_model::{Action, CommandError, Resource, Time};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::MqttMapping;
+use crate::api::caller::Caller;
+use crate::api::pages::{Key, Part, Row};
+use crate::api::view::apart;
+use crate::api::{ApiError, ApiState, messages, retained};
+use crate::pace;
+
+/// Bytes of each payload that a list shows.
+const PREVIEW_BYTES: usize = 200;
+
+impl MqttMapping {
+    fn exchange_of(&self, topic: &str) -> &str {
+        if topic.starts_with('$') { &self.system_exchange } else { &self.exchange }
+    }
+
+    /// The retained messages of `vhosts`, ordered by the levels of their topics.
+    pub(in crate::api) fn topics<'a>(
+        &'a self,
+        retained: &'a Retained,
+        vhosts: &'a [Arc<str>],
+        with_system: bool,
+    ) -> impl Iterator<Item = Topic<'a>> {
+        let exchanges = [Some(&self.exchange), with_system.then_some(&self.system_exchange)];
+        let places = vhosts.iter().flat_map(move |vhost| {
+            exchanges.into_iter().flatten().map(move |exchange| (vhost, exchange))
+        });
+        pace::each(places.flat_map(move |(vhost, exchange)| {
+            let messages = retained.iter_from(vhost, exchange, None);
+            messages.map(move |(key, message)| Topic { vhost, name: (self.swap)(&key), message })
+        }))
+    }
+}
+
+/// A topic with its retained message.
+pub(in crate::api) struct Topic<'a> {
+    pub(in crate::api) vhost: &'a Arc<str>,
+    pub(in crate::api) name: String,
+    message: &'a RetainedMessage,
+}
+
+impl Topic<'_> {
+    pub(in crate::api) fn payload_bytes(&self) -> u32 {
+        self.message.batch.records[0].body.len
+    }
+
+    /// Without its payload, which needs a permission.
+    fn show(&self, mqtt: &MqttMapping) -> Value {
+        let expires_at = self.message.expires_at();
+        json!({
+            "topic": self.name,
+            "vhost": &**self.vhost,
+            "qos": (mqtt.qos)(&self.message.batch),
+            "payload_bytes": self.payload_bytes(),
+            "since": self.message.since.as_millis(),
+            "expires_at": (expires_at != Time::NEVER).then(|| expires_at.as_millis()),
+            "payload": null,
+            "payload_encoding": null,
+        })
+    }
+}
+
+fn add_payload(row: &mut Value, message: &RetainedMessage, truncate: usize) {
+    let body = message.batch.body(&message.batch.records[0]);
+    let (payload, encoding) = messages::payload(body, truncate, false);
+    row["payload"] = payload.into();
+    row["payload_encoding"] = encoding.into();
+}
+
+/// Reading a payload needs the permissions of a subscriber to its topic.
+async fn check_read(
+    access: &mut dyn Access,
+    mqtt: &MqttMapping,
+    topic: &str,
+) -> Result<(), CommandError> {
+    let (exchange, key) = (mqtt.exchange_of(topic), (mqtt.swap)(topic));
+    decide(access, |access| {
+        access.check(Action::Read, Resource::Exchange(exchange))?;
+        access.check_topic(Action::Read, exchange, &key)
+    })
+    .await
+}
+
+/// A topic in a list.
+struct Listed<'a> {
+    topic: Topic<'a>,
+    mqtt: &'a MqttMapping,
+    /// The filter by name, if it has wildcards.
+    pattern: Option<&'a str>,
+}
+
+impl Row for Listed<'_> {
+    fn name(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.topic.name)
+    }
+
+    fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
+        match self.pattern {
+            Some(pattern) => (self.mqtt.matches)(pattern, &self.topic.name),
+            None => filter(&self.topic.name),
+        }
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        let Topic { vhost, message, .. } = self.topic;
+        Some(match field {
+            "topic" => Key::Text(self.name()),
+            "vhost" => Key::Text(Cow::Borrowed(vhost)),
+            "qos" => Key::Number((self.mqtt.qos)(&message.batch).into()),
+            "payload_bytes" => Key::Number(self.topic.payload_bytes().into()),
+            "since" => Key::Number(message.since.as_millis() as f64),
+            _ => return None,
+        })
+    }
+
+    fn show(&self) -> Value {
+        self.topic.show(self.mqtt)
+    }
+}
+
+#[derive(Deserialize)]
+pub(in crate::api) struct Filters {
+    /// With `+` or `#` it is a topic filter; otherwise [`Part`] applies it.
+    #[serde(default)]
+    name: String,
+    use_regex: Option<String>,
+    /// `false` leaves out topics that start with `$`.
+    system: Option<bool>,
+}
+
+pub(in crate::api) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+    Query(filters): Query<Filters>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    let vhosts = caller.vhosts(&api, vhost).await?;
+    let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
+    let mqtt = api.mqtt()?;
+    let chosen = apart(move || {
+        let is_regex = filters.use_regex.as_deref() == Some("true");
+        let pattern = Some(&*filters.name).filter(|name| !is_regex && name.contains(['+', '#']));
+        let topics = mqtt.topics(&retained, &vhosts, filters.system != Some(false));
+        let rows: Vec<_> = topics.map(|topic| Listed { topic, mqtt: &mqtt, pattern }).collect();
+        let chosen = part.choose(&rows)?;
+        let shown = pace::each(&chosen.places).map(|at| {
+            let Topic { vhost, name, message } = &rows[*at].topic;
+            (rows[*at].show(), Arc::clone(vhost), name.clone(), RetainedMessage::clone(message))
+        });
+        let shown: Vec<_> = shown.collect();
+        Ok::<_, ApiError>((part, chosen, shown))
+    });
+    let (part, chosen, mut shown) = chosen.await??;
+    let (mqtt, mut accesses) = (api.mqtt()?, HashMap::new());
+    for (row, vhost, topic, message) in &mut shown {
+        if !accesses.contains_key(vhost) {
+            let access = caller.user.enter(vhost).await.ok();
+            accesses.insert(Arc::clone(vhost), access);
+        }
+        if let Some(Some(access)) = accesses.get_mut(vhost)
+            && check_read(&mut **access, &mqtt, topic).await.is_ok()
+        {
+            add_payload(row, message, PREVIEW_BYTES);
+        }
+        tokio::task::consume_budget().await;
+    }
+    apart(move || part.answer(&chosen, shown.into_iter().map(|(row, ..)| row))).await
+}
+
+#[derive(Deserialize)]
+pub(in crate::api) struct Reading {
+    /// Bytes of the payload to return; all if not given.
+    truncate: Option<usize>,
+}
+
+pub(in crate::api) async fn get(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    Query(Reading { truncate }): Query<Reading>,
+) -> Result<Json<Value>, ApiError> {
+    caller.must_see(&api, &vhost).await?;
+    let (mqtt, vhost): (_, Arc<str>) = (api.mqtt()?, vhost.into());
+    let mut access = caller.user.enter(&vhost).await?;
+    check_read(&mut *access, &mqtt, &name).await?;
+    let retained = api.inspect(|leader| leader.dispatcher().retained().clone()).await?;
+    let encodings = api.broker()?.encodings();
+    apart(move || {
+        let found = retained.get(&vhost, mqtt.exchange_of(&name), &(mqtt.swap)(&name));
+        let message = found.ok_or(ApiError::NotFound)?;
+        let mut shown = Topic { vhost: &vhost, name, message }.show(&mqtt);
+        add_payload(&mut shown, message, truncate.unwrap_or(usize::MAX));
+        let head = message.batch.head(&message.batch.records[0]);
+        let properties = encodings.get(message.batch.encoding).map(|its| its.properties(head));
+        shown["content_type"] = properties.and_then(|all| all.content_type).into();
+        Ok(Json(shown))
+    })
+    .await?
+}
+
+pub(in crate::api) async fn delete(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, topic)): Path<(String, String)>,
+) -> Result<StatusCode, ApiError> {
+    let mqtt = api.mqtt()?;
+    let names = (vhost, mqtt.exchange_of(&topic).to_owned(), (mqtt.swap)(&topic));
+    retained::delete(State(api), caller, Path(names)).await
+}
