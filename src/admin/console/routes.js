@@ -6,12 +6,14 @@ import { bridge } from './pages/bridges/bridge.js'
 import { bridges } from './pages/bridges/bridges.js'
 import { cluster } from './pages/cluster/cluster.js'
 import { connect } from './pages/connect/connect.js'
-import { connection, connections } from './pages/connections/connections.js'
+import { connection } from './pages/connections/connection.js'
+import { connections } from './pages/connections/connections.js'
 import { definitions } from './pages/definitions.js'
 import { exchange } from './pages/exchanges/exchange.js'
 import { exchanges } from './pages/exchanges/exchanges.js'
 import { application } from './pages/mobile/application.js'
 import { mobile } from './pages/mobile/mobile.js'
+import { device } from './pages/mqtt/device.js'
 import { mqtt } from './pages/mqtt/mqtt.js'
 import { overview } from './pages/overview/overview.js'
 import { policies } from './pages/policies/policies.js'
@@ -65,8 +67,8 @@ export const PAGES = [
     open: (r) => r.names.length > 2 ? application(r) : mobile(r) },
 
   { page: 'connections', label: 'Connections', icon: 'connection', group: 'Clients', isMain: true,
-    open: (r) => r.names.length ? connection(r) : connections(r) },
-  { page: 'mqtt', label: 'MQTT', icon: 'device', open: mqtt },
+    open: (r) => r.names[0] ? connection(r) : connections(r) },
+  { page: 'mqtt', label: 'MQTT', icon: 'device', open: (r) => r.names.length > 1 ? device(r) : mqtt() },
   { page: 'connect', label: 'Connect a client', icon: 'code', open: connect },
 
   { page: 'users', label: 'Users and access', icon: 'users', group: 'Administration', open: access },

@@ -36,7 +36,7 @@ export function setClusterName(name) {
 }
 
 export function showFrame() {
-  const search = searchBox(PAGES.map(({ page, label }) => ({ kind: 'page', text: label, href: link(page) })))
+  const search = searchBox(PAGES)
   fill(sidebar, ...PAGES.flatMap((entry) => [entry.group && el('p', {}, entry.group), pageLink(entry)]))
   fill(tabBar, ...PAGES.filter(({ isMain }) => isMain).map(pageLink), more)
   const skip = el('a', { class: 'skip', href: '#content', onclick: (/** @type {Event} */ event) => {

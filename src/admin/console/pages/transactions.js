@@ -1,11 +1,13 @@
 // Prepared two-phase (XA) transactions, which an administrator can complete.
 
-import { get, path } from '../api.js'
-import { el, setText } from '../dom.js'
-import { counted, date } from '../format.js'
-import { button } from '../ui/button.js'
+import { path } from '../api.js'
+import { el } from '../dom.js'
+import { ago, count, counted } from '../format.js'
+import { status } from '../ui/badge.js'
+import { actions, button } from '../ui/button.js'
+import { emptyState } from '../ui/card.js'
 import { ask } from '../ui/dialog.js'
-import { table } from '../ui/table.js'
+import { serverList } from '../ui/list.js'
 
 /**
  * @typedef {object} Transaction
@@ -20,41 +22,36 @@ import { table } from '../ui/table.js'
  * @property {{ queue: string, messages: number }[]} consumed
  */
 
-/** The oldest are shown: those are the abandoned ones. */
-const ROWS_MAX = 200
+/** @param {Transaction} transaction */
+const statusOf = ({ state }) => state === 'prepared' ? status('Prepared', 'warning')
+  : status(state === 'committed' ? 'Committed' : 'Rolled back', 'neutral')
 
 /** @returns {import('../routes.js').Page} */
 export function transactions() {
-  const verdict = el('p', { class: 'verdict' })
-  const rows = table({
-    caption: 'Two-phase transactions',
+  const { content, refresh } = serverList({
+    // The oldest come first: those are the abandoned ones.
+    path: () => 'transactions', what: 'transactions', sort: 'prepared_at', placeholder: 'Filter by XID or user',
     key: (/** @type {Transaction} */ t) => JSON.stringify([t.vhost, t.user, t.xid, t.state]),
     columns: [
-      { label: 'Xid', text: (t) => t.xid },
+      { label: 'XID', content: (t) => el('code', { class: 'condition' }, t.xid), sort: 'xid' },
+      { label: 'Status', content: statusOf },
+      { label: 'User', text: (t) => t.user, sort: 'user', isWide: true },
       { label: 'Virtual host', text: (t) => t.vhost, isWide: true },
-      { label: 'User', text: (t) => t.user, isWide: true },
-      { label: 'Transaction is', text: (t) => t.state },
-      { label: 'Prepared', text: (t) => date(t.prepared_at), isWide: true },
+      { label: 'Prepared', text: (t) => ago(t.prepared_at), sort: 'prepared_at', isWide: true },
       { label: 'Messages', isWide: true, text: (t) => [
-        ...t.consumed.map((from) => `${from.messages} from ${from.queue}`),
-        ...t.published.map((to) => `${to.messages} to ${to.routing_key}`)].join(', ') },
-      { label: '', control: actions },
+        ...t.consumed.map((from) => `${count(from.messages)} from ${from.queue}`),
+        ...t.published.map((to) => `${count(to.messages)} to ${to.routing_key}`)].join(', ') || '–' },
+      { label: '', control: outcomes },
     ],
+    empty: emptyState({ icon: 'transaction', title: 'No prepared transactions',
+      text: 'An XA transaction appears here while it waits for its coordinator to commit it or roll it back.' }),
   })
-
-  async function refresh() {
-    /** @type {Transaction[]} */
-    const all = await get('transactions')
-    const prepared = all.filter((t) => t.state === 'prepared').length
-    setText(verdict, prepared === 0 ? 'No XA transaction waits for its coordinator.'
-      : `${counted(prepared, 'prepared XA transaction')}. Complete one here only if its coordinator will not return.`)
-    rows.update(all.toSorted((a, b) => a.prepared_at - b.prepared_at).slice(0, ROWS_MAX))
-  }
-  return { title: 'Transactions', content: [verdict, rows.node], refresh }
+  return { title: 'Transactions', content, refresh,
+    description: 'Prepared XA transactions. Complete one here only if its coordinator will not return.' }
 }
 
 /** @param {Transaction} t */
-function actions(t) {
+function outcomes(t) {
   const own = path`transactions/${t.vhost}/${t.user}/${t.xid}`
   /** @param {string} action @param {string} effect @param {string} done @param {string} [step] */
   const offer = (action, effect, done, step) => button(action, () => ask({
@@ -67,10 +64,10 @@ function actions(t) {
   }
   const published = counted(t.messages_published, 'published message')
   const consumed = counted(t.messages_consumed, 'consumed message')
-  const advice = 'Choose the outcome that its other participants had.'
-  return el('span', {},
+  const advice = 'Choose the same outcome as its other participants.'
+  return actions(
     offer('Commit', `${published} will be delivered, and ${consumed} deleted. ${advice}`,
       'Transaction committed.', 'commit'),
-    offer('Roll back', `${published} will be deleted, and ${consumed} delivered again. ${advice}`,
+    offer('Roll back', `${published} will be deleted, and ${consumed} redelivered. ${advice}`,
       'Transaction rolled back.', 'rollback'))
 }

@@ -2,27 +2,56 @@
 
 /**
  * @typedef {object} Snippet
- * @property {string} label
- * @property {string} listener
- * @property {number} port the listener's usual port
+ * @property {string} protocol a key of `PROTOCOLS`
+ * @property {string} label the language and the library
+ * @property {string} file
  * @property {string} install
  * @property {string} run
  * @property {(host: string, port: number, user: string) => string} text
  */
 
+/** @type {Record<string, { label: string, listener: string, port: number }>} with the default port of each */
+export const PROTOCOLS = {
+  amqp091: { label: 'AMQP 0-9-1', listener: 'amqp', port: 5672 },
+  amqp10: { label: 'AMQP 1.0', listener: 'amqp', port: 5672 },
+  mqtt: { label: 'MQTT', listener: 'mqtt', port: 1883 },
+  stomp: { label: 'STOMP', listener: 'stomp', port: 61613 },
+  openwire: { label: 'OpenWire', listener: 'any', port: 61616 },
+  sqs: { label: 'SQS', listener: 'aws', port: 4566 },
+  sns: { label: 'SNS', listener: 'aws', port: 4566 },
+}
+
 /** A string of Python, JavaScript and Java. @param {string} text */
-const quoted = (text) => JSON.stringify(text)
+export const quoted = (text) => JSON.stringify(text)
 
 /** A host in a URL: an IPv6 address needs brackets. @param {string} host */
-const inUrl = (host) => host.replace(/^[^[].*:.*/, '[$&]')
+export const inUrl = (host) => host.replace(/^[^[].*:.*/, '[$&]')
 
 /** A word of a shell. @param {string} text */
-const word = (text) => `'${text.replaceAll("'", "'\\''")}'`
+export const word = (text) => `'${text.replaceAll("'", "'\\''")}'`
+
+/** @param {string} factory @param {string} url @param {string} user */
+const jmsProgram = (factory, url, user) => `class Hello {
+    public static void main(String[] arguments) throws JMSException {
+        var factory = new ${factory}(${quoted(url)});
+        Connection connection = factory.createConnection(${quoted(user)}, System.getenv("PASSWORD"));
+        connection.start();
+        Session session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
+        Queue queue = session.createQueue("hello");
+        session.createProducer(queue).send(session.createTextMessage("Hello, Isthmus"));
+        MessageConsumer consumer = session.createConsumer(queue);
+        while (true) {
+            Message message = consumer.receive();
+            System.out.println(message instanceof TextMessage text ? text.getText() : message);
+        }
+    }
+}
+`
 
 /** @type {Record<string, Snippet>} */
 export const SNIPPETS = {
   'python-amqp': {
-    label: 'Python, AMQP 0-9-1 (pika)', listener: 'amqp', port: 5672, install: 'pip install pika',
+    protocol: 'amqp091', label: 'Python (pika)', file: 'hello.py', install: 'pip install pika',
     run: 'python hello.py',
     text: (host, port, user) => `import getpass, pika
 
@@ -37,7 +66,7 @@ for method, properties, body in channel.consume("hello"):
 `,
   },
   'node-amqp': {
-    label: 'Node.js, AMQP 0-9-1 (amqplib)', listener: 'amqp', port: 5672, install: 'npm install amqplib',
+    protocol: 'amqp091', label: 'Node.js (amqplib)', file: 'hello.mjs', install: 'npm install amqplib',
     run: 'read -rs PASSWORD; export PASSWORD; node hello.mjs',
     text: (host, port, user) => `import amqplib from 'amqplib'
 
@@ -53,7 +82,7 @@ await channel.consume('hello', (message) => {
 `,
   },
   'python-amqp10': {
-    label: 'Python, AMQP 1.0 (Qpid Proton)', listener: 'amqp', port: 5672,
+    protocol: 'amqp10', label: 'Python (Qpid Proton)', file: 'hello.py',
     install: 'pip install python-qpid-proton', run: 'python hello.py',
     text: (host, port, user) => `import getpass, proton.utils
 
@@ -67,7 +96,7 @@ while True:
 `,
   },
   'node-amqp10': {
-    label: 'Node.js, AMQP 1.0 (rhea)', listener: 'amqp', port: 5672, install: 'npm install rhea',
+    protocol: 'amqp10', label: 'Node.js (rhea)', file: 'hello.mjs', install: 'npm install rhea',
     run: 'read -rs PASSWORD; export PASSWORD; node hello.mjs',
     text: (host, port, user) => `import rhea from 'rhea'
 
@@ -78,32 +107,27 @@ connection.open_receiver('hello').on('message', ({ message }) => console.log(mes
 `,
   },
   'java-jms': {
-    label: 'Java, JMS over OpenWire (activemq-client)', listener: 'any', port: 61616,
+    protocol: 'openwire', label: 'Java JMS (ActiveMQ client)', file: 'Hello.java',
     install: 'apt install default-jdk-headless libactivemq-java libgeronimo-jms-1.1-spec-java',
     run: 'read -rs PASSWORD; export PASSWORD; java -cp "$(printf /usr/share/java/%s.jar: activemq-client ' +
       'geronimo-jms_1.1_spec geronimo-j2ee-management-1.1-spec hawtbuf slf4j-api slf4j-nop)" Hello.java',
     text: (host, port, user) => `import javax.jms.*;
 import org.apache.activemq.ActiveMQConnectionFactory;
 
-class Hello {
-    public static void main(String[] arguments) throws JMSException {
-        var factory = new ActiveMQConnectionFactory(${quoted(`tcp://${inUrl(host)}:${port}`)});
-        Connection connection = factory.createConnection(${quoted(user)}, System.getenv("PASSWORD"));
-        connection.start();
-        Session session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
-        Queue queue = session.createQueue("hello");
-        session.createProducer(queue).send(session.createTextMessage("Hello, Isthmus"));
-        MessageConsumer consumer = session.createConsumer(queue);
-        while (true) {
-            Message message = consumer.receive();
-            System.out.println(message instanceof TextMessage text ? text.getText() : message);
-        }
-    }
-}
-`,
+${jmsProgram('ActiveMQConnectionFactory', `tcp://${inUrl(host)}:${port}`, user)}`,
+  },
+  'java-amqp10': {
+    protocol: 'amqp10', label: 'Java JMS (Qpid JMS)', file: 'Hello.java', install: 'pip install jbang',
+    run: 'read -rs PASSWORD; export PASSWORD; jbang Hello.java',
+    text: (host, port, user) => `//JAVA 17+
+//DEPS org.apache.qpid:qpid-jms-client:2.6.1
+import jakarta.jms.*;
+import org.apache.qpid.jms.JmsConnectionFactory;
+
+${jmsProgram('JmsConnectionFactory', `amqp://${inUrl(host)}:${port}`, user)}`,
   },
   'python-mqtt': {
-    label: 'Python, MQTT 5 (paho-mqtt)', listener: 'mqtt', port: 1883, install: 'pip install paho-mqtt',
+    protocol: 'mqtt', label: 'Python (paho-mqtt)', file: 'hello.py', install: 'pip install paho-mqtt',
     run: 'python hello.py',
     text: (host, port, user) => `import getpass, paho.mqtt.client as mqtt
 
@@ -117,7 +141,7 @@ client.loop_forever()
 `,
   },
   'shell-mqtt': {
-    label: 'Shell, MQTT (mosquitto-clients)', listener: 'mqtt', port: 1883,
+    protocol: 'mqtt', label: 'Shell (mosquitto-clients)', file: 'hello.sh',
     install: 'apt install mosquitto-clients', run: 'bash hello.sh',
     text: (host, port, user) => `read -rsp 'Password: ' password; echo
 to=(-h ${word(host)} -p ${port} -u ${word(user)} -P "$password" -t hello)
@@ -126,7 +150,7 @@ mosquitto_sub "\${to[@]}"
 `,
   },
   'python-stomp': {
-    label: 'Python, STOMP (stomp.py)', listener: 'stomp', port: 61613, install: 'pip install stomp.py',
+    protocol: 'stomp', label: 'Python (stomp.py)', file: 'hello.py', install: 'pip install stomp.py',
     run: 'python hello.py',
     text: (host, port, user) => `import getpass, stomp
 
@@ -139,7 +163,7 @@ connection.set_listener("", Print())
 connection.connect(${quoted(user)}, getpass.getpass(), wait=True)
 connection.subscribe("/queue/hello", id="1")
 connection.send("/queue/hello", "Hello, Isthmus")
-input("Enter ends the program.\\n")
+input("Press Enter to quit.\\n")
 `,
   },
 }

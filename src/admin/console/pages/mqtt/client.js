@@ -1,4 +1,4 @@
-// A client of MQTT 3.1.1 over the WebSocket beside this page: as much as trying out topics needs.
+// A minimal MQTT 3.1.1 client over the broker's WebSocket, for the test client.
 
 const SUBPROTOCOL = 'mqtt'
 const KEEP_ALIVE_S = 60
@@ -113,7 +113,7 @@ export async function connect(user, password, { onMessage, onClose }) {
   /** Sends a packet, and returns the code of its answer. @param {number} number @param {Bytes} bytes */
   function ask(number, bytes) {
     return new Promise((/** @type {(code: number) => void} */ resolve, reject) => {
-      const timer = setTimeout(() => reject(new Error('The broker does not answer')), TIMEOUT_MS)
+      const timer = setTimeout(() => reject(new Error('The broker is not responding')), TIMEOUT_MS)
       const end = () => { clearTimeout(timer); reject(new Error('The connection is closed')) }
       socket.addEventListener('close', end, { once: true })
       waiting.set(number, (code) => {
@@ -131,9 +131,9 @@ export async function connect(user, password, { onMessage, onClose }) {
 
   await new Promise((resolve, reject) => {
     socket.addEventListener('open', resolve, { once: true })
-    // The browser tells nobody why.
-    socket.addEventListener('close', () => reject(new Error('The broker refuses WebSockets of this page. ' +
-      `Under a host name, websocket.origins must have ${location.origin}`)), { once: true })
+    // Browsers do not expose the reason.
+    socket.addEventListener('close', () => reject(new Error('The broker refused the WebSocket connection. ' +
+      `Check that websocket.origins includes ${location.origin}`)), { once: true })
   })
   const login = packet(CONNECT, string('MQTT'), [4, 0xc2], short(KEEP_ALIVE_S), string(''),
     string(user), string(password))
@@ -144,7 +144,7 @@ export async function connect(user, password, { onMessage, onClose }) {
   if (refusal !== 0) {
     socket.close()
     throw new Error(refusal === 4 || refusal === 5 ? 'Unknown user or wrong password'
-      : `The broker refuses the connection (${refusal})`)
+      : `The broker refused the connection (code ${refusal})`)
   }
   const pinging = setInterval(() => socket.send(packet(PINGREQ)), KEEP_ALIVE_S * 500)
   socket.addEventListener('close', () => {

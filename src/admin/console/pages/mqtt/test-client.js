@@ -1,19 +1,24 @@
-// Subscribes and publishes from the browser, as an MQTT client of the user who types a password.
+// Subscribes and publishes from the browser, as an MQTT client.
 
-import { el, field, fill } from '../../dom.js'
+import { el, field, fill, setText } from '../../dom.js'
 import { time } from '../../format.js'
+import { badge, badges, status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
+import { card, emptyState, grid, stack } from '../../ui/card.js'
+import { checkbox, row } from '../../ui/form.js'
+import { icon } from '../../ui/icons.js'
 import { table } from '../../ui/table.js'
 import { announce } from '../../ui/toast.js'
 import { userName } from '../../user.js'
 import { connect } from './client.js'
 
+/** @typedef {Awaited<ReturnType<typeof connect>>} Client */
 /** @typedef {{ number: number, at: number, topic: string, text: string, isRetained: boolean }} Arrived */
 
 /** Messages that stay on the page. */
 const SHOWN_MAX = 100
 
-/** What is shown of a message, in characters. */
+/** Characters that are shown of a payload. */
 const TEXT_MAX = 1_000
 
 /** @param {Uint8Array} payload */
@@ -21,85 +26,82 @@ function readable(payload) {
   try {
     return new TextDecoder('utf-8', { fatal: true }).decode(payload).slice(0, TEXT_MAX)
   } catch {
-    const bytes = [...payload.slice(0, TEXT_MAX / 3)]
-    return bytes.map((byte) => byte.toString(16).padStart(2, '0')).join(' ')
+    return [...payload.slice(0, TEXT_MAX / 3)].map((byte) => byte.toString(16).padStart(2, '0')).join(' ')
   }
 }
 
-export function mqttTry() {
-  const place = el('div')
-  /** @type {Awaited<ReturnType<typeof connect>> | null} */
-  let client = null
+/**
+ * A form that shows why it failed.
+ * @param {string} action
+ * @param {import('../../ui/icons.js').IconName} shape
+ * @param {() => Promise<void>} work
+ * @param {...import('../../dom.js').Child} fields
+ */
+function form(action, shape, work, ...fields) {
+  const error = el('p', { class: 'error', role: 'alert' })
+  let isBusy = false
+  const onsubmit = async (/** @type {Event} */ event) => {
+    event.preventDefault()
+    if (isBusy) return
+    isBusy = true
+    setText(error, '')
+    await work().catch((failure) => setText(error, failure.message))
+    isBusy = false
+  }
+  return el('form', { class: 'test-form', onsubmit }, ...fields, error,
+    el('div', { class: 'actions' }, el('button', { class: 'primary' }, icon(shape), action)))
+}
+
+/** @param {Record<string, string | boolean>} [attributes] */
+const input = (attributes) => el('input', { autocapitalize: 'none', spellcheck: 'false', ...attributes })
+
+/** @param {Client} client */
+function subscribeCard(client) {
+  const filter = input({ value: '#', required: true })
+  /** @type {Set<string>} */
+  const filters = new Set()
+  const subscribed = badges()
+  return card({ title: 'Subscribe' }, form('Subscribe', 'inbox', async () => {
+    const { value } = filter
+    await client.subscribe(value)
+    fill(subscribed, ...[...filters.add(value)].map((one) => badge(one, 'info')))
+    announce('Subscribed.')
+  }, field('Topic filter', filter, '+ matches one level, and # matches all remaining levels.')), subscribed)
+}
+
+/** @param {Client} client */
+function publishCard(client) {
+  const [topic, payload, retain] = [input({ required: true }), input(), checkbox('Retain')]
+  return card({ title: 'Publish' }, form('Publish', 'send', async () => {
+    if (/[+#]/.test(topic.value)) throw new Error('A topic must not contain the wildcards + and #.')
+    await client.publish(topic.value, payload.value, retain.value())
+    announce('Published.')
+  }, row(field('Topic', topic), field('Payload', payload)), retain.node))
+}
+
+/** The latest messages. @param {HTMLElement[]} actions */
+function messageLog(actions) {
   /** @type {Arrived[]} newest first */
   let arrived = []
   let count = 0
-  /** Whether the rows are drawn again with the next frame. */
   let isDue = false
   const rows = table({
-    caption: 'Messages', key: (/** @type {Arrived} */ message) => String(message.number),
-    empty: 'Nothing has arrived yet.',
+    caption: 'Received messages', key: (/** @type {Arrived} */ message) => String(message.number),
+    actions: [...actions, button('Clear', () => { rows.update(arrived = []) }, { icon: 'eraser' })],
+    empty: emptyState({ icon: 'message', title: 'No messages yet', text: 'Subscribe to a topic to see its messages.' }),
     columns: [
       { label: 'Topic', text: (message) => message.topic },
-      { label: 'Message', text: (message) => message.text || 'empty' },
-      { label: 'At', text: ({ at, isRetained }) => `${time(at)}${isRetained ? ', retained' : ''}`,
-        isWide: true },
+      { label: 'Payload', content: ({ text }) => text ? el('code', { class: 'condition' }, text) : '(empty)' },
+      { label: 'Received', isWide: true, isNumber: true,
+        content: ({ at, isRetained }) => badges(isRetained && badge('Retained'), time(at)) },
     ],
   })
 
-  function showLogin() {
-    const user = el('input', { value: userName(), autocomplete: 'username', spellcheck: 'false' })
-    const password = el('input', { type: 'password', autocomplete: 'current-password' })
-    const submit = el('button', { class: 'primary' }, 'Connect')
-    const onsubmit = async (/** @type {Event} */ event) => {
-      event.preventDefault()
-      submit.disabled = true
-      try {
-        const connected = await connect(user.value, password.value, { onMessage, onClose })
-        // The page may have been left meanwhile.
-        if (!place.isConnected) return connected.close()
-        client = connected
-        showClient()
-      } catch (error) {
-        announce(error instanceof Error ? error.message : String(error))
-      }
-      submit.disabled = false
-    }
-    fill(place, el('form', { class: 'bar', onsubmit }, field('User', user), field('Password', password),
-      submit))
-  }
-
-  function showClient() {
-    const filter = el('input', { value: '#', required: true, spellcheck: 'false' })
-    const topic = el('input', { required: true, spellcheck: 'false' })
-    const text = el('input', { spellcheck: 'false' })
-    const retain = el('input', { type: 'checkbox' })
-    /** @param {() => Promise<void> | undefined} work @param {string} done */
-    const doing = (work, done) => async (/** @type {Event} */ event) => {
-      event.preventDefault()
-      try {
-        await work()
-        announce(done)
-      } catch (error) {
-        announce(error instanceof Error ? error.message : String(error))
-      }
-    }
-    const subscribe = doing(() => client?.subscribe(filter.value), 'Subscribed.')
-    const publish = doing(() => client?.publish(topic.value, text.value, retain.checked), 'Published.')
-    fill(place,
-      el('form', { class: 'bar', onsubmit: subscribe }, field('Topic filter', filter),
-        el('button', {}, 'Subscribe')),
-      el('form', { class: 'bar', onsubmit: publish }, field('Topic', topic), field('Message', text),
-        el('label', { class: 'check' }, retain, 'Retain'), el('button', {}, 'Publish')),
-      rows.node, el('div', { class: 'actions' }, button('Disconnect', () => client?.close())))
-    rows.update(arrived)
-  }
-
   /** @param {import('./client.js').Received} message */
-  function onMessage({ topic, payload, isRetained }) {
-    count += 1
-    const message = { number: count, at: Date.now(), topic, text: readable(payload), isRetained }
+  function add({ topic, payload, isRetained }) {
+    const message = { number: count += 1, at: Date.now(), topic, text: readable(payload), isRetained }
     arrived = [message, ...arrived].slice(0, SHOWN_MAX)
-    // Thousands may come in a second.
+    // Thousands may arrive per second.
     if (isDue) return
     isDue = true
     requestAnimationFrame(() => {
@@ -107,17 +109,46 @@ export function mqttTry() {
       rows.update(arrived)
     })
   }
+  rows.update(arrived)
+  return { node: rows.node, add }
+}
+
+export function testClient() {
+  const node = stack()
+  /** @type {Client | null} */
+  let client = null
+  let hasLeft = false
+
+  function showLogin() {
+    const user = input({ value: userName(), autocomplete: 'username' })
+    const password = el('input', { type: 'password', autocomplete: 'current-password' })
+    fill(node, card({ title: 'Connect',
+      description: 'Subscribe and publish from this browser, over WebSocket, with the permissions of any user.' },
+    form('Connect', 'connection', () => logIn(user.value, password.value),
+      row(field('User', user), field('Password', password)))))
+  }
+
+  /** @param {string} user @param {string} password */
+  async function logIn(user, password) {
+    const log = messageLog([status(`Connected as ${user}`, 'ok'),
+      button('Disconnect', () => client?.close(), { icon: 'close' })])
+    client = await connect(user, password, { onMessage: log.add, onClose })
+    if (hasLeft) return client.close()
+    fill(node, grid(subscribeCard(client), publishCard(client)), log.node)
+    node.querySelector('input')?.focus()
+  }
 
   function onClose() {
     client = null
-    if (!place.isConnected) return
-    announce('The MQTT connection is closed.')
+    if (hasLeft) return
+    announce('The test client is disconnected.')
     showLogin()
   }
 
-  // The client goes with the page.
-  addEventListener('hashchange', () => client?.close(), { once: true })
+  addEventListener('hashchange', () => {
+    hasLeft = true
+    client?.close()
+  }, { once: true })
   showLogin()
-  return el('section', {}, el('h2', {}, 'Try topics'),
-    el('p', { class: 'muted' }, 'This page becomes an MQTT client, which subscribes and publishes.'), place)
+  return node
 }
