@@ -7,6 +7,7 @@ mod backup;
 mod behaviours;
 mod bridges;
 mod definitions;
+mod demo;
 mod iam;
 mod keys;
 mod messages;
@@ -132,6 +133,8 @@ pub(crate) enum ManageCommand {
     Get(messages::GetArgs),
     /// Follow messages live: who publishes them, where they go, who gets and settles them
     Trace(trace::TraceArgs),
+    /// Fill a local broker with live sample traffic, to explore the console
+    Demo(demo::DemoArgs),
 }
 
 /// Why a command failed.
@@ -202,6 +205,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),
         ManageCommand::Publish(args) => messages::publish(&to(&args.target)?, args),
         ManageCommand::Get(args) => messages::get(&to(&args.target)?, args),
+        ManageCommand::Demo(args) => demo::run(args, config),
         ManageCommand::Trace(args) => trace::follow(&to(&args.target)?, args),
     }
 }
