@@ -164,14 +164,14 @@ def table(results, options):
         if any(cells):
             lines.append(f"| {name} | " + " | ".join(cells) + " |")
     runs = f"medians of {options.repeats} runs" if options.repeats > 1 else "single runs"
-    about = (f"{time.strftime('%Y-%m-%d')}, {os.cpu_count()} processors, Linux {platform.release()}; "
+    about = (f"{time.strftime('%Y-%m-%d')}, {os.cpu_count()} CPUs, Linux {platform.release()}; "
              f"{runs} of {options.seconds:g} s after "
-             f"{options.warm_up:g} s: deliveries a second (or latency) · CPU-seconds of the broker "
-             "per million · its peak resident memory.")
+             f"{options.warm_up:g} s of warm-up. Each cell has deliveries per second (or latency) · "
+             "the broker's CPU-seconds per million · its peak resident memory.")
     every = [result for each in results.values() for result in each]
     if disturbed := sum(result["is_disturbed"] for result in every):
-        about += (f" In {disturbed} of {len(every)} runs the host held the processors for more than "
-                  f"{100 * STOLEN_SHARE_MAX:g} % of the time.")
+        print(f"{disturbed} of {len(every)} runs had more than {100 * STOLEN_SHARE_MAX:g} % steal time",
+              file=sys.stderr)
     return about + "\n\n" + "\n".join(lines)
 
 
