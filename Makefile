@@ -115,10 +115,10 @@ peers-qpid: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install g++ libqpid-proton-cpp12-dev python3-qpid-proton python3-uamqp
 	$(PYTEST) -m qpid --junitxml $(RESULTS)/qpid.xml
 
-# OpenWire with ActiveMQ's Java client and Spring JMS.
+# OpenWire with ActiveMQ's Java client and Spring JMS, and the tutorial, which also uses mosquitto_pub.
 peers-jms: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install default-jdk-headless libactivemq-java libspring-jms-java \
-	  libgeronimo-jms-1.1-spec-java libslf4j-java
+	  libgeronimo-jms-1.1-spec-java libslf4j-java mosquitto-clients
 	$(PYTEST) -n 2 -m jms --junitxml $(RESULTS)/jms.xml
 
 # SQS with AWS's SDK for Go.
