@@ -189,7 +189,7 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
 	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP
 	tools/build/apt-install prometheus
-	$(PYTEST_BRIDGES) suite_prometheus.py suite_minio.py
+	$(PYTEST_BRIDGES) suite_prometheus.py suite_alerts.py suite_minio.py
 	cd tests/clients/aws-sdk-rust && cargo build --target-dir target
 	export ISTHMUS_TEST_PROGRAM=$(abspath tests/clients/aws-sdk-rust/target/debug/isthmus-test-aws-sdk); \
 	$(PYTEST_SQS) suite_program.py

@@ -1,5 +1,7 @@
 """What the nodes of a cluster know of each other, over the management API."""
 
+import re
+
 import pytest
 
 from cluster import Cluster
@@ -28,3 +30,13 @@ def test_the_leader_knows_how_the_other_nodes_are(tmp_path):
         check(nodes, "nodes")
         gone = next(node for node in nodes if "mem_used" not in node)
         assert gone["name"] == "isthmus-2@127.0.0.1"
+
+        def down():
+            found = ask(leader, "GET", "findings").json["findings"]
+            return [one for one in found if one["kind"] == "node_away"]
+        eventually(down)
+        [finding] = down()
+        assert (finding["severity"], finding["about"]["name"]) == ("urgent", gone["name"])
+        assert "one more failure stops the cluster" in finding["reason"]
+        states = re.findall(r"^(\d) .* (\w+)$", cluster.nodes[3].cli("status")[1], re.MULTILINE)
+        assert states == [("1", "running"), ("2", "down"), ("3", "running")]
