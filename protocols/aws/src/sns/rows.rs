@@ -11,7 +11,7 @@ use super::actor::{Actor, Need, stored_subscriber};
 use super::catalog::{SLICE, Scan, Selection, after};
 use super::listing::{Item, Items};
 use super::routing;
-use super::subscription::{State, Subscription};
+use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
@@ -103,6 +103,7 @@ impl Item for SubscriptionRow {
     fn text(&self, field: &str) -> Option<&str> {
         let subscription = &self.subscription;
         match field {
+            "name" if subscription.protocol == Protocol::Sqs => self.endpoint().rsplit(':').next(),
             "endpoint" => Some(self.endpoint()),
             "id" => Some(subscription.id()),
             "topic" => Some(subscription.topic()),

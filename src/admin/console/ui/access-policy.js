@@ -25,7 +25,7 @@ const GRANTS = {
     { sid: 'AllowReceive', label: 'Who can receive messages',
       actions: ['sqs:ReceiveMessage', 'sqs:DeleteMessage', 'sqs:ChangeMessageVisibility'] },
     { sid: 'AllowTopics', label: 'Which SNS topics can deliver', actions: ['sqs:SendMessage'], isForTopics: true,
-      hint: 'Once a queue has a policy, only the topics that it allows can deliver to it.' },
+      hint: 'As soon as the queue has any policy, only the topics that it allows can deliver.' },
   ],
   sns: [
     { sid: 'AllowPublish', label: 'Who can publish', actions: ['sns:Publish'] },
@@ -63,7 +63,7 @@ function namesIn(grant, statement, arn) {
 /** @param {Grant} grant @param {string[]} initial */
 function grantField({ label, isForTopics, hint }, initial) {
   const isEveryone = initial.join() === '*'
-  const who = select({ onchange: update }, [['', isForTopics ? 'None' : 'No additional access'],
+  const who = select({ onchange: update }, [['', isForTopics ? 'Not specified' : 'No additional access'],
     ['named', isForTopics ? 'Specified topics' : 'Specified accounts, users and roles'],
     ['*', isForTopics ? 'All topics' : 'Everyone']], isEveryone ? '*' : initial.length > 0 ? 'named' : '')
   const names = el('textarea', { class: 'code', rows: 2, spellcheck: 'false',

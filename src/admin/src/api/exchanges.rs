@@ -60,6 +60,10 @@ impl Row for Listed {
         match field {
             "name" => Some(Key::Text(self.name())),
             "vhost" => Some(Key::Text(Cow::Borrowed(&self.vhost))),
+            "built_in" => {
+                let name = &self.def.name;
+                Some(Key::Other((name.is_empty() || name.starts_with("amq.")).into()))
+            }
             "type" if !self.def.delayed => Some(Key::Text(self.def.kind.name().into())),
             "internal" => Some(Key::Other(self.def.internal.into())),
             _ => field.starts_with("message_stats").then(|| {

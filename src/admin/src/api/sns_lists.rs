@@ -54,11 +54,13 @@ impl Row for Listed<'_> {
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
-        if field == "name" {
-            return Some(Key::Text(self.name()));
-        }
+        let name = || (field == "name").then(|| self.list.texts(self.row)[0]);
         let number = || self.list.number(self.row, field).map(|number| Key::Number(number as f64));
-        self.list.text(self.row, field).map(|text| Key::Text(text.into())).or_else(number)
+        self.list
+            .text(self.row, field)
+            .or_else(name)
+            .map(|text| Key::Text(text.into()))
+            .or_else(number)
     }
 
     fn show(&self) -> Value {

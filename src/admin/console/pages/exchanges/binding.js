@@ -44,10 +44,11 @@ export const argumentBadges = (all) =>
 const COLUMNS = [
   { label: 'Routing key', sort: 'routing_key', text: (b) => b.routing_key || '–' },
   { label: 'Arguments', isWide: true, content: ({ vhost, routing_key: topic, arguments: all }) => SUBSCRIPTION in all
-    ? el('a', { href: link('topics', vhost, topic, String(all[SUBSCRIPTION])) }, 'SNS subscription') : argumentBadges(all) },
+    ? el('a', { href: link('topics', vhost, topic, String(all[SUBSCRIPTION])) }, 'SNS subscription')
+    : argumentBadges(all) },
   // SNS would restore the binding of a subscription.
   { label: '', control: (b) => SUBSCRIPTION in b.arguments ? el('span') : button('Unbind', () => unbind(b),
-    { kind: 'quiet', name: `Unbind ${b.destination} from ${b.source}, key ${b.routing_key}` }) },
+    { kind: 'quiet danger', name: `Unbind ${b.destination} from ${b.source}, key ${b.routing_key}` }) },
 ]
 
 /** @param {Binding} binding */
@@ -65,7 +66,8 @@ export function bindingsFrom(vhost, exchange) {
       { label: 'Type', sort: 'destination_type', isWide: true,
         content: (b) => badge(b.destination_type === 'queue' ? 'Queue' : 'Exchange') },
       ...COLUMNS],
-    empty: emptyState({ icon: 'link', title: 'No bindings', text: 'A binding routes messages to a queue or an exchange.',
+    empty: emptyState({ icon: 'link', title: 'No bindings',
+      text: 'A binding routes messages to a queue or an exchange.',
       actions: [button('Add binding', () => bindTo(vhost, exchange), { icon: 'plus' })] }),
   })
 }
@@ -111,7 +113,8 @@ function addBinding(title, ends, target) {
 /** @param {string} vhost @param {string} queue */
 export function bindQueue(vhost, queue) {
   const source = picker('Exchange', () => path`exchanges/${vhost}`, { isRequired: true })
-  addBinding(`Bind ${queue} to an exchange`, [source.node], () => path`bindings/${vhost}/e/${source.value()}/q/${queue}`)
+  addBinding(`Bind ${queue} to an exchange`, [source.node],
+    () => path`bindings/${vhost}/e/${source.value()}/q/${queue}`)
 }
 
 /** @param {string} vhost @param {string} source */

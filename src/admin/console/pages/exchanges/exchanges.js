@@ -56,6 +56,7 @@ export function exchanges() {
   const { content, refresh } = serverList({
     what: 'exchanges', sort: 'name', hasVhosts: true, path: (vhost) => vhost ? path`exchanges/${vhost}` : 'exchanges',
     key: (/** @type {Exchange} */ e) => JSON.stringify([e.vhost, e.name]),
+    kinds: [{ name: 'user', label: 'User-defined', query: 'without=built_in' }],
     toggle: { label: 'Show internal', off: 'without=internal' },
     columns: [
       { label: 'Name', sort: 'name', text: (e) => e.name || '(default exchange)',
@@ -67,7 +68,8 @@ export function exchanges() {
       speed('In', 'publish_in_details'),
       { ...speed('Out', 'publish_out_details'), isWide: true },
     ],
-    empty: emptyState({ icon: 'exchange', title: 'No exchanges', text: 'You have no permissions in any virtual host.' }),
+    empty: emptyState({ icon: 'exchange', title: 'No exchanges',
+      text: 'You have no permissions in any virtual host.' }),
   })
   return { title: 'Exchanges', description: 'An exchange routes published messages to queues by its bindings.',
     actions: [button('Create exchange', createExchange, { kind: 'primary', icon: 'plus' })], content, refresh }

@@ -8,7 +8,8 @@ import { checkbox, row } from '../../ui/form.js'
 /** @type {Record<string, string>} */
 export const PLATFORMS = {
   GCM: 'Firebase (FCM)', APNS: 'Apple iOS', APNS_SANDBOX: 'Apple iOS sandbox', APNS_VOIP: 'Apple VoIP',
-  APNS_VOIP_SANDBOX: 'Apple VoIP sandbox', MACOS: 'Apple macOS', MACOS_SANDBOX: 'Apple macOS sandbox', ADM: 'Amazon (ADM)',
+  APNS_VOIP_SANDBOX: 'Apple VoIP sandbox', MACOS: 'Apple macOS', MACOS_SANDBOX: 'Apple macOS sandbox',
+  ADM: 'Amazon (ADM)',
 }
 
 /** @param {string} vhost @param {import('./mobile.js').Application} [old] */

@@ -30,7 +30,8 @@ export function application({ names: [vhost, platform, name] }) {
     async function refresh() {
       const { arn, attributes, waiting, problem } = current()
       const expiry = attributes.AppleCertificateExpiryDate
-      notices.update(problem !== null && notice('danger', el('b', {}, 'Notifications cannot be sent'), el('p', {}, problem)))
+      notices.update(problem !== null &&
+        notice('danger', el('b', {}, 'Notifications cannot be sent'), el('p', {}, problem)))
       details.update([
         ['ARN', copyable(arn, 'ARN')],
         ['Backlog', count(waiting)],

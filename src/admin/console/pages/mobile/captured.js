@@ -35,9 +35,10 @@ export function captured(vhost) {
   /** @param {import('../../ui/list.js').Selection} selection @returns {Promise<Captured[]>} */
   async function load({ kind }) {
     const { capture, items } = await get(Object.hasOwn(CHANNELS, kind) ? `${own}?channel=${kind}` : own)
-    mode.update(capture ? notice('warning', el('b', {}, 'Capture is on. '), 'SMS, push notifications and email are not sent.')
-      : notice('info', el('b', {}, 'Capture is off. '), 'For development, set ', el('code', {}, 'aws.sns.capture = true'),
-        ' to collect messages here instead of sending them.'))
+    mode.update(capture
+      ? notice('warning', el('b', {}, 'Capture is on. '), 'SMS, push notifications and email are not sent.')
+      : notice('info', el('b', {}, 'Capture is off. '), 'For development, set ',
+        el('code', {}, 'aws.sns.capture = true'), ' to collect messages here instead of sending them.'))
     return items
   }
   const purge = () => ask({
@@ -54,8 +55,10 @@ export function captured(vhost) {
       { label: 'Time', sort: 'timestamp', isWide: true, text: (m) => date(m.timestamp) },
       { label: 'Channel', sort: 'channel', isWide: true, content: (m) => badge(CHANNELS[m.channel] ?? m.channel) },
       { label: 'Recipient', sort: 'to', text: recipient },
-      { label: 'Message', text: ({ text }) => text.length > PREVIEW_LENGTH ? `${text.slice(0, PREVIEW_LENGTH)}…` : text },
-      { label: '', control: (m) => button('View', () => view(m), { kind: 'quiet', name: `View the message to ${m.to}` }) },
+      { label: 'Message', text: ({ text }) =>
+        text.length > PREVIEW_LENGTH ? `${text.slice(0, PREVIEW_LENGTH)}…` : text },
+      { label: '', control: (m) => button('View', () => view(m),
+        { kind: 'quiet', name: `View the message to ${m.to}` }) },
     ],
     empty: emptyState({ icon: 'inbox', title: 'No captured messages' }),
   })

@@ -47,7 +47,8 @@ function editSettings(target, attributes) {
   const type = select({}, ['Promotional', 'Transactional'], attributes.DefaultSMSType)
   ask({
     title: 'Edit SMS settings', action: 'Save', done: 'SMS settings saved.',
-    content: [field('Default sender ID', sender, 'Optional. Up to 11 characters.'), field('Default message type', type)],
+    content: [field('Default sender ID', sender, 'Optional. Up to 11 characters.'),
+      field('Default message type', type)],
     requests: () => [{ method: 'PUT', path: target,
       body: { attributes: { DefaultSenderID: sender.value, DefaultSMSType: type.value } } }],
   })

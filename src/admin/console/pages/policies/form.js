@@ -70,9 +70,12 @@ function definitionFields(before, isForOperators, vhost) {
 
   /** Hides the groups that have no effect there, unless they have values. @param {string} applyTo */
   function setScope(applyTo) {
-    const wanted = applyTo === 'all' ? ['queues', 'exchanges'] : [applyTo === 'streams' ? 'queues' : applyTo.replace(/.*_/, '')]
+    const wanted = applyTo === 'all' ? ['queues', 'exchanges']
+      : [applyTo === 'streams' ? 'queues' : applyTo.replace(/.*_/, '')]
     for (const { scopes, node } of groups) {
-      const controls = /** @type {NodeListOf<HTMLInputElement>} */ (node.querySelectorAll('[id]:is(input, select, textarea)'))
+      // The selects for units have no id.
+      /** @type {NodeListOf<HTMLInputElement>} */
+      const controls = node.querySelectorAll('[id]:is(input, select, textarea)')
       node.hidden = !scopes.some((scope) => wanted.includes(scope)) && [...controls].every(({ value }) => !value)
     }
   }
@@ -118,6 +121,7 @@ export async function editPolicy({ path: base, one, isForOperators }, policy) {
       row(field('Apply to', scope), field('Priority', priority, 'If several policies match, the highest wins.')),
       preview, ...fields.content],
     requests: () => [{ method: 'PUT', path: `${base}/${path`${vhost()}/${name.value}`}`, body: {
-      pattern: pattern.value, 'apply-to': scope.value, priority: Number(priority.value), definition: fields.definition() } }],
+      pattern: pattern.value, 'apply-to': scope.value, priority: Number(priority.value),
+      definition: fields.definition() } }],
   })
 }

@@ -20,7 +20,8 @@ import { bytes, count, duration, plain } from '../../format.js'
 export const GROUPS = [
   { title: 'Limits and expiry', scopes: ['queues'], keys: [
     { name: 'max-length', label: 'Maximum length', type: 'count', hint: 'In messages.', isForOperators: true },
-    { name: 'max-length-bytes', label: 'Maximum size', type: 'bytes', hint: 'Of all message bodies.', isForOperators: true },
+    { name: 'max-length-bytes', label: 'Maximum size', type: 'bytes', hint: 'Of all message bodies.',
+      isForOperators: true },
     { name: 'overflow', label: 'Overflow', isForOperators: true, type: { 'drop-head': 'Drop oldest',
       'reject-publish': 'Reject new', 'reject-publish-dlx': 'Reject and dead-letter new' } },
     { name: 'message-ttl', label: 'Message TTL', type: 'time', isForOperators: true },
@@ -33,7 +34,8 @@ export const GROUPS = [
       hint: 'amq.default is the default exchange.' },
     { name: 'dead-letter-routing-key', label: 'Dead-letter routing key', type: 'text',
       hint: 'By default, the message’s own.' },
-    { name: 'dead-letter-queue', label: 'Dead-letter queue', type: 'text', hint: 'Such as DLQ.{queue}. Created on demand.' },
+    { name: 'dead-letter-queue', label: 'Dead-letter queue', type: 'text',
+      hint: 'Such as DLQ.{queue}. Created on demand.' },
     { name: 'expiry-queue', label: 'Expiry queue', type: 'text', hint: 'Receives expired messages.' },
     { name: 'dead-letter-expired', label: 'Dead-letter expired messages', type: 'flag' },
     { name: 'dead-letter-non-persistent', label: 'Dead-letter non-persistent messages', type: 'flag' },

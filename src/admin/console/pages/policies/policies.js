@@ -70,7 +70,8 @@ function policyList(kind) {
     path: (vhost) => vhost ? `${kind.path}/${path`${vhost}`}` : kind.path,
     key: (/** @type {Policy} */ p) => JSON.stringify([p.vhost, p.name]),
     columns: [
-      { label: 'Name', sort: 'name', text: (p) => p.name, note: (p) => p.vhost === '/' ? '' : `in ${p.vhost}` },
+      { label: 'Name', sort: 'name', text: (p) => p.name, note: (p) => p.vhost === '/' ? '' : `in ${p.vhost}`,
+        draw: (_, td) => td.classList.add('policy-name') },
       { label: 'Pattern', sort: 'pattern', content: (p) => el('code', { class: 'cell' }, p.pattern) },
       { label: 'Apply to', sort: 'apply-to', isWide: true, text: (p) => SCOPES[p['apply-to']] ?? p['apply-to'] },
       { label: 'Priority', sort: 'priority', isNumber: true, isWide: true, text: (p) => String(p.priority) },
@@ -80,7 +81,8 @@ function policyList(kind) {
         button('Edit', () => editPolicy(kind, latest()), { tag, kind: 'quiet', name: `Edit ${name}` }),
         button('Delete', () => deletePolicy(kind, latest()), { tag, kind: 'quiet danger', name: `Delete ${name}` })) },
     ],
-    empty: emptyState({ icon: 'policy', title: `No ${kind.many} yet`, text: kind.about, actions: [createButton(kind)] }),
+    empty: emptyState({ icon: 'policy', title: `No ${kind.many} yet`, text: kind.about,
+      actions: [createButton(kind)] }),
   })
 }
 

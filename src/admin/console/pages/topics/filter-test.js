@@ -9,7 +9,14 @@ import { card, emptyState, notice } from '../../ui/card.js'
 import { argumentsField, section } from '../../ui/form.js'
 import { localList } from '../../ui/list.js'
 
-/** @typedef {{ id: string, endpoint: string, matches: boolean, reason: string | null, blocked?: string | null }} Verdict */
+/**
+ * @typedef {object} Verdict
+ * @property {string} id
+ * @property {string} endpoint
+ * @property {boolean} matches
+ * @property {string | null} reason why it does not
+ * @property {string | null} [blocked] why nothing can be delivered, whether it matches or not
+ */
 
 /** The most subscriptions that the broker tests. */
 const TESTED_MAX = 1_000
@@ -22,7 +29,7 @@ const TESTED_MAX = 1_000
  * @param {(verdicts: Verdict[]) => HTMLElement} summarize
  */
 function tester(vhost, topic, more, summarize) {
-  const attributes = argumentsField('attribute')
+  const attributes = argumentsField('attribute', { '': '' })
   const body = el('textarea', { class: 'code', rows: 3, spellcheck: 'false', placeholder: '{"order": {"price": 120}}' })
   const answer = el('div', { class: 'slot', role: 'status' })
 
@@ -34,8 +41,9 @@ function tester(vhost, topic, more, summarize) {
       fill(answer, notice('danger', error instanceof Error ? error.message : String(error)))
     }
   }
-  return [el('div', { class: 'stack test-form' }, attributes.node, field('Message body', body),
-    actions(button('Test', test, { icon: 'test' }))), answer]
+  return [el('div', { class: 'stack test-form' },
+    el('fieldset', { class: 'choices' }, el('legend', {}, 'Message attributes'), el('section', {}, attributes.node)),
+    field('Message body', body), actions(button('Test', test, { icon: 'test' }))), answer]
 }
 
 /**
@@ -49,15 +57,17 @@ export function draftTest(vhost, topic, draft) {
     reason ? notice('warning', `No match: ${reason}.`) : notice('ok', 'The message matches this filter policy.')))
 }
 
+/** A reason of the broker as a sentence. @param {string} text */
+export const sentence = (text) => `${text.charAt(0).toUpperCase()}${text.slice(1)}${text.endsWith('.') ? '' : '.'}`
+
 /** @param {Verdict} verdict */
 const outcome = ({ matches, blocked }) =>
   blocked ? status('Blocked', 'danger') : matches ? status('Match', 'ok') : status('No match', 'neutral')
 
 /** @param {Verdict} verdict */
 function explanation({ reason, blocked }) {
-  const text = blocked ? `${reason ?? 'the message matches'}${reason ? ', and' : ', but'} deliveries are blocked: ${blocked}`
-    : reason ?? ''
-  return text.charAt(0).toUpperCase() + text.slice(1)
+  if (!blocked) return reason ? sentence(reason) : ''
+  return `${sentence(reason ?? 'the message matches')} Deliveries are blocked: ${blocked}`
 }
 
 /** @param {Verdict[]} verdicts */
@@ -66,7 +76,7 @@ function summary(verdicts) {
   const blocked = matching.filter((one) => one.blocked).length
   const delivered = matching.length - blocked
   return notice(blocked > 0 || delivered === 0 ? 'warning' : 'ok',
-    `The message would be delivered to ${count(delivered)} of ${counted(verdicts.length, 'subscription')}.`,
+    `The message would be sent to ${count(delivered)} of ${counted(verdicts.length, 'subscription')}.`,
     blocked > 0 && ` ${count(blocked)} more ${blocked === 1 ? 'matches but is' : 'match but are'} blocked.`,
     verdicts.length === TESTED_MAX && ` Only ${count(TESTED_MAX)} are tested, starting with filtered and blocked ones.`)
 }

@@ -72,8 +72,10 @@ function settings(old, initial) {
     const target = dead.value()
     return {
       FilterPolicy: filter.value(), FilterPolicyScope: scope.value(),
-      RawMessageDelivery: String(!raw.node.hidden && raw.value()), DeliveryPolicy: retries.hidden ? '' : delivery.value(),
-      RedrivePolicy: target && JSON.stringify({ deadLetterTargetArn: target.startsWith('arn:') ? target : prefix + target }),
+      RawMessageDelivery: String(!raw.node.hidden && raw.value()),
+      DeliveryPolicy: retries.hidden ? '' : delivery.value(),
+      RedrivePolicy: target &&
+        JSON.stringify({ deadLetterTargetArn: target.startsWith('arn:') ? target : prefix + target }),
     }
   })
   const draft = () => ({ policy: filter.value() || '{}', scope: scope.value() })

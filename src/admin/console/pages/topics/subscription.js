@@ -2,12 +2,13 @@
 
 import { path } from '../../api.js'
 import { el, link, setText } from '../../dom.js'
-import { count, date } from '../../format.js'
+import { count, date, duration } from '../../format.js'
 import { badge } from '../../ui/badge.js'
 import { actions, button } from '../../ui/button.js'
-import { card, emptyState, grid, notice, properties, slot, stats } from '../../ui/card.js'
+import { card, emptyState, notice, properties, slot, stats } from '../../ui/card.js'
 import { codeBlock, copyable } from '../../ui/copy.js'
 import { objectPage } from '../../ui/object-page.js'
+import { sentence } from './filter-test.js'
 import { deadLetterQueue, deleteSubscription, editSubscription, endpointOf, protocolName, requestConfirmation }
   from './subscription-form.js'
 import { subscriptionStatus } from './subscriptions.js'
@@ -25,7 +26,7 @@ export function subscription({ names: [vhost, topic, id] }) {
 
   /** @param {() => Subscription} current */
   function build(current) {
-    const [notices, totals, details, filter, retries] = [slot(), stats(), properties(), slot(), slot()]
+    const [notices, totals, details, filter, retries] = [slot(), stats(), properties(), slot(), properties()]
 
     async function refresh() {
       const now = current()
@@ -36,11 +37,11 @@ export function subscription({ names: [vhost, topic, id] }) {
       details.update(detailsOf(now))
       filter.update(policy ? codeBlock(indented(policy), 'filter policy')
         : emptyState({ title: 'No filter policy', text: 'The subscription receives all messages of the topic.' }))
-      retries.update(codeBlock(indented(now.effective_delivery_policy ?? ''), 'delivery policy'))
+      if (now.effective_delivery_policy) retries.update(retriesOf(JSON.parse(now.effective_delivery_policy)))
     }
     return { refresh, content: [notices.node, totals.node, card({ title: 'Details' }, details.node),
-      grid(card({ title: 'Filter policy' }, filter.node),
-        current().effective_delivery_policy !== null && card({ title: 'Effective delivery policy' }, retries.node))] }
+      current().effective_delivery_policy !== null && card({ title: 'Effective delivery policy' }, retries.node),
+      card({ title: 'Filter policy' }, filter.node)] }
   }
 
   return {
@@ -70,17 +71,19 @@ function problems(now) {
       actions(button('Resend confirmation request', () => requestConfirmation(now)))),
     state === 'unsubscribed' && notice('info', el('b', {}, 'The endpoint has unsubscribed'),
       el('p', {}, `It can restore the subscription with its link until ${end}.`)),
-    blocked !== null && notice('danger', el('b', {}, 'Deliveries are blocked'), el('p', {}, blocked),
+    blocked !== null && notice('danger', el('b', {}, 'Deliveries are blocked'), el('p', {}, sentence(blocked)),
       el('p', { class: 'muted' }, 'The endpoint receives no messages until the cause is fixed.')),
     blocked === null && error !== null && notice('danger', el('b', {}, 'The last delivery attempt failed'),
-      el('p', {}, error), state === 'confirmed' && el('p', { class: 'muted' }, fate)),
+      el('p', {}, sentence(error.replace(' (dead-letter queue: none is set)', ''))),
+      state === 'confirmed' && el('p', { class: 'muted' }, fate)),
   ]
 }
 
 /** @param {Subscription} now @returns {import('../../ui/card.js').Stat[]} */
 const headlines = ({ direct, waiting, delivered, failed_attempts: failed, dead_lettered: dead, dropped }) => [
   { label: 'Backlog', value: count(waiting ?? 0) },
-  direct ? { label: 'Delivered', value: '–', note: 'Counted by the queue' } : { label: 'Delivered', value: count(delivered) },
+  direct ? { label: 'Delivered', value: '–', note: 'Counted by the queue' }
+    : { label: 'Delivered', value: count(delivered) },
   { label: 'Failed attempts', value: count(failed), tone: failed > 0 && 'warning' },
   { label: 'Dead-lettered', value: count(dead), tone: dead > 0 && 'warning' },
   { label: 'Dropped', value: count(dropped), tone: dropped > 0 && 'danger' },
@@ -101,6 +104,19 @@ function detailsOf(now) {
     Boolean(attributes.FilterPolicy) &&
       ['Filter policy scope', attributes.FilterPolicyScope ? 'Message body' : 'Message attributes'],
     ['Subscribed by', now.user],
-    ['Last error', now.last_error],
+  ]
+}
+
+/** @param {any} policy an effective delivery policy @returns {import('../../ui/card.js').Property[]} */
+function retriesOf({ healthyRetryPolicy: retry, throttlePolicy: throttle, requestPolicy: request }) {
+  const [min, max] = [retry.minDelayTarget, retry.maxDelayTarget].map(duration)
+  return [
+    ['Retries', count(retry.numRetries)],
+    ['Retry delay', min === max ? min : `${min} to ${max}, ${retry.backoffFunction}`],
+    retry.numNoDelayRetries > 0 && ['Retries without delay', count(retry.numNoDelayRetries)],
+    retry.numMinDelayRetries > 0 && ['Retries at minimum delay', count(retry.numMinDelayRetries)],
+    retry.numMaxDelayRetries > 0 && ['Retries at maximum delay', count(retry.numMaxDelayRetries)],
+    ['Maximum delivery rate', throttle?.maxReceivesPerSecond ? `${count(throttle.maxReceivesPerSecond)}/s` : 'Unlimited'],
+    ['Content type', request?.headerContentType],
   ]
 }

@@ -50,7 +50,7 @@ const options = ({ attributes }) => badges(attributes.FilterPolicy && badge('Fil
 /** @param {{ vhost: string, name: string, subscribe: () => void }} [topic] without one, those of all topics */
 export function subscriptionList(topic) {
   return explained(serverList({
-    what: 'subscriptions', sort: 'endpoint', hasVhosts: !topic, key: (/** @type {Subscription} */ s) => s.arn,
+    what: 'subscriptions', sort: 'name', hasVhosts: !topic, key: (/** @type {Subscription} */ s) => s.arn,
     path: (vhost) => topic ? path`topics/${topic.vhost}/${topic.name}/subscriptions`
       : vhost ? path`topic-subscriptions/${vhost}` : 'topic-subscriptions',
     placeholder: topic ? 'Filter by endpoint or ID' : 'Filter by endpoint, topic or ID',
@@ -59,7 +59,7 @@ export function subscriptionList(topic) {
       { name: 'pending', label: 'Pending', query: 'having=pending_confirmation' },
     ],
     columns: [
-      { label: 'Endpoint', sort: 'endpoint', text: endpointOf, href: (s) => link('topics', s.vhost, s.topic, s.id) },
+      { label: 'Endpoint', sort: 'name', text: endpointOf, href: (s) => link('topics', s.vhost, s.topic, s.id) },
       !topic && { label: 'Topic', sort: 'topic', isWide: true, text: (s) => s.topic,
         href: (s) => link('topics', s.vhost, s.topic), note: (s) => s.vhost === '/' ? '' : `in ${s.vhost}` },
       { label: 'Protocol', sort: 'protocol', isWide: true, text: (s) => protocolName(s.protocol) },

@@ -111,7 +111,8 @@ export async function createTopic() {
   }
   ask({
     title: 'Create topic', action: 'Create topic', done: 'Topic created.',
-    content: [type.node, field('Name', input, 'Letters, digits, hyphens and underscores. FIFO topics get the suffix .fifo.'),
+    content: [type.node,
+      field('Name', input, 'Letters, digits, hyphens and underscores. FIFO topics get the suffix .fifo.'),
       vhost.node, ...fields.content],
     requests: () => [{ method: 'PUT', path: path`topics/${vhost.value()}/${name()}`,
       body: { region: region.value.trim(), create_only: true, ...fields.body() } }],

@@ -107,7 +107,7 @@ test('filters are tested, a blocked subscription says so, and subscriptions are 
   await tab('Filter test')
   await addPair('attribute', 'region', 'eu', ui.page)
   await press('Test')
-  await sees('delivered to 1 of 2 subscriptions. 1 more matches but is blocked.')
+  await sees('sent to 1 of 2 subscriptions. 1 more matches but is blocked.')
   await ui.page.getByRole('link', { name: 'missing', exact: true }).click()
   await sees('Deliveries are blocked')
   await checkPage(ui.page)
