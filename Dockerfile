@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
 # docker build -t isthmus .
-# docker run -p 5672:5672 -p 1883:1883 -p 61613:61613 -p 61616:61616 -p 4566:4566 -p 127.0.0.1:15672:15672 -v isthmus:/var/lib/isthmus isthmus
+# See docs/operations/containers.md.
 FROM rust:1-slim-trixie AS build
 # The compiler and cmake are for the libraries of cryptography and allocation.
 RUN apt-get update \
@@ -15,16 +15,19 @@ LABEL org.opencontainers.image.title="Isthmus" \
       org.opencontainers.image.source="https://github.com/isthmus-mq/isthmus" \
       org.opencontainers.image.licenses="Apache-2.0 OR MIT"
 COPY --from=build /src/target/release/isthmus /usr/bin/isthmus
-COPY --from=build /src/config/production.toml /etc/isthmus/isthmus.toml
-# The authorities that providers of keys and directories are trusted by, which slim images lack.
+COPY --from=build /src/config/container.toml /etc/isthmus/isthmus.toml
+COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/packaging/LICENSE-LUCIDE /usr/share/doc/isthmus/
+# The CAs for outgoing connections, which slim images lack.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-# Made here, so that a new volume gets this owner and mode. Not copied: builders differ in what mode
-# they give the directory that a copy goes to.
+# Created here, so that a new volume gets this owner and mode. Not copied: builders differ in the mode
+# that they give the target directory of a copy.
 RUN install --directory --owner=10001 --group=10001 --mode=0700 /var/lib/isthmus
+RUN install --directory --owner=10001 --group=10001 --mode=0700 /var/backups/isthmus
 USER 10001:10001
-# Published ports arrive at the container's own address. Guest may log in from within the container
-# only: make users of your own from there.
-ENV ISTHMUS__LISTENERS__AMQP=0.0.0.0:5672 \
+# The health check and `docker exec` commands read the same configuration as the broker. The listeners
+# are set here, so that published ports also work with a mounted configuration file.
+ENV ISTHMUS_CONFIG=/etc/isthmus/isthmus.toml \
+    ISTHMUS__LISTENERS__AMQP=0.0.0.0:5672 \
     ISTHMUS__LISTENERS__MQTT=0.0.0.0:1883 \
     ISTHMUS__LISTENERS__STOMP=0.0.0.0:61613 \
     ISTHMUS__LISTENERS__ANY=0.0.0.0:61616 \
@@ -33,5 +36,7 @@ ENV ISTHMUS__LISTENERS__AMQP=0.0.0.0:5672 \
 EXPOSE 5672 5671 1883 8883 61613 61614 61616 61617 4566 4567 15672 15671
 VOLUME /var/lib/isthmus
 STOPSIGNAL SIGTERM
+# The start period leaves time to recover a large log.
+HEALTHCHECK --interval=5s --timeout=5s --start-period=5m --retries=3 CMD ["/usr/bin/isthmus", "health"]
 ENTRYPOINT ["/usr/bin/isthmus"]
-CMD ["serve", "--config", "/etc/isthmus/isthmus.toml"]
+CMD ["serve"]

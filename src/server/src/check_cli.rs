@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::cli::complain;
 use crate::cluster::Certificates;
 use crate::config::{Config, ListenAddr, Sources};
+use crate::default_user::DefaultUser;
 use crate::definitions::Definitions;
 use crate::logging;
 use crate::protocols::Protocols;
@@ -17,7 +18,7 @@ use crate::tls::{self, Tls};
 use crate::traces::Collector;
 use crate::users::Users;
 
-/// Runs the command. Warnings make it fail only if `is_strict`.
+/// Runs the command. It fails for what would stop a start, and for warnings if `is_strict`.
 pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     let config = match Config::load(sources, Protocols::default()) {
         Ok(config) => Arc::new(config),
@@ -37,8 +38,13 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     for ignored in Config::ignored(sources, Protocols::default()) {
         tracing::warn!("{ignored}");
     }
-    examine(&config);
+    let mut errors = examine(&config);
+    errors.extend(DefaultUser::read(&config, &sources.environment).err());
     let name = file.display();
+    if !errors.is_empty() {
+        errors.iter().for_each(|error| complain(&format_args!("{name}: {error}")));
+        return ExitCode::FAILURE;
+    }
     let outcome = match warnings.count() {
         0 => format!("{name}: ok"),
         1 => format!("{name}: valid, with 1 warning"),
@@ -48,53 +54,42 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     if is_strict && warnings.count() > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Reads the files and tries the addresses that the configuration names.
-fn examine(config: &Arc<Config>) {
+/// Reads the files and tries the addresses that the configuration names. Returns what would stop a
+/// start, and logs the rest.
+fn examine(config: &Arc<Config>) -> Vec<String> {
+    let mut errors = Vec::new();
     if config.tls.is_on() {
-        match Tls::load(config) {
-            Ok(loaded) => tls::warn_of(&loaded.dates()),
-            Err(error) => tracing::warn!("{error}"),
-        }
+        errors.extend(error_of(Tls::load(config).map(|loaded| tls::warn_of(&loaded.dates()))));
     }
     if config.cluster.is_on() {
-        match Certificates::load(config) {
-            Ok(loaded) => tls::warn_of(&loaded.dates()),
-            Err(error) => tracing::warn!("{error}"),
-        }
+        let loaded = Certificates::load(config);
+        errors.extend(error_of(loaded.map(|loaded| tls::warn_of(&loaded.dates()))));
+        let listened = config.cluster.listened();
+        errors.extend(listened.0.iter().filter_map(|addr| try_address("cluster.listen", addr)));
     }
-    if let Err(error) = Users::new(config) {
-        tracing::warn!("{error}");
-    }
-    match Definitions::read(config) {
-        Ok(definitions) => definitions.log_preview(config),
-        Err(error) => tracing::warn!("{error}"),
-    }
-    if let Err(error) = crate::cloudwatch::Target::new(config) {
-        tracing::warn!("{error}");
-    }
-    if let Err(error) = Collector::new(&config.traces) {
-        tracing::warn!("{error}");
-    }
-    if let Err(error) = crate::sns::options(config) {
-        tracing::warn!("{error}");
-    }
+    errors.extend(error_of(Users::new(config)));
+    errors.extend(error_of(Definitions::read(config).map(|read| read.log_preview(config))));
+    errors.extend(error_of(crate::cloudwatch::Target::new(config)));
+    errors.extend(error_of(Collector::new(&config.traces)));
+    errors.extend(error_of(crate::sns::options(config)));
     let data_dir = config.data_dir();
     if data_dir.exists() && !data_dir.is_dir() {
-        tracing::warn!("data_dir: {} is not a directory", data_dir.display());
+        errors.push(format!("data_dir: {} is not a directory", data_dir.display()));
     }
     for (name, addrs) in config.open_listeners() {
-        addrs.0.iter().for_each(|addr| try_address(&format!("listeners.{name}"), addr));
+        let key = format!("listeners.{name}");
+        errors.extend(addrs.0.iter().filter_map(|addr| try_address(&key, addr)));
     }
-    if config.cluster.is_on() {
-        let listened = config.cluster.listened();
-        listened.0.iter().for_each(|addr| try_address("cluster.listen", addr));
-    }
+    errors
 }
 
-/// Whether this machine has the address. The port may be in use: by a broker that runs with this
-/// configuration. A UDP socket tells without listening for anybody.
-fn try_address(key: &str, addr: &ListenAddr) {
-    if let Err(error) = UdpSocket::bind((addr.host.as_str(), 0)) {
-        tracing::warn!("{key}: cannot listen on {addr}: {error}");
-    }
+fn error_of<T>(result: Result<T, impl ToString>) -> Option<String> {
+    result.err().map(|error| error.to_string())
+}
+
+/// The error if this machine does not have the address. The port may be in use: by a broker that
+/// runs with this configuration. A UDP socket tells without listening for anybody.
+fn try_address(key: &str, addr: &ListenAddr) -> Option<String> {
+    let error = UdpSocket::bind((addr.host.as_str(), 0)).err()?;
+    Some(format!("{key}: cannot listen on {addr}: {error}"))
 }

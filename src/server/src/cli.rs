@@ -12,6 +12,8 @@ use crate::certs_cli::{self, CertsCommand};
 use crate::check_cli;
 use crate::cluster_cli::{self, ClusterArgs};
 use crate::config::{Config, Problem, Sources};
+use crate::default_user::DefaultUser;
+use crate::health_cli::{self, HealthArgs};
 use crate::manage_cli::{self, ManageCommand};
 use crate::protocols::Protocols;
 use crate::storage_cli::{self, StorageCommand};
@@ -40,7 +42,7 @@ struct ServeArgs {
 #[derive(Debug, Args)]
 struct ConfigArgs {
     /// The configuration file; without one the defaults apply
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", env = "ISTHMUS_CONFIG", global = true)]
     config: Option<PathBuf>,
     /// The data directory
     #[arg(long, value_name = "DIR", global = true)]
@@ -62,6 +64,8 @@ enum Command {
         #[arg(long)]
         strict: bool,
     },
+    /// Check that this node serves clients, without a login; exits with 0 or 1
+    Health(HealthArgs),
     /// Create, renew and revoke certificates
     Certs {
         #[command(subcommand)]
@@ -96,7 +100,9 @@ pub(crate) fn main() -> ExitCode {
                 for ignored in Config::ignored(&sources, Protocols::default()) {
                     tracing::warn!("{ignored}");
                 }
-                run::run(Config { resume_outgoing, ..config }).map_err(|error| error.to_string())
+                let default_user = DefaultUser::read(&config, &sources.environment)?;
+                let config = Config { resume_outgoing, default_user, ..config };
+                run::run(config).map_err(|error| error.to_string())
             })
         }
         _ if serve.resume_outgoing => {
@@ -106,6 +112,9 @@ pub(crate) fn main() -> ExitCode {
         Command::Check { file, strict } => {
             let config = ConfigArgs { config: Some(file.clone()), ..config };
             check_cli::run(&file, &config.sources(), strict)
+        }
+        Command::Health(args) => {
+            with_config(&config.sources(), |config| health_cli::run(&args, &config))
         }
         Command::Certs { command } => match certs_cli::run(&command) {
             Ok(()) => ExitCode::SUCCESS,

@@ -5,7 +5,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use isthmus_broker::storage::RealStorage;
 use isthmus_broker::storage::fs::create_directory;
+use isthmus_broker::storage::verify::has_data;
 
 /// The lock file. It contains the id of the process that holds the lock.
 const LOCK_FILE: &str = "isthmus.lock";
@@ -85,6 +87,11 @@ impl DataDir {
         written.map_err(io_error(path, "writing to it"))?;
         Ok(Self { _lock: lock })
     }
+}
+
+/// Whether a node has started on this directory before. If that is not known, it has not.
+pub(crate) fn has_started(path: &Path) -> bool {
+    RealStorage::read_only(path).is_ok_and(|storage| has_data(&storage).unwrap_or(false))
 }
 
 /// The process that has locked the directory, for a message; empty if it is not known.

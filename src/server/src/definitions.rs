@@ -4,11 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use isthmus_admin::{Api, ApiError};
-use isthmus_broker::storage::RealStorage;
-use isthmus_broker::storage::verify::has_data;
 use isthmus_definitions::{Document, LeftOut, preview};
 
 use crate::config::Config;
+use crate::data_dir::has_started;
 
 /// How many definitions that were left out are logged one by one.
 const LOGGED_MAX: usize = 100;
@@ -143,9 +142,4 @@ pub(crate) fn administrator(file: &Path) -> Option<String> {
         return None;
     }
     Document::parse(&fs::read(file).ok()?).ok()?.administrator()
-}
-
-/// Whether this node has started before. Where that is not known, it is taken for its first start.
-fn has_started(data_dir: &Path) -> bool {
-    RealStorage::read_only(data_dir).is_ok_and(|storage| has_data(&storage).unwrap_or(false))
 }

@@ -27,7 +27,7 @@ pub(crate) struct SecretError {
 }
 
 /// Whether this node shares its secret with no other, and has a file for it.
-fn has_own(config: &Config) -> bool {
+pub(crate) fn has_own(config: &Config) -> bool {
     config.auth.secret_file.as_os_str().is_empty() && config.cluster.token.0.reveal().is_empty()
 }
 

@@ -1,4 +1,4 @@
-//! The users of this node: a copy of the broker's settings that logins read, and the first user.
+//! The users of this node: a copy of the broker's settings that logins read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,21 +6,15 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use isthmus_admin::Api;
 use isthmus_auth::{
-    AccessKeys, Authenticator, Backend as Asked, Directory, FormError, GUEST, HashCost, HashError,
-    Hashing, Http, Internal, KeyRing, Ldap, Logins, OAuth2, Permission, Rehashed, SharedDirectory,
-    StartError, User,
+    AccessKeys, Authenticator, Backend as Asked, Directory, FormError, HashCost, HashError,
+    Hashing, Http, Internal, KeyRing, Ldap, Logins, OAuth2, Rehashed, SharedDirectory, StartError,
 };
 use isthmus_broker::OnSettings;
-use isthmus_contract::model::{CommandError, SettingKey, SettingKind, Table};
-use isthmus_contract::{Command, ManageOp};
+use isthmus_contract::model::SettingKey;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::config::{Auth, Backend, Config};
-use crate::definitions;
 use crate::ring_secret::{self, SecretError};
-
-/// The global parameter that says that the first user was created once.
-const BEGUN: &str = "auth.guest";
 
 /// A short `limits.handshake_timeout` is meant for slow clients, not for a busy broker.
 const LOGIN_TIMEOUT_MIN: Duration = Duration::from_secs(10);
@@ -65,9 +59,6 @@ pub(crate) enum UsersError {
     /// The HTTP service cannot be asked.
     #[error("auth.http: {0}")]
     Http(#[from] isthmus_auth_http::ConfigError),
-    /// The broker refuses to create the first user.
-    #[error("cannot create the user {GUEST}: {0}")]
-    First(CommandError),
 }
 
 /// The HTTP backend, if it is used.
@@ -176,76 +167,5 @@ impl Users {
             };
             shared.store(Arc::new(directory));
         })
-    }
-
-    /// Creates the user guest with the password guest, an administrator who may log in from this
-    /// machine only, if there are no users and never were any: once deleted, it does not come back.
-    ///
-    /// # Errors
-    /// If the broker refuses.
-    pub(crate) async fn make_first(
-        &self,
-        broker: &isthmus_broker::Broker,
-        config: &Config,
-    ) -> Result<(), UsersError> {
-        if !config.auth.backends.0.contains(&Backend::Internal) {
-            return Ok(());
-        }
-        let begun = SettingKey::global(SettingKind::Parameter, BEGUN);
-        let key = begun.clone();
-        let has_begun =
-            broker.inspect(move |leader| leader.ledger().settings().get(&key).is_some());
-        let has_begun = has_begun.await.ok_or(UsersError::First(CommandError::NotLeader))?;
-        let has_no_users = self.directory.load().has_no_users();
-        if has_no_users && (has_begun || !config.auth.guest) {
-            // Definitions are imported after this, and may bring users.
-            if config.definitions.file.as_os_str().is_empty() {
-                tracing::warn!(
-                    "there are no internal users, and auth.guest creates none: import some with \
-                     definitions.file"
-                );
-            }
-            return Ok(());
-        }
-        if has_begun {
-            return Ok(());
-        }
-        // Definitions are imported after this. With an administrator in them nobody needs guest, whose
-        // password everybody knows.
-        if has_no_users && let Some(user) = definitions::administrator(&config.definitions.file) {
-            tracing::info!(
-                user,
-                "guest is not created: definitions.file contains an administrator"
-            );
-            return Ok(());
-        }
-        let mut settings = Vec::new();
-        if has_no_users {
-            let user = User {
-                password_hash: self.hashing.hash(GUEST.as_bytes())?,
-                tags: vec!["administrator".to_owned()],
-                loopback_only: true,
-            };
-            let vhost = &config.amqp.default_vhost;
-            let permission = SettingKey::of_vhost(SettingKind::Permission, vhost, GUEST);
-            // The user comes after its permission: if this is interrupted, there is no user yet,
-            // and it is repeated.
-            settings.push((permission, Permission::table(".*", ".*", ".*")));
-            settings.push((SettingKey::global(SettingKind::User, GUEST), user.table()));
-        }
-        // Also if there are users already: earlier versions created them without this parameter.
-        settings.push((begun, Table::default()));
-        let operator = broker.operator().await.map_err(UsersError::First)?;
-        for (key, table) in settings {
-            let op = ManageOp::Set { key, value: Some(Arc::new(table)) };
-            let made = operator.ask(|token| Command::Manage { token, op }).await;
-            made.map_err(UsersError::First)?;
-        }
-        if has_no_users {
-            tracing::info!(
-                "created the user guest with the password guest, for logins from this machine"
-            );
-        }
-        Ok(())
     }
 }

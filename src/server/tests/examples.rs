@@ -17,6 +17,9 @@ fn every_example_passes_the_check() {
         // Without this the names of the example's nodes would be looked up.
         let mut check = isthmus();
         check.env("ISTHMUS__CLUSTER__LISTEN", "127.0.0.1:0").arg("check").arg(&path);
+        if path.ends_with("cluster.toml") {
+            check.env("ISTHMUS__CLUSTER__NODE", "1");
+        }
         let output = check.output().expect("runs");
         let said = String::from_utf8_lossy(&output.stderr);
         // Files of an installation do not exist here.
@@ -28,7 +31,14 @@ fn every_example_passes_the_check() {
     names.sort();
     assert_eq!(
         names,
-        ["cluster.toml", "development.toml", "isthmus.toml", "production.toml", "tls-edge.toml"]
+        [
+            "cluster.toml",
+            "container.toml",
+            "development.toml",
+            "isthmus.toml",
+            "production.toml",
+            "tls-edge.toml"
+        ]
     );
 }
 
@@ -46,7 +56,9 @@ fn documented_backends_pass_the_check() {
         let mut check = isthmus();
         check.env("ISTHMUS__AUTH__LDAP__ACCOUNT_PASSWORD", "secret").arg("check").arg(&path);
         let output = check.output().expect("runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let said = String::from_utf8_lossy(&output.stderr);
+        // Files of an installation do not exist here.
+        assert!(output.status.success() || said.lines().all(|l| l.contains("/etc/")), "{said}");
     }
 }
 

@@ -94,7 +94,7 @@ fn volume_is_private_to_the_user() {
     // Root creates it, in the final image.
     let kept = steps.iter().rposition(|each| each.starts_with("FROM "));
     assert!(kept < at && at < user, "the final image does not create the volume: RUN {made}");
-    let config = read("config/production.toml");
+    let config = read("config/container.toml");
     assert!(
         config.contains(&format!("data_dir = \"{volume}\"")),
         "the data directory is not {volume}"

@@ -7,12 +7,12 @@
 mod disk;
 
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::broker::Broker;
-use crate::config::{self, ByteSize, MemoryLimit};
+use crate::config::{self, ByteSize, Config, MemoryLimit, VolumeSizes};
 use crate::memory;
 use isthmus_admin::{Alarms as Figures, Status};
 use isthmus_contract::Shortage;
@@ -49,19 +49,19 @@ pub(crate) struct Alarms {
 }
 
 impl Alarms {
-    /// Alarms for data in `data_dir`, neither of them set.
-    pub(crate) fn new(config: &config::Alarms, data_dir: &Path) -> Self {
-        let memory_limit = memory_limit(config);
-        if memory_limit.is_none() && config.memory != MemoryLimit::Off {
+    /// The configured alarms, neither of them set.
+    pub(crate) fn new(config: &Config) -> Self {
+        let memory_limit = memory_limit(&config.alarms);
+        if memory_limit.is_none() && config.alarms.memory != MemoryLimit::Off {
             tracing::warn!(
                 "no memory alarm: the system does not report how much memory it has; set alarms.memory to a size"
             );
         }
-        let state = State::new(memory_limit, config.disk_free.0);
+        let state = State::new(memory_limit, VolumeSizes::of(config).disk_free.0);
         Self {
             state: Arc::new(Mutex::new(state)),
-            data_dir: data_dir.to_owned(),
-            check_interval: config.check_interval.0,
+            data_dir: config.data_dir().to_owned(),
+            check_interval: config.alarms.check_interval.0,
         }
     }
 

@@ -76,7 +76,7 @@ impl Broker {
             settings.borrow().is_enabled(Behaviour::ProxyVariables)
         });
         if broker.membership().is_none() {
-            users.make_first(&broker, &config).await?;
+            crate::default_user::create(&broker, &users, &config).await?;
         }
         let handshake_timeout = config.limits.handshake_timeout.0;
         let data_dir = config.data_dir().to_owned();

@@ -10,9 +10,10 @@ use isthmus_broker::{BrokerOptions, Combining, PagingOptions, RecoveryError, Scr
 use isthmus_contract::model::{BindingFilters, Encodings, binding};
 
 use crate::cluster::Peers;
-use crate::config::Config;
+use crate::config::{Config, VolumeSizes};
+use crate::default_user::CreateError;
 use crate::protocols::SYSTEM_EXCHANGE;
-use crate::users::{Users, UsersError};
+use crate::users::Users;
 
 /// The size of the bodies in a page, about: a page is read as a whole, and a consumer that takes
 /// one message of it keeps all of it in memory.
@@ -63,9 +64,9 @@ pub(crate) enum BrokerError {
     /// A setting of SNS cannot be used.
     #[error(transparent)]
     Sns(#[from] crate::sns::SnsError),
-    /// Nobody could log in.
+    /// The default user cannot be created.
     #[error(transparent)]
-    Users(#[from] UsersError),
+    DefaultUser(#[from] CreateError),
     /// The thread that recovers the data failed.
     #[error("recovering the data failed: {0}")]
     Failed(#[from] tokio::task::JoinError),
@@ -104,7 +105,8 @@ pub(super) fn start(
         Some(peers) => SharedStorage::clone(peers.storage()),
         None => open_storage(config)?,
     };
-    let log = log_options(config);
+    let sizes = VolumeSizes::of(config);
+    let log = log_options(sizes);
     let memory_limit = crate::alarms::memory_limit(&config.alarms).unwrap_or(u64::MAX);
     let cache_bytes = config.storage.body_cache_bytes.0.min(memory_limit / CACHE_OF_MEMORY);
     let mut name_seed = [0; 32];
@@ -121,13 +123,13 @@ pub(super) fn start(
         outbox_bytes_max: config.limits.outbox_bytes_max.0,
         publish_bytes_max: config.limits.connection_publish_bytes_max.0,
         paging: PagingOptions {
-            checkpoint_after_bytes: config.storage.checkpoint_after_bytes.0,
+            checkpoint_after_bytes: sizes.checkpoint_after.0,
             // Publishers are held back at twice this size: as much again may come in while a round
             // writes, and the log and the sockets hold about as much once more.
             unpaged_bytes_max: cache_bytes / 10,
             page_bytes: PAGE_BYTES,
             file_bytes: PAGE_FILE_BYTES,
-            log_kept_bytes: config.cluster.log_kept_bytes.0,
+            log_kept_bytes: sizes.log_kept.0,
         },
         scrub: ScrubOptions {
             bytes_per_second: config.storage.scrub_bytes_per_second.0,
@@ -157,9 +159,8 @@ pub(super) fn start(
     })
 }
 
-fn log_options(config: &Config) -> LogOptions {
-    let (segment, checkpoint) =
-        (config.storage.segment_bytes.0, config.storage.checkpoint_after_bytes.0);
+fn log_options(sizes: VolumeSizes) -> LogOptions {
+    let (segment, checkpoint) = (sizes.segment.0, sizes.checkpoint_after.0);
     LogOptions {
         segment_bytes: segment,
         // Above the largest message by what a transaction may add to it.

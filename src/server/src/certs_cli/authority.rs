@@ -37,6 +37,7 @@ const README: &str = "\
 | `ca.key` | nobody: whoever has it can make certificates. Keep it out of version control and backups that others read |
 | `crl.pem` | brokers (`tls.crls`): the revoked certificates |
 | `clients/` | a certificate and a key for each client; give each client its own two files |
+| `nodes/` | a certificate and a key for each node of a cluster |
 | `issued.tsv` | `isthmus certs` itself: serial number, end and name of each certificate of a client |
 
 `.gitignore` keeps all keys out of git.
@@ -78,7 +79,8 @@ pub(super) fn run(args: &AuthorityArgs) -> Result<(), CertsError> {
     Authority::create(dir, &args.name, args.days)?;
     say(&format!(
         "{} and its key are valid for {} days.\n\n\
-         # The broker accepts its certificates with these settings:\n\
+         # For a cluster, go on with `isthmus certs node`.\n\
+         # The broker accepts client certificates of this CA with these settings:\n\
          [listeners]\n\
          client_auth = {{ amqps = \"required\", mqtts = \"required\", stomps = \"required\" }}\n\
          [tls]\n\

@@ -1,11 +1,13 @@
 //! `isthmus certs`: an authority with its certificates, for development and for devices.
 //!
 //! [`authority`] keeps the directory of an authority, [`clients`] issues, renews and revokes the
-//! certificates of clients, and [`dev`] makes a set to try TLS with.
+//! certificates of clients, [`nodes`] issues those of a cluster, and [`dev`] creates a set to try
+//! TLS with.
 
 mod authority;
 mod clients;
 mod dev;
+mod nodes;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -17,8 +19,10 @@ pub(crate) enum CertsCommand {
     /// Create an authority and certificates for a server, a client and the nodes of a cluster, for
     /// development
     Dev(dev::DevArgs),
-    /// Create an authority for the certificates of clients
+    /// Create a CA for the certificates of clients or of nodes
     Authority(authority::AuthorityArgs),
+    /// Create certificates for the nodes of a cluster; listeners can use them too
+    Node(nodes::NodeArgs),
     /// Create certificates for clients, each with its own key
     Client(clients::ClientArgs),
     /// Create new certificates and keys for clients that have some; the old ones stay valid until
@@ -78,6 +82,9 @@ pub(crate) enum CertsError {
     /// A name would not fit in a line of the list of issued certificates.
     #[error("{0:?} cannot be a name: it is empty or has control characters")]
     Name(String),
+    /// A node's name is not valid in a certificate.
+    #[error("{0:?} is not a host name or an IP address; leave out the node number and the port")]
+    Host(String),
     /// A client has a certificate.
     #[error("{0} has a certificate already; make a new one with `isthmus certs renew`")]
     Issued(String),
@@ -133,6 +140,7 @@ pub(crate) fn run(command: &CertsCommand) -> Result<(), CertsError> {
     match command {
         CertsCommand::Dev(args) => dev::run(args),
         CertsCommand::Authority(args) => authority::run(args),
+        CertsCommand::Node(args) => nodes::run(args),
         CertsCommand::Client(args) => clients::issue(args),
         CertsCommand::Renew(args) => clients::renew(args),
         CertsCommand::Revoke(args) => clients::revoke(args),

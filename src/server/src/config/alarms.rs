@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use super::units::{ByteSize, TimeSpan};
 use super::value::{Setting, Value};
+use super::volume::AutoSize;
 
 /// `[alarms]`
 #[derive(Clone, Debug, PartialEq)]
@@ -12,7 +13,7 @@ pub(crate) struct Alarms {
     /// The limit of the process's resident memory.
     pub(crate) memory: MemoryLimit,
     /// The least free space on the file system of the data directory; 0 for no limit.
-    pub(crate) disk_free: ByteSize,
+    pub(crate) disk_free: AutoSize,
     /// The time between two checks.
     pub(crate) check_interval: TimeSpan,
 }
@@ -21,7 +22,7 @@ impl Default for Alarms {
     fn default() -> Self {
         Self {
             memory: MemoryLimit::Fraction(0.4),
-            disk_free: ByteSize::gib(1),
+            disk_free: AutoSize(None),
             check_interval: TimeSpan(std::time::Duration::from_millis(100)),
         }
     }

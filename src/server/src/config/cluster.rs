@@ -9,14 +9,17 @@ use isthmus_ldap::Secret;
 
 use super::backends::Password;
 use super::listen::{ListenAddr, ListenAddrs};
-use super::units::{ByteSize, TimeSpan};
+use super::units::TimeSpan;
 use super::value::{Setting, Value, read_word};
+use super::volume::AutoSize;
 
 /// `[cluster]`
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Cluster {
     /// This node's number; 0 without a cluster.
     pub(crate) node: u32,
+    /// `cluster.node = "auto"`: the number is that of this machine's host name in `nodes`.
+    pub(super) is_node_by_host_name: bool,
     /// The nodes that form the cluster; for a node that joins later, itself and some members.
     pub(crate) nodes: Nodes,
     /// The address at which this node listens for peers, if it is not the one in `nodes`.
@@ -41,13 +44,14 @@ pub(crate) struct Cluster {
     /// Whether standbys pass clients through to the leader.
     pub(crate) standby_clients: StandbyClients,
     /// The size of the log that is kept for nodes that are behind.
-    pub(crate) log_kept_bytes: ByteSize,
+    pub(crate) log_kept_bytes: AutoSize,
 }
 
 impl Default for Cluster {
     fn default() -> Self {
         Self {
             node: 0,
+            is_node_by_host_name: false,
             nodes: Nodes::default(),
             listen: ListenAddrs::default(),
             tls: PeerTls::On,
@@ -59,7 +63,7 @@ impl Default for Cluster {
             election_timeout: TimeSpan(Duration::from_millis(500)),
             hold: TimeSpan::secs(5),
             standby_clients: StandbyClients::PassThrough,
-            log_kept_bytes: ByteSize::mib(256),
+            log_kept_bytes: AutoSize(None),
         }
     }
 }
@@ -85,6 +89,30 @@ impl Cluster {
         }
     }
 
+    /// Sets the node's number to that of `host_name` in `nodes`. Where either name is not fully
+    /// qualified, the first labels are compared.
+    ///
+    /// # Errors
+    /// If no node has that name, or several.
+    pub(super) fn find_node(&mut self, host_name: &str) -> Result<(), String> {
+        let is_short_for = |short: &str, long: &str| {
+            long.split('.').next().is_some_and(|label| label.eq_ignore_ascii_case(short))
+        };
+        let mut named = self.nodes.0.iter().filter(|Node { addr, .. }| {
+            addr.host.eq_ignore_ascii_case(host_name)
+                || is_short_for(host_name, &addr.host)
+                || is_short_for(&addr.host, host_name)
+        });
+        let (Some(node), None) = (named.next(), named.next()) else {
+            return Err(format!(
+                "\"auto\" needs exactly one entry of cluster.nodes with this machine's host name, \
+                 {host_name}; set the number instead"
+            ));
+        };
+        self.node = node.number.into();
+        Ok(())
+    }
+
     /// Contradictions between settings, by key.
     pub(super) fn check(&self) -> Vec<(&'static str, String)> {
         let mut problems = Vec::new();
@@ -108,7 +136,7 @@ impl Cluster {
                     ("cluster.ca", &self.ca),
                 ];
                 for (key, _) in files.into_iter().filter(|(_, file)| file.as_os_str().is_empty()) {
-                    let message = "must name a file (`isthmus certs dev` makes one to try), or \
+                    let message = "must name a file (`isthmus certs node` creates one), or \
                                    cluster.tls be \"off\", which is for loopback alone";
                     problems.push((key, message.to_owned()));
                 }

@@ -18,6 +18,7 @@ use super::per_listener::PerListener;
 use super::traces;
 use super::units::{ByteSize, TimeSpan};
 use super::value::{Setting, Value, read_word};
+use super::volume::AutoSize;
 use super::{Config, LogFormat, LogLevel};
 use crate::protocols::Protocols;
 
@@ -146,6 +147,7 @@ fn server_keys() -> Vec<Key> {
         plain("websocket.origins", |c| &mut c.websocket.origins),
         plain("tls.certificate", |c| &mut c.tls.certificate),
         plain("tls.key", |c| &mut c.tls.key),
+        plain("tls.directory", |c| &mut c.tls.directory),
         plain("tls.client_auth", |c| &mut c.tls.client_auth),
         plain("tls.client_ca", |c| &mut c.tls.client_ca),
         plain("tls.crls", |c| &mut c.tls.crls),
@@ -205,7 +207,11 @@ fn server_keys() -> Vec<Key> {
             ByteSize(0)..=ByteSize::gib(64),
         ),
         plain("alarms.memory", |c| &mut c.alarms.memory),
-        ranged("alarms.disk_free", |c| &mut c.alarms.disk_free, ByteSize(0)..=ByteSize(1 << 60)),
+        auto_sized(
+            "alarms.disk_free",
+            |c| &mut c.alarms.disk_free,
+            ByteSize(0)..=ByteSize(1 << 60),
+        ),
         ranged(
             "alarms.check_interval",
             |c| &mut c.alarms.check_interval,
@@ -224,12 +230,12 @@ fn server_keys() -> Vec<Key> {
         plain("amqp.anonymous_user", |c| &mut c.amqp.anonymous_user),
         plain("amqp.anonymous_password", |c| &mut c.amqp.anonymous_password),
         checked("amqp.default_vhost", |c| &mut c.amqp.default_vhost, |name| vhost_name(name)),
-        ranged(
+        auto_sized(
             "storage.segment_bytes",
             |c| &mut c.storage.segment_bytes,
             ByteSize::mib(1)..=ByteSize::gib(1),
         ),
-        ranged(
+        auto_sized(
             "storage.checkpoint_after_bytes",
             |c| &mut c.storage.checkpoint_after_bytes,
             ByteSize::mib(1)..=ByteSize::gib(64),
@@ -459,9 +465,20 @@ fn traces_keys() -> Vec<Key> {
     ]
 }
 
+/// `cluster.node`: a number, or `"auto"`.
+fn node_key() -> Key {
+    let Key { path, apply: number } = ranged("cluster.node", |c| &mut c.cluster.node, 0..=65_535);
+    let apply = move |config: &mut Config, value: &Value| {
+        let is_auto = matches!(value, Value::Text(text) | Value::Given(text) if text == "auto");
+        config.cluster.is_node_by_host_name = is_auto;
+        if is_auto { Ok(()) } else { number(config, value) }
+    };
+    Key { path, apply: Box::new(apply) }
+}
+
 fn cluster_keys() -> Vec<Key> {
     vec![
-        ranged("cluster.node", |c| &mut c.cluster.node, 0..=65_535),
+        node_key(),
         plain("cluster.nodes", |c| &mut c.cluster.nodes),
         plain("cluster.listen", |c| &mut c.cluster.listen),
         plain("cluster.tls", |c| &mut c.cluster.tls),
@@ -481,7 +498,7 @@ fn cluster_keys() -> Vec<Key> {
         ),
         ranged("cluster.hold", |c| &mut c.cluster.hold, TimeSpan::secs(0)..=TimeSpan::secs(60)),
         plain("cluster.standby_clients", |c| &mut c.cluster.standby_clients),
-        ranged(
+        auto_sized(
             "cluster.log_kept_bytes",
             |c| &mut c.cluster.log_kept_bytes,
             ByteSize::mib(1)..=ByteSize::gib(64),
@@ -613,13 +630,24 @@ fn ranged<T>(path: &str, field: fn(&mut Config) -> &mut T, range: RangeInclusive
 where
     T: Setting + PartialOrd + Display + Send + Sync + 'static,
 {
-    checked(path, field, move |value| {
-        if range.contains(value) {
-            Ok(())
-        } else {
-            Err(format!("must be from {} to {}, not {value}", range.start(), range.end()))
-        }
-    })
+    checked(path, field, move |value| within(&range, value))
+}
+
+/// A key whose value is `"auto"` or a size in a range.
+fn auto_sized(
+    path: &str,
+    field: fn(&mut Config) -> &mut AutoSize,
+    range: RangeInclusive<ByteSize>,
+) -> Key {
+    checked(path, field, move |size| size.0.map_or(Ok(()), |size| within(&range, &size)))
+}
+
+fn within<T: PartialOrd + Display>(range: &RangeInclusive<T>, value: &T) -> Result<(), String> {
+    if range.contains(value) {
+        Ok(())
+    } else {
+        Err(format!("must be from {} to {}, not {value}", range.start(), range.end()))
+    }
 }
 
 /// A key whose value must pass a check.

@@ -19,12 +19,14 @@ mod mqtt;
 mod openwire;
 mod outgoing;
 mod per_listener;
+pub(crate) mod secret_file;
 mod sources;
 mod structured;
 mod tls;
 mod traces;
 mod units;
 mod value;
+mod volume;
 
 #[cfg(test)]
 mod tests;
@@ -52,7 +54,10 @@ pub(crate) use tls::{ClientAuth, ExpiredCrls, Tls, TlsVersion};
 pub(crate) use traces::Traces;
 pub(crate) use units::{ByteSize, TimeSpan};
 use value::{Setting, Value, read_word};
+use volume::AutoSize;
+pub(crate) use volume::VolumeSizes;
 
+use crate::default_user::DefaultUser;
 use crate::protocols::Protocols;
 
 /// The whole configuration.
@@ -63,6 +68,8 @@ pub(crate) struct Config {
     pub(crate) protocols: Protocols,
     /// `--resume-outgoing`. It has no key, because a restore drill copies the configuration file.
     pub(crate) resume_outgoing: bool,
+    /// From the environment. It has no keys, because only the first start uses it.
+    pub(crate) default_user: DefaultUser,
     /// Where the broker keeps everything it stores.
     pub(crate) data_dir: DataDirPath,
     /// `[listeners]`
@@ -374,9 +381,9 @@ impl Default for Stomp {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Storage {
     /// The size of a log segment.
-    pub(crate) segment_bytes: ByteSize,
+    pub(crate) segment_bytes: AutoSize,
     /// A checkpoint is written when the log has grown by this much.
-    pub(crate) checkpoint_after_bytes: ByteSize,
+    pub(crate) checkpoint_after_bytes: AutoSize,
     /// The memory for messages of durable queues.
     pub(crate) body_cache_bytes: ByteSize,
     /// The rate at which page files are verified in the background; 0 turns it off.
@@ -388,8 +395,8 @@ pub(crate) struct Storage {
 impl Default for Storage {
     fn default() -> Self {
         Self {
-            segment_bytes: ByteSize::mib(64),
-            checkpoint_after_bytes: ByteSize::mib(512),
+            segment_bytes: AutoSize(None),
+            checkpoint_after_bytes: AutoSize(None),
             body_cache_bytes: ByteSize::mib(128),
             scrub_bytes_per_second: ByteSize::mib(32),
             scrub_interval: TimeSpan::secs(7 * 86_400),
@@ -431,6 +438,14 @@ impl Config {
                 problems.push(entry.problem(message));
             }
         }
+        config.tls.find_mounted();
+        if config.cluster.is_node_by_host_name
+            && let Some(entry) = entries.iter().rfind(|entry| entry.key == "cluster.node")
+            && let Err(message) =
+                config.cluster.find_node(&rustix::system::uname().nodename().to_string_lossy())
+        {
+            problems.push(entry.problem(message));
+        }
         if problems.is_empty() {
             config.check(&entries, &mut problems);
         }
@@ -446,8 +461,8 @@ impl Config {
         let mut report = |key: &str, message: String| {
             problems.push(Problem { origin: origin(key), key: key.to_owned(), message });
         };
-        let Storage { segment_bytes: segment, checkpoint_after_bytes: checkpoint, .. } =
-            self.storage;
+        let segment = self.storage.segment_bytes.0.unwrap_or(volume::SEGMENT);
+        let checkpoint = self.storage.checkpoint_after_bytes.0.unwrap_or(volume::CHECKPOINT_AFTER);
         if checkpoint < segment {
             // Reported for the key that was set.
             let (key, message) = match origin("storage.checkpoint_after_bytes") {
@@ -486,7 +501,7 @@ impl Config {
         {
             report(key, message);
         }
-        if !self.tls.is_on() {
+        if !self.tls.is_on() && !self.tls.is_optional() {
             let defaults = Listeners::new(self.protocols);
             let pairs = self.listeners.iter().zip(defaults.iter()).filter(|(each, _)| each.is_tls);
             for (each, default) in pairs {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 use super::keys::Keys;
+use super::secret_file;
 use super::value::Value;
 
 /// The prefix of environment variables that set keys.
@@ -98,7 +99,7 @@ impl Sources {
         if let Some(path) = &self.file {
             read_file(path, keys, &mut entries, &mut problems);
         }
-        self.read_environment(&mut entries, &mut problems);
+        self.read_environment(keys, &mut entries, &mut problems);
         self.read_options(&mut entries, &mut problems);
         (entries, problems)
     }
@@ -126,7 +127,7 @@ impl Sources {
         ignored.collect()
     }
 
-    fn read_environment(&self, entries: &mut Vec<Entry>, problems: &mut Vec<Problem>) {
+    fn read_environment(&self, keys: &Keys, entries: &mut Vec<Entry>, problems: &mut Vec<Problem>) {
         let mut ours: Vec<_> = self
             .environment
             .iter()
@@ -135,14 +136,27 @@ impl Sources {
             .collect();
         // The environment has no order of its own; problems should come in the same one each time.
         ours.sort_unstable();
-        for (name, value) in ours {
-            let key = name[ENVIRONMENT_PREFIX.len()..].to_ascii_lowercase().replace("__", ".");
-            let origin = Origin::Environment(name.to_owned());
-            match value.to_str() {
-                Some(text) => {
-                    entries.push(Entry { key, value: Value::Given(text.to_owned()), origin })
+        let key_of =
+            |name: &str| name[ENVIRONMENT_PREFIX.len()..].to_ascii_lowercase().replace("__", ".");
+        for &(name, value) in &ours {
+            // Keys that end in `_file` themselves, such as `auth.secret_file`, take the path.
+            let twin = name.strip_suffix(secret_file::SUFFIX).filter(|twin| {
+                twin.starts_with(ENVIRONMENT_PREFIX)
+                    && !keys.is_key(&key_of(name))
+                    && keys.is_key(&key_of(twin))
+            });
+            let text = match twin {
+                Some(twin) if ours.iter().any(|(other, _)| *other == twin) => {
+                    Err(format!("{twin} is set too; set only one of them"))
                 }
-                None => problems.push(Problem { origin, key, message: "must be UTF-8".to_owned() }),
+                Some(_) => secret_file::read(Path::new(value)),
+                None => value.to_str().map(str::to_owned).ok_or_else(|| "must be UTF-8".to_owned()),
+            };
+            let (key, origin) =
+                (key_of(twin.unwrap_or(name)), Origin::Environment(name.to_owned()));
+            match text {
+                Ok(text) => entries.push(Entry { key, value: Value::Given(text), origin }),
+                Err(message) => problems.push(Problem { origin, key, message }),
             }
         }
     }

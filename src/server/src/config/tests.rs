@@ -335,7 +335,7 @@ fn text_is_read_as_the_type_of_its_key() {
     let config = Config::load(&sources, Protocols::default()).expect("valid");
     assert_eq!(config.limits.channels_max, 7);
     assert!(!config.auth.guest);
-    assert_eq!(config.storage.segment_bytes, ByteSize::mib(2));
+    assert_eq!(config.storage.segment_bytes.0, Some(ByteSize::mib(2)));
     assert_eq!(config.amqp.default_vhost, "123");
     assert_eq!(config.data_dir(), Path::new("/elsewhere"));
 }
@@ -377,6 +377,32 @@ fn openraft_logs_errors_only_unless_it_is_named() {
 fn nodes_of_a_cluster_need_different_addresses() {
     let text = "[cluster]\nnode = 1\ntls = \"off\"\nnodes = [\"1@[::1]:7\", \"2@[::1]:7\"]";
     assert!(problems(text)[0].contains("nodes 1 and 2 both at [::1]:7"));
+}
+
+#[test]
+fn nodes_find_their_number_by_host_name() {
+    let text = "[cluster]\nnode = 1\ncertificate = \"c\"\nkey = \"k\"\nca = \"a\"\n\
+                nodes = [\"1@mq-1.a:7\", \"2@mq-10.a:7\", \"3@mq:7\", \"4@mq-1.b:7\"]";
+    let mut cluster = load_text(text, Sources::default()).expect("loaded").cluster;
+    let mut number = |host_name| cluster.find_node(host_name).ok().map(|()| cluster.node);
+    assert_eq!(["MQ-10", "mq.a", "mq-1.b"].map(&mut number), [Some(2), Some(3), Some(4)]);
+    assert_eq!(["mq-1", "mq-2"].map(&mut number), [None, None]);
+}
+
+#[test]
+fn any_key_can_come_from_a_file() {
+    let mut file = tempfile::NamedTempFile::new().expect("temporary file");
+    file.write_all(b"secret\r\n").expect("written");
+    let path = file.path().to_str().expect("UTF-8");
+    let from_file = ("ISTHMUS__CLUSTER__TOKEN_FILE", path);
+    let sources = environment(&[from_file, ("ISTHMUS__AUTH__SECRET_FILE", path)]);
+    let config = load_text("", sources).expect("loaded");
+    assert_eq!(
+        (config.cluster.token.0.reveal(), &*config.auth.secret_file),
+        ("secret", file.path())
+    );
+    let both = load_text("", environment(&[from_file, ("ISTHMUS__CLUSTER__TOKEN", "other")]));
+    assert!(both.expect_err("refused")[0].ends_with("set only one of them"));
 }
 
 #[test]

@@ -7,6 +7,9 @@ use super::listen::Listeners;
 use super::units::TimeSpan;
 use super::value::{Setting, Value, read_word};
 
+/// The names of a certificate and its key in `tls.directory`: Kubernetes' and `isthmus certs dev`'s.
+const MOUNTED: [[&str; 2]; 2] = [["tls.crt", "tls.key"], ["server.pem", "server.key"]];
+
 /// `[tls]`
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Tls {
@@ -15,6 +18,8 @@ pub(crate) struct Tls {
     pub(crate) certificate: Paths,
     /// The private keys in PEM, in the same order.
     pub(crate) key: Paths,
+    /// Where a certificate and its key may be mounted; used if `certificate` and `key` are empty.
+    pub(crate) directory: PathBuf,
     /// Whether clients must have certificates, unless `listeners.client_auth` says otherwise.
     pub(crate) client_auth: ClientAuth,
     /// The authorities of client certificates, in PEM.
@@ -36,6 +41,7 @@ impl Default for Tls {
         Self {
             certificate: Paths::default(),
             key: Paths::default(),
+            directory: PathBuf::new(),
             client_auth: ClientAuth::Off,
             client_ca: Paths::default(),
             crls: Paths::default(),
@@ -51,6 +57,24 @@ impl Tls {
     /// Whether a certificate is configured, and TLS listeners are opened.
     pub(crate) fn is_on(&self) -> bool {
         !self.certificate.0.is_empty()
+    }
+
+    /// Whether TLS listeners may be configured without a certificate, because one may be mounted.
+    pub(super) fn is_optional(&self) -> bool {
+        !self.directory.as_os_str().is_empty()
+    }
+
+    /// Uses the certificate in `directory`, unless another is configured. Half a pair and an
+    /// unreadable directory count too, so that the start reports them instead of serving no TLS.
+    pub(super) fn find_mounted(&mut self) {
+        if !self.is_optional() || self.is_on() || !self.key.0.is_empty() {
+            return;
+        }
+        let mut pairs = MOUNTED.iter().map(|pair| pair.map(|name| self.directory.join(name)));
+        let is_there = |path: &PathBuf| path.try_exists().unwrap_or(true);
+        if let Some([certificate, key]) = pairs.find(|pair| pair.iter().any(is_there)) {
+            (self.certificate, self.key) = (Paths(vec![certificate]), Paths(vec![key]));
+        }
     }
 
     /// All configured files.

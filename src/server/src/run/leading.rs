@@ -33,7 +33,7 @@ pub(super) struct Preparation {
 }
 
 impl Preparation {
-    /// Makes the first user and imports the definitions, unless that was done before.
+    /// Creates the default user and imports the definitions, unless that was done before.
     async fn prepare(&self) -> Result<(), RunError> {
         let mut settings = self.broker.inner().settings();
         // The turn that began the term reports its settings only when it ends.
@@ -48,7 +48,7 @@ impl Preparation {
                 );
             }
         }
-        self.users.make_first(self.broker.inner(), &self.config).await?;
+        crate::default_user::create(self.broker.inner(), &self.users, &self.config).await?;
         self.definitions.import(&self.api).await?;
         self.api.keep_cluster_name().await.map_err(RunError::ClusterName)?;
         Ok(())
@@ -63,7 +63,7 @@ impl LeaderService for Preparation {
                 tracing::warn!(
                     %error,
                     ?retry_after,
-                    "clients are not served: the first user or the definitions cannot be created; retrying"
+                    "clients are not served: the default user or the definitions cannot be created; retrying"
                 );
                 tokio::time::sleep(retry_after).await;
                 retry_after = (retry_after * 2).min(RETRY_AFTER_MAX);

@@ -28,6 +28,7 @@ use crate::cloudwatch::CloudWatchError;
 use crate::cluster::{self, ClusterError, Peers};
 use crate::config::Config;
 use crate::data_dir::DataDirError;
+use crate::default_user::CreateError;
 use crate::definitions::DefinitionsError;
 use crate::logging;
 use crate::net::ListenError;
@@ -55,6 +56,9 @@ pub(crate) enum RunError {
     /// The cluster's default name cannot be stored.
     #[error("cannot store the cluster name: {0}")]
     ClusterName(isthmus_admin::ApiError),
+    /// The default user cannot be created.
+    #[error(transparent)]
+    DefaultUser(#[from] CreateError),
     /// The definitions cannot be imported.
     #[error(transparent)]
     Definitions(#[from] DefinitionsError),
@@ -122,6 +126,8 @@ async fn serve(config: Arc<Config>) -> Result<(), RunError> {
     if let Some(url) = console::url(server.listening.iter()) {
         tracing::info!(console = %url, "web console");
     }
+    // RabbitMQ's words, which Testcontainers' modules and start scripts wait for.
+    tracing::info!("Server startup complete");
     manager.ready();
 
     let outcome = wait(&mut server, &mut stop_signals, &mut reloads, &manager).await;

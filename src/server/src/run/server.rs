@@ -86,7 +86,7 @@ impl Server {
         listening.add(HTTP.plain.name, &http);
         listening.add(HTTP.tls.name, &https);
 
-        let alarms = Alarms::new(&config.alarms, config.data_dir());
+        let alarms = Alarms::new(&config);
         let peers = listen_for_peers(&config).await?;
         let reported = Reported {
             status: Arc::clone(&status),

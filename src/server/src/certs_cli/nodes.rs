@@ -1,0 +1,73 @@
+//! `isthmus certs node`: certificates for the nodes of a cluster.
+
+use std::fs::DirBuilder;
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
+
+use clap::Args;
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
+use rustls::pki_types::DnsName;
+
+use super::authority::{Authority, subject, write};
+use super::{CertsError, Directory, say};
+
+/// The directory of these certificates, below that of the CA.
+const NODES: &str = "nodes";
+
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    /// The host name or IP address of each node, as in cluster.nodes
+    #[arg(value_name = "HOST", required = true)]
+    hosts: Vec<String>,
+    /// A further name for every certificate, such as that of a load balancer
+    #[arg(long, value_name = "NAME")]
+    alias: Vec<String>,
+    #[command(flatten)]
+    directory: Directory,
+    /// For how many days the certificates are valid
+    #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(i64).range(1..=36500))]
+    days: i64,
+    /// Replace existing certificates, to renew them
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) fn run(args: &NodeArgs) -> Result<(), CertsError> {
+    let is_host =
+        |name: &&String| name.parse::<IpAddr>().is_ok() || DnsName::try_from(name.as_str()).is_ok();
+    if let Some(name) = args.hosts.iter().chain(&args.alias).find(|name| !is_host(name)) {
+        return Err(CertsError::Host(name.clone()));
+    }
+    let authority = Authority::open(&args.directory.dir)?;
+    let dir = authority.dir().join(NODES);
+    let file = |host: &str, extension: &str| dir.join(format!("{host}.{extension}"));
+    let mut certificates = args.hosts.iter().map(|host| file(host, "pem"));
+    if let Some(path) = certificates.find(|path| !args.force && path.exists()) {
+        return Err(CertsError::Exists(path.display().to_string(), "renew it with --force"));
+    }
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+    created.map_err(|source| CertsError::Write { path: dir.display().to_string(), source })?;
+    for host in &args.hosts {
+        let names: Vec<String> = [host].into_iter().chain(&args.alias).cloned().collect();
+        let mut params = CertificateParams::new(names)?;
+        subject(&mut params, host, args.days);
+        // A node both accepts connections from its peers and opens them.
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let key = KeyPair::generate()?;
+        let pem = authority.sign(params, &key)?;
+        write(&file(host, "key"), &key.serialize_pem(), 0o600)?;
+        write(&file(host, "pem"), &pem, 0o644)?;
+    }
+    say(&format!(
+        "Each node needs three files:\n\
+         [cluster]\n\
+         certificate = {:?}\n\
+         key = {:?}\n\
+         ca = {:?}",
+        file("HOST", "pem"),
+        file("HOST", "key"),
+        authority.dir().join("ca.pem"),
+    ));
+    Ok(())
+}

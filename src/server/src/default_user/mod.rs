@@ -1,0 +1,103 @@
+//! The default user: the administrator that a new broker starts with. It is `guest`, unless the
+//! environment names another.
+
+mod create;
+#[cfg(test)]
+mod tests;
+mod variables;
+
+use isthmus_ldap::Secret;
+
+pub(crate) use self::create::{CreateError, create};
+use self::variables::{ACCESS_KEYS, Environment, LOGINS, VHOSTS, Variable};
+use crate::config::{Backend, Config};
+use crate::data_dir::has_started;
+
+/// The longest name of a user or a virtual host: AMQP 0-9-1 sends them as short strings.
+const NAME_BYTES_MAX: usize = 255;
+
+/// The limits of the management API for access keys.
+const KEY_ID_BYTES_MAX: usize = 128;
+const KEY_SECRET_BYTES_MAX: usize = 256;
+
+/// What the environment says about the default user.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct DefaultUser {
+    /// Name and password; `None` for `guest`.
+    login: Option<(String, Secret)>,
+    /// A virtual host to create beside `amqp.default_vhost`.
+    vhost: Option<String>,
+    /// Id and secret.
+    access_key: Option<(String, Secret)>,
+}
+
+impl DefaultUser {
+    /// Reads the variables, and warns of those of other images that have no effect.
+    ///
+    /// # Errors
+    /// If they are incomplete, conflicting or invalid. A node with data only warns: the variables
+    /// no longer apply to it, and their secret files may be gone.
+    pub(crate) fn read(config: &Config, environment: &Environment) -> Result<Self, String> {
+        for warning in variables::unsupported(environment) {
+            tracing::warn!("{warning}");
+        }
+        match Self::parse(config, environment) {
+            Err(error) if has_started(config.data_dir()) => {
+                tracing::warn!(error, "ignoring the variables of the default user");
+                Ok(Self::default())
+            }
+            parsed => parsed,
+        }
+    }
+
+    fn parse(config: &Config, environment: &Environment) -> Result<Self, String> {
+        let login = variables::pair(environment, &LOGINS)?;
+        let vhost = variables::one_of(environment, VHOSTS)?;
+        let access_key = variables::pair(environment, &ACCESS_KEYS)?;
+        if let Some((user, password)) = &login {
+            at_most(user, NAME_BYTES_MAX)?;
+            at_most(password, config.auth.password_bytes_max as usize)?;
+            if !config.auth.backends.0.contains(&Backend::Internal) {
+                return Err(format!("{}: needs \"internal\" in auth.backends", user.name));
+            }
+        }
+        if let Some(vhost) = &vhost {
+            at_most(vhost, NAME_BYTES_MAX)?;
+        }
+        if let Some((id, secret)) = &access_key {
+            if login.is_none() {
+                let (user, password) = LOGINS[0];
+                return Err(format!("{}: needs a user; set {user} and {password}", id.name));
+            }
+            check_access_key(config, id, secret)?;
+        }
+        let hidden = |(name, secret): (Variable, Variable)| (name.value, Secret::new(secret.value));
+        Ok(Self {
+            login: login.map(hidden),
+            vhost: vhost.map(|vhost| vhost.value),
+            access_key: access_key.map(hidden),
+        })
+    }
+}
+
+fn check_access_key(config: &Config, id: &Variable, secret: &Variable) -> Result<(), String> {
+    at_most(id, KEY_ID_BYTES_MAX)?;
+    at_most(secret, KEY_SECRET_BYTES_MAX)?;
+    if !id.value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
+        return Err(format!("{}: may have only letters, digits, '-', '_' and '.'", id.name));
+    }
+    if config.cluster.is_on() && crate::ring_secret::has_own(config) {
+        return Err(format!(
+            "{}: a cluster needs cluster.token or auth.secret_file to encrypt access keys",
+            id.name
+        ));
+    }
+    Ok(())
+}
+
+fn at_most(variable: &Variable, bytes_max: usize) -> Result<(), String> {
+    if variable.value.len() > bytes_max {
+        return Err(format!("{}: must be at most {bytes_max} bytes", variable.name));
+    }
+    Ok(())
+}
