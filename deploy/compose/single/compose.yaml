@@ -1,0 +1,32 @@
+# One Isthmus node. See docs/operations/containers.md.
+#
+#   echo "ISTHMUS_DEFAULT_PASS=$(openssl rand -hex 16)" > .env
+#   docker compose up --detach --wait
+name: isthmus
+
+services:
+  isthmus:
+    image: isthmus
+    build: ../../..
+    restart: unless-stopped
+    # More than shutdown.drain_s.
+    stop_grace_period: 40s
+    environment:
+      ISTHMUS_DEFAULT_USER: ${ISTHMUS_DEFAULT_USER:-admin}
+      ISTHMUS_DEFAULT_PASS: ${ISTHMUS_DEFAULT_PASS:?set a password in .env}
+      # Optional: credentials for SQS and SNS clients.
+      ISTHMUS_DEFAULT_ACCESS_KEY_ID: ${ISTHMUS_DEFAULT_ACCESS_KEY_ID:-}
+      ISTHMUS_DEFAULT_SECRET_ACCESS_KEY: ${ISTHMUS_DEFAULT_SECRET_ACCESS_KEY:-}
+    # These ports use plain text, so they are published to this machine only.
+    ports:
+      - 127.0.0.1:5672:5672 # AMQP 0-9-1 and 1.0
+      - 127.0.0.1:1883:1883 # MQTT
+      - 127.0.0.1:61613:61613 # STOMP
+      - 127.0.0.1:61616:61616 # OpenWire, WebSockets
+      - 127.0.0.1:4566:4566 # SQS and SNS
+      - 127.0.0.1:15672:15672 # console, management API, metrics
+    volumes:
+      - data:/var/lib/isthmus
+
+volumes:
+  data:

@@ -1,0 +1,8 @@
+apiVersion: v2
+name: isthmus
+description: A message broker for AMQP, MQTT, STOMP, OpenWire, SQS and SNS
+type: application
+version: 0.1.0
+appVersion: 0.1.0
+kubeVersion: ">=1.25.0-0"
+home: https://github.com/isthmus-mq/isthmus

@@ -1,0 +1,84 @@
+{{/* Short enough for the suffixes of pod names and of the StatefulSet's revision label. */}}
+{{- define "isthmus.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-isthmus" .Release.Name) (contains "isthmus" .Release.Name) -}}
+{{- $name | replace "." "-" | trunc 52 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "isthmus.selector" -}}
+app.kubernetes.io/name: isthmus
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "isthmus.labels" -}}
+{{ include "isthmus.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+{{- end -}}
+
+{{/* The DNS domain of the pods. */}}
+{{- define "isthmus.domain" -}}
+{{ include "isthmus.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.cluster.domain }}
+{{- end -}}
+
+{{/* cluster.nodes. A node's number is its pod's ordinal plus one, because 0 means no cluster. */}}
+{{- define "isthmus.nodes" -}}
+{{- range $ordinal := until (int .Values.replicas) -}}
+{{- if $ordinal }},{{ end -}}
+{{ add1 $ordinal }}@{{ include "isthmus.name" $ }}-{{ $ordinal }}.{{ include "isthmus.domain" $ }}:7001
+{{- end -}}
+{{- end -}}
+
+{{/* The ports for clients, by listener. */}}
+{{- define "isthmus.ports" -}}
+{{- if .Values.listeners.plaintext }}
+amqp: 5672
+mqtt: 1883
+stomp: 61613
+any: 61616
+aws: 4566
+http: 15672
+{{- else if not .Values.tls.existingSecret }}
+{{- fail "listeners.plaintext=false needs tls.existingSecret, or clients cannot connect" }}
+{{- end }}
+{{- if .Values.tls.existingSecret }}
+amqps: 5671
+mqtts: 8883
+stomps: 61614
+anys: 61617
+awss: 4567
+https: 15671
+{{- end }}
+{{- end -}}
+
+{{- define "isthmus.defaultUserSecret" -}}
+{{ .Values.defaultUser.existingSecret | default (printf "%s-default-user" (include "isthmus.name" .)) }}
+{{- end -}}
+
+{{- define "isthmus.tokenSecret" -}}
+{{ .Values.cluster.existingTokenSecret | default (printf "%s-cluster-token" (include "isthmus.name" .)) }}
+{{- end -}}
+
+{{- define "isthmus.clusterTlsSecret" -}}
+{{ .Values.cluster.existingTlsSecret | default (printf "%s-cluster-tls" (include "isthmus.name" .)) }}
+{{- end -}}
+
+{{/*
+A Secret whose installed values take precedence over `data`, so that an upgrade changes none. It
+outlives the release, as the volumes do: their data is useless without it.
+*/}}
+{{- define "isthmus.keptSecret" -}}
+{{- $installed := (lookup "v1" "Secret" .root.Release.Namespace .name).data | default dict -}}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ .name }}
+  namespace: {{ .root.Release.Namespace | quote }}
+  labels: {{- include "isthmus.labels" .root | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep
+data:
+  {{- range $key, $value := .data }}
+  {{ $key }}: {{ get $installed $key | default (b64enc $value) | quote }}
+  {{- end }}
+{{- end -}}

@@ -1,0 +1,125 @@
+# See docs/operations/kubernetes.md.
+
+image:
+  # No image is published. Build the Dockerfile, and push it to a registry of your own.
+  repository: isthmus
+  # The chart's appVersion if empty.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# 1, 3, 5 or 7. Three nodes survive one failure, and five survive two.
+replicas: 3
+
+# The administrator that a new cluster starts with. Later changes of these values have no effect.
+defaultUser:
+  username: admin
+  # Generated if empty.
+  password: ""
+  # A virtual host to create beside "/".
+  vhost: ""
+  # Whether the user gets an access key for SQS and SNS clients.
+  accessKey: true
+  # A Secret to use instead, with the keys username and password, and with access-key-id and
+  # secret-access-key if accessKey is true.
+  existingSecret: ""
+
+cluster:
+  # A Secret with the key token; generated if empty. The token also encrypts access keys.
+  existingTokenSecret: ""
+  # A Secret with ca.crt, tls.crt and tls.key for connections between nodes; generated if empty.
+  existingTlsSecret: ""
+  domain: cluster.local
+
+tls:
+  # A Secret with tls.crt and tls.key. It opens the TLS listeners.
+  existingSecret: ""
+
+listeners:
+  # false closes the plain-text listeners. Port 15672 stays open for probes and metrics, but leaves
+  # the client Service.
+  plaintext: true
+  # "[::]" for IPv6.
+  address: 0.0.0.0
+
+# The configuration file; config/isthmus.toml explains every key. The chart sets the data directory,
+# the listeners and the cluster's members in the environment, which takes precedence.
+config: |
+  [log]
+  format = "json"
+
+  [alarms]
+  # Of resources.limits.memory.
+  memory = 0.6
+
+  [shutdown]
+  # Less than terminationGracePeriodSeconds.
+  drain_s = 30
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+persistence:
+  # With false, a node loses its data when its pod is deleted. For tests only.
+  enabled: true
+  size: 8Gi
+  # The default class if empty.
+  storageClass: ""
+
+# The volume at /var/backups/isthmus, such as { persistentVolumeClaim: { claimName: backups } }. An
+# emptyDir if empty.
+backupVolume: {}
+
+resources:
+  requests:
+    cpu: 500m
+    memory: 1Gi
+  limits:
+    memory: 1Gi
+
+# "hard" needs a Kubernetes node for each replica, "soft" prefers that, and "none" sets no rule.
+antiAffinity: soft
+# Replaces the rule of antiAffinity.
+affinity: {}
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+terminationGracePeriodSeconds: 60
+# Time for a restarted node to catch up before a rolling update restarts the next.
+minReadySeconds: 10
+
+podDisruptionBudget:
+  enabled: true
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+serviceAccount:
+  # For example the IAM role that bridges to AWS use.
+  annotations: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+podAnnotations: {}
+podLabels: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
