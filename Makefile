@@ -7,7 +7,9 @@
 # make audit        known vulnerabilities in dependencies; needs the network
 # make optimised    a faster broker in target/optimised, by profile-guided optimisation; needs
 #                   llvm-profdata and takes about 25 minutes on two cores
-# make deb          a Debian package of the release build
+# make dist         a tarball and a Debian package in target/dist: of `make optimised` where
+#                   llvm-profdata is present, else of the release build
+# make deb          the same of the release build
 # make test-peers   what needs Debian's packages: those AMQP tests that have changed against
 #                   rabbitmq-server, as reference; LDAP against slapd; pages in chromium; MQTT with
 #                   mosquitto_pub, mosquitto_sub and bridges of mosquitto; rabbitmqadmin and the
@@ -35,12 +37,13 @@ PYTEST_SQS = cd $(PYTHON_TESTS)/sqs && $(NAMESPACE) $(VENV)/bin/pytest
 PYTEST_BRIDGES = cd $(PYTHON_TESTS)/bridges && $(NAMESPACE) $(VENV)/bin/pytest
 NODE_MODULES := tests/clients/node/node_modules/.package-lock.json
 HAS_NEXTEST = cargo nextest --version >/dev/null 2>&1
+PACKAGE = python3 tools/build/dist.py --out $(TARGET)/dist --bench $(TARGET)/release/isthmus-bench
 FUZZ_SECONDS ?= 60
 
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
 
 .PHONY: test test-rust test-doc test-clients test-aws test-bridges tools check fix audit pictures
-.PHONY: check-macos bench soak sim fuzz build optimised deb
+.PHONY: check-macos bench soak sim fuzz build optimised dist deb
 
 test: test-rust test-doc test-clients test-aws test-bridges
 
@@ -171,9 +174,16 @@ pictures: build $(VENV)/requirements.txt $(NODE_MODULES)
 optimised: build $(VENV)/requirements.txt
 	tools/python tools/build/optimise.py $(TARGET)
 
+dist: build $(VENV)/requirements.txt
+	if tools/python tools/build/optimise.py --check; then \
+	  $(MAKE) optimised; \
+	  $(PACKAGE) --broker $(TARGET)/optimised/isthmus --build profile-optimised; \
+	else \
+	  $(MAKE) deb; \
+	fi
+
 deb: build
-	cargo deb --version >/dev/null 2>&1 || cargo install --locked cargo-deb
-	cargo deb --package isthmus --no-build --locked
+	$(PACKAGE) --broker $(TARGET)/release/isthmus --build release
 
 bench: build $(VENV)/requirements.txt
 	cargo bench --workspace
@@ -183,9 +193,10 @@ bench: build $(VENV)/requirements.txt
 	done; tools/python tools/load/sns_scale.py || status=$$?; exit $$status
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
-# It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO.
+# It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO, and helm and docker-compose on the PATH.
 soak: build $(VENV)/requirements.txt peers-rabbitmq-all
 	$(PYTEST) -m soak --timeout=3600 -rP
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
 	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP
 	tools/build/apt-install prometheus

@@ -5,6 +5,7 @@
 Builds a broker that counts what it runs, puts the loads of training.py on it, and builds it again
 with those counts. The result is TARGET_DIRECTORY/optimised/isthmus. It needs llvm-profdata of the
 compiler's LLVM version: `rustup component add llvm-tools`, or its path in LLVM_PROFDATA.
+With --check in place of the directory, it only looks for that tool.
 """
 
 import os
@@ -98,6 +99,8 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["--train", counts]:
             train(Path(counts))
+        case ["--check"]:
+            print(f"using {find_profdata()}")
         case [target]:
             main(Path(target).resolve())
         case _:

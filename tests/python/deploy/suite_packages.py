@@ -1,0 +1,60 @@
+"""The tarball and the Debian package, built from the binary under test. Part of `make soak`."""
+
+import configparser
+import os
+import re
+import subprocess
+import sys
+import tarfile
+from contextlib import closing
+
+import pytest
+
+from broker import binary
+from containers import ROOT, Network, volume
+
+
+@pytest.fixture(scope="module")
+def packages(tmp_path_factory):
+    out = tmp_path_factory.mktemp("dist")
+    command = [sys.executable, ROOT / "tools/build/dist.py", "--broker", binary(), "--build=test"]
+    environment = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none"}
+    subprocess.run([*command, "--out", out], check=True, env=environment)
+    return out
+
+
+def test_the_tarball_has_the_manual_without_broken_links(packages, tmp_path):
+    with tarfile.open(next(packages.glob("*.tar.gz"))) as archive:
+        archive.extractall(tmp_path, filter="data")
+    (top,) = tmp_path.iterdir()
+    subprocess.run([top / "bin/isthmus", "check", top / "config/production.toml"], check=True)
+    assert "Lucide" in (top / "THIRD-PARTY-NOTICES").read_text()
+    broken = [
+        (page.relative_to(top), link)
+        for page in top.rglob("*.md")
+        for link in re.findall(r"\]\((?![a-z]+:)([^)#\s]+)", page.read_text())
+        if not (page.parent / link).exists()
+    ]
+    assert broken == []
+
+
+def test_backups_work_with_the_mounts_of_the_unit(packages, tmp_path):
+    unit = configparser.ConfigParser(strict=False, interpolation=None)
+    unit.read(ROOT / "packaging/isthmus.service")
+    service = unit["Service"]
+    assert service["ProtectSystem"] == "strict"
+    writable = [f"/var/lib/{service['StateDirectory']}", service["ReadWritePaths"].lstrip("-")]
+    mounts = {path: (volume(tmp_path / path[1:]), False) for path in writable}
+
+    def unpack(root):
+        subprocess.run(["dpkg-deb", "--extract", next(packages.glob("*.deb")), root], check=True)
+
+    with closing(Network(tmp_path)) as network:
+        host = network.add(["host"], {}, mounts, service["ExecStart"].split(), unpack)
+        host.start().wait_until_healthy()
+        backup = host.exec("isthmus", "backup", "/var/backups/isthmus/today")
+        assert backup.returncode == 0, backup.stderr
+        assert (
+            host.exec("isthmus", "storage", "verify", "/var/backups/isthmus/today").returncode == 0
+        )
+        assert host.exec("isthmus", "backup", "/var/backups/today").returncode == 1

@@ -1,0 +1,43 @@
+"""Collects the licences of what the binaries contain."""
+
+import json
+import os
+import subprocess
+from collections import defaultdict
+from pathlib import Path
+from typing import Any
+
+PROGRAMS = ("isthmus", "isthmus-bench")
+LICENCE_FILES = ("LICENSE", "LICENCE", "COPYING", "NOTICE")
+
+
+def dependencies(root: Path) -> list[dict[str, Any]]:
+    """The crates of others that the programs depend on, without those for tests and build scripts."""
+    command = [os.environ.get("CARGO", "cargo"), "metadata", "--locked", "--format-version=1",
+               "--filter-platform=host-tuple"]  # fmt: skip
+    metadata = json.loads(subprocess.check_output(command, cwd=root))
+    packages = {package["id"]: package for package in metadata["packages"]}
+    edges = {node["id"]: node["deps"] for node in metadata["resolve"]["nodes"]}
+    used = [key for key, package in packages.items() if package["name"] in PROGRAMS]
+    for key in used:
+        for edge in edges[key]:
+            if edge["pkg"] not in used and any(not kind["kind"] for kind in edge["dep_kinds"]):
+                used.append(edge["pkg"])
+    return [packages[key] for key in sorted(used) if packages[key]["source"]]
+
+
+def third_party_notices(root: Path) -> str:
+    """Each licence text once, below the names of those that use it."""
+    users = defaultdict(list)
+    users[(root / "packaging/LICENSE-LUCIDE").read_text("utf-8")].append("Lucide (the icons)")
+    for crate in dependencies(root):
+        # Crates that bundle C code have its licence in a subdirectory.
+        files = sorted(Path(crate["manifest_path"]).parent.rglob("*"))
+        files = [f for f in files if f.name.upper().startswith(LICENCE_FILES) and f.is_file()]
+        texts = [file.read_text("utf-8", "replace") for file in files]
+        for text in dict.fromkeys(texts or [f"Licence: {crate['license']}"]):
+            users[text].append(f"{crate['name']} {crate['version']}")
+    rule = "=" * 79
+    return "".join(
+        f"{rule}\n{', '.join(names)}\n{rule}\n\n{text.strip()}\n\n" for text, names in users.items()
+    )
