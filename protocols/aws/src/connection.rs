@@ -32,9 +32,9 @@ const HOST_BYTES_MAX: usize = 260;
 /// Characters of a `User-Agent` header that are kept.
 const USER_AGENT_CHARS_MAX: usize = 300;
 
-/// How often it is asked whether a user may still come from where he is. The last use of his key is
-/// noted then, too.
-const ASKED_EVERY: Duration = Duration::from_secs(60);
+/// How often a connection checks that its user may still log in from its address. That also
+/// records the last use of the access key.
+const ASKED_EVERY: Duration = Duration::from_secs(1);
 
 /// Somebody who makes requests.
 pub(crate) struct Caller {

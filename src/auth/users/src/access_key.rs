@@ -140,6 +140,8 @@ pub struct AccessKeys {
     hashing: Hashing,
     /// A hash of guest's, and whether it is of his first password.
     first_password: Arc<Mutex<Option<(PasswordHash, bool)>>>,
+    /// As [`StoredAccessKey::last_used`], for the default key.
+    default_last_used: Arc<AtomicI64>,
 }
 
 /// An access key that may be used.
@@ -176,7 +178,8 @@ impl AccessKey {
 impl AccessKeys {
     /// The keys in `directory`, whose secrets `ring` encrypts.
     pub fn new(directory: SharedDirectory, ring: KeyRing, hashing: Hashing) -> AccessKeys {
-        AccessKeys { directory, ring, hashing, first_password: Arc::default() }
+        let (first_password, default_last_used) = (Arc::default(), Arc::default());
+        AccessKeys { directory, ring, hashing, first_password, default_last_used }
     }
 
     /// What encrypts the secrets.
@@ -206,6 +209,11 @@ impl AccessKeys {
     /// Whether the default key can be used. Takes as long as [`AccessKeys::find`].
     pub fn has_default(&self) -> bool {
         self.find(DEFAULT_ACCESS_KEY).is_some_and(|key| key.stored.is_none())
+    }
+
+    /// When the default key was last used on this node, in milliseconds since 1970.
+    pub fn default_last_used_ms(&self) -> Option<i64> {
+        Some(self.default_last_used.load(Ordering::Relaxed)).filter(|at| *at > 0)
     }
 
     /// The key called `id`; `None` if there is none, or if it was revoked, or its user is not there any
@@ -262,12 +270,16 @@ impl AccessKeys {
     /// [`AuthError::LoopbackOnly`] if the user may not log in from there, [`AuthError::Refused`] if he is
     /// not there any more.
     pub fn user(&self, key: &AccessKey, peer: &Peer) -> Result<Arc<dyn LoggedIn>, AuthError> {
+        let user = self.owner(key, peer)?;
+        let last_used = key.stored.as_ref().map_or(&*self.default_last_used, |key| &key.last_used);
+        last_used.store(now_ms(), Ordering::Relaxed);
+        Ok(user)
+    }
+
+    fn owner(&self, key: &AccessKey, peer: &Peer) -> Result<Arc<dyn LoggedIn>, AuthError> {
         let user = self.user_named(&key.user, peer)?;
-        match &key.stored {
-            Some(stored) => stored.last_used.store(now_ms(), Ordering::Relaxed),
-            // Everybody knows the default key.
-            None => allowed_from(true, peer.address.ip())?,
-        }
+        // Everybody knows the default key.
+        allowed_from(key.stored.is_none(), peer.address.ip())?;
         Ok(user)
     }
 
@@ -284,7 +296,7 @@ impl AccessKeys {
     /// The user of the default key, if that key works from `peer`.
     pub fn default_user(&self, peer: &Peer) -> Option<Arc<dyn LoggedIn>> {
         let key = self.find(DEFAULT_ACCESS_KEY).filter(|key| key.stored.is_none())?;
-        self.user(&key, peer).ok()
+        self.owner(&key, peer).ok()
     }
 
     /// The users who can have keys, with their policies and roles.
