@@ -6,6 +6,13 @@ const CONSOLE = { 'x-isthmus-console': '1' }
 
 /** Set while there is a login, so that nobody is asked who has none. */
 const HAS_LOGIN = 'isthmus.login'
+/** Its value for a session of single sign-on. */
+const SINGLE_SIGN_ON = 'single-sign-on'
+/** When that session is to be refreshed. All tabs share it, as they share the cookie. */
+const REFRESH_AT = 'isthmus.refresh-at'
+/** Set after a logout or a refusal: the provider may still have a session, and must ask who is there. */
+const REAUTHENTICATE = 'isthmus.reauthenticate'
+const REFRESH_RETRY_MS = 5_000
 const TIMEOUT_MS = 30_000
 /**
  * Only an answer beside `api/login` can renew the cookie, and the page of a queue, say, asks for none.
@@ -56,18 +63,68 @@ export function path(parts, ...names) {
 export async function logIn(name, password) {
   const user = await send('POST', 'login', { username: name, password })
   localStorage.setItem(HAS_LOGIN, 'yes')
+  localStorage.removeItem(REFRESH_AT)
   return user
+}
+
+/**
+ * How users can log in. If the broker cannot say, the password form will report why.
+ * @returns {Promise<{ oauth_enabled?: boolean, provider_name?: string, password_login?: boolean, logout_url?: string }>}
+ */
+export const loginSettings = () => send('GET', 'auth').catch(() => ({}))
+
+/** @param {string} redirectUri @returns {Promise<string>} the provider's login page */
+export async function startSingleSignOn(redirectUri) {
+  const reauthenticate = localStorage.getItem(REAUTHENTICATE) !== null
+  return (await send('POST', 'oidc-login', { redirect_uri: redirectUri, reauthenticate })).url
+}
+
+/** @param {Record<string, string>} response the provider's @returns {Promise<User>} */
+export async function finishSingleSignOn(response) {
+  localStorage.setItem(REAUTHENTICATE, 'yes')
+  const session = await send('POST', 'oidc-callback', response)
+  localStorage.removeItem(REAUTHENTICATE)
+  localStorage.setItem(HAS_LOGIN, SINGLE_SIGN_ON)
+  scheduleRefresh(session)
+  return session
+}
+
+/** @param {{ can_refresh: boolean, expires_in: number }} session */
+function scheduleRefresh({ can_refresh: canRefresh, expires_in: seconds }) {
+  if (canRefresh) localStorage.setItem(REFRESH_AT, String(Date.now() + Math.max(1, seconds * 0.75) * 1_000))
+  else localStorage.removeItem(REFRESH_AT)
+}
+
+/** @type {Promise<void> | null} */
+let refreshing = null
+
+/** Extends a single sign-on session that is about to expire, or has expired while no tab was open. */
+async function refreshIfDue() {
+  if (Date.now() < Number(localStorage.getItem(REFRESH_AT) ?? Infinity)) return
+  await (refreshing ??= send('POST', 'oidc-refresh').then(scheduleRefresh, (error) => {
+    if ([401, 403].includes(error.status)) localStorage.removeItem(REFRESH_AT)
+    else localStorage.setItem(REFRESH_AT, String(Date.now() + REFRESH_RETRY_MS))
+  }).finally(() => { refreshing = null }))
 }
 
 /** Ends the login in this browser, in all its tabs. */
 export async function logOut() {
+  const isSingleSignOn = localStorage.getItem(HAS_LOGIN) === SINGLE_SIGN_ON
+  const { logout_url: next } = isSingleSignOn ? await loginSettings() : {}
+  // A refresh that ends later would set the cookie again.
+  await refreshing
+  localStorage.removeItem(REFRESH_AT)
   await send('DELETE', 'login')
   localStorage.removeItem(HAS_LOGIN)
+  if (isSingleSignOn) localStorage.setItem(REAUTHENTICATE, 'yes')
+  // The page is being left: the caller must not reload it.
+  if (next) await new Promise(() => location.assign(next))
 }
 
 /** Who is logged in; `null` if nobody is. @returns {Promise<User | null>} */
 export async function whoIs() {
   if (!localStorage.getItem(HAS_LOGIN)) return null
+  await refreshIfDue()
   return send('GET', 'whoami').catch((error) => {
     if (error.status === 401) localStorage.removeItem(HAS_LOGIN)
     return null
@@ -111,6 +168,7 @@ let renewedAt = Date.now()
 
 /** @param {string} method @param {string} target @param {unknown} [body] */
 async function ask(method, target, body) {
+  await refreshIfDue()
   if (Date.now() - renewedAt > RENEW_EVERY_MS) {
     renewedAt = Date.now()
     send('GET', 'whoami').catch(() => {})

@@ -4,6 +4,7 @@ import { whenLoggedOut, whoIs } from './api.js'
 import { fill, link } from './dom.js'
 import { showFrame, showPage, showRefreshed } from './frame/frame.js'
 import { loginDialog, loginPage } from './frame/login.js'
+import { returnFromProvider } from './frame/single-sign-on.js'
 import { refreshNow, show, whenAsked } from './poll.js'
 import { PAGES, route } from './routes.js'
 import { linkButton } from './ui/button.js'
@@ -40,6 +41,8 @@ function enter(user) {
   open()
 }
 
-const user = await whoIs()
+/** @type {unknown} */
+let failure
+const user = await returnFromProvider().then((user) => user ?? whoIs(), (error) => { failure = error })
 if (user) enter(user)
-else fill(document.body, loginPage(enter))
+else fill(document.body, await loginPage(enter, failure))

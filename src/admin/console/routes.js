@@ -1,6 +1,6 @@
 // Which page an address means. Addresses are those of RabbitMQ's console, so that bookmarks work.
 
-import { access } from './pages/access/access.js'
+import { users } from './pages/access/users.js'
 import { auditLog } from './pages/audit-log.js'
 import { bridge } from './pages/bridges/bridge.js'
 import { bridges } from './pages/bridges/bridges.js'
@@ -25,6 +25,7 @@ import { subscription } from './pages/topics/subscription.js'
 import { topic } from './pages/topics/topic.js'
 import { topics } from './pages/topics/topics.js'
 import { transactions } from './pages/transactions.js'
+import { vhost, vhosts } from './pages/vhosts/vhosts.js'
 
 /** @typedef {import('./dom.js').Child} Child */
 /** @typedef {{ page: string, names: string[], query: URLSearchParams }} Route */
@@ -71,7 +72,8 @@ export const PAGES = [
   { page: 'mqtt', label: 'MQTT', icon: 'device', open: (r) => r.names.length > 1 ? device(r) : mqtt() },
   { page: 'connect', label: 'Connect a client', icon: 'code', open: connect },
 
-  { page: 'users', label: 'Users and access', icon: 'users', group: 'Administration', open: access },
+  { page: 'users', label: 'Users and access', icon: 'users', group: 'Administration', open: users },
+  { page: 'vhosts', label: 'Virtual hosts', icon: 'vhost', open: (r) => r.names[0] ? vhost(r) : vhosts() },
   { page: 'policies', label: 'Policies', icon: 'policy', open: policies },
   { page: 'cluster', label: 'Cluster', icon: 'server', open: cluster },
   { page: 'audit-log', label: 'Audit log', icon: 'audit', open: auditLog },
@@ -81,7 +83,7 @@ export const PAGES = [
 /** Addresses of RabbitMQ's console and of earlier releases. */
 const ALIASES = new Map(Object.entries({
   '': 'overview', start: 'overview', activity: 'audit-log', channels: 'connections', nodes: 'cluster',
-  vhosts: 'users', shovels: 'bridges', 'dynamic-shovels': 'bridges',
+  shovels: 'bridges', 'dynamic-shovels': 'bridges',
 }))
 
 /** @returns {Route} */

@@ -12,5 +12,7 @@ export function setUser(next) {
 
 export const userName = () => user.name
 
+export const userTags = () => user.tags
+
 /** @param {Tag} tag */
 export const may = (tag) => user.tags.includes('administrator') || user.tags.includes(tag)

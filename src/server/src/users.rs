@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use isthmus_admin::Api;
+use isthmus_auth::single_sign_on::SingleSignOn;
 use isthmus_auth::{
     AccessKeys, Authenticator, Backend as Asked, Directory, FormError, HashCost, HashError,
     Hashing, Http, Internal, KeyRing, Ldap, Logins, OAuth2, Rehashed, SharedDirectory, StartError,
 };
 use isthmus_broker::OnSettings;
 use isthmus_contract::model::SettingKey;
+use isthmus_oauth2::oidc;
 use tokio::sync::{Mutex, mpsc};
 
 use crate::config::{Auth, Backend, Config};
@@ -32,6 +34,8 @@ pub(crate) struct Users {
     pub(crate) http: Option<Http>,
     /// The keys of internal users for signed requests, and the key ring that encrypts them.
     pub(crate) access_keys: AccessKeys,
+    /// The console's single sign-on, if it is configured.
+    pub(crate) single_sign_on: Option<Arc<SingleSignOn>>,
     rehashed: Arc<Mutex<mpsc::Receiver<Rehashed>>>,
 }
 
@@ -47,6 +51,9 @@ pub(crate) enum UsersError {
     /// Access tokens cannot be verified.
     #[error("auth.oauth2: {0}")]
     OAuth2(#[from] isthmus_oauth2::ConfigError),
+    /// Single sign-on cannot be used.
+    #[error("auth.oidc.{0}")]
+    Oidc(#[from] oidc::ConfigError),
     /// The CAs for their keys cannot be read.
     #[error(transparent)]
     Outgoing(#[from] crate::config::OutgoingError),
@@ -68,6 +75,22 @@ fn http_backend(auth: &Auth, directory: &SharedDirectory) -> Result<Option<Http>
     }
     let service = isthmus_auth_http::Service::new(auth.http.config())?;
     Ok(Some(Http::new(service, auth.http.cache.0, Arc::clone(directory), auth.certificate_user.0)))
+}
+
+/// The console's single sign-on, if it is configured.
+fn single_sign_on(
+    config: &Config,
+    ring: &KeyRing,
+    directory: &SharedDirectory,
+) -> Result<Option<Arc<SingleSignOn>>, UsersError> {
+    let Some(settings) = config.auth.oidc.config(&config.auth.oauth2) else { return Ok(None) };
+    if settings.is_unencrypted() {
+        tracing::warn!("auth.oidc.issuer is not https://, so tokens cross the network unencrypted");
+    }
+    let network = config.outgoing.network()?;
+    let provider = oidc::Provider::new(oidc::Config { network, ..settings })?;
+    let (page, directory) = (config.auth.oidc.page(), Arc::clone(directory));
+    Ok(Some(Arc::new(SingleSignOn::new(provider, page, ring.clone(), directory))))
 }
 
 /// The authentication backends, in the order in which a login tries them.
@@ -130,13 +153,22 @@ impl Users {
         let logins =
             Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
         let key_ring = ring_secret::key_ring(config)?;
+        let single_sign_on = single_sign_on(config, &key_ring, &directory)?;
         // Who may not log in with his password may not with a key.
         let signing = match auth.backends.0.contains(&Backend::Internal) {
             true => Arc::clone(&directory),
             false => SharedDirectory::default(),
         };
         let access_keys = AccessKeys::new(signing, key_ring, hashing.clone());
-        Ok(Users { directory, hashing, http, logins: Arc::new(logins), access_keys, rehashed })
+        Ok(Users {
+            directory,
+            hashing,
+            http,
+            logins: Arc::new(logins),
+            access_keys,
+            single_sign_on,
+            rehashed,
+        })
     }
 
     /// Stores the hashes that logins compute in place of imported ones.

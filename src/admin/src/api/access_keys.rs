@@ -1,9 +1,12 @@
-//! Access keys, with which programs sign their requests as AWS' SDKs do. Everybody has his own;
-//! administrators see and change all.
+//! Access keys, with which programs sign their requests as AWS SDKs do. Users manage their own;
+//! administrators manage all.
+
+use std::borrow::Cow;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use axum::response::Response;
 use isthmus_auth::{AccessKeys, DEFAULT_ACCESS_KEY, GUEST, StoredAccessKey};
 use isthmus_definitions::objects::lenient::flag;
 use isthmus_definitions::objects::user::owner;
@@ -14,7 +17,10 @@ use serde_json::{Value, json};
 use super::body::Body;
 use super::caller::{Caller, Tag};
 use super::keys::{refused, repair};
+use super::pages::{Key, Part, Row};
+use super::view::apart;
 use super::{Api, ApiError, ApiState, set_with};
+use crate::pace;
 
 /// The most keys of one user.
 const KEYS_MAX: usize = 100;
@@ -25,10 +31,10 @@ const ID_BYTES_MAX: usize = 128;
 /// The longest secret. Those of AWS have 40 characters.
 const SECRET_BYTES_MAX: usize = 256;
 
-/// A key to be made.
+/// A key to be created.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct NewKey {
-    /// Whose it is; without him the caller's.
+    /// Its user; by default the caller.
     user: Option<String>,
     /// Together with `secret`: a key that programs have already.
     id: Option<String>,
@@ -51,41 +57,120 @@ fn owns(caller: &Caller, user: &str) -> bool {
     is_own || caller.is(Tag::Administrator)
 }
 
-fn show(api: &Api, id: &str, key: &StoredAccessKey) -> Value {
-    json!({
-        "id": id,
-        "user": &**key.user(),
-        "active": key.is_active(),
-        "usable": api.access_keys.find(id).is_some(),
-        "created_at": key.created_ms(),
-        "last_used_at": key.last_used_ms(),
-    })
+/// A key, as lists show it.
+struct KeyRow<'k> {
+    keys: &'k AccessKeys,
+    id: &'k str,
+    /// `None` for the default key.
+    stored: Option<&'k StoredAccessKey>,
 }
 
-/// The keys that `caller` may see, in the order of users and ids.
-async fn visible(api: &Api, caller: &Caller) -> Result<Vec<Value>, ApiError> {
-    let directory = api.directory.load_full();
-    let seen = directory.access_keys().filter(|(_, key)| !key.is_revoked());
-    let seen = seen.filter(|(_, key)| owns(caller, key.user()));
-    let mut keys: Vec<Value> = seen.map(|(id, key)| show(api, id, key)).collect();
-    if owns(caller, GUEST) {
-        let known = api.access_keys.clone();
-        // It may have to hash a password.
-        let has_default = tokio::task::spawn_blocking(move || known.has_default()).await;
-        if has_default.map_err(|_| ApiError::Unavailable)? {
-            keys.push(json!({
-                "id": DEFAULT_ACCESS_KEY, "user": GUEST, "active": true, "usable": true,
-                "created_at": null, "last_used_at": null, "loopback_only": true,
-            }));
-        }
+impl<'k> KeyRow<'k> {
+    fn stored(keys: &'k AccessKeys, id: &'k str, key: &'k StoredAccessKey) -> Option<Self> {
+        (!key.is_revoked()).then_some(KeyRow { keys, id, stored: Some(key) })
     }
-    let order = |key: &Value| [&key["user"], &key["id"]].map(|v| v.as_str().map(str::to_owned));
-    keys.sort_by_cached_key(order);
-    Ok(keys)
+
+    /// The default key, if it works. That may take a password hash to find out.
+    fn built_in(keys: &'k AccessKeys) -> Option<Self> {
+        keys.has_default().then_some(KeyRow { keys, id: DEFAULT_ACCESS_KEY, stored: None })
+    }
+
+    fn user(&self) -> &'k str {
+        self.stored.map_or(GUEST, |key| &**key.user())
+    }
+
+    fn is_active(&self) -> bool {
+        self.stored.is_none_or(StoredAccessKey::is_active)
+    }
+
+    fn created_ms(&self) -> Option<i64> {
+        self.stored.map(StoredAccessKey::created_ms)
+    }
+
+    fn last_used_ms(&self) -> Option<i64> {
+        self.stored.map_or_else(|| self.keys.default_last_used_ms(), StoredAccessKey::last_used_ms)
+    }
 }
 
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
-    Ok(Json(visible(&api, &caller).await?.into()))
+impl Row for KeyRow<'_> {
+    fn name(&self) -> Cow<'_, str> {
+        format!("{}\n{}", self.id, self.user()).into()
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        let time = |ms: Option<i64>| Key::Number(ms.unwrap_or_default() as f64);
+        Some(match field {
+            "id" => Key::Text(self.id.into()),
+            "user" => Key::Text(self.user().into()),
+            "active" => Key::Other(self.is_active().into()),
+            "created_at" => time(self.created_ms()),
+            "last_used_at" => time(self.last_used_ms()),
+            _ => return None,
+        })
+    }
+
+    fn show(&self) -> Value {
+        let mut shown = json!({
+            "id": self.id,
+            "user": self.user(),
+            "active": self.is_active(),
+            "usable": self.keys.find(self.id).is_some(),
+            "created_at": self.created_ms(),
+            "last_used_at": self.last_used_ms(),
+        });
+        if self.stored.is_none() {
+            shown["loopback_only"] = true.into();
+        }
+        shown
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct ListQuery {
+    /// Only the keys of this user.
+    user: Option<String>,
+}
+
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    Query(query): Query<ListQuery>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    apart(move || {
+        let (directory, keys) = (api.directory.load_full(), &api.access_keys);
+        let is_listed = |user: &str| {
+            query.user.as_ref().is_none_or(|wanted| wanted == user) && owns(&caller, user)
+        };
+        let stored = pace::each(directory.access_keys()).filter(|(_, key)| is_listed(key.user()));
+        let mut rows = Vec::from_iter(stored.filter_map(|(id, key)| KeyRow::stored(keys, id, key)));
+        if is_listed(GUEST) {
+            rows.extend(KeyRow::built_in(keys));
+        }
+        if part.sorted_by().is_none() {
+            rows.sort_unstable_by(|a, b| {
+                pace::step();
+                (a.user(), a.id).cmp(&(b.user(), b.id))
+            });
+        }
+        part.of(&rows)
+    })
+    .await?
+}
+
+/// The key `id`, if `caller` may see it.
+async fn find(api: &Api, caller: &Caller, id: String) -> Result<Value, ApiError> {
+    let (directory, keys) = (api.directory.load_full(), api.access_keys.clone());
+    let caller = caller.clone();
+    let found = apart(move || {
+        let row = match directory.access_key(&id) {
+            Some((id, key)) => KeyRow::stored(&keys, id, key),
+            None if id == DEFAULT_ACCESS_KEY => KeyRow::built_in(&keys),
+            None => None,
+        };
+        row.filter(|row| owns(&caller, row.user())).map(|row| row.show())
+    });
+    found.await?.ok_or(ApiError::NotFound)
 }
 
 pub(super) async fn get(
@@ -93,8 +178,7 @@ pub(super) async fn get(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
-    let mut keys = visible(&api, &caller).await?.into_iter();
-    keys.find(|key| key["id"] == *id).map(Json).ok_or(ApiError::NotFound)
+    find(&api, &caller, id).await.map(Json)
 }
 
 /// The id and the secret of a new key. Only administrators choose them: an id that programs use already
@@ -108,7 +192,7 @@ fn chosen(
         (None, None) => return AccessKeys::random().map_err(refused),
         (Some(id), Some(secret)) => (id, secret),
         _ => {
-            let why = "give id and secret together, or neither to have both made";
+            let why = "give id and secret together, or neither to have both generated";
             return Err(ApiError::Invalid(why.to_owned()));
         }
     };
@@ -127,7 +211,7 @@ fn chosen(
     Ok((id, secret))
 }
 
-/// Makes a key. Its secret is in this answer and never shown again.
+/// Creates a key. Its secret is in this response and never shown again.
 pub(super) async fn post(
     State(api): ApiState,
     caller: Caller,
@@ -136,8 +220,8 @@ pub(super) async fn post(
     let NewKey { user, id, secret } = body.0?;
     let user = user.unwrap_or_else(|| caller.user.name().to_string());
     if !owns(&caller, &user) {
-        let why = "only administrators make access keys for others, and only the broker's own users \
-                   have some";
+        let why = "only administrators create access keys for others, and only the broker's own \
+                   users have access keys";
         return Err(ApiError::Forbidden(why.to_owned()));
     }
     let (id, secret) = chosen(&caller, id, secret)?;
@@ -175,7 +259,7 @@ fn must_own(caller: &Caller, table: Option<&Table>) -> Result<(), ApiError> {
     if user.is_some_and(|user| owns(caller, user)) { Ok(()) } else { Err(ApiError::NotFound) }
 }
 
-/// Lets a key work or not. That shows who still uses it, before it is revoked.
+/// Enables or disables a key. That shows who still uses it, before it is revoked.
 pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
@@ -208,8 +292,7 @@ pub(super) async fn delete(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    let mut listed = visible(&api, &caller).await?.into_iter();
-    listed.find(|key| key["id"] == *id).ok_or(ApiError::NotFound)?;
+    find(&api, &caller, id.clone()).await?;
     // The default key must not come back once it, or another one in its place, was revoked.
     let is_default = id == DEFAULT_ACCESS_KEY;
     let left = is_default.then(AccessKeys::default_revoked);
@@ -224,7 +307,7 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The stored keys of a user, which go with him.
+/// The stored keys of a user, which are deleted with that user.
 pub(super) fn of_user<'s>(
     settings: &'s isthmus_broker::Settings,
     user: &'s str,

@@ -16,7 +16,7 @@ use isthmus_contract::{Credentials, Secret};
 use isthmus_model::CommandError;
 use tokio::sync::Semaphore;
 
-use super::login::OF_REQUESTS;
+use super::login::{Kind, OF_REQUESTS};
 use super::{Api, ApiError, login, request};
 
 /// Logins that may wait for verification. Each occupies a connection, and about a hundred passwords
@@ -97,8 +97,8 @@ impl Caller {
         Caller::new(result?, peer)
     }
 
-    /// A user who has logged in from `peer`, if he may use the API at all.
-    fn new(user: Arc<dyn User>, peer: &Peer) -> Result<Caller, ApiError> {
+    /// A user who has logged in from `peer`, if the tags allow using the API.
+    pub(super) fn new(user: Arc<dyn User>, peer: &Peer) -> Result<Caller, ApiError> {
         request::set_user(user.name(), peer);
         let tags = user.tags();
         let caller = Caller { user, tags };
@@ -245,9 +245,14 @@ impl Caller {
         }
         // Nobody can guess passwords with cookies that only the nodes can make.
         let login = login::from_cookies(api, &parts.headers, parts.uri.path());
-        let credentials = login.ok_or(ApiError::Unauthorized)?.credentials();
+        let login = login.ok_or(ApiError::Unauthorized)?;
         api.broker()?;
-        Caller::new(api.logins.log_in(credentials, &peer).await?, &peer)
+        match login.kind {
+            Kind::SingleSignOn => login::oidc::caller(api, &login.secret, &peer),
+            Kind::Password => {
+                Caller::new(api.logins.log_in(login.credentials(), &peer).await?, &peer)
+            }
+        }
     }
 }
 

@@ -31,6 +31,9 @@ pub enum ApiError {
     /// The system reported an error.
     #[error("{0}")]
     Failed(String),
+    /// A server that the broker depends on does not answer.
+    #[error("{0}")]
+    Upstream(String),
     /// The broker has not started yet, or is stopping.
     #[error("the broker is starting or stopping; try again")]
     Unavailable,
@@ -85,6 +88,7 @@ impl IntoResponse for ApiError {
             ApiError::Precondition(_) => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),
             ApiError::TooManyFailures(_) => (StatusCode::TOO_MANY_REQUESTS, "too_many_requests"),
             ApiError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
+            ApiError::Upstream(_) => (StatusCode::BAD_GATEWAY, "bad_gateway"),
             ApiError::Unavailable
             | ApiError::HeldBack(_)
             | ApiError::Crowded

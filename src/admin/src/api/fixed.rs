@@ -40,10 +40,6 @@ pub(super) async fn version(State(api): ApiState) -> Json<Value> {
     Json(api.status.version().into())
 }
 
-pub(super) async fn auth() -> Json<Value> {
-    Json(json!({ "oauth_enabled": false }))
-}
-
 pub(super) async fn enable_feature_flag(Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     if FEATURE_FLAGS.iter().any(|(known, _)| *known == name) {
         return Ok(StatusCode::NO_CONTENT);

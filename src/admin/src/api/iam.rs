@@ -5,15 +5,17 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::response::Response;
 use isthmus_auth::{FormError, iam};
-use isthmus_broker::{FORMAT_4, Settings};
-use isthmus_definitions::objects::iam::all;
+use isthmus_broker::FORMAT_4;
 use isthmus_definitions::objects::user::owner;
 use isthmus_model::{SettingKey, SettingKind, Table};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
+use super::pages::Part;
+use super::setting_rows::{self, Entry, Listing};
 use super::{Api, ApiError, ApiState, vhosts};
 
 /// What a path names: a user or a role, or one of their policies.
@@ -37,17 +39,35 @@ fn valid<T>(result: Result<T, FormError>) -> Result<T, ApiError> {
     result.map_err(|error| ApiError::Invalid(error.to_string()))
 }
 
-async fn settings(api: &Api, caller: &Caller) -> Result<Settings, ApiError> {
+/// The users that have IAM policies, or the roles.
+struct Principals(SettingKind);
+
+impl Listing for Principals {
+    fn kind(&self) -> SettingKind {
+        self.0
+    }
+
+    fn show(&self, entry: Entry<'_>) -> Value {
+        iam::shown(entry.key, entry.table)
+    }
+}
+
+pub(super) async fn users(
+    State(api): ApiState,
+    caller: Caller,
+    part: Part,
+) -> Result<Response, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    api.settings().await
+    setting_rows::list(&api, part, Box::new(Principals(SettingKind::IdentityPolicy))).await
 }
 
-pub(super) async fn users(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
-    Ok(Json(all(&settings(&api, &caller).await?, SettingKind::IdentityPolicy).into()))
-}
-
-pub(super) async fn roles(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
-    Ok(Json(all(&settings(&api, &caller).await?, SettingKind::Role).into()))
+pub(super) async fn roles(
+    State(api): ApiState,
+    caller: Caller,
+    part: Part,
+) -> Result<Response, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    setting_rows::list(&api, part, Box::new(Principals(SettingKind::Role))).await
 }
 
 pub(super) async fn get(
@@ -55,7 +75,8 @@ pub(super) async fn get(
     caller: Caller,
     Path(named): Path<Named>,
 ) -> Result<Json<Value>, ApiError> {
-    let (settings, key) = (settings(&api, &caller).await?, named.key());
+    caller.must_be(Tag::Administrator)?;
+    let (settings, key) = (api.settings().await?, named.key());
     Ok(Json(iam::shown(&key, settings.get(&key).ok_or(ApiError::NotFound)?)))
 }
 

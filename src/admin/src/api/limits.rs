@@ -33,17 +33,17 @@ async fn of_kind(
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Monitoring)?;
     let settings = api.settings().await?;
-    let mut limits = Vec::new();
-    for (key, table) in settings.of_kind(kind) {
-        let (whose, called) = match kind {
-            SettingKind::UserLimit => ("user", &*key.name),
-            _ => ("vhost", &*key.vhost),
-        };
-        if name.is_none_or(|name| name == called) {
-            limits.push(json!({ whose: called, "value": convert::object(table) }));
+    let show = |key: &SettingKey, table: &Table| match kind {
+        SettingKind::UserLimit => json!({ "user": &*key.name, "value": convert::object(table) }),
+        _ => json!({ "vhost": &*key.vhost, "value": convert::object(table) }),
+    };
+    Ok(Json(match name {
+        None => settings.of_kind(kind).map(|(key, table)| show(key, table)).collect(),
+        Some(name) => {
+            let key = if kind == SettingKind::UserLimit { user_key(name) } else { vhost_key(name) };
+            settings.get(&key).into_iter().map(|table| show(&key, table)).collect()
         }
-    }
-    Ok(Json(Value::Array(limits)))
+    }))
 }
 
 /// Sets or removes one limit and keeps the others.

@@ -58,6 +58,7 @@ mod routes;
 mod scheduled;
 mod search;
 mod sessions;
+mod setting_rows;
 mod sns_lists;
 mod stats;
 #[cfg(test)]
@@ -75,6 +76,7 @@ use axum::Router;
 use axum::extract::Request;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use isthmus_auth::single_sign_on::SingleSignOn;
 use isthmus_auth::{AccessKeys, Hashing, SharedDirectory};
 use isthmus_broker::{Authenticate, Broker, Client, Leader, Settings};
 use isthmus_contract::{Command, ManageOp};
@@ -100,6 +102,7 @@ pub struct Api {
     broker: OnceLock<Broker>,
     bridges: OnceLock<Arc<dyn Bridges>>,
     logins: Logins,
+    single_sign_on: OnceLock<Arc<SingleSignOn>>,
     cookies: Cookies,
     failures: Failures,
     activities: Arc<Activities>,
@@ -144,6 +147,7 @@ impl Api {
             broker: OnceLock::new(),
             bridges: OnceLock::new(),
             logins,
+            single_sign_on: OnceLock::new(),
             cookies: Cookies::new(access_keys.ring().clone()),
             failures: Failures::default(),
             activities: Arc::default(),

@@ -1,16 +1,21 @@
 //! Permissions and topic permissions.
 
+use std::borrow::Cow;
+
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::response::Response;
 use isthmus_auth::{Permission, TopicPermission};
-use isthmus_definitions::objects::permission::{all, all_topics, with_topic, without_topic};
+use isthmus_definitions::objects::permission::{show, show_topic, with_topic, without_topic};
 use isthmus_model::{SettingKey, SettingKind, Table};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
+use super::pages::{Key, Part};
+use super::setting_rows::{self, Entry, Listing};
 use super::{Api, ApiError, ApiState};
 
 #[derive(Debug, Deserialize)]
@@ -27,28 +32,82 @@ pub(super) struct TopicBody {
     read: String,
 }
 
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all(&api.settings().await?, |_| true))))
+/// The user or the virtual host that a path names, if any.
+#[derive(Debug, Deserialize)]
+pub(super) struct Scope {
+    vhost: Option<String>,
+    user: Option<String>,
 }
 
-pub(super) async fn list_of_vhost(
-    State(api): ApiState,
-    caller: Caller,
-    Path(vhost): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    caller.must_see(&api, &vhost).await?;
-    Ok(Json(Value::Array(all(&api.settings().await?, |key| *key.vhost == *vhost))))
+/// Permissions, or topic permissions with a row for each exchange.
+struct Permissions(SettingKind, Scope);
+
+impl Permissions {
+    fn exchange<'s>(&self, entry: Entry<'s>) -> Option<&'s str> {
+        (self.0 == SettingKind::TopicPermission).then(|| &*entry.table.0[entry.index].0)
+    }
 }
 
-pub(super) async fn list_of_user(
+impl Listing for Permissions {
+    fn kind(&self) -> SettingKind {
+        self.0
+    }
+
+    fn rows(&self, key: &SettingKey, table: &Table) -> usize {
+        let Permissions(kind, Scope { vhost, user }) = self;
+        let fits = |wanted: &Option<String>, own: &str| wanted.as_ref().is_none_or(|w| w == own);
+        match kind {
+            _ if !fits(user, &key.name) || !fits(vhost, &key.vhost) => 0,
+            SettingKind::TopicPermission => table.0.len(),
+            _ => 1,
+        }
+    }
+
+    fn text<'s>(&self, entry: Entry<'s>) -> Cow<'s, str> {
+        let name = if self.1.user.is_some() { &entry.key.vhost } else { &entry.key.name };
+        match self.exchange(entry) {
+            Some(exchange) => format!("{name}\n{exchange}").into(),
+            None => Cow::Borrowed(name),
+        }
+    }
+
+    fn field<'s>(&self, entry: Entry<'s>, field: &str) -> Option<Key<'s>> {
+        Some(Key::Text(Cow::Borrowed(match field {
+            "user" => &*entry.key.name,
+            "vhost" => &*entry.key.vhost,
+            "exchange" => self.exchange(entry)?,
+            _ => return None,
+        })))
+    }
+
+    fn show(&self, Entry { key, table, index, .. }: Entry<'_>) -> Value {
+        match self.0 {
+            SettingKind::TopicPermission => show_topic(key, &table.0[index]).unwrap_or_default(),
+            _ => show(key, table),
+        }
+    }
+}
+
+async fn list_of(
+    api: &Api,
+    caller: &Caller,
+    part: Part,
+    listing: Permissions,
+) -> Result<Response, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    if let Some(vhost) = &listing.1.vhost {
+        caller.must_see(api, vhost).await?;
+    }
+    setting_rows::list(api, part, Box::new(listing)).await
+}
+
+pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
-    Path(user): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all(&api.settings().await?, |key| *key.name == *user))))
+    Path(scope): Path<Scope>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    list_of(&api, &caller, part, Permissions(SettingKind::Permission, scope)).await
 }
 
 pub(super) async fn get(
@@ -57,8 +116,9 @@ pub(super) async fn get(
     Path((vhost, user)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let mut found = all(&api.settings().await?, |key| *key.vhost == *vhost && *key.name == *user);
-    found.pop().map(Json).ok_or(ApiError::NotFound)
+    let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, &user);
+    let settings = api.settings().await?;
+    Ok(Json(show(&key, settings.get(&key).ok_or(ApiError::NotFound)?)))
 }
 
 pub(super) async fn put(
@@ -96,28 +156,18 @@ pub(super) async fn delete(
 pub(super) async fn list_topics(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Value>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all_topics(&api.settings().await?, |_| true))))
+    Path(scope): Path<Scope>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    list_of(&api, &caller, part, Permissions(SettingKind::TopicPermission, scope)).await
 }
 
-pub(super) async fn list_topics_of_vhost(
-    State(api): ApiState,
-    caller: Caller,
-    Path(vhost): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    caller.must_see(&api, &vhost).await?;
-    Ok(Json(Value::Array(all_topics(&api.settings().await?, |key| *key.vhost == *vhost))))
-}
-
-pub(super) async fn list_topics_of_user(
-    State(api): ApiState,
-    caller: Caller,
-    Path(user): Path<String>,
-) -> Result<Json<Value>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all_topics(&api.settings().await?, |key| *key.name == *user))))
+/// The topic permissions of `user` in `vhost`.
+async fn topics_of(api: &Api, vhost: &str, user: &str) -> Result<Vec<Value>, ApiError> {
+    let key = SettingKey::of_vhost(SettingKind::TopicPermission, vhost, user);
+    let settings = api.settings().await?;
+    let entries = settings.get(&key).map_or(&[][..], |table| &table.0[..]);
+    Ok(entries.iter().filter_map(|entry| show_topic(&key, entry)).collect())
 }
 
 pub(super) async fn get_topics(
@@ -126,8 +176,7 @@ pub(super) async fn get_topics(
     Path((vhost, user)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let found =
-        all_topics(&api.settings().await?, |key| *key.vhost == *vhost && *key.name == *user);
+    let found = topics_of(&api, &vhost, &user).await?;
     if found.is_empty() { Err(ApiError::NotFound) } else { Ok(Json(json!(found))) }
 }
 
@@ -152,8 +201,7 @@ pub(super) async fn get_topic(
     Path((vhost, user, exchange)): Path<(String, String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let found =
-        all_topics(&api.settings().await?, |key| *key.vhost == *vhost && *key.name == *user);
+    let found = topics_of(&api, &vhost, &user).await?;
     let found = found.into_iter().find(|permission| permission["exchange"] == *exchange);
     found.map(Json).ok_or(ApiError::NotFound)
 }

@@ -75,10 +75,13 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/openapi.json" open openapi::document "This document";
     get    "/api/whoami" management overview::whoami "The user of this request";
     get    "/api/version" open fixed::version "The version of Isthmus";
-    get    "/api/auth" open fixed::auth "How the console logs in";
+    get    "/api/auth" open login::oidc::settings "How the console logs in";
 
     post   "/api/login" open login::post "Log a browser in: it gets a cookie";
     delete "/api/login" open login::delete "Log a browser out";
+    post   "/api/oidc-login" open login::oidc::start "Start single sign-on; returns the provider's URL";
+    post   "/api/oidc-callback" open login::oidc::callback "Complete single sign-on with the provider's response";
+    post   "/api/oidc-refresh" open login::oidc::refresh "Extend the single sign-on session in the cookie";
     get    "/api/auth/attempts/{node}" monitoring login::attempts::list "Logins that succeeded and failed, by protocol";
     delete "/api/auth/attempts/{node}" administrator login::attempts::reset "Count logins from zero again";
     get    "/api/auth/attempts/{node}/source" monitoring login::attempts::list_sources "Failed logins, by address and name";
@@ -292,18 +295,19 @@ pub(super) const ROUTES: &[Route] = table! {
     // Users.
     get    "/api/users" administrator users::list "All users";
     get    "/api/users/{user}" administrator users::get "A user";
-    put    "/api/users/{user}" administrator users::put "Create or change a user";
+    put    "/api/users/{user}" administrator users::put "Create or replace a user; `if_absent=true` only creates";
+    put    "/api/users/{user}/tags" administrator users::put_tags "Replace the tags of a user, and keep the password";
     delete "/api/users/{user}" administrator users::delete "Delete a user";
-    get    "/api/users/without-permissions" administrator users::list_without_permissions "Users who may not enter any virtual host";
+    get    "/api/users/without-permissions" administrator users::list_without_permissions "Users without permissions in any virtual host";
     post   "/api/users/bulk-delete" administrator users::bulk_delete "Delete several users";
     get    "/api/users/{user}/may" administrator may::get "Whether a user may do something, and by which rule";
     get    "/api/auth/hash_password/{password}" administrator users::hash_password "The hash of a password";
 
     // Access keys, for programs that sign their requests as AWS' SDKs do.
     get    "/api/access-keys" management access_keys::list "The access keys of this user; for administrators, of all";
-    post   "/api/access-keys" management access_keys::post "Make an access key; its secret is in this answer only";
+    post   "/api/access-keys" management access_keys::post "Create an access key; only this response has its secret";
     get    "/api/access-keys/{id}" management access_keys::get "An access key, without its secret";
-    put    "/api/access-keys/{id}" management access_keys::put "Let an access key work, or not";
+    put    "/api/access-keys/{id}" management access_keys::put "Enable or disable an access key";
     delete "/api/access-keys/{id}" management access_keys::delete "Revoke an access key";
 
     // IAM policies and roles, for the same programs.
@@ -325,16 +329,16 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/permissions/{vhost}/{user}" administrator permissions::get "The permissions of a user in a virtual host";
     put    "/api/permissions/{vhost}/{user}" administrator permissions::put "Set the permissions of a user in a virtual host";
     delete "/api/permissions/{vhost}/{user}" administrator permissions::delete "Remove the permissions of a user in a virtual host";
-    get    "/api/users/{user}/permissions" administrator permissions::list_of_user "The permissions of a user";
-    get    "/api/vhosts/{vhost}/permissions" administrator permissions::list_of_vhost "The permissions in a virtual host";
+    get    "/api/users/{user}/permissions" administrator permissions::list "The permissions of a user";
+    get    "/api/vhosts/{vhost}/permissions" administrator permissions::list "The permissions in a virtual host";
 
     // Topic permissions.
     get    "/api/topic-permissions" administrator permissions::list_topics "All topic permissions";
     get    "/api/topic-permissions/{vhost}/{user}" administrator permissions::get_topics "The topic permissions of a user in a virtual host";
     put    "/api/topic-permissions/{vhost}/{user}" administrator permissions::put_topics "Set the topic permissions of a user for an exchange";
     delete "/api/topic-permissions/{vhost}/{user}" administrator permissions::delete_topics "Remove topic permissions of a user";
-    get    "/api/users/{user}/topic-permissions" administrator permissions::list_topics_of_user "The topic permissions of a user";
-    get    "/api/vhosts/{vhost}/topic-permissions" administrator permissions::list_topics_of_vhost "The topic permissions in a virtual host";
+    get    "/api/users/{user}/topic-permissions" administrator permissions::list_topics "The topic permissions of a user";
+    get    "/api/vhosts/{vhost}/topic-permissions" administrator permissions::list_topics "The topic permissions in a virtual host";
     get    "/api/topic-permissions/{vhost}/{user}/{exchange}" administrator permissions::get_topic "The topic permission of a user for an exchange";
     put    "/api/topic-permissions/{vhost}/{user}/{exchange}" administrator permissions::put_topic "Set the topic permission of a user for an exchange";
     delete "/api/topic-permissions/{vhost}/{user}/{exchange}" administrator permissions::delete_topic "Remove the topic permission of a user for an exchange";

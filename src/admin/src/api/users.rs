@@ -1,26 +1,89 @@
 //! Users.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use axum::response::Response;
+use isthmus_auth::Directory;
+use isthmus_broker::Settings;
 use isthmus_definitions::objects::user::{self, UserBody};
-use isthmus_model::{SettingKey, SettingKind, json as convert};
+use isthmus_model::{SettingKey, SettingKind, Table, Value as Stored, json as convert};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::body::Body;
 use super::caller::{Caller, Tag};
-use super::{Api, ApiError, ApiState, access_keys, connections, request, set_with};
+use super::pages::{Key, Part};
+use super::setting_rows::{self, Entry, Listing};
+use super::view::apart;
+use super::{Api, ApiError, ApiState, access_keys, connections, request, set_with, vhosts};
+use crate::pace;
 
-pub(super) async fn list(State(api): ApiState, caller: Caller) -> Result<Json<Value>, ApiError> {
-    caller.must_be(Tag::Administrator)?;
-    Ok(Json(Value::Array(all(&api).await?)))
+#[derive(Default)]
+struct Users {
+    /// For the field `vhosts`: the permissions, and all virtual hosts.
+    access: Option<(Arc<Directory>, Vec<Arc<str>>)>,
+    left_out: HashSet<Arc<str>>,
 }
 
-async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
-    Ok(user::all(&api.settings().await?))
+impl Listing for Users {
+    fn kind(&self) -> SettingKind {
+        SettingKind::User
+    }
+
+    fn rows(&self, key: &SettingKey, _: &Table) -> usize {
+        usize::from(!self.left_out.contains(&key.name))
+    }
+
+    fn field<'s>(&self, entry: Entry<'s>, field: &str) -> Option<Key<'s>> {
+        let text = match (field, entry.table.get(field)) {
+            ("name", _) => &*entry.key.name,
+            ("tags", Some(Stored::List(tags))) => {
+                tags.first().and_then(Stored::as_str).unwrap_or_default()
+            }
+            _ => return None,
+        };
+        Some(Key::Text(Cow::Borrowed(text)))
+    }
+
+    fn show(&self, Entry { settings, key, table, .. }: Entry<'_>) -> Value {
+        let mut shown = show(settings, &key.name, table);
+        if let Some((directory, vhosts)) = &self.access {
+            let own = pace::each(vhosts).filter(|v| directory.permission(&key.name, v).is_some());
+            shown["vhosts"] = own.map(|vhost| &**vhost).collect();
+        }
+        shown
+    }
+}
+
+fn show(settings: &Settings, name: &str, table: &Table) -> Value {
+    let limits = settings.get(&SettingKey::global(SettingKind::UserLimit, name));
+    user::to_json(name, table, limits.map(|limits| &**limits))
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct ListQuery {
+    /// Adds the virtual hosts in which each user has permissions.
+    #[serde(default)]
+    with_vhosts: bool,
+}
+
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    Query(query): Query<ListQuery>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    let mut users = Users::default();
+    if query.with_vhosts {
+        users.access = Some((api.directory.load_full(), vhosts::names(&api).await?));
+    }
+    setting_rows::list(&api, part, Box::new(users)).await
 }
 
 pub(super) async fn get(
@@ -29,14 +92,23 @@ pub(super) async fn get(
     Path(name): Path<String>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_be(Tag::Administrator)?;
-    let found = all(&api).await?.into_iter().find(|user| user["name"] == *name);
-    found.map(Json).ok_or(ApiError::NotFound)
+    let settings = api.settings().await?;
+    let table = settings.get(&SettingKey::global(SettingKind::User, &name));
+    Ok(Json(show(&settings, &name, table.ok_or(ApiError::NotFound)?)))
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct PutQuery {
+    /// Refuses to replace an existing user.
+    #[serde(default)]
+    if_absent: bool,
 }
 
 pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
     Path(name): Path<String>,
+    Query(query): Query<PutQuery>,
     body: Body<UserBody>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
@@ -46,6 +118,9 @@ pub(super) async fn put(
     let limits = convert::table(std::mem::take(&mut body.limits));
     let (hashing, before) = (api.hashing.clone(), api.directory.load().user(&name).cloned());
     let is_new = before.is_none();
+    if query.if_absent && !is_new {
+        return Err(ApiError::Precondition(format!("the user '{name}' already exists")));
+    }
     let making = move || user::definition(&hashing, before.as_deref(), &name, body);
     let user = tokio::task::spawn_blocking(making).await.map_err(|_| ApiError::Unavailable)??;
     // First, so that invalid limits do not leave a user without any.
@@ -57,11 +132,37 @@ pub(super) async fn put(
 }
 
 #[derive(Debug, Deserialize)]
+pub(super) struct TagsBody {
+    tags: Vec<String>,
+}
+
+/// Replaces the tags. [`put`] would also replace the password.
+pub(super) async fn put_tags(
+    State(api): ApiState,
+    caller: Caller,
+    Path(name): Path<String>,
+    body: Body<TagsBody>,
+) -> Result<StatusCode, ApiError> {
+    caller.must_be(Tag::Administrator)?;
+    let given = body.0?.tags;
+    let tags = given.iter().map(|tag| tag.trim()).filter(|tag| !tag.is_empty());
+    let tags = Stored::List(tags.map(|tag| Stored::String(tag.to_owned())).collect());
+    let change = |before: Option<&Table>| {
+        let mut table = before.ok_or(ApiError::NotFound)?.clone();
+        table.0.retain(|(field, _)| field != "tags");
+        table.0.push(("tags".to_owned(), tags));
+        Ok(Some(table))
+    };
+    api.change(SettingKey::global(SettingKind::User, &name), change).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Debug, Deserialize)]
 pub(super) struct Names {
     users: Vec<String>,
 }
 
-/// Deletes several users. Those who do not exist are passed over, as in RabbitMQ.
+/// Deletes several users. Unknown names are skipped, as in RabbitMQ.
 pub(super) async fn bulk_delete(
     State(api): ApiState,
     caller: Caller,
@@ -82,18 +183,20 @@ pub(super) async fn bulk_delete(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Users who may not enter any virtual host.
+/// Users without permissions in any virtual host.
 pub(super) async fn list_without_permissions(
     State(api): ApiState,
     caller: Caller,
-) -> Result<Json<Value>, ApiError> {
+    part: Part,
+) -> Result<Response, ApiError> {
     caller.must_be(Tag::Administrator)?;
     let settings = api.settings().await?;
-    let permissions = settings.of_kind(SettingKind::Permission);
-    let entering: HashSet<&str> = permissions.map(|(key, _)| &*key.name).collect();
-    let mut users = all(&api).await?;
-    users.retain(|user| user["name"].as_str().is_none_or(|name| !entering.contains(name)));
-    Ok(Json(Value::Array(users)))
+    let left_out = apart(move || {
+        let permissions = pace::each(settings.of_kind(SettingKind::Permission));
+        permissions.map(|(key, _)| Arc::clone(&key.name)).collect::<HashSet<_>>()
+    });
+    let users = Users { access: None, left_out: left_out.await? };
+    setting_rows::list(&api, part, Box::new(users)).await
 }
 
 /// The hash of a password, for `password_hash`.

@@ -9,7 +9,7 @@ use crate::details;
 use crate::error::Error;
 use crate::grant::Grant;
 
-type Claims = Map<String, Value>;
+pub(crate) type Claims = Map<String, Value>;
 
 const MAX_SCOPES: usize = 2048;
 const DEFAULT_USERNAME_CLAIMS: [&str; 2] = ["sub", "client_id"];
@@ -61,7 +61,7 @@ fn lifetime(config: &Config, claims: &Claims, now: SystemTime) -> Result<SystemT
 }
 
 /// A `NumericDate` (RFC 7519 section 2): seconds, possibly with a fraction, which is cut off.
-fn seconds(claims: &Claims, name: &'static str) -> Result<Option<u64>, Error> {
+pub(crate) fn seconds(claims: &Claims, name: &'static str) -> Result<Option<u64>, Error> {
     let Some(value) = claims.get(name) else { return Ok(None) };
     if let Some(whole) = value.as_u64() {
         return Ok(Some(whole));
@@ -93,7 +93,7 @@ fn user(config: &Config, claims: &Claims) -> String {
 }
 
 /// The scopes for this broker, without prefix.
-fn scopes(config: &Config, claims: &Claims) -> Result<Vec<String>, Error> {
+pub(crate) fn scopes(config: &Config, claims: &Claims) -> Result<Vec<String>, Error> {
     let id = config.resource_server_id.as_deref().unwrap_or_default();
     let mut all = Vec::new();
     if let Some(scope) = claims.get("scope") {

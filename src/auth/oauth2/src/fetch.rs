@@ -1,4 +1,4 @@
-//! Fetches keys over HTTP and HTTPS.
+//! Fetches keys and metadata over HTTP and HTTPS.
 
 use std::path::Path;
 use std::time::Duration;
@@ -42,9 +42,19 @@ impl Fetcher {
         &self.url
     }
 
+    /// The client, for other requests to the same provider.
+    pub(crate) fn client(&self) -> &HttpClient {
+        &self.client
+    }
+
     /// Fetches the content.
+    pub(crate) async fn content(&self) -> Result<Bytes, Error> {
+        within(self.timeout, self.follow_redirects()).await
+    }
+
+    /// Fetches the content, which are keys.
     pub(crate) async fn fetch(&self) -> Result<Bytes, KeysError> {
-        let fetched = within(self.timeout, self.follow_redirects()).await;
+        let fetched = self.content().await;
         fetched
             .map_err(|error| KeysError::Fetch { url: self.url.clone(), reason: error.to_string() })
     }

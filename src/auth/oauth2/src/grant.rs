@@ -178,9 +178,15 @@ impl Grant {
     }
 }
 
+/// Whether `scope`, without its prefix, is a tag or a permission.
+pub(crate) fn is_scope(scope: &str) -> bool {
+    scope.strip_prefix("tag:").is_some_and(|tag| !tag.is_empty())
+        || ScopePermission::parse(scope).is_some()
+}
+
 /// Replaces `{claim}` by the claim's text, encoded so that wildcards and slashes in it match
 /// literally: nobody may gain permissions by choosing a name. `{vhost}` is filled in at each check.
-fn fill_in(scope: &str, claims: &Map<String, Value>) -> String {
+pub(crate) fn fill_in(scope: &str, claims: &Map<String, Value>) -> String {
     let mut filled = String::with_capacity(scope.len());
     let mut rest = scope;
     while let Some((before, after)) = rest.split_once('{') {

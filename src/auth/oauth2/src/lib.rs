@@ -6,6 +6,8 @@
 //!
 //! A scope is `<permission>:<vhost pattern>/<name pattern>[/<routing key pattern>]` or `tag:<tag>`,
 //! after the scope prefix. Patterns are percent-encoded, with `*` for any text.
+//!
+//! [`oidc`] logs people in to the console at the same providers.
 
 mod claims;
 mod config;
@@ -14,6 +16,7 @@ mod error;
 mod fetch;
 mod grant;
 mod keys;
+pub mod oidc;
 mod pattern;
 #[cfg(test)]
 mod tests;

@@ -46,6 +46,11 @@ impl Verifier {
     /// Why the token is refused. The messages are for logs, not for the client. Of the token they contain only
     /// the algorithm, the key id and the times of validity.
     pub async fn verify(&self, token: &str) -> Result<Grant, Error> {
+        claims::grant(&self.config, &self.claims(token).await?, SystemTime::now())
+    }
+
+    /// The claims of a token with a valid signature. They are not checked.
+    pub(crate) async fn claims(&self, token: &str) -> Result<Map<String, Value>, Error> {
         if token.len() > MAX_TOKEN_BYTES {
             return Err(Error::NotAToken);
         }
@@ -57,18 +62,17 @@ impl Verifier {
             return Err(Error::Critical);
         }
         let keys = self.keys.get().await?;
-        let claims = match self.signed(token, &header, &keys) {
+        match self.signed(token, &header, &keys) {
             Err(Error::UnknownKey(_) | Error::NoKeyId) => {
                 let keys = self.keys.renewed().await?;
                 match (self.signed(token, &header, &keys), self.keys.last_error()) {
                     // The provider may have rotated its keys since they were last loaded.
-                    (Err(Error::UnknownKey(_)), Some(reason)) => return Err(Error::NoKeys(reason)),
-                    (signed, _) => signed?,
+                    (Err(Error::UnknownKey(_)), Some(reason)) => Err(Error::NoKeys(reason)),
+                    (signed, _) => signed,
                 }
             }
-            other => other?,
-        };
-        claims::grant(&self.config, &claims, SystemTime::now())
+            other => other,
+        }
     }
 
     /// The payload, if the signature is right.

@@ -8,6 +8,7 @@
 //! - [`Logins`]: authenticates a client by asking one [`Backend`] after the other: [`Internal`]
 //!   (the users above, by password or certificate), [`OAuth2`] (access tokens), [`Ldap`], [`Http`].
 //! - [`KeyRing`]: the keys that all nodes share; [`AccessKeys`]: the users' keys for signed requests.
+//! - [`single_sign_on`]: logins to the console by OpenID Connect.
 //! - [`iam`]: the IAM policies of users, and roles.
 //! - [`Access`]: what an internal user may do in one virtual host; checked for every action.
 
@@ -31,6 +32,7 @@ mod oauth2;
 mod password;
 mod password_file;
 mod remote;
+pub mod single_sign_on;
 mod user;
 
 pub use access::Access;

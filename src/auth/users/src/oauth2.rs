@@ -103,23 +103,28 @@ impl User for TokenUser {
     }
 
     fn enter(&self, vhost: &Arc<str>) -> Entering {
-        let result: Result<Box<dyn Access>, CommandError> = if self.grant.may_enter(vhost) {
-            Ok(Box::new(TokenAccess {
-                user: Arc::clone(&self.name),
-                vhost: Arc::clone(vhost),
-                writes_everything: self.grant.writes_everything(vhost),
-                grant: Arc::clone(&self.grant),
-                allowed: Vec::new(),
-            }))
-        } else {
-            Err(backend::vhost_refused(&self.name, vhost))
-        };
-        Box::pin(ready(result))
+        enter(&self.name, &self.grant, vhost)
     }
 
     fn limits(&self, vhost: &str) -> Limits {
         backend::limits(&self.directory, &self.name, vhost)
     }
+}
+
+/// What `grant` allows `user` in `vhost`.
+pub(crate) fn enter(user: &Arc<str>, grant: &Arc<Grant>, vhost: &Arc<str>) -> Entering {
+    let result: Result<Box<dyn Access>, CommandError> = if grant.may_enter(vhost) {
+        Ok(Box::new(TokenAccess {
+            user: Arc::clone(user),
+            vhost: Arc::clone(vhost),
+            writes_everything: grant.writes_everything(vhost),
+            grant: Arc::clone(grant),
+            allowed: Vec::new(),
+        }))
+    } else {
+        Err(backend::vhost_refused(user, vhost))
+    };
+    Box::pin(ready(result))
 }
 
 /// What a token allows in a virtual host. It stays the same for the token's lifetime.

@@ -7,33 +7,32 @@ use serde_json::Value;
 /// All permissions for whose key `wanted` is true.
 pub fn all(settings: &Settings, wanted: impl Fn(&SettingKey) -> bool) -> Vec<Value> {
     let wanted = settings.of_kind(SettingKind::Permission).filter(|(key, _)| wanted(key));
-    let shown = wanted.map(|(key, table)| {
-        let mut shown = convert::object(table);
-        shown["user"] = (*key.name).into();
-        shown["vhost"] = (*key.vhost).into();
-        shown
-    });
-    shown.collect()
+    wanted.map(|(key, table)| show(key, table)).collect()
+}
+
+/// One permission.
+pub fn show(key: &SettingKey, table: &Table) -> Value {
+    let mut shown = convert::object(table);
+    shown["user"] = (*key.name).into();
+    shown["vhost"] = (*key.vhost).into();
+    shown
 }
 
 /// All topic permissions for whose key `wanted` is true, one for each exchange.
 pub fn all_topics(settings: &Settings, wanted: impl Fn(&SettingKey) -> bool) -> Vec<Value> {
-    let mut shown = Vec::new();
-    for (key, table) in settings.of_kind(SettingKind::TopicPermission) {
-        if !wanted(key) {
-            continue;
-        }
-        for (exchange, patterns) in &table.0 {
-            let mut permission = convert::json(patterns);
-            if permission.is_object() {
-                permission["user"] = (*key.name).into();
-                permission["vhost"] = (*key.vhost).into();
-                permission["exchange"] = exchange.as_str().into();
-                shown.push(permission);
-            }
-        }
-    }
-    shown
+    let wanted = settings.of_kind(SettingKind::TopicPermission).filter(|(key, _)| wanted(key));
+    wanted
+        .flat_map(|(key, table)| table.0.iter().filter_map(|entry| show_topic(key, entry)))
+        .collect()
+}
+
+/// The topic permission for one exchange, which is an entry of the setting `key`.
+pub fn show_topic(key: &SettingKey, (exchange, patterns): &(String, ModelValue)) -> Option<Value> {
+    let mut shown = Some(convert::json(patterns)).filter(Value::is_object)?;
+    shown["user"] = (*key.name).into();
+    shown["vhost"] = (*key.vhost).into();
+    shown["exchange"] = exchange.as_str().into();
+    Some(shown)
 }
 
 /// Topic permissions with one exchange's entry added or replaced.

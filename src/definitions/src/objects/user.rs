@@ -113,7 +113,8 @@ pub fn all(settings: &Settings) -> Vec<Value> {
     users.collect()
 }
 
-fn to_json(name: &str, table: &Table, limits: Option<&Table>) -> Value {
+/// One user, with its limits.
+pub fn to_json(name: &str, table: &Table, limits: Option<&Table>) -> Value {
     let mut user = convert::object(table);
     user["name"] = name.into();
     user["limits"] = limits.map_or_else(|| Value::Object(Map::new()), convert::object);

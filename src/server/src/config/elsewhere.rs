@@ -2,7 +2,7 @@
 
 /// Keys and sections of `rabbitmq.conf` and the like, each with what to use instead. A section
 /// stands for everything in it.
-const ELSEWHERE: [(&str, &str); 42] = [
+const ELSEWHERE: [(&str, &str); 50] = [
     ("auth_backends", "`auth.backends`"),
     ("auth_cache", "`auth.http.cache` or `auth.ldap.cache`"),
     ("auth_http", "[auth.http]"),
@@ -33,8 +33,16 @@ const ELSEWHERE: [(&str, &str); 42] = [
         "a user of your own: only guest is bound to this machine \
          (docs/operations/authentication.md)",
     ),
+    ("management.disable_basic_auth", "`auth.oidc.password_login` for the console"),
     ("management.listener", "`listeners.http`, like \"0.0.0.0:15672\""),
     ("management.load_definitions", "`definitions.file`"),
+    ("management.oauth_client_id", "`auth.oidc.client_id`"),
+    ("management.oauth_client_secret", "`auth.oidc.client_secret`"),
+    ("management.oauth_disable_basic_auth", "`auth.oidc.password_login`"),
+    ("management.oauth_enabled", "[auth.oidc] (docs/operations/single-sign-on.md)"),
+    ("management.oauth_metadata_url", "`auth.oidc.issuer`"),
+    ("management.oauth_provider_url", "`auth.oidc.issuer`"),
+    ("management.oauth_scopes", "`auth.oidc.scopes`"),
     ("management.ssl", "`listeners.https`, like \"0.0.0.0:15671\""),
     ("management.tcp", "`listeners.http`, like \"0.0.0.0:15672\""),
     ("max_message_size", "`limits.message_bytes_max`"),
@@ -69,7 +77,18 @@ pub(super) fn instead_of(path: &str) -> Option<String> {
     }
     let is_it =
         |name: &str| path.strip_prefix(name).is_some_and(|r| r.is_empty() || r.starts_with('.'));
-    ELSEWHERE.iter().find(|(name, _)| is_it(name)).map(|(_, here)| (*here).to_owned())
+    let known = ELSEWHERE.iter().find(|(name, _)| is_it(name)).map(|(_, here)| (*here).to_owned());
+    known.or_else(|| instead_of_oauth(path))
+}
+
+/// Whether keys in `section` have hints of their own.
+pub(super) fn has_hints_in(section: &str) -> bool {
+    ELSEWHERE.iter().any(|(name, _)| name.split_once('.').is_some_and(|(own, _)| own == section))
+}
+
+/// RabbitMQ's other `management.oauth_*` keys have no single counterpart.
+fn instead_of_oauth(path: &str) -> Option<String> {
+    path.starts_with("management.oauth_").then(|| instead_of("management.oauth_enabled"))?
 }
 
 #[cfg(test)]

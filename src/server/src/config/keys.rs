@@ -50,6 +50,7 @@ impl Keys {
         keys.extend(outgoing_keys());
         keys.extend(cluster_keys());
         keys.extend(oauth2_keys());
+        keys.extend(oidc_keys());
         keys.extend(ldap_keys());
         keys.extend(auth_http_keys());
         Self(keys)
@@ -539,6 +540,25 @@ fn oauth2_keys() -> Vec<Key> {
         plain("auth.oauth2.resource_server_type", |c| &mut c.auth.oauth2.resource_server_type),
         plain("auth.oauth2.scope_prefix", |c| &mut c.auth.oauth2.scope_prefix),
         plain("auth.oauth2.scope_aliases", |c| &mut c.auth.oauth2.scope_aliases),
+    ]
+}
+
+fn oidc_keys() -> Vec<Key> {
+    vec![
+        plain("auth.oidc.issuer", |c| &mut c.auth.oidc.issuer),
+        plain("auth.oidc.client_id", |c| &mut c.auth.oidc.client_id),
+        plain("auth.oidc.client_secret", |c| &mut c.auth.oidc.client_secret),
+        plain("auth.oidc.client_secret_file", |c| &mut c.auth.oidc.client_secret_file),
+        plain("auth.oidc.scopes", |c| &mut c.auth.oidc.scopes),
+        plain("auth.oidc.username_claims", |c| &mut c.auth.oidc.username_claims),
+        plain("auth.oidc.groups_claims", |c| &mut c.auth.oidc.groups_claims),
+        plain("auth.oidc.groups", |c| &mut c.auth.oidc.groups),
+        plain("auth.oidc.userinfo", |c| &mut c.auth.oidc.userinfo),
+        plain("auth.oidc.ca_file", |c| &mut c.auth.oidc.ca_file),
+        plain("auth.oidc.provider_name", |c| &mut c.auth.oidc.provider_name),
+        plain("auth.oidc.password_login", |c| &mut c.auth.oidc.password_login),
+        plain("auth.oidc.logout_url", |c| &mut c.auth.oidc.logout_url),
+        ranged("auth.oidc.timeout", |c| &mut c.auth.oidc.timeout, REQUEST_TIMEOUT),
     ]
 }
 

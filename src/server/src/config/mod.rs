@@ -16,6 +16,7 @@ mod elsewhere;
 mod keys;
 mod listen;
 mod mqtt;
+mod oidc;
 mod openwire;
 mod outgoing;
 mod per_listener;
@@ -215,6 +216,8 @@ pub(crate) struct Auth {
     pub(crate) secret_file: PathBuf,
     /// `[auth.oauth2]`
     pub(crate) oauth2: OAuth2,
+    /// `[auth.oidc]`
+    pub(crate) oidc: oidc::Oidc,
     /// `[auth.ldap]`
     pub(crate) ldap: Ldap,
     /// `[auth.http]`
@@ -270,6 +273,7 @@ impl Default for Auth {
             backends: Backends::default(),
             secret_file: PathBuf::new(),
             oauth2: OAuth2::default(),
+            oidc: oidc::Oidc::default(),
             ldap: Ldap::default(),
             http: auth_http::AuthHttp::default(),
             // OWASP's recommendation for argon2id, about 20 ms on a server core.
@@ -487,6 +491,9 @@ impl Config {
             if let Some((key, message)) = problem {
                 report(key, message);
             }
+        }
+        if let Some((key, message)) = self.auth.oidc.check(&self.auth.oauth2) {
+            report(&key, message);
         }
         let has_anonymous_users = self.listeners.anonymous_users.values().next().is_some();
         if has_anonymous_users && !self.auth.backends.0.contains(&Backend::Internal) {

@@ -238,6 +238,11 @@ impl Walk<'_> {
                 DeValue::Table(inner) if self.keys.is_section(&key) => {
                     self.table(inner, &format!("{key}."));
                 }
+                DeValue::Table(inner)
+                    if !inner.is_empty() && super::elsewhere::has_hints_in(&key) =>
+                {
+                    self.table(inner, &format!("{key}."));
+                }
                 DeValue::Table(_) if !self.keys.is_key(&key) => {
                     let message = self.keys.unknown_section(&key);
                     self.problems.push(Problem { origin, key, message });

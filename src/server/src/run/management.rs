@@ -65,6 +65,9 @@ impl Management {
             (Arc::new(users.logins.for_management()), Arc::clone(&users.directory));
         let (hashing, access_keys) = (users.hashing.clone(), users.access_keys.clone());
         let api = Arc::new(Api::new(logins, directory, hashing, access_keys, status));
+        if let Some(single_sign_on) = &users.single_sign_on {
+            api.set_single_sign_on(Arc::clone(single_sign_on));
+        }
         api.set_metrics(figures.clone());
         api.set_mqtt(crate::protocols::mqtt_mapping(config));
         api.set_jms_vhost(config.vhost_or_default(&config.openwire.vhost));

@@ -1,13 +1,16 @@
-// Access keys, with which programs sign their requests as AWS' SDKs do.
+// Access keys, with which AWS SDKs sign their requests.
 
-import { get, path } from '../../api.js'
-import { el, field, fill, select } from '../../dom.js'
-import { date } from '../../format.js'
+import { path } from '../../api.js'
+import { el, link } from '../../dom.js'
+import { ago, date } from '../../format.js'
 import { refreshNow } from '../../poll.js'
-import { button } from '../../ui/button.js'
-import { ask } from '../../ui/dialog.js'
-import { table } from '../../ui/table.js'
-import { may, userName } from '../../user.js'
+import { status } from '../../ui/badge.js'
+import { actions, button } from '../../ui/button.js'
+import { emptyState, notice, properties } from '../../ui/card.js'
+import { codeBlock, copyable } from '../../ui/copy.js'
+import { ask, inform } from '../../ui/dialog.js'
+import { picker } from '../../ui/form.js'
+import { serverList } from '../../ui/list.js'
 
 /**
  * @typedef {object} AccessKey
@@ -17,83 +20,82 @@ import { may, userName } from '../../user.js'
  * @property {boolean} usable
  * @property {number | null} created_at
  * @property {number | null} last_used_at
- * @property {boolean} [loopback_only] the key that everybody knows
+ * @property {boolean} [loopback_only] the built-in key for development
  */
 
-/** The keys of this user, or of all for an administrator. */
-export function accessKeys() {
-  const made = el('div', { role: 'status' })
-  const rows = table({
-    caption: 'Access keys', empty: 'No access keys. Programs that use AWS’ SDKs need one.',
+/** @param {string} [user] only this user's keys @returns {import('../../ui/tabs.js').View} */
+export function accessKeys(user) {
+  const isForAll = user === undefined
+  return serverList({
+    what: 'access keys', sort: isForAll ? 'user' : 'id', placeholder: isForAll ? 'Filter by ID or user' : 'Filter by ID',
+    path: () => isForAll ? 'access-keys' : path`access-keys?user=${user}`,
+    // The buttons of a row are built once, and depend on its state.
     key: (/** @type {AccessKey} */ key) => JSON.stringify([key.id, key.user, key.active]),
+    kinds: isForAll ? [{ name: 'disabled', label: 'Disabled', query: 'without=active' }] : [],
+    actions: [button('Create access key', () => create(user), { icon: 'key' })],
+    empty: emptyState({ icon: 'key', title: 'No access keys',
+      text: 'Applications that use SQS or SNS sign their requests with the access key of a local user.' }),
     columns: [
-      { label: 'Id', text: (key) => key.id },
-      { label: 'User', text: (key) => key.user },
-      { label: 'Works', text: works },
-      { label: 'Made', text: (key) => key.created_at ? date(key.created_at) : '', isWide: true },
-      { label: 'Last used', text: (key) => key.last_used_at ? date(key.last_used_at) : 'not lately',
-        isWide: true },
-      { label: '', control: (key) => el('span', { class: 'controls' },
-        !key.loopback_only && button(key.active ? 'Disable' : 'Enable', () => turn(key),
-          { kind: 'quiet', name: `${key.active ? 'Disable' : 'Enable'} ${key.id}` }),
-        button('Revoke', () => revoke(key), { kind: 'quiet', name: `Revoke ${key.id}` })) },
+      { label: 'Access key ID', sort: 'id', text: ({ id }) => id,
+        note: (key) => key.loopback_only ? 'Built in, localhost only' : key.usable || !key.active ? ''
+          : 'Cannot be decrypted, or its user cannot log in' },
+      isForAll && { label: 'User', sort: 'user', isWide: true, text: (key) => key.user,
+        href: (key) => link('users', key.user) },
+      { label: 'Status', content: ({ active, usable }) => !active ? status('Disabled', 'neutral')
+        : usable ? status('Active', 'ok') : status('Unusable', 'danger') },
+      { label: 'Created', sort: 'created_at', isWide: true, text: ({ created_at: at }) => at ? date(at) : '–' },
+      { label: 'Last used', sort: 'last_used_at', isWide: true, content: ({ last_used_at: at }) => at
+        ? el('span', { title: date(at) }, ago(at)) : el('span', { class: 'muted' }, 'Not on this node since its start') },
+      { label: '', control: (key) => {
+        const toggle = key.active ? 'Disable' : 'Enable'
+        return actions(
+          !key.loopback_only && button(toggle, () => setActive(key), { kind: 'quiet', name: `${toggle} ${key.id}` }),
+          button('Revoke', () => revoke(key), { kind: 'quiet danger', name: `Revoke ${key.id}` }))
+      } },
     ],
   })
-  const add = button('New access key', () => newKey((key) => fill(made, secret(key))))
-  return {
-    node: el('section', {}, rows.node, made, el('div', { class: 'actions' }, add)),
-    refresh: async () => rows.update(await get('access-keys')),
-  }
 }
 
-/** @param {AccessKey} key */
-function works({ active, usable, loopback_only: isLocal }) {
-  if (!active) return 'disabled'
-  if (!usable) return 'no: it cannot be decrypted, or its user cannot log in'
-  return isLocal ? 'on the broker’s machine' : 'yes'
-}
-
-/** @param {{ id: string, secret: string, user: string }} key */
-const secret = ({ id, secret, user }) => el('div', { class: 'first' },
-  el('p', {}, `The new key of ${user}. Copy the secret now: it is not shown again.`),
-  el('pre', { tabindex: '0', 'aria-label': 'The new access key' },
-    `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${secret}`))
-
-/** @param {(key: { id: string, secret: string, user: string }) => void} show */
-async function newKey(show) {
-  /** @type {{ name: string }[]} */
-  const users = may('administrator') ? await get('users') : [{ name: userName() }]
-  const user = select({}, users.map(({ name }) => name), userName())
+/** @param {string} [owner] without one, the dialog asks for a user */
+function create(owner) {
+  const user = picker('User', () => 'users', { isRequired: true })
   ask({
-    title: 'New access key', action: 'Make key',
-    content: [el('p', {}, 'Programs that sign their requests with it may do what the user may do.'),
-      field('User', user)],
-    requests: () => [{ method: 'POST', path: 'access-keys', body: { user: user.value } }],
-    done: 'Access key made.',
+    title: 'Create access key', action: 'Create access key', done: 'Access key created.',
+    content: [el('p', {}, `Requests that are signed with the key have the permissions of ${owner ?? 'its user'}.`),
+      owner === undefined && user.node],
+    requests: () => [{ method: 'POST', path: 'access-keys', body: { user: owner ?? user.value() } }],
     then: ([key]) => {
-      show(key)
+      showSecret(key)
       refreshNow()
     },
   })
 }
 
+/** @param {{ id: string, secret: string, user: string }} key */
+function showSecret({ id, secret, user }) {
+  inform({ title: `New access key of ${user}`, isWide: true, content: [
+    notice('warning', 'Copy the secret now. It is not shown again.'),
+    properties([['Access key ID', copyable(id, 'access key ID')],
+      ['Secret access key', copyable(secret, 'secret access key')]], { isNarrow: true }).node,
+    codeBlock(`export AWS_ACCESS_KEY_ID=${id}\nexport AWS_SECRET_ACCESS_KEY=${secret}`, 'environment variables')] })
+}
+
 /** @param {AccessKey} key */
-function turn({ id, user, active }) {
+function setActive({ id, user, active }) {
+  const action = active ? 'Disable' : 'Enable'
   ask({
-    title: `${active ? 'Disable' : 'Enable'} ${id}?`, action: active ? 'Disable' : 'Enable',
-    content: [el('p', {}, active
-      ? `Requests that ${user} signs with it are refused until it is enabled again.`
-      : `Requests that ${user} signs with it are accepted again.`)],
+    title: `${action} access key ${id}?`, action, done: `Access key ${action.toLowerCase()}d.`,
+    content: [el('p', {}, `Requests that ${user} signs with it are `,
+      active ? 'refused until it is enabled again.' : 'accepted again.')],
     requests: () => [{ method: 'PUT', path: path`access-keys/${id}`, body: { active: !active } }],
-    done: active ? 'Access key disabled.' : 'Access key enabled.',
   })
 }
 
 /** @param {AccessKey} key */
 function revoke({ id, user }) {
   ask({
-    title: `Revoke ${id}?`, action: 'Revoke', isDangerous: true,
+    title: `Revoke access key ${id}?`, action: 'Revoke', isDangerous: true, done: 'Access key revoked.',
     content: [el('p', {}, `Requests that ${user} signs with it are refused from now on.`)],
-    requests: () => [{ method: 'DELETE', path: path`access-keys/${id}` }], done: 'Access key revoked.',
+    requests: () => [{ method: 'DELETE', path: path`access-keys/${id}` }],
   })
 }

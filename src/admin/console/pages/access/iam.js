@@ -1,182 +1,130 @@
-// IAM policies of users, and roles. They apply to requests of AWS's SDKs.
+// IAM policies of users, and roles. They apply to requests of AWS SDKs.
 
 import { get, path } from '../../api.js'
-import { el, field, select } from '../../dom.js'
-import { button } from '../../ui/button.js'
-import { ask } from '../../ui/dialog.js'
-import { table } from '../../ui/table.js'
-import { vhostSelect } from '../queues/queues.js'
+import { el, link } from '../../dom.js'
+import { duration } from '../../format.js'
+import { badge, badges } from '../../ui/badge.js'
+import { actions, button } from '../../ui/button.js'
+import { card, emptyState, properties } from '../../ui/card.js'
+import { codeBlock } from '../../ui/copy.js'
+import { serverList } from '../../ui/list.js'
+import { rowsOf, table } from '../../ui/table.js'
+import { clearPolicies, deleteRole, editIamTags, editPolicy, editRole, removePolicy, roleLink } from './iam-dialogs.js'
+import { existing, find } from './lookup.js'
 
-/**
- * @typedef {{ name: string, vhost: string | null, policies: Record<string, object>,
- *   tags?: Record<string, string> }} Identity
- */
-/**
- * @typedef {Identity & { vhost: string, user: string | null, trust_policy: object,
- *   max_session_duration: number }} Role
- */
+/** @typedef {import('./iam-dialogs.js').Principal} Principal */
+/** @typedef {import('./iam-dialogs.js').Role} Role */
 
-/** @param {object} statement */
-const example = (statement) => ({ Version: '2012-10-17', Statement: [{ Effect: 'Allow', ...statement }] })
-const POLICY = example({ Action: ['sqs:GetQueueUrl', 'sqs:SendMessage'], Resource: 'arn:aws:sqs:*:*:QUEUE' })
-const TRUST = example({ Action: 'sts:AssumeRole', Principal: { AWS: 'arn:aws:iam::000000000000:user/USER' } })
+/** @param {string[]} texts */
+const listed = (texts) => texts.length > 0 ? badges(...texts.map((text) => badge(text))) : el('span', { class: 'muted' }, '–')
 
-/** @param {Identity | Role} owner */
-const pathOf = (owner) => 'trust_policy' in owner
-  ? path`iam/roles/${owner.vhost}/${owner.name}` : path`iam/users/${owner.name}`
+/** @type {import('../../ui/table.js').Column<Principal>[]} */
+const COLUMNS = [
+  { label: 'Policies', content: ({ policies }) => listed(Object.keys(policies)) },
+  { label: 'Tags', isWide: true, text: ({ tags = {} }) => Object.entries(tags).map((tag) => tag.join('=')).join(', ') || '–' },
+]
 
-/** @param {object} policy */
-const editor = (policy) => el('textarea', { rows: 14, spellcheck: 'false', class: 'code', required: true },
-  JSON.stringify(policy, null, 2))
-
-/** @param {string} [name] one that cannot be changed */
-const nameInput = (name) => el('input', { value: name ?? '', disabled: Boolean(name), required: true,
-  maxlength: 64, spellcheck: 'false' })
-
-/** @returns {Promise<string[]>} */
-const userNames = async () => (await get('users')).map((/** @type {{ name: string }} */ user) => user.name)
-
-/**
- * @param {string} label
- * @param {string} name what screen readers say
- * @param {() => void} action
- */
-const quiet = (label, name, action) => button(label, action, { kind: 'quiet', name })
-
-export function iam() {
-  const users = table({
-    caption: 'IAM policies of users', key: (/** @type {Identity} */ user) => JSON.stringify(user),
-    empty: 'No IAM policies. Access keys may do what their users’ permissions allow.',
-    columns: [
-      { label: 'User', text: (user) => user.name },
-      { label: 'Policies', control: policies },
-      { label: 'Tags', text: tagsOf, isWide: true },
-      { label: '', control: (user) => el('span', { class: 'controls' },
-        quiet('Tags', `Tags of ${user.name}`, () => editTags(user)),
-        quiet('Clear', `Clear the policies of ${user.name}`, () => clear(user))) },
-    ],
+/** @returns {import('../../ui/tabs.js').View} */
+export function iamLists() {
+  const users = serverList({
+    what: 'users with IAM policies', title: 'User policies', sort: 'name', path: () => 'iam/users',
+    description: 'IAM policies narrow what a user’s access keys can do in SQS and SNS.',
+    key: (/** @type {Principal} */ { name }) => name,
+    actions: [button('Add policy', () => editPolicy(), { icon: 'plus' })],
+    empty: emptyState({ title: 'No IAM policies', text: 'Access keys can do what their users’ permissions allow.' }),
+    columns: [{ label: 'User', sort: 'name', text: ({ name }) => name, href: ({ name }) => `${link('users', name)}?tab=iam` },
+      ...COLUMNS],
   })
-  const roles = table({
-    caption: 'IAM roles', key: (/** @type {Role} */ role) => JSON.stringify(role),
-    empty: 'No roles. Programs assume a role to get temporary credentials with its policies.',
-    columns: [
-      { label: 'Name', text: (role) => role.name },
-      { label: 'Virtual host', text: (role) => role.vhost, isWide: true },
-      { label: 'Acts as', text: (role) => role.user ?? 'whoever assumes it', isWide: true },
-      { label: 'Policies', control: policies },
-      { label: 'Tags', text: tagsOf, isWide: true },
-      { label: '', control: (role) => el('span', { class: 'controls' },
-        quiet('Add policy', `Add policy to ${role.name}`, () => editPolicy(role)),
-        quiet('Tags', `Tags of role ${role.name}`, () => editTags(role)),
-        quiet('Edit', `Edit role ${role.name}`, () => editRole(role)),
-        quiet('Delete', `Delete role ${role.name}`, () => removeRole(role))) },
-    ],
+  const roles = serverList({
+    what: 'roles', title: 'Roles', sort: 'name', prefix: 'role-', path: () => 'iam/roles',
+    description: 'Applications assume a role through STS to get temporary credentials.',
+    key: (/** @type {Role} */ { vhost, name }) => JSON.stringify([vhost, name]),
+    actions: [button('Create role', () => editRole(), { icon: 'plus' })],
+    empty: emptyState({ title: 'No roles', text: 'A role has its own policies, and a trust policy that says who can assume it.' }),
+    columns: [{ label: 'Name', sort: 'name', text: ({ name }) => name, href: roleLink },
+      { label: 'Virtual host', isWide: true, text: ({ vhost }) => vhost },
+      { label: 'Acts as', isWide: true, text: ({ user }) => user ?? 'The caller' }, ...COLUMNS],
   })
-  return {
-    node: el('section', {}, users.node, roles.node, el('div', { class: 'actions' },
-      button('New IAM policy', () => editPolicy()), button('New IAM role', () => editRole()))),
-    refresh: async () => {
-      users.update(await get('iam/users'))
-      roles.update(await get('iam/roles'))
-    },
+  return { content: [users.node, roles.node], refresh: async () => { await Promise.all([users.refresh(), roles.refresh()]) } }
+}
+
+/** The actions that a policy allows or denies. @param {any} policy */
+function summary(policy) {
+  return [policy.Statement].flat().map((one) => `${one.Effect} ${one.NotAction ? 'all but ' : ''}${
+    [one.Action ?? one.NotAction].flat().join(', ')}`).join('; ')
+}
+
+/**
+ * The policies and tags of a user or role.
+ * @param {() => Principal | Role} owner
+ * @param {() => boolean} isUnrestricted
+ * @param {...HTMLElement} more actions for the policies
+ */
+function principalCards(owner, isUnrestricted, ...more) {
+  const none = emptyState({ icon: 'shield', title: 'No IAM policies',
+    text: 'The user’s access keys can do everything that the user’s permissions allow.' })
+  const policies = rowsOf({
+    caption: 'IAM policies', key: (/** @type {[string, object]} */ [name]) => name,
+    empty: emptyState({ icon: 'shield', title: 'No IAM policies',
+      text: 'Only what the access policies of queues and topics allow is permitted.' }),
+    columns: [{ label: 'Name', text: ([name]) => name }, { label: 'Actions', isWide: true, text: ([, policy]) => summary(policy) },
+      { label: '', isFor: 'Changes', control: ([name]) => actions(
+        button('Edit', () => editPolicy(owner(), name), { kind: 'quiet', name: `Edit policy ${name}` }),
+        button('Remove', () => removePolicy(owner(), name), { kind: 'quiet danger', name: `Remove policy ${name}` })) }],
+  })
+  const tags = table({
+    caption: 'IAM tags', empty: 'No IAM tags', key: (/** @type {[string, string]} */ [name]) => name,
+    actions: [button('Edit IAM tags', () => editIamTags(owner(), isUnrestricted()), { icon: 'tag' })],
+    columns: [{ label: 'Name', text: ([name]) => name }, { label: 'Value', text: ([, value]) => value }],
+  })
+  const nodes = [card({ title: 'IAM policies', isFlush: true,
+    actions: [...more, button('Add policy', () => editPolicy(owner()), { icon: 'plus' })] }, policies.node), tags.node]
+  function update() {
+    policies.update(Object.entries(owner().policies), isUnrestricted() ? none : undefined)
+    tags.update(Object.entries(owner().tags ?? {}))
   }
+  return { nodes, update }
 }
 
-/** @param {Identity | Role} owner */
-function policies(owner) {
-  const names = Object.keys(owner.policies)
-  return el('div', {}, names.length === 0 && 'none: only policies of queues and topics allow anything',
-    ...names.map((name) => el('div', {}, `${name} `,
-      quiet('Edit', `Edit policy ${name} of ${owner.name}`, () => editPolicy(owner, name)),
-      quiet('Remove', `Remove policy ${name} of ${owner.name}`, () => removePolicy(owner, name)))))
+/** @param {string} name @returns {import('../../ui/tabs.js').View} */
+export function userPolicies(name) {
+  /** @type {Principal | undefined} */
+  let stored
+  const owner = () => stored ?? { name, vhost: null, policies: {} }
+  const clear = button('Remove all', () => clearPolicies(owner()), { kind: 'danger' })
+  clear.hidden = true
+  const cards = principalCards(owner, () => !stored, clear)
+  async function refresh() {
+    // Most users have none, and the list says so without a 404.
+    const exact = `^${name.replace(/[\\.+*?()|[\]{}^$]/g, '\\$&')}$`
+    const answer = await get(path`iam/users?page=1&use_regex=true&name=${exact}`)
+    stored = (answer.items ?? answer).find((/** @type {Principal} */ user) => user.name === name)
+    clear.hidden = !stored
+    cards.update()
+  }
+  return { content: cards.nodes, refresh }
 }
 
-/**
- * @param {Identity | Role} [owner] without one, the dialog asks for a user
- * @param {string} [existing] the name of the policy that is changed
- */
-async function editPolicy(owner, existing) {
-  const user = select({}, owner ? [] : await userNames())
-  const name = nameInput(existing)
-  const text = editor(owner && existing ? owner.policies[existing] : POLICY)
-  ask({
-    title: owner ? `Policy of ${owner.name}` : 'New IAM policy', action: 'Save',
-    content: [!owner && field('User', user, 'Access keys may then do only what policies allow.'),
-      field('Name', name), field('Document', text, 'It never gives more than the broker’s permissions.')],
-    requests: () => [{ method: 'PUT', body: text.value,
-      path: (owner ? pathOf(owner) : path`iam/users/${user.value}`) + path`/policies/${name.value}` }],
-    done: 'Policy saved.',
-  })
-}
-
-/**
- * @param {Identity | Role} owner
- * @param {string} name
- */
-function removePolicy(owner, name) {
-  ask({
-    title: `Remove the policy ${name}?`, action: 'Remove', isDangerous: true,
-    content: [el('p', {}, `What it allows or denies no longer applies to ${owner.name}.`)],
-    requests: () => [{ method: 'DELETE', path: pathOf(owner) + path`/policies/${name}` }],
-    done: 'Policy removed.',
-  })
-}
-
-/** @param {Identity | Role} owner */
-const tagLines = (owner) => Object.entries(owner.tags ?? {}).map(([name, value]) => `${name}=${value}`)
-
-/** @param {Identity | Role} owner */
-const tagsOf = (owner) => tagLines(owner).join(', ')
-
-/** @param {Identity | Role} owner */
-function editTags(owner) {
-  const text = el('textarea', { rows: 6, spellcheck: 'false', class: 'code' }, tagLines(owner).join('\n'))
-  const tags = () => Object.fromEntries(text.value.split('\n').filter((line) => line.trim()).map((line) => {
-    const [name, ...value] = line.split('=')
-    return [name, value.join('=')]
-  }))
-  ask({
-    title: `Tags of ${owner.name}`, action: 'Save',
-    content: [field('Tags', text, 'One NAME=VALUE per line. Policies see them as aws:PrincipalTag/NAME.')],
-    requests: () => [{ method: 'PUT', path: pathOf(owner), body: { ...owner, tags: tags() } }],
-    done: 'Tags saved.',
-  })
-}
-
-/** @param {Identity} user */
-function clear(user) {
-  ask({
-    title: `Clear the policies of ${user.name}?`, action: 'Clear', isDangerous: true,
-    content: [el('p', {}, 'The user’s access keys may then do all that the broker’s permissions allow.')],
-    requests: () => [{ method: 'DELETE', path: pathOf(user) }], done: 'Policies cleared.',
-  })
-}
-
-/** @param {Role} [role] the one that is changed */
-async function editRole(role) {
-  const name = nameInput(role?.name)
-  const vhost = role ? select({ disabled: true }, [role.vhost]) : await vhostSelect()
-  const user = select({}, [['', 'Whoever assumes it'], ...await userNames()], role?.user ?? '')
-  const seconds = el('input', { type: 'number', min: 900, max: 43200, required: true,
-    value: String(role?.max_session_duration ?? 3600) })
-  const trust = editor(role?.trust_policy ?? TRUST)
-  ask({
-    title: role ? `Role ${role.name}` : 'New IAM role', action: 'Save',
-    content: [field('Name', name), field('Virtual host', vhost),
-      field('Acts as', user, 'This user’s permissions and limits bound the role.'),
-      field('Longest session in seconds', seconds), field('Trust policy', trust, 'Who may assume the role.')],
-    requests: () => [{ method: 'PUT', path: path`iam/roles/${vhost.value}/${name.value}`,
-      body: { trust_policy: trust.value, policies: role?.policies, tags: role?.tags, user: user.value || null,
-        max_session_duration: Number(seconds.value) } }],
-    done: 'Role saved.',
-  })
-}
-
-/** @param {Role} role */
-function removeRole(role) {
-  ask({
-    title: `Delete the role ${role.name}?`, action: 'Delete', isDangerous: true,
-    content: [el('p', {}, 'Its sessions end, and subscriptions that they made get no more messages.')],
-    requests: () => [{ method: 'DELETE', path: pathOf(role) }], done: 'Role deleted.',
-  })
+/** @param {string} vhost @param {string} name @returns {import('../../routes.js').Page} */
+export function role(vhost, name) {
+  /** @type {Role} */
+  let stored
+  const details = properties()
+  const cards = principalCards(() => stored, () => false)
+  const buttons = [button('Delete', () => deleteRole(stored), { kind: 'danger', icon: 'trash' }),
+    button('Edit role', () => editRole(stored), { kind: 'primary', icon: 'edit' })]
+  const page = existing({ icon: 'shield', title: 'Role not found', text: 'It may have been deleted.',
+    back: ['View all users', 'users'] }, buttons, card({ title: 'Details' }, details.node), ...cards.nodes)
+  async function refresh() {
+    const found = await find(path`iam/roles/${vhost}/${name}`)
+    page.update(found !== null)
+    if (!found) return
+    stored = found
+    details.update([['Virtual host', el('a', { href: link('vhosts', vhost) }, vhost)],
+      ['Acts as', stored.user ? el('a', { href: link('users', stored.user) }, stored.user) : 'The caller'],
+      ['Maximum session duration', duration(stored.max_session_duration)],
+      ['Trust policy', codeBlock(JSON.stringify(stored.trust_policy, null, 2), 'trust policy')]])
+    cards.update()
+  }
+  return { title: name, badges: badge('IAM role'), actions: buttons, content: page.content, refresh }
 }

@@ -1,53 +1,56 @@
 // The key ring, with which the broker encrypts access keys and logins.
 
 import { get } from '../../api.js'
-import { el, setText } from '../../dom.js'
+import { el } from '../../dom.js'
 import { date } from '../../format.js'
+import { status } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
+import { notice, slot } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
+import { table } from '../../ui/table.js'
 
-/** @typedef {{ state: 'open' | 'locked' | 'missing', reason: string | null, keys: { number: number, created_at: number }[] }} Ring */
+/** @typedef {{ number: number, created_at: number, isCurrent?: boolean }} Key */
+/** @typedef {{ state: 'open' | 'locked' | 'missing', reason: string | null, keys: Key[] }} Ring */
 
+/** @returns {import('../../ui/tabs.js').View} */
 export function keyRing() {
-  const words = el('p', { class: 'muted' })
-  const change = button('Change the key', rotate)
-  const discard = button('Begin a new ring', beginAnew, { kind: 'danger' })
-  return {
-    node: el('section', {}, words, el('div', { class: 'actions' }, change, discard)),
-    async refresh() {
-      /** @type {Ring} */
-      const ring = await get('keys')
-      setText(words, sentence(ring))
-      words.classList.toggle('error', ring.state === 'locked')
-      change.hidden = ring.state !== 'open'
-      discard.hidden = ring.state !== 'locked'
-    },
+  const notices = slot()
+  const rotating = button('Rotate key', rotate, { icon: 'refresh' })
+  const discarding = button('Discard key ring', discard, { kind: 'danger' })
+  discarding.hidden = true
+  const keys = table({
+    caption: 'Encryption keys', empty: 'No readable keys', actions: [discarding, rotating],
+    description: 'The broker encrypts the secrets of access keys and console sessions with these keys.',
+    key: (/** @type {Key} */ { number }) => String(number),
+    columns: [{ label: 'Key', text: ({ number }) => `Key ${number}` },
+      { label: 'Status', content: ({ isCurrent }) => isCurrent ? status('Current', 'ok') : status('Decrypts only', 'neutral') },
+      { label: 'Created', text: (key) => date(key.created_at) }],
+  })
+  async function refresh() {
+    /** @type {Ring} */
+    const ring = await get('keys')
+    notices.update(ring.reason && notice('danger', `Access keys do not work: ${ring.reason}.`))
+    keys.update(ring.keys.map((key, i) => ({ ...key, isCurrent: i === 0 })))
+    rotating.hidden = ring.state !== 'open'
+    discarding.hidden = ring.state !== 'locked'
   }
-}
-
-/** @param {Ring} ring */
-function sentence({ reason, keys }) {
-  if (reason) return `Access keys do not work: ${reason}.`
-  if (keys.length === 0) return 'The broker has no key for access keys yet.'
-  const [{ number, created_at: at }] = keys
-  return `The broker encrypts access keys and logins with key ${number}, made ${date(at)}.`
+  return { content: [notices.node, keys.node], refresh }
 }
 
 function rotate() {
   ask({
-    title: 'Change the key?', action: 'Change',
-    content: [el('p', {}, 'All access keys are encrypted again and go on working. Logins at the ' +
-      'console hold until the second change from now.')],
-    requests: () => [{ method: 'POST', path: 'keys/rotate' }], done: 'The key is changed.',
+    title: 'Rotate the key?', action: 'Rotate', done: 'Key rotated.',
+    content: [el('p', {}, 'All access keys are encrypted again and keep working. Console sessions stay valid ',
+      'until the rotation after this one.')],
+    requests: () => [{ method: 'POST', path: 'keys/rotate' }],
   })
 }
 
-function beginAnew() {
+function discard() {
   ask({
-    title: 'Begin a new ring?', action: 'Begin', isDangerous: true, typed: 'discard',
-    content: [el('p', {}, 'The access keys that cannot be read now will never work again, also if ' +
-      'the secret is found. Make new ones, and revoke the old.')],
+    title: 'Discard the key ring?', action: 'Discard', isDangerous: true, typed: 'discard', done: 'New key ring created.',
+    content: [el('p', {}, 'Access keys that cannot be decrypted now will never work again, even if the secret is ',
+      'found. Create new ones, and revoke the old ones.')],
     requests: () => [{ method: 'POST', path: 'keys/rotate', body: { discard: true } }],
-    done: 'There is a new ring.',
   })
 }

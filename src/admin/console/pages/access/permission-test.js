@@ -1,41 +1,47 @@
-// May a user do this? And which rule says so?
+// Tests whether a user may do something, and shows the rule that decides.
 
-import { get, path } from '../../api.js'
+import { ApiError, get, path } from '../../api.js'
 import { el, field, fill, select } from '../../dom.js'
+import { actions } from '../../ui/button.js'
+import { card, notice } from '../../ui/card.js'
+import { picker, row } from '../../ui/form.js'
+import { icon } from '../../ui/icons.js'
 
-/** @type {[string, string][]} what is asked, as the API calls it */
-const ACTIONS = [['publish', 'publish to the exchange'], ['consume', 'consume from the queue'],
-  ['declare_queue', 'declare or delete the queue'], ['declare_exchange', 'declare or delete the exchange'],
-  ['bind_queue', 'bind the queue'], ['bind_exchange', 'bind something to the exchange']]
+/** @type {[string, string][]} as the API names them */
+const OPERATIONS = [['publish', 'Publish to an exchange'], ['consume', 'Consume from a queue'],
+  ['declare_queue', 'Create or delete a queue'], ['declare_exchange', 'Create or delete an exchange'],
+  ['bind_queue', 'Bind a queue'], ['bind_exchange', 'Bind to an exchange']]
 
-/** @param {string[]} users @param {string[]} vhosts */
-export function mayTest(users, vhosts) {
-  const user = select({}, users)
-  const what = select({ onchange: adapt }, ACTIONS)
-  const name = el('input', { required: true, spellcheck: 'false', placeholder: 'orders' })
-  const key = el('input', { spellcheck: 'false', placeholder: 'eu.new' })
-  const keyField = field('With routing key', key)
-  const vhost = select({}, vhosts)
-  const answer = el('div', { class: 'answer', role: 'status' })
+/** @param {string} [fixed] the user to test @returns {import('../../ui/tabs.js').View} */
+export function permissionTest(fixed) {
+  const user = picker('User', () => 'users', { isRequired: true })
+  const vhost = picker('Virtual host', () => 'vhosts', { value: '/', isRequired: true })
+  const operation = select({ onchange: () => { keyField.hidden = !hasKey() } }, OPERATIONS)
+  const name = el('input', { autocapitalize: 'none', spellcheck: 'false' })
+  const key = el('input', { autocapitalize: 'none', spellcheck: 'false' })
+  const keyField = field('Routing key', key)
+  const hasKey = () => ['publish', 'bind_exchange'].includes(operation.value)
+  const result = el('div', { role: 'status' })
 
-  function adapt() {
-    keyField.hidden = what.value !== 'publish'
-  }
-
-  async function ask() {
-    const words = new URLSearchParams({ vhost: vhost.value, what: what.value, name: name.value,
-      ...what.value === 'publish' && { key: key.value } })
+  /** @param {SubmitEvent} event */
+  async function test(event) {
+    event.preventDefault()
+    const who = fixed ?? user.value()
+    const words = new URLSearchParams({ vhost: vhost.value(), what: operation.value, name: name.value,
+      ...hasKey() && { key: key.value } })
     try {
-      const { allowed, reason } = await get(`${path`users/${user.value}`}/may?${words}`)
-      fill(answer, el('p', { class: allowed ? 'verdict' : 'verdict bad' }, `${allowed ? 'Yes' : 'No'}: ${reason}.`))
+      const { allowed, reason } = await get(`${path`users/${who}`}/may?${words}`)
+      fill(result, notice(allowed ? 'ok' : 'danger', el('b', {}, allowed ? 'Allowed' : 'Denied'), `: ${reason}.`))
     } catch (failure) {
-      fill(answer, el('p', { class: 'error' }, failure instanceof Error ? failure.message : String(failure)))
+      if (!(failure instanceof ApiError)) throw failure
+      fill(result, notice('warning', failure.status === 404 ? `There is no local user “${who}”.` : failure.message))
     }
   }
-  return el('section', {}, el('h2', {}, 'May a user do this?'),
-    el('form', { class: 'bar', onsubmit: (/** @type {Event} */ event) => {
-      event.preventDefault()
-      void ask()
-    } }, field('May', user), field('do what', what), field('Name', name), keyField,
-    field('In virtual host', vhost), el('button', {}, 'Test')), answer)
+  // A result must not stand beside other inputs than its own.
+  const form = el('form', { class: 'permission-test', onsubmit: test, oninput: () => fill(result) },
+    row(fixed === undefined && user.node, vhost.node, field('Operation', operation)),
+    row(field('Queue or exchange', name), keyField),
+    actions(el('button', {}, icon('test'), 'Test permission')), result)
+  return { content: [card({ title: 'Permission test',
+    description: 'Shows whether an operation is allowed, and which rule decides. Nothing is changed.' }, form)] }
 }

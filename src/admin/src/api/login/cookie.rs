@@ -24,14 +24,31 @@ const PART_BYTES_MAX: usize = 3800;
 /// More do not fit into the head of a request.
 const PARTS_MAX: usize = 3;
 
-/// What the key ring encrypts here.
-const PURPOSE: &str = "console cookies";
+/// How a user has logged in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::api) enum Kind {
+    Password,
+    SingleSignOn,
+}
 
-/// The name and the password, or access token, of a login.
+impl Kind {
+    /// What the key ring encrypts here. Each kind has its own key, so that no node, also of an
+    /// earlier release, takes a session for a password.
+    fn purpose(self) -> &'static str {
+        match self {
+            Kind::Password => "console cookies",
+            Kind::SingleSignOn => "single sign-on cookies",
+        }
+    }
+}
+
+/// The credentials of a login.
 #[cfg_attr(test, derive(Clone, Debug, PartialEq, Eq))]
 pub(in crate::api) struct Sealed {
+    pub(in crate::api) kind: Kind,
     pub(in crate::api) user: String,
-    pub(in crate::api) password: String,
+    /// A password, an access token, or a single sign-on session.
+    pub(in crate::api) secret: String,
     /// Whether the browser may send the cookie over TLS only.
     pub(in crate::api) is_secure: bool,
 }
@@ -65,8 +82,9 @@ impl Cookies {
         let mut bytes = (seconds(now) + LIFETIME.as_secs()).to_be_bytes().to_vec();
         bytes.push(login.is_secure.into());
         bytes.extend(user_len.to_be_bytes());
-        bytes.extend([login.user.as_bytes(), login.password.as_bytes()].concat());
-        let sealed = self.ring.seal(PURPOSE, &self.name, &bytes).map_err(|_| CannotSeal)?;
+        bytes.extend([login.user.as_bytes(), login.secret.as_bytes()].concat());
+        let sealed =
+            self.ring.seal(login.kind.purpose(), &self.name, &bytes).map_err(|_| CannotSeal)?;
         let text = URL_SAFE_NO_PAD.encode(sealed);
         let parts = text.len().div_ceil(PART_BYTES_MAX);
         if parts > PARTS_MAX {
@@ -123,16 +141,44 @@ impl Cookies {
             text.push_str(find(headers, &self.part(at, is_secure))?);
         }
         let sealed = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let opened = self.ring.open(PURPOSE, &self.name, &sealed)?;
+        let open = |kind: Kind| Some((kind, self.ring.open(kind.purpose(), &self.name, &sealed)?));
+        let (kind, opened) = open(Kind::Password).or_else(|| open(Kind::SingleSignOn))?;
         let (ends_at, rest) = opened.split_first_chunk()?;
         let (is_secure, rest) = rest.split_first()?;
         let (user_len, rest) = rest.split_first_chunk()?;
         let left = u64::from_be_bytes(*ends_at).checked_sub(seconds(now)).filter(|s| *s > 0)?;
-        let (user, password) = rest.split_at_checked(u32::from_be_bytes(*user_len) as usize)?;
+        let (user, secret) = rest.split_at_checked(u32::from_be_bytes(*user_len) as usize)?;
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
-        let (user, password) = (text(user)?, text(password)?);
-        let login = Sealed { user, password, is_secure: *is_secure != 0 };
+        let (user, secret) = (text(user)?, text(secret)?);
+        let login = Sealed { kind, user, secret, is_secure: *is_secure != 0 };
         Some((login, left))
+    }
+
+    /// The cookie with the secret that binds single sign-on attempts to a browser.
+    pub(in crate::api) fn of_browser(
+        &self,
+        secret: &str,
+        is_secure: bool,
+        lifetime: Duration,
+    ) -> Option<HeaderValue> {
+        let (name, age) = (self.browser_name(is_secure), lifetime.as_secs());
+        let secure = if is_secure { "; Secure" } else { "" };
+        let text = format!("{name}={secret}; Max-Age={age}; HttpOnly; SameSite=Strict{secure}");
+        HeaderValue::from_str(&text).ok()
+    }
+
+    /// That secret in the cookies of a request.
+    pub(in crate::api) fn browser<'h>(
+        &self,
+        headers: &'h HeaderMap,
+        is_secure: bool,
+    ) -> Option<&'h str> {
+        // An empty one would match the browsers that have none.
+        find(headers, &self.browser_name(is_secure)).filter(|secret| !secret.is_empty())
+    }
+
+    fn browser_name(&self, is_secure: bool) -> String {
+        format!("{}-oidc", self.part(0, is_secure))
     }
 
     /// The name of a part. Those that are sent over TLS only have names of their own: without TLS a
@@ -162,7 +208,8 @@ mod tests {
     use super::*;
 
     fn login(password: &str) -> Sealed {
-        Sealed { user: "anna".to_owned(), password: password.to_owned(), is_secure: false }
+        let (user, secret) = ("anna".to_owned(), password.to_owned());
+        Sealed { kind: Kind::Password, user, secret, is_secure: false }
     }
 
     fn with_secret(secret: &[u8]) -> Cookies {
@@ -194,6 +241,14 @@ mod tests {
             assert_eq!(at(8 * 3600 + 1), None, "it has ended");
         }
         assert_eq!(cookies.seal(&login(&"t".repeat(9000)), now), Err(CannotSeal));
+    }
+
+    #[test]
+    fn sessions_are_not_passwords() {
+        let (cookies, now) = (with_secret(b"secret"), SystemTime::now());
+        let session = Sealed { kind: Kind::SingleSignOn, ..login("{}") };
+        let set = cookies.seal(&session, now).expect("sealed");
+        assert_eq!(cookies.open(&sent(&set), now), Some((session, false)));
     }
 
     #[test]

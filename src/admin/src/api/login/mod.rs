@@ -1,8 +1,10 @@
-//! Logging in with a form, for the web console: the browser keeps the login as a cookie.
+//! Logging in to the web console, with a password or by single sign-on. The browser keeps the login
+//! as a cookie.
 
 pub(super) mod attempts;
 mod cookie;
 mod failures;
+pub(super) mod oidc;
 
 use std::time::SystemTime;
 
@@ -15,7 +17,7 @@ use isthmus_contract::{Credentials, Secret};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-pub(super) use self::cookie::{Cookies, Sealed};
+pub(super) use self::cookie::{Cookies, Kind, Sealed};
 pub(super) use self::failures::{Failures, OF_FORMS, OF_REQUESTS};
 use super::caller::Caller;
 use super::{Api, ApiError, ApiState, request};
@@ -47,18 +49,26 @@ pub(super) async fn post(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Json<Value>, ApiError> {
-    let Form { username: user, password } = read(&body)?;
-    // Where a proxy ends TLS, only the browser knows that there is some.
-    let origin = headers.get(header::ORIGIN).map(|origin| origin.as_bytes());
-    let is_secure =
-        peer.tls.is_some() || origin.is_some_and(|origin| origin.starts_with(b"https://"));
-    let login = Sealed { user, password, is_secure };
+    if !api.has_password_login() {
+        let why = "password login is disabled (auth.oidc.password_login); use single sign-on";
+        return Err(ApiError::Forbidden(why.to_owned()));
+    }
+    let Form { username: user, password: secret } = read(&body)?;
+    let login =
+        Sealed { kind: Kind::Password, user, secret, is_secure: is_secure(&peer, &headers) };
     let caller = Caller::log_in(&api, login.credentials(), &peer, OF_FORMS).await?;
     set_cookies(&api.cookies, &login)?;
     Ok(Json(json!({ "name": &**caller.user.name(), "tags": caller.tags })))
 }
 
-pub(super) async fn delete(State(api): ApiState) -> StatusCode {
+/// Whether the browser uses TLS. Where a proxy terminates it, only the browser knows.
+fn is_secure(peer: &Peer, headers: &HeaderMap) -> bool {
+    let origin = headers.get(header::ORIGIN).map(|origin| origin.as_bytes());
+    peer.tls.is_some() || origin.is_some_and(|origin| origin.starts_with(b"https://"))
+}
+
+pub(super) async fn delete(State(api): ApiState, headers: HeaderMap) -> StatusCode {
+    oidc::log_out(&api, &headers);
     api.cookies.clear().for_each(request::set_cookie);
     StatusCode::NO_CONTENT
 }
@@ -76,6 +86,13 @@ fn set_cookies(cookies: &Cookies, login: &Sealed) -> Result<(), ApiError> {
 /// The login in the cookies of a request to `path`, which may renew them.
 pub(super) fn from_cookies(api: &Api, headers: &HeaderMap, path: &str) -> Option<Sealed> {
     let (login, is_old) = api.cookies.open(headers, SystemTime::now())?;
+    if login.kind == Kind::SingleSignOn {
+        // Only a refresh renews it: a late response must not bring back a rotated refresh token.
+        return Some(login);
+    }
+    if !api.has_password_login() {
+        return None;
+    }
     // A cookie is for what is beside the path that sets it: only paths next to `api/login` may.
     let is_beside = path.strip_prefix("/api/").is_some_and(|rest| !rest.contains('/'));
     if is_old && is_beside {
@@ -87,7 +104,7 @@ pub(super) fn from_cookies(api: &Api, headers: &HeaderMap, path: &str) -> Option
 
 impl Sealed {
     pub(super) fn credentials(&self) -> Credentials {
-        Credentials::Password { user: self.user.clone(), password: Secret(self.password.clone()) }
+        Credentials::Password { user: self.user.clone(), password: Secret(self.secret.clone()) }
     }
 }
 

@@ -1,0 +1,69 @@
+// The limits of a user or a virtual host, with their usage.
+
+import { path } from '../../api.js'
+import { el } from '../../dom.js'
+import { bytes, count } from '../../format.js'
+import { button } from '../../ui/button.js'
+import { meter } from '../../ui/card.js'
+import { ask } from '../../ui/dialog.js'
+import { bytesField, numberField } from '../../ui/form.js'
+import { table } from '../../ui/table.js'
+
+/** @typedef {{ name: string, label: string, of?: 'user' | 'vhost', format: (n: number) => string }} Limit */
+/** @typedef {Limit & { max: number | null, used?: number }} Row */
+
+const BYTE_RATE = 'max-publish-bytes-per-second'
+
+/** @type {Limit[]} */
+const LIMITS = [
+  { name: 'max-connections', label: 'Connections', format: count },
+  { name: 'max-channels', label: 'Channels', of: 'user', format: count },
+  { name: 'max-queues', label: 'Queues', of: 'vhost', format: count },
+  { name: 'max-publishes-per-second', label: 'Published messages per second', format: count },
+  { name: BYTE_RATE, label: 'Published bytes per second', format: bytes },
+]
+
+/** @param {'user' | 'vhost'} kind @param {string} owner */
+export function limitsCard(kind, owner) {
+  /** @type {Row[]} */
+  let rows = []
+  const list = table({
+    caption: 'Limits', key: (/** @type {Row} */ { name }) => name,
+    actions: [button('Edit limits', () => edit(kind, owner, rows), { icon: 'edit', tag: 'administrator' })],
+    columns: [
+      { label: 'Resource', text: ({ label }) => label },
+      { label: 'Maximum', text: ({ max, format }) => max === null ? 'Unlimited' : format(max) },
+      { label: 'Usage', content: usage },
+    ],
+  })
+  /** @param {Record<string, number>} limits @param {Record<string, number>} used */
+  function update(limits, used) {
+    // A negative limit is none, as in RabbitMQ.
+    rows = LIMITS.filter(({ of = kind }) => of === kind)
+      .map((limit) => ({ ...limit, max: limits[limit.name] >= 0 ? limits[limit.name] : null, used: used[limit.name] }))
+    list.update(rows)
+  }
+  return { node: list.node, update }
+}
+
+/** @param {Row} row */
+function usage({ max, used, format }) {
+  if (used === undefined) return el('span', { class: 'muted' }, '–')
+  if (max === null) return format(used)
+  const part = max === 0 ? 1 : used / max
+  return meter(`${format(used)} of ${format(max)}`, part, `${Math.round(part * 100)}%`)
+}
+
+/** @param {'user' | 'vhost'} kind @param {string} owner @param {Row[]} rows */
+function edit(kind, owner, rows) {
+  const fields = rows.map((row) => ({ ...row,
+    input: (row.name === BYTE_RATE ? bytesField : numberField)(row.label, { value: row.max, placeholder: 'Unlimited' }) }))
+  ask({
+    title: `Edit limits of ${owner}`, action: 'Save', done: 'Limits saved.',
+    content: fields.map(({ input }) => input.node),
+    requests: () => fields.filter(({ input, max }) => input.value() !== max).map(({ input, name }) => {
+      const [value, at] = [input.value(), path`${kind}-limits/${owner}/${name}`]
+      return value === null ? { method: 'DELETE', path: at } : { method: 'PUT', path: at, body: { value } }
+    }),
+  })
+}

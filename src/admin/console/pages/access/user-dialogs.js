@@ -1,0 +1,126 @@
+// Creating, changing and deleting users.
+
+import { path } from '../../api.js'
+import { el, field, link } from '../../dom.js'
+import { badge, badges } from '../../ui/badge.js'
+import { notice } from '../../ui/card.js'
+import { ask } from '../../ui/dialog.js'
+import { checkbox, choice, optional, vhostField } from '../../ui/form.js'
+import { userName } from '../../user.js'
+import { patternFields } from './permissions.js'
+
+/**
+ * @typedef {object} User
+ * @property {string} name
+ * @property {string[]} tags
+ * @property {string} password_hash
+ * @property {boolean} loopback_only
+ * @property {Record<string, number>} limits
+ * @property {string[]} [vhosts]
+ */
+
+const TAGS = new Map(Object.entries({
+  management: 'Uses the console and the API within the user’s virtual hosts.',
+  policymaker: 'Also manages policies and bridges there.',
+  monitoring: 'Sees all virtual hosts, connections and nodes.',
+  administrator: 'Manages everything, including users and permissions.',
+}))
+
+const PRESETS = [
+  { name: 'application', label: 'Application', hint: 'Publishes and consumes. No console.', tags: [], pattern: '.*' },
+  { name: 'monitoring', label: 'Monitoring', hint: 'Sees statistics, changes nothing.', tags: ['monitoring'], pattern: '' },
+  { name: 'operator', label: 'Operator', hint: 'Manages queues and policies.', tags: ['policymaker', 'monitoring'], pattern: '.*' },
+  { name: 'administrator', label: 'Administrator', hint: 'Manages everything.', tags: ['administrator'], pattern: '.*' },
+]
+
+/** 24 characters of 64 are 144 bits. */
+const PASSWORD_CHARACTERS = 24
+
+/** @param {string[]} tags */
+export const tagBadges = (tags) => tags.length === 0 ? el('span', { class: 'muted' }, '–')
+  : badges(...tags.map((tag) => badge(tag, TAGS.has(tag) ? 'info' : 'neutral')))
+
+/** @param {User} user */
+export const loginMethod = (user) => user.password_hash ? 'Password' : 'No password'
+
+function passwordField() {
+  const letters = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
+  const bytes = crypto.getRandomValues(new Uint8Array(PASSWORD_CHARACTERS))
+  const input = el('input', { value: Array.from(bytes, (byte) => letters[byte % letters.length]).join(''),
+    required: true, autocomplete: 'off', spellcheck: 'false', class: 'code' })
+  return { input, node: field('Password', input, 'Use this generated password or type your own. It is not shown again.') }
+}
+
+/** @param {string[]} initial */
+function tagsField(initial) {
+  const boxes = [...TAGS].map(([tag, hint]) => ({ tag, ...checkbox(tag, { hint }) }))
+  const others = el('input', { autocapitalize: 'none', spellcheck: 'false' })
+  /** @param {string[]} tags */
+  function set(tags) {
+    for (const { tag, input } of boxes) input.checked = tags.includes(tag)
+    others.value = tags.filter((tag) => !TAGS.has(tag)).join(', ')
+  }
+  set(initial)
+  const value = () => [...new Set([...boxes.filter((box) => box.value()).map(({ tag }) => tag),
+    ...others.value.split(',').map((tag) => tag.trim()).filter(Boolean)])]
+  return { set, value, nodes: [...boxes.map(({ node }) => node), field('Other tags', others, 'Separated by commas.')] }
+}
+
+export async function createUser() {
+  const vhost = await vhostField()
+  const name = el('input', { required: true, autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })
+  const password = passwordField()
+  const tags = tagsField([])
+  const patterns = patternFields(['configure', 'write', 'read'])
+  const preset = choice('Access level', PRESETS, 'application', (chosen) => {
+    const { tags: own = [], pattern = '' } = PRESETS.find(({ name }) => name === chosen) ?? {}
+    tags.set(own)
+    patterns.setAll(pattern)
+  })
+  ask({
+    title: 'Create user', action: 'Create user', done: 'User created.',
+    content: [field('Name', name), password.node, preset.node, vhost.node,
+      optional('Permissions', false, ...patterns.nodes), optional('Tags', false, ...tags.nodes)],
+    requests: () => {
+      /** @type {import('../../ui/dialog.js').Request[]} */
+      const all = [{ method: 'PUT', path: path`users/${name.value}?if_absent=true`,
+        body: { password: password.input.value, tags: tags.value() } }]
+      if (Object.values(patterns.value()).some(Boolean)) {
+        all.push({ method: 'PUT', path: path`permissions/${vhost.value()}/${name.value}`, body: patterns.value() })
+      }
+      return all
+    },
+    then: () => { location.hash = link('users', name.value) },
+  })
+}
+
+/** @param {User} user */
+export function editTags({ name, tags: initial }) {
+  const tags = tagsField(initial)
+  ask({
+    title: `Edit tags of ${name}`, action: 'Save', done: 'Tags saved.',
+    content: [name === userName() && notice('warning', 'This is your own account. Without the administrator tag, ' +
+      'you cannot undo this change.'), ...tags.nodes],
+    requests: () => [{ method: 'PUT', path: path`users/${name}/tags`, body: { tags: tags.value() } }],
+  })
+}
+
+/** @param {User} user */
+export function changePassword({ name, tags }) {
+  const password = passwordField()
+  ask({
+    title: `Change the password of ${name}`, action: 'Change password', done: 'Password changed.',
+    content: [password.node, el('p', {}, 'The old password stops working for new connections and in the console.')],
+    requests: () => [{ method: 'PUT', path: path`users/${name}`, body: { password: password.input.value, tags } }],
+  })
+}
+
+/** @param {string} name @param {() => void} [then] */
+export function deleteUser(name, then) {
+  ask({
+    title: `Delete user ${name}?`, action: 'Delete', isDangerous: true, typed: name, done: 'User deleted.', then,
+    content: [el('p', {}, 'This closes the user’s connections, and deletes the user’s permissions, limits, access ',
+      'keys, IAM policies and the roles that act as this user. Queues are kept.')],
+    requests: () => [{ method: 'DELETE', path: path`users/${name}` }],
+  })
+}

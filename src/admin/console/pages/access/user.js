@@ -1,0 +1,62 @@
+// One user.
+
+import { path } from '../../api.js'
+import { link } from '../../dom.js'
+import { count } from '../../format.js'
+import { button, linkButton } from '../../ui/button.js'
+import { card, notice, properties, slot, stats } from '../../ui/card.js'
+import { tabs } from '../../ui/tabs.js'
+import { accessKeys } from './access-keys.js'
+import { userPolicies } from './iam.js'
+import { limitsCard } from './limits.js'
+import { existing, find, total } from './lookup.js'
+import { permissionTest } from './permission-test.js'
+import { permissionLists } from './permissions.js'
+import { changePassword, deleteUser, editTags, loginMethod, tagBadges } from './user-dialogs.js'
+
+/** @param {string} name @returns {import('../../routes.js').Page} */
+export function user(name) {
+  const own = path`users/${name}`
+  /** Dialogs start from the stored state. @param {(user: import('./user-dialogs.js').User) => void} open */
+  const withUser = (open) => async () => {
+    const found = await find(own)
+    if (found) open(found)
+  }
+  const notices = slot()
+  const numbers = stats(['Connections', 'Virtual hosts', 'Access keys'])
+  const details = properties()
+  const limits = limitsCard('user', name)
+  const overview = [card({ title: 'Details', actions: [button('Edit tags', withUser(editTags), { icon: 'tag' })] },
+    details.node), limits.node]
+  const all = tabs([
+    { name: 'overview', label: 'Overview', open: () => ({ content: overview }) },
+    { name: 'permissions', label: 'Permissions', open: () => permissionLists({ user: name }) },
+    { name: 'keys', label: 'Access keys', open: () => accessKeys(name) },
+    { name: 'iam', label: 'IAM policies', open: () => userPolicies(name) },
+    { name: 'test', label: 'Permission test', open: () => permissionTest(name) },
+  ])
+  const actions = [
+    button('Delete', () => deleteUser(name, () => { location.hash = link('users') }), { kind: 'danger', icon: 'trash' }),
+    linkButton('View connections', `${link('connections')}?${new URLSearchParams({ name })}`, { icon: 'connection' }),
+    button('Change password', withUser(changePassword), { kind: 'primary', icon: 'lock' })]
+  const page = existing({ icon: 'user', title: 'User not found', back: ['View all users', 'users'],
+    text: 'Users of LDAP, OAuth 2.0 and single sign-on are managed at their provider.' },
+  actions, notices.node, numbers.node, all.node)
+
+  async function refresh() {
+    /** @type {import('./user-dialogs.js').User | null} */
+    const found = await find(own)
+    page.update(found !== null)
+    if (!found) return
+    const [connections, vhosts, keys] = await Promise.all([total(path`connections/username/${name}`),
+      total(`${own}/permissions`), total(path`access-keys?user=${name}`), all.refresh()])
+    notices.update(vhosts === 0 && found.tags.length === 0 &&
+      notice('warning', 'This user cannot connect: it has no permissions in any virtual host.'))
+    numbers.update([{ label: 'Connections', value: count(connections) },
+      { label: 'Virtual hosts', value: count(vhosts) }, { label: 'Access keys', value: count(keys) }])
+    details.update([['Tags', tagBadges(found.tags)], ['Login', loginMethod(found)],
+      ['Allowed from', found.loopback_only ? 'Localhost only' : 'Any address']])
+    limits.update(found.limits, { 'max-connections': connections })
+  }
+  return { title: name, actions, content: page.content, refresh }
+}

@@ -1,0 +1,64 @@
+// Creating, editing and deleting virtual hosts.
+
+import { get, path } from '../../api.js'
+import { el, field, link } from '../../dom.js'
+import { counted } from '../../format.js'
+import { ask, inform } from '../../ui/dialog.js'
+import { checkbox, choice } from '../../ui/form.js'
+import { total } from '../access/lookup.js'
+
+/**
+ * @typedef {object} Vhost
+ * @property {string} name
+ * @property {string} [description]
+ * @property {string[]} [tags]
+ * @property {'classic' | 'quorum'} [default_queue_type]
+ * @property {boolean} [protected_from_deletion]
+ * @property {number} messages
+ * @property {number} messages_ready
+ * @property {number} messages_unacknowledged
+ */
+
+/** @param {Vhost} [vhost] the one to edit */
+export async function editVhost(vhost) {
+  /** @type {{ name: string }[]} */
+  const taken = vhost ? [] : await get('vhosts?columns=name')
+  const name = el('input', { value: vhost?.name, required: true, maxlength: 255, autocapitalize: 'none', spellcheck: 'false' })
+  const description = el('input', { value: vhost?.description })
+  const tags = el('input', { value: vhost?.tags?.join(', '), autocapitalize: 'none', spellcheck: 'false' })
+  const type = choice('Default queue type', [
+    { name: 'classic', label: 'Classic', hint: 'For queues declared without a type.' },
+    { name: 'quorum', label: 'Quorum', hint: 'For applications that expect RabbitMQ’s quorum queues.' },
+  ], vhost?.default_queue_type ?? 'classic')
+  const protection = checkbox('Deletion protection', { value: vhost?.protected_from_deletion,
+    hint: 'The virtual host cannot be deleted while this is on.' })
+  ask({
+    title: vhost ? `Edit virtual host ${vhost.name}` : 'Create virtual host',
+    action: vhost ? 'Save' : 'Create virtual host', done: vhost ? 'Virtual host saved.' : 'Virtual host created.',
+    content: [!vhost && field('Name', name), field('Description', description),
+      field('Tags', tags, 'Separated by commas.'), type.node, protection.node],
+    requests: () => {
+      if (taken.some((other) => other.name === name.value)) throw new Error(`The virtual host “${name.value}” already exists.`)
+      return [{ method: 'PUT', path: path`vhosts/${name.value}`, body: { description: description.value, tags: tags.value,
+        default_queue_type: type.value(), protected_from_deletion: protection.value() } }]
+    },
+    then: vhost ? undefined : () => { location.hash = link('vhosts', name.value) },
+  })
+}
+
+/** @param {string} name @param {() => void} [then] */
+export async function deleteVhost(name, then) {
+  /** @type {[Vhost, number]} */
+  const [vhost, queues] = await Promise.all([get(path`vhosts/${name}`), total(path`queues/${name}`)])
+  if (vhost.protected_from_deletion) {
+    inform({ title: `${name} is protected from deletion`,
+      content: [el('p', {}, 'To delete this virtual host, edit it and turn off deletion protection first.')] })
+    return
+  }
+  ask({
+    title: `Delete virtual host ${name}?`, action: 'Delete', isDangerous: true, typed: name, then,
+    content: [el('p', {}, 'This deletes ', el('b', {}, `${counted(queues, 'queue')} with ${counted(vhost.messages, 'message')}`),
+      ', and all exchanges, topics, policies and permissions in it. Its connections are closed. This cannot be undone.')],
+    requests: () => [{ method: 'DELETE', path: path`vhosts/${name}` }], done: 'Virtual host deleted.',
+  })
+}

@@ -1,0 +1,91 @@
+// Virtual hosts: the list, and the page of one.
+
+import { get, path } from '../../api.js'
+import { el, link, patch } from '../../dom.js'
+import { count } from '../../format.js'
+import { badge, badges } from '../../ui/badge.js'
+import { actions, button, linkButton } from '../../ui/button.js'
+import { card, emptyState, properties, stats } from '../../ui/card.js'
+import { serverList } from '../../ui/list.js'
+import { tabs } from '../../ui/tabs.js'
+import { may } from '../../user.js'
+import { limitsCard } from '../access/limits.js'
+import { existing, total } from '../access/lookup.js'
+import { permissionLists } from '../access/permissions.js'
+import { deleteVhost, editVhost } from './dialogs.js'
+
+/** @typedef {import('./dialogs.js').Vhost} Vhost */
+
+/** @param {Vhost} vhost */
+const queueType = (vhost) => vhost.default_queue_type === 'quorum' ? 'Quorum' : 'Classic'
+
+/** @param {Vhost} vhost */
+const protection = (vhost) => vhost.protected_from_deletion && badge('Protected', 'info')
+
+/** @param {Vhost} vhost */
+const tagBadges = ({ tags = [] }) => tags.map((tag) => badge(tag))
+
+/** @returns {import('../../routes.js').Page} */
+export function vhosts() {
+  const list = serverList({
+    what: 'virtual hosts', sort: 'name', path: () => 'vhosts', key: (/** @type {Vhost} */ { name }) => name,
+    empty: emptyState({ icon: 'vhost', title: 'No virtual hosts',
+      text: may('administrator') ? 'Clients need a virtual host to connect to.' : 'You have no permissions in any virtual host.' }),
+    columns: [
+      { label: 'Name', sort: 'name', text: ({ name }) => name, href: ({ name }) => link('vhosts', name),
+        note: ({ description = '' }) => description },
+      { label: 'Properties', isWide: true, content: (vhost) => badges(protection(vhost), ...tagBadges(vhost)) },
+      { label: 'Default queue type', isWide: true, text: queueType },
+      { label: 'Ready', sort: 'messages_ready', isNumber: true, text: (vhost) => count(vhost.messages_ready) },
+      { label: 'Unacknowledged', sort: 'messages_unacknowledged', isNumber: true, isWide: true,
+        text: (vhost) => count(vhost.messages_unacknowledged) },
+      may('administrator') && { label: '', control: ({ name }, latest) => actions(
+        button('Edit', () => editVhost(latest()), { kind: 'quiet', name: `Edit ${name}` }),
+        button('Delete', () => deleteVhost(name), { kind: 'quiet danger', name: `Delete ${name}` })) },
+    ],
+  })
+  return { title: 'Virtual hosts', description: 'Each virtual host has its own queues, exchanges, policies and permissions.',
+    actions: [button('Create virtual host', () => editVhost(), { kind: 'primary', icon: 'plus', tag: 'administrator' })],
+    content: list.content, refresh: list.refresh }
+}
+
+/** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
+export function vhost({ names: [name] }) {
+  const own = path`vhosts/${name}`
+  const marks = el('span')
+  const numbers = stats(['Queues', 'Connections', 'Ready', 'Unacknowledged'])
+  const details = properties()
+  const limits = limitsCard('vhost', name)
+  const overview = [card({ title: 'Details' }, details.node), may('monitoring') && limits.node]
+  const all = tabs([
+    { name: 'overview', label: 'Overview', open: () => ({ content: overview }) },
+    may('administrator') && { name: 'permissions', label: 'Permissions', open: () => permissionLists({ vhost: name }) },
+  ])
+  const buttons = [
+    button('Delete', () => deleteVhost(name, () => { location.hash = link('vhosts') }),
+      { kind: 'danger', icon: 'trash', tag: 'administrator' }),
+    linkButton('View queues', `${link('queues')}?${new URLSearchParams({ vhost: name })}`, { icon: 'queue' }),
+    button('Edit', async () => editVhost(await get(own)), { kind: 'primary', icon: 'edit', tag: 'administrator' })]
+  const page = existing({ icon: 'vhost', title: 'Virtual host not found', back: ['View all virtual hosts', 'vhosts'],
+    text: 'It does not exist, or you have no permissions in it.' }, buttons, numbers.node, all.node)
+
+  async function refresh() {
+    /** @type {Vhost | null} */
+    const found = await get(own).catch((error) => {
+      if (![403, 404].includes(error.status)) throw error
+      return null
+    })
+    page.update(found !== null)
+    if (!found) return
+    const [queues, connections, [set]] = await Promise.all([total(path`queues/${name}`), total(`${own}/connections`),
+      may('monitoring') ? get(path`vhost-limits/${name}`) : [], all.refresh()])
+    patch(marks, protection(found))
+    numbers.update([{ label: 'Queues', value: count(queues) }, { label: 'Connections', value: count(connections) },
+      { label: 'Ready', value: count(found.messages_ready) },
+      { label: 'Unacknowledged', value: count(found.messages_unacknowledged) }])
+    details.update([['Description', found.description], ['Tags', found.tags?.length ? badges(...tagBadges(found)) : null],
+      ['Default queue type', queueType(found)], ['Deletion protection', found.protected_from_deletion ? 'On' : 'Off']])
+    limits.update(set?.value ?? {}, { 'max-connections': connections, 'max-queues': queues })
+  }
+  return { title: name, badges: marks, actions: buttons, content: page.content, refresh }
+}
