@@ -246,6 +246,20 @@ impl Endpoint {
     pub fn topic_stats(&self, vhost: &str) -> Vec<TopicStats> {
         self.0.sns.topic_stats(vhost)
     }
+
+    /// The counters of the topics that have changed since the last call, and of `others`.
+    pub fn take_changed_topics(&self, others: Vec<isthmus_model::SettingKey>) -> Vec<TopicStats> {
+        self.0.sns.take_changed(others)
+    }
+
+    /// The topic and the protocol of a subscription, and its queue if that is in the same virtual host.
+    pub fn subscriber(
+        &self,
+        vhost: &str,
+        id: &str,
+    ) -> Option<(String, &'static str, Option<String>)> {
+        sns::subscriber(&self.0, vhost, id)
+    }
 }
 
 impl Notifications for Endpoint {

@@ -1,28 +1,28 @@
-// Figures over time, as the broker has kept them: by the second for 10 minutes, by the minute for a day.
+// The history that the broker keeps: 10 minutes of each object, and a day of the totals.
 
 import { get } from './api.js'
 import { Series } from './ui/chart.js'
 
 /** Rates are measured over this time, or between neighbours that are further apart. */
-const RATE_MS = 5_000
+const RATE_MS = 4_500
 const MINUTE_MS = 60_000
 const MINUTES_10_MS = 600_000
 
 /** @typedef {{ at: number, values: number[] }} Point */
 /** @typedef {{ interval_s: number, timestamps: number[], series: Record<string, number[]> }} Answer */
 
-/** Some figures of the broker or of a queue. */
+/** Some series of the broker or of one object. */
 export class History {
   /** @type {Point[]} */
   points = []
-  /** How fast the counts grow, a second. */
+  /** The rates of the counts, per second. */
   rates = new Series()
   /** The amounts, as they were. */
   amounts = new Series()
 
   /**
    * @param {string} path below `api/`
-   * @param {string[]} counts what only grows
+   * @param {string[]} counts series that only grow
    * @param {string[]} amounts
    * @param {number} [spanMs] how far back
    */
@@ -36,9 +36,11 @@ export class History {
   /** Gets what is new since the last time. */
   async refresh() {
     const last = this.points.at(-1)?.at
-    const from = last === undefined ? Date.now() - this.spanMs : last + 1
+    // The broker's default is 10 minutes, which does not depend on the browser's clock.
+    const from = last !== undefined ? `&from=${last + 1}`
+      : this.spanMs === MINUTES_10_MS ? '' : `&from=${Date.now() - this.spanMs}`
     /** @type {Answer} */
-    const { timestamps, series } = await get(`${this.path}?series=${this.names.join(',')}&from=${from}`)
+    const { timestamps, series } = await get(`${this.path}?series=${this.names.join(',')}${from}`)
       .catch((error) => {
         // While nodes are upgraded one by one, an older one may lead, which keeps no history.
         if (error.status === 404) return { timestamps: [], series: {} }
@@ -50,7 +52,7 @@ export class History {
     const newest = this.points.at(-1)?.at ?? 0
     let kept = -Infinity
     this.points = this.points.filter(({ at }) => {
-      // Those that come while the page is open are a second apart, and it may be open for days.
+      // Points that arrive while the page is open are a second apart, and it may be open for days.
       const isDense = at < newest - MINUTES_10_MS && at - kept < MINUTE_MS
       if (isDense || at < newest - this.spanMs) return false
       kept = at
@@ -60,7 +62,7 @@ export class History {
       const before = this.before(i)
       if (!before) return []
       const seconds = (point.at - before.at) / 1_000
-      // Counts begin anew when another node leads.
+      // Counts restart when another node leads.
       const values = this.counts.map((_, n) => Math.max(0, (point.values[n] - before.values[n]) / seconds))
       return [{ at: point.at, values }]
     })

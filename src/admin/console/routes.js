@@ -11,6 +11,7 @@ import { connections } from './pages/connections/connections.js'
 import { definitions } from './pages/definitions.js'
 import { exchange } from './pages/exchanges/exchange.js'
 import { exchanges } from './pages/exchanges/exchanges.js'
+import { flow } from './pages/flow/flow.js'
 import { application } from './pages/mobile/application.js'
 import { mobile } from './pages/mobile/mobile.js'
 import { device } from './pages/mqtt/device.js'
@@ -54,6 +55,7 @@ import { vhost, vhosts } from './pages/vhosts/vhosts.js'
 /** @type {Entry[]} */
 export const PAGES = [
   { page: 'overview', label: 'Overview', icon: 'overview', isMain: true, open: overview },
+  { page: 'flow', label: 'Flow map', icon: 'flow', open: flow },
 
   { page: 'queues', label: 'Queues', icon: 'queue', group: 'Messaging', isMain: true,
     open: (r) => r.names[2] === 'messages' ? messages(r) : r.names.length > 1 ? queue(r) : queues(r) },

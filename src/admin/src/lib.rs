@@ -16,6 +16,7 @@ mod names;
 mod origin;
 mod pace;
 mod process;
+mod traffic;
 
 pub use api::{
     Api, ApiError, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, MqttMapping, OtherNodes, SnsList,
@@ -27,3 +28,5 @@ pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connec
 pub use metrics::{
     Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, Snapshot, Traces,
 };
+pub use mirror::{BridgeEnd, BridgeReading, BridgeSource, Subscriber, TopicSource};
+pub use traffic::{ProtocolTraffic, SnsTotals};

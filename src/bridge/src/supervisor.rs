@@ -239,4 +239,11 @@ impl Bridges {
         };
         slots.iter().flatten().filter_map(each).collect()
     }
+
+    /// What `look` finds in each bridge, without waiting for changes that are not applied yet.
+    pub(crate) fn each_meter<T>(&self, look: impl Fn(&Key, &Meter) -> T) -> Vec<T> {
+        let slots = self.slots.lock();
+        let existing = slots.iter().flatten().filter(|(_, slot)| slot.plan.is_some());
+        existing.map(|(key, slot)| look(key, &slot.meter)).collect()
+    }
 }

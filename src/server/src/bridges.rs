@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use isthmus_admin::{Api, BridgeAction};
+use isthmus_admin::{Api, BridgeAction, BridgeEnd, BridgeReading, BridgeSource};
 use isthmus_bridge::{Action, Bridges};
 use isthmus_broker::{Broker, Client, Environment, User};
 use isthmus_model::{CommandError, Value};
@@ -31,6 +31,24 @@ pub(crate) fn prepare(config: &Config, broker: &Broker, users: &Users, api: &Api
 
 /// Joins the two crates, so that neither waits for the other in a build.
 struct Managed(Arc<Bridges>);
+
+impl BridgeSource for Managed {
+    fn readings(&self) -> Vec<BridgeReading> {
+        let convert = |one: isthmus_bridge::Reading| BridgeReading {
+            vhost: one.vhost,
+            name: one.name,
+            state: serde_json::json!(one.state),
+            forwarded: one.forwarded,
+            backlog: one.backlog,
+            in_flight: one.in_flight,
+        };
+        self.0.readings().into_iter().map(convert).collect()
+    }
+
+    fn ends(&self, vhost: &str, name: &str) -> Option<[BridgeEnd; 2]> {
+        Some(self.0.ends(vhost, name)?.map(|(protocol, local)| BridgeEnd { protocol, local }))
+    }
+}
 
 impl isthmus_admin::Bridges for Managed {
     fn list<'a>(

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use isthmus_admin::{Api, SnsList, TopicMetrics, Topics};
+use isthmus_admin::{Api, SnsList, SnsTotals, Subscriber, TopicMetrics, TopicSource, Topics};
 use isthmus_aws::notify::outbound::Tls;
 use isthmus_aws::notify::outbound::aws::Environment as Aws;
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
 use isthmus_aws::{Endpoint, Listing, MobileSections, SnsOptions, TopicStats};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
 use isthmus_definitions::{TopicDefinitions, TopicErrors, TopicSections};
-use isthmus_model::CommandError;
+use isthmus_model::{CommandError, SettingKey};
 use serde_json::Value;
 
 use crate::aws::AWS;
@@ -241,6 +241,40 @@ impl SnsList for Listed {
     }
 }
 
+fn metrics(stats: TopicStats) -> TopicMetrics {
+    TopicMetrics {
+        topic: stats.topic,
+        subscriptions: stats.subscriptions,
+        published: stats.published,
+        published_bytes: stats.published_bytes,
+        delivered: stats.delivered,
+        failed_attempts: stats.failed_attempts,
+        dead_lettered: stats.dead_lettered,
+        dropped: stats.dropped,
+    }
+}
+
+/// What SNS has counted over all topics.
+pub(crate) fn totals(endpoint: &Endpoint) -> SnsTotals {
+    let stats = endpoint.stats();
+    SnsTotals { published: stats.sns_published, delivered: stats.sns_delivered }
+}
+
+impl TopicSource for Managed {
+    fn totals(&self) -> SnsTotals {
+        totals(&self.0)
+    }
+
+    fn take_changed(&self, others: Vec<SettingKey>) -> Vec<TopicMetrics> {
+        self.0.take_changed_topics(others).into_iter().map(metrics).collect()
+    }
+
+    fn subscriber(&self, vhost: &str, id: &str) -> Option<Subscriber> {
+        let (topic, protocol, queue) = self.0.subscriber(vhost, id)?;
+        Some(Subscriber { topic, protocol, queue })
+    }
+}
+
 impl Topics for Managed {
     fn manage(
         &self,
@@ -282,16 +316,6 @@ impl Topics for Managed {
     }
 
     fn metrics(&self, vhost: &str) -> Vec<TopicMetrics> {
-        let metrics = |stats: TopicStats| TopicMetrics {
-            topic: stats.topic,
-            subscriptions: stats.subscriptions,
-            published: stats.published,
-            published_bytes: stats.published_bytes,
-            delivered: stats.delivered,
-            failed_attempts: stats.failed_attempts,
-            dead_lettered: stats.dead_lettered,
-            dropped: stats.dropped,
-        };
         self.0.topic_stats(vhost).into_iter().map(metrics).collect()
     }
 }

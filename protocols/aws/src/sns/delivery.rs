@@ -365,6 +365,7 @@ impl Courier {
         };
         add(&self.shared.counts.sns_failed_attempts, 1);
         add(&self.topic.counts.failed_attempts, 1);
+        self.shared.sns.note_counted(&self.topic);
         subscription.status.lock().failed_attempts += 1;
         let reason = match (&failure, self.retries().delay(entry.0.delivery_count)) {
             (Failure::Permanent(_), _) => rejection,
@@ -387,6 +388,7 @@ impl Courier {
     fn count_delivered(&self, notifications: u64) {
         add(&self.shared.counts.sns_delivered, notifications);
         add(&self.topic.counts.delivered, notifications);
+        self.shared.sns.note_counted(&self.topic);
         let mut status = self.subscription.status.lock();
         status.delivered += notifications;
         status.last_error = None;

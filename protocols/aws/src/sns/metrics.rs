@@ -1,13 +1,16 @@
 //! The counters of each topic. Direct and filtered deliveries are counted where they are routed.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use isthmus_model::SettingKey;
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Sns;
 use super::catalog::after;
+use super::routing::local_queue;
 use super::topic::Topic;
+use crate::endpoint::Shared;
 
 /// Topics that are read under one lock of the catalog, which every publish needs too.
 const SLICE: usize = 100;
@@ -42,6 +45,23 @@ pub(super) struct TopicCounts {
     pub(super) failed_attempts: AtomicU64,
     pub(super) dead_lettered: AtomicU64,
     pub(super) dropped: AtomicU64,
+    /// Whether the topic is among the [`ChangedTopics`].
+    is_listed: AtomicBool,
+}
+
+/// The topics whose counters have changed since they were last taken.
+pub(super) type ChangedTopics = Mutex<BTreeSet<SettingKey>>;
+
+/// See [`crate::Endpoint::subscriber`].
+pub(crate) fn subscriber(
+    shared: &Shared,
+    vhost: &str,
+    id: &str,
+) -> Option<(String, &'static str, Option<String>)> {
+    let one = shared.sns.catalog().of_id(vhost, id)?;
+    let queue =
+        local_queue(shared, &one).filter(|_| one.protocol == super::subscription::Protocol::Sqs);
+    Some((one.topic().to_owned(), one.protocol.name(), queue.map(str::to_owned)))
 }
 
 fn stats_of(topic: &Topic, subscriptions: usize) -> TopicStats {
@@ -59,6 +79,26 @@ fn stats_of(topic: &Topic, subscriptions: usize) -> TopicStats {
 }
 
 impl Sns {
+    /// To be called after a counter of `topic` was changed.
+    pub(super) fn note_counted(&self, topic: &Topic) {
+        if !topic.counts.is_listed.swap(true, Ordering::AcqRel) {
+            self.changed_topics.lock().insert(topic.key.clone());
+        }
+    }
+
+    /// See [`crate::Endpoint::take_changed_topics`].
+    pub(crate) fn take_changed(&self, others: Vec<SettingKey>) -> Vec<TopicStats> {
+        let mut keys = std::mem::take(&mut *self.changed_topics.lock());
+        keys.extend(others);
+        let stats = |key: SettingKey| {
+            let catalog = self.catalog();
+            let topic = catalog.topics.get(&key)?;
+            topic.counts.is_listed.swap(false, Ordering::AcqRel);
+            Some(stats_of(topic, catalog.counts(&key)[0]))
+        };
+        keys.into_iter().filter_map(stats).collect()
+    }
+
     /// The statistics of every topic of a virtual host, in the order of their names.
     pub(crate) fn topic_stats(&self, vhost: &str) -> Vec<TopicStats> {
         let mut all: Vec<TopicStats> = Vec::new();

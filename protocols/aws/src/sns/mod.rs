@@ -58,6 +58,7 @@ pub use self::filter::compile_filter_policy;
 pub use self::listing::Listing;
 pub(crate) use self::management::manage;
 pub use self::metrics::TopicStats;
+pub(crate) use self::metrics::subscriber;
 pub(crate) use self::notification::Notification;
 pub(crate) use self::operations::SERVICE;
 pub(crate) use self::reader::{EnvelopeForwarder, Reader, signer_for};
@@ -105,6 +106,7 @@ pub(crate) struct Sns {
     /// Whether the listeners are open. Links and the guard of web hooks need their addresses.
     pub(crate) is_serving: watch::Sender<bool>,
     catalog: Mutex<Catalog>,
+    changed_topics: metrics::ChangedTopics,
     /// Held from reading a setting until its new value is committed.
     changing: Arc<tokio::sync::Mutex<()>>,
     reconciler: reconciler::Handle,
@@ -121,6 +123,7 @@ impl Sns {
             base_url: OnceLock::new(),
             is_serving: watch::Sender::new(false),
             catalog: Mutex::new(Catalog::new(broker.settings())),
+            changed_topics: Mutex::default(),
             changing: Arc::default(),
             reconciler: reconciler::Handle::default(),
             signing: signing::Signing::default(),

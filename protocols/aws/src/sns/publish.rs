@@ -210,6 +210,7 @@ async fn store<'v>(
         add(&topic.counts.published, 1);
         add(&topic.counts.published_bytes, message.bytes as u64);
     }
+    shared.sns.note_counted(topic);
     Ok(receipts)
 }
 

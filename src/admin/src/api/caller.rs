@@ -146,7 +146,9 @@ impl Caller {
             return Err(ApiError::NotFound);
         }
         let access = self.user.enter(&vhost).await?;
-        Ok(request::sign(api.broker()?.client(vhost, access).await?))
+        Ok(request::sign(
+            api.broker()?.client_of_protocol(vhost, access, crate::traffic::HTTP).await?,
+        ))
     }
 
     /// Whether the user may see what is in `vhost`.

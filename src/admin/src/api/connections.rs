@@ -20,7 +20,7 @@ use super::pages::{Completed, Key, Part, Row, write_json};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, stats};
 pub(super) use crate::mirror::connection_name as name;
-use crate::mirror::{Counted, Member, is_internal};
+use crate::mirror::{Member, is_internal};
 use crate::pace;
 
 /// The fields of a connection, beside those that its session tells ([`Completed::FIELDS`]).
@@ -89,7 +89,7 @@ impl Listed {
     /// Bytes received and sent, a second.
     fn rates(&self) -> [f64; 2] {
         let ConnectionStatus { id, received_bytes, sent_bytes, .. } = self.connection;
-        self.shared.api.mirror.rates(Counted::Connection(id), [received_bytes, sent_bytes])
+        self.shared.api.mirror.byte_rates(id, [received_bytes, sent_bytes])
     }
 
     /// The value of a field; `None` if the connection does not have it.

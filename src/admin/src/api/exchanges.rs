@@ -18,8 +18,8 @@ use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row, field_of};
 use super::view::{View, apart};
-use super::{Api, ApiError, ApiState, stats, vhosts};
-use crate::mirror::Counted;
+use super::{Api, ApiError, ApiState, vhosts};
+use crate::mirror::{History, Ranges};
 
 /// Exchanges whose counters are read in one turn of the broker's core.
 const SLICE: usize = 1_000;
@@ -30,21 +30,22 @@ struct Listed {
     view: Arc<View>,
     vhost: Arc<str>,
     def: Arc<ExchangeDef>,
-    /// What came in and went out, and how fast; `None` until it is read.
-    counted: Option<(ExchangeCounters, [f64; 2])>,
+    ranges: Ranges,
+    /// What came in and went out; `None` until it is read.
+    counted: Option<(ExchangeCounters, History<2>)>,
 }
 
 impl Listed {
     /// As in RabbitMQ, there is no `message_stats` before anything was counted.
-    fn add_stats(&self, shown: &mut Value) {
-        if let Some((counters, [rate_in, rate_out])) = self.counted
+    fn add_stats(&self, shown: &mut Value, ranges: &Ranges) {
+        if let Some((counters, history)) = &self.counted
             && counters.published_in > 0
         {
             shown["message_stats"] = json!({
                 "publish_in": counters.published_in,
-                "publish_in_details": stats::rate(rate_in),
+                "publish_in_details": history.details(0, ranges),
                 "publish_out": counters.published_out,
-                "publish_out_details": stats::rate(rate_out),
+                "publish_out_details": history.details(1, ranges),
                 "drop_unroutable": counters.unroutable,
             });
         }
@@ -68,7 +69,7 @@ impl Row for Listed {
             "internal" => Some(Key::Other(self.def.internal.into())),
             _ => field.starts_with("message_stats").then(|| {
                 let mut stats = json!({});
-                self.add_stats(&mut stats);
+                self.add_stats(&mut stats, &Ranges::default());
                 field_of(&stats, field)
             }),
         }
@@ -76,7 +77,7 @@ impl Row for Listed {
 
     fn show(&self) -> Value {
         let mut shown = show(&self.view, &self.vhost, &self.def);
-        self.add_stats(&mut shown);
+        self.add_stats(&mut shown, &self.ranges);
         shown
     }
 }
@@ -103,10 +104,10 @@ impl Completed for Listed {
                 .map(|row| (Arc::clone(&row.vhost), Arc::clone(&row.def.name)))
                 .collect();
             let counters = api.inspect(move |leader| leader.dispatcher().exchange_counters(&names));
-            for (row, counters) in rows.iter_mut().zip(counters.await?) {
-                let exchange = Counted::Exchange(Arc::clone(&row.vhost), Arc::clone(&row.def.name));
-                let counts = [counters.published_in, counters.published_out];
-                row.counted = Some((counters, api.mirror.rates(exchange, counts)));
+            let (counters, routing) = (counters.await?, api.mirror.routing().await);
+            for (row, counters) in rows.iter_mut().zip(counters) {
+                let name = (Arc::clone(&row.vhost), Arc::clone(&row.def.name));
+                row.counted = Some((counters, routing.exchanges.get(&name)));
             }
         }
         Ok(())
@@ -117,8 +118,10 @@ impl Completed for Listed {
 async fn listed(
     api: &Api,
     part: Part,
+    ranges: Ranges,
     sees: impl Fn(&str) -> bool + Send + 'static,
 ) -> Result<Response, ApiError> {
+    ranges.check().map_err(ApiError::Invalid)?;
     let view = Arc::new(api.view().await?);
     let rows = apart(move || {
         let mut rows = Vec::new();
@@ -128,6 +131,7 @@ async fn listed(
                 view: Arc::clone(&view),
                 vhost: Arc::clone(vhost),
                 def: Arc::clone(def),
+                ranges,
                 counted: None,
             }));
         }
@@ -141,9 +145,10 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     part: Part,
+    Query(ranges): Query<Ranges>,
 ) -> Result<Response, ApiError> {
     let seen = vhosts::seen_by(&caller, &api).await?;
-    listed(&api, part, move |vhost| seen.iter().any(|seen| &**seen == vhost)).await
+    listed(&api, part, ranges, move |vhost| seen.iter().any(|seen| &**seen == vhost)).await
 }
 
 pub(super) async fn list_of_vhost(
@@ -151,22 +156,25 @@ pub(super) async fn list_of_vhost(
     caller: Caller,
     Path(vhost): Path<String>,
     part: Part,
+    Query(ranges): Query<Ranges>,
 ) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    listed(&api, part, move |seen| seen == vhost).await
+    listed(&api, part, ranges, move |seen| seen == vhost).await
 }
 
 pub(super) async fn get(
     State(api): ApiState,
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
+    Query(ranges): Query<Ranges>,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_see(&api, &vhost).await?;
+    ranges.check().map_err(ApiError::Invalid)?;
     let view = Arc::new(api.view().await?);
     let def =
         view.topology.exchange(&vhost, name_in_path(&name)).map_err(|_| ApiError::NotFound)?;
     let def = Arc::clone(def);
-    let mut row = Listed { view, vhost: vhost.into(), def, counted: None };
+    let mut row = Listed { view, vhost: vhost.into(), def, ranges, counted: None };
     Listed::complete(&api, std::slice::from_mut(&mut row)).await?;
     Ok(Json(row.show()))
 }

@@ -1,19 +1,18 @@
-//! The broker as a whole, now and over time.
+//! The broker as a whole.
 
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{Path, Query, State};
-use isthmus_broker::{QueueFigures, RestorePause};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use axum::extract::{Query, State};
+use isthmus_broker::RestorePause;
+use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::fixed::RABBITMQ_VERSION;
 use super::nodes::EXCHANGE_TYPES;
 use super::view::apart;
 use super::{Api, ApiError, ApiState, stats};
-use crate::mirror::{Point, QUEUE_SERIES, Ranges, TOTAL_SERIES, Track, is_count, now_ms};
+use crate::mirror::{Ranges, TOTAL_SERIES, is_count};
 
 pub(super) async fn whoami(caller: Caller) -> Json<Value> {
     Json(json!({ "name": &**caller.user.name(), "tags": caller.tags }))
@@ -125,64 +124,4 @@ pub(super) async fn overview(
         shown["contexts"] = json!([]);
     }
     Ok(Json(shown))
-}
-
-/// From when on points are requested.
-#[derive(Debug, Deserialize)]
-pub(super) struct HistoryQuery {
-    /// In milliseconds since 1970; 10 minutes ago if not given.
-    from: Option<u64>,
-    /// Names of series, separated by commas; all if not given.
-    series: Option<String>,
-}
-
-impl HistoryQuery {
-    /// The points as columns, which take a fraction of the room of objects.
-    fn answer<const N: usize>(
-        &self,
-        names: &[&str; N],
-        track: &Track<N>,
-    ) -> Result<Value, ApiError> {
-        let from = self.from.unwrap_or_else(|| now_ms().saturating_sub(600_000));
-        let (points, is_by_minute) = track.since(from);
-        let points: Vec<&Point<N>> = points.collect();
-        let all = names.join(",");
-        let mut series = Map::new();
-        for name in self.series.as_deref().unwrap_or(&all).split(',') {
-            let place = names.iter().position(|known| *known == name).ok_or_else(|| {
-                ApiError::Invalid(format!("there is no series '{name}'; there are {all}"))
-            })?;
-            let values = points.iter().map(|point| point.values[place]);
-            series.insert(name.to_owned(), values.collect::<Vec<u64>>().into());
-        }
-        Ok(json!({
-            "interval_s": if is_by_minute { 60 } else { 1 },
-            "timestamps": points.iter().map(|point| point.at_ms).collect::<Vec<_>>(),
-            "series": series,
-        }))
-    }
-}
-
-/// The totals over time.
-pub(super) async fn history(
-    State(api): ApiState,
-    Query(query): Query<HistoryQuery>,
-) -> Result<Json<Value>, ApiError> {
-    api.mirror.totals(|track| query.answer(&TOTAL_SERIES, track)).map(Json)
-}
-
-/// The figures of a queue over time, from when somebody first looked at it.
-pub(super) async fn history_of_queue(
-    State(api): ApiState,
-    caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
-    Query(query): Query<HistoryQuery>,
-) -> Result<Json<Value>, ApiError> {
-    caller.must_see(&api, &vhost).await?;
-    let find = move |leader: &isthmus_broker::Leader<'_>| {
-        let (status, figures) = leader.dispatcher().queue_status(&vhost, &name)?;
-        Some((status.id, figures))
-    };
-    let (id, figures): (_, QueueFigures) = api.inspect(find).await?.ok_or(ApiError::NotFound)?;
-    api.mirror.watch(id, &figures, |track| query.answer(&QUEUE_SERIES, track)).map(Json)
 }

@@ -62,11 +62,14 @@ impl Listed<'_> {
         self.known.map(|known| known.figures).unwrap_or_default()
     }
 
-    fn show_with(&self, figures: &QueueFigures) -> Value {
+    fn show_with(&self, ranges: &Ranges, figures: &QueueFigures) -> Value {
         let Shared { view, node, at_ms } = self.shared;
         let mut shown = show(view, node, self.vhost, &self.entry.def, figures);
         let values = queue_point(*at_ms, figures).values;
-        stats::add(&mut shown, &QUEUE_SERIES, &values, |series| stats::rate(self.rate(series)));
+        let unused = Known::default();
+        let known = self.known.map_or(&unused, |known| &**known);
+        let details = |series| known.details(series, self.shared.at_ms, ranges);
+        stats::add(&mut shown, &QUEUE_SERIES, &values, details);
         shown
     }
 
@@ -113,7 +116,7 @@ impl Row for Listed<'_> {
     }
 
     fn show(&self) -> Value {
-        self.show_with(&self.figures())
+        self.show_with(&Ranges::default(), &self.figures())
     }
 }
 
@@ -161,8 +164,10 @@ fn show(view: &View, node: &str, vhost: &str, def: &QueueDef, figures: &QueueFig
 async fn listed(
     api: &Arc<Api>,
     part: Part,
+    ranges: Ranges,
     sees: impl Fn(&str) -> bool + Send + 'static,
 ) -> Result<Response, ApiError> {
+    ranges.check().map_err(ApiError::Invalid)?;
     let mut queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     // Taken last, so that every queue that was there before the request is in it.
     let view = api.view().await?;
@@ -186,14 +191,15 @@ async fn listed(
         Ok::<_, ApiError>((part, shared, chosen, kept))
     })
     .await??;
+    ranges.check_list(rows.len(), 3, QUEUE_SERIES.len() as u64 - 3).map_err(ApiError::Invalid)?;
     let exact = if rows.len() <= EXACT_MAX { exact(api, &rows).await? } else { Vec::new() };
     apart(move || {
         let mut exact = exact.into_iter().peekable();
         let shown = rows.iter().map(|row| {
             let row = row.listed(&shared);
             match exact.next_if(|(id, _)| *id == row.entry.id) {
-                Some((_, figures)) => row.show_with(&figures),
-                None => row.show(),
+                Some((_, figures)) => row.show_with(&ranges, &figures),
+                None => row.show_with(&ranges, &row.figures()),
             }
         });
         part.answer(&places, shown)
@@ -232,9 +238,10 @@ pub(super) async fn list(
     State(api): ApiState,
     caller: Caller,
     part: Part,
+    Query(ranges): Query<Ranges>,
 ) -> Result<Response, ApiError> {
     let seen = vhosts::seen_by(&caller, &api).await?;
-    listed(&api, part, move |vhost| seen.iter().any(|seen| &**seen == vhost)).await
+    listed(&api, part, ranges, move |vhost| seen.iter().any(|seen| &**seen == vhost)).await
 }
 
 pub(super) async fn list_of_vhost(
@@ -242,9 +249,10 @@ pub(super) async fn list_of_vhost(
     caller: Caller,
     Path(vhost): Path<String>,
     part: Part,
+    Query(ranges): Query<Ranges>,
 ) -> Result<Response, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    listed(&api, part, move |seen| seen == vhost).await
+    listed(&api, part, ranges, move |seen| seen == vhost).await
 }
 
 /// Adds what only the queue itself knows: how many messages nobody gets yet, and the attributes that were
@@ -289,12 +297,9 @@ pub(super) async fn get(
     shown["backlog_per_consumer"] = backlog.per_consumer().into();
     shown["pollers"] = backlog.pollers.into();
     let values = queue_point(0, &figures).values;
-    api.mirror.watch(id, &figures, |track| {
-        let details = |series: usize| {
-            track.details(series, crate::mirror::is_count(QUEUE_SERIES[series]), &ranges)
-        };
-        stats::add(&mut shown, &QUEUE_SERIES, &values, details);
-    });
+    let known = api.mirror.queue(api.broker()?, id).await.ok_or(ApiError::Unavailable)?;
+    let at_ms = now_ms();
+    stats::add(&mut shown, &QUEUE_SERIES, &values, |series| known.details(series, at_ms, &ranges));
     if let Some(next) = next {
         let record = &next.batch.records[next.record as usize];
         let encoding = api.broker()?.encodings().get(next.batch.encoding);

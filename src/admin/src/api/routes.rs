@@ -17,10 +17,10 @@ use super::caller::{Caller, Tag};
 use super::{
     Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, channels,
     checks, cluster_name, columns, connection_groups, connections, consumers, definitions,
-    exchanges, fetch, findings, fixed, global_search, iam, jms, jobs, keys, limits, login, matches,
-    may, messages, mobile, mqtt, nodes, openapi, overview, parameters, permissions, policies,
-    publish, queues, retained, route, scheduled, sessions, topics, trace, transactions, users,
-    vhosts,
+    exchanges, fetch, findings, fixed, flow, global_search, history, iam, jms, jobs, keys, limits,
+    login, matches, may, messages, mobile, mqtt, nodes, openapi, overview, parameters, permissions,
+    policies, publish, queues, retained, route, scheduled, sessions, topics, trace, transactions,
+    users, vhosts,
 };
 
 /// A row of the table.
@@ -93,7 +93,10 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/overview" management overview::overview "Totals of all objects and messages";
     get    "/api/findings" management findings::list "Health findings, optionally about one object: ?kind=&vhost=&name=";
     get    "/api/search" management global_search::search "Find queues, clients, topics, users and more by the text `q`";
-    get    "/api/history" monitoring overview::history "Totals by the second for 10 minutes, or by the minute for a day";
+    get    "/api/history" monitoring history::of_totals "Totals by the second for 10 minutes, or by the minute for a day";
+    get    "/api/traffic" management history::traffic "Connections, messages and rates by protocol";
+    get    "/api/traffic/history" management history::of_traffic "Messages by protocol, by the second for 10 minutes or by the minute for a day";
+    get    "/api/flow/{vhost}" management flow::get "The flow map: producers, exchanges, topics, queues and consumers, with rates";
     get    "/api/nodes" monitoring nodes::list "The nodes, with memory, disk and alarms";
     get    "/api/nodes/{name}" monitoring nodes::get "A node";
     get    "/api/cluster-name" management cluster_name::get "The name of the cluster";
@@ -177,7 +180,7 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/queues/{vhost}/{name}/contents" management queues::purge "Delete all ready messages of a queue";
     get    "/api/queues/{vhost}/{name}/bindings" management bindings::list_of_queue "The bindings of a queue";
 
-    get    "/api/queues/{vhost}/{name}/history" management overview::history_of_queue "The figures of a queue by the second, from when somebody first looked at it";
+    get    "/api/queues/{vhost}/{name}/history" management history::of_queue "The last 10 minutes of a queue";
 
     // Messages of a queue.
     get    "/api/queues/{vhost}/{name}/messages" management messages::list "Look at messages; they stay as they are";
@@ -188,6 +191,7 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/exchanges" management exchanges::list "All exchanges";
     get    "/api/exchanges/{vhost}" management exchanges::list_of_vhost "The exchanges of a virtual host";
     get    "/api/exchanges/{vhost}/{name}" management exchanges::get "An exchange";
+    get    "/api/exchanges/{vhost}/{name}/history" management history::of_exchange "The last 10 minutes of an exchange";
     put    "/api/exchanges/{vhost}/{name}" management exchanges::put "Declare an exchange";
     delete "/api/exchanges/{vhost}/{name}" management exchanges::delete "Delete an exchange";
     post   "/api/exchanges/{vhost}/{name}/publish" management publish::post "Publish a message";
@@ -209,6 +213,7 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/topics" management topics::list "All topics";
     get    "/api/topics/{vhost}" management topics::list "The topics of a virtual host";
     get    "/api/topics/{vhost}/{name}" management topics::get "A topic, with its first 1,000 subscriptions unless `subscriptions=false`";
+    get    "/api/topics/{vhost}/{name}/history" management history::of_topic "The last 10 minutes of a topic";
     put    "/api/topics/{vhost}/{name}" management topics::put "Create a topic, or set its attributes and tags";
     delete "/api/topics/{vhost}/{name}" management topics::delete "Delete a topic, with its subscriptions";
     post   "/api/topics/{vhost}/{name}/publish" management topics::publish "Publish a message, as SNS's Publish does";
@@ -274,6 +279,7 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/bridges" management bridges::get "All bridges, with state, lag, rate and last error";
     get    "/api/bridges/{vhost}" management bridges::get "The bridges of a virtual host";
     get    "/api/bridges/{vhost}/{name}" management bridges::get "A bridge";
+    get    "/api/bridges/{vhost}/{name}/history" management history::of_bridge "The last 10 minutes of a bridge";
     post   "/api/bridges/{vhost}/{name}/test" policymaker bridges::test "Connect to both ends of a bridge, or of a definition, and move nothing";
     post   "/api/bridges/{vhost}/{name}/{action}" policymaker bridges::post "Pause, resume, drain or restart a bridge";
     get    "/api/shovels" management bridges::get_shovels "All bridges, as RabbitMQ shows shovels";

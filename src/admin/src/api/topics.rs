@@ -22,7 +22,7 @@ use super::sns_lists::{self, Names, SnsList};
 use super::{Api, ApiError, ApiState, TopicMetrics, request};
 
 /// Serves SNS.
-pub trait Topics: TopicDefinitions {
+pub trait Topics: TopicDefinitions + crate::TopicSource {
     /// Carries out `{"vhost": …, "name": …, "id": …, "request": {OPERATION: BODY}}`. The answer is
     /// null if there is nothing to tell.
     fn manage(
@@ -64,7 +64,9 @@ pub trait Topics: TopicDefinitions {
 impl Api {
     /// Says who serves SNS. Only the first call has an effect.
     pub fn set_topics(&self, topics: Box<dyn Topics>) {
-        self.topics.set(topics.into()).ok();
+        let topics: Arc<dyn Topics> = topics.into();
+        self.mirror.topics.set(topics.clone()).ok();
+        self.topics.set(topics).ok();
     }
 }
 

@@ -128,6 +128,8 @@ pub struct Snapshot {
     pub traces: Option<Traces>,
     /// The export to CloudWatch, if it is on.
     pub cloudwatch: Option<CloudWatchExport>,
+    /// Traffic by protocol.
+    pub protocols: Vec<crate::ProtocolTraffic>,
     /// What endpoints of other services count.
     pub counts: Vec<Count>,
 }

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use super::text::{Page, Type};
 use super::{Alarms, Cluster, Count, Expiry, Snapshot, Traces};
+use crate::ProtocolTraffic;
 use crate::health::Status;
 use crate::process::ProcessUsage;
 
 pub(super) fn write(page: &mut Page, now: &Snapshot, usage: &ProcessUsage, status: &Status) {
     clients(page, now);
     messages(page, now);
+    protocols(page, now);
     log(page, now);
     alarms(page, &now.alarms);
     if let Some(cluster) = &now.cluster {
@@ -100,6 +102,21 @@ fn messages(page: &mut Page, now: &Snapshot) {
     page.measure("isthmus_retained_bytes", help, now.retained_bytes as f64);
     let help = "1 while bridges and outgoing SNS deliveries are paused after a restore";
     page.gauge("isthmus_paused_after_restore", help, u64::from(now.is_paused_after_restore));
+}
+
+fn protocols(page: &mut Page, now: &Snapshot) {
+    let mut family = |name, kind, help, value: fn(&ProtocolTraffic) -> Option<u64>| {
+        page.family(name, kind, help);
+        for (one, value) in now.protocols.iter().filter_map(|one| Some((one, value(one)?))) {
+            page.sample(name, &[("protocol", one.protocol)], value);
+        }
+    };
+    let help = "Connections that have logged in, by protocol";
+    family("isthmus_protocol_connections", Type::Gauge, help, |one| one.connections);
+    let (name, help) = ("isthmus_protocol_received_total", "Messages received, by protocol");
+    family(name, Type::Counter, help, |one| Some(one.received));
+    let (name, help) = ("isthmus_protocol_delivered_total", "Messages delivered, by protocol");
+    family(name, Type::Counter, help, |one| Some(one.delivered));
 }
 
 fn log(page: &mut Page, now: &Snapshot) {

@@ -1,45 +1,56 @@
-//! What the management API knows of the broker without walking over it in its core.
+//! The management API's copy of the broker's statistics, so that no request walks over the core.
 //!
-//! - **Totals**: taken once a second, always, for [`Track`]s of a day.
-//! - **All queues**: their figures, for lists. Taken over when somebody asks and they are a second
-//!   old: only what has changed, and so little at a time that no message waits for it
-//!   ([`Broker::take_queue_changes`]).
-//! - **Watched queues**: those that somebody looked at one by one, for their charts and rates.
-//! - **Connections**: what does not change about them, taken over when somebody asks.
+//! - **Totals** and **traffic by protocol**: read once a second, and kept for a day.
+//! - **Queues, exchanges, topics, bridges and links**: those that have changed are read once a second,
+//!   so few at a time that no message waits. Each keeps 10 minutes of history
+//!   (`docs/development/adr/0027-history-and-flow-map.md`).
+//! - **Connections**: what does not change about them, read on request.
 //!
 //! What exists, and how it was declared, is not kept here: a copy of the
 //! [`Topology`](isthmus_broker::Topology) costs the core nothing and is always of now.
 
+mod histories;
+mod links;
 mod order;
 mod queues;
+mod recent;
 mod roster;
+mod routing;
+mod sources;
 mod track;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use isthmus_broker::{Broker, QueueCounters, QueueFigures};
+use isthmus_broker::{Broker, Leader, QueueCounters, QueueFigures};
 use isthmus_model::{QueueId, SessionId};
 
+pub(crate) use self::histories::History;
+pub(crate) use self::links::Used;
 pub(crate) use self::order::{Marks, Placed, Wanted};
 pub(crate) use self::queues::{Known, Queues};
+pub(crate) use self::recent::{KEPT_MS, STEP_MS};
 pub(crate) use self::roster::{Member, Roster, connection_name, is_internal, session_name};
+pub(crate) use self::routing::{BRIDGE_SERIES, Bridge, EXCHANGE_SERIES, Routing, TOPIC_SERIES};
+pub use self::sources::{BridgeEnd, BridgeReading, BridgeSource, Subscriber, TopicSource};
 pub(crate) use self::track::{Point, RATE_MS, Ranges, Track};
+use crate::ProtocolTraffic;
+use crate::traffic::PROTOCOLS;
 
-/// How old the figures of a long list may be.
+/// How often statistics are read.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Without anybody looking for this time, the figures of all queues are forgotten.
+/// Without a request for this time, what was read of connections is forgotten.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
-/// Queues that are watched at a time. Each takes 70 kB when its 10 minutes are full.
-const WATCHED_MAX: usize = 100;
+/// Changed queues that are read per period, on average, unless a request needs them.
+const CHANGES_PER_PERIOD: usize = 5_000;
 
-/// How long a queue is watched after somebody has looked at it.
-const WATCHED_FOR: Duration = Duration::from_secs(3_600);
+/// Old points are freed once in so many periods.
+const SWEPT_EVERY: u32 = 15;
 
-/// The figures of a queue, by RabbitMQ's names: amounts first, then counts.
+/// The statistics of a queue, by RabbitMQ's names: amounts first, then counts.
 pub(crate) const QUEUE_SERIES: [&str; 14] = [
     "messages",
     "messages_ready",
@@ -81,14 +92,15 @@ pub(crate) const TOTAL_SERIES: [&str; 20] = [
     "send_oct",
 ];
 
-/// Whether a figure is a count, which only grows, and not an amount.
+/// Whether a series is a count, which only grows, and not an amount.
 pub(crate) fn is_count(name: &str) -> bool {
     !(name.starts_with("messages") || ["connections", "consumers", "queues"].contains(&name))
 }
 
 pub(crate) type QueuePoint = Point<{ QUEUE_SERIES.len() }>;
-pub(crate) type QueueTrack = Track<{ QUEUE_SERIES.len() }>;
 pub(crate) type TotalTrack = Track<{ TOTAL_SERIES.len() }>;
+/// The messages received and delivered, for each of [`PROTOCOLS`].
+pub(crate) type TrafficTrack = Track<{ 2 * PROTOCOLS.len() }>;
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
@@ -118,44 +130,36 @@ pub(crate) fn queue_point(at_ms: u64, figures: &QueueFigures) -> QueuePoint {
     Point { at_ms, values }
 }
 
-/// A queue that somebody looks at.
-#[derive(Debug)]
-struct Watched {
-    track: QueueTrack,
-    looked_at: Instant,
-}
-
-/// Something with two counts whose rates are shown.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Counted {
-    /// Bytes received and sent.
-    Connection(SessionId),
-    /// Messages that came in and went out, of a virtual host and an exchange there.
-    Exchange(Arc<str>, Arc<str>),
+/// Runs a long loop on a thread that gives way to messages.
+async fn paced<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    tokio::task::spawn_blocking(|| crate::pace::run(work)).await.ok()
 }
 
 /// A time in milliseconds, and what the counts were.
 type Reading = (u64, [u64; 2]);
 
 /// See the module's documentation.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Mirror {
     queues: Arc<tokio::sync::Mutex<Queues>>,
+    routing: Arc<tokio::sync::Mutex<Routing>>,
     roster: Arc<tokio::sync::Mutex<Roster>>,
     roster_used: Mutex<Option<Instant>>,
     totals: Mutex<TotalTrack>,
-    watched: Mutex<HashMap<QueueId, Watched>>,
-    /// What was read when somebody last looked, and before.
-    readings: Mutex<HashMap<Counted, [Reading; 2]>>,
+    traffic: Mutex<TrafficTrack>,
+    /// The bytes of each connection at the last two requests for it.
+    readings: Mutex<HashMap<SessionId, [Reading; 2]>>,
+    pub(crate) topics: OnceLock<Arc<dyn TopicSource>>,
+    pub(crate) bridges: OnceLock<Arc<dyn BridgeSource>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // What is in there is figures, which are replaced within seconds.
+    // What is in there is statistics, which are replaced within seconds.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Mirror {
-    /// The figures of all queues, a second old at the most. `None` if this node does not lead.
+    /// The statistics of all queues, a second old at the most. `None` if this node does not lead.
     pub(crate) async fn queues(
         &self,
         broker: &Broker,
@@ -165,7 +169,7 @@ impl Mirror {
         // In a task of its own: what the broker has handed out is not handed out again, and would be
         // lost with a client that disconnects meanwhile.
         let catching_up = tokio::spawn(async move {
-            queues.catch_up(&broker).await?;
+            queues.catch_up(&broker, false).await?;
             Some(queues)
         });
         catching_up.await.ok()?
@@ -182,35 +186,42 @@ impl Mirror {
         look(&lock(&self.totals))
     }
 
-    /// Adds the present figures of a queue to its track, which is kept from now on, and looks at it.
-    pub(crate) fn watch<T>(
-        &self,
-        id: QueueId,
-        figures: &QueueFigures,
-        look: impl FnOnce(&QueueTrack) -> T,
-    ) -> T {
-        let mut watched = lock(&self.watched);
-        let now = Instant::now();
-        if watched.len() >= WATCHED_MAX && !watched.contains_key(&id) {
-            let oldest = watched.iter().min_by_key(|(_, queue)| queue.looked_at);
-            if let Some(oldest) = oldest.map(|(id, _)| *id) {
-                watched.remove(&oldest);
-            }
-        }
-        let queue = watched
-            .entry(id)
-            .or_insert_with(|| Watched { track: QueueTrack::default(), looked_at: now });
-        queue.looked_at = now;
-        let point = queue_point(now_ms(), figures);
-        // Whoever asks again at once gets no more points for it.
-        if queue.track.latest().is_none_or(|latest| point.at_ms >= latest.at_ms + 500) {
-            queue.track.add(point);
-        }
-        look(&queue.track)
+    /// Looks at the traffic by protocol over time.
+    pub(crate) fn traffic_track<T>(&self, look: impl FnOnce(&TrafficTrack) -> T) -> T {
+        look(&lock(&self.traffic))
     }
 
-    /// How fast two counts grow, a second, by what they were when somebody last looked.
-    pub(crate) fn rates(&self, of: Counted, counts: [u64; 2]) -> [f64; 2] {
+    /// The current traffic by protocol. `None` if this node does not lead.
+    pub(crate) async fn traffic(&self, broker: &Broker) -> Option<Vec<ProtocolTraffic>> {
+        let sns = self.topics.get().map(|topics| topics.totals()).unwrap_or_default();
+        let look = move |leader: &Leader<'_>| {
+            let dispatcher = leader.dispatcher();
+            ProtocolTraffic::all(
+                dispatcher.protocol_counters(),
+                dispatcher.counters().notified,
+                sns,
+            )
+        };
+        broker.inspect(look).await
+    }
+
+    /// One queue with its history. `None` if this node does not lead.
+    pub(crate) async fn queue(&self, broker: &Broker, id: QueueId) -> Option<Arc<Known>> {
+        Some(self.queues(broker).await?.get_or_unused(id))
+    }
+
+    /// Exchanges, topics, bridges and links, as of the last period.
+    pub(crate) async fn routing(&self) -> tokio::sync::OwnedMutexGuard<Routing> {
+        self.shared_routing().lock_owned().await
+    }
+
+    /// The same, for a thread that may block.
+    pub(crate) fn shared_routing(&self) -> Arc<tokio::sync::Mutex<Routing>> {
+        Arc::clone(&self.routing)
+    }
+
+    /// The bytes that a connection receives and sends per second, since the last request for it.
+    pub(crate) fn byte_rates(&self, of: SessionId, counts: [u64; 2]) -> [f64; 2] {
         let now = (now_ms(), counts);
         let mut readings = lock(&self.readings);
         let [before, latest] = readings.entry(of).or_insert([now, now]);
@@ -224,75 +235,105 @@ impl Mirror {
         })
     }
 
-    /// Runs for as long as the mirror is there.
+    /// Runs for as long as the mirror exists.
     pub(crate) async fn follow(this: Weak<Mirror>, broker: Broker) {
-        let mut ticks = tokio::time::interval(PERIOD);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-        loop {
-            ticks.tick().await;
-            let Some(mirror) = this.upgrade() else { return };
-            mirror.tick(&broker).await;
-        }
-    }
-
-    async fn tick(&self, broker: &Broker) {
-        let ids: Vec<QueueId> = {
-            let mut watched = lock(&self.watched);
-            watched.retain(|_, queue| queue.looked_at.elapsed() < WATCHED_FOR);
-            watched.keys().copied().collect()
+        // Each at its own pace: 100,000 busy queues must not delay the totals.
+        let totals = async {
+            let mut ticks = Ticks::new(&this);
+            while let Some(mirror) = ticks.next().await {
+                mirror.read_totals(&broker).await;
+                mirror.forget_connections();
+            }
         };
-        let (connections, traffic) = (broker.connection_count(), broker.traffic_bytes());
-        let seen = broker.inspect(move |leader| {
-            let dispatcher = leader.dispatcher();
-            let (counters, queues) = (dispatcher.counters(), dispatcher.queue_totals());
-            (counters, queues, dispatcher.consumer_count(), dispatcher.figures_of(&ids))
-        });
-        if let Some((counters, queues, consumers, figures)) = seen.await {
-            let at_ms = now_ms();
-            let (settled, fetched) = (counters.delivered_settled, counters.fetched);
-            let values = [
-                queues.ready + queues.unacked,
-                queues.ready,
-                queues.unacked,
-                counters.published,
-                counters.delivered,
-                counters.delivered - settled - fetched - counters.fetched_settled,
-                settled,
-                fetched,
-                counters.fetched_settled,
-                counters.redelivered,
-                counters.acknowledged,
-                counters.dead_lettered,
-                counters.expired,
-                counters.dropped,
-                counters.unroutable,
-                connections as u64,
-                consumers as u64,
-                queues.queues,
-                traffic.0,
-                traffic.1,
-            ];
-            let mut totals = lock(&self.totals);
-            totals.add(Point { at_ms, values });
-            totals.keep_minutes();
-            drop(totals);
-            let mut watched = lock(&self.watched);
-            for (id, figures) in figures {
-                if let Some(queue) = watched.get_mut(&id) {
-                    queue.track.add(queue_point(at_ms, &figures));
+        let queues = async {
+            let (mut ticks, mut debt) = (Ticks::new(&this), 0_usize);
+            while let Some(mirror) = ticks.next().await {
+                debt = debt.saturating_sub(CHANGES_PER_PERIOD);
+                if debt == 0 {
+                    debt = mirror.read_queues(&broker, ticks.is_time_to_sweep()).await;
                 }
             }
-        }
-        self.forget();
+        };
+        let routing = async {
+            let (mut ticks, mut published) = (Ticks::new(&this), None);
+            if let Some(mirror) = this.upgrade() {
+                *mirror.routing().await = Routing::new();
+            }
+            while let Some(mirror) = ticks.next().await {
+                let now = broker.inspect(|leader| leader.dispatcher().counters().published).await;
+                // The core's counters restart with each term.
+                if now.is_none() || now < published {
+                    mirror.routing().await.begin_term();
+                }
+                published = now;
+                mirror.read_routing(&broker, ticks.is_time_to_sweep()).await;
+            }
+        };
+        futures_util::future::join3(totals, queues, routing).await;
     }
 
-    /// Frees what nobody looks at any more.
-    fn forget(&self) {
-        if let Ok(mut queues) = self.queues.try_lock()
-            && queues.complete.is_some_and(|complete| complete.elapsed() > FORGOTTEN_AFTER)
-        {
+    /// Returns how many changes it has read.
+    async fn read_queues(&self, broker: &Broker, sweeps: bool) -> usize {
+        let mut queues = Arc::clone(&self.queues).lock_owned().await;
+        queues.changes_read = 0;
+        if queues.catch_up(broker, true).await.is_none() {
             *queues = Queues::default();
         }
+        let read = queues.changes_read;
+        if sweeps {
+            paced(move || queues.sweep()).await;
+        }
+        read
+    }
+
+    async fn read_routing(&self, broker: &Broker, sweeps: bool) -> Option<()> {
+        let sns = self.topics.get().cloned();
+        let mut routing = Routing::read(self.routing().await, broker, sns).await?;
+        if let Some(bridges) = self.bridges.get() {
+            routing.read_bridges(broker, &**bridges).await?;
+        }
+        if sweeps { Routing::sweep(routing, broker).await } else { Some(()) }
+    }
+
+    async fn read_totals(&self, broker: &Broker) -> Option<()> {
+        let (connections, bytes) = (broker.connection_count(), broker.traffic_bytes());
+        let seen = broker.inspect(move |leader| {
+            let dispatcher = leader.dispatcher();
+            (dispatcher.counters(), dispatcher.queue_totals(), dispatcher.consumer_count())
+        });
+        let (counters, queues, consumers) = seen.await?;
+        let (settled, fetched) = (counters.delivered_settled, counters.fetched);
+        let values = [
+            queues.ready + queues.unacked,
+            queues.ready,
+            queues.unacked,
+            counters.published,
+            counters.delivered,
+            counters.delivered - settled - fetched - counters.fetched_settled,
+            settled,
+            fetched,
+            counters.fetched_settled,
+            counters.redelivered,
+            counters.acknowledged,
+            counters.dead_lettered,
+            counters.expired,
+            counters.dropped,
+            counters.unroutable,
+            connections as u64,
+            consumers as u64,
+            queues.queues,
+            bytes.0,
+            bytes.1,
+        ];
+        record(&self.totals, values);
+        let traffic = self.traffic(broker).await?;
+        let count = |at: usize| [traffic[at / 2].received, traffic[at / 2].delivered][at % 2];
+        record(&self.traffic, std::array::from_fn(count));
+        Some(())
+    }
+
+    /// Frees what was read of connections, if nobody requests it any more.
+    fn forget_connections(&self) {
         if lock(&self.roster_used).is_some_and(|used| used.elapsed() > FORGOTTEN_AFTER)
             && let Ok(mut roster) = self.roster.try_lock()
         {
@@ -301,6 +342,41 @@ impl Mirror {
         let mut readings = lock(&self.readings);
         let oldest = now_ms().saturating_sub(FORGOTTEN_AFTER.as_millis() as u64);
         readings.retain(|_, [_, latest]| latest.0 >= oldest);
+    }
+}
+
+fn record<const N: usize>(track: &Mutex<Track<N>>, values: [u64; N]) {
+    let mut track = lock(track);
+    track.add(Point { at_ms: now_ms(), values });
+    track.keep_minutes();
+}
+
+/// One tick in each [`PERIOD`], for as long as the mirror exists.
+struct Ticks<'m> {
+    mirror: &'m Weak<Mirror>,
+    interval: tokio::time::Interval,
+    since_sweep: u32,
+}
+
+impl Ticks<'_> {
+    fn new(mirror: &Weak<Mirror>) -> Ticks<'_> {
+        let mut interval = tokio::time::interval(PERIOD);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+        Ticks { mirror, interval, since_sweep: 0 }
+    }
+
+    async fn next(&mut self) -> Option<Arc<Mirror>> {
+        self.interval.tick().await;
+        self.since_sweep += 1;
+        self.mirror.upgrade()
+    }
+
+    fn is_time_to_sweep(&mut self) -> bool {
+        let is_time = self.since_sweep >= SWEPT_EVERY;
+        if is_time {
+            self.since_sweep = 0;
+        }
+        is_time
     }
 }
 

@@ -1,4 +1,4 @@
-//! Figures over time: the last 10 minutes by the second and, for totals, 24 hours by the minute.
+//! Totals over time: the last 10 minutes by the second, and 24 hours by the minute.
 
 use std::collections::VecDeque;
 
@@ -14,10 +14,11 @@ const MINUTES: usize = 1_440;
 /// Rates are measured over this time, as by RabbitMQ by default: 5 s, and what a late reading adds.
 pub(crate) const RATE_MS: u64 = 5_500;
 
-/// The most samples in one answer.
+/// The most samples of one value, and in one list.
 const SAMPLES_MAX: u64 = 500;
+const LISTED_SAMPLES_MAX: u64 = 5_000_000;
 
-/// Figures at one time.
+/// Values at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Point<const N: usize> {
     /// In milliseconds since 1970.
@@ -26,7 +27,7 @@ pub(crate) struct Point<const N: usize> {
 }
 
 impl<const N: usize> Point<N> {
-    /// How fast a figure has changed since `before`, a second. Counts begin at 0 with each leader.
+    /// The change of a value per second since `before`. Counts restart with each leader.
     pub(crate) fn rate(&self, before: &Point<N>, series: usize, is_count: bool) -> f64 {
         let ms = self.at_ms.saturating_sub(before.at_ms);
         let (now, then) = (self.values[series], before.values[series]);
@@ -79,6 +80,49 @@ impl Ranges {
         Ok(())
     }
 
+    /// Checks the size of a list whose rows have so many amounts and counts.
+    ///
+    /// # Errors
+    /// What is wrong.
+    pub(crate) fn check_list(&self, rows: usize, amounts: u64, counts: u64) -> Result<(), String> {
+        let each = |is_count| self.of(is_count).map_or(0, |range| range.age_s / range.step_s + 1);
+        let samples = rows as u64 * (amounts * each(false) + counts * each(true));
+        if samples > LISTED_SAMPLES_MAX {
+            return Err(format!(
+                "This list would have {samples} samples, and the limit is {LISTED_SAMPLES_MAX}; \
+                 request a page or a shorter range"
+            ));
+        }
+        Ok(())
+    }
+
+    /// The details that RabbitMQ adds to a value: its rate and, if requested, samples up to
+    /// `latest_ms`, the newest first, with their averages.
+    pub(super) fn details(
+        &self,
+        is_count: bool,
+        rate: f64,
+        latest_ms: u64,
+        value_at: impl Fn(u64) -> Option<u64>,
+    ) -> Value {
+        let mut details = json!({ "rate": rate });
+        let Some(range) = self.of(is_count) else { return details };
+        let step = range.step_s.saturating_mul(1000);
+        let times = (0..=range.age_s / range.step_s)
+            .map_while(|back| (latest_ms / step).checked_sub(back))
+            .map(|steps| steps * step);
+        let samples: Vec<_> = times.map_while(|at| Some((value_at(at)?, at))).collect();
+        if let [(newest, newest_at), .., (oldest, oldest_at)] = samples[..] {
+            let sum: f64 = samples.iter().map(|(value, _)| *value as f64).sum();
+            let ms = (newest_at - oldest_at) as f64;
+            details["avg_rate"] = json!((newest as f64 - oldest as f64) * 1000.0 / ms);
+            details["avg"] = json!(sum / samples.len() as f64);
+        }
+        let sample = |(value, at)| json!({ "sample": value, "timestamp": at });
+        details["samples"] = samples.into_iter().map(sample).collect();
+        details
+    }
+
     fn of(&self, is_count: bool) -> Option<Range> {
         let (age, step) = match is_count {
             true => (self.msg_rates_age, self.msg_rates_incr),
@@ -119,7 +163,7 @@ impl<const N: usize> Track<N> {
         self.seconds.iter().rev().take_while(|point| point.at_ms >= from).last()
     }
 
-    /// The rate of one figure, a second.
+    /// The rate of one value, per second.
     pub(crate) fn rate(&self, series: usize, is_count: bool) -> f64 {
         let (Some(latest), Some(before)) = (self.latest(), self.before()) else { return 0.0 };
         latest.rate(before, series, is_count)
@@ -127,53 +171,29 @@ impl<const N: usize> Track<N> {
 
     /// The points since `from_ms`, and whether they are one for each minute.
     pub(crate) fn since(&self, from_ms: u64) -> (impl Iterator<Item = &Point<N>>, bool) {
-        let is_long = self.seconds.front().is_some_and(|first| from_ms < first.at_ms)
-            && self
-                .minutes
-                .front()
-                .zip(self.seconds.front())
-                .is_some_and(|(m, s)| m.at_ms < s.at_ms);
+        // A request for 10 minutes begins just before the oldest second.
+        let is_long =
+            self.seconds.front().is_some_and(|first| from_ms < first.at_ms.saturating_sub(RATE_MS))
+                && self
+                    .minutes
+                    .front()
+                    .zip(self.seconds.front())
+                    .is_some_and(|(m, s)| m.at_ms < s.at_ms);
         let points = if is_long { &self.minutes } else { &self.seconds };
         (points.iter().filter(move |point| point.at_ms >= from_ms), is_long)
     }
 
-    /// The details that RabbitMQ adds to a figure: its rate and, if requested, samples, the newest
-    /// first, with their averages.
+    /// RabbitMQ's details of a value.
     pub(crate) fn details(&self, series: usize, is_count: bool, ranges: &Ranges) -> Value {
-        let mut details = json!({ "rate": self.rate(series, is_count) });
-        let Some(range) = ranges.of(is_count) else { return details };
-        let samples = self.samples(series, range);
-        if let [(newest, newest_at), .., (oldest, oldest_at)] = samples[..]
-            && newest_at > oldest_at
-        {
-            let sum: f64 = samples.iter().map(|(value, _)| *value as f64).sum();
-            let ms = (newest_at - oldest_at) as f64;
-            details["avg_rate"] = json!((newest as f64 - oldest as f64) * 1000.0 / ms);
-            details["avg"] = json!(sum / samples.len() as f64);
-        }
-        let sample = |(value, at)| json!({ "sample": value, "timestamp": at });
-        details["samples"] = samples.into_iter().map(sample).collect();
-        details
-    }
-
-    /// A value for each step back from the latest full one, as far as there are points.
-    fn samples(&self, series: usize, range: Range) -> Vec<(u64, u64)> {
-        let Some(latest) = self.latest() else { return Vec::new() };
-        let step = range.step_s.saturating_mul(1000);
-        let last = latest.at_ms / step * step;
-        let first = last.saturating_sub(range.age_s.saturating_mul(1000));
-        let (points, _) = self.since(first.saturating_sub(step));
-        let points: Vec<&Point<N>> = points.collect();
-        let mut samples = Vec::new();
-        let mut at = last;
-        while at >= first && at > 0 {
-            // The latest point that is not later.
-            let behind = points.partition_point(|point| point.at_ms <= at);
-            let Some(point) = behind.checked_sub(1).map(|place| points[place]) else { break };
-            samples.push((point.values[series], at));
-            at = at.saturating_sub(step);
-        }
-        samples
+        let value_at = |at_ms| {
+            let latest_until = |points: &VecDeque<Point<N>>| {
+                let behind = points.partition_point(|point| point.at_ms <= at_ms);
+                Some(points[behind.checked_sub(1)?].values[series])
+            };
+            latest_until(&self.seconds).or_else(|| latest_until(&self.minutes))
+        };
+        let latest_ms = self.latest().map_or(0, |latest| latest.at_ms);
+        ranges.details(is_count, self.rate(series, is_count), latest_ms, value_at)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use isthmus_admin::{Cluster, Histogram, Snapshot};
+use isthmus_admin::{Cluster, Histogram, ProtocolTraffic, Snapshot};
 use isthmus_broker::RestorePause;
 use isthmus_broker::cluster::member::{ClusterStatus, PeerStatus, Role};
 
@@ -67,6 +67,11 @@ impl Broker {
                     ..cluster(&membership.status())
                 }
             }),
+            protocols: ProtocolTraffic::all(
+                &figures.protocols,
+                counters.notified,
+                crate::sns::totals(&self.aws),
+            ),
             counts: crate::aws::counts(&self.aws.stats()),
             ..Snapshot::default()
         }

@@ -34,7 +34,7 @@ pub enum BridgeAction<'a> {
 }
 
 /// The broker's bridges. Each is named by its virtual host and its name.
-pub trait Bridges: Send + Sync {
+pub trait Bridges: crate::BridgeSource {
     /// The status of all, or of those with this virtual host and name.
     fn list<'a>(
         &'a self,
@@ -66,10 +66,11 @@ pub trait Bridges: Send + Sync {
 impl Api {
     /// Connects the API to the bridges. Only the first call has an effect.
     pub fn set_bridges(&self, bridges: Arc<dyn Bridges>) {
+        self.mirror.bridges.set(bridges.clone()).ok();
         self.bridges.set(bridges).ok();
     }
 
-    fn bridges(&self) -> Result<&dyn Bridges, ApiError> {
+    pub(super) fn bridges(&self) -> Result<&dyn Bridges, ApiError> {
         self.bridges.get().map(|bridges| &**bridges).ok_or(ApiError::Unavailable)
     }
 }

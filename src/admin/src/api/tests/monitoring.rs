@@ -245,7 +245,7 @@ async fn rates_and_samples_follow_what_happens() {
     let points = history["timestamps"].as_array().unwrap().len();
     assert!(points > 0);
     assert_eq!(history["series"]["publish"].as_array().unwrap().len(), points);
-    assert_eq!(world.get("queues/%2F/q/history").await.json["interval_s"], 1);
+    assert_eq!(world.get("queues/%2F/q/history").await.json["interval_s"], 5);
     assert_eq!(world.get("history?series=colour").await.status, 400);
     assert_eq!(world.get("overview?msg_rates_age=9999&msg_rates_incr=1").await.status, 400);
 }

@@ -1,0 +1,95 @@
+// What each node of the flow map says, and where it leads.
+
+import { link } from '../../dom.js'
+import { count, counted } from '../../format.js'
+import { protocolOf } from '../../ui/badge.js'
+import { stateOf } from '../bridges/status.js'
+
+/**
+ * @typedef {object} FlowNode
+ * @property {string} id
+ * @property {'producer' | 'consumer' | 'exchange' | 'topic' | 'queue' | 'bridge' | 'subscription' | 'offline' | 'more'} kind
+ * @property {number} column
+ * @property {string} name
+ * @property {number | null} rate
+ * @property {number} messages
+ * @property {number} count
+ * @property {boolean} active
+ * @property {boolean} selected
+ * @property {string} [protocol]
+ * @property {'application' | 'user' | 'protocol'} [grouped_by]
+ * @property {string} [connection] if there is exactly one
+ * @property {string} [type] of an exchange
+ * @property {string} [vhost] of a bridge
+ * @property {string} [state] of a bridge
+ * @property {string | null} [remote] the protocol of a bridge's other end
+ * @property {string} [endpoint] the protocol of a subscription
+ * @property {string} [subscription] its id, if there is exactly one
+ */
+
+/**
+ * @typedef {object} Look
+ * @property {string} title
+ * @property {string} detail
+ * @property {import('../../ui/icons.js').IconName} icon
+ * @property {string} href empty for the summary of omitted nodes
+ * @property {number} [times] how many it stands for
+ * @property {string} [tone]
+ */
+
+/** @type {Record<string, [string, import('../../ui/icons.js').IconName]>} */
+const ENDPOINTS = {
+  http: ['HTTP webhook', 'globe'], https: ['HTTPS webhook', 'globe'], email: ['Email', 'message'],
+  'email-json': ['Email (JSON)', 'message'], sms: ['SMS', 'phone'], application: ['Mobile push', 'phone'],
+  lambda: ['Lambda', 'cloud'], sqs: ['SQS queue', 'queue'],
+}
+
+/** @type {Record<string, string>} */
+const PROTOCOL_NAMES = { http: 'HTTP API', jms: 'JMS', lambda: 'Lambda' }
+
+/** @param {string} protocol */
+export const protocolName = (protocol) => PROTOCOL_NAMES[protocol] ?? protocolOf(protocol).name
+
+/** @param {FlowNode} node @param {string} vhost @returns {Look} */
+export function lookOf(node, vhost) {
+  const { name, messages, protocol = '' } = node
+  const backlog = messages > 0 ? counted(messages, 'message') : ''
+  switch (node.kind) {
+    case 'exchange':
+      return { title: name, detail: `Exchange · ${node.type}`, icon: 'exchange', href: link('exchanges', vhost, name) }
+    case 'topic':
+      return { title: name, detail: 'SNS topic', icon: 'topic', href: link('topics', vhost, name) }
+    case 'queue':
+      return { title: name, detail: backlog || 'Empty', icon: 'queue', href: link('queues', vhost, name) }
+    case 'bridge': {
+      const { label, tone } = stateOf(/** @type {any} */ (node))
+      const way = node.remote ? `${node.column ? 'To' : 'From'} ${protocolName(node.remote)}` : 'Local bridge'
+      return { title: name, detail: tone === 'ok' ? backlog || way : label, icon: 'bridge',
+        href: link('bridges', node.vhost ?? vhost, name), tone: tone === 'ok' ? undefined : tone }
+    }
+    case 'subscription': {
+      const [title, icon] = ENDPOINTS[node.endpoint ?? ''] ?? [node.endpoint ?? '', 'globe']
+      return { title, detail: backlog || 'SNS subscription', icon, times: node.count,
+        href: link('topics', vhost, name, ...node.subscription ? [node.subscription] : []) }
+    }
+    case 'offline':
+      return { title: 'Offline clients', detail: `${protocolName(protocol)} · ${backlog || 'no messages'}`, icon: 'clock',
+        times: node.count, href: protocol === 'mqtt' ? link('mqtt') : `${link('queues')}?all=true` }
+    case 'more':
+      return { title: `and ${count(node.count)} more`, detail: backlog, icon: 'plus', href: '' }
+    default:
+      return client(node, vhost)
+  }
+}
+
+/** @param {FlowNode} node @param {string} vhost @returns {Look} */
+function client({ name, protocol = '', grouped_by: by, connection, count: times, messages }, vhost) {
+  const speaks = protocolName(protocol)
+  const filter = new URLSearchParams({ vhost, name: name.replace(/\*$/, '') })
+  return {
+    title: name || `${speaks} clients`, times,
+    detail: [speaks, messages > 0 ? counted(messages, 'message') : by === 'user' && 'user'].filter(Boolean).join(' · '),
+    icon: protocol === 'mqtt' ? 'device' : by === 'user' ? 'user' : 'application',
+    href: connection ? link('connections', connection) : `${link('connections')}?${filter}`,
+  }
+}

@@ -1,0 +1,70 @@
+//! Traffic by protocol. The core counts by the names that sessions give, which include versions.
+
+use isthmus_broker::ProtocolCounters;
+
+/// The protocols as the API and the metrics name them.
+pub(crate) const PROTOCOLS: [&str; 9] =
+    ["amqp091", "amqp10", "mqtt", "stomp", "openwire", "sqs", "sns", "bridge", "http"];
+
+/// The protocol of the management API's sessions.
+pub(crate) const HTTP: &str = "HTTP";
+
+/// Which of [`PROTOCOLS`] a session speaks; `None` for the broker's own services. SNS clients use
+/// the same sessions as SQS clients.
+pub(crate) fn family(protocol: &str) -> Option<&'static str> {
+    const BY_PREFIX: [(&str, &str); 9] = [
+        ("AMQP 1", "amqp10"),
+        ("AMQP", "amqp091"),
+        ("MQTT", "mqtt"),
+        ("STOMP", "stomp"),
+        ("OpenWire", "openwire"),
+        ("SQS", "sqs"),
+        ("SNS", "sqs"),
+        ("bridge", "bridge"),
+        (HTTP, "http"),
+    ];
+    BY_PREFIX.iter().find(|(prefix, _)| protocol.starts_with(prefix)).map(|(_, family)| *family)
+}
+
+/// What SNS has counted itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SnsTotals {
+    /// Messages published by SNS clients.
+    pub published: u64,
+    /// Notifications delivered from outboxes.
+    pub delivered: u64,
+}
+
+/// The traffic of one protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProtocolTraffic {
+    /// Its name.
+    pub protocol: &'static str,
+    /// Connections that have logged in; `None` if the protocol has none of its own.
+    pub connections: Option<u64>,
+    /// Messages received from clients.
+    pub received: u64,
+    /// Messages delivered to clients.
+    pub delivered: u64,
+}
+
+impl ProtocolTraffic {
+    /// The traffic of every protocol, in a fixed order. `notified` are the notifications that SNS
+    /// topics have routed straight to queues.
+    pub fn all(counters: &[ProtocolCounters], notified: u64, sns: SnsTotals) -> Vec<Self> {
+        let traffic = |protocol: &'static str| {
+            let own = || counters.iter().filter(move |one| family(one.protocol) == Some(protocol));
+            let sum = |count: fn(&ProtocolCounters) -> u64| own().map(count).sum::<u64>();
+            let (received, delivered) = match protocol {
+                "sns" => (sns.published, sns.delivered + notified),
+                // What these sessions publish to an exchange comes from SNS.
+                "sqs" => (sum(|one| one.enqueued), sum(|one| one.delivered)),
+                _ => (sum(|one| one.published + one.enqueued), sum(|one| one.delivered)),
+            };
+            let connections =
+                (!matches!(protocol, "sns" | "http")).then(|| sum(|one| one.sessions));
+            ProtocolTraffic { protocol, connections, received, delivered }
+        };
+        PROTOCOLS.map(traffic).into()
+    }
+}

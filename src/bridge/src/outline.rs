@@ -1,0 +1,77 @@
+//! The few facts about each bridge that history and the flow map need.
+
+use std::sync::Arc;
+
+use isthmus_model::Destination;
+
+use crate::definition::{Input, Output};
+use crate::meter::State;
+use crate::stored::{Key, Owner};
+use crate::supervisor::Bridges;
+
+/// A bridge at one moment.
+#[derive(Clone, Debug)]
+pub struct Reading {
+    /// Its virtual host.
+    pub vhost: Arc<str>,
+    /// Its name.
+    pub name: Arc<str>,
+    /// What it is doing.
+    pub state: State,
+    /// Messages that it has forwarded since it was started.
+    pub forwarded: u64,
+    /// Messages that wait at its source, if it knows.
+    pub backlog: Option<u64>,
+    /// Messages taken from the source and not yet settled.
+    pub in_flight: u64,
+}
+
+/// The kind of an end, and its virtual host and queue or exchange if it is a fixed place in this broker.
+pub type End = (String, Option<(String, Destination)>);
+
+impl Bridges {
+    /// Every bridge. No definition is parsed for this.
+    pub fn readings(&self) -> Vec<Reading> {
+        self.each_meter(|key, meter| {
+            let figures = meter.lock();
+            let failure = figures.failures.iter().flatten().next();
+            Reading {
+                vhost: Arc::clone(&key.vhost),
+                name: Arc::clone(&key.name),
+                state: failure.map_or(figures.state, |failure| failure.state),
+                forwarded: figures.counts.forwarded,
+                backlog: figures.backlog,
+                in_flight: figures.in_flight,
+            }
+        })
+    }
+
+    /// The source and the destination of a bridge. `None` if its definition is invalid, or if it has no
+    /// owner: then nobody has checked what it may read.
+    pub fn ends(&self, vhost: &str, name: &str) -> Option<[End; 2]> {
+        let plan = self.shared.plan(&Key::new(vhost, name));
+        let plan = plan.filter(|plan| plan.owner != Owner::Nobody)?;
+        let definition = self.shared.config.read(vhost, name, &plan.value).ok()?;
+        let source = match &definition.input {
+            Input::Local(place, from) => {
+                Some((place.vhost.clone(), Destination::Queue(from.queue.name.as_str().into())))
+            }
+            _ => None,
+        };
+        let destination = match &definition.output {
+            Output::Local(place, Some(queue)) => {
+                Some((place.vhost.clone(), Destination::Queue(queue.name.as_str().into())))
+            }
+            Output::Local(place, None) => {
+                let exchange = definition.changes.fixed_exchange().unwrap_or_default();
+                Some((place.vhost.clone(), Destination::Exchange(exchange.into())))
+            }
+            _ => None,
+        };
+        let kind = |key: &str| {
+            let shown = definition.shown.iter().find(|(name, _)| name == key);
+            shown.map(|(_, kind)| kind.clone()).unwrap_or_default()
+        };
+        Some([(kind("src-protocol"), source), (kind("dest-protocol"), destination)])
+    }
+}
