@@ -1,5 +1,8 @@
 """Runs the broker as a container engine would: with the Dockerfile's command, environment and files,
-in namespaces with their own address, host name and read-only root directory."""
+in namespaces with their own address, host name and read-only root directory.
+
+The suites load it as a plugin too, for its fixture: PYTEST_DONT_REWRITE.
+"""
 
 import json
 import os
@@ -7,7 +10,10 @@ import shlex
 import shutil
 import socket
 import subprocess
+from contextlib import closing
 from pathlib import Path
+
+import pytest
 
 from broker import binary
 from helpers import eventually
@@ -157,3 +163,9 @@ class Container:
         for process in filter(None, [self.process, self.holder]):
             process.kill()
             process.communicate()
+
+
+@pytest.fixture
+def network(tmp_path):
+    with closing(Network(tmp_path)) as network:
+        yield network

@@ -6,12 +6,13 @@ import subprocess
 import threading
 import urllib.error
 import urllib.request
+from contextlib import suppress
 
 import boto3
 import pika
 
 from broker import binary
-from helpers import eventually, get_all
+from helpers import eventually
 
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -92,5 +93,14 @@ class Publisher(threading.Thread):
     def assert_nothing_is_lost(self):
         self.stopping.set()
         self.join()
-        with amqp((self.hosts[0], 5672), self.login) as connection:
-            assert self.confirmed - set(get_all(connection.channel(), "rolled")) == set()
+        eventually(lambda: self.confirmed <= self.stored(), 60)
+
+    def stored(self):
+        """Nothing is acknowledged, so this can be repeated if the leader changes."""
+        bodies = set()
+        with suppress(pika.exceptions.AMQPError), amqp((self.hosts[0], 5672), self.login) as client:
+            for *_, body in client.channel().consume("rolled", inactivity_timeout=1):
+                if body is None:
+                    break
+                bodies.add(body)
+        return bodies

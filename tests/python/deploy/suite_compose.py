@@ -4,15 +4,15 @@ import json
 import os
 import ssl
 import subprocess
-from contextlib import closing
 
 import pika
-import pytest
 from paho.mqtt import publish
 
-from containers import ENTRYPOINT, ENV, ROOT, Network, instructions, volume
+from containers import ENTRYPOINT, ENV, ROOT, instructions, volume
 from deploy_clients import Publisher, amqp, http, isthmus, sqs
 from helpers import get_all
+
+pytest_plugins = ["containers"]
 
 LOGIN, KEY = ("admin", "a password"), ("test", "test")
 VARIABLES = {
@@ -20,12 +20,6 @@ VARIABLES = {
     "ISTHMUS_DEFAULT_ACCESS_KEY_ID": KEY[0],
     "ISTHMUS_DEFAULT_SECRET_ACCESS_KEY": KEY[1],
 }
-
-
-@pytest.fixture
-def network(tmp_path):
-    with closing(Network(tmp_path)) as network:
-        yield network
 
 
 def services(network, project):

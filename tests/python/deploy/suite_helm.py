@@ -1,19 +1,22 @@
 """The Helm chart: real processes run what it renders. Part of `make soak`."""
 
 import json
+import re
 import ssl
 import subprocess
 import threading
 from base64 import b64decode, b64encode
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pika
 import pytest
 import yaml
 
-from containers import ENTRYPOINT, ENV, ROOT, Network, volume
+from containers import ENTRYPOINT, ENV, ROOT, volume
 from deploy_clients import Publisher, amqp, http, isthmus, sqs
+
+pytest_plugins = ["containers"]
 
 CHART = ROOT / "deploy/helm/isthmus"
 
@@ -69,6 +72,10 @@ class Pod:
         for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
             self.container.wait_until(lambda probe=probe: self.passes(probe))
 
+    def voters(self):
+        status = self.container.exec("isthmus", "cluster", "status").stdout
+        return len(re.findall(r":7001 +(voter|leader)", status))
+
     def replace(self):
         assert not self.container.exec(
             *self.template["lifecycle"]["preStop"]["exec"]["command"]
@@ -76,12 +83,6 @@ class Pod:
         self.container.stop(self.spec["terminationGracePeriodSeconds"])
         self.container.start()
         self.wait_until_ready()
-
-
-@pytest.fixture
-def network(tmp_path):
-    with closing(Network(tmp_path)) as network:
-        yield network
 
 
 def credentials(objects):
@@ -110,7 +111,7 @@ def test_a_rolling_update_loses_no_confirmed_message(network):
     publisher.assert_nothing_is_lost()
     assert len(sqs((pods[1].address, 4566), key).list_queues()["QueueUrls"]) == 1
     container = pods[2].container
-    assert container.exec("isthmus", "cluster", "status").stdout.count("voter") == 3
+    assert pods[2].voters() == 3
     container.environment |= {"ISTHMUS_USER": login[0], "ISTHMUS_PASSWORD": login[1]}
     assert container.exec("isthmus", "backup", "/var/backups/isthmus/today").returncode == 0
 
@@ -135,7 +136,7 @@ def test_one_node_with_tls_grows_to_three(network, tmp_path):
     pods[0].replace()
     tls = pika.SSLOptions(ssl.create_default_context(cafile=tmp_path / "certs/ca.pem"))
     amqp((pods[2].address, 5671), credentials(one)[0], ssl_options=tls).close()
-    assert pods[0].container.exec("isthmus", "cluster", "status").stdout.count("voter") == 3
+    assert pods[0].voters() == 3
     with pytest.raises(pika.exceptions.AMQPConnectionError):
         amqp((pods[2].address, 5672), credentials(one)[0])
 

@@ -6,12 +6,13 @@ import re
 import subprocess
 import sys
 import tarfile
-from contextlib import closing
 
 import pytest
 
 from broker import binary
-from containers import ROOT, Network, volume
+from containers import ROOT, volume
+
+pytest_plugins = ["containers"]
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +39,7 @@ def test_the_tarball_has_the_manual_without_broken_links(packages, tmp_path):
     assert broken == []
 
 
-def test_backups_work_with_the_mounts_of_the_unit(packages, tmp_path):
+def test_backups_work_with_the_mounts_of_the_unit(packages, network, tmp_path):
     unit = configparser.ConfigParser(strict=False, interpolation=None)
     unit.read(ROOT / "packaging/isthmus.service")
     service = unit["Service"]
@@ -49,12 +50,9 @@ def test_backups_work_with_the_mounts_of_the_unit(packages, tmp_path):
     def unpack(root):
         subprocess.run(["dpkg-deb", "--extract", next(packages.glob("*.deb")), root], check=True)
 
-    with closing(Network(tmp_path)) as network:
-        host = network.add(["host"], {}, mounts, service["ExecStart"].split(), unpack)
-        host.start().wait_until_healthy()
-        backup = host.exec("isthmus", "backup", "/var/backups/isthmus/today")
-        assert backup.returncode == 0, backup.stderr
-        assert (
-            host.exec("isthmus", "storage", "verify", "/var/backups/isthmus/today").returncode == 0
-        )
-        assert host.exec("isthmus", "backup", "/var/backups/today").returncode == 1
+    host = network.add(["host"], {}, mounts, service["ExecStart"].split(), unpack)
+    host.start().wait_until_healthy()
+    backup = host.exec("isthmus", "backup", "/var/backups/isthmus/today")
+    assert backup.returncode == 0, backup.stderr
+    assert host.exec("isthmus", "storage", "verify", "/var/backups/isthmus/today").returncode == 0
+    assert host.exec("isthmus", "backup", "/var/backups/today").returncode == 1
