@@ -8,6 +8,8 @@ const NODE_WIDTH_MAX = 230
 const LANE_HEIGHT = 6
 const PORT_GAP = 7
 const SWEEPS = 8
+/** The share of the free width before each column. Edges fan out most behind exchanges. */
+const GAPS_BEFORE = [0, 0.28, 0.7, 1]
 
 /** @typedef {{ id: string, column: number }} Placeable */
 /** @typedef {{ from: string, to: string }} Connection */
@@ -58,16 +60,31 @@ export function layOut(nodes, edges, width) {
     }
     return chain
   })
+  group(columns)
   order(columns)
   const height = align(columns)
-  const nodeWidth = Math.round(Math.min(NODE_WIDTH_MAX, width * 0.185))
-  const left = (/** @type {number} */ column) => Math.round(column * (width - nodeWidth) / (COLUMNS - 1))
+  const nodeWidth = Math.round(Math.min(NODE_WIDTH_MAX, width * 0.178))
+  const left = (/** @type {number} */ column) =>
+    Math.round(column * nodeWidth + GAPS_BEFORE[column] * (width - COLUMNS * nodeWidth))
   const routes = new Map(edges.map((edge, i) => [edgeKey(edge), route(chains[i], left, nodeWidth)]))
   return { boxes, routes, height, nodeWidth, left }
 }
 
 /** @param {Box[]} boxes @param {number} otherwise */
 const middle = (boxes, otherwise) => boxes.length ? boxes.reduce((sum, { y }) => sum + y, 0) / boxes.length : otherwise
+
+/** A first order in which connected boxes are close: that of a depth-first search. @param {Box[][]} columns */
+function group(columns) {
+  /** @type {Map<Box, number>} */
+  const ranks = new Map()
+  const open = columns.flat().reverse()
+  for (let box = open.pop(); box; box = open.pop()) {
+    if (ranks.has(box)) continue
+    ranks.set(box, ranks.size)
+    open.push(...[...box.after, ...box.beside, ...box.before].reverse())
+  }
+  for (const column of columns) column.sort((a, b) => (ranks.get(a) ?? 0) - (ranks.get(b) ?? 0))
+}
 
 /** Sorts each column by the position of its neighbours, and keeps the order with the fewest crossings. @param {Box[][]} columns */
 function order(columns) {
@@ -170,7 +187,9 @@ function route(chain, left, nodeWidth) {
   const d = curves.map(({ x0, y0, x1, y1 }, i) =>
     `${i ? 'L' : 'M'}${x0} ${y0}C${(x0 + x1) / 2} ${y0} ${(x0 + x1) / 2} ${y1} ${x1} ${y1}`).join('')
   const { x0, y0, x1, y1 } = curves[0]
-  const along = [0.5, 0.68, 0.32].map((t) => ({
+  // Where edges fan out, a label near the target shows best which one it belongs to.
+  const fan = Math.sign(from.after.length - chain[1].before.length)
+  const along = [0.5 + fan * 0.3, 0.5, 0.5 + fan * 0.15, 0.7, 0.3].map((t) => ({
     x: x0 + (x1 - x0) * (1.5 * t * (1 - t) + t ** 3), y: y0 + (y1 - y0) * t * t * (3 - 2 * t) }))
   const inLanes = chain.slice(1, -1).map(({ column, y }) => ({ x: left(column) + nodeWidth / 2, y }))
   return { d, arrow: '', labels: [...inLanes, ...along] }

@@ -88,7 +88,7 @@ function client({ name, protocol = '', grouped_by: by, connection, count: times,
   const filter = new URLSearchParams({ vhost, name: name.replace(/\*$/, '') })
   return {
     title: name || `${speaks} clients`, times,
-    detail: [speaks, messages > 0 ? counted(messages, 'message') : by === 'user' && 'user'].filter(Boolean).join(' · '),
+    detail: messages > 0 ? `${speaks} · ${counted(messages, 'message')}` : by === 'user' ? `${speaks} user` : speaks,
     icon: protocol === 'mqtt' ? 'device' : by === 'user' ? 'user' : 'application',
     href: connection ? link('connections', connection) : `${link('connections')}?${filter}`,
   }
