@@ -20,7 +20,7 @@ use super::pages::{Completed, Key, Part, Row, write_json};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, stats};
 pub(super) use crate::mirror::connection_name as name;
-use crate::mirror::{Member, is_internal};
+use crate::mirror::{Member, host_name, is_internal};
 use crate::pace;
 
 /// The fields of a connection, beside those that its session tells ([`Completed::FIELDS`]).
@@ -96,20 +96,21 @@ impl Listed {
     fn field(&self, field: &str) -> Option<Value> {
         let connection = &self.connection;
         let (tls, said) = (connection.peer.tls.as_deref(), connection.description.as_deref());
-        let address = remote_address(connection);
+        let address = connection.peer.address;
+        let server = || self.server().filter(|_| !is_internal(address));
         Some(match field {
             "name" => name(connection).into(),
             "client" => self.client().into(),
             "node" => self.shared.node.as_str().into(),
-            "type" => if address.is_some() { "network" } else { "direct" }.into(),
+            "type" => if is_internal(address) { "direct" } else { "network" }.into(),
             // Empty while the client logs in: RabbitMQ's clients expect a text.
             "user" => connection.user.as_deref().unwrap_or_default().into(),
             "vhost" => connection.vhost.as_deref().unwrap_or_default().into(),
             "protocol" => connection.protocol.into(),
-            "peer_host" => address.map(|address| address.ip().to_string()).into(),
-            "peer_port" => address.map(|address| address.port()).into(),
-            "host" => address.and(self.server())?.ip().to_string().into(),
-            "port" => address.and(self.server())?.port().into(),
+            "peer_host" => host_name(address).into(),
+            "peer_port" => address.port().into(),
+            "host" => server()?.ip().to_string().into(),
+            "port" => server()?.port().into(),
             "connected_at" => since_ms(connection.since).into(),
             "recv_oct" => connection.received_bytes.into(),
             "send_oct" => connection.sent_bytes.into(),
@@ -134,11 +135,6 @@ impl Listed {
             _ => return None,
         })
     }
-}
-
-/// The client's address; `None` for a bridge, which runs within the broker.
-pub(super) fn remote_address(connection: &ConnectionStatus) -> Option<SocketAddr> {
-    Some(connection.peer.address).filter(|address| !is_internal(*address))
 }
 
 /// When it was opened, in milliseconds since 1970.
@@ -196,7 +192,7 @@ impl Row for Listed {
             "user" => text(self.connection.user.as_deref()),
             "vhost" => text(self.connection.vhost.as_deref()),
             "protocol" => text(Some(self.connection.protocol)),
-            "peer_host" => Key::Text(self.connection.peer.address.ip().to_string().into()),
+            "peer_host" => Key::Text(host_name(self.connection.peer.address).into()),
             "connected_at" => Key::Number(since_ms(self.connection.since) as f64),
             "recv_oct" => Key::Number(self.connection.received_bytes as f64),
             "send_oct" => Key::Number(self.connection.sent_bytes as f64),
@@ -473,10 +469,10 @@ pub(super) fn close_all_of(broker: &Broker, user: &str) {
 
 /// A connection as other objects refer to it.
 pub(super) fn details(connection: &ConnectionStatus) -> Value {
-    let address = remote_address(connection);
+    let address = connection.peer.address;
     json!({
         "name": name(connection),
-        "peer_host": address.map(|address| address.ip().to_string()),
-        "peer_port": address.map(|address| address.port()),
+        "peer_host": host_name(address),
+        "peer_port": address.port(),
     })
 }

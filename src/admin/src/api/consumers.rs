@@ -16,6 +16,7 @@ use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, channels, connections, vhosts};
+use crate::mirror::host_name;
 use crate::pace;
 
 /// Consumers that are read in one turn of the broker's core.
@@ -123,7 +124,7 @@ fn channel_of(description: &Description, consumer: ConsumerId) -> Option<u16> {
 }
 
 fn channel_details(node: &str, connection: &ConnectionStatus, number: u16) -> Value {
-    let address = connections::remote_address(connection);
+    let address = connection.peer.address;
     json!({
         "name": channels::channel_name(connection, number),
         "number": number,
@@ -131,8 +132,8 @@ fn channel_details(node: &str, connection: &ConnectionStatus, number: u16) -> Va
         "user": connection.user.as_deref(),
         "connection_name": connections::name(connection),
         "protocol": connection.protocol,
-        "peer_host": address.map(|address| address.ip().to_string()),
-        "peer_port": address.map(|address| address.port()),
+        "peer_host": host_name(address),
+        "peer_port": address.port(),
     })
 }
 

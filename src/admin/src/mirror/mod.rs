@@ -31,7 +31,9 @@ pub(crate) use self::links::Used;
 pub(crate) use self::order::{Marks, Placed, Wanted};
 pub(crate) use self::queues::{Known, Queues};
 pub(crate) use self::recent::{KEPT_MS, STEP_MS};
-pub(crate) use self::roster::{Member, Roster, connection_name, is_internal, session_name};
+pub(crate) use self::roster::{
+    Member, Roster, connection_name, host_name, is_internal, session_name,
+};
 pub(crate) use self::routing::{BRIDGE_SERIES, Bridge, EXCHANGE_SERIES, Routing, TOPIC_SERIES};
 pub use self::sources::{BridgeEnd, BridgeReading, BridgeSource, Subscriber, TopicSource};
 pub(crate) use self::track::{Point, RATE_MS, Ranges, Track};

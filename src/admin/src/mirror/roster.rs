@@ -28,6 +28,11 @@ pub(crate) fn is_internal(address: SocketAddr) -> bool {
     address.port() == 0 && address.ip().is_loopback()
 }
 
+/// The host of a client. It is a text even within the broker, since RabbitMQ's tools need one.
+pub(crate) fn host_name(address: SocketAddr) -> String {
+    if is_internal(address) { "internal".to_owned() } else { address.ip().to_string() }
+}
+
 /// A connection.
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -46,11 +51,7 @@ impl Member {
     fn new(connection: ConnectionStatus) -> Member {
         let name = connection_name(&connection).into();
         let ConnectionStatus { id, peer, user, vhost, protocol, since, .. } = connection;
-        let host = if is_internal(peer.address) {
-            "internal".into()
-        } else {
-            peer.address.ip().to_string().into()
-        };
+        let host = host_name(peer.address).into();
         Member { id, name, host, user, vhost, protocol, since, application: None }
     }
 

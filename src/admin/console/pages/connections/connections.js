@@ -20,8 +20,8 @@ import { jmsSubscriptions } from './jms.js'
  * @property {string} user
  * @property {string} vhost
  * @property {string} protocol
- * @property {string | null} peer_host `null` within the broker
- * @property {number | null} peer_port
+ * @property {string} peer_host
+ * @property {number} peer_port 0 within the broker
  * @property {number} [port]
  * @property {string} node
  * @property {number} connected_at
@@ -50,7 +50,7 @@ export const since = (ms) => duration(Math.max(0, (Date.now() - ms) / 1_000))
 
 /** @param {Connection} connection */
 export function addressOf({ peer_host: host, peer_port: port }) {
-  if (!host || !port) return 'Internal'
+  if (!port) return 'Internal'
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
