@@ -1,11 +1,11 @@
-// Pages through and removes the scheduled messages of the broker at ISTHMUS_TEST_CONSOLE.
+// Pages through and deletes the scheduled messages of the broker at ISTHMUS_TEST_CONSOLE.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { launch, logIn, messages, open, visit } from './console.js'
+import { checkPage, launch, logIn, messages, open, visit } from './console.js'
 
-test('scheduled messages are listed and removed', async (context) => {
+test('scheduled messages are listed and deleted', async (context) => {
   const browser = await launch()
   context.after(() => browser.close())
   const page = await visit(browser, process.env.ISTHMUS_TEST_CONSOLE)
@@ -18,16 +18,17 @@ test('scheduled messages are listed and removed', async (context) => {
     await page.setViewportSize({ width, height: 800 })
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth))
   }
-  await press('Next')
-  await page.getByText('cron 0 0 29 2 *').waitFor()
-  await press(/^Remove ID:/)
-  await confirm('Remove')
+  await press('Next page')
+  await page.getByText('Cron 0 0 29 2 *').waitFor()
+  await checkPage(page)
+  await press(/^Delete ID:/)
+  await confirm('Delete')
   await page.getByText('1 scheduled message on this page').waitFor()
   await page.getByLabel('Destination').fill('topic://many')
   await page.getByLabel('Destination').press('Enter')
-  await page.getByText('100 scheduled messages, oldest').waitFor()
-  await press('Remove all')
-  await confirm('Remove all')
-  await page.locator('.empty', { hasText: 'No scheduled messages' }).waitFor()
+  await page.getByText('100 scheduled messages', { exact: true }).waitFor()
+  await press('Delete all')
+  await confirm('Delete all')
+  await page.getByText('No scheduled messages for this destination').waitFor()
   assert.deepEqual(messages, [])
 })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { launch, logIn, messages, open, visit } from './console.js'
+import { checkPage, launch, logIn, messages, open, visit } from './console.js'
 
 test('transactions are committed, rolled back and forgotten', async (context) => {
   const browser = await launch()
@@ -11,7 +11,8 @@ test('transactions are committed, rolled back and forgotten', async (context) =>
   const page = await visit(browser, process.env.ISTHMUS_TEST_CONSOLE)
   await logIn(page)
   await open(page, 'transactions')
-  await page.getByText('2 prepared XA transactions').waitFor()
+  await page.getByText('1–2 of 2').waitFor()
+  await checkPage(page)
   for (const width of [1280, 390]) {
     await page.setViewportSize({ width, height: 800 })
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth))
@@ -22,6 +23,7 @@ test('transactions are committed, rolled back and forgotten', async (context) =>
     await page.getByRole('dialog').getByRole('button', { name: action, exact: true }).click()
     await button.waitFor({ state: 'detached' })
   }
-  await page.getByText('No XA transaction waits').waitFor()
+  await page.getByText('1–1 of 1').waitFor()
+  await page.getByRole('cell', { name: 'Rolled back' }).waitFor()
   assert.deepEqual(messages, [])
 })
