@@ -62,7 +62,7 @@ def tarball(documents: Path, programs: dict[str, Path], version: str, out: Path)
     name = f"isthmus-{version}-{platform.system().lower()}-{platform.machine()}"
 
     def owned_by_root(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-        return entry.replace(uid=0, gid=0, uname="root", gname="root")
+        return entry.replace(uid=0, gid=0, uname="root", gname="root", deep=False)
 
     path = out / f"{name}.tar.gz"
     with tarfile.open(path, "w:gz", compresslevel=6, dereference=True) as archive:
