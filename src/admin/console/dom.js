@@ -91,6 +91,16 @@ export function patch(element, ...children) {
   })
 }
 
+/**
+ * Patches each item of a list by itself, so that a link keeps the focus while the text beside it changes.
+ * @param {HTMLElement} list
+ * @param {Child[][]} items
+ */
+export function patchItems(list, items) {
+  while (list.children.length > items.length) list.lastElementChild?.remove()
+  items.forEach((children, i) => patch(list.children[i] ?? list.appendChild(el('li')), ...children))
+}
+
 let fields = 0
 
 /**

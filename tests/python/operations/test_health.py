@@ -16,12 +16,12 @@ import boto3
 import paho.mqtt.client as mqtt
 import pika
 import pytest
-import stomp
 import yaml
 from proton import Message
 from proton.utils import BlockingConnection
 
 import rawopenwire as wire
+import stomp
 from broker import Broker, binary
 from helpers import eventually
 from test_management import ask
@@ -37,11 +37,11 @@ class Endpoint(BaseHTTPRequestHandler):
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["content-length"])))
         is_confirmation = "SubscribeURL" in body
-        if is_confirmation:
-            urllib.request.urlopen(body["SubscribeURL"]).close()
         self.send_response(200 if is_confirmation else int(self.path[1:4]))
         self.send_header("content-length", "0")
         self.end_headers()
+        if is_confirmation:
+            urllib.request.urlopen(body["SubscribeURL"]).close()
 
     def log_message(self, *_):
         pass
@@ -101,7 +101,9 @@ class System:
         return {(one["kind"], one["about"].get("name")): one for one in found}
 
     def metrics(self):
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.broker.ports['http']}/metrics") as page:
+        with urllib.request.urlopen(
+            f"http://127.0.0.1:{self.broker.ports['http']}/metrics"
+        ) as page:
             samples = re.findall(r"^(isthmus_\S+) (\S+)$", page.read().decode(), re.MULTILINE)
         return {name: float(value) for name, value in samples}
 
@@ -208,13 +210,17 @@ def add_faults(system):
     sqs.send_message(QueueUrl=work, MessageBody="x")
     system.steps.append(lambda: sqs.receive_message(QueueUrl=work, VisibilityTimeout=1))
     system.web_hook("lossy", 404)
-    system.web_hook("kept", 404, RedrivePolicy=json.dumps({"deadLetterTargetArn": ARN + "undelivered"}))
+    system.web_hook(
+        "kept", 404, RedrivePolicy=json.dumps({"deadLetterTargetArn": ARN + "undelivered"})
+    )
 
     for name in ("to-partner", "to-nowhere", "held"):
         system.queue(name)
     partner = {"dest-protocol": "sqs", "dest-uri": f"{system.aws}/000000000000/missing"}
     keys = {"aws-access-key-id": "test", "aws-secret-access-key": "test", "aws-region": "us-east-1"}
-    system.bridge("partner", {"src-queue": "to-partner", "aws-endpoint": system.aws} | partner | keys)
+    system.bridge(
+        "partner", {"src-queue": "to-partner", "aws-endpoint": system.aws} | partner | keys
+    )
     system.bridge("nowhere", {"src-queue": "to-nowhere", "dest-exchange": "amq.direct"})
     system.bridge("resting", {"src-queue": "held", "dest-queue": "orders"})
     ask(system.broker, "POST", "bridges/%2F/resting/pause")
@@ -265,7 +271,7 @@ def problems(system):
 def check_texts_and_filters(faulty):
     found = faulty.findings()
     assert "region = 'us'" in found["unmatched_selector", "selective"]["reason"]
-    assert "Last error: destination" in found["bridge_refused", "partner"]["reason"]
+    assert "QueueDoesNotExist" in found["bridge_refused", "partner"]["reason"]
     assert "1 message was dropped" in found["sns_dropped", "lossy"]["reason"]
     assert not any("delete" in one["advice"].lower() for one in found.values())
     if SOAK:

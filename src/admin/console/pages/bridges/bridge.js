@@ -159,7 +159,7 @@ function overview(own, latest) {
       now.window_bytes ? ['Transfer window', bytes(now.window_bytes)] : null,
       ['Message flow', el('a', { href: `${link('flow')}?${new URLSearchParams(
         { vhost: now.vhost, focus: `bridge:${now.name}` })}` }, 'Show on the map')],
-      error && ['Last error', el('span', {}, error.text,
+      error && ['Last error', el('span', { class: 'last-error' }, error.text,
         el('small', {}, ` (${counted(error.count, 'time')}, ${ago(error.at)})`))],
     ])
     await history.refresh().catch((error) => {

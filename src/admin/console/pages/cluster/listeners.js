@@ -36,7 +36,7 @@ const reach = ({ ip_address: ip }) => /^(127\.|::1$)/.test(ip) ? 'This machine o
 /** @returns {import('../../ui/tabs.js').View} */
 export function listeners() {
   const rows = table({
-    caption: 'Listeners', description: 'Those of the leader, as set under [listeners] in its configuration.',
+    caption: 'Listeners', description: 'The addresses on which the leader accepts connections.',
     key: (/** @type {Listener} */ listener) => `${listener.protocol} ${address(listener)}`,
     columns: [
       { label: 'Listener', content: (listener) => el('b', {}, nameOf(listener)) },

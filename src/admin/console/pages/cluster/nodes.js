@@ -1,10 +1,10 @@
 // The nodes with their role, health, memory and disk.
 
 import { get, health, metrics } from '../../api.js'
-import { el, link, patch } from '../../dom.js'
-import { bytes, count, duration } from '../../format.js'
+import { el, link, patchItems } from '../../dom.js'
+import { bytes, count, counted, duration } from '../../format.js'
 import { badge, badges, status } from '../../ui/badge.js'
-import { card, meter, properties } from '../../ui/card.js'
+import { card, emptyState, meter, properties } from '../../ui/card.js'
 import { icon } from '../../ui/icons.js'
 import { may } from '../../user.js'
 
@@ -74,17 +74,17 @@ const role = ({ running, cluster_role: name }) =>
   running && badge(name ? ROLES[name] ?? name : 'Single node', name === 'leader' ? 'info' : 'neutral')
 
 /** @param {Node} node */
+const silence = ({ last_heard_ms: ms }) => ms ? `No contact for ${duration(ms / 1_000)}` : 'No contact with the leader'
+
+/** @param {Node} node */
 function meters(node) {
   const { mem_used: used, mem_limit: limit, disk_free: free, disk_total: total, disk_free_limit: least = 0 } = node
-  if (!node.running) {
-    const silent = node.last_heard_ms ? ` for ${duration(Math.floor(node.last_heard_ms / 1_000))}` : ''
-    return [el('p', { class: 'muted' }, `The leader has not heard from this node${silent}.`)]
-  }
+  if (!node.running) return [el('p', { class: 'muted' }, silence(node))]
   if (used === undefined) return [el('p', { class: 'muted' }, 'This node did not report its statistics.')]
   // Both bars are full where the alarm begins.
   const disk = typeof free === 'number' && meter('Disk',
     node.disk_free_alarm ? 1 : total ? (total - free) / Math.max(1, total - least) : least / free,
-    total ? `${bytes(free)} free of ${bytes(total)}` : `${bytes(free)} free`)
+    total ? `${bytes(total - free)} of ${bytes(total)}` : `${bytes(free)} free`)
   return [meter('Memory', node.mem_alarm ? 1 : limit ? used / limit : 0,
     limit ? `${bytes(used)} of ${bytes(limit)}` : bytes(used)), disk]
 }
@@ -100,14 +100,11 @@ export function nodeHealth() {
 
   async function refresh() {
     const { nodes } = await getNodes()
-    while (list.children.length > nodes.length) list.lastElementChild?.remove()
-    nodes.forEach((one, i) => {
+    patchItems(list, nodes.map((one) => {
       const details = [one.version && `Version ${one.version}`, uptime(one) && `up ${uptime(one)}`]
-      // Patched part by part, so that the link keeps the focus.
-      patch(list.children[i] ?? list.appendChild(el('li')), icon('server'),
-        el('a', { href: link('cluster') }, one.name), badges(state(one), role(one)),
-        el('small', {}, details.filter(Boolean).join(' · ')), el('div', { class: 'node-meters' }, ...meters(one)))
-    })
+      return [icon('server'), el('a', { href: link('cluster') }, one.name), badges(state(one), role(one)),
+        el('small', {}, details.filter(Boolean).join(' · ')), el('div', { class: 'node-meters' }, ...meters(one))]
+    }))
     node.hidden = false
   }
   return { node, refresh }
@@ -115,6 +112,10 @@ export function nodeHealth() {
 
 /** Everything that is known about a node. @param {Node} node */
 export function nodeCard(node) {
+  const head = { title: node.name, actions: [badges(state(node), role(node))] }
+  if (!node.running) {
+    return card(head, emptyState({ icon: 'server', title: silence(node), text: 'It catches up once it is back.' }))
+  }
   const known = (/** @type {number | null | undefined} */ n, /** @type {(n: number) => string} */ text) =>
     typeof n === 'number' ? text(n) : null
   const details = properties([
@@ -124,10 +125,10 @@ export function nodeCard(node) {
     ['Open files', known(node.fd_used, (n) => node.fd_total ? `${count(n)} of ${count(node.fd_total)}` : count(n))],
     ['CPU time', known(node.cpu_seconds, duration)],
     ['Log size', known(node.log_size, bytes)],
-    ['Disk alarm below', known(node.disk_free_limit, (n) => `${bytes(n)} free`)],
+    ['Free disk', known(node.disk_free, bytes)],
+    ['Disk alarm below', known(node.disk_free_limit, bytes)],
     node.cluster_role !== undefined && node.cluster_role !== 'leader' && ['Replication lag',
-      typeof node.log_entries_behind === 'number' ? `${count(node.log_entries_behind)} entries` : null],
+      typeof node.log_entries_behind === 'number' ? counted(node.log_entries_behind, 'entry', 'entries') : null],
   ])
-  return card({ title: node.name, actions: [badges(state(node), role(node))] },
-    el('div', { class: 'node-meters' }, ...meters(node)), node.version && details.node)
+  return card(head, el('div', { class: 'node-meters' }, ...meters(node)), node.version && details.node)
 }

@@ -1,7 +1,7 @@
 // Health findings: the card on the Overview, the badge that sums them up, and notices for detail pages.
 
 import { get } from '../../api.js'
-import { el, link, patch } from '../../dom.js'
+import { el, link, patch, patchItems } from '../../dom.js'
 import { count, counted, date, duration } from '../../format.js'
 import { badge, status } from '../../ui/badge.js'
 import { actions, button, linkButton } from '../../ui/button.js'
@@ -74,7 +74,7 @@ export function findingsCard() {
   /** @param {Finding[]} findings */
   function update(findings) {
     latest = findings
-    patch(list, ...(isExpanded ? findings : findings.slice(0, SHOWN)).map(row))
+    patchItems(list, (isExpanded ? findings : findings.slice(0, SHOWN)).map(row))
     foot.hidden = findings.length <= SHOWN
     more.setAttribute('aria-expanded', String(isExpanded))
     patch(more, isExpanded ? 'Show fewer' : `Show ${count(Math.max(0, findings.length - SHOWN))} more`)
@@ -107,12 +107,12 @@ function row(finding) {
   const { label, tone } = SEVERITIES[severity]
   const minutes = Math.floor((Date.now() - since) / 60_000)
   const where = about?.vhost && about.vhost !== '/' && `in ${about.vhost}`
-  return el('li', { class: tone }, icon(tone),
+  return [el('span', { class: `finding-icon ${tone}` }, icon(tone)),
     el('div', {},
       el('div', { class: 'finding-title' }, el('b', {}, title), badge(label, tone), where && el('small', {}, where),
         minutes >= 1 && el('small', { title: `Since ${date(since)}` }, `for ${duration(minutes * 60)}`)),
       el('p', {}, reason, ' ', el('span', { class: 'muted' }, advice))),
-    action(finding))
+    action(finding)]
 }
 
 /** @param {Finding} finding @param {string} [here] an address that is not offered */
