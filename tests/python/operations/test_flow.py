@@ -3,8 +3,9 @@
 import contextlib
 
 import boto3
-import mqttclient
 import pytest
+
+import mqttclient
 from broker import Broker
 from helpers import eventually, message_count
 from test_management import ask
