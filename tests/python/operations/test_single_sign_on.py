@@ -25,9 +25,11 @@ def oidc(**settings):
 def test_in_the_browser(tmp_path):
     secret_file = tmp_path / "secret"
     secret_file.write_bytes(f"\ufeff{SECRET}\r\n".encode())
-    cluster = Cluster(tmp_path / "cluster")
+    cluster = Cluster(tmp_path / "cluster", {"cluster.token": "a-secret-that-all-nodes-share"})
     issuer = f"http://127.0.0.1:{cluster.ports.take(1)[0]}"
-    cluster.settings |= oidc(issuer=issuer, client_id="confidential", client_secret_file=secret_file, groups=GROUPS)
+    cluster.settings |= oidc(
+        issuer=issuer, client_id="confidential", client_secret_file=secret_file, groups=GROUPS
+    )
     public = {"auth.oauth2.resource_server_id": "isthmus"} | oidc(
         issuer=issuer,
         client_id="public",
@@ -61,7 +63,9 @@ def test_in_the_browser(tmp_path):
         assert "s3cret" not in leader.log()
 
 
-VALID = '[auth.oidc]\nissuer = "https://id.test"\nclient_id = "c"\ngroups = { a = "tag:management" }\n'
+VALID = (
+    '[auth.oidc]\nissuer = "https://id.test"\nclient_id = "c"\ngroups = { a = "tag:management" }\n'
+)
 
 
 @pytest.mark.parametrize(
@@ -78,7 +82,11 @@ VALID = '[auth.oidc]\nissuer = "https://id.test"\nclient_id = "c"\ngroups = { a 
 def test_check(tmp_path, text, expected):
     (tmp_path / "isthmus.toml").write_text(text)
     ran = subprocess.run(
-        [binary(), "check", "--strict", "isthmus.toml"], cwd=tmp_path, capture_output=True, text=True, check=False
+        [binary(), "check", "--strict", "isthmus.toml"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert expected in ran.stdout + ran.stderr
     assert (ran.returncode == 0) == (text == VALID)

@@ -36,16 +36,15 @@ export function accessKeys(user) {
     empty: emptyState({ icon: 'key', title: 'No access keys',
       text: 'Applications that use SQS or SNS sign their requests with the access key of a local user.' }),
     columns: [
-      { label: 'Access key ID', sort: 'id', text: ({ id }) => id,
-        note: (key) => key.loopback_only ? 'Built in, localhost only' : key.usable || !key.active ? ''
-          : 'Cannot be decrypted, or its user cannot log in' },
+      { label: 'Access key ID', sort: 'id', content: identify },
       isForAll && { label: 'User', sort: 'user', isWide: true, text: (key) => key.user,
         href: (key) => link('users', key.user) },
       { label: 'Status', content: ({ active, usable }) => !active ? status('Disabled', 'neutral')
         : usable ? status('Active', 'ok') : status('Unusable', 'danger') },
       { label: 'Created', sort: 'created_at', isWide: true, text: ({ created_at: at }) => at ? date(at) : '–' },
       { label: 'Last used', sort: 'last_used_at', isWide: true, content: ({ last_used_at: at }) => at
-        ? el('span', { title: date(at) }, ago(at)) : el('span', { class: 'muted' }, 'Not on this node since its start') },
+        ? el('span', { title: date(at) }, ago(at)) : el('span', { class: 'muted',
+          title: 'Not used since the last restart or failover' }, '–') },
       { label: '', control: (key) => {
         const toggle = key.active ? 'Disable' : 'Enable'
         return actions(
@@ -54,6 +53,12 @@ export function accessKeys(user) {
       } },
     ],
   })
+}
+
+/** @param {AccessKey} key */
+function identify({ id, active, usable, loopback_only: isBuiltIn }) {
+  const note = isBuiltIn ? 'Built in, localhost only' : active && !usable && 'Cannot be decrypted, or its user cannot log in'
+  return el('div', {}, el('code', { class: 'key-id' }, id), note && el('small', { class: 'cell' }, note))
 }
 
 /** @param {string} [owner] without one, the dialog asks for a user */

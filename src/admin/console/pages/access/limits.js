@@ -19,8 +19,8 @@ const LIMITS = [
   { name: 'max-connections', label: 'Connections', format: count },
   { name: 'max-channels', label: 'Channels', of: 'user', format: count },
   { name: 'max-queues', label: 'Queues', of: 'vhost', format: count },
-  { name: 'max-publishes-per-second', label: 'Published messages per second', format: count },
-  { name: BYTE_RATE, label: 'Published bytes per second', format: bytes },
+  { name: 'max-publishes-per-second', label: 'Messages per second', format: count },
+  { name: BYTE_RATE, label: 'Bytes per second', format: bytes },
 ]
 
 /** @param {'user' | 'vhost'} kind @param {string} owner */
@@ -28,7 +28,7 @@ export function limitsCard(kind, owner) {
   /** @type {Row[]} */
   let rows = []
   const list = table({
-    caption: 'Limits', key: (/** @type {Row} */ { name }) => name,
+    caption: 'Limits', description: 'The rates limit publishing.', key: (/** @type {Row} */ { name }) => name,
     actions: [button('Edit limits', () => edit(kind, owner, rows), { icon: 'edit', tag: 'administrator' })],
     columns: [
       { label: 'Resource', text: ({ label }) => label },

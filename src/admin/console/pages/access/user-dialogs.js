@@ -48,7 +48,7 @@ function passwordField() {
   const bytes = crypto.getRandomValues(new Uint8Array(PASSWORD_CHARACTERS))
   const input = el('input', { value: Array.from(bytes, (byte) => letters[byte % letters.length]).join(''),
     required: true, autocomplete: 'off', spellcheck: 'false', class: 'code' })
-  return { input, node: field('Password', input, 'Use this generated password or type your own. It is not shown again.') }
+  return { input, node: field('Password', input, 'Generated; you can type your own. Copy it now: it is not shown again.') }
 }
 
 /** @param {string[]} initial */

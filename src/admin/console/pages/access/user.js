@@ -37,7 +37,7 @@ export function user(name) {
   ])
   const actions = [
     button('Delete', () => deleteUser(name, () => { location.hash = link('users') }), { kind: 'danger', icon: 'trash' }),
-    linkButton('View connections', `${link('connections')}?${new URLSearchParams({ name })}`, { icon: 'connection' }),
+    linkButton('Connections', `${link('connections')}?${new URLSearchParams({ name })}`, { icon: 'connection' }),
     button('Change password', withUser(changePassword), { kind: 'primary', icon: 'lock' })]
   const page = existing({ icon: 'user', title: 'User not found', back: ['View all users', 'users'],
     text: 'Users of LDAP, OAuth 2.0 and single sign-on are managed at their provider.' },

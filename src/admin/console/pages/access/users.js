@@ -32,7 +32,7 @@ export function users({ names }) {
     { name: 'logins', label: 'Failed logins', open: failedLogins },
     { name: 'ring', label: 'Key ring', open: keyRing },
   ])
-  return { title: 'Users and access', description: 'Who can connect to the broker, and what they can do.',
+  return { title: 'Users and access', description: 'Who can connect, and what they can do.',
     actions: [button('Create user', createUser, { kind: 'primary', icon: 'plus' })],
     content: [all.node], refresh: all.refresh }
 }

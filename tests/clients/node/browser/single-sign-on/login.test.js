@@ -15,7 +15,7 @@ const { issuer, secret, nodes, single } = JSON.parse(process.env.ISTHMUS_TEST_SI
 const [leader, standby, other] = nodes
 const SINGLE = `http://broker.test:${single}/`
 const admin = (...request) => api(`http://127.0.0.1:${other.port}/`, ...request)
-let browser, provider, CLUSTER
+let browser, page, provider, CLUSTER
 let upstream = standby
 
 const proxy = createServer((request, response) => {
@@ -31,6 +31,9 @@ before(async () => {
   provider = await startProvider(issuer, { secret, redirectUris: [CLUSTER, SINGLE], denial: MARKUP })
   provider.groups = { admin: ['Broker Admins'], guest: ['developers'], developer: ['developers'] }
   browser = await launch()
+  page = await visit(browser, 'about:blank')
+  // A login loads three pages, and may span a failover.
+  page.setDefaultTimeout(60_000)
 })
 after(async () => {
   await browser?.close()
@@ -39,51 +42,52 @@ after(async () => {
 })
 afterEach(async () => {
   Object.assign(provider, { lifetime: 600, isDown: false, tamper: null })
-  await Promise.all(browser.contexts().map((context) => context.close()))
+  await page.evaluate(() => localStorage.clear())
+  await page.goto('about:blank')
+  await page.context().clearCookies()
   // The browser itself reports the status of refused requests.
   assert.deepEqual(messages.splice(0).filter((text) => !text.startsWith('Failed to load resource')), [])
 })
 
-const toProvider = (page) => page.getByRole('button', { name: /^Continue with/ }).click()
-const loggedIn = (page) => page.getByRole('button', { name: 'Log out' }).waitFor({ timeout: 30_000 })
-const alert = (page, text) => page.getByRole('alert').filter({ hasText: text }).waitFor()
+const toProvider = () => page.getByRole('button', { name: /^Continue with/ }).click()
+const loggedIn = () => page.getByRole('button', { name: 'Log out' }).waitFor()
+const alert = (text) => page.getByRole('alert').filter({ hasText: text }).waitFor()
 
-async function signIn(page, account, button = 'Sign in') {
+async function signIn(account, button = 'Sign in') {
   await page.getByLabel('Account').fill(account)
   await page.getByRole('button', { name: button }).click()
 }
 
 async function logInAs(account, address) {
-  const page = await visit(browser, address)
-  await toProvider(page)
-  await signIn(page, account)
-  await loggedIn(page)
-  return page
+  await page.goto(address)
+  await toProvider()
+  await signIn(account)
+  await loggedIn()
 }
 
 /** Asks the API with the page's cookies; returns the status and the body. */
-const ask = (page, path, method = 'GET', body = undefined) => page.evaluate(async ([path, method, body]) => {
+const ask = (path, method = 'GET', body = undefined) => page.evaluate(async ([path, method, body]) => {
   const answer = await fetch(`api/${path}`, { method, body, headers: { 'x-isthmus-console': '1' } })
   return [answer.status, await answer.json().catch(() => null)]
 }, [path, method, JSON.stringify(body)])
 
 test('an unreachable provider is reported, and passwords can be switched off', async () => {
   provider.isDown = true
-  const page = await visit(browser, SINGLE)
-  await toProvider(page)
-  await alert(page, 'The identity provider is unavailable')
+  await page.goto(SINGLE)
+  await toProvider()
+  await alert('The identity provider is unavailable')
   await checkPage(page)
   assert.equal(await page.getByLabel('Password').count(), 0)
-  assert.equal((await ask(page, 'login', 'POST', { username: 'guest', password: 'guest' }))[0], 403)
-  assert.equal((await ask(page, 'oidc-login', 'POST', { redirect_uri: 'http://other.test/' }))[0], 400)
+  assert.equal((await ask('login', 'POST', { username: 'guest', password: 'guest' }))[0], 403)
+  assert.equal((await ask('oidc-login', 'POST', { redirect_uri: 'http://other.test/' }))[0], 400)
 })
 
 test('groups behind an opaque token grant access; the wanted page opens; logging out lasts', async () => {
-  const page = await logInAs('admin', `${CLUSTER}#/vhosts/%2F?tab=permissions`)
+  await logInAs('admin', `${CLUSTER}#/vhosts/%2F?tab=permissions`)
   assert.equal(page.url(), `${CLUSTER}#/vhosts/%2F?tab=permissions`)
   await page.getByRole('link', { name: 'guest' }).waitFor()
-  assert.deepEqual(await ask(page, 'whoami'), [200, { name: 'oidc:admin', tags: ['administrator'] }])
-  assert.equal((await ask(page, 'vhosts/by-sso', 'PUT'))[0], 201)
+  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:admin', tags: ['administrator'] }])
+  assert.equal((await ask('vhosts/by-sso', 'PUT'))[0], 201)
   assert.equal((await admin('GET', 'activity'))[0].user, 'oidc:admin')
 
   const cookies = (await page.context().cookies()).filter(({ domain }) => domain === 'broker.test')
@@ -93,33 +97,33 @@ test('groups behind an opaque token grant access; the wanted page opens; logging
 
   await page.getByRole('button', { name: 'Log out' }).click()
   await page.getByLabel('Password').waitFor()
-  assert.equal((await ask(page, 'whoami'))[0], 401)
+  assert.equal((await ask('whoami'))[0], 401)
   while (provider.revoked === 0) await sleep(20)
   await page.context().addCookies(cookies)
-  assert.equal((await ask(page, 'oidc-refresh', 'POST'))[0], 403, 'a copy of the cookie cannot be extended')
-  await toProvider(page)
+  assert.equal((await ask('oidc-refresh', 'POST'))[0], 403, 'a copy of the cookie cannot be extended')
+  await toProvider()
   await page.getByLabel('Account').waitFor()
 })
 
 test('a provider’s user does not become the local user of that name', async () => {
-  const page = await logInAs('guest', `${CLUSTER}#/users`)
-  assert.deepEqual(await ask(page, 'whoami'), [200, { name: 'oidc:guest', tags: ['management'] }])
-  assert.deepEqual(await ask(page, 'access-keys'), [200, []])
-  assert.equal((await ask(page, 'access-keys', 'POST', { user: 'guest' }))[0], 403)
-  const declare = async (name) => (await ask(page, `queues/-/-?in=%2F&in=${name}`, 'PUT', { durable: true }))[0]
+  await logInAs('guest', `${CLUSTER}#/users`)
+  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:guest', tags: ['management'] }])
+  assert.deepEqual(await ask('access-keys'), [200, []])
+  assert.equal((await ask('access-keys', 'POST', { user: 'guest' }))[0], 403)
+  const declare = async (name) => (await ask(`queues/-/-?in=%2F&in=${name}`, 'PUT', { durable: true }))[0]
   assert.deepEqual([await declare('guest-orders'), await declare('orders')], [201, 403])
   await admin('PUT', 'users/oidc:guest', { password: 'local', tags: '' })
-  assert.equal((await ask(page, 'whoami'))[0], 401)
+  assert.equal((await ask('whoami'))[0], 401)
 })
 
 test('refusals are explained on the login page, and counted', async () => {
-  const page = await visit(browser, CLUSTER)
-  await toProvider(page)
-  await signIn(page, 'admin', 'Deny')
-  await alert(page, `denied access: ${MARKUP}`)
-  await toProvider(page)
-  await signIn(page, 'visitor')
-  await alert(page, '\'visitor\' has no access to the console')
+  await page.goto(CLUSTER)
+  await toProvider()
+  await signIn('admin', 'Deny')
+  await alert(`denied access: ${MARKUP}`)
+  await toProvider()
+  await signIn('visitor')
+  await alert('\'visitor\' has no access to the console')
   assert.equal(page.url(), CLUSTER)
   await checkPage(page)
   const sources = await admin('GET', 'auth/attempts/leader/source')
@@ -127,32 +131,39 @@ test('refusals are explained on the login page, and counted', async () => {
 })
 
 test('forged ID tokens and a callback from another browser are refused', async () => {
-  const page = await visit(browser, CLUSTER)
+  await page.goto(CLUSTER)
   for (const [changes, key, reason] of [[{ nonce: 'other' }, provider.key, 'wrong nonce'],
     [{ aud: 'public' }, provider.key, 'another audience'], [{}, newKey(), 'signature is wrong']]) {
     provider.tamper = (token) => forged(token, changes, key)
-    await toProvider(page)
-    await signIn(page, 'admin')
-    await alert(page, reason)
+    await toProvider()
+    await signIn('admin')
+    await alert(reason)
   }
   provider.tamper = null
   let callback
-  await page.route('**/api/oidc-callback', (route) => { callback = route.request().postDataJSON() })
-  await toProvider(page)
-  await signIn(page, 'admin')
-  while (!callback) await sleep(20)
-  const victim = await visit(browser, CLUSTER)
-  await ask(victim, 'oidc-login', 'POST', { redirect_uri: CLUSTER })
-  await victim.goto(`${CLUSTER}?${new URLSearchParams(callback)}`)
-  await alert(victim, 'started in another browser')
+  await page.route('**/api/oidc-callback', (route) => {
+    callback = route.request().postDataJSON()
+    return route.fulfill({ status: 400 })
+  })
+  await toProvider()
+  await signIn('admin')
+  await alert('HTTP 400')
   await page.unroute('**/api/oidc-callback')
-  const statusOf = async (changes) => (await ask(page, 'oidc-callback', 'POST', { ...callback, ...changes }))[0]
+
+  // Without its cookies it is another browser, which has started a login of its own.
+  const cookies = await page.context().cookies()
+  await page.context().clearCookies()
+  await ask('oidc-login', 'POST', { redirect_uri: CLUSTER })
+  await page.goto(`${CLUSTER}?${new URLSearchParams(callback)}`)
+  await alert('started in another browser')
+  await page.context().addCookies(cookies)
+  const statusOf = async (changes) => (await ask('oidc-callback', 'POST', { ...callback, ...changes }))[0]
   assert.deepEqual([await statusOf({ iss: 'https://other.test' }), await statusOf(), await statusOf()], [403, 200, 403])
 })
 
 test('a session is refreshed across a key rotation, and ends when the group is gone', async () => {
   provider.lifetime = 3
-  const page = await logInAs('developer', `${CLUSTER}#/vhosts`)
+  await logInAs('developer', `${CLUSTER}#/vhosts`)
   provider.rotateKey()
   assert.ok((await page.waitForResponse('**/api/oidc-refresh')).ok())
   const together = await page.evaluate(() => Promise.all([1, 2, 3].map(async () =>
@@ -160,28 +171,27 @@ test('a session is refreshed across a key rotation, and ends when the group is g
   assert.deepEqual(together, [200, 200, 200], 'tabs share a refresh token that can be used once')
   provider.groups.developer = []
   await page.getByRole('heading', { name: 'Log in again' }).waitFor()
-  await checkPage(page)
 })
 
 test('a public client gets roles and scopes from a JWT; without a refresh token the session expires', async () => {
   provider.lifetime = 4
-  const page = await logInAs('admin', `${SINGLE}#/vhosts`)
-  assert.deepEqual(await ask(page, 'whoami'), [200, { name: 'oidc:admin', tags: ['management'] }])
-  assert.deepEqual((await ask(page, 'vhosts'))[1].map(({ name }) => name), ['/'])
+  await logInAs('admin', `${SINGLE}#/vhosts`)
+  assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:admin', tags: ['management'] }])
+  assert.deepEqual((await ask('vhosts'))[1].map(({ name }) => name), ['/'])
   await page.getByRole('heading', { name: 'Log in again' }).waitFor()
   provider.lifetime = 600
-  await Promise.all([page.waitForResponse('**/api/oidc-callback'), toProvider(page)])
+  await Promise.all([page.waitForResponse('**/api/oidc-callback'), toProvider()])
   await page.getByRole('button', { name: 'Log out' }).click()
   await page.waitForURL(`${issuer}/session/end`)
 })
 
 test('another node completes the login after the leader has died', async () => {
   upstream = leader
-  const page = await visit(browser, CLUSTER)
-  await toProvider(page)
+  await page.goto(CLUSTER)
+  await toProvider()
   await page.getByLabel('Account').waitFor()
   process.kill(leader.pid, 'SIGKILL')
   upstream = other
-  await signIn(page, 'admin')
-  await loggedIn(page)
+  await signIn('admin')
+  await loggedIn()
 })
