@@ -143,7 +143,9 @@ pub(super) fn apps(has_faults: bool) -> Vec<App> {
         app("thumbnailer", Sqs, "thumbnails", fails_on(".heic")),
         app("virus-scanner", Sqs, "virus-scans", works(80)),
         app("mailer", Sqs, "emails", works(50)),
-        app("analytics", Sqs, "analytics-orders", works(5)),
+        app("analytics", Sqs, "analytics-orders", works(5)).instance(1),
+        app("analytics", Sqs, "analytics-orders", works(5)).instance(2),
+        app("analytics", Sqs, "analytics-orders", works(5)).instance(3),
     ];
     for at in 0..ZONES.len() * SENSORS_PER_ZONE {
         let name = format!("sensor-{:02}", at + 1);

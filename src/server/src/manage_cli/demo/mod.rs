@@ -15,7 +15,7 @@ use hyper::Uri;
 
 use self::company::{App, Protocol, VHOST};
 use self::setup::Listeners;
-use super::{Broker, GUEST, ManageError, Target, say};
+use super::{Broker, GUEST, ManageError, Target, password, say};
 use crate::api_client::ApiError;
 use crate::config::{Config, TimeSpan};
 
@@ -66,7 +66,8 @@ fn play(broker: &Broker, args: &DemoArgs, url: &str, host: &str) -> Outcome {
         return Err("the broker has no listener without TLS for any of the demo's clients".into());
     }
     describe(&apps, &site.listeners, args.faults);
-    let login = if args.target.user() == GUEST { " (user guest, password guest)" } else { "" };
+    let is_default_login = args.target.user() == GUEST && password(&args.target)? == GUEST;
+    let login = if is_default_login { " (user guest, password guest)" } else { "" };
     say(&format!("\nConsole: {}/{login}", url.trim_end_matches('/')));
     runtime.block_on(traffic::run(&apps, &site, args.duration.map(|span| span.0)))?;
     say("Stopped. `isthmus demo --remove` deletes the demo's virtual host and users.");
