@@ -88,7 +88,7 @@ function groupNode({ label, total, results }, number, text) {
 /** @param {import('../routes.js').Entry[]} pages */
 export function searchBox(pages) {
   const input = el('input', { type: 'search', role: 'combobox', 'aria-label': 'Search',
-    placeholder: 'Search queues, clients, topics…', 'aria-autocomplete': 'list', 'aria-expanded': 'false',
+    placeholder: 'Search queues, clients, topics', 'aria-autocomplete': 'list', 'aria-expanded': 'false',
     'aria-controls': 'search-results', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false',
     enterkeyhint: 'go', maxlength: 250, onkeydown: onKey, onblur: () => setOpen(false), onfocus: () => void find(),
     oninput: () => {

@@ -48,7 +48,7 @@ function connectionStatus() {
 /** @param {import('./snippets.js').Snippet} snippet @param {string} program */
 function steps({ protocol, install, file, run }, program) {
   const login = PROTOCOLS[protocol].listener === 'aws'
-    ? ['The key test belongs to guest and works only on the broker’s machine. From anywhere else, use an ',
+    ? ['The access key “test” belongs to guest and works only on the broker’s machine. From anywhere else, use your own ',
       el('a', { href: `${link('users')}?tab=keys` }, 'access key'), '.']
     : ['Type the user’s password when the command waits for input.']
   return [el('h3', {}, '1. Install the client'), codeBlock(install, 'install command'),

@@ -68,7 +68,7 @@ export const perSecond = ({ rate }) => rate > 0 ? `${bytes(Math.ceil(rate))}/s` 
 function connectionList() {
   return serverList({
     path: (vhost) => vhost ? path`vhosts/${vhost}/connections` : 'connections',
-    what: 'connections', sort: 'client', hasVhosts: true, placeholder: 'Filter by client, user or address',
+    what: 'connections', sort: 'client', hasVhosts: true, placeholder: 'Client, user or address',
     kinds: PROTOCOLS.map(([name, label]) => ({ name, label, query: `protocol=${name}` })),
     key: (/** @type {Connection} */ connection) => connection.name,
     columns: [

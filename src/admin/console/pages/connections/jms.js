@@ -27,7 +27,7 @@ import { selectorCell } from './consumers.js'
 export function jmsSubscriptions() {
   return explained(serverList({
     path: (vhost) => vhost ? path`jms/subscriptions/${vhost}` : 'jms/subscriptions',
-    what: 'JMS subscriptions', sort: 'name', hasVhosts: true, placeholder: 'Filter by name, client ID or topic',
+    what: 'JMS subscriptions', sort: 'name', hasVhosts: true, placeholder: 'Name, client ID or topic',
     kinds: [{ name: 'active', label: 'Active', query: 'having=consumers' },
       { name: 'offline', label: 'Offline', query: 'without=consumers' }],
     key: (/** @type {Subscription} */ s) => JSON.stringify([s.vhost, s.queue]),

@@ -17,13 +17,15 @@ import { subscriptionList } from './subscriptions.js'
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function device({ names: [vhost, id] }) {
+  /** @type {HTMLElement} */
+  let disconnectButton
   return { title: id, ...objectPage({
     what: 'MQTT client', path: path`mqtt/clients/${vhost}/${id}`, back: ['Go to MQTT clients', link('mqtt')],
     badges: (/** @type {Client} */ client) => [statusOf(client),
       client.persistent ? badge('Persistent session', 'info') : badge('Clean session')],
-    actions: (current) => [button('Disconnect', () => disconnect(current()), { icon: 'close' }),
+    actions: (current) => [disconnectButton = button('Disconnect', () => disconnect(current()), { icon: 'close' }),
       button('Delete session', () => deleteSession(current()), { kind: 'danger', icon: 'trash' })],
-    build: details,
+    build: (current) => details(current, disconnectButton),
   }) }
 }
 
@@ -43,8 +45,8 @@ function queueLinks({ vhost, queues }) {
     `: ${counted(ready, 'message')}`)))
 }
 
-/** @param {() => Client} current */
-function details(current) {
+/** @param {() => Client} current @param {HTMLElement} disconnectButton */
+function details(current, disconnectButton) {
   const numbers = stats()
   const subscriptions = subscriptionList(current().vhost, current().client_id, 'Subscriptions')
   const [session, online] = [properties([], { isNarrow: true }), properties([], { isNarrow: true })]
@@ -56,7 +58,7 @@ function details(current) {
     const inFlight = client.queues.reduce((sum, queue) => sum + queue.messages_unacknowledged, 0)
     numbers.update([
       connection ? { label: 'Connected for', value: since(connection.connected_at) }
-        : { label: 'Offline for', value: left ? since(left) : '–', note: left ? `since ${date(left)}` : '' },
+        : { label: 'Offline for', value: left ? since(left) : '–', note: left ? date(left) : '' },
       { label: 'Subscriptions', value: client.subscriptions === null ? '–' : count(client.subscriptions) },
       { label: 'Queued messages', value: count(client.messages - inFlight),
         note: inFlight > 0 ? `and ${count(inFlight)} in flight` : '' },
@@ -73,7 +75,7 @@ function details(current) {
       ['Protocol', versionBadge(connection.protocol)], ['Address', connection.peer_host],
       ['Connected since', date(connection.connected_at)],
     ] : [])
-    online.node.hidden = !connection
+    online.node.hidden = disconnectButton.hidden = !connection
     offline.hidden = Boolean(connection)
     await subscriptions.refresh()
   }
@@ -83,7 +85,7 @@ function details(current) {
 
 /** @param {Client} client */
 function disconnect({ client_id: id, user, connection, persistent, will }) {
-  if (!connection) throw new Error(`${id} is not connected.`)
+  if (!connection) return
   mustOwn(user)
   ask({
     title: `Disconnect ${id}?`, action: 'Disconnect', isDangerous: true, done: 'Client disconnected.',

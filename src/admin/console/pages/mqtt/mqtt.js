@@ -36,7 +36,7 @@ export const statusOf = ({ connected }) => connected ? status('Connected', 'ok')
 function clientList() {
   return explained(serverList({
     path: (vhost) => vhost ? path`mqtt/clients/${vhost}` : 'mqtt/clients',
-    what: 'clients', sort: 'client_id', hasVhosts: true, placeholder: 'Filter by client ID, user or address',
+    what: 'clients', sort: 'client_id', hasVhosts: true, placeholder: 'Client ID, user or address',
     kinds: [{ name: 'connected', label: 'Connected', query: 'having=connected' },
       { name: 'offline', label: 'Offline', query: 'without=connected' },
       { name: 'persistent', label: 'Persistent', query: 'having=persistent' },

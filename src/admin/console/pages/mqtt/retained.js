@@ -31,7 +31,7 @@ const pathOf = ({ vhost, topic }) => path`mqtt/retained/${vhost}/${topic}`
 export function retainedList() {
   return explained(serverList({
     path: (vhost) => vhost ? path`mqtt/retained/${vhost}` : 'mqtt/retained',
-    what: 'retained messages', sort: 'topic', hasVhosts: true, placeholder: 'Text or filter, such as plant/+/temp',
+    what: 'retained messages', sort: 'topic', hasVhosts: true, placeholder: 'Text, or a filter like a/+/b',
     toggle: { label: 'Show $SYS topics', off: 'system=false' },
     key: (/** @type {Retained} */ message) => JSON.stringify([message.vhost, message.topic]),
     columns: [
