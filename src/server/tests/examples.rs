@@ -56,9 +56,7 @@ fn documented_backends_pass_the_check() {
         let mut check = isthmus();
         check.env("ISTHMUS__AUTH__LDAP__ACCOUNT_PASSWORD", "secret").arg("check").arg(&path);
         let output = check.output().expect("runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        // Files of an installation do not exist here.
-        assert!(output.status.success() || said.lines().all(|l| l.contains("/etc/")), "{said}");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 }
 
