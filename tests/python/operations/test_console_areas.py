@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+
 from broker import Broker
 
 NODE_TESTS = Path(__file__).resolve().parents[2] / "clients" / "node"
