@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
 # docker build -t isthmus .
-# See docs/operations/containers.md.
+# See docs/guides/containers.md.
 FROM rust:1-slim-trixie AS build
 # The compiler and cmake are for the libraries of cryptography and allocation.
 RUN apt-get update \

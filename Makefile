@@ -1,7 +1,7 @@
 # make test         all tests: Rust, and real clients against the release build. Its parts are
 #                   test-rust, test-doc, test-clients, test-aws and test-bridges
 # make check        read-only gate: format, clippy (fuzz targets too), dependency directions,
-#                   licences, tsc for the console, ruff and mypy
+#                   licences, tsc for the console, ruff, mypy and the links of the manual
 # make fix          fixes what a tool can fix of that
 # make check-macos  clippy for macOS on Apple silicon; tools/build/check-macos says what it needs
 # make audit        known vulnerabilities in dependencies; needs the network
@@ -155,6 +155,7 @@ check: tools
 	tools/build/cargo-deny --locked check licenses
 	tests/clients/node/node_modules/.bin/tsc --project src/admin/tsconfig.json
 	tools/build/lint-python
+	python3 tools/build/check_links.py
 
 check-macos:
 	tools/build/check-macos

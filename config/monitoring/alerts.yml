@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: name this file under `rule_files`. See docs/operations/monitoring.md.
+# Alert rules for Prometheus: name this file under `rule_files`. See docs/guides/monitoring.md.
 groups:
   # The health model runs on the leader. These rules also cover standbys, and a broker that is down.
   - name: isthmus

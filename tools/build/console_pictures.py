@@ -78,7 +78,7 @@ def main():
         fill(broker)
         address = f"http://127.0.0.1:{broker.ports['http']}/"
         script = ROOT / "tests" / "clients" / "node" / "browser" / "pictures.js"
-        subprocess.run(["node", script, address, ROOT / "docs" / "operations"], check=True)
+        subprocess.run(["node", script, address, ROOT / "docs" / "images"], check=True)
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
 # A cluster of three Isthmus nodes on one machine, to try failover. See
-# docs/operations/containers.md.
+# docs/guides/containers.md.
 #
 #   echo "ISTHMUS_DEFAULT_PASS=$(openssl rand -hex 16)" > .env
 #   docker compose build

@@ -1,4 +1,4 @@
-# One Isthmus node. See docs/operations/containers.md.
+# One Isthmus node. See docs/guides/containers.md.
 #
 #   echo "ISTHMUS_DEFAULT_PASS=$(openssl rand -hex 16)" > .env
 #   docker compose up --detach --wait

@@ -1,4 +1,4 @@
-# See docs/operations/kubernetes.md.
+# See docs/guides/kubernetes.md.
 
 image:
   # No image is published. Build the Dockerfile, and push it to a registry of your own.

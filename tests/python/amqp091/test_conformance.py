@@ -1,4 +1,4 @@
-"""The tests that docs/protocols/conformance names exist."""
+"""The tests that docs/reference/conformance names exist."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,7 @@ import pytest
 
 HERE = Path(__file__).resolve().parent
 FILES = {path.name: path for path in HERE.parent.glob("*/test_*.py")}
-PAGES = sorted((HERE.parents[2] / "docs" / "protocols" / "conformance").glob("amqp*.md"))
+PAGES = sorted((HERE.parents[2] / "docs" / "reference" / "conformance").glob("amqp*.md"))
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)

@@ -10,7 +10,7 @@ from pathlib import Path
 from broker import binary
 from sites import REGION, Site
 
-MANUAL = Path(__file__).resolve().parents[3] / "docs" / "operations"
+MANUAL = Path(__file__).resolve().parents[3] / "docs" / "guides"
 # What the examples give to new users.
 PASSWORD = "from-the-manual"
 # The tools of the examples, pointed at the test's servers.

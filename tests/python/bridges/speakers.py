@@ -1,4 +1,4 @@
-"""Each protocol as a sender and receiver of generated messages, by the rules of docs/protocols/interop.md.
+"""Each protocol as a sender and receiver of generated messages, by the rules of docs/reference/interop.md.
 
 A speaker sends to a key of `amq.topic`, and receives what is sent to the key that it listens to.
 """

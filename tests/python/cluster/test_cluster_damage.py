@@ -94,7 +94,7 @@ def refuses_to_start(node, file):
 
 
 def start_empty(cluster, node):
-    """The procedure of docs/operations/cluster.md: the data directory emptied, started again."""
+    """The procedure of docs/guides/cluster.md: the data directory emptied, started again."""
     node.wipe()
     cluster.start_nodes(node.number)
     cluster.wait_whole(JOINED_WITHIN_S, voters=3)

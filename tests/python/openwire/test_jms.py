@@ -26,7 +26,7 @@ ISTHMUS_ONLY = {
     "Messages deletingASubscriptionTellsItsConsumer",
     "Topics aSubscriptionStoresOnlyWhatItSelects",
     "Xa anOperatorCompletesAnAbandonedTransaction",
-    # docs/protocols/activemq-differences.md has the reasons.
+    # docs/guides/activemq-differences.md has the reasons.
     "Queues aFailedSendFailsItsTransaction",
     "Xa theFailoverTransportRepeatsNothing",
 }
