@@ -30,6 +30,7 @@ export function consumerList(connection) {
     path: (vhost) => connection ? path`consumers?connection=${connection}`
       : vhost ? path`consumers/${vhost}` : 'consumers',
     what: 'consumers', sort: 'queue.name', hasVhosts: !connection, placeholder: 'Queue, tag or selector',
+    kinds: [{ name: 'selector', label: 'With selector', query: 'having=selector' }],
     key: (/** @type {Consumer} */ c) => JSON.stringify([c.queue, c.consumer_tag, c.channel_details.name]),
     columns: [
       { label: 'Queue', text: (c) => c.queue.name, href: (c) => link('queues', c.queue.vhost, c.queue.name),

@@ -60,13 +60,13 @@ function subscribeCard(client) {
   const filter = input({ value: '#', required: true })
   /** @type {Set<string>} */
   const filters = new Set()
-  const subscribed = badges()
+  const subscribed = el('p', { class: 'badges muted' }, 'No subscriptions yet')
   return card({ title: 'Subscribe' }, form('Subscribe', 'inbox', async () => {
     const { value } = filter
     await client.subscribe(value)
-    fill(subscribed, ...[...filters.add(value)].map((one) => badge(one, 'info')))
+    fill(subscribed, 'Subscribed to', ...[...filters.add(value)].map((one) => badge(one, 'info')))
     announce('Subscribed.')
-  }, field('Topic filter', filter, '+ matches one level, and # matches all remaining levels.')), subscribed)
+  }, field('Topic filter', filter, '+ matches one level, and # matches all remaining levels.'), subscribed))
 }
 
 /** @param {Client} client */
@@ -76,7 +76,7 @@ function publishCard(client) {
     if (/[+#]/.test(topic.value)) throw new Error('A topic must not contain the wildcards + and #.')
     await client.publish(topic.value, payload.value, retain.value())
     announce('Published.')
-  }, row(field('Topic', topic), field('Payload', payload)), retain.node))
+  }, row(field('Topic', topic, 'Published with QoS 1.'), field('Payload', payload)), retain.node))
 }
 
 /** The latest messages. @param {HTMLElement[]} actions */
