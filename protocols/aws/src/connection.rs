@@ -36,6 +36,10 @@ const USER_AGENT_CHARS_MAX: usize = 300;
 /// records the last use of the access key.
 const ASKED_EVERY: Duration = Duration::from_secs(1);
 
+/// Stands for the key of a user of the management API. No signature can name it: a credential's parts
+/// are separated by slashes.
+const MANAGEMENT_KEY: &str = "/management";
+
 /// Somebody who makes requests.
 pub(crate) struct Caller {
     /// The id of the key that signs them; empty if they are not signed.
@@ -54,6 +58,11 @@ pub(crate) struct Caller {
 impl Caller {
     pub(crate) fn is_anonymous(&self) -> bool {
         self.key.is_empty()
+    }
+
+    /// Whether the management API has authenticated the user, who then has no access key.
+    pub(crate) fn is_of_management(&self) -> bool {
+        self.key == MANAGEMENT_KEY
     }
 
     pub(crate) fn assumed(&self) -> Option<&Assumed> {
@@ -137,6 +146,22 @@ impl Connection {
         if let Some((_, client)) = self.known.lock().clients.last() {
             client.count_bytes(received, sent);
         }
+    }
+
+    /// For one request of the management API, whose user has the session `client` in `vhost`.
+    pub(crate) fn of_management(
+        shared: Arc<Shared>,
+        user: Arc<dyn User>,
+        peer: Peer,
+        vhost: Arc<str>,
+        client: Client,
+    ) -> (Connection, Arc<Caller>) {
+        let connection = Connection::new(shared, peer.clone(), Closing::default());
+        let (key, signer) = (MANAGEMENT_KEY.to_owned(), Arc::clone(user.name()));
+        let caller = Caller { key, revision: 0, signer, user, peer, session: None, role: None };
+        let caller = connection.serve(caller);
+        connection.known.lock().clients.push((vhost, client));
+        (connection, caller)
     }
 
     /// Whether it is encrypted.

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use isthmus_aws_mapping::forward::{Forwarder, Notifications, SqsQueue};
 use isthmus_broker::{Author, Broker, Closing, Environment, Peer, ServiceRunner, Stream, User};
 use isthmus_iam::Deployment;
-use isthmus_model::CommandError;
+use isthmus_model::{CommandError, Delivery, QueueDescription};
 use isthmus_notify::Guard;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -21,6 +21,7 @@ use crate::sns::{
     self, Changed, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions, TopicStats,
 };
 use crate::sqs::first_receives::FirstReceives;
+use crate::sqs::management::{self, QueueRequest};
 use crate::sqs::moves::{MoveTasks, Moves};
 use crate::sqs::queues::Queues;
 use crate::stats::{Counts, Stats};
@@ -186,6 +187,31 @@ impl Endpoint {
         request: Value,
     ) -> BoxFuture<'static, Result<sns::Listing, CommandError>> {
         Box::pin(sns::Listing::collect(Arc::clone(&self.0), user, request))
+    }
+
+    /// Executes a request of the management API about a queue.
+    #[inline(never)]
+    pub fn manage_queue(
+        &self,
+        request: QueueRequest,
+    ) -> BoxFuture<'static, Result<Value, CommandError>> {
+        Box::pin(management::manage(Arc::clone(&self.0), request))
+    }
+
+    /// A queue's URL, ARN, attributes in effect, and tags, for somebody who knows this node as `host`.
+    pub fn describe_queue(
+        &self,
+        vhost: &str,
+        name: &str,
+        description: QueueDescription,
+        host: Option<&str>,
+    ) -> Value {
+        self.0.describe_queue(vhost, name, description, host)
+    }
+
+    /// What SQS knows of the first message of `run`.
+    pub fn describe_message(&self, vhost: &str, queue: &str, run: &Delivery) -> Value {
+        self.0.describe_message(vhost, queue, run)
     }
 
     /// The definitions of SMS and mobile push, of one virtual host or of all.

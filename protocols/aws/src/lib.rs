@@ -57,4 +57,5 @@ pub use sns::mobile::{
 pub use sns::{
     ImportErrors, Listing, SnsOptions, TopicStats, compile_filter_policy, preview_definitions,
 };
+pub use sqs::management::QueueRequest;
 pub use stats::Stats;

@@ -134,7 +134,7 @@ async fn limit_body(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let max = if path.starts_with("/api/definitions") {
         api::DEFINITIONS_BYTES_MAX
-    } else if path.ends_with("/publish") || path.ends_with("/messages/act") {
+    } else if ["/publish", "/send", "/messages/act"].iter().any(|end| path.ends_with(end)) {
         MESSAGE_BODY_BYTES_MAX
     } else {
         REQUEST_BODY_BYTES_MAX

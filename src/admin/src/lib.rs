@@ -20,7 +20,7 @@ mod traffic;
 
 pub use api::{
     Api, ApiError, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, MqttMapping, OtherNodes, SnsList,
-    TopicMetrics, Topics,
+    Sqs, SqsCaller, TopicMetrics, Topics,
 };
 pub use axum::Router;
 pub use health::{Role, Status};

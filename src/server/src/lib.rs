@@ -33,6 +33,7 @@ mod ring_secret;
 mod run;
 mod signals;
 mod sns;
+mod sqs;
 mod storage_cli;
 mod sys_topics;
 mod systemd;

@@ -1,6 +1,7 @@
 //! Ends long polls whose caller has lost the right to receive.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use isthmus_broker::Settings;
 use isthmus_model::Action;
@@ -75,6 +76,8 @@ impl Call<'_> {
         let (keys, denied) = (&*shared.keys, |why| Error::new(Code::AccessDenied, why));
         let mut user = if caller.is_anonymous() {
             keys.anonymous(&caller.peer).ok_or_else(not_public)?
+        } else if caller.is_of_management() {
+            Arc::clone(&caller.user)
         } else {
             let (id, revision) = caller.permanent_key();
             keys.find(id).filter(|key| key.revision == revision).ok_or_else(unknown_key)?;

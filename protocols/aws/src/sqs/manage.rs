@@ -17,7 +17,7 @@ use isthmus_model::{
 use super::lookup::Named;
 use super::queue::Queue;
 use super::queues::all_with_attributes;
-use super::settings::{Given, POLICY, is_fifo, is_name, warn_not_encrypted};
+use super::settings::{Given, POLICY, RETENTION, is_fifo, is_name, warn_not_encrypted};
 use super::tags;
 use crate::access::Target;
 use crate::address::Address;
@@ -114,6 +114,31 @@ pub(crate) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
     let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
     let says_fifo = said.iter().any(|(name, value)| name == "FifoQueue" && is_true(value));
     check_name(&name, says_fifo)?;
+    let def = QueueDef {
+        name: (*name).into(),
+        lifetime: Lifetime::Durable,
+        auto_delete: false,
+        options: SharedOptions::default(),
+        arguments: Table::default(),
+    };
+    declare(call, fields, def, Retention::FourDays).await
+}
+
+/// How long a new queue keeps messages if the request does not say.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Retention {
+    FourDays,
+    Unlimited,
+}
+
+/// Creates the queue `def` with the attributes and tags of a CreateQueue request.
+pub(super) async fn declare(
+    call: &Call<'_>,
+    fields: Fields<'_, '_>,
+    def: QueueDef,
+    retention: Retention,
+) -> Result<Answer, Error> {
+    let name = Arc::clone(&def.name);
     let account = call.account(None).await?;
     let tags = tags::read(fields, Names("tags", "Tag"))?;
     let queues = &call.connection.shared.queues;
@@ -143,13 +168,9 @@ pub(crate) async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<An
         let now_s = call.env().now_s().unsigned_abs();
         let mut attributes = given.for_new_queue(is_fifo(&name), now_s)?;
         attributes.0.extend(tags::as_attributes(&tags));
-        let def = QueueDef {
-            name: (*name).into(),
-            lifetime: Lifetime::Durable,
-            auto_delete: false,
-            options: SharedOptions::default(),
-            arguments: Table::default(),
-        };
+        if retention == Retention::Unlimited && given.get(RETENTION).is_none() {
+            attributes.0.retain(|(name, _)| name != attributes::RETENTION_MS);
+        }
         call.forget(&account, &name);
         let made = change(&account, TopologyChange::DeclareQueueWith { def, attributes }).await;
         call.forget(&account, &name);
@@ -189,22 +210,35 @@ pub(crate) async fn set_attributes(
     call: &Call<'_>,
     fields: Fields<'_, '_>,
 ) -> Result<Answer, Error> {
-    let Named { account, queue } = match &fields.text_map(ATTRIBUTES, ("Name", "Value"))?[..] {
+    let named = match &fields.text_map(ATTRIBUTES, ("Name", "Value"))?[..] {
         [] => return Err(Error::missing("Attribute.Name")),
         [(name, _)] if name == POLICY => call.queue_for_policy(fields).await?,
         _ => call.queue(fields).await?,
     };
-    let given = given(call, &account, &queue.name, queue.is_fifo, fields).await?;
+    update(call, &named, named.queue.is_fifo, fields, Table::default()).await?;
+    Ok(call.answer(0))
+}
+
+/// Validates and sets the attributes of a SetQueueAttributes request, and `more` with them.
+pub(super) async fn update(
+    call: &Call<'_>,
+    Named { account, queue }: &Named,
+    is_fifo: bool,
+    fields: Fields<'_, '_>,
+    more: Table,
+) -> Result<(), Error> {
+    let given = given(call, account, &queue.name, is_fifo, fields).await?;
     given.check_throughput_limit(
         queue.attributes().get("DeduplicationScope").and_then(Value::as_str),
     )?;
-    let attributes = given.changes(call.env().now_s().unsigned_abs())?;
-    let _editing = call.connection.shared.queues.edit(&queue).await;
-    set(call, &account, &queue.name, attributes).await?;
+    let mut attributes = given.changes(call.env().now_s().unsigned_abs())?;
+    attributes.0.extend(more.0);
+    let _editing = call.connection.shared.queues.edit(queue).await;
+    set(call, account, &queue.name, attributes).await?;
     if given.requests_encryption() {
-        warn_not_encrypted(&call.naming(&account).arn(&queue.name));
+        warn_not_encrypted(&call.naming(account).arn(&queue.name));
     }
-    Ok(call.answer(0))
+    Ok(())
 }
 
 /// Sets attributes of a queue.

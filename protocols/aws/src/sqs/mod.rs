@@ -3,13 +3,16 @@
 //! - **Messages**: `send`, `receive` and `settle`, with the receipt `handle`.
 //! - **Queues**: `manage`, `tags` and `moves`. `lookup` finds a request's `queue` in the cache
 //!   `queues`. `settings` and `redrive` validate its attributes.
+//! - **The management API** runs these operations through `management`, and shows an `overview`.
 
 pub(crate) mod first_receives;
 mod handle;
 mod lookup;
 mod manage;
+pub(crate) mod management;
 pub(crate) mod moves;
 mod names;
+mod overview;
 pub(crate) mod queue;
 pub(crate) mod queues;
 mod receive;

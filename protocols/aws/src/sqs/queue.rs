@@ -87,6 +87,11 @@ impl Queue {
         &self.description.attributes
     }
 
+    /// What it was declared with.
+    pub(crate) fn arguments(&self) -> &Table {
+        &self.description.arguments
+    }
+
     /// Messages that wait for a consumer.
     pub(crate) fn ready(&self) -> u64 {
         self.description.ready

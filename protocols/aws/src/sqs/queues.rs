@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_broker::{Broker, Client, QueueEntry};
-use isthmus_model::{Lifetime, Table};
+use isthmus_model::{IdSet, Lifetime, QueueId, Table};
 use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::Instant;
 
 use super::names::SortedNames;
 use super::queue::Queue;
+use super::settings::is_fifo;
 use crate::error::Error;
 
 /// How long it is believed. Changes by SQS count at once; those that others make, after this time.
@@ -45,6 +46,8 @@ struct Known {
     len: usize,
     /// Counts changes: what was asked for before one is not remembered after it.
     changes: u64,
+    /// Standard queues with a FIFO name that the log has warned of.
+    warned: IdSet<QueueId>,
 }
 
 impl Queues {
@@ -85,6 +88,16 @@ impl Queues {
         let mut known = self.known.lock();
         if known.changes == changes {
             known.remember(vhost, name, (since, Arc::clone(&queue)));
+        }
+        let is_misnamed = is_fifo(name) && !queue.is_fifo && known.warned.len() < REMEMBERED_MAX;
+        if is_misnamed && known.warned.insert(queue.id) {
+            drop(known);
+            tracing::warn!(
+                %vhost,
+                queue = name,
+                "SQS serves this queue without FIFO order, because it was not created as a FIFO \
+                 queue; convert it with `isthmus queues edit NAME --fifo`"
+            );
         }
         Ok(queue)
     }

@@ -18,6 +18,7 @@ pub(crate) const CREATED: &str = "CreatedTimestamp";
 /// When its attributes were changed last.
 pub(crate) const MODIFIED: &str = "LastModifiedTimestamp";
 pub(crate) const POLICY: &str = "Policy";
+pub(crate) const RETENTION: &str = "MessageRetentionPeriod";
 pub(crate) const REDRIVE: &str = "RedrivePolicy";
 pub(crate) const REDRIVE_ALLOW: &str = "RedriveAllowPolicy";
 pub(crate) const KMS_KEY: &str = "KmsMasterKeyId";
@@ -69,7 +70,7 @@ const fn of_fifo(name: &'static str, kind: Kind, default: &'static str) -> Setti
 static SETTINGS: [Setting; 15] = [
     setting("DelaySeconds", Kind::Number(0, 900), Some("0")),
     setting("MaximumMessageSize", Kind::Number(1_024, 1_048_576), Some("1048576")),
-    setting("MessageRetentionPeriod", Kind::Number(60, 1_209_600), Some("1209600")),
+    setting(RETENTION, Kind::Number(60, 1_209_600), Some("1209600")),
     setting("ReceiveMessageWaitTimeSeconds", Kind::Number(0, 20), Some("0")),
     setting("VisibilityTimeout", Kind::Number(0, 43_200), Some("30")),
     // Amazon's default is true, but nothing is encrypted here.
@@ -196,7 +197,7 @@ impl Given {
             match *name {
                 // Those of the broker count.
                 REDRIVE | "FifoQueue" => {}
-                "MessageRetentionPeriod" => {
+                RETENTION => {
                     let seconds = value.as_str().and_then(|text| text.parse::<i64>().ok());
                     let seconds = seconds.unwrap_or(RETENTION_S);
                     set(attributes::RETENTION_MS, Value::Int(seconds * 1_000));

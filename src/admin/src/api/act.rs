@@ -35,7 +35,7 @@ const SEQUENCES_MAX: usize = 10_000;
 const UNTOUCHED: Outcome = Outcome::Modify { delivery_failed: false, undeliverable_here: false };
 
 /// Why a dead letter stays.
-const NO_WAY_BACK: &str = "they did not die in another queue";
+const NO_WAY_BACK: &str = "they are not dead letters of another queue";
 
 /// What is asked for.
 #[derive(Debug, Deserialize)]

@@ -1,4 +1,4 @@
-//! Looking at the messages of a queue. They stay as they are.
+//! Browsing the messages of a queue, which changes nothing.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ pub(super) async fn list(
 ) -> Result<Json<Value>, ApiError> {
     let limit = asked.limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
-        return Err(ApiError::Invalid(format!("limit: it may be from 1 to {LIMIT_MAX}")));
+        return Err(ApiError::Invalid(format!("limit must be from 1 to {LIMIT_MAX}")));
     }
     let truncate = asked.truncate.unwrap_or(TRUNCATE);
     if u64::from(truncate) * u64::from(limit) > SHOWN_BYTES_MAX {
@@ -67,7 +67,7 @@ pub(super) async fn list(
         Some(sequences) => {
             let sequences = sequences.split(',').map(|sequence| sequence.trim().parse());
             let sequences = sequences.collect::<Result<Vec<_>, _>>().map_err(|_| {
-                let why = "sequences: they must be numbers with commas between them";
+                let why = "sequences must be numbers, separated by commas";
                 ApiError::Invalid(why.to_owned())
             })?;
             ranges(sequences)
@@ -81,7 +81,15 @@ pub(super) async fn list(
     // One at a time: the next large bodies come once these are no longer held.
     while let Some(message) = found.next_if_any().await.map_err(CommandError::from)? {
         last = message.delivery().first;
-        messages.push(shown(&message, encodings, truncate));
+        let mut one = shown(&message, encodings, truncate);
+        if let Ok(sqs) = api.sqs()
+            && let Value::Object(more) = sqs.describe_message(&vhost, &queue, message.delivery())
+        {
+            more.into_iter()
+                .filter(|(_, value)| !value.is_null())
+                .for_each(|(name, value)| one[name] = value);
+        }
+        messages.push(one);
     }
     let is_full = messages.len() == limit as usize;
     let next = search.stopped().or_else(|| is_full.then(|| search.behind(last)));

@@ -51,6 +51,7 @@ mod parameters;
 mod permissions;
 mod policies;
 mod publish;
+mod queue_index;
 mod queues;
 mod rehash;
 mod request;
@@ -62,6 +63,7 @@ mod search;
 mod sessions;
 mod setting_rows;
 mod sns_lists;
+mod sqs;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -95,6 +97,7 @@ pub use self::mqtt::MqttMapping;
 pub use self::nodes::OtherNodes;
 pub use self::object_metrics::TopicMetrics;
 pub use self::sns_lists::SnsList;
+pub use self::sqs::{Sqs, SqsCaller};
 pub use self::topics::Topics;
 use crate::mirror::Mirror;
 use crate::{Metrics, Status};
@@ -118,6 +121,8 @@ pub struct Api {
     /// `None` inside without a cluster.
     others: OnceLock<Arc<dyn OtherNodes>>,
     topics: OnceLock<Arc<dyn Topics>>,
+    sqs: OnceLock<Arc<dyn Sqs>>,
+    queue_index: queue_index::Cache,
     mqtt: OnceLock<MqttMapping>,
     /// Held during a search.
     searching: Arc<Mutex<()>>,
@@ -161,6 +166,8 @@ impl Api {
             metrics: OnceLock::new(),
             others: OnceLock::new(),
             topics: OnceLock::new(),
+            sqs: OnceLock::new(),
+            queue_index: queue_index::Cache::default(),
             mqtt: OnceLock::new(),
             searching: Arc::default(),
             jms_vhost: OnceLock::new(),

@@ -3,24 +3,29 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use axum::Json;
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
-use isthmus_broker::{Effective, QueueEntry, QueueFigures, Unrestricted};
+use axum::{Extension, Json};
+use isthmus_broker::{Peer, QueueEntry, QueueFigures, Unrestricted};
 use isthmus_contract::{Command, ManageOp};
+use isthmus_definitions::objects::lenient::object;
 use isthmus_definitions::objects::queue::{self, QueueBody};
 use isthmus_model::{
-    Lifetime, QueueDef, QueueId, Time, TopologyChange, Value as ModelValue, json as convert,
+    Lifetime, QueueDef, QueueId, Table, Time, TopologyChange, Value as ModelValue, json as convert,
 };
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::body::Body;
 use super::caller::Caller;
 use super::pages::{Key, Part, Row};
+use super::queue_index::{self, Index};
+use super::sqs::SqsCaller;
 use super::view::{View, apart};
-use super::{Api, ApiError, ApiState, consumers, stats, vhosts};
+use super::{Api, ApiError, ApiState, body, consumers, stats, vhosts};
 use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Ranges, Wanted, now_ms, queue_point};
 use crate::{internal, pace};
 
@@ -33,6 +38,7 @@ const IDLE_AFTER_MS: u64 = 5_000;
 /// What the rows of one list share.
 struct Shared {
     view: View,
+    index: Arc<Index>,
     node: String,
     at_ms: u64,
 }
@@ -63,8 +69,9 @@ impl Listed<'_> {
     }
 
     fn show_with(&self, ranges: &Ranges, figures: &QueueFigures) -> Value {
-        let Shared { view, node, at_ms } = self.shared;
-        let mut shown = show(view, node, self.vhost, &self.entry.def, figures);
+        let Shared { index, at_ms, .. } = self.shared;
+        let mut shown =
+            self.shared.show(self.vhost, self.entry, index.attributes(self.entry.id), figures);
         let values = queue_point(*at_ms, figures).values;
         let unused = Known::default();
         let known = self.known.map_or(&unused, |known| &**known);
@@ -95,6 +102,13 @@ impl Row for Listed<'_> {
             "name" => Key::Text(self.name()),
             "vhost" => Key::Text(Cow::Borrowed(self.vhost)),
             "internal" => Key::Text(internal::purpose(&self.entry.def).unwrap_or_default().into()),
+            "fifo" => {
+                Key::Other(queue_index::is_fifo(self.shared.index.attributes(self.entry.id)).into())
+            }
+            "dead_letter_target" => {
+                let Shared { view, index, .. } = self.shared;
+                Key::Other(index.is_target(view, self.vhost, self.entry).into())
+            }
             "consumers" => Key::Number(self.figures().consumers.into()),
             "message_bytes_ready" => Key::Number(self.figures().ready_bytes as f64),
             _ => return None,
@@ -142,22 +156,39 @@ fn declared(vhost: &str, def: &QueueDef) -> Value {
     })
 }
 
-/// A queue with its policies and figures, but for those that have rates.
-fn show(view: &View, node: &str, vhost: &str, def: &QueueDef, figures: &QueueFigures) -> Value {
-    let policies: Effective = view.policies.of_queue(vhost, def);
-    let (policy, operator_policy) = policies.names();
-    let mut shown = declared(vhost, def);
-    shown["node"] = node.into();
-    shown["policy"] = policy.as_deref().into();
-    shown["operator_policy"] = operator_policy.as_deref().into();
-    shown["effective_policy_definition"] = view.definition(vhost, &policies);
-    shown["message_bytes_ready"] = figures.ready_bytes.into();
-    shown["consumers"] = figures.consumers.into();
-    let changed_ms = figures.changed_at.as_millis();
-    if figures.changed_at != Time(0) && now_ms().saturating_sub(changed_ms) > IDLE_AFTER_MS {
-        shown["idle_since"] = stats::time_text(changed_ms).into();
+impl Shared {
+    async fn new(api: &Api) -> Result<Shared, ApiError> {
+        let view = api.view().await?;
+        let index = api.queue_index(&view).await?;
+        Ok(Shared { view, index, node: api.node_name(), at_ms: now_ms() })
     }
-    shown
+
+    /// A queue with the attributes `set`, its policies, and those statistics that have no rates.
+    fn show(
+        &self,
+        vhost: &str,
+        entry: &QueueEntry,
+        set: Option<&Table>,
+        figures: &QueueFigures,
+    ) -> Value {
+        let Shared { view, index, node, .. } = self;
+        let policies = view.policies.of_queue(vhost, &entry.def);
+        let (policy, operator_policy) = policies.names();
+        let mut shown = declared(vhost, &entry.def);
+        shown["node"] = node.as_str().into();
+        shown["policy"] = policy.as_deref().into();
+        shown["operator_policy"] = operator_policy.as_deref().into();
+        shown["effective_policy_definition"] = view.definition(vhost, &policies);
+        shown["message_bytes_ready"] = figures.ready_bytes.into();
+        shown["consumers"] = figures.consumers.into();
+        shown["dead_letter_target"] = index.is_target(view, vhost, entry).into();
+        queue_index::add_own(&mut shown, &entry.def, &policies, set);
+        let changed_ms = figures.changed_at.as_millis();
+        if figures.changed_at != Time(0) && now_ms().saturating_sub(changed_ms) > IDLE_AFTER_MS {
+            shown["idle_since"] = stats::time_text(changed_ms).into();
+        }
+        shown
+    }
 }
 
 /// The requested part of the queues in the virtual hosts for which `sees` is true.
@@ -170,8 +201,7 @@ async fn listed(
     ranges.check().map_err(ApiError::Invalid)?;
     let mut queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     // Taken last, so that every queue that was there before the request is in it.
-    let view = api.view().await?;
-    let shared = Shared { view, node: api.node_name(), at_ms: now_ms() };
+    let shared = Shared::new(api).await?;
     let (part, shared, places, rows) = apart(move || {
         queues.sort(&shared.view.topology);
         let hidden = Marks::INTERNAL.when(part.excludes("internal"));
@@ -255,21 +285,10 @@ pub(super) async fn list_of_vhost(
     listed(&api, part, ranges, move |seen| seen == vhost).await
 }
 
-/// Adds what only the queue itself knows: how many messages nobody gets yet, and the attributes that were
-/// set on it. Queues of one connection tell nobody else.
-async fn add_description(
-    api: &Api,
-    vhost: &str,
-    name: &str,
-    shown: &mut Value,
-) -> Result<(), ApiError> {
-    // Whoever may see the virtual host may see this, also if he may not enter.
-    let client = api.broker()?.client(vhost.into(), Box::new(Unrestricted)).await?;
-    if let Ok(description) = client.describe_queue(name).await {
-        shown["messages_delayed"] = description.delayed.into();
-        shown["attributes"] = convert::object(&description.attributes);
-    }
-    Ok(())
+/// The host that a request names, without its port.
+fn host_of(headers: &HeaderMap) -> Option<String> {
+    let authority: Authority = headers.get(header::HOST)?.to_str().ok()?.parse().ok()?;
+    Some(authority.host().to_owned())
 }
 
 /// One queue, with exact figures, its consumers, and samples if they are requested.
@@ -278,10 +297,11 @@ pub(super) async fn get(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
     Query(ranges): Query<Ranges>,
+    headers: HeaderMap,
 ) -> Result<Json<Value>, ApiError> {
     caller.must_see(&api, &vhost).await?;
     ranges.check().map_err(ApiError::Invalid)?;
-    let view = api.view().await?;
+    let shared = Shared::new(&api).await?;
     let (asked_vhost, asked) = (vhost.clone(), name.clone());
     let found = api.inspect(move |leader| {
         let dispatcher = leader.dispatcher();
@@ -292,7 +312,20 @@ pub(super) async fn get(
     });
     let (id, def, backlog, consumers, next) = found.await?.ok_or(ApiError::NotFound)?;
     let figures = backlog.figures;
-    let mut shown = show(&view, &api.node_name(), &vhost, &def, &figures);
+    // Whoever may see the virtual host may see this. An exclusive queue has no description.
+    let client = api.broker()?.client(vhost.as_str().into(), Box::new(Unrestricted)).await?;
+    let description = client.describe_queue(&name).await.ok();
+    let set = description.as_ref().map(|description| &*description.attributes);
+    let mut shown = shared.show(&vhost, &QueueEntry { id, def: Arc::clone(&def) }, set, &figures);
+    shared.index.add_sources(id, &mut shown);
+    if let Some(description) = description {
+        shown["messages_delayed"] = description.delayed.into();
+        shown["attributes"] = convert::object(&description.attributes);
+        if let Ok(sqs) = api.sqs() {
+            shown["sqs"] =
+                sqs.describe_queue(&vhost, &name, description, host_of(&headers).as_deref());
+        }
+    }
     shown["oldest_message_age_seconds"] = (backlog.oldest_age.as_millis() as f64 / 1000.0).into();
     shown["backlog_per_consumer"] = backlog.per_consumer().into();
     shown["pollers"] = backlog.pollers.into();
@@ -310,7 +343,6 @@ pub(super) async fn get(
     if let Lifetime::Exclusive(owner) = def.lifetime {
         shown["owner_pid_details"] = consumers::connection_details(&api, owner)?;
     }
-    add_description(&api, &vhost, &name, &mut shown).await?;
     let consumers = consumers::show(&api, consumers).await?;
     shown["exclusive_consumer_tag"] = match consumers.first() {
         Some(consumer) if consumer["exclusive"] == true => consumer["consumer_tag"].clone(),
@@ -320,20 +352,57 @@ pub(super) async fn get(
     Ok(Json(shown))
 }
 
+/// What SQS adds to RabbitMQ's body.
+#[derive(Debug, Deserialize)]
+struct SqsBody {
+    #[serde(default, deserialize_with = "object")]
+    attributes: Map<String, Value>,
+    #[serde(default, deserialize_with = "object")]
+    tags: Map<String, Value>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct PutCondition {
+    #[serde(rename = "if-absent", default)]
+    if_absent: bool,
+}
+
 pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
+    Extension(peer): Extension<Peer>,
     Path((vhost, name)): Path<(String, String)>,
-    body: Body<QueueBody>,
+    Query(condition): Query<PutCondition>,
+    bytes: Result<Bytes, BytesRejection>,
 ) -> Result<StatusCode, ApiError> {
-    let body = body.0?;
-    let client = caller.client(&api, &vhost).await?;
-    let (asked_vhost, asked) = (vhost.clone(), name.clone());
+    // Read twice: with a flattened struct, errors would not name their field.
+    let bytes = bytes?;
+    let (queue, SqsBody { attributes, tags }): (QueueBody, _) =
+        (body::read(&bytes)?, body::read(&bytes)?);
+    let caller = SqsCaller::new(&api, caller, peer, &vhost).await?;
+    let name: Arc<str> = name.into();
+    let def = queue::definition(Arc::clone(&name), &vhost, queue)?;
+    let asked = Arc::clone(&name);
     let is_new = api
-        .inspect(move |shard| shard.dispatcher().topology().queue(&asked_vhost, &asked).is_err())
+        .inspect(move |shard| shard.dispatcher().topology().queue(&vhost, &asked).is_err())
         .await?;
-    let change = TopologyChange::DeclareQueue(queue::definition(name.into(), &vhost, body)?);
-    client.ask(|token| Command::Topology { token, change }).await?;
+    if condition.if_absent && !is_new {
+        return Err(ApiError::Precondition(format!("A queue named '{name}' already exists")));
+    }
+    // An existing queue keeps its type, whatever its name.
+    let needs_sqs =
+        !attributes.is_empty() || !tags.is_empty() || (is_new && name.ends_with(".fifo"));
+    let to_create = if needs_sqs && is_new {
+        Some(def)
+    } else {
+        let change = TopologyChange::DeclareQueue(def);
+        caller.client.ask(|token| Command::Topology { token, change }).await?;
+        None
+    };
+    if needs_sqs {
+        let update = json!({ "update": { "attributes": attributes, "tags": tags } });
+        api.sqs()?.manage(caller, name, to_create, update).await?;
+    }
     Ok(if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT })
 }
 

@@ -19,8 +19,8 @@ use super::{
     checks, cluster_name, columns, connection_groups, connections, consumers, definitions,
     exchanges, fetch, findings, fixed, flow, global_search, history, iam, jms, jobs, keys, limits,
     login, matches, may, messages, mobile, mqtt, nodes, openapi, overview, parameters, permissions,
-    policies, publish, queues, retained, route, scheduled, sessions, topics, trace, transactions,
-    users, vhosts,
+    policies, publish, queues, retained, route, scheduled, sessions, sqs, topics, trace,
+    transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -175,7 +175,8 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/queues/detailed" management queues::list "All queues";
     get    "/api/queues/{vhost}" management queues::list_of_vhost "The queues of a virtual host";
     get    "/api/queues/{vhost}/{name}" management queues::get "A queue";
-    put    "/api/queues/{vhost}/{name}" management queues::put "Declare a queue";
+    put    "/api/queues/{vhost}/{name}" management queues::put "Declare a queue, with SQS attributes and tags; a new one whose name ends in .fifo is a FIFO queue";
+    put    "/api/queues/{vhost}/{name}/settings" management sqs::update "Change the SQS attributes and tags of a queue";
     delete "/api/queues/{vhost}/{name}" management queues::delete "Delete a queue";
     delete "/api/queues/{vhost}/{name}/contents" management queues::purge "Delete all ready messages of a queue";
     get    "/api/queues/{vhost}/{name}/bindings" management bindings::list_of_queue "The bindings of a queue";
@@ -183,9 +184,12 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/queues/{vhost}/{name}/history" management history::of_queue "The last 10 minutes of a queue";
 
     // Messages of a queue.
-    get    "/api/queues/{vhost}/{name}/messages" management messages::list "Look at messages; they stay as they are";
-    post   "/api/queues/{vhost}/{name}/messages/act" management act::act "Delete, move or copy messages, or return dead letters to where they died";
+    get    "/api/queues/{vhost}/{name}/messages" management messages::list "Browse messages without changing them";
+    post   "/api/queues/{vhost}/{name}/messages/act" management act::act "Delete, move or copy messages, or redrive dead letters to their source queues";
     post   "/api/queues/{vhost}/{name}/get" management fetch::post "Get messages; they stay or are removed";
+    post   "/api/queues/{vhost}/{name}/send" management sqs::send "Send a message, as SQS's SendMessage does";
+    post   "/api/queues/{vhost}/{name}/receive" management sqs::receive "Receive messages with a visibility timeout, as SQS's ReceiveMessage does";
+    post   "/api/queues/{vhost}/{name}/delete-message" management sqs::delete_message "Delete a received message by its receipt handle";
 
     // Exchanges.
     get    "/api/exchanges" management exchanges::list "All exchanges";

@@ -146,15 +146,19 @@ fn text(message: &Value) -> String {
     if message["payload_encoding"] == "base64" {
         lines.push(format!("  (binary, in base64) {payload}"));
     } else {
-        // Line ends and tabs stay as they are; other control characters could confuse the terminal.
-        let plain = |c: char| match c {
-            '\n' | '\t' => c.to_string(),
-            c if c.is_control() => c.escape_default().to_string(),
-            c => c.to_string(),
-        };
-        lines.push(payload.chars().map(plain).collect());
+        lines.push(printable(payload));
     }
     lines.join("\n")
+}
+
+/// A body with its line ends and tabs. Other control characters could confuse the terminal.
+pub(super) fn printable(body: &str) -> String {
+    let plain = |c: char| match c {
+        '\n' | '\t' => c.to_string(),
+        c if c.is_control() => c.escape_default().to_string(),
+        c => c.to_string(),
+    };
+    body.chars().map(plain).collect()
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ mod keys;
 mod messages;
 mod mobile;
 mod objects;
+mod queues;
 mod routing;
 mod scheduled;
 mod search;
@@ -75,8 +76,8 @@ impl Target {
 pub(crate) enum ManageCommand {
     /// Show a running broker's health; exits with 1 if it is not ready or has an alarm
     Status(status::StatusArgs),
-    /// List, declare, purge and delete queues
-    Queues(objects::QueuesArgs),
+    /// List, declare, edit and delete queues, and send and receive as SQS clients do
+    Queues(queues::QueuesArgs),
     /// List, declare and delete exchanges
     Exchanges(routing::ExchangesArgs),
     /// List, create and delete bindings
@@ -178,7 +179,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
     let to = |target| Broker::new(target, config);
     match command {
         ManageCommand::Status(args) => status::status(&to(&args.target)?, args),
-        ManageCommand::Queues(args) => objects::queues(&to(&args.target)?, args),
+        ManageCommand::Queues(args) => queues::run(&to(&args.target)?, args),
         ManageCommand::Exchanges(args) => routing::exchanges(&to(&args.target)?, args),
         ManageCommand::Bindings(args) => routing::bindings(&to(&args.target)?, args),
         ManageCommand::Vhosts(args) => vhosts::run(&to(&args.target)?, args),

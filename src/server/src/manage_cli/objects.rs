@@ -1,52 +1,10 @@
-//! Queues, connections and consumers.
+//! Connections and consumers.
 
 use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
-
-#[derive(Debug, Args)]
-pub(crate) struct QueuesArgs {
-    #[command(flatten)]
-    pub(super) target: Target,
-    /// The virtual host; for lists all if not given, otherwise "/"
-    #[arg(long, value_name = "NAME", global = true)]
-    vhost: Option<String>,
-    #[command(subcommand)]
-    command: Option<QueuesCommand>,
-}
-
-#[derive(Debug, Subcommand)]
-enum QueuesCommand {
-    /// Declare a queue
-    Declare {
-        /// Its name
-        name: String,
-        /// Its type: classic or quorum
-        #[arg(long = "type", value_name = "TYPE")]
-        kind: Option<String>,
-        /// An argument, e.g. x-max-length=1000; numbers, true and false are recognised
-        #[arg(long, value_name = "KEY=VALUE")]
-        argument: Vec<String>,
-    },
-    /// Delete all messages that wait in a queue
-    Purge {
-        /// Its name
-        name: String,
-    },
-    /// Delete a queue with its messages
-    Delete {
-        /// Its name
-        name: String,
-        /// Only if it has no messages
-        #[arg(long)]
-        if_empty: bool,
-        /// Only if it has no consumers
-        #[arg(long)]
-        if_unused: bool,
-    },
-}
 
 #[derive(Debug, Args)]
 pub(crate) struct ConnectionsArgs {
@@ -84,47 +42,6 @@ pub(super) fn uptime(seconds: u64) -> String {
         (0, ..) => format!("{hours} h {} min", minutes % 60),
         _ => format!("{days} d {} h", hours % 24),
     }
-}
-
-pub(super) fn queues(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError> {
-    let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
-    let path = |name: &str| format!("/api/queues/{vhost}/{}", segment(name));
-    match &args.command {
-        None => {
-            let list = broker.get(&list_path("/api/queues", args.vhost.as_deref()))?;
-            broker.show(
-                &list,
-                &[
-                    ("vhost", "vhost"),
-                    ("name", "name"),
-                    ("type", "type"),
-                    ("ready", "messages_ready"),
-                    ("unacked", "messages_unacknowledged"),
-                    ("consumers", "consumers"),
-                    ("policy", "policy"),
-                    ("state", "state"),
-                ],
-            );
-        }
-        Some(QueuesCommand::Declare { name, kind, argument }) => {
-            let mut arguments = arguments(argument)?;
-            if let Some(kind) = kind {
-                arguments.insert("x-queue-type".to_owned(), kind.as_str().into());
-            }
-            broker.put(&path(name), &json!({ "durable": true, "arguments": arguments }))?;
-            say(&format!("queue {name} is declared"));
-        }
-        Some(QueuesCommand::Purge { name }) => {
-            broker.delete(&format!("{}/contents", path(name)))?;
-            say(&format!("queue {name} is purged"));
-        }
-        Some(QueuesCommand::Delete { name, if_empty, if_unused }) => {
-            let conditions = format!("?if-empty={if_empty}&if-unused={if_unused}");
-            broker.delete(&(path(name) + &conditions))?;
-            say(&format!("queue {name} is deleted"));
-        }
-    }
-    Ok(())
 }
 
 pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(), ManageError> {
@@ -231,6 +148,8 @@ pub(super) fn texts(pairs: &[String]) -> Result<Map<String, Value>, ManageError>
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
