@@ -18,7 +18,6 @@ import { device } from './pages/mqtt/device.js'
 import { mqtt } from './pages/mqtt/mqtt.js'
 import { overview } from './pages/overview/overview.js'
 import { policies } from './pages/policies/policies.js'
-import { messages } from './pages/queues/messages.js'
 import { queue } from './pages/queues/queue.js'
 import { queues } from './pages/queues/queues.js'
 import { scheduled } from './pages/scheduled.js'
@@ -58,7 +57,7 @@ export const PAGES = [
   { page: 'flow', label: 'Flow map', icon: 'flow', open: flow },
 
   { page: 'queues', label: 'Queues', icon: 'queue', group: 'Messaging', isMain: true,
-    open: (r) => r.names[2] === 'messages' ? messages(r) : r.names.length > 1 ? queue(r) : queues(r) },
+    open: (r) => r.names.length > 1 ? queue(r) : queues() },
   { page: 'exchanges', label: 'Exchanges', icon: 'exchange',
     open: (r) => r.names.length > 1 ? exchange(r) : exchanges() },
   { page: 'topics', label: 'SNS topics', icon: 'topic',

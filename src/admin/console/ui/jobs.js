@@ -1,9 +1,10 @@
-// Work that goes on after its request: how far it is, what came of it, and stopping it.
+// Jobs that continue after their request: their progress, their result, and stopping them.
 
 import { change, get, path } from '../api.js'
 import { el, fill, setText } from '../dom.js'
 import { count, counted } from '../format.js'
-import { refreshNow } from '../poll.js'
+import { button } from './button.js'
+import { inform } from './dialog.js'
 import { announce } from './toast.js'
 
 const INTERVAL_MS = 500
@@ -23,69 +24,64 @@ const INTERVAL_MS = 500
  * @typedef {{ messages: number, to: string | null, reason: string }} Left
  */
 
-const DONE = { delete: 'Deleted', move: 'Moved', copy: 'Copied', return: 'Sent back' }
-const DOING = { delete: 'Deleting', move: 'Moving', copy: 'Copying', return: 'Sending back' }
+const TITLES = { delete: 'Delete messages', move: 'Move messages', copy: 'Copy messages', return: 'Redrive messages' }
+const DONE = { delete: 'Deleted', move: 'Moved', copy: 'Copied', return: 'Redrove' }
 
 /** @param {Job} job */
 const isOver = ({ state }) => state !== 'running' && state !== 'stopping'
 
-/** What has been done, in a sentence. @param {Job} job */
-function sentence(job) {
-  const to = Object.entries(job.done_to ?? {}).map(([queue, n]) => `${count(n)} to ${queue}`)
-  const where = to.length > 1 ? `: ${to.join(', ')}` : to.length ? ` to ${Object.keys(job.done_to ?? {})[0]}` : ''
-  const early = job.state === 'stopped' ? ' It was stopped.'
-    : job.state === 'failed' ? ` Then it failed: ${job.reason}.` : ''
-  return `${DONE[job.do]} ${counted(job.done, 'message')}${where}.${early}`
+/** @param {Job} job */
+function result(job) {
+  const targets = Object.entries(job.done_to ?? {})
+  const where = targets.length > 1 ? `: ${targets.map(([queue, n]) => `${count(n)} to ${queue}`).join(', ')}`
+    : targets.length > 0 ? ` to ${targets[0][0]}` : ''
+  const end = job.state === 'stopped' ? ' The job was stopped.'
+    : job.state === 'failed' ? ` The job failed: ${job.reason}.` : ''
+  return `${DONE[job.do]} ${counted(job.done, 'message')}${where}.${end}`
 }
 
-/** What was left where it is, and why. @param {Left[]} left */
-export const leftOver = (left) => left.length === 0 ? null : el('ul', {}, ...left.map(
-  ({ messages, to, reason }) => el('li', {},
-    `${counted(messages, 'message')}${to ? ` for ${to}` : ''} ${messages === 1 ? 'stays' : 'stay'}: ${reason}.`)))
+/** The messages that a job leaves where they are, and why. @param {Left[]} left */
+export const skipped = (left) => left.length === 0 ? null : el('ul', {}, ...left.map(
+  ({ messages, to, reason }) => el('li', {}, `${counted(messages, 'message')}${to ? ` for ${to}` : ''} skipped: ${reason}.`)))
 
 /**
- * Shows a job until it is over. What ended at once and whole is only announced.
+ * Shows a job until it is over. One that has succeeded at once is only announced.
  * @param {Job} job
+ * @param {() => void} onChange called now, and again when a running job ends or its dialog is closed
  */
-export function follow(job) {
-  refreshNow()
-  if (isOver(job) && job.state === 'done' && !job.left?.length) return announce(sentence(job))
-  const title = el('h2', { id: 'job-title' })
+export function follow(job, onChange) {
+  onChange()
+  if (job.state === 'done' && !job.left?.length) return announce(result(job))
   const bar = el('progress', { 'aria-label': 'Progress' })
-  const words = el('p', { role: 'status' })
-  const left = el('div')
-  const stop = el('button', { type: 'button', onclick: async () => {
+  const [words, left] = [el('p', { role: 'status' }), el('div')]
+  const stop = button('Stop', async () => {
     stop.disabled = true
-    await change('DELETE', path`jobs/${job.id}`).catch(() => {})
-  } }, 'Stop')
-  const close = el('button', { type: 'button', class: 'primary', onclick: () => dialog.close() }, 'Close')
-  const dialog = el('dialog', { 'aria-labelledby': 'job-title', onclose: () => dialog.remove() },
-    title, bar, words, left, el('div', { class: 'buttons' }, stop, close))
+    await change('DELETE', path`jobs/${job.id}`)
+  })
+  const dialog = inform({ title: TITLES[job.do], content: [bar, words, left] })
+  dialog.querySelector('.buttons')?.prepend(stop)
 
   /** @param {Job} now */
   function show(now) {
-    const over = isOver(now)
-    setText(title, over ? DONE[now.do] : `${DOING[now.do]} …`)
-    bar.hidden = stop.hidden = over
+    bar.hidden = stop.hidden = isOver(now)
     bar.max = Math.max(1, now.messages)
     bar.value = Math.min(now.messages, now.looked_at ?? 0)
-    setText(words, over ? sentence(now) : `${count(now.done)} so far. It goes on if you close this.`)
-    fill(left, over && leftOver(now.left ?? []))
+    setText(words, isOver(now) ? result(now) : `${count(now.done)} done so far. The job continues if you close this dialog.`)
+    left.hidden = !isOver(now) || !now.left?.length
+    fill(left, skipped(now.left ?? []))
   }
 
   async function watch() {
     let now = job
     while (!isOver(now) && dialog.isConnected) {
       await new Promise((resolve) => setTimeout(resolve, INTERVAL_MS))
-      // Without an answer it goes on all the same; but it ends with the node that has begun it.
+      // A job survives a missed answer, but not the node that runs it.
       now = await get(path`jobs/${job.id}`).catch((error) => error.status !== 404 ? now : { ...now,
-        state: /** @type {const} */ ('failed'), reason: 'the node has stopped or no longer leads' })
+        state: /** @type {const} */ ('failed'), reason: 'the node has stopped or is no longer the leader' })
       show(now)
     }
-    refreshNow()
+    onChange()
   }
   show(job)
-  document.body.append(dialog)
-  dialog.showModal()
-  void watch()
+  if (!isOver(job)) void watch()
 }

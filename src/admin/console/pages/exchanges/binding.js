@@ -46,8 +46,8 @@ const COLUMNS = [
   { label: 'Arguments', isWide: true, content: ({ vhost, routing_key: topic, arguments: all }) => SUBSCRIPTION in all
     ? el('a', { href: link('topics', vhost, topic, String(all[SUBSCRIPTION])) }, 'SNS subscription')
     : argumentBadges(all) },
-  // SNS would restore the binding of a subscription.
-  { label: '', control: (b) => SUBSCRIPTION in b.arguments ? el('span') : button('Unbind', () => unbind(b),
+  // SNS would restore the binding of a subscription, and the default exchange's are implicit.
+  { label: '', control: (b) => SUBSCRIPTION in b.arguments || !b.source ? el('span') : button('Unbind', () => unbind(b),
     { kind: 'quiet danger', name: `Unbind ${b.destination} from ${b.source}, key ${b.routing_key}` }) },
 ]
 
@@ -80,6 +80,18 @@ export function bindingsTo(vhost, exchange) {
     columns: [{ label: 'Source exchange', sort: 'source', text: (b) => b.source,
       href: (b) => link('exchanges', vhost, b.source) }, ...COLUMNS],
     empty: emptyState({ icon: 'link', title: 'No incoming bindings', text: 'No other exchange routes messages here.' }),
+  })
+}
+
+/** The bindings by which exchanges route to a queue. @param {string} vhost @param {string} queue */
+export function bindingsOfQueue(vhost, queue) {
+  return serverList({
+    what: 'bindings', sort: 'source', key: keyOf, placeholder: 'Filter by exchange or key',
+    path: () => path`queues/${vhost}/${queue}/bindings`,
+    actions: [button('Add binding', () => bindQueue(vhost, queue), { icon: 'plus' })],
+    columns: [{ label: 'Exchange', sort: 'source', text: (b) => b.source || 'Default exchange',
+      href: (b) => link('exchanges', vhost, b.source) }, ...COLUMNS],
+    empty: emptyState({ icon: 'link', title: 'No bindings' }),
   })
 }
 

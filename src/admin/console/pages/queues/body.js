@@ -1,4 +1,6 @@
-// Bodies of messages as people read them: by what they contain, not by their label alone.
+// Message bodies in a readable form, chosen by their content and not by their content type.
+
+import { el } from '../../dom.js'
 
 /** @typedef {{ payload: string, payload_encoding: string, payload_bytes: number }} Payload */
 
@@ -13,6 +15,17 @@ export function bytesOf({ payload, payload_encoding: encoding }) {
   return Uint8Array.from(atob(payload), (character) => character.charCodeAt(0))
 }
 
+/** @param {string} text @returns {Payload} */
+export const payloadOf = (text) =>
+  ({ payload: text, payload_encoding: 'string', payload_bytes: new TextEncoder().encode(text).length })
+
+/** @param {BlobPart} content @param {string} name */
+export function download(content, name) {
+  const url = URL.createObjectURL(new Blob([content]))
+  el('a', { href: url, download: name }).click()
+  setTimeout(() => URL.revokeObjectURL(url), 60_000)
+}
+
 /** Whether more is in the queue than was sent. @param {Payload} message */
 export const isCut = (message) => bytesOf(message).length < message.payload_bytes
 
@@ -23,7 +36,7 @@ export const isCut = (message) => bytesOf(message).length < message.payload_byte
  */
 export function readable(message) {
   if (message.payload_bytes === 0) return { kind: 'Empty', text: '' }
-  if (message.payload_encoding === 'base64') return { kind: 'Bytes', text: hex(bytesOf(message)) }
+  if (message.payload_encoding === 'base64') return { kind: 'Binary', text: hex(bytesOf(message)) }
   const text = message.payload
   const start = text.trimStart()[0]
   if (start === '{' || start === '[') {
@@ -36,11 +49,11 @@ export function readable(message) {
 
 /** A body in one line. @param {Payload} message */
 export function glance(message) {
-  if (message.payload_bytes === 0) return 'empty'
+  if (message.payload_bytes === 0) return '(empty)'
   if (message.payload_encoding === 'base64') {
     return [...bytesOf(message).slice(0, HEX_COLUMNS)].map(hexOf).join(' ')
   }
-  return message.payload.slice(0, 300).replace(/\s+/g, ' ')
+  return message.payload.slice(0, 300).replace(/\s+/g, ' ').trim() || '(blank)'
 }
 
 /**
@@ -56,7 +69,7 @@ export function indentedJson(text) {
   }
   let depth = 0
   let out = ''
-  // The end of `out` itself is far to look for in a long body.
+  // Reading the end of `out` would be slow for a long body.
   let last = ''
   const line = () => `\n${'  '.repeat(depth)}`
   for (const token of text.match(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/gs) ?? []) {
@@ -78,7 +91,7 @@ export function indentedJson(text) {
 /** @param {number} byte */
 const hexOf = (byte) => byte.toString(16).padStart(2, '0')
 
-/** Offsets, bytes, and characters where they are any. @param {Uint8Array} bytes */
+/** Offsets, bytes, and printable characters. @param {Uint8Array} bytes */
 function hex(bytes) {
   const lines = []
   for (let at = 0; at < bytes.length; at += HEX_COLUMNS) {

@@ -1,89 +1,76 @@
-// What can be done with chosen messages: each is said with its numbers first.
+// Redriving, moving, copying, downloading and deleting selected messages. Each dialog counts them first.
 
-import { change, get, path } from '../../api.js'
-import { el, field, fill } from '../../dom.js'
+import { change, path } from '../../api.js'
+import { el, fill } from '../../dom.js'
 import { count, counted } from '../../format.js'
-import { button } from '../../ui/button.js'
+import { actions, button } from '../../ui/button.js'
 import { ask } from '../../ui/dialog.js'
-import { follow, leftOver } from '../../ui/jobs.js'
-import { announce } from '../../ui/toast.js'
-import { whole } from './message-list.js'
-import { download } from './message.js'
+import { picker } from '../../ui/form.js'
+import { follow, skipped } from '../../ui/jobs.js'
+import { download } from './body.js'
+import { loadMessage } from './message.js'
+import { pathOf } from './model.js'
 
 /**
- * Which messages: in the fields of the API.
+ * Which messages, in the fields of the API.
  * @typedef {{ sequences?: number[], text?: string, selector?: string, all?: boolean }} Which
  */
 
 /**
- * @param {string} vhost
- * @param {string} queue
+ * @param {{ vhost: string, name: string }} queue
  * @param {() => Which} which
- * @param {() => void} then called once it is done, or under way
+ * @param {() => void} onChange called when a job begins, and when it ends
  */
-export function errands(vhost, queue, which, then) {
-  const target = `${path`queues/${vhost}/${queue}`}/messages/act`
+export function messageActions(queue, which, onChange) {
+  const target = `${pathOf(queue)}/messages/act`
+  const job = { done: '', then: (/** @type {any[]} */ [answer]) => follow(answer, onChange) }
 
-  /** The job that the broker answers with. @param {any[]} answers */
-  const done = ([job]) => {
-    then()
-    follow(job)
+  function redrive() {
+    const body = { do: 'return', ...which() }
+    ask({ title: 'Redrive messages?', action: 'Redrive', ...job,
+      content: [el('p', {}, 'Each message returns to the queue that dead-lettered it.'), preview(target, body)],
+      requests: () => [{ method: 'POST', path: target, body }] })
   }
 
-  function sendBack() {
-    const request = { do: 'return', ...which() }
-    ask({ title: 'Send dead letters back?', action: 'Send back', done: '', then: done,
-      content: [el('p', {}, 'Each returns to the queue in which it died, as it had come there.'),
-        preview(target, request)],
-      requests: () => [{ method: 'POST', path: target, body: request }] })
-  }
-
-  /** @param {'move' | 'copy'} what */
-  async function transfer(what) {
-    const chosen = which()
-    const { items } = await get(`${path`queues/${vhost}`}?page=1&page_size=500&sort=name&columns=name`)
-    /** @type {string[]} */
-    const names = items.map((/** @type {{ name: string }} */ one) => one.name)
-    const to = el('input', { required: true, list: 'targets', autocomplete: 'off', spellcheck: 'false' })
-    const label = what === 'move' ? 'Move' : 'Copy'
-    ask({ title: `${label} messages`, action: label, done: '', then: done,
-      content: [preview(target, { do: 'delete', ...chosen }), field('To queue', to),
-        el('datalist', { id: 'targets' }, ...names.filter((name) => name !== queue).map(
-          (name) => el('option', { value: name })))],
-      requests: () => [{ method: 'POST', path: target, body: { do: what, to: to.value, ...chosen } }] })
+  /** @param {'Move' | 'Copy'} action */
+  function transfer(action) {
+    const selected = which()
+    const to = picker('Destination queue', () => `${path`queues/${queue.vhost}`}?without=internal`, { isRequired: true })
+    ask({ title: `${action} messages`, action, ...job,
+      content: [preview(target, { do: 'delete', ...selected }), to.node],
+      requests: () => [{ method: 'POST', path: target, body: { do: action.toLowerCase(), to: to.value(), ...selected } }] })
   }
 
   function remove() {
-    const request = { do: 'delete', ...which() }
-    ask({ title: 'Delete messages?', action: 'Delete', isDangerous: true, done: '', then: done,
-      typed: request.sequences ? undefined : queue,
-      content: [preview(target, request), el('p', {}, 'They cannot be brought back.')],
-      requests: () => [{ method: 'POST', path: target, body: request }] })
+    const body = { do: 'delete', ...which() }
+    ask({ title: 'Delete messages?', action: 'Delete', isDangerous: true, ...job,
+      typed: body.sequences ? undefined : queue.name,
+      content: [el('p', {}, 'Deleted messages cannot be restored.'), preview(target, body)],
+      requests: () => [{ method: 'POST', path: target, body }] })
   }
 
   async function save() {
     const { sequences } = which()
-    if (!sequences) return announce('Tick the messages to download: there may be too many otherwise.')
+    if (!sequences) throw new Error('Select individual messages to download them.')
     const lines = []
-    for (const sequence of sequences) lines.push(JSON.stringify(await whole(vhost, queue, sequence)))
-    download(`${lines.join('\n')}\n`, `${queue}.jsonl`)
+    for (const sequence of sequences) lines.push(JSON.stringify(await loadMessage(queue, sequence)))
+    download(`${lines.join('\n')}\n`, `${queue.name}.jsonl`)
   }
 
-  const back = button('Send back', sendBack, { kind: 'primary' })
-  const node = el('div', { class: 'actions' }, back, button('Move', () => transfer('move')),
-    button('Copy', () => transfer('copy')), button('Download', save),
-    button('Delete', remove, { kind: 'danger' }))
-  return { node, back }
+  const back = button('Redrive', redrive, { kind: 'primary', icon: 'undo' })
+  const node = actions(back, button('Move', () => transfer('Move')), button('Copy', () => transfer('Copy')),
+    button('Download', save), button('Delete', remove, { kind: 'danger', name: 'Delete messages' }))
+  return { node, redrive: back }
 }
 
 /** What a request would do. @param {string} target @param {{ do: string } & Which} request */
 function preview(target, request) {
-  const node = el('div', { role: 'status' }, 'Counting …')
+  const node = el('div', { class: 'preview', role: 'status' }, 'Counting…')
   change('POST', target, { ...request, dry_run: true }).then(({ messages, to, left, complete }) => {
-    const goals = Object.entries(to).map(([name, n]) => `${count(n)} to ${name}`)
-    const more = complete ? '' : ' at least: there are too many to count them first'
-    fill(node, el('p', {}, `${counted(messages, 'message')}${more}${
-      goals.length ? `: ${goals.join(', ')}` : ''}.`), leftOver(left))
+    const targets = Object.entries(to)
+    fill(node, el('p', {}, el('b', {}, `${complete ? '' : 'At least '}${counted(messages, 'message')}`),
+      targets.length === 1 ? ` to ${targets[0][0]}`
+        : targets.length > 1 && `: ${targets.map(([name, n]) => `${count(n)} to ${name}`).join(', ')}`), skipped(left))
   }, (failure) => fill(node, el('p', { class: 'error' }, failure.message)))
   return node
 }

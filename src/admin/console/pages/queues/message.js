@@ -1,18 +1,19 @@
-// One message: its body, its properties, and the way it has taken.
+// One message in a dialog: its body, its properties, and its dead-letter history.
 
+import { get } from '../../api.js'
 import { el, fill, link } from '../../dom.js'
-import { bytes, counted, date, duration, plain } from '../../format.js'
-import { button } from '../../ui/button.js'
-import { announce } from '../../ui/toast.js'
-import { bytesOf, isCut, readable } from './body.js'
+import { bytes, count, date, duration, plain } from '../../format.js'
+import { protocolBadge } from '../../ui/badge.js'
+import { actions, button } from '../../ui/button.js'
+import { properties } from '../../ui/card.js'
+import { codeBlock } from '../../ui/copy.js'
+import { inform } from '../../ui/dialog.js'
+import { bytesOf, download, isCut, readable } from './body.js'
+import { pathOf } from './model.js'
+import { BROKER_HEADERS, publish } from './publish.js'
 
-/**
- * @typedef {object} Death
- * @property {string} queue
- * @property {string} reason
- * @property {number} count
- * @property {number} first_at
- */
+/** @typedef {import('./body.js').Payload} Payload */
+/** @typedef {{ queue: string, reason: string, count: number, first_at: number }} Death */
 
 /**
  * A message as the API shows it.
@@ -25,113 +26,127 @@ import { bytesOf, isCut, readable } from './body.js'
  * @property {number} waited_ms
  * @property {string} protocol
  * @property {Record<string, any>} properties
- * @property {Death[]} deaths
+ * @property {Death[]} deaths the latest first
+ * @property {string} [sqs_message_id]
+ * @property {string} [group_id]
+ * @property {string} [deduplication_id]
+ * @property {string} [subject]
+ * @property {number} [sent_at]
  *
- * @typedef {MessageFields & import('./body.js').Payload} Message
+ * @typedef {MessageFields & Payload} Message
  */
 
-/** @type {Record<string, string>} */
-const REASONS = { rejected: 'rejected', expired: 'expired', maxlen: 'queue was full',
-  delivery_limit: 'delivered too often' }
+/** The most that is loaded of a body. */
+const WHOLE_BYTES = 16 * 1024 * 1024
 
 /** @type {Record<string, string>} */
-const NAMES = { content_type: 'Content type', content_encoding: 'Content encoding', priority: 'Priority',
-  correlation_id: 'Correlation id', reply_to: 'Reply to', expiration: 'Expires after (ms)',
-  message_id: 'Message id', timestamp: 'Made at', type: 'Type', user_id: 'User', app_id: 'Application' }
+const REASONS = { rejected: 'Rejected', expired: 'Expired', maxlen: 'Maximum length exceeded',
+  delivery_limit: 'Delivery limit reached' }
 
-/** Headers that say how a message has come. That is not true of a new one with the same body. */
-export const OF_THE_WAY = /^x-(death|first-death-.*|last-death-.*|delivery-count|acquired-count)$/
+/** @type {Record<string, string>} */
+const PROPERTIES = { content_type: 'Content type', content_encoding: 'Content encoding', priority: 'Priority',
+  correlation_id: 'Correlation ID', reply_to: 'Reply to', user_id: 'User', app_id: 'Application' }
 
-/** Why a dead letter is here, in a few words. @param {Death} death */
-export const died = ({ queue, reason, count }) =>
-  `${REASONS[reason] ?? reason} in ${queue}${count > 1 ? ` (${count}×)` : ''}`
-
-/** @param {string} vhost @param {Message} message */
-function way(vhost, { deaths }) {
-  if (deaths.length === 0) return null
-  return el('div', {}, el('h3', {}, 'Its way'), el('ol', { class: 'way' },
-    ...deaths.toReversed().map((death) => el('li', {},
-      el('a', { href: link('queues', vhost, death.queue) }, death.queue), ' ',
-      el('span', { class: 'muted' }, `${REASONS[death.reason] ?? death.reason}${
-        death.count > 1 ? `, ${death.count} times` : ''}, first ${date(death.first_at)}`))),
-    el('li', {}, 'here')))
-}
-
-/** @param {Message} message */
-function facts(message) {
-  const { properties, protocol, exchange, routing_key: key } = message
-  /** @type {[string, string][]} */
-  const rows = [['Exchange', exchange || 'default exchange'], ['Routing key', key],
-    ['Waits since', date(Date.now() - message.waited_ms)], ['Published by', protocol],
-    ['Survives a restart', properties.delivery_mode === 2 ? 'yes' : 'no']]
-  for (const [name, label] of Object.entries(NAMES)) {
-    const value = properties[name]
-    if (value === undefined) continue
-    rows.push([label, name === 'timestamp' ? date(value * 1_000) : plain(value)])
-  }
-  if (message.redelivered) rows.push(['Delivered before', 'yes'])
-  if (message.delivery_count > 0) {
-    rows.push(['Failed before', counted(message.delivery_count, 'delivery', 'deliveries')])
-  }
-  return table(rows)
-}
-
-/** @param {[string, string][]} rows */
-const table = (rows) => el('dl', { class: 'facts' },
-  ...rows.flatMap(([name, value]) => [el('dt', {}, name), el('dd', {}, value)]))
-
-/** @param {Message} message */
-function headers({ properties }) {
-  const all = Object.entries(properties.headers ?? {}).filter(([name]) => !OF_THE_WAY.test(name))
-  if (all.length === 0) return null
-  return el('div', {}, el('h3', {}, 'Headers'),
-    table(all.map(([name, value]) => [name, plain(value)])))
-}
+/** Why a dead letter is here. @param {Death} death */
+export const deathOf = ({ queue, reason, count }) =>
+  `${REASONS[reason] ?? reason} in ${queue}${count > 1 ? ` (${count} times)` : ''}`
 
 /**
- * @param {string} vhost
- * @param {Message} message
- * @param {() => Promise<Message>} getWhole asks for more of the body
+ * One message with as much of its body as can be shown.
+ * @param {{ vhost: string, name: string }} queue
+ * @param {number} sequence
+ * @returns {Promise<Message>}
  */
-export function view(vhost, message, getWhole) {
-  const body = el('pre', { class: 'body', tabindex: '0', 'aria-label': 'Body' })
-  const about = el('p', { class: 'muted' })
-  let shown = message
-  const more = el('button', { type: 'button', class: 'quiet', onclick: async () => {
+export async function loadMessage(queue, sequence) {
+  const words = new URLSearchParams({ sequences: String(sequence), limit: '1', truncate: String(WHOLE_BYTES) })
+  const { messages } = await get(`${pathOf(queue)}/messages?${words}`)
+  if (messages.length === 0) throw new Error('The message has left the queue.')
+  return messages[0]
+}
+
+/** @param {{ vhost: string, name: string }} queue @param {Message} message @param {() => void} onSent */
+export function showMessage(queue, message, onSent) {
+  const whole = async () => isCut(message) ? loadMessage(queue, message.sequence) : message
+  const again = button('Publish again', async () => {
+    // A toast would be behind this dialog.
+    dialog.close()
+    const { payload: body, payload_encoding: encoding, properties, exchange, routing_key: routingKey } = await whole()
+    publish(queue.vhost, { body, encoding, properties, exchange, routingKey }, onSent)
+  }, { icon: 'send' })
+  const headers = Object.entries(message.properties.headers ?? {}).filter(
+    ([name]) => !BROKER_HEADERS.test(name) && !(name === 'MessageDeduplicationId' && message.deduplication_id))
+  const dialog = inform({ title: `Message ${message.sequence}`, isWide: true, content: [
+    bodyView(message, `message-${message.sequence}`, whole),
+    properties(details(message)).node,
+    namedValues(/^S[QN]S$/.test(message.protocol) ? 'Message attributes' : 'Headers',
+      headers.map(([name, value]) => [name, plain(value)])),
+    message.deaths.length > 0 && el('section', { class: 'message-part' }, el('h3', {}, 'Dead-letter history'),
+      el('ol', {}, ...message.deaths.toReversed().map((death) => el('li', {},
+        el('a', { href: link('queues', queue.vhost, death.queue) }, deathOf(death)), ' ',
+        el('span', { class: 'muted' }, date(death.first_at)))))),
+  ] })
+  dialog.querySelector('.buttons')?.prepend(again)
+}
+
+/** @param {Message} message @returns {import('../../ui/card.js').Property[]} */
+function details(message) {
+  const { properties: given, protocol, sqs_message_id: sqsId, sent_at: sent = Date.now() - message.waited_ms } = message
+  /** @param {string} label @param {unknown} value @returns {import('../../ui/card.js').Property} */
+  const ifSet = (label, value) => value !== undefined && [label, plain(value)]
+  const isStampedBySender = given.timestamp !== undefined && given.timestamp !== Math.floor(sent / 1_000)
+  return [
+    ['Protocol', protocol !== 'unknown' && protocolBadge(protocol)],
+    ['Sent', date(sent)],
+    ['Receive count', `${count(message.delivery_count)}${message.redelivered ? ' (redelivered)' : ''}`],
+    ifSet('SQS message ID', sqsId),
+    given.message_id !== sqsId && ifSet('Message ID', given.message_id),
+    ifSet('Message group ID', message.group_id),
+    ifSet('Deduplication ID', message.deduplication_id),
+    ifSet('Subject', message.subject ?? given.type),
+    ['Exchange', message.exchange || 'Default exchange'],
+    ['Routing key', message.routing_key],
+    ['Delivery mode', given.delivery_mode === 2 ? 'Persistent' : 'Transient'],
+    ...Object.entries(PROPERTIES).map(([name, label]) => ifSet(label, given[name])),
+    given.expiration !== undefined && ['TTL', given.expiration < 1_000 ? `${given.expiration} ms` : duration(given.expiration / 1_000)],
+    isStampedBySender && given.timestamp < 8e12 && ['Timestamp', date(given.timestamp * 1_000)],
+  ]
+}
+
+/** @param {string} title @param {[string, string][]} all */
+export const namedValues = (title, all) => all.length > 0 &&
+  el('section', { class: 'message-part' }, el('h3', {}, title), properties(all, { isNarrow: true }).node)
+
+/**
+ * @param {Payload} first
+ * @param {string} fileName
+ * @param {() => Promise<Payload>} [loadWhole] gets more of a body that is cut
+ */
+export function bodyView(first, fileName, loadWhole = async () => first) {
+  let shown = first
+  const [about, content] = [el('span', { class: 'muted' }), el('div')]
+  const error = el('p', { class: 'error', role: 'alert' })
+  /** @param {() => void} [then] */
+  const withWhole = async (then) => {
     try {
-      shown = await getWhole()
-    } catch (error) {
-      announce(error instanceof Error ? error.message : String(error))
+      if (isCut(shown)) shown = await loadWhole()
+      show()
+      then?.()
+    } catch (failure) {
+      fill(error, failure instanceof Error ? failure.message : String(failure))
     }
-    show()
-  } }, 'Show more')
-  const save = button('Download', async () => {
-    if (isCut(shown)) shown = await getWhole()
-    const content = bytesOf(shown)
-    download(content, `message-${message.sequence}`)
-    if (isCut(shown)) announce(`The file has the first ${bytes(content.length)} only: the body is too long.`)
-  }, { kind: 'quiet' })
+  }
+  const more = button('Show all', () => withWhole(), { kind: 'quiet' })
+  const save = button('Download', () => withWhole(() => download(bytesOf(shown), fileName)), { kind: 'quiet', icon: 'download' })
 
   function show() {
     const { kind, text } = readable(shown)
-    body.hidden = shown.payload_bytes === 0
-    fill(body, text)
-    more.hidden = !isCut(shown)
-    const part = isCut(shown) ? `, the first ${bytes(bytesOf(shown).length)} of them` : ''
-    fill(about, `${kind === 'Empty' ? 'The body is empty' : `${kind}, ${bytes(shown.payload_bytes)}${part}`}`,
-      ' ', more, shown.payload_bytes > 0 && save)
+    const part = isCut(shown) ? `, of which the first ${bytes(bytesOf(shown).length)} are loaded` : ''
+    fill(about, shown.payload_bytes === 0 ? 'Empty' : `${kind}, ${bytes(shown.payload_bytes)}${part}`)
+    fill(content, shown.payload_bytes > 0 && codeBlock(text, 'Body'))
+    more.hidden = shown !== first || !isCut(shown)
+    save.hidden = shown.payload_bytes === 0
   }
   show()
-  return el('div', { class: 'message' }, el('div', { class: 'content' }, about, body),
-    el('div', { class: 'about' }, facts(message), headers(message), way(vhost, message)))
+  return el('section', { class: 'message-part' }, el('div', { class: 'message-head' }, el('h3', {}, 'Body'), about,
+    actions(more, save)), error, content)
 }
-
-/** @param {BlobPart} content @param {string} name */
-export function download(content, name) {
-  const url = URL.createObjectURL(new Blob([content]))
-  el('a', { href: url, download: name }).click()
-  setTimeout(() => URL.revokeObjectURL(url), 60_000)
-}
-
-/** How long a message has waited. @param {Message} message */
-export const waited = ({ waited_ms: ms }) => duration(ms / 1_000)

@@ -1,9 +1,10 @@
-// Publishing a message from here.
+// Publishing a message with AMQP's properties.
 
-import { get, path } from '../../api.js'
-import { el, field, select } from '../../dom.js'
+import { path } from '../../api.js'
+import { el, field } from '../../dom.js'
+import { plain } from '../../format.js'
 import { ask } from '../../ui/dialog.js'
-import { OF_THE_WAY } from './message.js'
+import { argumentsField, checkbox, millisecondsField, numberField, optional, picker, row } from '../../ui/form.js'
 
 /**
  * What a new message begins with.
@@ -15,71 +16,73 @@ import { OF_THE_WAY } from './message.js'
  * @property {Record<string, any>} [properties]
  */
 
-/** @param {unknown} value */
-const asText = (value) => typeof value === 'object' ? JSON.stringify(value) : String(value)
+/** Headers that record a message's deliveries. They are not true of a new one with the same body. */
+export const BROKER_HEADERS = /^x-(death|first-death-.*|last-death-.*|delivery-count|acquired-count)$/
 
-/**
- * Headers, one a line. What looks like a number or a boolean is one.
- * @param {string} text
- * @param {Record<string, unknown>} [before] headers that keep their type if their text is the same
- */
-export function headersFrom(text, before = {}) {
-  const lines = text.split('\n').filter((line) => line.trim())
-  return Object.fromEntries(lines.map((line) => {
-    const at = line.indexOf('=')
-    if (at < 1) throw new Error(`Headers: “${line}” lacks “name=value”.`)
-    const [name, value] = [line.slice(0, at).trim(), line.slice(at + 1).trim()]
-    if (Object.hasOwn(before, name) && asText(before[name]).trim() === value) return [name, before[name]]
-    if (/^-?(0|[1-9]\d{0,14})(\.\d+)?$/.test(value)) return [name, Number(value)]
-    return [name, value === 'true' ? true : value === 'false' ? false : value]
-  }))
+const TEXTS = { content_type: 'Content type', type: 'Subject (type)', message_id: 'Message ID',
+  correlation_id: 'Correlation ID', reply_to: 'Reply to' }
+
+/** @param {Draft} [draft] */
+export function bodyField({ body = '', encoding } = {}) {
+  const input = el('textarea', { rows: 6, spellcheck: 'false', class: 'code' }, body)
+  // Browsers change line ends, whatever the message has.
+  const untouched = input.value
+  return { node: field(encoding === 'base64' ? 'Body, in Base64' : 'Body', input), input,
+    value: () => input.value === untouched ? body : input.value }
 }
 
-/** @param {Record<string, any>} headers */
-const asLines = (headers) => Object.entries(headers).filter(([name]) => !OF_THE_WAY.test(name))
-  .map(([name, value]) => `${name}=${asText(value)}`).join('\n')
+/** @param {Record<string, any>} [initial] */
+export function propertyFields(initial = {}) {
+  // Another user's name would be refused, and what has expired would expire again.
+  const { headers: given = {}, user_id: _, expiration: __, ...kept } = initial
+  const texts = Object.entries(TEXTS).map(([name, label]) => {
+    const input = el('input', { value: name in kept ? plain(kept[name]) : '', autocapitalize: 'none', spellcheck: 'false' })
+    return { name, input, node: field(label, input) }
+  })
+  const priority = numberField('Priority', { value: kept.priority, max: 255 })
+  const ttl = millisecondsField('TTL', { placeholder: 'Unlimited' })
+  const persistent = checkbox('Persistent', { value: (kept.delivery_mode ?? 2) === 2, hint: 'The message survives a restart.' })
+  const own = Object.entries(given).filter(([name]) => !BROKER_HEADERS.test(name))
+  const headers = argumentsField('header', Object.fromEntries(own))
+
+  function value() {
+    const all = { ...kept, ...Object.fromEntries(texts.map(({ name, input }) => [name, input.value || null])),
+      priority: priority.value(), expiration: ttl.value(), delivery_mode: persistent.value() ? 2 : 1, headers: headers.value() }
+    return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== null))
+  }
+  return { value, content: [
+    optional('Properties', false, row(...texts.map(({ node }) => node), priority.node, ttl.node), persistent.node),
+    optional('Headers', own.length > 0, headers.node)] }
+}
 
 /**
+ * @param {string} vhost
+ * @param {string} exchange
+ * @param {{ routing_key: string, payload: string, payload_encoding?: string, properties: object }} body
+ * @returns {import('../../ui/dialog.js').Request}
+ */
+export const publishRequest = (vhost, exchange, body) =>
+  ({ method: 'POST', path: path`exchanges/${vhost}/${exchange || 'amq.default'}/publish`, body })
+
+/** @param {any[]} answers */
+export const checkRouted = ([answer]) => answer?.routed === false
+  ? 'The message reached no queue and was dropped: no binding matches its routing key.' : null
+
+/**
+ * The dialog that publishes to an exchange.
  * @param {string} vhost
  * @param {Draft} [draft]
  * @param {() => void} [then]
  */
-export async function publish(vhost, draft = {}, then) {
-  /** @type {{ name: string, internal: boolean }[]} */
-  const all = await get(path`exchanges/${vhost}`)
-  const usable = all.filter(({ internal }) => !internal)
-  const { properties = {} } = draft
-  const exchange = select({}, usable.map(({ name }) => [name, name || 'Default exchange: to the queue of that name']),
-    draft.exchange ?? '')
-  const key = el('input', { value: draft.routingKey ?? '', spellcheck: 'false' })
-  const body = el('textarea', { rows: 6, spellcheck: 'false', class: 'code' }, draft.body ?? '')
-  // Browsers end lines with one character, whatever the message has.
-  const untouched = body.value
-  const type = el('input', { value: properties.content_type ?? '', placeholder: 'Not set', spellcheck: 'false' })
-  const headers = el('textarea', { rows: 3, spellcheck: 'false', class: 'code', placeholder: 'region=eu' },
-    asLines(properties.headers ?? {}))
-  const durable = el('input', { type: 'checkbox', checked: (properties.delivery_mode ?? 2) === 2 })
-  const isBinary = draft.encoding === 'base64'
-  const request = () => {
-    // Another user's name would be refused, and what has expired would expire again.
-    const { headers: _, content_type: __, expiration: ___, user_id: ____, ...others } = properties
-    return { routing_key: key.value, payload: body.value === untouched ? draft.body ?? '' : body.value,
-      payload_encoding: isBinary ? 'base64' : 'string',
-      properties: { ...others, ...type.value && { content_type: type.value },
-        delivery_mode: durable.checked ? 2 : 1, headers: headersFrom(headers.value, properties.headers) } }
-  }
+export function publish(vhost, draft = {}, then) {
+  const exchange = picker('Exchange', () => path`exchanges/${vhost}?without=internal`,
+    { value: draft.exchange, placeholder: 'Default exchange' })
+  const key = el('input', { value: draft.routingKey ?? '', autofocus: true, autocapitalize: 'none', spellcheck: 'false' })
+  const [body, properties] = [bodyField(draft), propertyFields(draft.properties)]
   ask({
-    title: 'Publish a message', action: 'Publish',
-    content: [field('Exchange', exchange), field('Routing key', key),
-      field(isBinary ? 'Body, in Base64' : 'Body', body), field('Content type', type),
-      el('details', {}, el('summary', {}, 'Headers and more'),
-        field('Headers', headers, 'One a line: name=value.'),
-        el('label', { class: 'check' }, durable, 'Survives a restart (persistent)'))],
-    requests: () => [{ method: 'POST', body: request(),
-      path: `${path`exchanges/${vhost}/${exchange.value || 'amq.default'}`}/publish` }],
-    done: 'Published.',
-    check: ([answer]) => answer?.routed === false
-      ? 'It reached no queue: nothing is bound for this routing key. The message is gone.' : null,
-    then,
+    title: 'Publish message', action: 'Publish', done: 'Message published.', check: checkRouted, then,
+    content: [row(exchange.node, field('Routing key', key)), body.node, ...properties.content],
+    requests: () => [publishRequest(vhost, exchange.value(), { routing_key: key.value, payload: body.value(),
+      payload_encoding: draft.encoding ?? 'string', properties: properties.value() })],
   })
 }

@@ -1,213 +1,109 @@
-// One queue: how it does, what comes and goes, its settings.
+// One queue: its findings and statistics, and a tab for each of its aspects.
 
-import { ApiError, get, path } from '../../api.js'
-import { el, link, setText } from '../../dom.js'
-import { bytes, count, counted, duration, plain, rate } from '../../format.js'
-import { History } from '../../history.js'
-import { button } from '../../ui/button.js'
-import { chart } from '../../ui/chart.js'
-import { ask } from '../../ui/dialog.js'
-import { table } from '../../ui/table.js'
-import { argumentsOf, bindQueue, unbind } from '../exchanges/binding.js'
-import { flow } from './neighbours.js'
-import { publish } from './publish.js'
-import { kind } from './queues.js'
+import { el, link } from '../../dom.js'
+import { bytes, count, counted, duration, rate } from '../../format.js'
+import { refreshNow } from '../../poll.js'
+import { actions, button } from '../../ui/button.js'
+import { notice, slot, stats } from '../../ui/card.js'
+import { objectPage } from '../../ui/object-page.js'
+import { tabs } from '../../ui/tabs.js'
+import { bindingsOfQueue } from '../exchanges/binding.js'
+import { findingNotices, getFindings } from '../overview/findings.js'
+import { consumersTab } from './consumers.js'
+import { convertToFifo, editQueue } from './form.js'
+import { messagesTab } from './messages.js'
+import { pathOf, typeBadges } from './model.js'
+import { overviewTab } from './overview.js'
+import { deleteQueues, purgeQueues } from './remove.js'
+import { sendMessage } from './send.js'
+import { accessPolicyTab, settingsTab, tagsTab } from './settings.js'
 
-/** @typedef {import('./queues.js').Queue} Queue */
-/** @typedef {import('../exchanges/binding.js').Binding} Binding */
-/** @typedef {{ name: string, value: unknown, origin: string, holds: boolean }} Setting */
+/** @typedef {import('./model.js').Queue} Queue */
 
 /**
- * @typedef {object} Consumer
- * @property {string} consumer_tag
- * @property {number} prefetch_count
- * @property {boolean} ack_required
- * @property {boolean} [active]
- * @property {{ connection_name: string, peer_host: string, peer_port: number, user: string,
- *   user_provided_name?: string }} channel_details
+ * What the tabs know of their queue.
+ * @typedef {object} Context
+ * @property {string} vhost
+ * @property {string} name
+ * @property {() => Queue} latest
+ * @property {number} changes counts what this page has done to the messages
  */
 
-/** A trend needs this long. */
-const TREND_S = 20
+/** The backlog counts as steady below this rate. */
+const RATE_MIN = 0.5
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
-export function queue({ names: [vhost, name] }) {
-  const history = new History(`${path`queues/${vhost}/${name}`}/history`,
-    ['publish', 'deliver_get', 'ack'], ['messages_ready', 'messages_unacknowledged'])
-  const verdict = el('p', { class: 'verdict' })
-  const unencrypted = el('p', { class: 'error', hidden: true },
-    'This queue requests server-side encryption, but the broker stores messages unencrypted.')
-  const labels = ['Unacknowledged', 'Delayed', 'Oldest message', 'Size of ready', 'Kind', 'Policy']
-  const figures = labels.map(() => el('dd', {}, '–'))
-  const totals = el('dl', { class: 'totals' },
-    ...labels.map((label, i) => el('div', {}, el('dt', {}, label), figures[i])))
-  const backlog = chart({ title: 'Messages in the queue', lines: ['ready', 'unacknowledged'], format: count,
-    series: history.amounts })
-  const rates = chart({ title: 'Messages a second', lines: ['published', 'delivered', 'acknowledged'],
-    format: rate, series: history.rates })
-  const neighbours = flow(vhost)
-  const consumers = consumersTable()
-  const settings = settingsTable()
-  const bindings = bindingsTable(vhost, name)
-  /** @type {Queue | null} */
-  let latest = null
-  let isGone = false
-  const actions = el('div', { class: 'actions' },
-    el('a', { class: 'button primary', href: link('queues', vhost, name, 'messages') }, 'Messages'),
-    button('Publish', () => publish(vhost, { routingKey: name })),
-    button('Bind', () => bindQueue(vhost, name)),
-    button('Purge', () => { if (latest) purge(latest) }),
-    button('Delete', () => { if (latest) remove(latest) }, { kind: 'danger' }))
-  const details = el('div', {}, unencrypted, actions, neighbours.node, totals,
-    el('div', { class: 'charts' }, backlog.node, rates.node), consumers.node, settings.node, bindings.node)
+export function queue({ names: [vhost, name, tab] }) {
+  const shared = { vhost, name, changes: 0 }
+  const changed = () => {
+    shared.changes += 1
+    refreshNow()
+  }
+  const page = objectPage({
+    what: 'Queue', path: pathOf(shared), back: ['All queues', link('queues')], badges: typeBadges,
+    actions: (/** @type {() => Queue} */ latest) => [
+      button('Delete', () => deleteQueues([latest()], () => { location.hash = link('queues') }),
+        { kind: 'danger', icon: 'trash', name: 'Delete queue' }),
+      button('Purge', () => purgeQueues([latest()], changed), { icon: 'eraser' }),
+      button('Edit', () => editQueue(latest()), { icon: 'edit' }),
+      button('Send message', () => sendMessage(latest(), changed), { kind: 'primary', icon: 'send' }),
+    ],
+    build: (latest) => content(Object.assign(shared, { latest }), tab),
+  })
+  return { title: name, description: vhost !== '/' && `Virtual host ${vhost}`, ...page }
+}
+
+/** @param {Context} context @param {string | undefined} tab */
+function content(context, tab) {
+  const [notices, numbers] = [slot(), stats()]
+  const views = tabs([
+    { name: 'overview', label: 'Overview', open: () => overviewTab(context) },
+    { name: 'messages', label: 'Messages', open: () => messagesTab(context) },
+    { name: 'consumers', label: 'Consumers', open: () => consumersTab(context) },
+    { name: 'bindings', label: 'Bindings', open: () => bindingsOfQueue(context.vhost, context.name) },
+    { name: 'settings', label: 'Settings', open: () => settingsTab(context) },
+    { name: 'policy', label: 'Access policy', open: () => accessPolicyTab(context) },
+    { name: 'tags', label: 'Tags', open: () => tagsTab(context) },
+  ], tab)
 
   async function refresh() {
-    if (isGone) return
-    /** @type {Queue} */
-    let now
-    try {
-      now = await get(path`queues/${vhost}/${name}`)
-    } catch (error) {
-      if (!(error instanceof ApiError) || error.status !== 404) throw error
-      setText(verdict, 'There is no such queue, or not any more.')
-      details.hidden = isGone = true
-      return
-    }
-    latest = now
-    unencrypted.hidden = now.attributes?.SqsManagedSseEnabled !== 'true' && !now.attributes?.KmsMasterKeyId
-    await history.refresh()
-    setText(verdict, sentence(now, history.amounts.growth(0, TREND_S)))
-    const words = [count(now.messages_unacknowledged), count(now.messages_delayed ?? 0),
-      now.messages > 0 ? duration(now.oldest_message_age_seconds ?? 0) : '–',
-      bytes(now.message_bytes_ready), kind(now), now.policy ?? 'none']
-    words.forEach((text, i) => setText(figures[i], text))
-    backlog.update()
-    rates.update()
-    consumers.update(now.consumer_details ?? [])
-    consumers.node.hidden = !now.consumer_details?.length
-    /** @type {Binding[]} */
-    const bound = await get(path`queues/${vhost}/${name}/bindings`)
-    bindings.update(bound)
-    const all = await settingsOf(now)
-    settings.update(all)
-    const deadLetters = all.find((one) => one.name === 'dead-letter-exchange' && one.holds)
-    neighbours.update(now, bound, deadLetters ? String(deadLetters.value) : null)
+    const now = context.latest()
+    numbers.update(statistics(now))
+    views.setCount('messages', now.messages_ready || null)
+    views.setCount('consumers', now.consumers || null)
+    const about = { kind: 'queue', vhost: now.vhost, name: now.name }
+    const [findings] = await Promise.all([getFindings(about).catch(() => []), views.refresh()])
+    notices.update(...warnings(now), ...findingNotices(findings, about))
   }
-  return { title: name, content: [el('p', { class: 'path' }, el('a', { href: link('queues') }, 'Queues'),
-    ` in ${vhost}`), verdict, details], refresh }
+  return { content: [notices.node, numbers.node, views.node], refresh }
 }
 
-/** @param {Queue} queue @param {number | null} growth of ready messages a second */
-function sentence({ messages_ready: ready, messages_unacknowledged: unacked,
-  messages_delayed: delayed = 0, consumers }, growth) {
-  const taking = counted(consumers, 'consumer')
-  if (ready === 0 && unacked === 0) {
-    if (delayed > 0) return `${counted(delayed, 'message')} not to be delivered yet.`
-    return consumers ? `Empty. ${taking} ready for messages.` : 'Empty. Nobody consumes.'
-  }
-  if (consumers === 0) return `${counted(ready, 'message')} ready, and nobody consumes.`
-  if (growth !== null && growth >= 0.5) {
-    return `Falls behind: ${rate(growth)} messages a second more come than ${taking} take.`
-  }
-  if (growth !== null && growth <= -0.5 && ready > 0) {
-    return `Catches up: at this rate empty in ${duration(Math.ceil(ready / -growth))}.`
-  }
-  if (ready === 0) return `${taking} work on ${counted(unacked, 'message')}. None waits.`
-  return `${counted(ready, 'message')} ready, ${taking}.`
-}
-
-function consumersTable() {
-  return table({
-    caption: 'Consumers',
-    key: (/** @type {Consumer} */ c) => JSON.stringify([c.channel_details.connection_name, c.consumer_tag]),
-    columns: [
-      { label: 'Client', href: (c) => link('connections', c.channel_details.connection_name),
-        text: ({ channel_details: at }) => at.user_provided_name || `${at.peer_host}:${at.peer_port}` },
-      { label: 'User', text: (c) => c.channel_details.user },
-      { label: 'Tag', text: (c) => c.consumer_tag, isWide: true },
-      { label: 'Prefetch', text: (c) => c.prefetch_count ? count(c.prefetch_count) : 'unlimited',
-        isNumber: true },
-      { label: 'Acknowledges', text: (c) => c.ack_required ? 'yes' : 'no', isWide: true },
-    ],
-  })
-}
-
-function settingsTable() {
-  return table({
-    caption: 'Settings', empty: 'None: neither the declaration nor a policy sets anything.',
-    key: (/** @type {Setting} */ setting) => `${setting.origin} ${setting.name}`,
-    columns: [
-      { label: 'Setting', text: (s) => s.name },
-      { label: 'Value', text: (s) => plain(s.value) },
-      { label: 'From', text: (s) => s.holds ? s.origin : `${s.origin} (overridden)` },
-    ],
-  })
-}
-
-/** @param {Queue} queue @returns {Promise<Setting[]>} */
-async function settingsOf(queue) {
-  const definition = async (/** @type {string} */ kind, /** @type {string | null} */ name) => {
-    if (name === null) return {}
-    const policy = await get(`${kind}/${path`${queue.vhost}/${name}`}`)
-    return /** @type {Record<string, unknown>} */ (policy.definition)
-  }
-  /** @type {[string, Record<string, unknown>][]} in the order in which they hold */
-  const sources = [
-    ['attributes', queue.attributes ?? {}],
-    ['declaration', queue.arguments],
-    [`policy ${queue.policy}`, await definition('policies', queue.policy)],
-    [`operator policy ${queue.operator_policy}`,
-      await definition('operator-policies', queue.operator_policy)],
+/** @param {Queue} queue @returns {import('../../ui/card.js').Stat[]} */
+function statistics(queue) {
+  const { messages_ready: ready, messages_delayed: delayed = 0, message_stats: rates, pollers = 0 } = queue
+  const growth = queue.messages_details?.rate ?? 0
+  const age = queue.oldest_message_age_seconds
+  return [
+    { label: 'Ready', value: count(ready),
+      note: [ready > 0 && bytes(queue.message_bytes_ready), delayed > 0 && `${count(delayed)} delayed`].filter(Boolean).join(' · ') },
+    { label: 'Unacknowledged', value: count(queue.messages_unacknowledged) },
+    { label: 'Oldest message', value: queue.messages > 0 && age !== undefined ? duration(age) : '–' },
+    { label: 'Incoming', value: rate(rates?.publish_details?.rate ?? 0), unit: '/s',
+      note: growth >= RATE_MIN && ready > 0 ? `Backlog +${rate(growth)}/s` : '' },
+    { label: 'Outgoing', value: rate(rates?.deliver_get_details?.rate ?? 0), unit: '/s',
+      note: growth <= -RATE_MIN && ready > 0 ? `Empty in ${duration(Math.ceil(ready / -growth))}` : '' },
+    { label: 'Consumers', value: count(queue.consumers), note: pollers > 0 ? `and ${counted(pollers, 'poller')}` : '' },
   ]
-  const all = sources.flatMap(([origin, entries]) => Object.entries(entries).map(
-    ([name, value]) => ({ name: name.replace(/^x-/, ''), value, origin, holds: true })))
-  for (const setting of all) setting.holds = prevailing(all, setting.name) === setting
-  return all.sort((a, b) => a.name.localeCompare(b.name))
-}
-
-/**
- * Of numbers the smallest holds, of anything else what comes first.
- * @param {Setting[]} all @param {string} name
- */
-function prevailing(all, name) {
-  const same = all.filter((setting) => setting.name === name)
-  return same.reduce((best, next) => typeof best.value === 'number' &&
-    typeof next.value === 'number' && next.value < best.value ? next : best)
-}
-
-/** @param {string} vhost @param {string} name */
-function bindingsTable(vhost, name) {
-  return table({
-    caption: 'Bindings', key: (/** @type {Binding} */ b) => `${b.source} ${b.properties_key}`,
-    columns: [
-      { label: 'From exchange', text: (b) => b.source || 'default exchange',
-        href: (b) => link('exchanges', vhost, b.source) },
-      { label: 'Routing key', text: (b) => b.routing_key },
-      { label: 'Arguments', text: (b) => argumentsOf(b), isWide: true },
-      { label: '', control: (b) => b.source === '' ? el('span') : button('Unbind', () => unbind(b),
-        { kind: 'quiet', name: `Unbind ${name} from ${b.source}, key ${b.routing_key}` }) },
-    ],
-  })
 }
 
 /** @param {Queue} queue */
-function purge({ vhost, name, messages_ready: ready, messages_unacknowledged: unacked }) {
-  ask({
-    title: `Purge ${name}?`, action: 'Purge', isDangerous: true, typed: name,
-    content: [el('p', {}, `${counted(ready, 'message')} that ${ready === 1 ? 'is' : 'are'} ready will `,
-      `be deleted and cannot be brought back. ${count(unacked)} unacknowledged stay.`)],
-    requests: () => [{ method: 'DELETE', path: path`queues/${vhost}/${name}/contents` }],
-    done: 'Purged.',
-  })
-}
-
-/** @param {Queue} queue */
-function remove({ vhost, name, messages, consumers }) {
-  ask({
-    title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name,
-    content: [el('p', {}, `The queue, its bindings and ${counted(messages, 'message')} will be deleted `,
-      `and cannot be brought back. ${counted(consumers, 'consumer')} will be cancelled.`)],
-    requests: () => [{ method: 'DELETE', path: path`queues/${vhost}/${name}` }],
-    done: 'Queue deleted.', then: () => { location.hash = link('queues') },
-  })
+function warnings(queue) {
+  const { SqsManagedSseEnabled: managed, KmsMasterKeyId: key } = queue.attributes ?? {}
+  return [
+    queue.sqs && queue.name.endsWith('.fifo') && !queue.fifo && notice('warning', el('b', {}, 'This is not a FIFO queue'),
+      el('p', {}, 'It was declared by another protocol or imported, so SQS serves it without ordering or deduplication.'),
+      actions(button('Convert to FIFO', () => convertToFifo(queue)))),
+    (managed === 'true' || Boolean(key)) && notice('warning', el('b', {}, 'Messages are not encrypted at rest'),
+      el('p', {}, 'This queue requests server-side encryption, which the broker does not provide. Encrypt the data volume.')),
+  ]
 }

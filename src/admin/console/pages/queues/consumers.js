@@ -1,0 +1,67 @@
+// The Consumers tab of a queue.
+
+import { path } from '../../api.js'
+import { link } from '../../dom.js'
+import { count, counted } from '../../format.js'
+import { badge, badges, protocolBadge, status } from '../../ui/badge.js'
+import { linkButton } from '../../ui/button.js'
+import { emptyState, notice, slot } from '../../ui/card.js'
+import { serverList } from '../../ui/list.js'
+import { selectorCell } from '../connections/consumers.js'
+
+/**
+ * @typedef {object} Consumer
+ * @property {string} consumer_tag
+ * @property {{ name: string }} queue
+ * @property {number} prefetch_count
+ * @property {number} [messages_unacknowledged]
+ * @property {boolean} ack_required
+ * @property {boolean} [active]
+ * @property {string | null} [selector]
+ * @property {{ connection_name?: string, number?: number, peer_host?: string, peer_port?: number, user?: string,
+ *   user_provided_name?: string, protocol?: string }} channel_details empty for the broker's own consumers
+ */
+
+/** @param {import('./queue.js').Context} context @returns {import('../../ui/tabs.js').View} */
+export function consumersTab({ vhost, name, latest }) {
+  const hint = slot()
+  const list = serverList({
+    path: () => `${path`consumers/${vhost}`}?${new URLSearchParams({ queue: name })}`,
+    what: 'consumers', sort: 'consumer_tag', placeholder: 'Filter by tag or selector',
+    key: (/** @type {Consumer} */ c) => JSON.stringify([c.channel_details.connection_name, c.channel_details.number, c.consumer_tag]),
+    // An older leader lists those of all queues.
+    prepare: (rows) => rows.splice(0, rows.length, ...rows.filter((c) => c.queue.name === name)),
+    columns: [
+      { label: 'Client', text: clientOf, sort: 'consumer_tag',
+        note: (c) => [c.channel_details.user, c.consumer_tag && `tag ${c.consumer_tag}`].filter(Boolean).join(' · '),
+        href: ({ channel_details: { connection_name: connection } }) => connection ? link('connections', connection) : null },
+      { label: 'Protocol', content: ({ channel_details: { protocol } }) => protocol ? protocolBadge(protocol) : '–', isWide: true },
+      { label: 'Selector', content: (c) => selectorCell(c.selector), sort: 'selector' },
+      { label: 'Status', isWide: true, content: (c) => badges(
+        c.active === false ? status('Standby', 'neutral') : status('Active', 'ok'), !c.ack_required && badge('Auto ack')) },
+      { label: 'Prefetch', text: (c) => c.prefetch_count ? count(c.prefetch_count) : 'Unlimited', isNumber: true,
+        isWide: true, sort: 'prefetch_count' },
+      { label: 'Unacked', text: (c) => count(c.messages_unacknowledged ?? 0), isNumber: true, isWide: true,
+        sort: 'messages_unacknowledged' },
+      { label: '', content: ({ selector }) => selector && linkButton('Test',
+        `${link('queues', vhost, name, 'messages')}?${new URLSearchParams({ selector })}`,
+        { kind: 'quiet', icon: 'test', name: `Test the selector ${selector}` }) },
+    ],
+    empty: emptyState({ icon: 'connection', title: 'No consumers',
+      text: 'Clients that subscribe to this queue appear here. SQS clients poll instead, and are not listed.',
+      actions: [linkButton('Connect a client', link('connect'))] }),
+  })
+
+  async function refresh() {
+    const { consumer_details: all = [], messages_ready: ready, messages_unacknowledged: held } = latest()
+    const isFiltered = ready > 0 && held === 0 && all.length > 0 && all.every(({ selector }) => selector)
+    hint.update(isFiltered && notice('info', `The queue has ${counted(ready, 'ready message')}, and every consumer has a `,
+      'selector. A message that matches none of them stays in the queue.'))
+    await list.refresh()
+  }
+  return { content: [hint.node, list.node], refresh }
+}
+
+/** @param {Consumer} consumer */
+const clientOf = ({ channel_details: { user_provided_name: name, peer_host: host, peer_port: port } }) =>
+  name || (host ? `${host}:${port}` : 'Internal')

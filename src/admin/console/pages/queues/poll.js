@@ -1,0 +1,126 @@
+// Polling a queue as an SQS client does, and deleting what was received.
+
+import { change } from '../../api.js'
+import { el, field, fill, select } from '../../dom.js'
+import { count, counted, date, time } from '../../format.js'
+import { refreshNow } from '../../poll.js'
+import { actions, button } from '../../ui/button.js'
+import { emptyState, notice, properties } from '../../ui/card.js'
+import { ask, inform } from '../../ui/dialog.js'
+import { secondsField } from '../../ui/form.js'
+import { icon } from '../../ui/icons.js'
+import { announce } from '../../ui/toast.js'
+import { glance, payloadOf } from './body.js'
+import { messageList } from './message-list.js'
+import { bodyView, namedValues } from './message.js'
+import { pathOf } from './model.js'
+
+/**
+ * @typedef {object} Received
+ * @property {string} message_id
+ * @property {string} receipt_handle
+ * @property {string} body
+ * @property {Record<string, { type: string, value: string }>} attributes
+ * @property {string | null} group_id
+ * @property {string | null} deduplication_id
+ * @property {string | null} sequence_number
+ * @property {string | null} sender
+ * @property {number} sent_at
+ * @property {number} receive_count
+ * @property {number} visibleAt when its visibility timeout ends, by this browser's clock
+ */
+
+const WAIT_SECONDS = 2
+
+/** @param {import('./queue.js').Context} context @returns {import('../../ui/tabs.js').View} */
+export function poller(context) {
+  /** By id: a message that is received again has a new receipt handle. @type {Map<string, Received>} */
+  const received = new Map()
+  const timeout = secondsField('Visibility timeout', { value: 30, max: 43_200, placeholder: 'Queue’s' })
+  const most = select({}, ['1', '5', '10'], '10')
+  const submit = el('button', { class: 'primary' }, icon('download'), 'Poll for messages')
+  const error = el('div', { class: 'poll-error', role: 'alert' })
+  const form = el('form', { class: 'toolbar poll-form', onsubmit: poll }, timeout.node, field('Maximum messages', most), submit)
+  const summary = el('span', { role: 'status' })
+  const remove = button('Delete', () => deleteMessages(context, list.selected(), forget),
+    { kind: 'danger', icon: 'trash', name: 'Delete messages' })
+  const bar = el('div', { class: 'selecting' }, summary, actions(remove))
+  /** @type {ReturnType<typeof messageList<Received>>} */
+  const list = messageList({
+    key: (m) => m.message_id, body: (m) => glance(payloadOf(m.body)), note: (m) => m.message_id, open: showReceived,
+    onSelect: () => {
+      fill(summary, `${count(list.selected().length)} of ${count(received.size)} selected`)
+      remove.disabled = list.selected().length === 0
+    },
+    columns: [
+      { label: 'Group', text: (m) => m.group_id ?? '–', isWide: true },
+      { label: 'Receives', text: (m) => count(m.receive_count), isNumber: true, isWide: true },
+      { label: 'Hidden until', text: (m) => time(m.visibleAt), isNumber: true },
+    ],
+  })
+
+  function show() {
+    list.show([...received.values()], emptyState({ icon: 'inbox', title: 'No messages received',
+      text: 'A received message returns to the queue after the visibility timeout, unless you delete it.' }))
+    bar.hidden = received.size === 0
+    context.changes += 1
+  }
+
+  /** @param {Received[]} deleted */
+  function forget(deleted) {
+    for (const { message_id: id } of deleted) received.delete(id)
+    show()
+    refreshNow()
+  }
+
+  /** @param {Event} event */
+  async function poll(event) {
+    event.preventDefault()
+    if (submit.ariaDisabled) return
+    // `disabled` would take the focus away.
+    submit.ariaDisabled = 'true'
+    fill(error)
+    try {
+      const seconds = timeout.value() ?? Number(context.latest().sqs?.attributes.VisibilityTimeout ?? 30)
+      /** @type {{ messages: Received[] }} */
+      const { messages } = await change('POST', `${pathOf(context)}/receive`,
+        { count: Number(most.value), visibility_timeout: seconds, wait_seconds: WAIT_SECONDS })
+      for (const one of messages) received.set(one.message_id, { ...one, visibleAt: Date.now() + seconds * 1_000 })
+      announce(messages.length > 0 ? `Received ${counted(messages.length, 'message')}.` : 'No messages are available.')
+      show()
+      refreshNow()
+    } catch (failure) {
+      fill(error, notice('danger', failure instanceof Error ? failure.message : String(failure)))
+    }
+    submit.ariaDisabled = null
+  }
+
+  show()
+  return { content: [form, error, bar, list.node] }
+}
+
+/** @param {import('./queue.js').Context} context @param {Received[]} all @param {(deleted: Received[]) => void} then */
+function deleteMessages(context, all, then) {
+  const words = counted(all.length, 'message')
+  ask({
+    title: `Delete ${words}?`, action: 'Delete', isDangerous: true, done: `Deleted ${words}.`,
+    content: [el('p', {}, 'Deleted messages cannot be restored.')],
+    requests: () => all.map(({ receipt_handle: handle }) => (
+      { method: 'POST', path: `${pathOf(context)}/delete-message`, body: { receipt_handle: handle } })),
+    then: () => then(all),
+  })
+}
+
+/** @param {Received} message */
+function showReceived(message) {
+  const { group_id: group, deduplication_id: id, sequence_number: number } = message
+  inform({ title: 'Message', isWide: true, content: [
+    bodyView(payloadOf(message.body), message.message_id),
+    properties([['SQS message ID', el('code', {}, message.message_id)], ['Sent', date(message.sent_at)],
+      ['Sender', message.sender], ['Receive count', count(message.receive_count)],
+      group !== null && ['Message group ID', group], id !== null && ['Deduplication ID', id],
+      number !== null && ['Sequence number', number]]).node,
+    namedValues('Message attributes', Object.entries(message.attributes).map(
+      ([name, { type, value }]) => [name, type === 'String' ? value : `${value} (${type})`])),
+  ] })
+}
