@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 use super::body::Body;
 use super::caller::Caller;
 use super::jobs::Job;
-use super::search::{Conditions, Place, Search, ranges};
+use super::message_search::{Conditions, Place, Search, ranges};
 use super::{Api, ApiError, ApiState, publish};
 
 /// Messages that are taken out together.

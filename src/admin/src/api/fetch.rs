@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 
 use super::body::Body;
 use super::caller::Caller;
-use super::search::Search;
+use super::message_search::Search;
 use super::{ApiError, ApiState, messages};
 
 /// About how many bytes of bodies one answer has at the most.

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::caller::Caller;
-use super::search::{Conditions, Search, ranges};
+use super::message_search::{Conditions, Search, ranges};
 use super::{ApiError, ApiState, fetch};
 
 /// Messages in an answer.
