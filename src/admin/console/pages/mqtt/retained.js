@@ -9,7 +9,7 @@ import { codeBlock, copyable } from '../../ui/copy.js'
 import { ask, inform } from '../../ui/dialog.js'
 import { serverList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
-import { bytesOf, glance, isCut, readable } from '../queues/body.js'
+import { bytesOf, download, glance, isCut, readable } from '../queues/body.js'
 
 /**
  * @typedef {object} Fields
@@ -68,7 +68,7 @@ async function show(row) {
   const dialog = inform({ title: 'Retained message', isWide: true, content: [details.node,
     isCut(message) && notice('info', `Showing the first ${bytes(SHOWN_BYTES_MAX)}. Download the payload for the rest.`),
     codeBlock(readable(message).text, 'payload'),
-    el('div', { class: 'actions' }, button('Download', () => download(row), { icon: 'download' }),
+    el('div', { class: 'actions' }, button('Download', () => save(row), { icon: 'download' }),
       button('Delete', () => {
         dialog.close()
         remove(row)
@@ -76,11 +76,7 @@ async function show(row) {
 }
 
 /** @param {Retained} row */
-async function download(row) {
-  const href = URL.createObjectURL(new Blob([bytesOf(await get(pathOf(row)))], { type: 'application/octet-stream' }))
-  el('a', { href, download: row.topic.replaceAll('/', '_') }).click()
-  URL.revokeObjectURL(href)
-}
+const save = async (row) => download(bytesOf(await get(pathOf(row))), row.topic.replaceAll('/', '_'))
 
 /** @param {Retained} message */
 function remove(message) {
