@@ -19,7 +19,7 @@ for (const { name, page: hash, colorScheme, width = 1100, opens } of PICTURES) {
   await page.setViewportSize({ width, height: 700 })
   await logIn(page)
   await open(page, hash)
-  if (opens) await page.locator('.open').nth(1).click()
+  if (opens) await page.locator('.message-line button').nth(1).click()
   // Charts have had some answers then.
   await page.waitForTimeout(5_000)
   await writeFile(join(directory, `console-${name}.png`), await page.screenshot())

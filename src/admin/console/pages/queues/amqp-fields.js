@@ -16,7 +16,7 @@ export function amqpFields(vhost) {
   const length = numberField('Maximum length', { placeholder: 'Unlimited' })
   const size = bytesField('Maximum size', { placeholder: 'Unlimited' })
   const overflow = select({}, [['', OVERFLOWS[0][1]], ...OVERFLOWS.slice(1)])
-  const ttl = millisecondsField('Message TTL', { placeholder: 'Unlimited' })
+  const ttl = millisecondsField('Message TTL', { placeholder: 'None' })
   const priority = numberField('Maximum priority', { placeholder: 'No priorities', min: 1, max: 255 })
   const exchange = picker('Dead-letter exchange', () => path`exchanges/${vhost()}`,
     { placeholder: 'None', hint: 'Gets rejected, expired and dropped messages.' })

@@ -36,7 +36,7 @@ const WAIT_SECONDS = 2
 export function poller(context) {
   /** By id: a message that is received again has a new receipt handle. @type {Map<string, Received>} */
   const received = new Map()
-  const timeout = secondsField('Visibility timeout', { value: 30, max: 43_200, placeholder: 'Queue’s' })
+  const timeout = secondsField('Visibility timeout', { value: 30, max: 43_200, placeholder: 'Default' })
   const most = select({}, ['1', '5', '10'], '10')
   const submit = el('button', { class: 'primary' }, icon('download'), 'Poll for messages')
   const error = el('div', { class: 'poll-error', role: 'alert' })

@@ -40,7 +40,7 @@ export function propertyFields(initial = {}) {
     return { name, input, node: field(label, input) }
   })
   const priority = numberField('Priority', { value: kept.priority, max: 255 })
-  const ttl = millisecondsField('TTL', { placeholder: 'Unlimited' })
+  const ttl = millisecondsField('TTL', { placeholder: 'None' })
   const persistent = checkbox('Persistent', { value: (kept.delivery_mode ?? 2) === 2, hint: 'The message survives a restart.' })
   const own = Object.entries(given).filter(([name]) => !BROKER_HEADERS.test(name))
   const headers = argumentsField('header', Object.fromEntries(own))

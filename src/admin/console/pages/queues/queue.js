@@ -92,7 +92,7 @@ function statistics(queue) {
       note: growth >= RATE_MIN && ready > 0 ? `Backlog +${rate(growth)}/s` : '' },
     { label: 'Outgoing', value: rate(rates?.deliver_get_details?.rate ?? 0), unit: '/s',
       note: growth <= -RATE_MIN && ready > 0 ? `Empty in ${duration(Math.ceil(ready / -growth))}` : '' },
-    { label: 'Consumers', value: count(queue.consumers), note: pollers > 0 ? `and ${counted(pollers, 'poller')}` : '' },
+    { label: 'Consumers', value: count(queue.consumers), note: pollers > 0 ? counted(pollers, 'polling client') : '' },
   ]
 }
 
