@@ -44,7 +44,7 @@ fn every_example_passes_the_check() {
 
 #[test]
 fn documented_backends_pass_the_check() {
-    let page = include_str!("../../../docs/operations/authentication.md");
+    let page = include_str!("../../../docs/guides/auth-backends.md");
     let dir = tempfile::tempdir().expect("directory");
     let path = dir.path().join("isthmus.toml");
     let blocks = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());

@@ -31,7 +31,7 @@ const ELSEWHERE: [(&str, &str); 50] = [
     (
         "loopback_users",
         "a user of your own: only guest is bound to this machine \
-         (docs/operations/authentication.md)",
+         (docs/guides/authentication.md)",
     ),
     ("management.disable_basic_auth", "`auth.oidc.password_login` for the console"),
     ("management.listener", "`listeners.http`, like \"0.0.0.0:15672\""),
