@@ -328,6 +328,22 @@ mod tests {
     }
 
     #[test]
+    fn only_the_leader_knows_who_is_down() {
+        let states = |members: &[Value]| {
+            members.iter().map(|one| state(one, members, &json!(1))).collect::<Vec<_>>()
+        };
+        let of_leader = [
+            json!({ "member": 1, "leader": true, "lag": 0 }),
+            json!({ "member": 2, "lag": 0, "silent_ms": 20 }),
+            json!({ "member": 3, "lag": 7, "silent_ms": 9_000 }),
+            json!({ "member": 4 }),
+        ];
+        assert_eq!(states(&of_leader), ["running", "running", "down", "down"]);
+        let of_standby = [json!({ "member": 1 }), json!({ "member": 2 })];
+        assert_eq!(states(&of_standby), ["running", "unknown"]);
+    }
+
+    #[test]
     fn members_are_called_by_their_node_while_that_is_clear() {
         let members = [
             json!({ "node": 1, "member": 1 }),

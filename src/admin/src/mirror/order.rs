@@ -24,12 +24,10 @@ impl Marks {
     pub(crate) const CONSUMERS: Marks = Marks::series(QUEUE_SERIES.len());
     /// Its figures have changed so recently that it may have rates.
     pub(crate) const RATES: Marks = Marks::series(QUEUE_SERIES.len() + 1);
-    /// It was declared with a dead-letter exchange.
-    pub(crate) const DEAD_LETTERS: Marks = Marks::series(QUEUE_SERIES.len() + 2);
     /// See [`internal::purpose`].
-    pub(crate) const INTERNAL: Marks = Marks::series(QUEUE_SERIES.len() + 3);
+    pub(crate) const INTERNAL: Marks = Marks::series(QUEUE_SERIES.len() + 2);
     /// The marks that follow from its declaration, and never change.
-    const DECLARED: Marks = Marks(Marks::DEAD_LETTERS.0 | Marks::INTERNAL.0);
+    const DECLARED: Marks = Marks::INTERNAL;
 
     /// This figure of [`QUEUE_SERIES`] is above 0.
     pub(crate) const fn series(series: usize) -> Marks {
@@ -188,9 +186,7 @@ impl Order {
             let slot =
                 self.queues.insert(Placed { vhost: Arc::clone(vhost), entry: (*entry).clone() });
             self.summaries.resize(self.summaries.len().max(slot + 1), QueueSummary::default());
-            let has_dead_letters = entry.def.options.dead_letter_exchange.is_some();
-            let declared = Marks::DEAD_LETTERS.when(has_dead_letters)
-                | Marks::INTERNAL.when(internal::purpose(&entry.def).is_some());
+            let declared = Marks::INTERNAL.when(internal::purpose(&entry.def).is_some());
             self.summaries[slot] = summary_of(entry.id).with_declared(declared);
             let slot = u32::try_from(slot).expect("no memory holds 2^32 queues");
             self.slots.insert(entry.id, slot);

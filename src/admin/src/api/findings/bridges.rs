@@ -118,9 +118,13 @@ fn failure(bridge: &Value, about: About) -> Finding {
         _ => ("is failing", "", "Check that both ends are reachable. The bridge keeps retrying."),
     };
     let mut reason = match bridge["reason"].as_str() {
-        Some(error) => format!("Last error: {}", quoted(error)),
+        Some(error) => quoted(error),
         None => cause.to_owned(),
     };
+    // The error begins with the end that has failed.
+    if let Some(first) = reason.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
     if backlog(bridge) > 0 {
         reason += &format!(" {} waiting.", messages(backlog(bridge), "is", "are"));
     }

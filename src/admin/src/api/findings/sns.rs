@@ -13,6 +13,9 @@ use crate::Topics;
 /// How long a failure is reported if no further attempt shows whether it persists.
 const MEMORY: Duration = Duration::from_secs(15 * 60);
 
+/// A drop stays urgent this long even if other messages are delivered.
+const DROPPING: Duration = Duration::from_secs(120);
+
 /// Failures in a row that are the provider's fault rather than a message's.
 const PROVIDER_FAILURES_MIN: u64 = 5;
 
@@ -76,7 +79,8 @@ impl Checks {
             let [mut failed, mut dropped] = before.topics.remove(&name).unwrap_or_default();
             let has_failed = failed.observe(topic.failed_attempts, MEMORY, now) > 0;
             let lost = dropped.observe(topic.dropped, MEMORY, now);
-            found.extend(of_topic(topic, &name, has_failed, lost));
+            let is_dropping = lost > 0 && (topic.failing > 0 || dropped.is_within(DROPPING, now));
+            found.extend(of_topic(topic, &name, has_failed, (lost, is_dropping)));
             self.topics.insert(name, [failed, dropped]);
         }
         for provider in &deliveries.providers {
@@ -89,27 +93,27 @@ impl Checks {
     }
 }
 
-fn of_topic(topic: &Topic, name: &Name, has_failed: bool, dropped: u64) -> Option<Finding> {
+fn of_topic(
+    topic: &Topic,
+    name: &Name,
+    has_failed: bool,
+    (dropped, is_dropping): (u64, bool),
+) -> Option<Finding> {
     let about = About::Topic(name.clone());
-    let failing = format!("Deliveries to {} are failing.", counted(topic.failing, "subscription"));
-    let lost = format!("{} dropped.", messages(dropped, "was", "were"));
-    let finding = match (topic.failing > 0, dropped > 0) {
-        (true, true) => Finding::new(
-            Kind::SnsDropped,
-            about,
-            format!("Topic {} is dropping messages", topic.name),
-            format!("{lost} {failing}"),
-            "Fix the endpoint, and give the subscription a dead-letter queue.",
-        ),
-        (false, true) => Finding::new(
+    let failing = match topic.failing {
+        0 => "The latest deliveries succeeded.".to_owned(),
+        count => format!("Deliveries to {} are failing.", counted(count, "subscription")),
+    };
+    let finding = match dropped {
+        1.. => Finding::new(
             Kind::SnsDropped,
             about,
             format!("Topic {} dropped messages", topic.name),
-            format!("{lost} No subscription is failing now."),
-            "A dead-letter queue on the subscription would keep such messages.",
+            format!("{} dropped. {failing}", messages(dropped, "was", "were")),
+            "Check the endpoint, and give the subscription a dead-letter queue.",
         )
-        .graded(Severity::Note, true),
-        (true, false) if has_failed || topic.is_blocked => Finding::new(
+        .graded(Severity::Note, !is_dropping),
+        0 if topic.failing > 0 && (has_failed || topic.is_blocked) => Finding::new(
             Kind::SnsFailing,
             about,
             format!("Topic {} cannot deliver messages", topic.name),
@@ -117,7 +121,7 @@ fn of_topic(topic: &Topic, name: &Name, has_failed: bool, dropped: u64) -> Optio
             "Check the endpoint and the subscriber's permissions before the retries run out.",
         )
         .after(GRACE),
-        _ => return None,
+        0 => return None,
     };
     let subscription = |id: &String| About::Subscription(name.clone(), id.clone());
     Some(Finding {
@@ -166,7 +170,8 @@ mod tests {
         };
         assert_eq!(at(0, 1, 1, 0), Some((Kind::SnsFailing, Severity::Warning)));
         assert_eq!(at(1, 1, 4, 1), Some((Kind::SnsDropped, Severity::Urgent)));
-        assert_eq!(at(2, 0, 4, 1), Some((Kind::SnsDropped, Severity::Note)));
+        assert_eq!(at(2, 0, 4, 1), Some((Kind::SnsDropped, Severity::Urgent)));
+        assert_eq!(at(3, 0, 4, 1), Some((Kind::SnsDropped, Severity::Note)));
         assert_eq!(at(20, 0, 4, 1), None);
     }
 }

@@ -51,7 +51,7 @@ pub(super) struct Increase {
 impl Increase {
     /// Returns by how much `total` has grown since it last stood still for the time `memory`.
     pub(super) fn observe(&mut self, total: u64, memory: Duration, now: Instant) -> u64 {
-        if self.last_at.is_some_and(|at| now.duration_since(at) >= memory) {
+        if !self.is_within(memory, now) {
             self.count = 0;
         }
         // A total may fall: it restarts, or is a sum over objects that can be deleted.
@@ -61,6 +61,11 @@ impl Increase {
         }
         self.total = total;
         self.count
+    }
+
+    /// Whether it has grown within `time`.
+    pub(super) fn is_within(&self, time: Duration, now: Instant) -> bool {
+        self.last_at.is_some_and(|at| now.duration_since(at) < time)
     }
 
     pub(super) fn total(&self) -> u64 {
