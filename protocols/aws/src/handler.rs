@@ -220,7 +220,7 @@ async fn acquire_unproven(shared: &Shared) -> Result<Option<SemaphorePermit<'_>>
         // Nobody closes it.
         Ok(permit) => Ok(permit.ok()),
         Err(_) => {
-            let text = "Too many large requests come at once from new connections. Try again.";
+            let text = "Too many large requests are arriving from new connections. Try again.";
             Err(Error::new(Code::ServiceUnavailable, text))
         }
     }

@@ -92,7 +92,7 @@ fn issue(call: &Call<'_>, duration_s: i64, assumed: Option<Assumed>) -> Result<A
     let expires_s = issued_s + duration_s;
     let grant = Grant { key: key.to_owned(), revision, issued_s, expires_s, assumed };
     let session = Session::issue(&*call.connection.shared.keys, grant)
-        .ok_or_else(|| Error::new(Code::InternalFailure, "The system gives no random numbers."))?;
+        .ok_or_else(|| Error::new(Code::InternalFailure, "Cannot generate random numbers."))?;
     let mut expiration = iso(expires_s);
     for (at, separator) in [(13, ':'), (11, ':'), (6, '-'), (4, '-')] {
         expiration.insert(at, separator);

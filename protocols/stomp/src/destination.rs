@@ -51,8 +51,8 @@ pub enum Destination<'a> {
 
 /// Prefixes that only other brokers support, and what to use instead.
 const UNKNOWN: [(&str, &str); 2] = [
-    ("/remote-temp-queue/", "answer to the 'reply-to' of the message as it stands there"),
-    ("/remote-temp-topic/", "answer to the 'reply-to' of the message as it stands there"),
+    ("/remote-temp-queue/", "reply to the message's 'reply-to' exactly as given"),
+    ("/remote-temp-topic/", "reply to the message's 'reply-to' exactly as given"),
 ];
 
 impl<'a> Destination<'a> {
@@ -261,7 +261,7 @@ mod tests {
             ("/exchange//k", "is written /exchange/NAME/KEY"),
             ("/queues/x", "destinations begin with /queue/"),
             ("/temp-topic/", "is written /temp-topic/NAME"),
-            ("/remote-temp-topic/x", "as it stands there"),
+            ("/remote-temp-topic/x", "exactly as given"),
         ] {
             let fault = Destination::parse(text).expect_err(text);
             assert!(fault.detail.contains(said), "{text}: {fault}");

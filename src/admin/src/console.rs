@@ -68,7 +68,7 @@ pub(crate) fn router(api: Option<Arc<Api>>) -> Router {
 }
 
 /// Whether the first user is the only one and may log in from where the browser is: then the login
-/// page fills his name in.
+/// page fills in the name.
 fn is_new(api: Option<&Api>, peer: Option<Extension<Peer>>) -> bool {
     let is_local = peer.is_some_and(|peer| peer.address.ip().to_canonical().is_loopback());
     is_local && api.is_some_and(|api| api.has_only_user(FIRST_USER))

@@ -65,5 +65,5 @@ pub(crate) async fn retire_source(cx: &Arc<Context>, next: Option<&Input>) -> Re
 
 async fn within_time<T>(work: Work<'_, T>) -> Result<T, Failure> {
     let done = tokio::time::timeout(std::time::Duration::from_secs(60), work).await;
-    done.unwrap_or_else(|_| Err(Failure::temporary("no answer within 60 s")))
+    done.unwrap_or_else(|_| Err(Failure::temporary("no response within 60 s")))
 }

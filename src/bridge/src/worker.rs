@@ -178,7 +178,7 @@ impl Worker {
         };
         let cleaned = timeout(RETIRE_TIMEOUT, cleaning).await;
         if let Err(failure) = cleaned.unwrap_or_else(|_| Err(Failure::temporary("timed out"))) {
-            tracing::warn!(error = %failure.text, "cannot remove the bridge's own queue, binding or session; remove it by hand");
+            tracing::warn!(error = %failure.text, "cannot remove the bridge's own queue, binding or session; remove it manually");
         }
     }
 }

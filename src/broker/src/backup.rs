@@ -51,10 +51,10 @@ pub struct Backup {
 #[derive(Debug, Error)]
 pub enum BackupError {
     /// One at a time.
-    #[error("another backup is being made; ask again when it has ended")]
+    #[error("another backup is in progress; try again when it has finished")]
     Busy,
     /// Nothing is committed yet, or not any more.
-    #[error("the broker is starting or stopping; ask again")]
+    #[error("the broker is starting or stopping; try again")]
     Unavailable,
     /// What the directory of the copy says, or a page file that cannot be read.
     #[error(transparent)]

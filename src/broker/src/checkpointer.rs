@@ -138,7 +138,7 @@ impl Failures {
 
     fn end(&mut self) {
         if self.said_at.is_some() {
-            tracing::info!("checkpoints are written again");
+            tracing::info!("checkpoint writing has recovered");
         }
         *self = Failures::default();
     }

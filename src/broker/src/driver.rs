@@ -156,7 +156,7 @@ pub fn abort_on_panic<T>(turn: impl FnOnce() -> T) -> T {
     impl Drop for Guard {
         fn drop(&mut self) {
             tracing::error!(
-                "internal error: the process ends, so that nothing wrong is confirmed or delivered"
+                "internal error: exiting, so that no incorrect data is confirmed or delivered"
             );
             std::process::abort();
         }

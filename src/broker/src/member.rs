@@ -72,7 +72,7 @@ pub struct ClusterOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum HandOverError {
     /// This node does not lead.
-    #[error("this node does not lead: ask the leader")]
+    #[error("this node is not the leader: send the request to the leader")]
     NotLeader,
     /// There is no such voter, or no other one.
     #[error("there is no such member, or it has no vote")]
@@ -81,7 +81,7 @@ pub enum HandOverError {
     #[error("the other node did not take over: it may be behind or unreachable")]
     Refused,
     /// The other one was too slow to take over.
-    #[error("member {0} leads now: the other node was too slow to take over")]
+    #[error("member {0} is now the leader: the other node was too slow to take over")]
     Another(MemberId),
 }
 
@@ -364,9 +364,9 @@ async fn lead(
         let Some(shard) = driver.upgrade() else { return };
         shard.submit(Input::Follow);
         if is_leaving.load(Ordering::Relaxed) {
-            tracing::info!(term, "this node no longer leads: it is about to stop");
+            tracing::info!(term, "this node is no longer the leader: it is about to stop");
         } else {
-            tracing::warn!(term, "this node no longer leads: {why}");
+            tracing::warn!(term, "this node is no longer the leader: {why}");
         }
         drop(shard);
         let is_over = |standing: &Standing| standing.role != Role::Leader || standing.term != term;
@@ -416,7 +416,7 @@ async fn watch_over(
                             driver.submit(Input::Tick);
                         }
                     }
-                    Some(at) if at.elapsed() >= hold => return "no majority has answered",
+                    Some(at) if at.elapsed() >= hold => return "no majority has responded",
                     _ => {}
                 }
             }

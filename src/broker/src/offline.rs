@@ -183,7 +183,7 @@ fn read(file: &PageFile, key: PageKey) -> Read {
     match file.read(address) {
         Ok(bytes) => match paging::read(&Bytes::from(bytes)) {
             Ok(content) => Read::Page(content),
-            Err(error) => Read::Nonsense(format!("its content makes no sense: {error}")),
+            Err(error) => Read::Nonsense(format!("its content is invalid: {error}")),
         },
         Err(Error::Corrupt { .. }) => Read::NotThere,
         Err(_) => Read::Failed,

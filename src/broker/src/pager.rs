@@ -106,7 +106,7 @@ impl Pager {
         paging::read(&content).map(Some).map_err(|error| Error::Corrupt {
             file: file.name().to_owned(),
             offset: key.offset,
-            reason: format!("the page is not what it should be: {error}"),
+            reason: format!("the page is invalid: {error}"),
         })
     }
 

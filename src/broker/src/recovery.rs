@@ -56,7 +56,7 @@ pub enum RecoveryError {
         error: DecodeError,
     },
     /// A log entry is of a kind that this release does not know.
-    #[error("log entry {index} is of kind {kind}: a newer Isthmus wrote it")]
+    #[error("log entry {index} is of kind {kind}: it was written by a newer version of Isthmus")]
     Kind {
         /// The entry's index.
         index: u64,
@@ -67,7 +67,7 @@ pub enum RecoveryError {
     #[error(transparent)]
     Log(#[from] OpenError),
     /// Consensus does not start.
-    #[error("the member does not start: {0}")]
+    #[error("cannot start the cluster member: {0}")]
     Member(String),
     /// The log begins behind what the checkpoint holds.
     #[error(
@@ -103,7 +103,7 @@ pub enum RecoveryError {
         what: String,
     },
     /// Damage that was met while the broker ran is still there.
-    #[error("{0}. It was met while the broker ran, and is noted in {NOTE_NAME}")]
+    #[error("{0}. It was detected while the broker was running, and is recorded in {NOTE_NAME}")]
     Noted(StorageError),
     /// The log's thread did not start, or the vote could not be saved.
     #[error(transparent)]

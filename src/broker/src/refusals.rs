@@ -98,9 +98,11 @@ impl RefusalKind {
                 Some("create the virtual host, or give the user permissions in it")
             }
             RefusalKind::Permission => {
-                Some("give the user this permission, or correct what the client asks for")
+                Some("grant the user this permission, or fix the client's request")
             }
-            RefusalKind::Limit => Some("raise the limit, or find out who uses it up"),
+            RefusalKind::Limit => {
+                Some("raise the limit, or find out which clients are exhausting it")
+            }
             RefusalKind::Unavailable => {
                 Some("if it persists, check the CPU load and the authentication backends")
             }
@@ -164,7 +166,7 @@ impl<'a> Refusal<'a> {
 pub(crate) fn why_closed(reason: CloseReason) -> &'static str {
     match reason {
         CloseReason::Shutdown => "the broker is shutting down",
-        CloseReason::NotLeader => "this node no longer leads the cluster",
+        CloseReason::NotLeader => "this node is no longer the leader",
         CloseReason::Forced => "an operator closed the connection",
         CloseReason::Expired => "the client's credentials have expired",
         CloseReason::Revoked => "the certificate of the client has been revoked",
@@ -212,7 +214,7 @@ impl Unlogged {
     fn write(self) {
         let Unlogged { kind, count, during } = self;
         let seconds = during.as_secs();
-        tracing::warn!(count, seconds, "{}: more clients, not logged one by one", kind.what());
+        tracing::warn!(count, seconds, "{}: more clients, not logged individually", kind.what());
     }
 }
 

@@ -121,7 +121,7 @@ fn intact_pages_with_wrong_content_are_detected() {
     let bad = bad_pages(&sim);
     assert!(!bad.is_empty());
     assert!(
-        bad.iter().all(|page| page.file == number && page.what.contains("no sense")),
+        bad.iter().all(|page| page.file == number && page.what.contains("is invalid")),
         "{bad:?}"
     );
 }

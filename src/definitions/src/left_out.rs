@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 /// What to do about most mistakes.
-pub(crate) const CORRECT: &str = "correct it in the definitions and import them again";
+pub(crate) const CORRECT: &str = "fix it in the definitions and import them again";
 
 /// The sections of a document, with the fields that identify an object in each.
 const IDENTIFIED_BY: [(&str, &[&str]); 19] = [
@@ -105,7 +105,8 @@ impl LeftOut {
             // RabbitMQ's words, by which clients recognise this case as well.
             CommandError::Precondition(why) if why.starts_with("inequivalent arg") => (
                 LeftOutCode::Exists,
-                "it stays as it is; to get the imported one, delete it and import the definitions again",
+                "the existing object is unchanged; to replace it, delete it and import the \
+                 definitions again",
             ),
             CommandError::Precondition(why) if why.ends_with(NOT_YET) => (
                 LeftOutCode::NotYet,

@@ -144,7 +144,7 @@ fn why_unusable(access_keys: &AccessKeys, key: &SettingKey, value: &Table) -> Op
     let stored = StoredAccessKey::read(value).ok()?;
     let is_usable = stored.is_revoked() || access_keys.is_readable(&key.name, &stored);
     let why = "the key ring no longer has the key that encrypted it";
-    (!is_usable).then_some((LeftOutCode::NotFound, why, "make a new access key"))
+    (!is_usable).then_some((LeftOutCode::NotFound, why, "create a new access key"))
 }
 
 /// The section that a definition has in a document, and the fields that identify it there.

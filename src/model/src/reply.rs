@@ -154,7 +154,7 @@ pub enum CommandError {
     #[error("{0}")]
     Unavailable(String),
     /// No node leads, or another one does: nothing was done, and it may be asked for again.
-    #[error("no node of the cluster leads at the moment: try again")]
+    #[error("the cluster has no leader at the moment: try again")]
     NotLeader,
 }
 

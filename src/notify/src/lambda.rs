@@ -108,7 +108,7 @@ fn failure(response: &Response<Bytes>) -> Failure {
         _ => false,
     };
     let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
-    let why = format!("the endpoint answered {status}{code}");
+    let why = format!("the endpoint responded with {status}{code}");
     if is_final { Failure::Permanent(why) } else { Failure::Temporary(why) }
 }
 

@@ -156,7 +156,7 @@ fn outcome(response: &Response<Bytes>) -> Result<(), Failure> {
         _ if status.is_redirection() => "; redirects are not followed",
         _ => "",
     };
-    let why = format!("the endpoint answered {status}{note}");
+    let why = format!("the endpoint responded with {status}{note}");
     let is_temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
     Err(if is_temporary { Failure::Temporary(why) } else { Failure::Permanent(why) })
 }

@@ -52,10 +52,10 @@ pub(crate) enum ApiError {
     #[error("--client-cert: {0}")]
     Identity(String),
     /// The URL cannot be used.
-    #[error("--url {0}: it must begin with http:// or https://, and https needs --ca")]
+    #[error("--url {0}: it must start with http:// or https://, and https needs --ca")]
     Url(String),
     /// The URL is that of a page, to which the API's paths cannot be appended.
-    #[error("--url {0}: leave out everything from '#' or '?' on")]
+    #[error("--url {0}: remove the query or fragment (from '?' or '#' on)")]
     PageUrl(String),
     /// The broker does not answer.
     #[error("{url}: {error}")]
@@ -66,7 +66,7 @@ pub(crate) enum ApiError {
         error: isthmus_outbound::Error,
     },
     /// Something other than the management API has answered.
-    #[error("{0} did not answer with JSON: check that --url is the management API")]
+    #[error("{0} did not respond with JSON: check that --url is the management API")]
     NotJson(String),
     /// The broker refuses.
     #[error("the broker refused the {what} ({status}): {reason}")]
@@ -227,7 +227,7 @@ impl ApiClient {
 /// The refusal in an answer.
 fn refused(what: &'static str, status: u16, answer: &Value) -> ApiError {
     let reason = answer["reason"].as_str().or(answer["error"].as_str());
-    let reason = reason.unwrap_or("it does not say why").to_owned();
+    let reason = reason.unwrap_or("no reason given").to_owned();
     ApiError::Refused { what, status, reason }
 }
 
@@ -255,7 +255,7 @@ pub(crate) fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClie
     let tls = match (certificate, key) {
         (None, None) => tls,
         (None, Some(_)) => return Err(unusable("--client-key needs it")),
-        (Some(_), _) if !is_https => return Err(unusable("it needs a --url with https://")),
+        (Some(_), _) if !is_https => return Err(unusable("requires an https:// --url")),
         (Some(certificate), key) => Tls::new(ca, Some((certificate, key.unwrap_or(certificate))))
             .map_err(|error| match key {
             Some(_) => unusable(&error.to_string()),
@@ -269,7 +269,7 @@ pub(crate) fn http_client(url: &str, files: TlsFiles<'_>) -> Result<BlockingClie
 /// TLS settings that trust the CAs in a PEM file, or why it cannot be used.
 pub(crate) fn trusting(ca_file: &Path) -> Result<Tls, String> {
     let pem = std::fs::read(ca_file).map_err(|error| error.to_string())?;
-    Tls::from_ca_pem(&pem).ok_or_else(|| "there is no certificate in it".to_owned())
+    Tls::from_ca_pem(&pem).ok_or_else(|| "the file contains no certificate".to_owned())
 }
 
 /// A segment of a path: everything that has a meaning in URLs is encoded.
@@ -302,7 +302,7 @@ pub(crate) fn password_from_file(path: &PathBuf) -> Result<String, ApiError> {
     let failed = |what: String| ApiError::PasswordFile { path: path.display().to_string(), what };
     let metadata = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?;
     if metadata.permissions().mode() & 0o077 != 0 {
-        return Err(failed("other users may read it; chmod 600".to_owned()));
+        return Err(failed("the file is readable by other users; run chmod 600 on it".to_owned()));
     }
     let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
     Ok(text.lines().next().unwrap_or_default().to_owned())

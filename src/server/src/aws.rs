@@ -124,19 +124,19 @@ pub(crate) fn endpoint(
 /// What the endpoint has counted, for `/metrics`.
 pub(crate) fn counts(stats: &Stats) -> Vec<Count> {
     let counts = [
-        ("isthmus_sqs_requests_total", "Requests of SQS clients", stats.requests),
-        ("isthmus_sqs_requests_refused_total", "Those that were refused", stats.refused),
+        ("isthmus_sqs_requests_total", "SQS requests", stats.requests),
+        ("isthmus_sqs_requests_refused_total", "SQS requests that were refused", stats.refused),
         ("isthmus_sqs_messages_sent_total", "Messages sent by SQS clients", stats.sent),
         (
             "isthmus_sqs_messages_sent_bytes_total",
-            "The bytes of their bodies and attributes",
+            "Bytes of message bodies and attributes sent by SQS clients",
             stats.sent_bytes,
         ),
         ("isthmus_sqs_messages_received_total", "Messages received by SQS clients", stats.received),
         ("isthmus_sqs_messages_deleted_total", "Messages deleted by SQS clients", stats.deleted),
         (
             "isthmus_sqs_empty_receives_total",
-            "Receives of SQS clients that got no message",
+            "SQS receive requests that returned no message",
             stats.empty_receives,
         ),
         (
@@ -146,7 +146,7 @@ pub(crate) fn counts(stats: &Stats) -> Vec<Count> {
         ),
         (
             "isthmus_sns_messages_published_bytes_total",
-            "The bytes of their bodies and attributes",
+            "Bytes of message bodies and attributes published by SNS clients",
             stats.sns_published_bytes,
         ),
         (
@@ -164,32 +164,36 @@ pub(crate) fn counts(stats: &Stats) -> Vec<Count> {
             "Notifications moved to a subscription's dead-letter queue",
             stats.sns_dead_lettered,
         ),
-        ("isthmus_sns_sms_sent_total", "SMS that the provider has accepted", stats.sns_sms_sent),
+        ("isthmus_sns_sms_sent_total", "SMS messages accepted by the provider", stats.sns_sms_sent),
         (
             "isthmus_sns_sms_throttled_total",
-            "Publishes of SMS that the rate limit has refused",
+            "SMS publishes refused by the rate limit",
             stats.sns_sms_throttled,
         ),
         (
             "isthmus_sns_push_sent_total",
-            "Push notifications that the provider has accepted",
+            "Push notifications accepted by the provider",
             stats.sns_push_sent,
         ),
         (
             "isthmus_sns_captured_total",
-            "SMS, push notifications and mails that were captured",
+            "SMS messages, push notifications and emails captured",
             stats.sns_captured,
         ),
-        ("isthmus_sns_signatures_total", "RSA signatures made for envelopes", stats.sns_signatures),
+        (
+            "isthmus_sns_signatures_total",
+            "RSA signatures created for envelopes",
+            stats.sns_signatures,
+        ),
         (
             "isthmus_sns_notifications_dropped_total",
-            "Notifications that were given up",
+            "Notifications discarded without delivery",
             stats.sns_discarded.iter().map(|(_, count)| count).sum(),
         ),
     ];
     let by_reason = stats.sns_discarded.map(|(reason, total)| Count {
         name: "isthmus_sns_notifications_discarded_total",
-        help: "Notifications that were given up, by reason",
+        help: "Notifications discarded without delivery, by reason",
         reason: Some(reason),
         total,
     });

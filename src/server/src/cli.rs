@@ -33,7 +33,7 @@ struct Cli {
 
 #[derive(Debug, Default, Args)]
 struct ServeArgs {
-    /// On data that was restored from a backup: resume bridges and outgoing SNS deliveries
+    /// After a restore from a backup: resume bridges and outgoing SNS deliveries
     #[arg(long)]
     resume_outgoing: bool,
 }
@@ -56,11 +56,11 @@ struct ConfigArgs {
 enum Command {
     /// Run the broker until SIGTERM or SIGINT
     Serve(ServeArgs),
-    /// Check a configuration file, and the files and addresses that it names
+    /// Check a configuration file, and the files and addresses that it refers to
     Check {
         /// The configuration file
         file: PathBuf,
-        /// Fail also if there are only warnings
+        /// Treat warnings as errors
         #[arg(long)]
         strict: bool,
     },
@@ -80,7 +80,7 @@ enum Command {
     },
     #[command(flatten)]
     Manage(ManageCommand),
-    /// Print a script that completes commands and options in a shell
+    /// Print a shell completion script
     Completions {
         /// The shell
         #[arg(value_enum)]

@@ -33,17 +33,17 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Show the members, the leader, and how far each member is behind
+    /// Show the members, the leader and each member's replication lag
     Status {
-        /// Print the node's answer in JSON
+        /// Print the node's response in JSON
         #[arg(long)]
         json: bool,
     },
-    /// Form a cluster of this node alone, which others can join
+    /// Form a single-node cluster that other nodes can join
     Init,
-    /// Have this node join a cluster, if it is not a member of one yet
+    /// Join this node to a cluster, unless it is already a member
     Join {
-        /// The address for peers of one of its members, like a.example:7001
+        /// The peer address of any member, such as a.example:7001
         address: String,
     },
     /// Remove a member permanently
@@ -52,9 +52,9 @@ enum ClusterCommand {
         #[arg(value_name = "NODE")]
         member: u64,
     },
-    /// Hand leadership over to another member
+    /// Transfer leadership to another member
     Transfer {
-        /// The number of the new leader; by default the node that is the least behind
+        /// The number of the new leader; by default the node with the least lag
         #[arg(value_name = "NODE")]
         member: Option<u64>,
     },
@@ -79,8 +79,8 @@ pub(crate) enum ClusterCliError {
     },
     /// The number is that of a node, and of an earlier member that this node was.
     #[error(
-        "there is no member {node} any more: node {node} has lost its data since, and is member \
-         {member} now; to remove that one, give its number"
+        "member {node} no longer exists: node {node} lost its data and is now member {member}; to \
+         remove it, specify that member id"
     )]
     Later {
         /// The number that was given.
@@ -111,11 +111,11 @@ pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliE
         }
         ClusterCommand::Init => {
             node.ask("/init", Some(json!({})))?;
-            say("the cluster begins with this node");
+            say("this node is forming a new cluster");
         }
         ClusterCommand::Join { address } => {
             node.ask("/join", Some(json!({ "address": address })))?;
-            say("this node asks to be taken in; `isthmus cluster status` shows when it is");
+            say("join requested; `isthmus cluster status` shows when this node has joined");
         }
         ClusterCommand::Remove { member } => {
             let (id, name) = node.member(*member);
@@ -124,7 +124,7 @@ pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliE
                 return Err(ClusterCliError::Later { node: *member, member: id });
             }
             node.ask("/remove", Some(json!({ "member": id })))?;
-            say(&format!("{name} is removed"));
+            say(&format!("{name} removed"));
         }
         ClusterCommand::Transfer { member } => {
             let id = member.map(|member| node.member(member).0);
@@ -182,11 +182,11 @@ impl Node {
             let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
             let leader = members.iter().find(|one| one["leader"] == true);
             if let Some(leader) = leader.filter(|one| one["member"].as_u64() != before) {
-                return format!("{} leads now", name(leader, members));
+                return format!("{} is now the leader", name(leader, members));
             }
             std::thread::sleep(PAUSE);
         }
-        "leadership is handed over".to_owned()
+        "leadership transferred".to_owned()
     }
 
     fn ask(&self, path: &str, body: Option<Value>) -> Result<Value, ClusterCliError> {
@@ -221,7 +221,7 @@ fn show(status: &Value) {
         value.get(key).and_then(Value::as_u64).map_or_else(|| "-".to_owned(), |n| n.to_string())
     };
     if text("state") != "member" {
-        return say(&format!("this node is no member yet: it is {}", text("state")));
+        return say(&format!("this node is not a member yet: it is {}", text("state")));
     }
     say(&format!(
         "cluster {}, term {}, this is node {} ({}), log {} committed {}",
@@ -284,11 +284,11 @@ fn format_held_back(status: &Value, members: &[Value]) -> Option<String> {
     let waits = members.iter().filter(|member| waits.contains(&member["member"]));
     let waits: Vec<String> = waits.map(|member| name(member, members)).collect();
     Some(if waits.is_empty() {
-        format!("data format {in_use}; format {newest} begins in a moment")
+        format!("data format {in_use}; upgrading to format {newest} shortly")
     } else {
         format!(
-            "data format {in_use}; format {newest} begins once these nodes run a release that reads it, \
-             and have been connected with the leader: {}",
+            "data format {in_use}; format {newest} is enabled once these nodes run a release that \
+             supports it and have connected to the leader: {}",
             waits.join(", ")
         )
     })
@@ -319,10 +319,10 @@ mod tests {
         let members = [json!({ "node": 1, "member": 1 }), json!({ "node": 2, "member": 2 })];
         let held_back = |status: Value| format_held_back(&status, &members);
         let text = held_back(status(2, json!([2]))).expect("a line");
-        assert!(text.starts_with("data format 2; format 3 begins once"), "{text}");
+        assert!(text.starts_with("data format 2; format 3 is enabled once"), "{text}");
         assert!(text.ends_with("leader: node 2"), "{text}");
         let text = held_back(status(2, json!([]))).expect("a line");
-        assert_eq!(text, "data format 2; format 3 begins in a moment");
+        assert_eq!(text, "data format 2; upgrading to format 3 shortly");
         assert_eq!(held_back(status(3, json!([]))), None);
         assert_eq!(held_back(json!({})), None, "an older node");
     }

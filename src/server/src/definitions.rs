@@ -73,17 +73,11 @@ impl Definitions {
         .unwrap_or_default();
         for one in left_out.iter().take(LOGGED_MAX) {
             let (object, reason, action) = (one.described(), &one.reason, &one.action);
-            tracing::warn!(
-                file = self.file,
-                object,
-                reason,
-                action,
-                "definition would be left out"
-            );
+            tracing::warn!(file = self.file, object, reason, action, "definition would be skipped");
         }
         if left_out.len() > LOGGED_MAX {
             let not_logged = left_out.len() - LOGGED_MAX;
-            tracing::warn!(file = self.file, not_logged, "more definitions would be left out");
+            tracing::warn!(file = self.file, not_logged, "more definitions would be skipped");
         }
     }
 
@@ -123,14 +117,15 @@ impl Definitions {
         );
         for one in left_out.iter().take(LOGGED_MAX) {
             let (object, reason, action) = (one.described(), &one.reason, &one.action);
-            tracing::warn!(object, reason, action, "definition left out");
+            tracing::warn!(object, reason, action, "definition skipped");
         }
         if left_out.len() > LOGGED_MAX {
             let file = &self.file;
             tracing::warn!(
                 file,
                 not_logged = left_out.len() - LOGGED_MAX,
-                "more definitions were left out; import the file with POST /api/definitions to list all"
+                "more definitions were skipped; import the file with POST /api/definitions to \
+                 list all"
             );
         }
     }

@@ -149,7 +149,8 @@ pub(crate) async fn accept_loop(
                     tracing::warn!(
                         listener = name,
                         %error,
-                        "cannot accept connections; raise the limit of open files or lower limits.connections_max"
+                        "cannot accept connections; raise the open file limit or lower \
+                         limits.connections_max"
                     );
                 }
                 tokio::time::sleep(SHORTAGE_PAUSE).await;

@@ -91,7 +91,7 @@ fn read(key: &'static str, path: &Path) -> Result<Vec<Vec<u8>>, SecretError> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let secrets: Vec<_> = lines.filter(|line| !line.is_empty()).map(<[u8]>::to_vec).collect();
     if secrets.is_empty() {
-        return Err(failed(key, path, &"there is no secret in it"));
+        return Err(failed(key, path, &"the file contains no secret"));
     }
     Ok(secrets)
 }
@@ -131,7 +131,7 @@ mod tests {
         assert_eq!(mode & 0o777, 0o600);
         std::fs::write(&own, "\n").expect("written");
         let error = key_ring(&config).expect_err("empty").to_string();
-        assert!(error.ends_with("keys.secret: there is no secret in it"), "{error}");
+        assert!(error.ends_with("keys.secret: the file contains no secret"), "{error}");
     }
 
     #[test]

@@ -45,7 +45,7 @@ impl StopSignals {
     pub(crate) fn exit_at_next(mut self) {
         tokio::spawn(async move {
             let StopSignal { name, exit_code } = self.next().await;
-            tracing::warn!("{name} again: exiting at once");
+            tracing::warn!("{name} again: exiting immediately");
             std::process::exit(exit_code);
         });
     }

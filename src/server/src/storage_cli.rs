@@ -52,7 +52,7 @@ enum StorageError {
     Open { dir: String, source: io::Error },
     #[error("data directory {dir} is in use by another isthmus{holder}: stop it first")]
     Locked { dir: String, holder: String },
-    #[error("{dir} holds no data of a broker")]
+    #[error("{dir} contains no data of a broker")]
     Nothing { dir: String },
     #[error("data directory {dir}: {error}")]
     Storage { dir: String, error: storage::Error },

@@ -154,7 +154,7 @@ impl Users {
             Logins::new(backends, config.limits.handshake_timeout.0.max(LOGIN_TIMEOUT_MIN));
         let key_ring = ring_secret::key_ring(config)?;
         let single_sign_on = single_sign_on(config, &key_ring, &directory)?;
-        // Who may not log in with his password may not with a key.
+        // A user who may not log in with a password may not use a key either.
         let signing = match auth.backends.0.contains(&Backend::Internal) {
             true => Arc::clone(&directory),
             false => SharedDirectory::default(),

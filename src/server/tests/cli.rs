@@ -188,7 +188,7 @@ fn check_names_definitions_that_would_be_left_out() {
     std::fs::write(&file, format!("[definitions]\nfile = {definitions:?}\n")).expect("written");
     let checked = isthmus().arg("check").arg(&file).output().expect("runs");
     let said = String::from_utf8_lossy(&checked.stderr).into_owned();
-    assert!(said.contains("events") && said.contains("would be left out"), "{said}");
+    assert!(said.contains("events") && said.contains("would be skipped"), "{said}");
 }
 
 #[test]
@@ -237,5 +237,5 @@ fn second_signal_exits_at_once() {
     program.signal(Signal::TERM);
     program.wait_for_line("closing connections");
     assert_eq!(program.stop(Signal::TERM), Some(143));
-    assert!(program.rest_of_log().contains("exiting at once"));
+    assert!(program.rest_of_log().contains("exiting immediately"));
 }

@@ -79,7 +79,7 @@ fn noted_damage_refuses_every_start_until_repaired() {
     // The broker may end before it answers.
     let _ = client.consume("q");
     program.wait_for_line("noted in DAMAGE");
-    let end = program.wait_for_line("stopping at once");
+    let end = program.wait_for_line("stopping immediately");
     assert!(end.contains(&format!("{file} is damaged at offset {FIRST_PAGE}: a page")), "{end}");
     assert_eq!(program.stop(Signal::TERM), None, "it was not aborted");
     let dir = program.data_dir();

@@ -91,7 +91,7 @@ fn new_leader_serves_clients_without_refused_definitions() {
     );
     let line = program.wait_for_line("not all definitions were imported");
     assert!(line.contains("name 'log'"), "{line}");
-    let line = program.wait_for_line("definition left out");
+    let line = program.wait_for_line("definition skipped");
     assert!(line.contains("stream") && line.contains("action="), "{line}");
     let deadline = Instant::now() + Duration::from_secs(20);
     while !program.get("/health/ready").starts_with("HTTP/1.1 200") {
@@ -157,5 +157,5 @@ fn the_check_of_a_configuration_names_what_would_be_left_out() {
     std::fs::write(&file, text).expect("written");
     let checked = isthmus().arg("check").arg(&file).output().expect("the program runs");
     let said = String::from_utf8_lossy(&checked.stderr).into_owned();
-    assert!(said.contains("would be left out") && said.contains("name 'log'"), "{said}");
+    assert!(said.contains("would be skipped") && said.contains("name 'log'"), "{said}");
 }

@@ -174,7 +174,10 @@ fn configuration_errors_are_named() {
             "[auth]\nbackends = [\"ldap\", \"ldap\"]".to_owned(),
             "FILE:2: auth.backends: names `ldap` twice",
         ),
-        ("[auth]\nbackends = []".to_owned(), "FILE:2: auth.backends: must name a backend"),
+        (
+            "[auth]\nbackends = []".to_owned(),
+            "FILE:2: auth.backends: must list at least one backend",
+        ),
         (
             "[auth]\nbackends = [\"oauth2\"]".to_owned(),
             "auth.oauth2.resource_server_id: resource_server_id is not set",

@@ -231,7 +231,7 @@ fn client_certificates_are_verified() {
         }
         let line = program.wait_for_line("client certificate revoked");
         assert!(line.contains("CN=stolen, serial number 03"), "{line}");
-        let line = program.wait_for_line("client certificate of an unknown authority");
+        let line = program.wait_for_line("client certificate issued by an unknown CA");
         assert!(line.contains("CN=device, serial number 02"), "{line}");
     }
 }
@@ -432,7 +432,7 @@ fn devices_are_equipped_renewed_and_revoked() {
     done(&["client", "--names", &names.display().to_string()]);
     let again = certs(&["client", "device-4", "device-1"]);
     let said = String::from_utf8(again.stderr).expect("UTF-8");
-    assert!(said.contains("device-1 has a certificate already"), "{said}");
+    assert!(said.contains("device-1 already has a certificate"), "{said}");
     assert!(!devices.join("clients/device-4.pem").exists(), "nothing is done by halves");
     assert!(!certs(&["client", "device-4", "device\n5"]).status.success());
     assert!(!certs(&["renew", "device-4"]).status.success(), "it has none");
@@ -510,7 +510,7 @@ fn certificates_are_reloaded() {
     fs::write(authority.path("server.pem"), "nonsense").expect("written");
     program.signal(Signal::HUP);
     let line = program.wait_for_line("TLS reload failed; keeping the current certificates");
-    assert!(line.contains("server.pem: it holds no CERTIFICATE"), "{line}");
+    assert!(line.contains("server.pem: it contains no CERTIFICATE"), "{line}");
     assert_eq!(shown(port, &client, "localhost"), first);
 
     // A change is noticed without a signal.
@@ -569,7 +569,7 @@ fn unusable_files_are_named_with_the_reason() {
     let mixed = with("tls.key", path("other.key"));
     assert!(mixed.contains("other.key: it is not the key of the certificate in "), "{mixed}");
     let swapped = with("tls.key", path("server.pem"));
-    assert!(swapped.contains("server.pem: it holds no unencrypted PRIVATE KEY"), "{swapped}");
+    assert!(swapped.contains("server.pem: it contains no unencrypted PRIVATE KEY"), "{swapped}");
     let lonely = with("tls.client_auth", "required".to_owned());
     assert!(lonely.contains("tls.client_auth: needs tls.client_ca"), "{lonely}");
     let without = with("tls.key", String::new());

@@ -173,7 +173,7 @@ async fn rejects_missing_and_wrong_tokens() {
     let refused = node.ask(joiner(&Security::default())).await;
     node.refuses(refused, "the caller has no join token, but this node has one").await;
     let refused = node.ask(joiner(&token(b"a guess"))).await;
-    node.refuses(refused, "the caller has another join token").await;
+    node.refuses(refused, "the caller has a different join token").await;
     let open = Node::start(Security::default()).await;
     let error = open.ask(joiner(&token(b"a secret"))).await.expect_err("refused").to_string();
     assert!(error.contains("the peer has no join token"), "{error}");
@@ -258,7 +258,7 @@ async fn survives_garbage_and_silent_connections() {
     silent.read_to_end(&mut answer).await.expect("closed in order");
     assert!(answer.is_empty() && begun.elapsed() >= Duration::from_millis(1900));
     let heard = node.handler.failures.lock().join("\n");
-    assert!(heard.contains("the handshake took too long"), "{heard}");
+    assert!(heard.contains("the handshake timed out"), "{heard}");
 }
 
 #[tokio::test]

@@ -55,7 +55,7 @@ def test_an_expired_message_of_a_remote_queue_is_dead_lettered(near, far, name, 
     near.wait_open(name)
     far.publish(name, [b"short"], expiration="1000")
     [dead] = near.take(f"bridge.{name}.dead-letters", 1)
-    assert "time to live" in dead.headers["x-isthmus-error"]
+    assert "TTL expired" in dead.headers["x-isthmus-error"]
     assert dead.properties.expiration is None
 
 

@@ -113,7 +113,7 @@ def test_any_node_may_be_asked_for_what_is_the_leaders_to_do(cluster):
     eventually(lambda: standby.status()["leader"] is None or "503" in standby.cli("transfer")[1])
     code, printed = standby.cli("transfer")
     assert code != 0 and "503" in printed, printed
-    assert "has no leader" in printed or "does not answer" in printed, printed
+    assert "has no leader" in printed or "does not respond" in printed, printed
 
 
 @pytest.mark.serial
@@ -126,7 +126,7 @@ def test_a_switchover_by_sigterm_is_short(cluster, name):
             leader.begin_stop()
             outages.append(load.outage_s(begun_s))
             assert leader.end_stop() == 0, leader.log()
-            assert "handed over" in leader.log()
+            assert "transferred leadership" in leader.log()
             cluster.heal()
         violations = load.settle_account(cluster)
     print(f"switchover by SIGTERM: {outages}")
@@ -401,7 +401,8 @@ def test_stopping_all_nodes_as_planned_warns_of_no_lost_leader(tmp_path):
         for node, start in zip(nodes, before, strict=True):
             assert node.end_stop() == 0, node.log()
             warnings = [line for line in node.log()[start:].splitlines() if "WARN" in line]
-            assert not any("no longer leads" in line or "handed over" in line for line in warnings)
+            assert not any("no longer the leader" in line for line in warnings)
+            assert not any("not transferred" in line for line in warnings)
 
 
 def test_a_node_with_another_token_is_refused(tmp_path):
@@ -452,7 +453,7 @@ def test_a_node_of_another_cluster_is_refused(cluster, tmp_path):
         assert victim.stop() == 0
         victim.settings["cluster.nodes"] = nodes
         victim.begin_start()
-        words(leader, "does not follow", "belongs to cluster")
+        words(leader, "is not following", "belongs to cluster")
         assert (leader.status()["role"], leader.status()["term"]) == ("leader", term)
     finally:
         if victim.is_running:
@@ -474,7 +475,7 @@ def test_a_node_of_another_cluster_is_refused(cluster, tmp_path):
     ({"cluster.node": 1, "cluster.nodes": '["1@127.0.0.1:7001"]'}, "cluster.certificate", "file"),
     ({"cluster.node": 1, "cluster.nodes": '["127.0.0.1:7001"]', "cluster.tls": "off"},
      "cluster.nodes", "1@host:port"),
-    ({"cluster.nodes": '["1@127.0.0.1:7001"]'}, "cluster.node", "which of cluster.nodes"),
+    ({"cluster.nodes": '["1@127.0.0.1:7001"]'}, "cluster.node", "number in cluster.nodes"),
     ({"cluster.node": 1, "cluster.nodes": '["1@127.0.0.1:7001"]', "cluster.tls": "off",
       "cluster.heartbeat": "1s"}, "cluster.election_timeout", "three times"),
     ({"cluster.node": 1, "cluster.nodes": '["1@127.0.0.1:7001"]', "cluster.tls": "off",
@@ -502,5 +503,5 @@ def test_a_directory_of_another_node_is_refused(cluster):
     with pytest.raises(DidNotStart) as failed:
         other.start()
     assert failed.value.exit_code not in (0, None)
-    assert f"that of node {standby.number}" in failed.value.output
+    assert f"belongs to node {standby.number}" in failed.value.output
     cluster.heal()

@@ -91,7 +91,8 @@ def test_wiped_nodes_come_back_as_others(cluster):
             leader = cluster.leader()
             if any(m["member"] == before for m in leader.status()["members"]):
                 code, printed = leader.cli("remove", before)
-                assert code == 0 or "there is no member" in printed, printed
+                is_gone = "there is no member" in printed or "no longer exists" in printed
+                assert code == 0 or is_gone, printed
             eventually(lambda: len(voters(cluster)) == 3, JOINED_WITHIN_S)
             cluster.wait_whole(JOINED_WITHIN_S, voters=3)
             remove_queue(cluster, f"ballast.{turn}")
@@ -122,7 +123,7 @@ def test_a_node_that_was_alone_brings_its_messages(tmp_path):
         assert first.stop() == 0
         for refused in (together, {"cluster.node": 2, "cluster.nodes": f'["2@{first.url[7:]}"]'}):
             first.settings.update(refused)
-            with pytest.raises(DidNotStart, match="start it as node 1, with cluster.nodes naming"):
+            with pytest.raises(DidNotStart, match="start it as node 1, with only that node"):
                 first.start()
         alone = json.dumps([f"1@{cluster.peer_address(1)}"])
         first.settings.update({"cluster.node": 1, "cluster.nodes": alone})

@@ -116,7 +116,7 @@ def test_who_is_believed_must_say_it(proxied, listener):
                   v2("127.0.0.1")[:14] + b"\0\x04" + bytes(4), HTTP_REQUEST]:
         with connect(proxied.ports[listener], wrong) as stream:
             assert everything(stream) == b"", wrong
-    eventually(lambda: "listeners.proxy_protocol_from has its address" in proxied.log())
+    eventually(lambda: "address is in listeners.proxy_protocol_from" in proxied.log())
 
 
 @pytest.mark.parametrize("listener", ["amqps", "anys"])

@@ -65,9 +65,9 @@ def test_operators_complete_them_and_the_coordinator_is_told(abandoned: Broker) 
     assert first["published"] == [{"exchange": "", "routing_key": "out", "messages": 1}]
     assert shown(FIRST) in cli(abandoned) and shown(FIRST) not in cli(abandoned, "--owner", "ben")
     assert "commit it or roll it back" in cli(abandoned, "forget", shown(FIRST))
-    assert "is committed" in cli(abandoned, "commit", shown(FIRST))
+    assert "committed" in cli(abandoned, "commit", shown(FIRST))
     assert "is already committed" in cli(abandoned, "rollback", shown(FIRST))
-    assert "is rolled back" in cli(abandoned, "rollback", shown(SECOND))
+    assert "rolled back" in cli(abandoned, "rollback", shown(SECOND))
     assert "no transaction" in cli(abandoned, "commit", "1:00:")
     abandoned.kill()
     assert queues(abandoned.start()) == [[b"second"], [b"first"]]
@@ -76,7 +76,7 @@ def test_operators_complete_them_and_the_coordinator_is_told(abandoned: Broker) 
         with pytest.raises(Refused, match="xaErrorCode:6"):
             client.transact(xid(SECOND), wire.COMMIT_PREPARED)
         client.transact(xid(SECOND), wire.FORGET)
-    assert "is forgotten" in cli(abandoned, "forget", shown(FIRST))
+    assert "forgotten" in cli(abandoned, "forget", shown(FIRST))
     assert api(abandoned, "GET", "transactions")[1] == []
 
 

@@ -158,7 +158,7 @@ def test_a_collector_that_fails_holds_up_nothing(traced, collector, name):
             channel.basic_publish("", name, b"", properties)
             eventually(lambda before=before: dropped() > before)
         assert len(get_all(channel, name)) == 2
-    complaints = [line for line in traced.output if "does not take spans" in line]
+    complaints = [line for line in traced.output if "is not accepting spans" in line]
     assert len(complaints) == 1 and "status 400" in complaints[0], complaints
 
 

@@ -265,7 +265,7 @@ def test_what_is_no_frame_is_refused_with_what_and_where(port):
     for data, said in [
         (b"GET / HTTP/1.1\r\n\r\n", "which is no command of STOMP"),
         (b"CONNECT\nno colon\n\n\0", "has no colon"),
-        (b"CONNECT\nlogin:guest\0", "has a NUL in it"),
+        (b"CONNECT\nlogin:guest\0", "contains a NUL"),
         (b"SUBSCRIBE\nid:1\n\n\0", "came before CONNECT"),
     ]:
         with Stomp(port, connect=False) as client:

@@ -271,7 +271,7 @@ class Cluster:
             code, printed = (by or leader).cli("transfer", *words)
             if code == 0:
                 break
-            again = "leads now" in printed or "ask again" in printed
+            again = "is now the leader" in printed or "try again" in printed
             assert again and attempt + 1 < attempts, printed
             time.sleep(0.1)
         among = [self.nodes[number]] if number else [n for n in self.running if n is not leader]

@@ -46,7 +46,7 @@ struct AccessArgs {
     /// MQTT version: 3.1.1 or 5
     #[arg(long, value_name = "VERSION", default_value = "5", value_parser = mqtt_version)]
     mqtt: MqttVersion,
-    /// Certificate authorities to trust instead of the system's (PEM)
+    /// CA certificates to trust instead of the system's (PEM)
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Client certificate chain (PEM)
@@ -64,7 +64,7 @@ struct AccessArgs {
     /// Process id of a broker on this machine, to report its CPU time and memory
     #[arg(long, value_name = "PID")]
     broker_pid: Option<u32>,
-    /// Threads of the load generator [default: one for each processor]
+    /// Threads of the load generator [default: one per CPU]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     threads: Option<u16>,
     /// Do not print a line each second
@@ -137,14 +137,14 @@ struct RunArgs {
     /// Declare durable queues for transient messages, too (AMQP)
     #[arg(long)]
     durable: bool,
-    /// Use publisher confirms (AMQP) or receipts (STOMP), with at most N unconfirmed messages for
-    /// each producer [default: off; with MQTT and QoS 1 or 2: 256]
+    /// Use publisher confirms (AMQP) or receipts (STOMP), with at most N unconfirmed messages per
+    /// producer [default: off; with MQTT and QoS 1 or 2: 256]
     #[arg(long, short, value_name = "N")]
     window: Option<usize>,
     /// QoS of messages and subscriptions (MQTT)
     #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     qos: u8,
-    /// Unacknowledged messages for each consumer; 0 for the broker's limit
+    /// Unacknowledged messages per consumer; 0 for the broker's limit
     #[arg(long, value_name = "N", default_value_t = 1000)]
     prefetch: u16,
     /// Acknowledge after every N messages; 0 for automatic acknowledgement (AMQP, STOMP)

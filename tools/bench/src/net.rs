@@ -102,8 +102,7 @@ fn config(options: &TlsOptions) -> Result<ClientConfig, String> {
         }
         if roots.is_empty() {
             return Err(
-                "the system has no trusted certificate authorities: pass them with --ca FILE"
-                    .to_owned(),
+                "the system has no trusted CA certificates: pass them with --ca FILE".to_owned()
             );
         }
         builder.with_root_certificates(roots)

@@ -487,7 +487,7 @@ impl Amqp091Session {
     pub(super) fn closed_by_broker(&mut self, reason: CloseReason) {
         let reason = match reason {
             CloseReason::Shutdown => "shutdown",
-            CloseReason::NotLeader => "this node does not lead any more",
+            CloseReason::NotLeader => "this node is no longer the leader",
             CloseReason::TakenOver => "its session was opened by another connection",
             CloseReason::Forced => "closed by an operator",
             CloseReason::VhostDeleted => "vhost is gone",

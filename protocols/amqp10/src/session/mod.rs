@@ -136,7 +136,7 @@ impl Amqp10Session {
         let (len, max) = (out.len() - start, self.peer.frame_bytes_max);
         if len > max {
             out.truncate(start);
-            let text = format!("an answer needs {len} bytes: raise max-frame-size from {max}");
+            let text = format!("a response needs {len} bytes: raise max-frame-size from {max}");
             self.fail(&Fault::new(FRAME_TOO_SMALL, text));
         }
     }

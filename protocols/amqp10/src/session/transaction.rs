@@ -113,7 +113,9 @@ impl Amqp10Session {
             Some((descriptor::DISCHARGE, fields)) => {
                 self.discharge(&received, &Discharge::from_list(fields)?)
             }
-            _ => Err(Fault::new(DECODE_ERROR, "the coordinator takes only declare and discharge")),
+            _ => {
+                Err(Fault::new(DECODE_ERROR, "the coordinator accepts only declare and discharge"))
+            }
         }
     }
 

@@ -85,7 +85,7 @@ impl Subscriber {
     /// If the user is from LDAP or OAuth 2, whose rights cannot be looked up without a login.
     pub(crate) fn of_user(user: &dyn User) -> Result<Subscriber, Error> {
         if !user.is_internal() {
-            return Err(denied("Only the broker's own users can make subscriptions.".to_owned()));
+            return Err(denied("Only the broker's own users can create subscriptions.".to_owned()));
         }
         let user = user.name().to_string();
         Ok(Subscriber { user, assumed: None, address: None, is_secure: false })

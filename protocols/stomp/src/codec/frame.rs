@@ -308,8 +308,8 @@ impl Decoder {
     /// client with it.
     fn nul(&self) -> Fault {
         Fault::malformed(format!(
-            "line {} of the frame has a NUL in it: an empty line stands between headers and body, \
-             also where there is no body",
+            "line {} of the frame contains a NUL: an empty line must follow the headers, \
+             even if there is no body",
             self.lines + 1
         ))
     }
@@ -433,7 +433,7 @@ fn check_block<'a>(
         let line = 2 + block[..error.valid_up_to()].iter().filter(|b| **b == b'\n').count();
         Fault::malformed(format!(
             "line {line} of the {command} frame is not UTF-8: headers are text in UTF-8, anything \
-             else belongs into the body"
+             else belongs in the body"
         ))
     })?;
     // Most frames have neither, and one search is quicker than one for every line.
@@ -444,7 +444,7 @@ fn check_block<'a>(
         let Some(colon) = memchr(b':', line.as_bytes()) else {
             return Err(Fault::malformed(format!(
                 "line {number} of the {command} frame, '{}', has no colon: a header is written \
-                 NAME:VALUE, and an empty line stands between headers and body",
+                 NAME:VALUE, and an empty line must follow the headers",
                 shown(line)
             )));
         };

@@ -498,7 +498,7 @@ impl StompSession {
         if self.subscriptions.by_id.contains_key(address) {
             let detail = format!(
                 "header 'reply-to': a subscription is called '{address}', which is the name under \
-                 which answers come: give the subscription another id"
+                 which replies arrive: give the subscription another id"
             );
             return Err(Fault::new("Subscription exists", detail));
         }

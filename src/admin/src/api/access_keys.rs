@@ -192,7 +192,7 @@ fn chosen(
         (None, None) => return AccessKeys::random().map_err(refused),
         (Some(id), Some(secret)) => (id, secret),
         _ => {
-            let why = "give id and secret together, or neither to have both generated";
+            let why = "specify id and secret together, or neither to have both generated";
             return Err(ApiError::Invalid(why.to_owned()));
         }
     };
@@ -238,11 +238,11 @@ pub(super) async fn post(
         return Err(ApiError::Precondition(why.to_owned()));
     }
     if directory.access_key(&id).is_some_and(|(_, key)| !key.is_revoked()) {
-        let why = format!("there is an access key '{id}'; revoke it first");
+        let why = format!("access key '{id}' already exists; revoke it first");
         return Err(ApiError::Invalid(why));
     }
     if directory.access_keys().filter(|(_, key)| **key.user() == *user).count() >= KEYS_MAX {
-        let why = format!("'{user}' has {KEYS_MAX} access keys, the most there may be; revoke one");
+        let why = format!("'{user}' has {KEYS_MAX} access keys, which is the maximum; revoke one");
         return Err(ApiError::Invalid(why));
     }
     repair(&api).await?;

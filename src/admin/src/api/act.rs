@@ -141,7 +141,7 @@ impl Errand {
         let encodings = api.broker()?.encodings();
         let conditions = Conditions::new(selector.as_deref(), text.as_deref(), encodings)?;
         if sequences.is_none() && conditions.are_none() && !all {
-            let why = "say which messages: `sequences`, `selector`, `text`, or `\"all\": true`";
+            let why = "select the messages: `sequences`, `selector`, `text`, or `\"all\": true`";
             return Err(ApiError::Invalid(why.to_owned()));
         }
         // What comes later is left alone: it could be what was moved, on its way back.

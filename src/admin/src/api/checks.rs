@@ -153,7 +153,7 @@ pub(super) async fn connection_limit(State(api): ApiState) -> Result<Response, A
         about["status"] = "ok".into();
         return Ok(Json(about).into_response());
     }
-    Ok(failed("The node has as many connections as limits.connections_max allows", about))
+    Ok(failed("The node has reached limits.connections_max", about))
 }
 
 /// Fails if a certificate of this node expires within a time: a number of days, weeks, months or

@@ -38,7 +38,7 @@ pub enum ApiError {
     #[error("the broker is starting or stopping; try again")]
     Unavailable,
     /// The node is short of something, and publishers must wait.
-    #[error("publishers are held back, because the node is short of {0}; try again later")]
+    #[error("publishers are blocked because the node is low on {0}; try again later")]
     HeldBack(String),
     /// Too many logins are waiting.
     #[error("too many logins are waiting to be verified; try again in a moment")]

@@ -14,7 +14,7 @@ pub(super) const RABBITMQ_VERSION: &str = "4.1.0";
 
 /// What clients look for before they rely on a feature: name and description.
 const FEATURE_FLAGS: [(&str, &str); 3] = [
-    ("quorum_queue", "Queues of the type quorum can be declared"),
+    ("quorum_queue", "Quorum queues can be declared"),
     (
         "stream_queue",
         "Clients ask for this to know that dead letters are never lost. Streams themselves cannot be \

@@ -50,7 +50,7 @@ pub(super) struct Job {
 enum Failure {
     #[error("{0}")]
     Refused(#[from] CommandError),
-    #[error("the job was ended by a fault in the broker, which its log describes")]
+    #[error("the job failed with an internal error; see the broker's log")]
     Panicked,
 }
 
@@ -82,8 +82,8 @@ impl Jobs {
         let mut jobs = lock(&self.0);
         if jobs.iter().filter(|job| job.is_running()).count() >= RUNNING_MAX {
             let why = format!(
-                "{RUNNING_MAX} jobs are running already: wait for one, or stop it with \
-                 DELETE /api/jobs/ID"
+                "{RUNNING_MAX} jobs are already running: wait for one, or stop it with DELETE \
+                 /api/jobs/ID"
             );
             return Err(ApiError::Broker(CommandError::Limit(why)));
         }

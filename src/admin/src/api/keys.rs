@@ -62,8 +62,8 @@ impl Api {
             if problem != said {
                 match &problem {
                     Some(error @ RingError::NoSecret) => tracing::info!(
-                        "the console's logins end when another node leads, and there can be no access \
-                         keys: {error}"
+                        "console sessions will end when the leader changes, and access keys are \
+                         unavailable: {error}"
                     ),
                     Some(error) => tracing::error!("access keys do not work: {error}"),
                     None => tracing::info!("the key ring can be used again"),

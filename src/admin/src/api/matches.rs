@@ -120,8 +120,8 @@ fn compare(
     });
     let found = json!({ "queues": listed(queues), "exchanges": listed(exchanges) });
     if is_late() {
-        let why = "pattern: it takes too long to compare it with all names. Patterns without \
-                   look-around and back-references are faster";
+        let why = "pattern: matching it against all names takes too long. Patterns without \
+             look-around and back-references are faster";
         return Err(ApiError::Invalid(why.to_owned()));
     }
     Ok(found)

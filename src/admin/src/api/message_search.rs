@@ -123,7 +123,7 @@ impl FromStr for Place {
             Some(Place { after: after.parse().ok()?, priority })
         };
         place().ok_or_else(|| {
-            let why = format!("after: {text:?} is neither a sequence nor what `next` said");
+            let why = format!("after: {text:?} is neither a sequence nor a value of `next`");
             ApiError::Invalid(why)
         })
     }

@@ -53,7 +53,7 @@ pub(super) async fn list(
     if u64::from(truncate) * u64::from(limit) > SHOWN_BYTES_MAX {
         let why = format!(
             "truncate: {limit} messages of {truncate} bytes are more than the {SHOWN_BYTES_MAX} \
-             bytes that an answer may have; lower `limit` or `truncate`"
+             bytes that a response may have; lower `limit` or `truncate`"
         );
         return Err(ApiError::Invalid(why));
     }

@@ -37,7 +37,7 @@ pub(super) const EXCHANGE_TYPES: [(&str, &str); 10] = [
     ("headers", "routes by the message's headers"),
     ("topic", "routes by patterns of words in the routing key"),
     ("x-consistent-hash", "spreads messages over queues by a hash of the routing key"),
-    ("x-delayed-message", "delays messages for as long as their header x-delay says"),
+    ("x-delayed-message", "delays messages by the time in their x-delay header"),
     ("x-jms-topic", "routes by the selectors of RabbitMQ's JMS client"),
     ("x-local-random", "routes to one of the bound queues, picked at random"),
     ("x-modulus-hash", "routes to one binding by a hash of the routing key modulo their number"),

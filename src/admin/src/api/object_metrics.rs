@@ -83,25 +83,29 @@ static METRICS: [Grouped; 16] = [
     gauge("queue_metrics", "queue_messages_delayed", "Messages whose delay has not ended", |q| {
         q.delayed
     }),
-    count("queue_messages_published_total", "Messages that came into the queue", |q| {
+    count("queue_messages_published_total", "Messages published to the queue", |q| {
         q.counters.published
     }),
     count(
         "queue_messages_delivered_ack_total",
-        "Messages delivered to consumers that acknowledge them",
+        "Messages delivered to consumers in manual acknowledgement mode",
         |q| q.counters.delivered,
     ),
     count(
         "queue_messages_delivered_total",
-        "Messages delivered to consumers that do not acknowledge them",
+        "Messages delivered to consumers in automatic acknowledgement mode",
         |q| q.counters.delivered_settled,
     ),
-    count("queue_get_ack_total", "Messages fetched one by one, to be acknowledged", |q| {
-        q.counters.fetched
-    }),
-    count("queue_get_total", "Messages fetched one by one without an acknowledgement", |q| {
-        q.counters.fetched_settled
-    }),
+    count(
+        "queue_get_ack_total",
+        "Messages fetched with basic.get in manual acknowledgement mode",
+        |q| q.counters.fetched,
+    ),
+    count(
+        "queue_get_total",
+        "Messages fetched with basic.get in automatic acknowledgement mode",
+        |q| q.counters.fetched_settled,
+    ),
     count("queue_messages_redelivered_total", "Messages delivered again", |q| {
         q.counters.redelivered
     }),

@@ -145,7 +145,8 @@ pub(super) fn properties(given: &Map<String, Value>) -> Result<Properties, ApiEr
             "cluster_id" => {}
             _ => {
                 return Err(ApiError::Invalid(format!(
-                    "properties.{name} is not a property of AMQP 0-9-1; your own go into headers"
+                    "properties.{name} is not a property of AMQP 0-9-1; put custom properties in \
+                     headers"
                 )));
             }
         }

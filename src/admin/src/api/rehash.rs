@@ -10,9 +10,11 @@ impl Api {
     pub async fn store_rehashed(&self, rehashed: Rehashed) {
         let user = rehashed.user.clone();
         match self.replace_hash(rehashed).await {
-            Ok(true) => tracing::info!(user, "replaced an imported password hash by argon2id"),
+            Ok(true) => tracing::info!(user, "replaced an imported password hash with argon2id"),
             Ok(false) => {}
-            Err(error) => tracing::debug!(user, ?error, "an imported password hash stays for now"),
+            Err(error) => {
+                tracing::debug!(user, ?error, "could not replace an imported password hash yet")
+            }
         }
     }
 

@@ -127,7 +127,7 @@ fn answer(vhost: &str, key: &str, steps: &[Step], forwarded: &Forwarded<Arc<str>
         "steps": shown,
         "forwarding": forwarded.hops.iter().map(forwarding::show).collect::<Vec<_>>(),
         "reason": match forwarded.hops.first().filter(|_| queues.is_empty() && !is_refused) {
-            Some(hop) => Some(format!("no target of policy '{}' takes it", hop.policy.name)),
+            Some(hop) => Some(format!("no target of policy '{}' accepts it", hop.policy.name)),
             None => reason(key, steps, queues.is_empty(), is_refused),
         },
     })

@@ -73,19 +73,19 @@ macro_rules! table {
 pub(super) const ROUTES: &[Route] = table! {
     // The API itself, and who uses it.
     get    "/api/openapi.json" open openapi::document "This document";
-    get    "/api/whoami" management overview::whoami "The user of this request";
+    get    "/api/whoami" management overview::whoami "The authenticated user";
     get    "/api/version" open fixed::version "The version of Isthmus";
-    get    "/api/auth" open login::oidc::settings "How the console logs in";
+    get    "/api/auth" open login::oidc::settings "The console's login methods";
 
-    post   "/api/login" open login::post "Log a browser in: it gets a cookie";
-    delete "/api/login" open login::delete "Log a browser out";
+    post   "/api/login" open login::post "Log in and set a session cookie";
+    delete "/api/login" open login::delete "Log out and clear the session cookie";
     post   "/api/oidc-login" open login::oidc::start "Start single sign-on; returns the provider's URL";
     post   "/api/oidc-callback" open login::oidc::callback "Complete single sign-on with the provider's response";
     post   "/api/oidc-refresh" open login::oidc::refresh "Extend the single sign-on session in the cookie";
     get    "/api/auth/attempts/{node}" monitoring login::attempts::list "Logins that succeeded and failed, by protocol";
-    delete "/api/auth/attempts/{node}" administrator login::attempts::reset "Count logins from zero again";
+    delete "/api/auth/attempts/{node}" administrator login::attempts::reset "Reset login statistics";
     get    "/api/auth/attempts/{node}/source" monitoring login::attempts::list_sources "Failed logins, by address and name";
-    delete "/api/auth/attempts/{node}/source" administrator login::attempts::reset "Count logins from zero again";
+    delete "/api/auth/attempts/{node}/source" administrator login::attempts::reset "Reset login statistics";
     get    "/api/activity" administrator activity::list "The audit log: recent changes of definitions, newest first";
     post   "/api/activity/{id}/undo" administrator activity::undo "Restore the definitions that a change has deleted";
 
@@ -93,9 +93,9 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/overview" management overview::overview "Totals of all objects and messages";
     get    "/api/findings" management findings::list "Health findings, optionally about one object: ?kind=&vhost=&name=";
     get    "/api/search" management global_search::search "Find queues, clients, topics, users and more by the text `q`";
-    get    "/api/history" monitoring history::of_totals "Totals by the second for 10 minutes, or by the minute for a day";
+    get    "/api/history" monitoring history::of_totals "Totals per second for 10 minutes, or per minute for a day";
     get    "/api/traffic" management history::traffic "Connections, messages and rates by protocol";
-    get    "/api/traffic/history" management history::of_traffic "Messages by protocol, by the second for 10 minutes or by the minute for a day";
+    get    "/api/traffic/history" management history::of_traffic "Messages by protocol, per second for 10 minutes or per minute for a day";
     get    "/api/flow/{vhost}" management flow::get "The flow map: producers, exchanges, topics, queues and consumers, with rates";
     get    "/api/nodes" monitoring nodes::list "The nodes, with memory, disk and alarms";
     get    "/api/nodes/{name}" monitoring nodes::get "A node";
@@ -107,15 +107,15 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/health/checks/local-alarms" management checks::local_alarms "This node has no alarm";
     get    "/api/health/checks/virtual-hosts" management checks::core "All virtual hosts are served";
     get    "/api/aliveness-test/{vhost}" management checks::aliveness "A queue can be declared";
-    get    "/api/health/checks/port-listener/{port}" management checks::port "A port is listened on";
+    get    "/api/health/checks/port-listener/{port}" management checks::port "A listener is active on the port";
     get    "/api/health/checks/protocol-listener/{protocol}" management checks::protocol "A protocol has a listener";
-    get    "/api/health/checks/certificate-expiration/{within}/{unit}" management checks::certificates "No certificate expires within so many days, weeks, months or years";
-    get    "/api/health/checks/ready-to-serve-clients" management checks::ready "Clients that connect here are served";
-    get    "/api/health/checks/is-in-service" management checks::ready "Clients that connect here are served";
+    get    "/api/health/checks/certificate-expiration/{within}/{unit}" management checks::certificates "No certificate expires within the given number of days, weeks, months or years";
+    get    "/api/health/checks/ready-to-serve-clients" management checks::ready "This node is serving clients";
+    get    "/api/health/checks/is-in-service" management checks::ready "This node is serving clients";
     get    "/api/health/checks/node-is-quorum-critical" management checks::quorum "The cluster would have a majority without this node";
-    get    "/api/health/checks/node-is-mirror-sync-critical" management checks::core "The node answers: there are no mirrored queues that could be out of sync";
+    get    "/api/health/checks/node-is-mirror-sync-critical" management checks::core "The node responds: there are no mirrored queues that could be out of sync";
     get    "/api/health/checks/reached-target-cluster-size" management checks::core "There is a leader";
-    get    "/api/health/checks/below-node-connection-limit" management checks::connection_limit "More clients may connect";
+    get    "/api/health/checks/below-node-connection-limit" management checks::connection_limit "The node is below its connection limit";
     get    "/api/health/checks/metadata-store/initialized" management checks::core "Definitions can be read";
     get    "/api/health/checks/metadata-store/initialized/with-data" management checks::has_data "There are users and virtual hosts";
     get    "/api/health/checks/quorum-queues-without-elected-leaders/all-vhosts" management checks::core "Every queue has a leader";
@@ -142,7 +142,7 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/consumers/{vhost}" management consumers::list_of_vhost "The consumers in a virtual host, or those of the `queue` or `connection`";
 
     // Scheduled messages.
-    get    "/api/scheduled/{vhost}" management scheduled::list "Scheduled messages, a page at a time";
+    get    "/api/scheduled/{vhost}" management scheduled::list "Scheduled messages, paginated";
     delete "/api/scheduled/{vhost}" management scheduled::remove_all "Delete scheduled messages";
     delete "/api/scheduled/{vhost}/{id}" management scheduled::remove "Delete a scheduled message";
 
@@ -186,7 +186,7 @@ pub(super) const ROUTES: &[Route] = table! {
     // Messages of a queue.
     get    "/api/queues/{vhost}/{name}/messages" management messages::list "Browse messages without changing them";
     post   "/api/queues/{vhost}/{name}/messages/act" management act::act "Delete, move or copy messages, or redrive dead letters to their source queues";
-    post   "/api/queues/{vhost}/{name}/get" management fetch::post "Get messages; they stay or are removed";
+    post   "/api/queues/{vhost}/{name}/get" management fetch::post "Get messages, and requeue or remove them";
     post   "/api/queues/{vhost}/{name}/send" management sqs::send "Send a message, as SQS's SendMessage does";
     post   "/api/queues/{vhost}/{name}/receive" management sqs::receive "Receive messages with a visibility timeout, as SQS's ReceiveMessage does";
     post   "/api/queues/{vhost}/{name}/delete-message" management sqs::delete_message "Delete a received message by its receipt handle";
@@ -284,10 +284,10 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/bridges/{vhost}" management bridges::get "The bridges of a virtual host";
     get    "/api/bridges/{vhost}/{name}" management bridges::get "A bridge";
     get    "/api/bridges/{vhost}/{name}/history" management history::of_bridge "The last 10 minutes of a bridge";
-    post   "/api/bridges/{vhost}/{name}/test" policymaker bridges::test "Connect to both ends of a bridge, or of a definition, and move nothing";
+    post   "/api/bridges/{vhost}/{name}/test" policymaker bridges::test "Test the connection to both ends of a bridge or definition without moving messages";
     post   "/api/bridges/{vhost}/{name}/{action}" policymaker bridges::post "Pause, resume, drain or restart a bridge";
     get    "/api/shovels" management bridges::get_shovels "All bridges, as RabbitMQ shows shovels";
-    get    "/api/shovels/{vhost}" management bridges::get_shovels "Those of a virtual host";
+    get    "/api/shovels/{vhost}" management bridges::get_shovels "The bridges of a virtual host, as shovels";
     get    "/api/shovels/vhost/{vhost}/{name}" management bridges::get_shovels "One of them";
     delete "/api/shovels/vhost/{vhost}/{name}" policymaker bridges::delete "Delete a bridge";
     delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker bridges::restart "Restart a bridge";
@@ -310,7 +310,7 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/users/{user}" administrator users::delete "Delete a user";
     get    "/api/users/without-permissions" administrator users::list_without_permissions "Users without permissions in any virtual host";
     post   "/api/users/bulk-delete" administrator users::bulk_delete "Delete several users";
-    get    "/api/users/{user}/may" administrator may::get "Whether a user may do something, and by which rule";
+    get    "/api/users/{user}/may" administrator may::get "Check a user's permission, and show the rule that applies";
     get    "/api/auth/hash_password/{password}" administrator users::hash_password "The hash of a password";
 
     // Access keys, for programs that sign their requests as AWS' SDKs do.
@@ -354,32 +354,32 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/topic-permissions/{vhost}/{user}/{exchange}" administrator permissions::delete_topic "Remove the topic permission of a user for an exchange";
 
     // Definitions.
-    get    "/api/all-configuration" administrator definitions::export "Export everything that is declared";
-    get    "/api/definitions" administrator definitions::export "Export everything that is declared";
+    get    "/api/all-configuration" administrator definitions::export "Export all definitions";
+    get    "/api/definitions" administrator definitions::export "Export all definitions";
     post   "/api/definitions" administrator definitions::import "Import definitions";
-    get    "/api/definitions/{vhost}" administrator definitions::export_vhost "Export what is declared in a virtual host";
+    get    "/api/definitions/{vhost}" administrator definitions::export_vhost "Export the definitions of a virtual host";
     post   "/api/definitions/{vhost}" administrator definitions::import_vhost "Import definitions into a virtual host";
 
     // What RabbitMQ's tools ask for and Isthmus does not need.
     get    "/api/extensions" management fixed::empty_list "Extensions of the console: none";
-    get    "/api/feature-flags" management fixed::feature_flags "Features that clients look for";
-    put    "/api/feature-flags/{name}/enable" administrator fixed::enable_feature_flag "Enable a feature flag: all listed ones always are";
+    get    "/api/feature-flags" management fixed::feature_flags "Feature flags that clients check for";
+    put    "/api/feature-flags/{name}/enable" administrator fixed::enable_feature_flag "Enable a feature flag; all listed flags are always enabled";
     get    "/api/deprecated-features" management fixed::empty_list "Deprecated features: none";
     get    "/api/deprecated-features/used" management fixed::empty_list "Deprecated features in use: none";
-    get    "/api/nodes/{name}/memory" monitoring fixed::no_memory_breakdown "What a node uses its memory for: not told";
-    post   "/api/rebalance/queues" administrator fixed::nothing_to_do "Spread the leaders of queues: one node leads all";
-    post   "/api/queues/{vhost}/{name}/actions" management fixed::nothing_to_do "Synchronise a queue: all queues always are";
+    get    "/api/nodes/{name}/memory" monitoring fixed::no_memory_breakdown "A node's memory breakdown: not available";
+    post   "/api/rebalance/queues" administrator fixed::nothing_to_do "Rebalance queue leaders: no effect, since one node leads all queues";
+    post   "/api/queues/{vhost}/{name}/actions" management fixed::nothing_to_do "Synchronise a queue: no effect, since queues are always in sync";
     get    "/api/queues/quorum/{vhost}/{name}/status" monitoring fixed::empty_list "The replicas of a queue: they are the nodes of the cluster";
 
     // Work that goes on after its request was answered.
     get    "/api/jobs" management jobs::list "The jobs of this user; for administrators, of all";
-    get    "/api/jobs/{id}" management jobs::get "How far a job is";
-    delete "/api/jobs/{id}" management jobs::stop "Stop a job; what it has done stays done";
+    get    "/api/jobs/{id}" management jobs::get "The progress of a job";
+    delete "/api/jobs/{id}" management jobs::stop "Stop a job; completed work is not undone";
 
     // Operating the broker.
     get    "/api/keys" administrator keys::get "The key ring, with which the nodes encrypt logins and access keys";
-    post   "/api/keys/rotate" administrator keys::rotate "Give the key ring a new key; the one before still decrypts";
-    get    "/api/trace/{vhost}" monitoring trace::follow "Follow messages: a line of JSON for whatever happens to them";
+    post   "/api/keys/rotate" administrator keys::rotate "Rotate the key ring; the previous key still decrypts";
+    get    "/api/trace/{vhost}" monitoring trace::follow "Trace messages: one line of JSON per event";
     post   "/api/backup" administrator backup::post "Write a consistent copy of the data to a directory of the node";
     post   "/api/restore/resume" administrator backup::resume "Resume the bridges and outgoing SNS deliveries that a restore has paused";
     get    "/api/behaviours" management behaviours::list "Behaviour flags: new defaults that are disabled after an upgrade";

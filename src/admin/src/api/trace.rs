@@ -70,7 +70,7 @@ pub(super) async fn follow(
     caller.must_be(Tag::Monitoring)?;
     let seconds = asked.seconds.unwrap_or(SECONDS);
     if !(1..=SECONDS_MAX).contains(&seconds) {
-        return Err(ApiError::Invalid(format!("seconds: they may be from 1 to {SECONDS_MAX}")));
+        return Err(ApiError::Invalid(format!("seconds: must be from 1 to {SECONDS_MAX}")));
     }
     caller.must_see(&api, &vhost).await?;
     // Administrators see everything but the bodies of messages that they may not read.
@@ -81,7 +81,7 @@ pub(super) async fn follow(
         false => Some(api.broker()?.restrict(caller.user.enter(&vhost).await?)),
     };
     let place = PLACES.try_acquire().map_err(|_| {
-        let why = format!("{TRACES_MAX} requests follow messages already; end one of them first");
+        let why = format!("{TRACES_MAX} traces are already running; stop one first");
         ApiError::Broker(CommandError::Limit(why))
     })?;
     let broker = api.broker()?;
@@ -237,7 +237,7 @@ impl Following {
         Some(lines)
     }
 
-    /// Whether the user has the tags that he began with, and his login has not run out.
+    /// Whether the user has the tags that it logged in with, and the login has not expired.
     fn is_still_allowed(&self) -> bool {
         let user = &self.user;
         let now = Caller { user: Arc::clone(user), tags: user.tags() };

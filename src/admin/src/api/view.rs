@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::{Api, ApiError};
 
 /// Exchanges, queues, bindings and policies of one moment. The broker's core shares them in next to
-/// no time, however many there are; whoever looks does so on his own thread.
+/// no time, however many there are; readers use their own threads.
 #[derive(Clone)]
 pub(super) struct View {
     pub(super) topology: Topology,

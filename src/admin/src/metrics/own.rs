@@ -41,7 +41,7 @@ pub(super) fn write(page: &mut Page, now: &Snapshot, usage: &ProcessUsage, statu
 
 fn clients(page: &mut Page, now: &Snapshot) {
     page.gauge("isthmus_connections", "Client connections open", now.connections);
-    let help = "Client connections that may be open";
+    let help = "Maximum number of client connections";
     page.gauge("isthmus_connections_max", help, now.connections_max);
     let help = "Client connections accepted";
     page.counter("isthmus_connections_opened_total", help, now.connections_opened_total);
@@ -55,7 +55,7 @@ fn clients(page: &mut Page, now: &Snapshot) {
     page.gauge("isthmus_queues", "Queues that exist", now.queues);
     page.gauge("isthmus_consumers", "Consumers attached", now.consumers);
     let name = "isthmus_sessions";
-    let help = "Sessions that outlive their connection, by whether the client is connected";
+    let help = "Persistent sessions, by whether the client is connected";
     page.family(name, Type::Gauge, help);
     page.sample(name, &[("connected", "true")], now.sessions_open);
     page.sample(name, &[("connected", "false")], now.sessions_kept);
@@ -124,10 +124,10 @@ fn log(page: &mut Page, now: &Snapshot) {
     let help = "Entries appended to the log";
     page.counter("isthmus_log_appends_total", help, now.log_appends_total);
     page.counter("isthmus_log_syncs_total", "Syncs of the log to disk", now.log_syncs_total);
-    let help = "Longest time for which a request of the management API has held up messages";
+    let help = "Longest time that a management API request has blocked message processing";
     let seconds = now.management_hold_max.as_secs_f64();
     page.measure("isthmus_management_hold_max_seconds", help, seconds);
-    let help = "Turns in which the broker works on queues, by duration; all clients wait for each";
+    let help = "Duration of queue processing turns; each turn blocks all clients";
     page.histogram("isthmus_turn_duration_seconds", help, &now.turn_times);
 }
 
@@ -154,22 +154,22 @@ fn alarms(page: &mut Page, now: &Alarms) {
 }
 
 fn write_cluster(page: &mut Page, now: &Cluster) {
-    let help = "Whether this node leads";
+    let help = "Whether this node is the leader";
     page.gauge("isthmus_cluster_leader", help, u64::from(now.is_leader));
     page.gauge("isthmus_cluster_term", "The consensus term", now.term);
     let help = "Index of the last entry in this node's log";
     page.gauge("isthmus_cluster_last_entry", help, now.last_entry);
     let help = "Index of the last entry that this node knows to be committed";
     page.gauge("isthmus_cluster_committed_entry", help, now.committed_entry);
-    page.gauge("isthmus_cluster_voters", "Members with a vote", now.voters);
+    page.gauge("isthmus_cluster_voters", "Voting members", now.voters);
     let help = "Voters in contact with the leader, itself included; 0 on other nodes";
     page.gauge("isthmus_cluster_voters_heard", help, now.voters_heard);
-    page.gauge("isthmus_cluster_data_format", "The format of the data", now.format);
+    page.gauge("isthmus_cluster_data_format", "Data format version", now.format);
     let help = "Members that are not known to read the newest data format";
     let without = now.members_without_newest_format;
     page.gauge("isthmus_cluster_members_without_newest_format", help, without);
     let name = "isthmus_cluster_lag_entries";
-    page.family(name, Type::Gauge, "Entries that a member is behind the leader");
+    page.family(name, Type::Gauge, "Replication lag of a member, in log entries");
     for (member, entries) in &now.lags {
         page.sample(name, &[("member", &member.to_string())], entries);
     }
@@ -183,7 +183,7 @@ fn expiries(page: &mut Page, expiries: &[Expiry]) {
         *at = expiry.at_s.min(*at);
     }
     let name = "isthmus_expiry_timestamp_seconds";
-    let help = "When a certificate or revocation list expires, in seconds since 1970";
+    let help = "Expiry time of a certificate or revocation list, as a Unix timestamp";
     page.family(name, Type::Gauge, help);
     for ((kind, file), at) in first {
         page.sample(name, &[("kind", kind), ("file", file)], at);
@@ -191,11 +191,11 @@ fn expiries(page: &mut Page, expiries: &[Expiry]) {
 }
 
 fn write_traces(page: &mut Page, now: &Traces) {
-    let help = "Spans that the OpenTelemetry collector has taken";
+    let help = "Spans accepted by the OpenTelemetry collector";
     page.counter("isthmus_trace_spans_sent_total", help, now.spans_sent_total);
-    let help = "Spans that the OpenTelemetry collector has not taken, or not soon enough";
+    let help = "Spans not accepted by the OpenTelemetry collector, or not in time";
     page.counter("isthmus_trace_spans_dropped_total", help, now.spans_dropped_total);
-    let help = "Messages that were not traced because too many came at once";
+    let help = "Messages not traced because the message rate was too high";
     page.counter("isthmus_trace_messages_skipped_total", help, now.messages_skipped_total);
 }
 
@@ -205,7 +205,7 @@ fn process(page: &mut Page, usage: &ProcessUsage) {
         page.measure("isthmus_process_resident_memory_bytes", help, bytes as f64);
     }
     if let Some(seconds) = usage.cpu_seconds {
-        let help = "Processor time used by the process";
+        let help = "CPU time used by the process";
         page.counter("isthmus_process_cpu_seconds_total", help, seconds);
     }
     if let Some(count) = usage.open_fds {
@@ -213,7 +213,7 @@ fn process(page: &mut Page, usage: &ProcessUsage) {
         page.gauge("isthmus_process_open_fds", help, count);
     }
     if let Some(count) = usage.max_fds {
-        let help = "File descriptors that the process may open";
+        let help = "Maximum number of open file descriptors";
         page.gauge("isthmus_process_max_fds", help, count);
     }
 }

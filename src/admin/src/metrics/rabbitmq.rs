@@ -36,7 +36,7 @@ pub(crate) fn identity(page: &mut Page, identity: &Identity, version: &str) {
     ];
     page.sample(name, &labels, 1);
     let name = "rabbitmq_identity_info";
-    page.family(name, Type::Gauge, "What the node and its cluster are called");
+    page.family(name, Type::Gauge, "Node and cluster names");
     let labels = [("rabbitmq_node", &*identity.node), ("rabbitmq_cluster", &*identity.cluster)];
     page.sample(name, &labels, 1);
 }
@@ -120,22 +120,22 @@ fn messages(page: &mut Page, now: &Snapshot) {
         ),
         (
             &["global_messages_delivered_consume_manual_ack", "channel_messages_delivered_ack"],
-            "Messages delivered to consumers that acknowledge them",
+            "Messages delivered to consumers in manual acknowledgement mode",
             delivered,
         ),
         (
             &["global_messages_delivered_consume_auto_ack", "channel_messages_delivered"],
-            "Messages delivered to consumers that do not acknowledge them",
+            "Messages delivered to consumers in automatic acknowledgement mode",
             settled,
         ),
         (
             &["global_messages_delivered_get_manual_ack", "channel_get_ack"],
-            "Messages fetched one by one, to be acknowledged",
+            "Messages fetched with basic.get in manual acknowledgement mode",
             fetched,
         ),
         (
             &["global_messages_delivered_get_auto_ack", "channel_get"],
-            "Messages fetched one by one without an acknowledgement",
+            "Messages fetched with basic.get in automatic acknowledgement mode",
             fetched_settled,
         ),
         (
@@ -164,17 +164,21 @@ fn resources(page: &mut Page, now: &Snapshot, usage: &ProcessUsage, status: &Sta
     let alarms = &now.alarms;
     for (name, help, value) in [
         ("process_resident_memory_bytes", "Memory used", usage.resident_bytes),
-        ("resident_memory_limit_bytes", "Limit of the memory alarm", alarms.memory_limit_bytes),
+        ("resident_memory_limit_bytes", "Memory alarm threshold", alarms.memory_limit_bytes),
         ("disk_space_available_bytes", "Free disk space", alarms.disk_free_bytes),
         (
             "disk_space_available_limit_bytes",
-            "Limit of the disk alarm",
+            "Disk alarm threshold",
             Some(alarms.disk_free_limit_bytes),
         ),
         ("process_open_fds", "File descriptors open", usage.open_fds),
-        ("process_max_fds", "File descriptors that may be open", usage.max_fds),
+        ("process_max_fds", "Maximum number of open file descriptors", usage.max_fds),
         ("process_open_tcp_sockets", "Connections open", Some(now.connections)),
-        ("process_max_tcp_sockets", "Connections that may be open", Some(now.connections_max)),
+        (
+            "process_max_tcp_sockets",
+            "Maximum number of client connections",
+            Some(now.connections_max),
+        ),
         (
             "alarms_memory_used_watermark",
             "Whether the memory alarm is set",

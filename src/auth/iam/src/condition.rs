@@ -86,7 +86,7 @@ impl Operator {
                 let seconds = date(text).ok_or_else(|| not("a time like 2030-01-31T12:00:00Z"))?;
                 Ok(Test::Number(comparison, seconds))
             }
-            _ => Err("this operator does not fit the type of the key".to_owned()),
+            _ => Err("this operator does not match the type of the key".to_owned()),
         }
     }
 }

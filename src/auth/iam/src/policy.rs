@@ -114,7 +114,7 @@ impl Statement {
             (Kind::Resource | Kind::Trust, None, _) => Err("Principal is missing"),
             (Kind::Trust, _, Some(_)) => Err("a trust policy must not have a Resource"),
             (_, Some(set), _) if set.is_negated && !denies => {
-                Err("NotPrincipal goes with the Effect Deny only")
+                Err("NotPrincipal requires the Effect Deny")
             }
             (Kind::Trust, Some(set), _) if !denies && set.items.contains(&Named::Everybody) => {
                 Err("a trust policy must name users, roles or accounts, not *")

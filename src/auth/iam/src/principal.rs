@@ -108,9 +108,9 @@ impl Named {
             all.extend(each(names, |text| {
                 Named::parse(kind, text).ok_or_else(|| {
                     format!(
-                        "\"{text}\" is no principal: AWS takes *, an account number, or the ARN of \
-                         an account, user or role without wildcards; Service takes a name like \
-                         sns.amazonaws.com"
+                        "\"{text}\" is not a valid principal: AWS takes *, an account number, or \
+                         the ARN of an account, user or role without wildcards; Service takes a \
+                         name like sns.amazonaws.com"
                     )
                 })
             })?);

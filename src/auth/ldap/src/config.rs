@@ -220,7 +220,7 @@ mod tests {
             ("servers = ['ldap://x:99999']", "must be ldap://"),
             ("servers = ['ldaps://x']\nstarttls = true", "starttls"),
             ("servers = ['ldap://x']\nuser_dn_pattern = 'uid=ann'", "${username}"),
-            ("servers = ['ldap://x']\ndn_lookup_attribute = 'uid'", "belong together"),
+            ("servers = ['ldap://x']\ndn_lookup_attribute = 'uid'", "must be set together"),
             (
                 "servers = ['ldap://x']\ndn_lookup_attribute = 'a)(b'\ndn_lookup_base = 'dc=x'",
                 "attribute",

@@ -72,7 +72,7 @@ impl Connector {
                 }
                 Err(_) => {
                     tracing::warn!(server, "LDAP server timed out");
-                    reasons.push(format!("{server}: no answer in time"));
+                    reasons.push(format!("{server}: no response in time"));
                 }
             }
         }
@@ -162,7 +162,7 @@ fn tls(ca_file: Option<&Path>) -> Result<ClientConfig, ConfigError> {
                 roots.add(certificate).map_err(|error| wrong(error.to_string()))?;
             }
             if roots.is_empty() {
-                return Err(wrong("it holds no certificate".to_owned()));
+                return Err(wrong("it contains no certificate".to_owned()));
             }
         }
         None => {

@@ -15,7 +15,7 @@ pub enum ConfigError {
     #[error("starttls is for ldap://, but server {0:?} is ldaps://")]
     StartTls(String),
     /// The search for users needs both settings.
-    #[error("dn_lookup_attribute and dn_lookup_base belong together; set both or none")]
+    #[error("dn_lookup_attribute and dn_lookup_base must be set together, or not at all")]
     Lookup,
     /// Not a name of an attribute.
     #[error("{0:?} is not the name of an attribute")]

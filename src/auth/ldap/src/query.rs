@@ -96,7 +96,7 @@ pub enum Scope {
 
 /// An operand of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(untagged, expecting = "an operand is a text, or a table of dn and attribute")]
+#[serde(untagged, expecting = "an operand is a string, or a table of dn and attribute")]
 pub enum Operand {
     /// A text.
     Text(String),

@@ -102,7 +102,7 @@ async fn servers_are_tried_in_order_with_a_timeout() {
     );
     let error = directory(&nobody).login("ann", "ann-secret").await.expect_err("no server");
     assert!(!error.is_refusal(), "{error}");
-    assert!(error.to_string().contains("no answer in time"), "{error}");
+    assert!(error.to_string().contains("no response in time"), "{error}");
 }
 
 #[tokio::test]

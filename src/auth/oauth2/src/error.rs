@@ -39,7 +39,7 @@ pub enum KeysError {
         source: std::io::Error,
     },
     /// A CA file without a usable certificate.
-    #[error("{0} holds no usable certificate")]
+    #[error("{0} contains no usable certificate")]
     NoCertificate(PathBuf),
     /// The server did not answer as it should.
     #[error("cannot fetch keys from {url}: {reason}")]
@@ -58,7 +58,7 @@ pub enum KeysError {
         reason: String,
     },
     /// There is no key that verifies signatures.
-    #[error("{0} holds no key for signatures")]
+    #[error("{0} contains no key for signatures")]
     Empty(String),
 }
 
@@ -92,7 +92,7 @@ pub enum Error {
     #[error("no keys to verify tokens: {0}")]
     NoKeys(String),
     /// The signature is wrong.
-    #[error("the signature is wrong")]
+    #[error("the signature is invalid")]
     Signature,
     /// The payload is not a JSON object.
     #[error("the token's payload is not a JSON object")]
@@ -104,10 +104,10 @@ pub enum Error {
     #[error("the claim {0:?} is malformed")]
     Malformed(&'static str),
     /// The token has expired.
-    #[error("the token expired at {0} (seconds since 1970)")]
+    #[error("the token expired at {0} (Unix time)")]
     Expired(u64),
     /// The token is not valid yet.
-    #[error("the token is not valid before {0} (seconds since 1970)")]
+    #[error("the token is not valid before {0} (Unix time)")]
     NotYet(u64),
     /// The token is from another issuer.
     #[error("the issuer is not {0:?}")]

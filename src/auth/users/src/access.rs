@@ -32,7 +32,7 @@ impl Access {
     /// The access of `user` to `vhost`.
     ///
     /// # Errors
-    /// [`CommandError::Refused`] if he may not enter it.
+    /// [`CommandError::Refused`] if the user may not enter it.
     pub fn new(
         directory: SharedDirectory,
         user: Arc<str>,

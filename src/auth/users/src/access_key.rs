@@ -25,7 +25,7 @@ use crate::{
 const PURPOSE: &str = "access keys";
 
 /// The id and the secret of a key that everybody knows: programs for tests have it. It belongs to the
-/// user guest as long as he has his first password, and works from this machine only.
+/// user guest as long as it has its initial password, and works from this machine only.
 pub const DEFAULT_ACCESS_KEY: &str = "test";
 
 /// An access key as it is stored.
@@ -138,7 +138,7 @@ pub struct AccessKeys {
     directory: SharedDirectory,
     ring: KeyRing,
     hashing: Hashing,
-    /// A hash of guest's, and whether it is of his first password.
+    /// A hash of guest's, and whether it is of the initial password.
     first_password: Arc<Mutex<Option<(PasswordHash, bool)>>>,
     /// As [`StoredAccessKey::last_used`], for the default key.
     default_last_used: Arc<AtomicI64>,
@@ -244,7 +244,7 @@ impl AccessKeys {
         Some(DEFAULT.clone())
     }
 
-    /// Whether guest is there and has the password with which he was created.
+    /// Whether guest is there and has the password that it was created with.
     fn has_first_password(&self, directory: &Directory) -> bool {
         let Some(guest) = directory.user(GUEST) else { return false };
         let mut known = self.first_password.lock();
@@ -264,10 +264,10 @@ impl AccessKeys {
         is_first
     }
 
-    /// Who signs with this key, as if he had logged in from `peer`.
+    /// Who signs with this key, as if logged in from `peer`.
     ///
     /// # Errors
-    /// [`AuthError::LoopbackOnly`] if the user may not log in from there, [`AuthError::Refused`] if he is
+    /// [`AuthError::LoopbackOnly`] if the user may not log in from there, [`AuthError::Refused`] if the user is
     /// not there any more.
     pub fn user(&self, key: &AccessKey, peer: &Peer) -> Result<Arc<dyn LoggedIn>, AuthError> {
         let user = self.owner(key, peer)?;

@@ -145,7 +145,7 @@ impl Internal {
         match self.authenticator.trust(name, peer.address.ip()) {
             Ok(_) => Ok(self.user(name)),
             Err(AuthError::Refused) => Err(Refusal::unknown(format!(
-                "there is no user '{shown}', whom the client certificate names"
+                "there is no user '{shown}' for the client certificate"
             ))),
             Err(error) => {
                 let Refusal { why, kind } = refusal(error);

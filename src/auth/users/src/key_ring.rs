@@ -27,8 +27,8 @@ pub enum RingError {
     /// The ring is encrypted with a secret that this node does not have.
     #[error(
         "the key ring is encrypted with a secret that this node does not have: give the node that \
-         secret in auth.secret_file, or begin a new ring with `isthmus keys rotate --discard`, which \
-         ends all access keys"
+         secret in auth.secret_file, or create a new ring with `isthmus keys rotate --discard`, \
+         which revokes all access keys"
     )]
     Locked,
     /// The nodes have no secret in common.
@@ -40,7 +40,7 @@ pub enum RingError {
     #[error("there is no key ring yet; try again in a moment")]
     Missing,
     /// The system gives no random numbers.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("cannot get random numbers from the system: {0}")]
     Random(#[from] getrandom::Error),
 }
 

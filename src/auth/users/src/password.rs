@@ -305,7 +305,7 @@ fn check_phc(phc: &str) -> Result<(), String> {
     }
     if params.m_cost() > HASH_MEMORY_KIB_MAX || params.t_cost() > HASH_ITERATIONS_MAX {
         return Err(format!(
-            "costs too much to verify; at most m={HASH_MEMORY_KIB_MAX}, t={HASH_ITERATIONS_MAX}"
+            "is too expensive to verify; at most m={HASH_MEMORY_KIB_MAX}, t={HASH_ITERATIONS_MAX}"
         ));
     }
     Ok(())
@@ -402,7 +402,7 @@ mod tests {
         let refused =
             |text: &str, algorithm| PasswordHash::read(text, algorithm).expect_err("refused");
         assert!(refused(&good.replace("argon2id", "argon2i"), None).contains("argon2id"));
-        assert!(refused(&good.replace("m=64", "m=4000000"), None).contains("too much"));
+        assert!(refused(&good.replace("m=64", "m=4000000"), None).contains("too expensive"));
         assert!(refused("$argon2id$v=19$m=64,t=1,p=1", None).contains("PHC"));
         assert!(refused("aGFzaA==", None).contains("4 bytes of salt and 32"));
         assert!(refused("no base64!", None).contains("base64"));

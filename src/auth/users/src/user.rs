@@ -401,7 +401,7 @@ impl Limits {
                     let known = known.join(", ");
                     return Err(FormError::new(
                         name,
-                        format!("is not a limit here; there are {known}"),
+                        format!("is not a limit here; expected one of: {known}"),
                     ));
                 }
                 "max-connections" => &mut limits.connections_max,

@@ -69,7 +69,7 @@ fn verdict(state: Item<'_>) -> Result<Option<Verdict>, Failure> {
         Some((descriptor::ACCEPTED, _)) => Verdict::Accepted,
         Some((descriptor::RELEASED, _)) => Verdict::Retry(Failure::new(
             State::Unroutable,
-            "the server released a message: no queue takes it",
+            "the server released a message: no queue accepts it",
         )),
         Some((descriptor::MODIFIED, _)) => Verdict::Retry(failure("gave a message back", None)),
         Some((descriptor::REJECTED, fields)) => {
@@ -238,7 +238,7 @@ impl Destination for Sender {
                 let (bytes, max) = (self.encode(message), self.message_bytes_max);
                 if bytes.len() as u64 > max {
                     verdicts[at] = Verdict::Rejected(format!(
-                        "the server takes messages of up to {max} bytes"
+                        "the server accepts messages of up to {max} bytes"
                     ));
                 } else {
                     self.transfer(&bytes, at, verdicts).await?;

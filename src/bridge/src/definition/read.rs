@@ -377,7 +377,7 @@ impl Reader<'_> {
         let missing = || self.keys.error(&key, "is needed with amqp10, such as \"orders\"");
         let address = self.keys.name(&key)?.ok_or_else(missing)?;
         if end == "src" && matches!(self.delete_after()?, Goal::Backlog(_)) {
-            let problem = "AMQP 1.0 does not tell the length of a queue; use a number";
+            let problem = "AMQP 1.0 does not report the length of a queue; use a number";
             return Err(self.keys.error("src-delete-after", problem));
         }
         Ok(make(self.remote(end, uris)?, address.to_owned()))

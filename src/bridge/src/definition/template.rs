@@ -49,7 +49,7 @@ impl Template {
                 ("group", _) => Piece::Group,
                 _ => {
                     let all = "exchange, routing_key, topic, message_id, group and header.NAME";
-                    return Err(format!("unknown variable '{name}'; there are {all}"));
+                    return Err(format!("unknown variable '{name}'; expected one of: {all}"));
                 }
             });
             text = rest;

@@ -82,7 +82,7 @@ impl MqttDestination {
         let (bytes, max) = (self.connection.wire.output.len() - start, self.terms.packet_bytes_max);
         if bytes > max as usize {
             self.connection.wire.output.truncate(start);
-            return Err(format!("its packet has {bytes} bytes, and the server takes {max}"));
+            return Err(format!("its packet has {bytes} bytes, and the server accepts {max}"));
         }
         Ok(())
     }

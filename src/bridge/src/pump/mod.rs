@@ -303,7 +303,7 @@ impl<'g> Pump<'g> {
         } else {
             // The remote queue might have dead-lettered them.
             for message in expired {
-                self.reject(message, "its time to live ran out".to_owned());
+                self.reject(message, "its TTL expired".to_owned());
             }
         }
     }

@@ -117,7 +117,7 @@ impl Client {
 
 /// The broker answers each request with a reply of its own kind.
 pub(super) fn unexpected(reply: &Reply) -> CommandError {
-    CommandError::Invalid(format!("the broker answered with something else: {reply:?}"))
+    CommandError::Invalid(format!("unexpected reply from the broker: {reply:?}"))
 }
 
 /// A request for messages that is under way.

@@ -367,11 +367,11 @@ impl ClientSession {
         }
         let has_room = self.inbox.lock().has_room_to_publish(self.common.publish_bytes_max);
         if shortage.is_any() || !has_room {
-            return refused("messages come in faster than they are stored");
+            return refused("messages are arriving faster than they can be stored");
         }
         let Some(share) = share else { return Ok(()) };
         if share.allowance(&visitor.user.limits(&visitor.vhost)).is_err() {
-            return refused("the rate at which messages may be published is used up");
+            return refused("the publish rate limit has been reached");
         }
         share.charge(batch);
         Ok(())

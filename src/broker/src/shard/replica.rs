@@ -41,6 +41,8 @@ pub(crate) struct Replica {
     formats: watch::Sender<Formats>,
     /// What it was told last, to compare with without a lock.
     formats_told: Formats,
+    /// Whether the broker started without data, so that there is no upgrade to report.
+    started_empty: bool,
 }
 
 /// The result of applying an entry.
@@ -64,6 +66,7 @@ impl Replica {
         formats.send_replace(ledger.formats().clone());
         Replica {
             formats_told: ledger.formats().clone(),
+            started_empty: applied == 0,
             formats,
             settings_told: ledger.settings().version(),
             checkpointed_at_bytes: marks.bytes().saturating_sub(log_bytes),
@@ -119,10 +122,10 @@ impl Replica {
     pub(crate) fn report_formats(&mut self) {
         let formats = self.ledger.formats();
         if self.formats_told != *formats {
-            if self.formats_told.in_use() != formats.in_use() {
+            if !self.started_empty && self.formats_told.in_use() != formats.in_use() {
                 tracing::info!(
-                    "the data is in format {} from now on: releases that do not know it refuse it, \
-                     and the way back to them is a backup from before",
+                    "data upgraded to format {}: releases that do not support it cannot read it; \
+                     to downgrade, restore a backup taken before the upgrade",
                     formats.in_use()
                 );
             }

@@ -43,7 +43,7 @@ impl ChunkWriter {
     pub(super) fn put(&self, chunk: io::Result<Chunk>) -> io::Result<()> {
         let room = self.room.recv().is_ok();
         let sent = room && self.sender.send(chunk).is_ok();
-        if sent { Ok(()) } else { Err(io::Error::other("the other node takes no more")) }
+        if sent { Ok(()) } else { Err(io::Error::other("the other node stopped receiving")) }
     }
 
     pub(super) fn end(&mut self) -> io::Result<()> {

@@ -73,7 +73,7 @@ pub struct MemberFormats {
 #[derive(Debug, Error)]
 pub enum ChangeError {
     /// Only the leader can change it.
-    #[error("this node does not lead: ask the leader")]
+    #[error("this node is not the leader: send the request to the leader")]
     NotLeader,
     /// Another change is in progress.
     #[error("another membership change is in progress: try again in a moment")]

@@ -199,7 +199,7 @@ impl<S: Stream<Item = Append> + Unpin> Run<S> {
                 self.wait_on();
             }
             if self.deadline.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Err(late("the answer to an append")));
+                return Poll::Ready(Err(late("the response to an append")));
             }
             return Poll::Pending;
         }

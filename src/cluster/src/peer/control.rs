@@ -36,7 +36,8 @@ pub(super) async fn serve(mut conn: Conn, agreed: &Agreed, shared: &Shared) -> i
         }
         let answer = shared.handler.control(agreed.peer, frame.body).await;
         if answer.len() > CONTROL_MAX {
-            let text = format!("the answer has {} bytes; the limit is {CONTROL_MAX}", answer.len());
+            let text =
+                format!("the response has {} bytes; the limit is {CONTROL_MAX}", answer.len());
             conn.fail(frame.request, &text).await;
             return Err(io::Error::other(text));
         }

@@ -124,7 +124,10 @@ impl Dialer {
     pub async fn control(&self, address: &str, request: Bytes) -> io::Result<(Identity, Bytes)> {
         let (conn, agreed) = self.connect(address, Purpose::Control, MemberId::NONE).await?;
         let answer = timeout(self.local.options.control, control::request(conn, request)).await;
-        Ok((agreed.peer, answer.unwrap_or_else(|_| Err(late("the answer to a control request")))?))
+        Ok((
+            agreed.peer,
+            answer.unwrap_or_else(|_| Err(late("the response to a control request")))?,
+        ))
     }
 
     /// Forwards a client connection to `member` at `address`. Returns the stream once the member
@@ -140,7 +143,7 @@ impl Dialer {
     ) -> io::Result<ClientStream> {
         let (conn, _) = self.connect(address, Purpose::Client, member).await?;
         let opened = timeout(self.local.options.dial, client::open(conn, header)).await;
-        opened.unwrap_or_else(|_| Err(late("the answer to a client's connection")))
+        opened.unwrap_or_else(|_| Err(late("the response to a client's connection")))
     }
 
     /// Connects and does the handshake.
@@ -175,5 +178,5 @@ struct Unreached {
 }
 
 pub(super) fn late(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("{what} took too long"))
+    io::Error::new(io::ErrorKind::TimedOut, format!("{what} timed out"))
 }

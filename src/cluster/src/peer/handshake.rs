@@ -36,7 +36,7 @@ pub enum PeerError {
     #[error("the peer violated the protocol: {0}")]
     Malformed(String),
     /// The handshake did not end in time.
-    #[error("the handshake took too long")]
+    #[error("the handshake timed out")]
     Slow,
     /// There were too many handshakes at the same time, and this was the oldest.
     #[error("too many connections in their handshake: closed the oldest one")]
@@ -203,7 +203,7 @@ pub(super) async fn dial(
     match receive(stream).await? {
         (Message::Welcome(proof), _) => match token {
             Some(token) if !proves(token, ACCEPTOR, &hello, &challenge_bytes, &proof) => {
-                refused(RefusalCode::Token, "the peer has another join token")
+                refused(RefusalCode::Token, "the peer has a different join token")
             }
             _ => {
                 local.directory.note_format(peer.member, challenge.log_format);
@@ -279,7 +279,7 @@ async fn try_accept(local: &Local, stream: &mut BoxedStream) -> Result<Agreed, P
         let reason = if proof == [0; 32] {
             "the caller has no join token, but this node has one"
         } else {
-            "the caller has another join token"
+            "the caller has a different join token"
         };
         return refused(RefusalCode::Token, reason);
     }

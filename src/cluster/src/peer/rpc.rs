@@ -136,7 +136,7 @@ pub(super) fn appended(body: Bytes) -> Result<Appended, Malformed> {
             ))
         }
         2 => Err(StreamAppendError::HigherVote(reader.vote()?)),
-        value => return Err(Malformed::Unknown { what: "the answer to an append", value }),
+        value => return Err(Malformed::Unknown { what: "the response to an append", value }),
     };
     reader.end()?;
     Ok(appended)
@@ -220,7 +220,7 @@ pub(super) fn transferred(body: Bytes) -> Result<TransferLeaderResponse<RaftType
             expected: reader.position()?,
             actual: reader.position()?,
         }),
-        value => return Err(Malformed::Unknown { what: "the answer to a transfer", value }),
+        value => return Err(Malformed::Unknown { what: "the response to a transfer", value }),
     };
     reader.end()?;
     Ok(response)

@@ -159,7 +159,7 @@ async fn flush(conn: &mut Conn, patience: Duration) -> Result<(), Ended> {
 async fn next(conn: &mut Conn, patience: Duration) -> io::Result<Frame> {
     loop {
         let frame = timeout(patience, conn.frame()).await;
-        let frame = frame.unwrap_or_else(|_| Err(late("the answer to a snapshot")))?;
+        let frame = frame.unwrap_or_else(|_| Err(late("the response to a snapshot")))?;
         if frame.kind != Kind::AtWork {
             return Ok(frame);
         }

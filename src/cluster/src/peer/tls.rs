@@ -97,7 +97,7 @@ impl PeerTls {
         chain: &[CertificateDer<'static>],
     ) -> Result<(), TlsError> {
         let refused = |e: &dyn fmt::Display| {
-            TlsError(format!("peers with these authorities would refuse this certificate: {e}"))
+            TlsError(format!("peers with these CAs would refuse this certificate: {e}"))
         };
         let mut roots = RootCertStore::empty();
         for authority in authorities {

@@ -77,7 +77,7 @@ fn read(vhost: &str, name: &str, value: &Value) -> Result<Option<ModelValue>, Er
         (DESCRIPTION, _) => invalid("text"),
         (TAGS, _) => match tags(value) {
             Some(tags) => Ok((!tags.is_empty()).then_some(ModelValue::List(tags))),
-            None => invalid("a list of texts, or one text with commas between them"),
+            None => invalid("a list of strings, or one comma-separated string"),
         },
         (VHOST_QUEUE_TYPE, Value::String(kind)) => match kind.as_str() {
             "" | "undefined" | CLASSIC => Ok(None),

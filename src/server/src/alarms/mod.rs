@@ -140,7 +140,7 @@ impl State {
             if figures.memory != before.0 {
                 let (resident, limit) = (mib(resident), mib(limit));
                 if figures.memory {
-                    tracing::warn!(%resident, %limit, "memory alarm set: publishers are held back");
+                    tracing::warn!(%resident, %limit, "memory alarm set: publishers are blocked");
                 } else {
                     tracing::info!(%resident, %limit, "memory alarm cleared");
                 }
@@ -152,7 +152,7 @@ impl State {
             if figures.disk != before.1 {
                 let (free, limit) = (mib(free), ByteSize(limit));
                 if figures.disk {
-                    tracing::warn!(%free, %limit, "disk alarm set: publishers are held back");
+                    tracing::warn!(%free, %limit, "disk alarm set: publishers are blocked");
                 } else {
                     tracing::info!(%free, %limit, "disk alarm cleared");
                 }

@@ -110,7 +110,7 @@ impl Broker {
         let Client { stream, peer, elsewhere, closing, spent } = client;
         let mut random = [[0; 16]; 2];
         if let Err(error) = getrandom::fill(random.as_flattened_mut()) {
-            tracing::error!(%error, "closing a connection: the system gives no random numbers");
+            tracing::error!(%error, "closing a connection: cannot get random numbers from the system");
             return Next::END;
         }
         let (address, is_tls) = (peer.address.ip(), peer.tls.is_some());

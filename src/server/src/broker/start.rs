@@ -56,7 +56,7 @@ pub(crate) enum BrokerError {
         source: RecoveryError,
     },
     /// The system gives no random numbers.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("cannot get random numbers from the system: {0}")]
     Random(#[from] getrandom::Error),
     /// A setting of outgoing connections cannot be used.
     #[error(transparent)]
@@ -176,6 +176,6 @@ fn log_options(sizes: VolumeSizes) -> LogOptions {
 /// have dropped the data, and nothing may be confirmed after it. Messages in a damaged page can
 /// neither be delivered nor skipped.
 fn end_process(error: &storage::Error) {
-    tracing::error!(%error, "the log or a page file failed; stopping at once, and confirming nothing more");
+    tracing::error!(%error, "the log or a page file failed; stopping immediately without confirming further messages");
     std::process::abort();
 }

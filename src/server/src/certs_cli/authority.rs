@@ -26,19 +26,18 @@ const REVOKED: &str = "crl.pem";
 const ISSUED: &str = "issued.tsv";
 
 /// What the directory is for.
-const README: &str = "\
-# Certificates
+const README: &str = "# Certificates
 
-`isthmus certs` keeps an authority for TLS here.
+`isthmus certs` keeps a CA for TLS here.
 
 | file | for |
 |---|---|
 | `ca.pem` | all clients and servers that are to trust certificates from here |
-| `ca.key` | nobody: whoever has it can make certificates. Keep it out of version control and backups that others read |
+| `ca.key` | nobody: anyone who has it can issue certificates. Keep it out of version control and backups that others read |
 | `crl.pem` | brokers (`tls.crls`): the revoked certificates |
 | `clients/` | a certificate and a key for each client; give each client its own two files |
 | `nodes/` | a certificate and a key for each node of a cluster |
-| `issued.tsv` | `isthmus certs` itself: serial number, end and name of each certificate of a client |
+| `issued.tsv` | `isthmus certs` itself: serial number, expiry date and name of each client certificate |
 
 `.gitignore` keeps all keys out of git.
 ";
@@ -58,10 +57,10 @@ fn ignore_keys(dir: &Path) -> Result<(), CertsError> {
 pub(crate) struct AuthorityArgs {
     #[command(flatten)]
     directory: Directory,
-    /// The name of the authority
+    /// The name of the CA
     #[arg(long, value_name = "NAME", default_value = "Isthmus clients")]
     name: String,
-    /// For how many days it is valid
+    /// Validity period in days
     #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = clap::value_parser!(i64).range(1..=36500))]
     days: i64,
 }
@@ -79,7 +78,7 @@ pub(super) fn run(args: &AuthorityArgs) -> Result<(), CertsError> {
     Authority::create(dir, &args.name, args.days)?;
     say(&format!(
         "{} and its key are valid for {} days.\n\n\
-         # For a cluster, go on with `isthmus certs node`.\n\
+         # For a cluster, continue with `isthmus certs node`.\n\
          # The broker accepts client certificates of this CA with these settings:\n\
          [listeners]\n\
          client_auth = {{ amqps = \"required\", mqtts = \"required\", stomps = \"required\" }}\n\
@@ -329,8 +328,8 @@ pub(super) fn reason(error: &rustls::pki_types::pem::Error) -> String {
     use rustls::pki_types::pem::Error;
     match error {
         Error::Io(error) => error.to_string(),
-        Error::NoItemsFound => "it holds nothing of the kind in PEM".to_owned(),
-        error => format!("not PEM as it should be: {error:?}"),
+        Error::NoItemsFound => "the file contains no PEM section of the expected type".to_owned(),
+        error => format!("invalid PEM: {error:?}"),
     }
 }
 

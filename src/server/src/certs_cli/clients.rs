@@ -23,7 +23,7 @@ pub(crate) struct ClientArgs {
     names: Names,
     #[command(flatten)]
     directory: Directory,
-    /// For how many days the certificates are valid
+    /// Validity period of the certificates in days
     #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(i64).range(1..=36500))]
     days: i64,
 }
@@ -34,10 +34,10 @@ pub(crate) struct RenewArgs {
     names: Names,
     #[command(flatten)]
     directory: Directory,
-    /// Without names: renew the certificates that expire within so many days
+    /// Without names: renew the certificates that expire within this many days
     #[arg(long, value_name = "DAYS", default_value_t = 30, value_parser = clap::value_parser!(i64).range(0..=36500))]
     within: i64,
-    /// For how many days the new certificates are valid
+    /// Validity period of the new certificates in days
     #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(i64).range(1..=36500))]
     days: i64,
 }
@@ -48,7 +48,7 @@ pub(crate) struct RevokeArgs {
     names: Names,
     #[command(flatten)]
     directory: Directory,
-    /// After how many days the list is to be signed again
+    /// Days until the revocation list must be signed again
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(i64).range(1..=36500))]
     days: i64,
 }
@@ -57,7 +57,7 @@ pub(crate) struct RevokeArgs {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     directory: Directory,
-    /// Only certificates that expire within so many days
+    /// Only certificates that expire within this many days
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(i64).range(0..=36500))]
     within: Option<i64>,
 }
@@ -83,8 +83,8 @@ pub(super) fn issue(args: &ClientArgs) -> Result<(), CertsError> {
     }
     make(&authority, &names, args.days)?;
     say(&format!(
-        "{} in {}. Each client needs its own .pem and .key, and {} to trust the broker if this \
-         authority has issued the broker's certificate, too.\n\
+        "{} in {}. Each client needs its own .pem and .key, and {} to trust the broker if this CA \
+         also issued the broker's certificate.\n\
          The broker needs a user for each: isthmus users add NAME --certificate",
         count(names.len(), "certificate"),
         authority.dir().join(CLIENTS).display(),
@@ -227,7 +227,7 @@ fn serial_in(path: &Path, authority: &Authority) -> Result<Vec<u8>, CertsError> 
     let (_, certificate) =
         X509Certificate::from_der(&der).map_err(|error| CertsError::read(path, &error))?;
     if !authority.has_signed(&certificate) {
-        let what = "another authority has issued this certificate, and only that one can revoke it";
+        let what = "this certificate was issued by another CA, and only that CA can revoke it";
         return Err(CertsError::read(path, &what));
     }
     Ok(certificate.raw_serial().to_vec())

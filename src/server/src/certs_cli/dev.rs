@@ -19,7 +19,7 @@ pub(crate) struct DevArgs {
     /// The directory for the files
     #[arg(long, alias = "dir", value_name = "DIR", default_value = "certs")]
     out: PathBuf,
-    /// A further name or address of the server, beside localhost
+    /// An additional host name or IP address of the server, besides localhost
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
     /// The user in the client certificate, who can log in with it (EXTERNAL)
@@ -55,17 +55,17 @@ pub(super) fn run(args: &DevArgs) -> Result<(), CertsError> {
     let at = |name: &str| out.join(name).display().to_string();
     let (chain, key, ca, crl) = (at("server.pem"), at("server.key"), at("ca.pem"), at("crl.pem"));
     say(&format!(
-        "# An authority, a server certificate and a client certificate for {VALID_DAYS} days.\n\
-         # For development only: the authority's key lies beside them.\n\
+        "# A CA, a server certificate and a client certificate for {VALID_DAYS} days.\n\
+         # For development only: the CA's key is stored next to them.\n\
          [tls]\n\
          certificate = {chain:?}\n\
          key = {key:?}\n\
          client_auth = \"wanted\"\n\
          client_ca = {ca:?}\n\
          crls = {crl:?}\n\n\
-         # Clients trust {ca:?} and may show {:?} with {:?}.\n\
-         # `isthmus certs client NAME` makes more of them.\n\n\
-         # Nodes of a cluster show each other {:?} with {:?}.",
+         # Clients trust {ca:?} and may present {:?} with {:?}.\n\
+         # `isthmus certs client NAME` creates more client certificates.\n\n\
+         # Cluster nodes present {:?} with {:?}.",
         at("client.pem"),
         at("client.key"),
         at("peer.pem"),

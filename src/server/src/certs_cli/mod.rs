@@ -16,29 +16,28 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsCommand {
-    /// Create an authority and certificates for a server, a client and the nodes of a cluster, for
-    /// development
+    /// Create a CA and server, client and cluster node certificates, for development
     Dev(dev::DevArgs),
-    /// Create a CA for the certificates of clients or of nodes
+    /// Create a CA for client or node certificates
     Authority(authority::AuthorityArgs),
     /// Create certificates for the nodes of a cluster; listeners can use them too
     Node(nodes::NodeArgs),
     /// Create certificates for clients, each with its own key
     Client(clients::ClientArgs),
-    /// Create new certificates and keys for clients that have some; the old ones stay valid until
-    /// they expire
+    /// Issue new certificates and keys for existing clients; the old ones stay valid until they
+    /// expire
     Renew(clients::RenewArgs),
-    /// Revoke the certificates of clients, or those in files: put them on the authority's revocation
-    /// list, crl.pem. Without names the list is only signed again
+    /// Revoke client certificates, by name or file, by adding them to the CA's revocation list,
+    /// crl.pem. Without names, the list is only re-signed
     Revoke(clients::RevokeArgs),
-    /// List the certificates of clients
+    /// List client certificates
     List(clients::ListArgs),
 }
 
-/// The directory of an authority.
+/// The directory of an CA.
 #[derive(Debug, Args)]
 struct Directory {
-    /// The directory of the authority, with ca.pem and ca.key
+    /// The directory of the CA, with ca.pem and ca.key
     #[arg(long, value_name = "DIR", default_value = "certs")]
     dir: PathBuf,
 }
@@ -49,7 +48,7 @@ struct Names {
     /// The names of clients, which are the common names of their certificates
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// A file with further names, one a line; "-" for standard input
+    /// A file with additional names, one per line; "-" for standard input
     #[arg(long = "names", value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -80,13 +79,13 @@ pub(crate) enum CertsError {
     #[error("{0} exists; {1}")]
     Exists(String, &'static str),
     /// A name would not fit in a line of the list of issued certificates.
-    #[error("{0:?} cannot be a name: it is empty or has control characters")]
+    #[error("{0:?} is not a valid name: it is empty or contains control characters")]
     Name(String),
     /// A node's name is not valid in a certificate.
     #[error("{0:?} is not a host name or an IP address; leave out the node number and the port")]
     Host(String),
     /// A client has a certificate.
-    #[error("{0} has a certificate already; make a new one with `isthmus certs renew`")]
+    #[error("{0} already has a certificate; create a new one with `isthmus certs renew`")]
     Issued(String),
     /// A client has none.
     #[error(
@@ -94,10 +93,10 @@ pub(crate) enum CertsError {
     )]
     Unknown(String, String),
     /// Nobody was named.
-    #[error("name at least one client, or a file with names (--names)")]
+    #[error("specify at least one client, or a file of names (--names)")]
     Nobody,
     /// There is no authority.
-    #[error("{path}: {what}; create an authority with `isthmus certs authority`")]
+    #[error("{path}: {what}; create a CA with `isthmus certs authority`")]
     Authority {
         /// Its file.
         path: String,
@@ -121,7 +120,7 @@ pub(crate) enum CertsError {
         source: io::Error,
     },
     /// A name is not valid in a certificate.
-    #[error("cannot make a certificate: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Make(#[from] rcgen::Error),
 }
 

@@ -43,7 +43,7 @@ enum Refusal {
         "cluster.token is required, as `Authorization: Bearer …` or in the configuration of `isthmus cluster`"
     )]
     Token,
-    #[error("without cluster.token only clients on the node's own machine are allowed")]
+    #[error("without cluster.token only clients on localhost are allowed")]
     Elsewhere,
     #[error("this node is not a member of a cluster yet")]
     NoMember,

@@ -123,8 +123,8 @@ fn certificates(
 fn file(key: &'static str, path: &Path, wanted: &str, error: &pem::Error) -> ClusterError {
     let what = match error {
         pem::Error::Io(error) => error.to_string(),
-        pem::Error::NoItemsFound => format!("it holds no unencrypted {wanted} in PEM"),
-        error => format!("not PEM as it should be: {error:?}"),
+        pem::Error::NoItemsFound => format!("it contains no unencrypted {wanted} in PEM"),
+        error => format!("invalid PEM: {error:?}"),
     };
     ClusterError::File { key, path: path.display().to_string(), what }
 }

@@ -95,6 +95,6 @@ pub(super) async fn ask(
     let answered = dialer.control(addr, Bytes::from(request)).await;
     let (peer, answer) = answered.map_err(|error| error.to_string())?;
     let answer = serde_json::from_slice(&answer)
-        .map_err(|error| format!("peer {addr}: malformed answer: {error}"))?;
+        .map_err(|error| format!("peer {addr}: malformed response: {error}"))?;
     Ok((peer, answer))
 }

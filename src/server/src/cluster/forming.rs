@@ -175,7 +175,7 @@ impl Forming {
             match self.ask(addr, &found).await {
                 Ok(Answer::Founding) => {}
                 Ok(Answer::Refused { reason, .. }) => return Ok(Some(reason)),
-                Ok(_) => return Ok(Some(format!("{addr} gave an unexpected answer"))),
+                Ok(_) => return Ok(Some(format!("{addr} sent an unexpected response"))),
                 Err(error) => return Ok(Some(error)),
             }
         }
@@ -187,7 +187,7 @@ impl Forming {
         match self.ask(addr, &Question::Hello).await? {
             Answer::Hello(hello) => Ok(hello),
             Answer::Refused { reason, .. } => Err(format!("{addr}: {reason}")),
-            _ => Err(format!("{addr} gave an unexpected answer")),
+            _ => Err(format!("{addr} sent an unexpected response")),
         }
     }
 
@@ -197,7 +197,7 @@ impl Forming {
     /// Why there is no answer in time, as text.
     pub(super) async fn ask(&self, addr: &str, question: &Question) -> Result<Answer, String> {
         let asked = tokio::time::timeout(PATIENCE, ask(&self.dialer, addr, question)).await;
-        asked.unwrap_or_else(|_| Err(format!("{addr} does not answer"))).map(|(_, answer)| answer)
+        asked.unwrap_or_else(|_| Err(format!("{addr} does not respond"))).map(|(_, answer)| answer)
     }
 
     /// Asks the leader to add this node.
@@ -207,14 +207,14 @@ impl Forming {
         match self.ask(leader, &question).await {
             Ok(Answer::Joined { cluster, member }) => {
                 let Some(cluster) = parse(&cluster) else {
-                    return Ok(Some(format!("{leader} gave a malformed cluster id")));
+                    return Ok(Some(format!("{leader} sent a malformed cluster id")));
                 };
                 let identity = Identity { cluster, member: MemberId(member), node };
                 self.decide(Known { identity, is_alone: false })?;
                 Ok(None)
             }
             Ok(Answer::Refused { reason, .. }) => Ok(Some(format!("{leader}: {reason}"))),
-            Ok(_) => Ok(Some(format!("{leader} gave an unexpected answer"))),
+            Ok(_) => Ok(Some(format!("{leader} sent an unexpected response"))),
             Err(error) => Ok(Some(error)),
         }
     }
@@ -253,7 +253,7 @@ impl Forming {
         let known = Known { identity: self.founder_of(new_id()), is_alone: true };
         match self.decide(known) {
             Ok(decided) if decided == known => Ok(()),
-            Ok(_) => Err("this node is a member of a cluster already".to_owned()),
+            Ok(_) => Err("this node is already a member of a cluster".to_owned()),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -264,7 +264,7 @@ impl Forming {
     /// Why it is refused, as text.
     pub(super) fn also_ask(&self, addr: String) -> Result<(), String> {
         if self.identity().is_some() {
-            return Err("this node is a member of a cluster already".to_owned());
+            return Err("this node is already a member of a cluster".to_owned());
         }
         self.more.lock().push(addr);
         Ok(())

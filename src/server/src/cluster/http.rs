@@ -83,7 +83,7 @@ async fn forward(leader: impl PeerStream + 'static, mut request: Request) -> io:
 fn failed(error: &io::Error) -> Response {
     let body = Json(json!({
         "error": "not_leader",
-        "reason": format!("the leader does not answer: {error}"),
+        "reason": format!("the leader does not respond: {error}"),
     }));
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }

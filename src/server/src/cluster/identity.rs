@@ -35,7 +35,7 @@ pub(super) fn load(storage: &dyn Storage) -> Result<Option<Known>, Error> {
     };
     let (kind, rest) = content.split_first().ok_or_else(|| invalid("it is empty"))?;
     if ![ONE_OF_SEVERAL, ALONE].contains(kind) {
-        return Err(invalid("a newer Isthmus wrote it"));
+        return Err(invalid("it was written by a newer version of Isthmus"));
     }
     let (cluster, rest) =
         rest.split_first_chunk::<16>().ok_or_else(|| invalid("it is too short"))?;

@@ -74,8 +74,8 @@ pub(crate) enum ClusterError {
     Identity(#[from] StorageError),
     /// The data directory belongs to another node.
     #[error(
-        "cluster.node is {configured}, but the data directory is that of node {found}: \
-         set cluster.node to {found}, or give this node a directory of its own"
+        "cluster.node is {configured}, but the data directory belongs to node {found}: set \
+         cluster.node to {found}, or give this node its own directory"
     )]
     OtherNode {
         /// What the configuration says.
@@ -85,9 +85,9 @@ pub(crate) enum ClusterError {
     },
     /// The data directory is that of a broker without a cluster.
     #[error(
-        "the data directory holds messages, but no member of a cluster left them: to begin a cluster \
-         with them, start it as node {}, with cluster.nodes naming that one alone, and let the others \
-         join it; to have it join the others, empty the directory",
+        "the data directory contains messages from a standalone broker: to form a cluster with \
+         them, start it as node {}, with only that node in cluster.nodes, and let the others join \
+         it; to join an existing cluster, empty the directory",
         SELF_ID
     )]
     NobodysData,
@@ -159,7 +159,7 @@ impl Peers {
             let server = server.clone();
             listening.spawn(async move {
                 if let Err(error) = server.listen(PeerListener(TcpListen(listener))).await {
-                    tracing::error!(%error, "stopped accepting connections of other nodes");
+                    tracing::error!(%error, "stopped accepting connections from other nodes");
                 }
             });
         }
@@ -275,7 +275,7 @@ impl Peers {
 /// not fail.
 fn fill(nonce: &mut [u8]) {
     if let Err(error) = getrandom::fill(nonce) {
-        tracing::error!(%error, "the system gives no random numbers; stopping at once");
+        tracing::error!(%error, "cannot get random numbers from the system; stopping immediately");
         std::process::abort();
     }
 }

@@ -152,14 +152,14 @@ impl Handling {
     }
 
     async fn found(&self, cluster: &str) -> Answer {
-        let Some(cluster) = parse(cluster) else { return refused("that is no cluster id") };
+        let Some(cluster) = parse(cluster) else { return refused("invalid cluster id") };
         if self.has_begun().await {
-            return refused("this node has data: its cluster has begun");
+            return refused("this node has data: its cluster is already formed");
         }
         match self.forming.found(cluster) {
             Ok(identity) if identity == self.forming.founder_of(cluster) => Answer::Founding,
             Ok(Identity { cluster, member, .. }) => {
-                refused(format!("this node is member {member} of cluster {cluster} already"))
+                refused(format!("this node is already member {member} of cluster {cluster}"))
             }
             Err(error) => refused(error.to_string()),
         }
@@ -304,13 +304,13 @@ impl Handler for Handling {
         match error {
             // Expected when a node stops.
             PeerError::Io(_) => {
-                tracing::debug!(peer = remote, %error, "the connection of another node ended")
+                tracing::debug!(peer = remote, %error, "a connection from another node ended")
             }
             // Usually a mistake in a configuration. The peer may retry many times a second.
             _ if self.is_news(remote, error) => {
-                tracing::warn!(peer = remote, %error, "refusing the connection of another node");
+                tracing::warn!(peer = remote, %error, "refusing a connection from another node");
             }
-            _ => tracing::debug!(peer = remote, %error, "refusing the connection of another node"),
+            _ => tracing::debug!(peer = remote, %error, "refusing a connection from another node"),
         }
     }
 }

@@ -91,5 +91,5 @@ async fn data_of_a_single_node_is_not_added_to_a_cluster() {
     log.close().expect("closes");
     let started = Peers::start(&config(1), Arc::new(storage)).await;
     let error = started.map(drop).expect_err("refused").to_string();
-    assert!(error.contains("as node 1, with cluster.nodes naming that one alone"), "{error}");
+    assert!(error.contains("as node 1, with only that node in cluster.nodes"), "{error}");
 }

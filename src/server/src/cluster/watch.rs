@@ -191,11 +191,11 @@ fn missed(status: &ClusterStatus, is_leading: bool, is_led: bool) -> Vec<MemberA
 async fn say_why(dialer: Dialer, missed: Vec<MemberAddress>, is_led: bool) {
     let own = dialer.local().directory.own();
     let what =
-        if is_led { "a member does not follow the leader" } else { "the cluster has no leader" };
+        if is_led { "a member is not following the leader" } else { "the cluster has no leader" };
     for MemberAddress { id, addr } in missed {
         let asked = tokio::time::timeout(PATIENCE, ask(&dialer, &addr, &Question::Hello)).await;
         let says = match asked {
-            Err(_) => "it does not answer".to_owned(),
+            Err(_) => "it does not respond".to_owned(),
             Ok(Err(error)) => error,
             Ok(Ok((other, _))) if other.cluster != own.cluster => {
                 format!("it belongs to cluster {}, and this node to {}", other.cluster, own.cluster)

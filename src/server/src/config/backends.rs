@@ -52,7 +52,8 @@ impl Setting for Backends {
                     Some(nearest) => format!("unknown backend `{name}`; did you mean `{nearest}`?"),
                     None => {
                         format!(
-                            "unknown backend `{name}`; there are internal, oauth2, ldap and http"
+                            "unknown backend `{name}`; expected one of: internal, oauth2, ldap \
+                             and http"
                         )
                     }
                 });
@@ -63,7 +64,7 @@ impl Setting for Backends {
             backends.push(*backend);
         }
         if backends.is_empty() {
-            return Err("must name a backend, or nobody could log in".to_owned());
+            return Err("must list at least one backend, or no user could log in".to_owned());
         }
         Ok(Self(backends))
     }

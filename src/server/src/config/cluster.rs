@@ -118,14 +118,14 @@ impl Cluster {
         let mut problems = Vec::new();
         if !self.is_on() {
             if !self.nodes.0.is_empty() {
-                let message = "must say which of cluster.nodes this one is, 1 to 65535";
+                let message = "must be this node's number in cluster.nodes, 1 to 65535";
                 problems.push(("cluster.node", message.to_owned()));
             }
             return problems;
         }
         if self.own().is_none() {
             let node = self.node;
-            let message = format!("must have this node, as \"{node}@host:port\", and its peers");
+            let message = format!("must list this node, as \"{node}@host:port\", and its peers");
             problems.push(("cluster.nodes", message));
         }
         match self.tls {
@@ -136,8 +136,8 @@ impl Cluster {
                     ("cluster.ca", &self.ca),
                 ];
                 for (key, _) in files.into_iter().filter(|(_, file)| file.as_os_str().is_empty()) {
-                    let message = "must name a file (`isthmus certs node` creates one), or \
-                                   cluster.tls be \"off\", which is for loopback alone";
+                    let message = "must name a file (`isthmus certs node` creates one), unless \
+                         cluster.tls is \"off\", which is allowed only on loopback";
                     problems.push((key, message.to_owned()));
                 }
             }
@@ -149,8 +149,8 @@ impl Cluster {
                 let mut addrs = self.nodes.0.iter().map(|node| &node.addr).chain(&self.listen.0);
                 if let Some(addr) = addrs.find(|addr| !is_loopback(addr)) {
                     let message = format!(
-                        "may be \"off\" on loopback alone, and {addr} is not: what nodes say to \
-                         each other would be read, and changed, by whoever is between them"
+                        "may be \"off\" only on loopback, and {addr} is not a loopback address: \
+                         traffic between nodes could be intercepted and modified"
                     );
                     problems.push(("cluster.tls", message));
                 }
@@ -158,8 +158,8 @@ impl Cluster {
         }
         let (heartbeat, election) = (self.heartbeat.0, self.election_timeout.0);
         if heartbeat * 3 > election {
-            let message = "must be at least three times cluster.heartbeat, or a word that is late \
-                           costs a leader";
+            let message = "must be at least three times cluster.heartbeat, or one late heartbeat \
+                 triggers an election";
             problems.push(("cluster.election_timeout", message.to_owned()));
         }
         problems
@@ -205,7 +205,7 @@ fn parse_node(text: &str) -> Result<Node, String> {
     let number = number.parse().ok().filter(|number| *number > 0).ok_or_else(malformed)?;
     let addr = ListenAddr::parse(addr)?;
     if addr.port == 0 {
-        return Err(format!("`{text}`: peers must know the port"));
+        return Err(format!("`{text}`: a fixed port is required, because peers connect to it"));
     }
     Ok(Node { number, addr })
 }

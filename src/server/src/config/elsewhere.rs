@@ -30,7 +30,7 @@ const ELSEWHERE: [(&str, &str); 50] = [
     ("log.syslog", "`log.level`; the log goes to standard error"),
     (
         "loopback_users",
-        "a user of your own: only guest is bound to this machine \
+        "a user of your own: only guest is restricted to localhost \
          (docs/guides/authentication.md)",
     ),
     ("management.disable_basic_auth", "`auth.oidc.password_login` for the console"),

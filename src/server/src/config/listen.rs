@@ -215,7 +215,7 @@ impl ListenAddrs {
     /// Joins the members of a list, in which `"off"` makes no sense beside an address.
     fn join(parts: Vec<Self>) -> Result<Self, String> {
         if parts.len() > 1 && parts.iter().any(|part| part.0.is_empty()) {
-            return Err("\"off\" stands alone, not in a list of addresses".to_owned());
+            return Err("\"off\" cannot be part of a list of addresses".to_owned());
         }
         Ok(Self(parts.into_iter().flat_map(|part| part.0).collect()))
     }
@@ -262,10 +262,12 @@ impl FromStr for Network {
         let width = if address.is_ipv4() { 32 } else { 128 };
         let bits = bits.map_or(Ok(width), str::parse::<u8>).map_err(|_| malformed())?;
         if bits > width {
-            return Err(format!("`{text}`: an address of its kind has {width} bits"));
+            return Err(format!("`{text}`: this address family has {width} bits"));
         }
         if bits == 0 {
-            return Err(format!("`{text}` is everybody: name the proxies' addresses"));
+            return Err(format!(
+                "`{text}` matches every address: list the addresses of the proxies"
+            ));
         }
         Ok(Self { address, bits })
     }
@@ -378,7 +380,7 @@ mod tests {
         assert!(read(":5672").expect_err("refused").contains("host:port"));
         assert!(read("::1:5672").expect_err("refused").contains("brackets"));
         assert!(read("127.0.0.1:65536").expect_err("refused").contains("0 to 65535"));
-        assert!(read("off,127.0.0.1:1").expect_err("refused").contains("stands alone"));
+        assert!(read("off,127.0.0.1:1").expect_err("refused").contains("part of a list"));
     }
 
     #[test]

@@ -159,8 +159,8 @@ fn span_or(value: &Value, word: &str) -> Result<Option<TimeSpan>, String> {
 pub(super) fn topic_prefix(text: &str) -> Result<(), String> {
     let is_bad = |c: char| matches!(c, '+' | '#' | '\0');
     if text.len() > 1024 || text.contains(is_bad) || text.starts_with('$') {
-        let text = "must be the beginning of a topic: up to 1024 bytes without +, # or U+0000, and \
-                    no $ at its start";
+        let text = "must be a topic prefix: up to 1024 bytes without +, # or U+0000, and no $ at \
+             its start";
         return Err(text.to_owned());
     }
     Ok(())

@@ -272,7 +272,7 @@ fn unquoted(line: &str) -> Option<String> {
     }
     let word = value.split(['#', ' ']).next().unwrap_or_default();
     if ["true", "false"].contains(&&*word.to_ascii_lowercase()) {
-        return Some(format!("{key}: write true or false in small letters"));
+        return Some(format!("{key}: write true or false in lowercase"));
     }
     // A list that goes on in the next line, or whose members lack quotes.
     let is_list = value.starts_with('[') && !value.contains("]:");

@@ -75,7 +75,7 @@ fn every_problem_is_reported_in_the_order_of_the_file() {
     let problems = problems(text);
     assert_eq!(problems.len(), 3, "{problems:?}");
     assert!(problems[0].starts_with("FILE:2: storage.segment_bytes: `M` is not a unit"));
-    assert!(problems[1].starts_with("FILE:4: amqp.heartbeat: must be a time with its unit"));
+    assert!(problems[1].starts_with("FILE:4: amqp.heartbeat: must be a duration with a unit"));
     assert!(problems[2].starts_with("FILE:6: auth.guest: must be true or false"));
 }
 
@@ -188,19 +188,22 @@ fn mqtt_session_limits_are_read() {
             Some("must be \"drop-head\" or \"reject-publish\", not `drop-tail`"),
         ),
         ("sys_interval = \"1ms\"", Some("must be from 100ms to 1h, or \"off\", not 1ms")),
-        ("sys_interval = \"of\"", Some("`of` is not a time; write it like \"10s\", or \"off\"")),
+        (
+            "sys_interval = \"of\"",
+            Some("`of` is not a duration; write it like \"10s\", or \"off\""),
+        ),
         (
             "session_expiry_max = \"40000d\"",
             Some("must be from 0s to 36500d, or \"never\", not 40000d"),
         ),
         (
             "session_expiry_max = 5",
-            Some("must be a time with its unit, like \"10s\", not an integer, or \"never\""),
+            Some("must be a duration with a unit, like \"10s\", not an integer, or \"never\""),
         ),
         (
             "response_information = \"$SYS/\"",
             Some(
-                "must be the beginning of a topic: up to 1024 bytes without +, # or U+0000, and no $ at its start",
+                "must be a topic prefix: up to 1024 bytes without +, # or U+0000, and no $ at its start",
             ),
         ),
         ("queue_length_max = 5", Some("unknown key")),
@@ -255,7 +258,7 @@ fn common_mistakes_get_the_right_line() {
             "FILE:2: amqp: the value needs quotes, like amqp = \"…\"",
         ),
         ("loopback_users = none", "FILE:1: loopback_users: the value needs quotes"),
-        ("[auth]\nguest = True", "FILE:2: guest: write true or false in small letters"),
+        ("[auth]\nguest = True", "FILE:2: guest: write true or false in lowercase"),
         ("[mqtt]\nport = 1883", "FILE:2: mqtt.port: unknown key; use `listeners.mqtt`, like"),
         (
             "listeners.tcp.default = 5672",

@@ -91,7 +91,8 @@ impl Tls {
             problems.push((
                 "tls.key",
                 format!(
-                    "names {keys} files and tls.certificate {certificates}: each needs the other"
+                    "names {keys} files and tls.certificate {certificates}: each certificate \
+                     needs one key"
                 ),
             ));
         }
@@ -102,12 +103,12 @@ impl Tls {
         if asks && self.client_ca.0.is_empty() {
             problems.push((
                 if asks_by_default { "tls.client_auth" } else { "listeners.client_auth" },
-                "needs tls.client_ca, the authorities whose certificates are accepted".to_owned(),
+                "needs tls.client_ca, the CAs whose certificates are accepted".to_owned(),
             ));
         }
         if !asks && names_some {
             let key = if self.crls.0.is_empty() { "tls.client_ca" } else { "tls.crls" };
-            let message = "is without effect: set tls.client_auth to \"wanted\" or \"required\"";
+            let message = "has no effect: set tls.client_auth to \"wanted\" or \"required\"";
             problems.push((key, message.to_owned()));
         }
         problems

@@ -74,11 +74,13 @@ pub(super) fn endpoint(url: &str) -> Result<(), String> {
 pub(super) fn headers(headers: &BTreeMap<String, String>) -> Result<(), String> {
     for (name, value) in headers {
         if HeaderName::from_bytes(name.as_bytes()).is_err() {
-            return Err(format!("`{name}` is no name of a header"));
+            return Err(format!("`{name}` is not a valid header name"));
         }
         // The value may be a secret.
         if HeaderValue::from_str(value).is_err() {
-            return Err(format!("the value of `{name}` has characters that a header cannot have"));
+            return Err(format!(
+                "the value of `{name}` contains characters that are not allowed in a header"
+            ));
         }
     }
     Ok(())

@@ -86,7 +86,7 @@ impl FromStr for TimeSpan {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (count, unit) = split_number(text)
-            .ok_or_else(|| format!("`{text}` is not a time; write it like \"10s\""))?;
+            .ok_or_else(|| format!("`{text}` is not a duration; write it like \"10s\""))?;
         if unit.is_empty() {
             return Err(format!("`{text}` has no unit; write it like \"{count}s\""));
         }
@@ -96,7 +96,7 @@ impl FromStr for TimeSpan {
             .map(|(_, factor)| *factor)
             .ok_or_else(|| format!("`{unit}` is not a unit of time; use ms, s, m, h or d"))?;
         let millis =
-            count.checked_mul(factor).ok_or_else(|| format!("`{text}` is too long a time"))?;
+            count.checked_mul(factor).ok_or_else(|| format!("`{text}` is too long a duration"))?;
         Ok(Self(Duration::from_millis(millis)))
     }
 }
@@ -156,7 +156,7 @@ mod tests {
         assert_eq!(time("5 m"), Ok(Duration::from_secs(300)));
         assert!(time("10").expect_err("refused").contains("\"10s\""));
         assert!(time("10 sec").expect_err("refused").contains("ms, s, m, h or d"));
-        assert!(time("soon").expect_err("refused").contains("not a time"));
+        assert!(time("soon").expect_err("refused").contains("not a duration"));
     }
 
     #[test]

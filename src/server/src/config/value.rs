@@ -146,7 +146,7 @@ impl Setting for TimeSpan {
         match value {
             Value::Text(text) | Value::Given(text) => text.parse(),
             other => {
-                Err(format!("must be a time with its unit, like \"10s\", not {}", other.kind()))
+                Err(format!("must be a duration with a unit, like \"10s\", not {}", other.kind()))
             }
         }
     }

@@ -369,7 +369,7 @@ fn accept_into<S, F>(
     tasks.spawn(accept_loop(name, listener, move |stream, address| {
         if !crate::descriptors::admits(name, &stream) {
             let reason = "the remaining file descriptors are reserved";
-            let remedy = Some("raise the limit of open files (ulimit -n, LimitNOFILE)");
+            let remedy = Some("raise the open file limit (ulimit -n, LimitNOFILE)");
             let refusal = Refusal::new(RefusalKind::Limit, address, reason);
             refusals.log(&Refusal { remedy, ..refusal });
             return;

@@ -62,8 +62,8 @@ impl Proxies {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no PROXY header within limits.handshake_timeout".to_owned(),
         };
-        let remedy = "listeners.proxy_protocol_from has its address: have it send a PROXY header, or \
-                      remove it there";
+        let remedy = "its address is in listeners.proxy_protocol_from: configure it to send a \
+             PROXY header, or remove it from that list";
         let refusal = Refusal::new(RefusalKind::Connection, address, &error);
         refusals.log(&Refusal { protocol: Some(name), remedy: Some(remedy), ..refusal });
         None

@@ -24,33 +24,33 @@ pub(crate) struct UsersArgs {
 
 #[derive(Debug, Subcommand)]
 enum UsersCommand {
-    /// Add users, or change them: their password and tags. The password is in ISTHMUS_NEW_PASSWORD
-    /// or --new-password-file, or is asked for
+    /// Add users, or change their password and tags. The password is read from ISTHMUS_NEW_PASSWORD
+    /// or --new-password-file, or prompted for
     Add {
-        /// The names
+        /// The user names
         #[arg(value_name = "NAME")]
         names: Vec<String>,
-        /// A file with further names, one a line
+        /// A file with additional names, one per line
         #[arg(long = "names", value_name = "FILE")]
         file: Option<PathBuf>,
         /// Tags like administrator or monitoring, separated by commas
         #[arg(long, value_name = "TAGS", default_value = "")]
         tags: String,
-        /// They have no password: for certificates, and for anonymous clients
+        /// Create the users without a password, for certificate logins and anonymous clients
         #[arg(long, visible_alias = "no-password")]
         certificate: bool,
-        /// A file with the password, which only its owner may read
+        /// A file containing the password; must be readable only by its owner
         #[arg(long, value_name = "FILE", conflicts_with = "certificate")]
         new_password_file: Option<PathBuf>,
-        /// Give them all permissions in this virtual host
+        /// Grant the users full permissions in this virtual host
         #[arg(long, value_name = "NAME")]
         full_access: Option<String>,
     },
     /// Import users from a password file of Mosquitto, Artemis or ActiveMQ
     Import(ImportArgs),
-    /// Delete a user, and close his connections
+    /// Delete a user and close its connections
     Delete {
-        /// The name
+        /// The user name
         name: String,
     },
 }
@@ -65,8 +65,8 @@ pub(crate) struct PermissionsArgs {
 
 #[derive(Debug, Subcommand)]
 enum PermissionsCommand {
-    /// Set the permissions of a user in a virtual host: regular expressions for the names of queues
-    /// and exchanges. What is not given is not permitted
+    /// Set a user's permissions in a virtual host, as regular expressions for queue and exchange
+    /// names. Omitted permissions are denied
     Set {
         /// The user
         user: String,
@@ -83,7 +83,7 @@ enum PermissionsCommand {
         #[arg(long, value_name = "REGEX", default_value = "")]
         read: String,
     },
-    /// Take all permissions in a virtual host from a user
+    /// Revoke all of a user's permissions in a virtual host
     Clear {
         /// The user
         user: String,
@@ -97,7 +97,7 @@ enum PermissionsCommand {
 pub(crate) struct PoliciesArgs {
     #[command(flatten)]
     pub(super) target: Target,
-    /// The virtual host; for lists all if not given, otherwise "/"
+    /// The virtual host; defaults to all for lists, and to "/" otherwise
     #[arg(long, value_name = "NAME", global = true)]
     vhost: Option<String>,
     #[command(subcommand)]
@@ -121,23 +121,23 @@ enum AppliesTo {
 enum PoliciesCommand {
     /// Set a policy
     Set {
-        /// Its name
+        /// The policy name
         name: String,
         /// A regular expression for the names that it applies to
         pattern: String,
-        /// What it sets, e.g. max-length=1000
+        /// The policy definition, e.g. max-length=1000
         #[arg(value_name = "KEY=VALUE", required = true)]
         definition: Vec<String>,
         /// What it applies to
         #[arg(long, value_enum, default_value = "queues")]
         apply_to: AppliesTo,
-        /// Of several policies that fit, the one with the highest priority counts
+        /// If several policies match, the one with the highest priority applies
         #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_negative_numbers = true)]
         priority: i32,
     },
     /// Delete a policy
     Delete {
-        /// Its name
+        /// The policy name
         name: String,
     },
 }
@@ -166,7 +166,7 @@ pub(super) fn users(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError
                 );
             }
             if names.is_empty() {
-                return Err(ManageError::Usage("name at least one user".to_owned()));
+                return Err(ManageError::Usage("specify at least one user".to_owned()));
             }
             let body = match certificate {
                 true => json!({ "password_hash": "", "tags": tags }),
@@ -180,14 +180,14 @@ pub(super) fn users(broker: &Broker, args: &UsersArgs) -> Result<(), ManageError
                 }
             }
             say(&match &names[..] {
-                [name] => format!("user {name} is added"),
-                names => format!("{} users are added", names.len()),
+                [name] => format!("user {name} added"),
+                names => format!("{} users added", names.len()),
             });
         }
         Some(UsersCommand::Import(args)) => import(broker, args)?,
         Some(UsersCommand::Delete { name }) => {
             broker.delete(&format!("/api/users/{}", segment(name)))?;
-            say(&format!("user {name} is deleted"));
+            say(&format!("user {name} deleted"));
         }
     }
     Ok(())
@@ -230,11 +230,11 @@ pub(super) fn permissions(broker: &Broker, args: &PermissionsArgs) -> Result<(),
         Some(PermissionsCommand::Set { user, vhost, configure, write, read }) => {
             let body = json!({ "configure": configure, "write": write, "read": read });
             broker.put(&permission(vhost, user), &body)?;
-            say(&format!("the permissions of {user} in {vhost} are set"));
+            say(&format!("permissions of {user} in {vhost} set"));
         }
         Some(PermissionsCommand::Clear { user, vhost }) => {
             broker.delete(&permission(vhost, user))?;
-            say(&format!("{user} has no permissions in {vhost} any more"));
+            say(&format!("permissions of {user} in {vhost} cleared"));
         }
     }
     Ok(())
@@ -272,11 +272,11 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
                 "priority": priority,
             });
             broker.put(&path(name), &body)?;
-            say(&format!("policy {name} is set"));
+            say(&format!("policy {name} set"));
         }
         Some(PoliciesCommand::Delete { name }) => {
             broker.delete(&path(name))?;
-            say(&format!("policy {name} is deleted"));
+            say(&format!("policy {name} deleted"));
         }
     }
     Ok(())

@@ -15,7 +15,7 @@ use crate::api_client::segment;
 pub(crate) struct BridgesArgs {
     #[command(flatten)]
     pub(super) target: Target,
-    /// The virtual host; by default all for the list, and / otherwise
+    /// The virtual host; defaults to all for the list, and to "/" otherwise
     #[arg(long, value_name = "NAME", global = true)]
     vhost: Option<String>,
     #[command(subcommand)]
@@ -26,7 +26,7 @@ pub(crate) struct BridgesArgs {
 enum BridgesCommand {
     /// List bridges with their state, lag and last error
     List,
-    /// Show all figures of a bridge
+    /// Show a bridge's status and statistics
     Show(Named),
     /// Create or replace a bridge. It runs with your permissions
     Set {
@@ -36,7 +36,7 @@ enum BridgesCommand {
         /// it is read from standard input, which keeps passwords off the command line
         definition: String,
     },
-    /// Connect to both ends and move nothing; exits with 1 if an end fails
+    /// Test the connection to both ends without moving messages; exits with 1 if either fails
     Test {
         /// The bridge
         name: String,
@@ -45,13 +45,13 @@ enum BridgesCommand {
     },
     /// Stop a bridge until it is resumed
     Pause(Named),
-    /// Let a paused bridge run
+    /// Resume a paused bridge
     Resume(Named),
-    /// Move what waits now, then pause
+    /// Move the current backlog, then pause
     Drain(Named),
-    /// Connect both ends again
+    /// Reconnect both ends
     Restart(Named),
-    /// Delete a bridge, with the queue or session that it has made at its source
+    /// Delete a bridge, with the queue or session that it created at its source
     Delete(Named),
 }
 

@@ -61,10 +61,10 @@ enum IamCommand {
         role: Role,
         /// A JSON file with the trust policy, which says who may assume the role
         file: PathBuf,
-        /// The user whose permissions bound the role; without it, those of whoever assumes it
+        /// The user whose permissions limit the role; defaults to the user who assumes it
         #[arg(long, value_name = "USER")]
         acts_as: Option<String>,
-        /// The longest session
+        /// The maximum session duration
         #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
         max_session_duration: u32,
     },
@@ -90,7 +90,7 @@ enum IamCommand {
 struct Role {
     /// The role
     name: String,
-    /// Its virtual host
+    /// The role's virtual host
     #[arg(long, default_value = "/")]
     vhost: String,
 }
@@ -119,7 +119,7 @@ fn set_tags(broker: &Broker, owner: &str, tags: &Tags) -> Result<(), ManageError
     let mut whole = broker.get(owner)?;
     whole["tags"] = tags.pairs.iter().cloned().collect();
     broker.put(owner, &whole)?;
-    say("the tags are set");
+    say("tags set");
     Ok(())
 }
 
@@ -144,13 +144,13 @@ fn list(broker: &Broker, path: &str, columns: &[(&str, &str)]) -> Result<(), Man
 fn put_policy(broker: &Broker, owner: &str, document: &Document) -> Result<(), ManageError> {
     let Document { policy, file } = document;
     broker.put(&format!("{owner}/policies/{}", segment(policy)), &read(file)?)?;
-    say(&format!("policy {policy} is set"));
+    say(&format!("policy {policy} set"));
     Ok(())
 }
 
 fn delete_policy(broker: &Broker, owner: &str, policy: &str) -> Result<(), ManageError> {
     broker.delete(&format!("{owner}/policies/{}", segment(policy)))?;
-    say(&format!("policy {policy} is deleted"));
+    say(&format!("policy {policy} deleted"));
     Ok(())
 }
 
@@ -184,7 +184,7 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
         }
         IamCommand::DeleteRole(role) => {
             broker.delete(&of_role(role))?;
-            say(&format!("role {} is deleted", role.name));
+            say(&format!("role {} deleted", role.name));
         }
         IamCommand::PutRole { role, file, acts_as, max_session_duration } => {
             let all = broker.get(ROLES)?;
@@ -196,7 +196,7 @@ pub(super) fn run(broker: &Broker, args: &IamArgs) -> Result<(), ManageError> {
                 "tags": before.map(|role| &role["tags"]),
             });
             broker.put(&of_role(role), &body)?;
-            say(&format!("role {} is set", role.name));
+            say(&format!("role {} set", role.name));
         }
     }
     Ok(())

@@ -21,31 +21,31 @@ pub(crate) struct AccessKeysArgs {
 
 #[derive(Debug, Subcommand)]
 enum AccessKeysCommand {
-    /// Make a key, and print its id and secret. The secret is never shown again
+    /// Create an access key and print its id and secret. The secret is shown only once
     Add {
-        /// Whose it is; yours if not given
+        /// The key's owner; defaults to the current user
         #[arg(value_name = "NAME")]
         owner: Option<String>,
-        /// The id of a key that programs have already; its secret is in --secret-file
+        /// Import an existing key with this id; its secret is read from --secret-file
         #[arg(long, value_name = "ID", requires = "secret_file")]
         id: Option<String>,
-        /// A file with the secret of that key, which only its owner may read
+        /// A file containing the imported key's secret; must be readable only by its owner
         #[arg(long, value_name = "FILE", requires = "id")]
         secret_file: Option<PathBuf>,
     },
-    /// Let a key work no longer, until it is enabled again
+    /// Disable an access key until it is enabled again
     Disable {
-        /// Its id
+        /// The access key id
         id: String,
     },
-    /// Let a disabled key work again
+    /// Enable a disabled access key
     Enable {
-        /// Its id
+        /// The access key id
         id: String,
     },
-    /// End a key for good
+    /// Revoke an access key permanently
     Revoke {
-        /// Its id
+        /// The access key id
         id: String,
     },
 }
@@ -60,9 +60,9 @@ pub(crate) struct KeysArgs {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Give the key ring a new key. What the one before has encrypted can still be read
+    /// Rotate the key ring. Data encrypted with the previous key can still be read
     Rotate {
-        /// Give up a ring that the broker cannot decrypt. All access keys end
+        /// Discard a key ring that the broker cannot decrypt. This revokes all access keys
         #[arg(long)]
         discard: bool,
     },
@@ -115,15 +115,15 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
         }
         Some(AccessKeysCommand::Disable { id }) => {
             broker.put(&path(id), &json!({ "active": false }))?;
-            say(&format!("access key {id} is disabled"));
+            say(&format!("access key {id} disabled"));
         }
         Some(AccessKeysCommand::Enable { id }) => {
             broker.put(&path(id), &json!({ "active": true }))?;
-            say(&format!("access key {id} is enabled"));
+            say(&format!("access key {id} enabled"));
         }
         Some(AccessKeysCommand::Revoke { id }) => {
             broker.delete(&path(id))?;
-            say(&format!("access key {id} is revoked"));
+            say(&format!("access key {id} revoked"));
         }
     }
     Ok(())
@@ -146,7 +146,7 @@ pub(super) fn keys(broker: &Broker, args: &KeysArgs) -> Result<(), ManageError> 
         }
         Some(KeysCommand::Rotate { discard }) => {
             broker.post("/api/keys/rotate", &json!({ "discard": discard }))?;
-            say("the key ring has a new key");
+            say("key ring rotated");
         }
     }
     Ok(())

@@ -23,7 +23,7 @@ pub(crate) struct PublishArgs {
     key: String,
     /// The body; without it, standard input is read
     body: Option<String>,
-    /// The exchange; by default the one that routes to queues by their names
+    /// The exchange; defaults to the default exchange, which routes by queue name
     #[arg(long, value_name = "NAME", default_value = "")]
     exchange: String,
     /// The virtual host
@@ -35,7 +35,7 @@ pub(crate) struct PublishArgs {
     /// A header; numbers, true and false are recognised
     #[arg(long, value_name = "KEY=VALUE")]
     header: Vec<String>,
-    /// The message may be lost when the broker stops
+    /// Publish a transient message, which may be lost when the broker stops
     #[arg(long)]
     transient: bool,
 }
@@ -46,13 +46,13 @@ pub(crate) struct GetArgs {
     pub(super) target: Target,
     /// The name of the queue
     queue: String,
-    /// The most messages
+    /// The maximum number of messages
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     count: u32,
     /// The virtual host
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
-    /// Take the messages out of the queue
+    /// Remove the messages from the queue
     #[arg(long)]
     take: bool,
 }

@@ -91,7 +91,7 @@ pub(crate) enum SmsCommand {
     Set(Attributes),
     /// List the phone numbers that have opted out
     OptOuts,
-    /// Record that a phone number must get no more SMS
+    /// Opt a phone number out of SMS
     OptOut {
         /// The number, like +15555550123
         number: String,
@@ -146,11 +146,11 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
                 }
             }
             broker.put(&one(of), &json!({ "region": region, "attributes": attributes }))?;
-            say(&format!("platform application {} is declared", of.name));
+            say(&format!("platform application {} declared", of.name));
         }
         Some(PushCommand::Delete(of)) => {
             broker.delete(&one(of))?;
-            say(&format!("platform application {} is deleted", of.name));
+            say(&format!("platform application {} deleted", of.name));
         }
         Some(PushCommand::Endpoints(of)) => {
             let columns = [
@@ -170,11 +170,11 @@ pub(super) fn push(broker: &Broker, args: &MobileArgs<PushCommand>) -> Result<()
         Some(PushCommand::ChangeEndpoint { of, id, with }) => {
             let path = format!("{}/{}", endpoints(of), segment(id));
             broker.put(&path, &json!({ "attributes": with.texts() }))?;
-            say(&format!("endpoint {id} is changed"));
+            say(&format!("endpoint {id} changed"));
         }
         Some(PushCommand::DeleteEndpoint { of, id }) => {
             broker.delete(&format!("{}/{}", endpoints(of), segment(id)))?;
-            say(&format!("endpoint {id} is deleted"));
+            say(&format!("endpoint {id} deleted"));
         }
     }
     Ok(())
@@ -189,7 +189,7 @@ pub(super) fn sms(broker: &Broker, args: &MobileArgs<SmsCommand>) -> Result<(), 
         }
         Some(SmsCommand::Set(with)) => {
             broker.put(&settings, &json!({ "attributes": with.texts() }))?;
-            say("the SMS attributes are set");
+            say("SMS attributes set");
         }
         Some(SmsCommand::OptOuts) => {
             broker.show(&all_pages(broker, &opt_outs)?, &[("phone_number", "phone_number")]);
@@ -217,7 +217,7 @@ pub(super) fn captured(
         }
         Some(CapturedCommand::Purge) => {
             broker.delete(&path)?;
-            say("the captured messages are deleted");
+            say("captured messages deleted");
         }
     }
     Ok(())

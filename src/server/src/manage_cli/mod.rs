@@ -40,20 +40,20 @@ use crate::config::{Config, HTTP};
 /// The user and password of a broker that is new. The broker accepts them from its own machine only.
 const GUEST: &str = "guest";
 
-/// The broker that is asked, and who asks.
+/// The broker to connect to, and the credentials.
 #[derive(Debug, Args)]
 pub(crate) struct Target {
     #[command(flatten)]
     address: Address,
-    /// The user, by default guest; the password is in ISTHMUS_PASSWORD or --password-file, or is
-    /// asked for
+    /// The user, by default guest; the password is read from ISTHMUS_PASSWORD or --password-file,
+    /// or prompted for
     // Not `user`: that is the argument of some commands.
     #[arg(id = "as", long = "user", value_name = "NAME", env = "ISTHMUS_USER", global = true)]
     user: Option<String>,
-    /// A file with the password, which only its owner may read
+    /// A file containing the password; must be readable only by its owner
     #[arg(long, value_name = "FILE", global = true)]
     password_file: Option<PathBuf>,
-    /// Print the broker's answer in JSON
+    /// Print the broker's response as JSON
     #[arg(long, global = true)]
     json: bool,
 }
@@ -92,7 +92,7 @@ pub(crate) enum ManageCommand {
     Push(mobile::MobileArgs<mobile::PushCommand>),
     /// Show and change the SMS attributes and opt-outs
     Sms(mobile::MobileArgs<mobile::SmsCommand>),
-    /// Show the SMS, push notifications and mail that aws.sns.capture has kept
+    /// Show the SMS messages, push notifications and emails captured by aws.sns.capture
     Captured(mobile::MobileArgs<mobile::CapturedCommand>),
     /// Find queues, clients, topics, users and more by name
     Search(search::SearchArgs),
@@ -106,7 +106,7 @@ pub(crate) enum ManageCommand {
     Transactions(transactions::TransactionsArgs),
     /// List, add, import and delete users
     Users(access::UsersArgs),
-    /// List, make and revoke access keys, with which programs sign their requests as AWS' SDKs do
+    /// List, create and revoke access keys, which AWS SDKs use to sign requests
     AccessKeys(keys::AccessKeysArgs),
     /// List and change IAM policies of users, and roles
     Iam(iam::IamArgs),
@@ -119,7 +119,7 @@ pub(crate) enum ManageCommand {
     Bridges(bridges::BridgesArgs),
     /// Export and import definitions
     Definitions(definitions::DefinitionsArgs),
-    /// Show the key ring, with which the broker encrypts logins and access keys, and change it
+    /// Show or rotate the key ring that encrypts console sessions and access keys
     Keys(keys::KeysArgs),
     /// Back up the data of a running broker
     Backup(backup::BackupArgs),
@@ -132,7 +132,7 @@ pub(crate) enum ManageCommand {
     Publish(messages::PublishArgs),
     /// Show messages of a queue; they stay in it unless --take is given
     Get(messages::GetArgs),
-    /// Follow messages live: who publishes them, where they go, who gets and settles them
+    /// Trace messages live: publishing, routing, delivery and acknowledgement
     Trace(trace::TraceArgs),
     /// Fill a local broker with live sample traffic, to explore the console
     Demo(demo::DemoArgs),

@@ -18,7 +18,7 @@ pub(crate) struct ConnectionsArgs {
 enum ConnectionsCommand {
     /// Close a connection
     Close {
-        /// Its name, as the list shows it
+        /// The connection name, as shown in the list
         name: String,
     },
 }
@@ -65,7 +65,7 @@ pub(super) fn connections(broker: &Broker, args: &ConnectionsArgs) -> Result<(),
         }
         Some(ConnectionsCommand::Close { name }) => {
             broker.delete(&format!("/api/connections/{}", segment(name)))?;
-            say(&format!("connection {name} is closed"));
+            say(&format!("connection {name} closed"));
         }
     }
     Ok(())

@@ -16,7 +16,7 @@ use crate::api_client::segment;
 pub(crate) struct QueuesArgs {
     #[command(flatten)]
     pub(super) target: Target,
-    /// The virtual host; for lists all if not given, otherwise "/"
+    /// The virtual host; defaults to all for lists, and to "/" otherwise
     #[arg(long, value_name = "NAME", global = true)]
     vhost: Option<String>,
     /// Leave internal queues, such as those of MQTT sessions, out of the list
@@ -31,9 +31,9 @@ enum QueuesCommand {
     /// Declare a queue; a name that ends in .fifo gives a FIFO queue
     #[command(visible_alias = "create")]
     Declare {
-        /// Its name
+        /// The queue name
         name: String,
-        /// Its type: classic or quorum
+        /// The queue type: classic or quorum
         #[arg(long = "type", value_name = "TYPE")]
         kind: Option<String>,
         /// An argument, e.g. x-max-length=1000; numbers, true and false are recognised
@@ -47,7 +47,7 @@ enum QueuesCommand {
     },
     /// Change the SQS settings and the tags of a queue
     Edit {
-        /// Its name
+        /// The queue name
         name: String,
         #[command(flatten)]
         settings: Settings,
@@ -57,7 +57,7 @@ enum QueuesCommand {
     },
     /// Show a queue with its URL, ARN and settings
     Show {
-        /// Its name
+        /// The queue name
         name: String,
     },
     /// Send a message as SQS clients do
@@ -67,14 +67,14 @@ enum QueuesCommand {
     Receive(ReceiveArgs),
     /// Delete a message that was received
     DeleteMessage(DeleteMessageArgs),
-    /// Delete all messages that wait in a queue
+    /// Delete all ready messages in a queue
     Purge {
-        /// Its name
+        /// The queue name
         name: String,
     },
     /// Delete a queue with its messages
     Delete {
-        /// Its name
+        /// The queue name
         name: String,
         /// Only if it has no messages
         #[arg(long)]
@@ -102,7 +102,7 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
             body["durable"] = true.into();
             body["arguments"] = arguments.into();
             broker.put(&path(name), &body)?;
-            say(&format!("queue {name} is declared"));
+            say(&format!("queue {name} declared"));
         }
         QueuesCommand::Edit { name, settings, remove_tag } => {
             let mut body = settings.body()?;
@@ -112,7 +112,7 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
                 return Err(ManageError::Usage(why.to_owned()));
             }
             broker.put(&format!("{}/settings", path(name)), &body)?;
-            say(&format!("queue {name} is changed"));
+            say(&format!("queue {name} changed"));
         }
         QueuesCommand::Show { name } => {
             let queue = broker.get(&path(name))?;
@@ -123,12 +123,12 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
         QueuesCommand::DeleteMessage(args) => messages::delete(broker, &path(&args.name), args)?,
         QueuesCommand::Purge { name } => {
             broker.delete(&format!("{}/contents", path(name)))?;
-            say(&format!("queue {name} is purged"));
+            say(&format!("queue {name} purged"));
         }
         QueuesCommand::Delete { name, if_empty, if_unused } => {
             let conditions = format!("?if-empty={if_empty}&if-unused={if_unused}");
             broker.delete(&(path(name) + &conditions))?;
-            say(&format!("queue {name} is deleted"));
+            say(&format!("queue {name} deleted"));
         }
     }
     Ok(())

@@ -27,7 +27,7 @@ pub(crate) struct ScheduledArgs {
 enum ScheduledCommand {
     /// Remove a scheduled message, with all its repeats
     Remove {
-        /// Its job id, as the list shows it
+        /// The job id, as shown in the list
         id: String,
     },
     /// Remove all scheduled messages of the virtual host, or of --destination
@@ -64,7 +64,7 @@ pub(super) fn run(broker: &Broker, args: &ScheduledArgs) -> Result<(), ManageErr
         }
         Some(ScheduledCommand::Remove { id }) => {
             broker.delete(&format!("{path}/{}", segment(id)))?;
-            say(&format!("scheduled message {id} is removed"));
+            say(&format!("scheduled message {id} removed"));
         }
         Some(ScheduledCommand::RemoveAll) => {
             let answer = broker.api.ask("change", "DELETE", &selected, None)?;

@@ -26,7 +26,7 @@ struct Topic {
 
 #[derive(Debug, Args)]
 pub(crate) struct Attributes {
-    /// An attribute by its name in SNS; can be given several times
+    /// An SNS attribute; can be repeated
     #[arg(long = "attribute", short = 'a', value_name = "NAME=VALUE", value_parser = pair)]
     attributes: Vec<(String, String)>,
 }
@@ -65,12 +65,11 @@ struct Publish {
     /// Required for FIFO topics without content-based deduplication
     #[arg(long, value_name = "ID")]
     deduplication_id: Option<String>,
-    /// A message attribute: a number or a list if it is one in JSON, or else a string; can be given
-    /// several times
+    /// A message attribute: a number or a list if it is one in JSON, or else a string; can be
+    /// repeated
     #[arg(long = "attribute", short = 'a', value_name = "NAME=VALUE", value_parser = pair)]
     attributes: Vec<(String, String)>,
-    /// Another body for the subscribers of one protocol, such as sqs or email; can be given several
-    /// times
+    /// Another body for the subscribers of one protocol, such as sqs or email; can be repeated
     #[arg(long = "protocol-message", value_name = "PROTOCOL=BODY", value_parser = pair)]
     protocol_messages: Vec<(String, String)>,
 }
@@ -108,10 +107,10 @@ enum TopicsCommand {
         region: Option<String>,
         #[command(flatten)]
         with: Attributes,
-        /// A tag to set; can be given several times
+        /// A tag to set; can be repeated
         #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = pair)]
         tags: Vec<(String, String)>,
-        /// A tag to remove; can be given several times
+        /// A tag to remove; can be repeated
         #[arg(long = "untag", value_name = "KEY")]
         untagged: Vec<String>,
     },
@@ -189,7 +188,7 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
             tags.extend(untagged.iter().map(|key| (key.clone(), Value::Null)));
             let body = json!({ "region": region, "attributes": with.texts(), "tags": tags });
             broker.put(&topic(of), &body)?;
-            say(&format!("topic {} is declared", of.topic));
+            say(&format!("topic {} declared", of.topic));
         }
         Some(TopicsCommand::Show(of)) => {
             show(broker, &broker.get(&format!("{}?subscriptions=false", topic(of)))?);
@@ -200,7 +199,7 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
         }
         Some(TopicsCommand::Delete(of)) => {
             broker.delete(&topic(of))?;
-            say(&format!("topic {} is deleted", of.topic));
+            say(&format!("topic {} deleted", of.topic));
         }
         Some(TopicsCommand::Subscriptions { topic }) => {
             subscriptions(broker, args.vhost.as_deref(), topic.as_deref())?;
@@ -213,11 +212,11 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
         }
         Some(TopicsCommand::Change { of, id, with }) => {
             broker.put(&subscription(of, id), &json!({ "attributes": with.texts() }))?;
-            say(&format!("subscription {id} is changed"));
+            say(&format!("subscription {id} changed"));
         }
         Some(TopicsCommand::Unsubscribe { of, id }) => {
             broker.delete(&subscription(of, id))?;
-            say(&format!("subscription {id} has ended"));
+            say(&format!("subscription {id} deleted"));
         }
         Some(TopicsCommand::Test { of, body, with }) => {
             let typed =

@@ -33,22 +33,22 @@ pub(crate) struct TraceArgs {
     /// Only messages published to this exchange
     #[arg(long, value_name = "NAME")]
     exchange: Option<String>,
-    /// Only what this connection does and gets; `isthmus connections` lists the names
+    /// Only events of this connection; `isthmus connections` lists the names
     #[arg(long, value_name = "NAME")]
     connection: Option<String>,
-    /// Only what this user does and gets
+    /// Only events of this user
     #[arg(long, value_name = "USER")]
     of: Option<String>,
     /// The virtual host
     #[arg(long, value_name = "NAME", default_value = "/")]
     vhost: String,
-    /// Show the bodies of messages, up to 4 KiB of each, where you may read the queue
+    /// Show message bodies, up to 4 KiB each, for queues that you may read
     #[arg(long)]
     payload: bool,
-    /// End after so many seconds; by default it goes on until it is interrupted
+    /// Stop after this many seconds; by default, run until interrupted
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=3600))]
     seconds: Option<u32>,
-    /// End after so many events
+    /// Stop after this many events
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
 }
@@ -148,7 +148,7 @@ fn text(event: &Value) -> String {
     let of = |field: &str| cell(&event[field]);
     let kind = event["event"].as_str().unwrap_or_default();
     if kind == "left_out" {
-        return format!("({} messages left out: too many came at once)", of("messages"));
+        return format!("({} messages skipped: the message rate is too high)", of("messages"));
     }
     let queue = || format!("{} #{}", of("queue"), of("sequence"));
     let mut what = match kind {
@@ -166,7 +166,8 @@ fn text(event: &Value) -> String {
     }
     if event["died"].is_object() {
         let died = &event["died"];
-        what += &format!(", died in {} ({})", cell(&died["queue"]), cell(&died["reason"]));
+        what +=
+            &format!(", dead-lettered from {} ({})", cell(&died["queue"]), cell(&died["reason"]));
     }
     if event["transaction"] == true {
         what += ", in a transaction";

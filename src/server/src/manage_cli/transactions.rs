@@ -33,7 +33,7 @@ enum TransactionsCommand {
 
 #[derive(Debug, Args)]
 struct Which {
-    /// Its xid, as the list shows it
+    /// The xid, as shown in the list
     #[arg(allow_hyphen_values = true)]
     xid: String,
 }
@@ -62,15 +62,15 @@ pub(super) fn run(broker: &Broker, args: &TransactionsArgs) -> Result<(), Manage
         }
         Some(TransactionsCommand::Commit(Which { xid })) => {
             broker.post(&format!("{}/commit", path(&rows, xid)?), &json!({}))?;
-            say(&format!("transaction {xid} is committed"));
+            say(&format!("transaction {xid} committed"));
         }
         Some(TransactionsCommand::Rollback(Which { xid })) => {
             broker.post(&format!("{}/rollback", path(&rows, xid)?), &json!({}))?;
-            say(&format!("transaction {xid} is rolled back"));
+            say(&format!("transaction {xid} rolled back"));
         }
         Some(TransactionsCommand::Forget(Which { xid })) => {
             broker.delete(&path(&rows, xid)?)?;
-            say(&format!("transaction {xid} is forgotten"));
+            say(&format!("transaction {xid} forgotten"));
         }
     }
     Ok(())

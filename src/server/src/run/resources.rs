@@ -82,14 +82,14 @@ async fn listen(config: &Config, name: &'static str) -> Result<Vec<TcpListener>,
 /// Raises the limit of open files as far as the system allows, and warns if that is too little.
 fn raise_descriptor_limit(connections_max: u32) {
     if let Err(error) = isthmus_platform::raise_descriptor_limit() {
-        tracing::debug!(%error, "cannot raise the limit of open files");
+        tracing::debug!(%error, "cannot raise the open file limit");
     }
     let wanted = u64::from(connections_max) + OTHER_DESCRIPTORS;
     if let Some(open_files) = getrlimit(Resource::Nofile).current.filter(|open| *open < wanted) {
         tracing::warn!(
             open_files,
             wanted,
-            "the limit of open files is too low for limits.connections_max; raise it (ulimit -n, \
+            "the open file limit is too low for limits.connections_max; raise it (ulimit -n, \
              LimitNOFILE)"
         );
     }

@@ -259,7 +259,7 @@ impl Server {
         if left > 0 {
             tracing::warn!(
                 connections = left,
-                "cut off connections that did not close within shutdown.drain_s"
+                "forcibly closed connections that were still open after shutdown.drain_s"
             );
         }
     }
@@ -299,14 +299,15 @@ async fn hand_over(broker: &Broker) {
     let Some(membership) = broker.inner().membership() else { return };
     membership.will_stop();
     match membership.hand_over(None, HAND_OVER_TIMEOUT).await {
-        Ok(member) => tracing::info!(node = member.node(), "handed over leadership"),
+        Ok(member) => tracing::info!(node = member.node(), "transferred leadership"),
         // This node does not lead, or it is alone.
         Err(HandOverError::NotLeader | HandOverError::Nobody) => {}
         Err(error) => {
             // As planned, if the whole cluster is being stopped.
             tracing::info!(
                 reason = %error,
-                "leadership was not handed over; the other nodes elect a leader if most of them run"
+                "leadership was not transferred; the other nodes will elect a leader if a \
+                 majority is running"
             );
         }
     }

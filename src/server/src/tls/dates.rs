@@ -83,8 +83,8 @@ impl Dated {
             (Kind::RevocationList, _) => tracing::warn!(
                 %path,
                 "this revocation list has expired: certificates that were revoked since then are \
-                 accepted, or all refused if tls.expired_crls is \"refuse\"; install the \
-                 authority's current list"
+                 accepted, or all refused if tls.expired_crls is \"refuse\"; install the CA's \
+                 current list"
             ),
             (_, true) => tracing::warn!(%path, kind, "this certificate has expired"),
             (_, false) => tracing::warn!(%path, kind, days_left, "this certificate expires soon"),

@@ -83,7 +83,7 @@ fn explain(error: &io::Error, certificate: Option<Refused>) -> Failure {
                 Some(Refused { is_old: true, .. }) => (
                     "client certificate of X.509 version 1, which TLS does not accept".to_owned(),
                     Some(
-                        "make it again with `openssl x509 -req -extfile FILE` and an extension in \
+                        "reissue it with `openssl x509 -req -extfile FILE` and an extension in \
                          FILE, or with `isthmus certs client`",
                     ),
                 ),
@@ -125,15 +125,12 @@ fn explain_certificate(error: &CertificateError) -> (String, Option<&'static str
         }
         CertificateError::ExpiredRevocationList => (
             "the revocation list for the client certificate has expired",
-            Some(
-                "install the authority's current list (tls.crls), or set tls.expired_crls to \
-                 \"accept\"",
-            ),
+            Some("install the CA's current list (tls.crls), or set tls.expired_crls to \"accept\""),
         ),
         // A bad signature: another authority has the same name, as one that was created anew has.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => (
-            "client certificate of an unknown authority",
-            Some("add the authority to tls.client_ca, or give the client another certificate"),
+            "client certificate issued by an unknown CA",
+            Some("add the CA to tls.client_ca, or give the client another certificate"),
         ),
         other => return (format!("client certificate refused ({other})"), None),
     };

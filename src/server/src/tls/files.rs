@@ -124,7 +124,7 @@ fn client_verifier(
             .and_then(|lists| lists.collect::<Result<Vec<_>, _>>());
         let read = read.map_err(|e| unreadable("tls.crls", path, &e))?;
         if read.is_empty() {
-            return Err(TlsError::new("tls.crls", path, "it holds no X509 CRL in PEM"));
+            return Err(TlsError::new("tls.crls", path, "it contains no X509 CRL in PEM"));
         }
         lists.extend(read.into_iter().map(|list| (path.clone(), list)));
     }
@@ -144,7 +144,7 @@ fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'st
         .and_then(|certificates| certificates.collect::<Result<Vec<_>, _>>())
         .map_err(|e| unreadable(key, path, &e))?;
     if read.is_empty() {
-        return Err(TlsError::new(key, path, "it holds no CERTIFICATE in PEM"));
+        return Err(TlsError::new(key, path, "it contains no CERTIFICATE in PEM"));
     }
     Ok(read)
 }
@@ -159,22 +159,22 @@ fn certified_key(
     if let Some(Ok((_, leaf))) = leaf
         && leaf.version() != X509Version::V3
     {
-        let what = "an X.509 certificate of version 1, which clients refuse; make it again with \
-                    `openssl x509 -req -extfile FILE` and an extension in FILE, such as \
-                    `subjectAltName = DNS:broker.example.com`";
+        let what = "an X.509 certificate of version 1, which clients refuse; reissue it with \
+             `openssl x509 -req -extfile FILE` and an extension in FILE, such as `subjectAltName \
+             = DNS:broker.example.com`";
         return Err(TlsError::new("tls.certificate", chain, what));
     }
     warn_of_mode(key);
     let private = PrivateKeyDer::from_pem_file(key).map_err(|e| match e {
         pem::Error::NoItemsFound => {
-            TlsError::new("tls.key", key, "it holds no unencrypted PRIVATE KEY in PEM")
+            TlsError::new("tls.key", key, "it contains no unencrypted PRIVATE KEY in PEM")
         }
         e => unreadable("tls.key", key, &e),
     })?;
     let signing = provider
         .key_provider
         .load_private_key(private)
-        .map_err(|e| TlsError::new("tls.key", key, format!("not a key that can be used: {e}")))?;
+        .map_err(|e| TlsError::new("tls.key", key, format!("unusable private key: {e}")))?;
     let certified = CertifiedKey::new(certificates, signing);
     certified.keys_match().map_err(|_| {
         let chain = chain.display();
@@ -186,7 +186,7 @@ fn certified_key(
 fn unreadable(key: &'static str, path: &Path, error: &pem::Error) -> TlsError {
     match error {
         pem::Error::Io(error) => TlsError::new(key, path, error),
-        error => TlsError::new(key, path, format!("not PEM as it should be: {error:?}")),
+        error => TlsError::new(key, path, format!("invalid PEM: {error:?}")),
     }
 }
 
@@ -206,6 +206,6 @@ fn warn_of_mode(path: &Path) {
     if let Ok(metadata) = std::fs::metadata(path)
         && metadata.permissions().mode() & 0o007 != 0
     {
-        tracing::warn!(path = %path.display(), "every user of this machine can read this private key: chmod 600");
+        tracing::warn!(path = %path.display(), "this private key is world-readable: run chmod 600 on it");
     }
 }

@@ -54,7 +54,7 @@ impl ResolvesServerCert for BySni {
 
 /// The DNS names of a certificate, in lower case.
 fn names(key: &CertifiedKey) -> Result<Vec<String>, String> {
-    let leaf = key.cert.first().ok_or("it holds no certificate")?;
+    let leaf = key.cert.first().ok_or("it contains no certificate")?;
     let (_, leaf) = X509Certificate::from_der(leaf).map_err(|e| e.to_string())?;
     let alternatives = leaf.subject_alternative_name().map_err(|e| e.to_string())?;
     let names = alternatives.iter().flat_map(|extension| &extension.value.general_names);

@@ -87,8 +87,8 @@ impl Revocations {
                 tracing::warn!(
                     path = %path.display(),
                     authority = list.issuer_text,
-                    "this revocation list is of no authority in tls.client_ca; it counts only for \
-                     clients that send the certificate of its authority"
+                    "this revocation list was not issued by a CA in tls.client_ca; it applies \
+                     only to clients that send its issuer's certificate"
                 );
             }
             let Some(other) = newest.iter_mut().find(|other| other.is_about_the_same(&list)) else {
@@ -256,9 +256,7 @@ impl Scope {
         let mut scope = Scope::default();
         for extension in list.extensions() {
             if extension.oid == OID_X509_EXT_DELTA_CRL_INDICATOR {
-                return Err("it has only the changes since another list (a delta CRL); \
-                            name the complete list"
-                    .to_owned());
+                return Err("delta CRLs are not supported; use the complete list".to_owned());
             }
             if extension.oid == OID_X509_EXT_ISSUER_DISTRIBUTION_POINT {
                 let ParsedExtension::IssuingDistributionPoint(point) = extension.parsed_extension()
@@ -280,9 +278,11 @@ impl Scope {
 
     fn of(point: &IssuingDistributionPoint<'_>, encoded: &[u8]) -> Result<Scope, String> {
         if point.indirect_crl {
-            return Err("it has certificates of several authorities (an indirect CRL), which is \
-                        not supported; name a list of each authority"
-                .to_owned());
+            return Err(
+                "it covers several CAs (an indirect CRL), which is not supported; use one \
+                 list per CA"
+                    .to_owned(),
+            );
         }
         Ok(Scope {
             encoded: encoded.to_vec(),

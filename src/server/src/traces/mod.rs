@@ -196,7 +196,7 @@ impl Sender {
                 Ok(answer) => {
                     let (rejected, why) = otlp::rejected(&answer);
                     if rejected > 0 {
-                        self.log(&format!("it has refused {rejected} spans: {why}"));
+                        self.log(&format!("it rejected {rejected} spans: {why}"));
                     }
                     return Some(rejected);
                 }
@@ -223,7 +223,7 @@ impl Sender {
             let reason = reason.escape_debug();
             tracing::warn!(
                 %endpoint, %reason, dropped,
-                "the OpenTelemetry collector does not take spans; messages are not affected"
+                "the OpenTelemetry collector is not accepting spans; messages are not affected"
             );
         }
     }

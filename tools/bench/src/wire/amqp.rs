@@ -92,7 +92,7 @@ fn id(payload: &[u8]) -> Result<((u16, u16), &[u8]), Fault> {
 
 /// A short string at the start of `bytes`, and what follows it.
 fn short(bytes: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
-    let cut = || Fault::protocol("a string that is cut short");
+    let cut = || Fault::protocol("a string that is truncated");
     let (&len, rest) = bytes.split_first().ok_or_else(cut)?;
     rest.split_at_checked(usize::from(len)).ok_or_else(cut)
 }
@@ -234,7 +234,7 @@ async fn open(dialer: &Dialer, access: &Access) -> Result<(Link, usize), Fault> 
         other => other?,
     };
     let Some(&[c, h, a, b, d, e, ..]) = tune.first_chunk::<8>() else {
-        return Err(Fault::protocol("connection.tune is cut short"));
+        return Err(Fault::protocol("connection.tune is truncated"));
     };
     let theirs = match u32::from_be_bytes([a, b, d, e]) {
         0 => FRAME_MAX,
@@ -429,7 +429,7 @@ impl Settler for Confirms {
                 continue;
             }
             let Some((tag, rest)) = arguments.split_first_chunk::<8>() else {
-                return Err(Fault::protocol("a confirmation is cut short"));
+                return Err(Fault::protocol("a confirmation is truncated"));
             };
             let multiple = rest.first().is_some_and(|bits| bits & 1 != 0);
             // Tags count from 1.
@@ -510,7 +510,7 @@ impl Deliveries {
         }
         let (_, rest) = short(arguments)?;
         let Some((tag, &[redelivered, ..])) = rest.split_first_chunk::<8>() else {
-            return Err(Fault::protocol("basic.deliver is cut short"));
+            return Err(Fault::protocol("basic.deliver is truncated"));
         };
         self.tag = u64::from_be_bytes(*tag);
         self.redelivered = redelivered & 1 != 0;
@@ -542,7 +542,7 @@ impl Receiver for Deliveries {
                     let size = frame.payload.get(4..12).and_then(|size| size.try_into().ok());
                     let size = size.map(u64::from_be_bytes);
                     self.expected =
-                        size.ok_or_else(|| Fault::protocol("a content header is cut short"))?;
+                        size.ok_or_else(|| Fault::protocol("a content header is truncated"))?;
                     if self.expected == 0 {
                         self.whole(&[], sink, reply);
                     }

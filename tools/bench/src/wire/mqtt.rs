@@ -328,7 +328,7 @@ impl Deliveries {
         sink: &mut dyn Sink,
         reply: &mut Vec<u8>,
     ) -> Result<(), Fault> {
-        let cut = || Fault::protocol("a PUBLISH is cut short");
+        let cut = || Fault::protocol("a PUBLISH is truncated");
         let (&len, rest) = packet.rest.split_first_chunk().ok_or_else(cut)?;
         let mut rest = rest.get(usize::from(u16::from_be_bytes(len))..).ok_or_else(cut)?;
         let qos = packet.first >> 1 & 3;

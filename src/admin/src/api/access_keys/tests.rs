@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::super::tests::{Answer, World};
 
 impl World {
-    /// Asks as one of the users, whose password is his name.
+    /// Asks as one of the users, whose password is the user name.
     async fn ask_by(&self, user: &str, method: Method, path: &str, body: Value) -> Answer {
         let login = format!("Basic {}", STANDARD.encode(format!("{user}:{user}")));
         let mut headers = HeaderMap::new();

@@ -39,7 +39,7 @@ const SHOWN_MAX: usize = 100;
 /// The most deleted definitions that are kept of one activity, and of all: some 20 MB.
 const DEFINITIONS_MAX: usize = 10_000;
 const ALL_DEFINITIONS_MAX: usize = 50_000;
-const TOO_MUCH: &str = "it was too much to be kept";
+const TOO_MUCH: &str = "the change was too large to keep";
 
 /// One request's changes.
 struct Activity {
@@ -141,8 +141,8 @@ impl Last {
         }
     }
 
-    /// The activity at `at` has deleted `user`. What he was allowed before must not come back to whoever
-    /// gets his name; with him it may.
+    /// The activity at `at` has deleted `user`. Its permissions must not pass to a new user that
+    /// has the same name; they may be restored with the user.
     fn forget_rights(&mut self, user: &str, at: usize) {
         let others = self.activities.iter_mut().enumerate().filter(|(other, _)| *other != at);
         for (_, activity) in others {
@@ -190,9 +190,9 @@ impl Activity {
     fn add(&mut self, changes: Vec<Changed>, removed: Vec<Definition>, is_complete: bool) {
         let only_deletes = changes.iter().all(|change| change.action == Action::Deleted);
         if !only_deletes {
-            self.final_because = Some("it has not only deleted something");
+            self.final_because = Some("the change included more than deletions");
         } else if removed.iter().any(|definition| matches!(definition, Definition::Vhost(_))) {
-            self.final_because = Some("what was in a virtual host is not kept");
+            self.final_because = Some("the contents of a deleted virtual host are not kept");
         } else if !is_complete || self.deleted.len() + removed.len() > DEFINITIONS_MAX {
             self.final_because = Some(TOO_MUCH);
         }
@@ -303,7 +303,7 @@ pub(super) async fn undo(
         if let Some(why) = activity.why_final(SystemTime::now()) {
             return Err(ApiError::Invalid(format!("this cannot be undone: {why}")));
         }
-        activity.final_because = Some("it was undone already");
+        activity.final_because = Some("it was already undone");
         std::mem::take(&mut activity.deleted)
     };
     let (working, kept) = (Arc::clone(&api), deleted.clone());

@@ -7,10 +7,10 @@ use crate::metrics::{Page, Type};
 
 /// Gauges: the field of the status, which is also the end of the metric's name, and its help.
 const GAUGES: [(&str, &str); 5] = [
-    ("backlog", "Messages that wait at the source"),
+    ("backlog", "Messages waiting at the source"),
     ("in_flight", "Messages taken from the source and not yet settled"),
     ("window_bytes", "Bytes that may be in flight to or from SQS and SNS"),
-    ("oldest_seconds", "The age of the oldest waiting message"),
+    ("oldest_seconds", "Age of the oldest waiting message"),
     ("last_progress_seconds", "Time since the bridge last settled a message"),
 ];
 
@@ -57,22 +57,17 @@ pub(in crate::api) fn write(page: &mut Page, bridges: &[Value]) {
             });
         }
     };
-    family("state", Type::Gauge, "1 for the state that the bridge is in", &|bridge, sample| {
+    family("state", Type::Gauge, "1 for the bridge's current state", &|bridge, sample| {
         sample("", bridge["state"].as_str().map(|state| ("state", state)), &1.into());
     });
     for (field, help) in GAUGES {
         family(field, Type::Gauge, help, &|bridge, sample| sample("", None, &bridge[field]));
     }
-    family(
-        "messages_total",
-        Type::Counter,
-        "Messages, by what happened to them",
-        &|bridge, sample| {
-            for result in RESULTS {
-                sample("", Some(("result", result)), &bridge["counts"][result]);
-            }
-        },
-    );
+    family("messages_total", Type::Counter, "Messages, by outcome", &|bridge, sample| {
+        for result in RESULTS {
+            sample("", Some(("result", result)), &bridge["counts"][result]);
+        }
+    });
     family("bytes_total", Type::Counter, "Bytes of forwarded bodies", &|bridge, sample| {
         sample("", None, &bridge["counts"]["bytes"]);
     });
@@ -90,7 +85,7 @@ pub(in crate::api) fn write(page: &mut Page, bridges: &[Value]) {
     family(
         "request_seconds",
         Type::Histogram,
-        "How long those took, long polls included",
+        "Duration of requests and batches, including long polls",
         &|bridge, sample| {
             let (times, count) = (&bridge["request_seconds"], &bridge["counts"]["requests"]);
             for bucket in times["buckets"].as_array().into_iter().flatten() {

@@ -106,7 +106,7 @@ impl Failures {
         }
     }
 
-    /// `name` has logged in: his earlier failures were mistakes.
+    /// `name` has logged in: its earlier failures were mistakes.
     pub(in crate::api) fn forgive(&self, address: IpAddr, name: &str, now: Instant) {
         let [of_name, _] = self.keys(address, name);
         let mut known = self.known.lock();

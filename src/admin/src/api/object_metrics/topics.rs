@@ -48,9 +48,11 @@ static METRICS: [Metric<Row>; 9] = [
         value: |(sns, _)| sns.subscriptions,
     },
     counter("published_total", "Messages published by SNS clients", |(sns, _)| sns.published),
-    counter("published_bytes_total", "The bytes of their bodies and attributes", |(sns, _)| {
-        sns.published_bytes
-    }),
+    counter(
+        "published_bytes_total",
+        "Bytes of message bodies and attributes published by SNS clients",
+        |(sns, _)| sns.published_bytes,
+    ),
     counter("delivered_direct_total", "Notifications routed straight to queues", |(_, routed)| {
         routed.delivered
     }),
@@ -64,7 +66,7 @@ static METRICS: [Metric<Row>; 9] = [
     counter("dead_lettered_total", "Notifications moved to dead-letter queues", |(sns, _)| {
         sns.dead_lettered
     }),
-    counter("dropped_total", "Notifications that were given up", |(sns, _)| sns.dropped),
+    counter("dropped_total", "Notifications discarded without delivery", |(sns, _)| sns.dropped),
 ];
 
 /// The metrics of the topics in `vhosts`; nothing if there are none.

@@ -13,7 +13,7 @@ impl ClientManager<'_> {
         self.sessions.open_client_of(id)?;
         if let Some(q) = self.queues.get(queue).filter(|q| !q.is_durable()) {
             return Err(CommandError::Precondition(format!(
-                "queue '{}' in vhost '{}' is not durable: no lasting session can hold it",
+                "queue '{}' in vhost '{}' is not durable: a persistent session cannot use it",
                 q.def.name, q.vhost
             )));
         }

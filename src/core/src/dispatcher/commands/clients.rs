@@ -44,7 +44,7 @@ impl Dispatcher {
             return Err(CommandError::Invalid("the session is over".into()));
         };
         if session.client.is_some() {
-            let text = "a lasting session is open on this connection already";
+            let text = "a persistent session is already open";
             return Err(CommandError::Invalid(text.into()));
         }
         if open.will.as_ref().is_some_and(|will| will.batch.records.len() != 1) {

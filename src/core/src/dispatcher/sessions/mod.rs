@@ -105,7 +105,7 @@ impl Sessions {
     pub(crate) fn open_client_of(&self, id: SessionId) -> Result<&OpenClient, CommandError> {
         let client = self.table.get(&id).and_then(|session| session.client.as_ref());
         client.ok_or_else(|| {
-            CommandError::Precondition("no lasting session is open on this connection".into())
+            CommandError::Precondition("no persistent session is open on this connection".into())
         })
     }
 

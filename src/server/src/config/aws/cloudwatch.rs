@@ -66,7 +66,9 @@ pub(crate) fn credentials(source: &str) -> Result<(), String> {
 pub(crate) fn metrics(names: &[String]) -> Result<(), String> {
     let known = METRICS.map(|metric| metric.name);
     match names.iter().find(|name| !known.contains(&name.as_str())) {
-        Some(name) => Err(format!("unknown metric `{name}`; there are {}", known.join(", "))),
+        Some(name) => {
+            Err(format!("unknown metric `{name}`; expected one of: {}", known.join(", ")))
+        }
         None => Ok(()),
     }
 }

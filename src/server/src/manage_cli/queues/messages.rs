@@ -104,7 +104,7 @@ pub(super) fn delete(
 ) -> Result<(), ManageError> {
     let request = json!({ "receipt_handle": args.receipt_handle });
     broker.post(&format!("{queue}/delete-message"), &request)?;
-    say("the message is deleted");
+    say("message deleted");
     Ok(())
 }
 

@@ -133,7 +133,7 @@ test('refusals are explained on the login page, and counted', async () => {
 test('forged ID tokens and a callback from another browser are refused', async () => {
   await page.goto(CLUSTER)
   for (const [changes, key, reason] of [[{ nonce: 'other' }, provider.key, 'wrong nonce'],
-    [{ aud: 'public' }, provider.key, 'another audience'], [{}, newKey(), 'signature is wrong']]) {
+    [{ aud: 'public' }, provider.key, 'another audience'], [{}, newKey(), 'signature is invalid']]) {
     provider.tamper = (token) => forged(token, changes, key)
     await toProvider()
     await signIn('admin')
