@@ -1,6 +1,6 @@
 //! Converts properties of AMQP 0-9-1 messages to the neutral form and back. Properties without a
 //! field in the property list go into headers whose names begin with `isthmus-`, so that nothing is
-//! lost when a message returns to its own protocol. `docs/protocols/interop.md` has the table.
+//! lost when a message returns to its own protocol. `docs/reference/interop.md` has the table.
 
 use isthmus_model::{Properties, Value};
 

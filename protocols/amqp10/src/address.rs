@@ -1,4 +1,4 @@
-//! Addresses as clients of RabbitMQ, ActiveMQ and Artemis write them. `docs/protocols/amqp10.md` has the
+//! Addresses as clients of RabbitMQ, ActiveMQ and Artemis write them. `docs/reference/amqp10.md` has the
 //! table.
 
 use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX, percent_decoded};

@@ -135,7 +135,7 @@ fn listed(document: &str) -> [BTreeSet<String>; 2] {
 fn every_statement_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let document =
-        fs::read_to_string(here.join("../../docs/protocols/conformance/mqtt.md")).unwrap();
+        fs::read_to_string(here.join("../../docs/reference/conformance/mqtt.md")).unwrap();
     for (version, sections, listed) in ["5.0", "3.1.1"]
         .iter()
         .zip([V5, V3_1_1])
@@ -164,7 +164,7 @@ fn every_named_test_exists() {
 fn every_statement_test_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let document =
-        fs::read_to_string(here.join("../../docs/protocols/conformance/mqtt.md")).unwrap();
+        fs::read_to_string(here.join("../../docs/reference/conformance/mqtt.md")).unwrap();
     let tables = ["refused_v5", "refused_v3"];
     let sessions =
         ["session", "subscriptions", "exactly_once", "lasting", "flow", "losses", "statements"];

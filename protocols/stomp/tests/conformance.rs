@@ -14,7 +14,7 @@ fn every_named_test_exists() {
 fn every_test_is_listed() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let document =
-        fs::read_to_string(here.join("../../docs/protocols/conformance/stomp.md")).unwrap();
+        fs::read_to_string(here.join("../../docs/reference/conformance/stomp.md")).unwrap();
     for file in ["session", "sending", "subscriptions", "codec"] {
         let source = fs::read_to_string(here.join(format!("tests/{file}.rs"))).unwrap();
         for line in source.lines() {

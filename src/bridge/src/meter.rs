@@ -17,7 +17,7 @@ pub(crate) const REQUEST_BUCKETS_S: [f64; 8] = [0.002, 0.01, 0.025, 0.1, 0.25, 1
 /// A lasting failure is logged again after this long.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a bridge is doing; `docs/operations/bridges.md` explains each.
+/// What a bridge is doing; `docs/guides/bridges.md` explains each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {

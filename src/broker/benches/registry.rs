@@ -1,7 +1,7 @@
 //! How long clients wait to connect or to disconnect while somebody lists all connections.
 //!
 //! `cargo bench -p isthmus-broker --bench registry`. The figures are in
-//! `docs/development/adr/0009-shared-maps.md`.
+//! `docs/internals/adr/0009-shared-maps.md`.
 //!
 //! One thread lists without a pause. Two others connect and disconnect, each after a short rest: a
 //! thread that never rested would measure how long the kernel leaves it the processor.

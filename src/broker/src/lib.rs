@@ -10,7 +10,7 @@
 //! - A [`ServiceRunner`] starts and stops the background work that only the leader does.
 //! - A [`Trace`] follows messages, for operators.
 //! - A [`Driver`] decides on which thread a turn runs. [`Combining`] is the one in use; see
-//!   `docs/development/adr/0002-threading.md`.
+//!   `docs/internals/adr/0002-threading.md`.
 
 mod access;
 mod activemq;

@@ -53,7 +53,7 @@ pub struct ConnectionStatus {
 /// Every connection, and every client within the process that acts for a user.
 ///
 /// Clients come and go while operators list them, so the lock is held for no longer than it takes to
-/// copy the references (`docs/development/adr/0009-shared-maps.md`).
+/// copy the references (`docs/internals/adr/0009-shared-maps.md`).
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     open: Mutex<Open>,

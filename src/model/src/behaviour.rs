@@ -1,7 +1,7 @@
 //! Behaviour flags: new defaults that could hurt a working deployment.
 //!
 //! A new data directory starts with every flag enabled. An upgraded one keeps the old behaviour until
-//! an operator enables the flag. `docs/operations/upgrading.md` lists them.
+//! an operator enables the flag. `docs/guides/upgrading.md` lists them.
 
 use crate::{SettingKey, SettingKind};
 

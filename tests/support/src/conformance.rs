@@ -1,4 +1,4 @@
-//! Checks the pages of `docs/protocols/conformance`, which name a test for each statement.
+//! Checks the pages of `docs/reference/conformance`, which name a test for each statement.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use std::path::Path;
 pub fn every_named_test_exists(member: &str, page: &str, least: usize) {
     let member = Path::new(member);
     let workspace = member.join("../..");
-    let page = fs::read_to_string(workspace.join("docs/protocols/conformance").join(page));
+    let page = fs::read_to_string(workspace.join("docs/reference/conformance").join(page));
     let page = page.expect("the page is there");
     let mut missing = Vec::new();
     let mut named = 0;

@@ -1,5 +1,5 @@
 //! A load generator for AMQP 0-9-1, MQTT and STOMP brokers that checks the delivery of every
-//! message. `docs/operations/bench.md` describes its use and its figures.
+//! message. `docs/reference/bench.md` describes its use and its figures.
 
 mod cli;
 mod net;

@@ -3,7 +3,7 @@
 //! - **Totals** and **traffic by protocol**: read once a second, and kept for a day.
 //! - **Queues, exchanges, topics, bridges and links**: those that have changed are read once a second,
 //!   so few at a time that no message waits. Each keeps 10 minutes of history
-//!   (`docs/development/adr/0027-history-and-flow-map.md`).
+//!   (`docs/internals/adr/0027-history-and-flow-map.md`).
 //! - **Connections**: what does not change about them, read on request.
 //!
 //! What exists, and how it was declared, is not kept here: a copy of the

@@ -20,7 +20,7 @@
 //! Beyond the specification, names may be in double quotes (`"content-type" = 'a/b'`), and
 //! ActiveMQ's extensions are understood: comments, `%`, functions, prefixes and more identifiers.
 //! With the behaviour flag `typed-selectors`, operators also follow ActiveMQ where it departs from
-//! SQL. `docs/protocols/filters.md` has the rules.
+//! SQL. `docs/reference/filters.md` has the rules.
 
 mod compiled;
 mod eval;

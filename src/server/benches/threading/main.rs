@@ -1,5 +1,5 @@
 //! On which thread should a turn of the shard run? Three drivers, each under the whole broker:
-//! real sockets, real sessions, a real log. `docs/development/adr/0002-threading.md` draws the conclusion.
+//! real sockets, real sessions, a real log. `docs/internals/adr/0002-threading.md` draws the conclusion.
 //!
 //! For every run the program starts itself again as a child that serves AMQP 0-9-1 with one of
 //! the drivers, loads it, and counts what the load cost the child. The drivers take turns within

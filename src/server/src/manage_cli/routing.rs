@@ -108,11 +108,11 @@ pub(super) fn exchanges(broker: &Broker, args: &ExchangesArgs) -> Result<(), Man
                 "arguments": arguments(argument)?,
             });
             broker.put(&path(name), &body)?;
-            say(&format!("exchange {name} is declared"));
+            say(&format!("exchange {name} declared"));
         }
         Some(ExchangesCommand::Delete { name, if_unused }) => {
             broker.delete(&format!("{}?if-unused={if_unused}", path(name)))?;
-            say(&format!("exchange {name} is deleted"));
+            say(&format!("exchange {name} deleted"));
         }
     }
     Ok(())
@@ -136,16 +136,13 @@ pub(super) fn bindings(broker: &Broker, args: &BindingsArgs) -> Result<(), Manag
             let arguments = headers(&binding.argument)?;
             let body = json!({ "routing_key": binding.routing_key, "arguments": arguments });
             broker.post(&binding.path(vhost), &body)?;
-            say(&format!("{} is bound to {}", binding.destination, binding.source));
+            say(&format!("{} bound to {}", binding.destination, binding.source));
         }
         Some(BindingsCommand::Delete(binding)) => {
             let path = binding.path(vhost);
             let key = binding.properties_key(&broker.get(&path)?)?;
             broker.delete(&format!("{path}/{}", segment(&key)))?;
-            say(&format!(
-                "the binding of {} to {} is deleted",
-                binding.destination, binding.source
-            ));
+            say(&format!("the binding of {} to {} deleted", binding.destination, binding.source));
         }
     }
     Ok(())

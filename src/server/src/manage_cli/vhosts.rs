@@ -78,19 +78,19 @@ pub(super) fn run(broker: &Broker, args: &VhostsArgs) -> Result<(), ManageError>
                 "description": description, "tags": tags, "default_queue_type": default_queue_type,
             });
             broker.put(&path(name), &body)?;
-            say(&format!("virtual host {name} is declared"));
+            say(&format!("virtual host {name} declared"));
         }
         Some(VhostsCommand::Delete { name }) => {
             broker.delete(&path(name))?;
-            say(&format!("virtual host {name} is deleted"));
+            say(&format!("virtual host {name} deleted"));
         }
         Some(VhostsCommand::Protect { name }) => {
             broker.post(&format!("{}/deletion/protection", path(name)), &json!({}))?;
-            say(&format!("virtual host {name} is protected from deletion"));
+            say(&format!("virtual host {name} protected from deletion"));
         }
         Some(VhostsCommand::Unprotect { name }) => {
             broker.delete(&format!("{}/deletion/protection", path(name)))?;
-            say(&format!("virtual host {name} can be deleted"));
+            say(&format!("virtual host {name} is no longer protected"));
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! Everything else in this crate follows from its rows: configuration keys (`listeners.NAME`),
 //! sockets, detection at `any`, names in TLS handshakes, WebSockets, the `ready` line, and how a
-//! standby refuses clients. `docs/development/adding-a-protocol.md` shows how to add a protocol.
+//! standby refuses clients. `docs/internals/adding-a-protocol.md` shows how to add a protocol.
 
 mod amqp091;
 mod amqp10;

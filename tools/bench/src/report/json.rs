@@ -1,4 +1,4 @@
-//! The result as JSON. `docs/operations/bench.md` documents the fields. Their names and meanings do not change
+//! The result as JSON. `docs/reference/bench.md` documents the fields. Their names and meanings do not change
 //! within a `version`.
 
 use hdrhistogram::Histogram;

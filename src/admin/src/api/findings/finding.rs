@@ -51,7 +51,7 @@ macro_rules! kinds {
     };
 }
 
-// docs/operations/health.md explains each, and config/monitoring/alerts.yml names some.
+// docs/reference/health.md explains each, and config/monitoring/alerts.yml names some.
 kinds! {
     MemoryAlarm "memory_alarm" Urgent,
     DiskAlarm "disk_alarm" Urgent,

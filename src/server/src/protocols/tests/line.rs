@@ -1,4 +1,4 @@
-//! A protocol of lines, the worked example of `docs/development/adding-a-protocol.md`. It has all that a
+//! A protocol of lines, the worked example of `docs/internals/adding-a-protocol.md`. It has all that a
 //! protocol needs, and nothing more.
 //!
 //! ```text
