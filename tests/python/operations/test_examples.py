@@ -66,6 +66,14 @@ def test_the_tutorial(follow):
     follow(ROOT / "docs" / "tutorial.md")
 
 
+@pytest.mark.mosquitto
+def test_the_example_in_the_readme(follow, tmp_path):
+    commands = (ROOT / "README.md").read_text().split("```sh\n")[2].split("```")[0]
+    start = "<!-- test: until ready -->\n```sh\nisthmus serve\n```"
+    (tmp_path / "readme.md").write_text(f"{start}\n```sh\n{commands}```\n```text\ntoo warm\n```")
+    follow(tmp_path / "readme.md")
+
+
 @pytest.mark.parametrize(
     "example", [pytest.param("legacy-app", marks=pytest.mark.jms), "sqs-bridge", "devices"]
 )
