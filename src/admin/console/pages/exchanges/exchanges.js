@@ -60,8 +60,8 @@ export function exchanges() {
     toggle: { label: 'Show internal', off: 'without=internal' },
     columns: [
       { label: 'Name', sort: 'name', text: (e) => e.name || '(default exchange)',
-        href: (e) => link('exchanges', e.vhost, e.name || 'amq.default') },
-      { label: 'Virtual host', sort: 'vhost', isWide: true, text: (e) => e.vhost },
+        href: (e) => link('exchanges', e.vhost, e.name || 'amq.default'),
+        note: (e) => e.vhost === '/' ? '' : `in ${e.vhost}` },
       { label: 'Type', sort: 'type', content: typeBadge },
       { label: 'Features', isWide: true, content: (e) => badges(...features(e)) },
       { label: 'Policy', isWide: true, text: (e) => e.policy ?? '–' },

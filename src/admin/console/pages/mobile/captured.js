@@ -52,9 +52,9 @@ export function captured(vhost) {
     kinds: Object.entries(CHANNELS).map(([name, label]) => ({ name, label, query: '' })),
     actions: [button('Delete all', purge, { kind: 'danger' })],
     columns: [
+      { label: 'Recipient', sort: 'to', text: recipient },
       { label: 'Time', sort: 'timestamp', isWide: true, text: (m) => date(m.timestamp) },
       { label: 'Channel', sort: 'channel', isWide: true, content: (m) => badge(CHANNELS[m.channel] ?? m.channel) },
-      { label: 'Recipient', sort: 'to', text: recipient },
       { label: 'Message', text: ({ text }) =>
         text.length > PREVIEW_LENGTH ? `${text.slice(0, PREVIEW_LENGTH)}…` : text },
       { label: '', control: (m) => button('View', () => view(m),
