@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 
 import amqplib from 'amqplib'
 
@@ -41,6 +42,9 @@ test('the overview shows traffic by protocol', async () => {
   await channel.bindQueue('orders', 'events', '')
   await channel.consume('orders', () => {}, { noAck: true })
   publishing = setInterval(() => channel.publish('events', '', Buffer.from('order')), 100)
+  // On a busy machine the page refreshes seldom, so its first answer must have the rates.
+  const hasRates = ([amqp]) => Math.min(amqp.received_details.rate, amqp.delivered_details.rate) >= 2
+  for (let tries = 0; tries < 100 && !hasRates(await s.api('GET', 'traffic')); tries += 1) await sleep(100)
 
   await open(page, 'overview')
   await page.getByRole('row', { name: /^AMQP 0-9-1 1 [1-9][\d.]*\/s [1-9][\d.]*\/s$/ }).waitFor()
