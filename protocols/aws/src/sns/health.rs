@@ -74,7 +74,10 @@ fn add_failures(topics: &mut ByTopic, subscription: &Subscription) {
     topic.is_blocked |= status.blocked.is_some();
     if let Some(problem) = status.problem() {
         topic.failing += 1;
-        topic.error.get_or_insert_with(|| problem.to_owned());
+        // The error that has cost messages explains the finding best.
+        if topic.error.is_none() || status.dropped > 0 {
+            topic.error = Some(problem.to_owned());
+        }
         if topic.failing_ids.len() < NAMED_MAX {
             topic.failing_ids.push(subscription.id().to_owned());
         }

@@ -111,6 +111,12 @@ enum AppliesTo {
     All,
     /// Queues
     Queues,
+    /// Classic queues
+    #[value(name = "classic_queues")]
+    ClassicQueues,
+    /// Quorum queues
+    #[value(name = "quorum_queues")]
+    QuorumQueues,
     /// Exchanges
     Exchanges,
     /// Topics, for forward-to
@@ -262,6 +268,8 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
             let apply_to = match apply_to {
                 AppliesTo::All => "all",
                 AppliesTo::Queues => "queues",
+                AppliesTo::ClassicQueues => "classic_queues",
+                AppliesTo::QuorumQueues => "quorum_queues",
                 AppliesTo::Exchanges => "exchanges",
                 AppliesTo::Topics => "topics",
             };
