@@ -14,7 +14,8 @@ fn without_effect(section: &str, entry: &Value, reason: &str, action: &str) -> L
 /// What a virtual host asks for in vain, if it does.
 pub(crate) fn tracing(entry: &Value) -> Option<LeftOut> {
     let is_traced = entry.get("tracing").and_then(Value::as_bool).unwrap_or(false);
-    let (reason, action) = ("messages cannot be traced", "nothing: it has no effect on clients");
+    let (reason, action) =
+        ("there is no firehose tracer", "use `isthmus trace` to follow messages");
     is_traced.then(|| without_effect("vhosts", entry, reason, action))
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use isthmus_model::{ExchangeKind, Outcome, QueueId, Time, TopologyChange, Value};
 
 use super::rig::*;
-use crate::dispatcher::{ExchangeCounters, QueueCounters, QueueFigures, Watch};
+use crate::dispatcher::{ExchangeCounters, Links, QueueCounters, QueueFigures, Stop, Watch};
 
 /// An observer that takes a few changes at a time.
 #[derive(Default)]
@@ -222,4 +222,34 @@ fn an_outbox_is_reported_whenever_its_messages_need_a_taker() {
     assert_eq!(reported(&Rig::crash), [""; 0], "its message is still leased");
     assert_eq!(reported(&|rig| rig.advance_ms(10_001)), [OUTBOX]);
     assert_eq!(reported(&Rig::crash), [OUTBOX], "a new leader reports it again");
+}
+
+#[test]
+fn links_and_protocols_are_counted_and_outlast_their_session() {
+    let mut rig = Rig::new();
+    let session = rig.open("anna");
+    rig.dispatcher.set_protocol(session, "test");
+    rig.declare_exchange("anna", exchange("e", ExchangeKind::Fanout));
+    rig.declare("anna", queue("q"));
+    rig.bind("anna", "e", "", "q");
+    rig.run();
+    rig.publish("anna", numbered("x", 3).into_iter().map(|message| message.through("e")));
+    rig.publish("anna", [durable("q", "direct")]);
+    rig.run();
+    assert_eq!(rig.dispatcher.protocol_counters()[1].sessions, 1);
+    rig.close("anna");
+    rig.run();
+    let protocol = rig.dispatcher.protocol_counters()[1];
+    assert_eq!((protocol.protocol, protocol.sessions, protocol.published), ("test", 0, 4));
+
+    let changed = rig.dispatcher.take_routing_changes(10).exchanges;
+    let exchange = Stop::Exchange(changed.iter().find(|one| &*one.name == "e").unwrap().id);
+    let queue = Stop::Queue(rig.dispatcher.queue_status(VHOST, "q").unwrap().0.id);
+    let links = rig.dispatcher.take_links(Links::default()).counts;
+    let counts: BTreeMap<_, _> =
+        links.iter().map(|(link, count)| (*link, count.messages)).collect();
+    let sender = Stop::Session(session);
+    let expected = [((sender, exchange), 3), ((exchange, queue), 3), ((sender, queue), 1)];
+    assert_eq!(counts, BTreeMap::from(expected));
+    assert!(rig.dispatcher.take_routing_changes(10).exchanges.is_empty());
 }
