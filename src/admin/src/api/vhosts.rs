@@ -99,7 +99,7 @@ pub(super) async fn put(
     vhost::merged(&vhost, None, &body)?;
     let is_new = declare(&api, &vhost).await?;
     let creator = caller.user.name();
-    if is_new && api.directory.load().user(creator).is_some() {
+    if is_new && caller.user.is_internal() && api.directory.load().user(creator).is_some() {
         // As in RabbitMQ, the creator gets full permissions. Not a user of another backend: a local
         // user who is later created with that name would inherit them.
         let key = SettingKey::of_vhost(SettingKind::Permission, &vhost, creator);
