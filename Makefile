@@ -111,7 +111,7 @@ peers-ldap: | $(RESULTS)
 # The tests that need Debian's chromium.
 peers-browser: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	tools/build/apt-install chromium
-	$(PYTEST) -m browser --junitxml $(RESULTS)/browser.xml
+	$(PYTEST) -n 2 -m browser --junitxml $(RESULTS)/browser.xml
 
 # AMQP 1.0 with Debian's Qpid Proton, for Python and C++, and Azure's uamqp.
 peers-qpid: build $(VENV)/requirements.txt | $(RESULTS)
@@ -189,7 +189,7 @@ deb: build
 bench: build $(VENV)/requirements.txt
 	cargo bench --workspace
 	tools/load/load-peers
-	status=0; for load in cluster backlog growth syncs import bridges sqs sns console scheduler; do \
+	status=0; for load in cluster backlog growth syncs import bridges sqs sns console lists scheduler; do \
 	  tools/python tools/load/load_$$load.py || status=$$?; \
 	done; tools/python tools/load/sns_scale.py || status=$$?; exit $$status
 
