@@ -79,7 +79,7 @@ enum Command {
         command: StorageCommand,
     },
     #[command(flatten)]
-    Manage(ManageCommand),
+    Manage(Box<ManageCommand>),
     /// Print a shell completion script
     Completions {
         /// The shell
