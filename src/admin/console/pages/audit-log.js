@@ -37,11 +37,24 @@ const KINDS = {
   behaviour: 'Behaviour flag', sms_setting: 'SMS setting', sms_opt_out: 'SMS opt-out',
 }
 
-/** @param {Change} change */
-const kindOf = ({ kind }) => KINDS[kind] ?? kind[0].toUpperCase() + kind.slice(1).replaceAll('_', ' ')
+/** Bridges are stored as RabbitMQ's shovel parameters. */
+const SHOVEL = 'shovel: '
 
 /** @param {Change} change */
-const nameOf = (change) => change.name.replace(' -> ', ' → ') || change.vhost || kindOf(change)
+const isBridge = ({ kind, name }) => kind === 'parameter' && name.startsWith(SHOVEL)
+
+/** @param {Change} change */
+function kindOf(change) {
+  const { kind } = change
+  return isBridge(change) ? 'Bridge' : KINDS[kind] ?? kind[0].toUpperCase() + kind.slice(1).replaceAll('_', ' ')
+}
+
+/** @param {Change} change */
+function nameOf(change) {
+  if (isBridge(change)) return change.name.slice(SHOVEL.length)
+  if (change.kind === 'binding') return change.name.replace(' -> ', ' → ')
+  return change.name || change.vhost || kindOf(change)
+}
 
 /** @param {Change} change */
 const placeOf = (change) => change.vhost && change.name && change.kind !== 'vhost'

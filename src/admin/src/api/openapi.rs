@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn every_put_and_post_names_its_body() {
-        let described = BODIES["routes"].as_object().unwrap();
+        let described = BODIES["routes"].as_object().expect("an object");
         let changing = ROUTES.iter().filter(|route| ["put", "post"].contains(&route.method));
         assert_eq!(described.keys().cloned().collect::<BTreeSet<_>>(), changing.map(key).collect());
         for name in described.values().filter_map(Value::as_str) {

@@ -51,7 +51,7 @@ export async function visit(browser, address, { width = 1280, colorScheme = 'lig
     dialog.dismiss()
   })
   await useSources(context)
-  await page.goto(address)
+  await page.goto(address, { timeout: 30_000 })
   return page
 }
 

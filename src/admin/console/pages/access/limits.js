@@ -28,7 +28,7 @@ export function limitsCard(kind, owner) {
   /** @type {Row[]} */
   let rows = []
   const list = table({
-    caption: 'Limits', description: 'The rates limit publishing.', key: (/** @type {Row} */ { name }) => name,
+    caption: 'Limits', description: 'Rate limits apply to publishing.', key: (/** @type {Row} */ { name }) => name,
     actions: [button('Edit limits', () => edit(kind, owner, rows), { icon: 'edit', tag: 'administrator' })],
     columns: [
       { label: 'Resource', text: ({ label }) => label },

@@ -74,7 +74,7 @@ export function bridge({ names: [vhost, name] }) {
       { label: 'Backlog', value: backlog(now) },
       { label: 'In flight', value: count(now.in_flight) },
       { label: 'Oldest message', value: oldest(now) },
-      { label: 'Rate', value: rate(now.rate), unit: 'messages/s' },
+      { label: 'Rate', value: rate(now.rate), unit: '/s', note: 'In the last second' },
       { label: 'Forwarded', value: count(now.counts.forwarded), note: bytes(now.counts.bytes) },
     ])
     // Findings follow a few seconds later, so they are shown only while the state agrees.
@@ -158,7 +158,7 @@ function overview(own, latest) {
       ['Started', date(now.since)],
       now.window_bytes ? ['Transfer window', bytes(now.window_bytes)] : null,
       ['Message flow', el('a', { href: `${link('flow')}?${new URLSearchParams(
-        { vhost: now.vhost, focus: `bridge:${now.name}` })}` }, 'Show on the map')],
+        { vhost: now.vhost, focus: `bridge:${now.name}` })}` }, 'Show in flow map')],
       error && ['Last error', el('span', { class: 'last-error' }, error.text,
         el('small', {}, ` (${counted(error.count, 'time')}, ${ago(error.at)})`))],
     ])

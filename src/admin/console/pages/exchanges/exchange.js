@@ -60,9 +60,9 @@ export function exchange({ names: [vhost, asked] }) {
     actions: () => [
       // Only the broker creates and deletes the others.
       name !== '' && !name.startsWith('amq.') &&
-        button('Delete', () => deleteExchange(vhost, name, bound[0] + bound[1]), { kind: 'danger' }),
-      linkButton('Flow map', `${link('flow')}?${focus}`),
-      name !== '' && button('Add binding', () => bindTo(vhost, name)),
+        button('Delete', () => deleteExchange(vhost, name, bound[0] + bound[1]), { kind: 'danger', icon: 'trash' }),
+      linkButton('Flow map', `${link('flow')}?${focus}`, { icon: 'flow' }),
+      name !== '' && button('Add binding', () => bindTo(vhost, name), { icon: 'link' }),
       button('Publish message', () => publish(vhost, { exchange: name }), { kind: 'primary', icon: 'send' }),
     ].filter((one) => one !== false),
   }) }

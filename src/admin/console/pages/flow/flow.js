@@ -14,7 +14,7 @@ import { protocolName } from './nodes.js'
 /** @typedef {import('./map.js').Flow} Flow */
 
 /** Nodes in a column: at first, and after each "more". */
-const LIMITS = [10, 30, 100, 200]
+const LIMITS = [15, 30, 100, 200]
 /** If the address names no virtual host, so many are searched for traffic. */
 const VHOSTS_TRIED = 5
 const TYPING_MS = 200

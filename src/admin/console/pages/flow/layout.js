@@ -9,7 +9,7 @@ const LANE_HEIGHT = 6
 const PORT_GAP = 7
 const SWEEPS = 8
 /** The share of the free width before each column. Edges fan out most behind exchanges. */
-const GAPS_BEFORE = [0, 0.28, 0.7, 1]
+const GAPS_BEFORE = [0, 0.25, 0.62, 1]
 
 /** @typedef {{ id: string, column: number }} Placeable */
 /** @typedef {{ from: string, to: string }} Connection */

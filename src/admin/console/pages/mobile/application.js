@@ -54,8 +54,8 @@ export function application({ names: [vhost, platform, name] }) {
   return { title: name, description: `Platform application in virtual host ${vhost}`, ...objectPage({
     what: 'Application', path: own, back: ['View applications', link('mobile', vhost)], build,
     badges: (/** @type {Application} */ now) => [badge(PLATFORMS[platform] ?? platform), enabledStatus(now)],
-    actions: (current) => [button('Delete', remove, { kind: 'danger' }),
-      button('Edit', () => editApplication(vhost, current())),
+    actions: (current) => [button('Delete', remove, { kind: 'danger', icon: 'trash' }),
+      button('Edit', () => editApplication(vhost, current()), { icon: 'edit' }),
       button('Create endpoint', () => editEndpoint(own), { kind: 'primary', icon: 'plus' })],
   }) }
 }

@@ -34,7 +34,7 @@ export function queues() {
   /** @type {ReturnType<typeof serverList<Queue>>} */
   const list = serverList({
     path: (vhost) => `${vhost ? path`queues/${vhost}` : 'queues'}?${TREND}`, hasVhosts: true,
-    what: 'queues', sort: 'messages_ready', isReverse: true, key: keyOf, kinds: KINDS,
+    what: 'queues', sort: 'name', key: keyOf, kinds: KINDS,
     toggle: { label: 'Show internal queues', off: 'without=internal' },
     above: selected.node, prepare: selected.update,
     columns: [

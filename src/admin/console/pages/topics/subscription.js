@@ -51,7 +51,7 @@ export function subscription({ names: [vhost, topic, id] }) {
       what: 'Subscription', path: path`topics/${vhost}/${topic}/subscriptions/${id}`, back: ['View topic', back], build,
       badges: (/** @type {Subscription} */ now) => [badge(protocolName(now.protocol)), subscriptionStatus(now)],
       actions: (current) => [
-        button('Delete', () => deleteSubscription(current(), back), { kind: 'danger' }),
+        button('Delete', () => deleteSubscription(current(), back), { kind: 'danger', icon: 'trash' }),
         button('Edit', () => editSubscription(current()), { kind: 'primary', icon: 'edit' }),
       ],
     }),

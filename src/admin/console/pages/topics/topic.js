@@ -65,9 +65,9 @@ export function topic({ names: [vhost, name] }) {
     what: 'Topic', path: path`topics/${vhost}/${name}?subscriptions=false`, back: ['View topics', link('topics')],
     badges: (/** @type {Topic} */ now) => [typeBadge(now), topicStatus(now)], build,
     actions: (current) => [
-      button('Delete', () => deleteTopic(current()), { kind: 'danger' }),
-      button('Edit', () => editTopic(current())),
-      button('Create subscription', () => subscribe(current())),
+      button('Delete', () => deleteTopic(current()), { kind: 'danger', icon: 'trash' }),
+      button('Edit', () => editTopic(current()), { icon: 'edit' }),
+      button('Create subscription', () => subscribe(current()), { icon: 'plus' }),
       button('Publish message', () => publishToTopic(current()), { kind: 'primary', icon: 'send' }),
     ],
   }) }

@@ -29,7 +29,7 @@ use crate::pace;
 const SLICE: usize = 500;
 
 /// Nodes in a column.
-const LIMIT: usize = 10;
+const LIMIT: usize = 15;
 const LIMIT_MAX: usize = 200;
 
 #[derive(Debug, Deserialize)]

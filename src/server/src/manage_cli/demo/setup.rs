@@ -131,7 +131,7 @@ fn is_running(broker: &Broker) -> Outcome<bool> {
 }
 
 fn create_users(broker: &Broker, password: &str) -> Outcome {
-    let description = "Sample data of `isthmus demo`";
+    let description = "Sample applications, created by isthmus demo";
     broker.put(&vhost_path(), &json!({ "description": description, "tags": [TAG] }))?;
     let everything = json!({ "configure": ".*", "write": ".*", "read": ".*" });
     for user in USERS {
