@@ -65,7 +65,7 @@ export function definitions() {
 
 /** The whole broker, or one virtual host. @param {string} label */
 function scope(label) {
-  const input = select({}, [['', 'All virtual hosts, with users and permissions']])
+  const input = select({}, [['', 'The whole broker']])
   return {
     node: field(label, input),
     path: () => input.value ? path`definitions/${input.value}` : 'definitions',

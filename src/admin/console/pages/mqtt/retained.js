@@ -41,7 +41,7 @@ export function retainedList() {
         open.title = message.topic
         return open
       } },
-      { label: 'Payload', content: (message) => message.payload === null
+      { label: 'Payload', isWide: true, content: (message) => message.payload === null
         ? el('span', { class: 'muted' }, 'No read permission') : el('code', { class: 'excerpt' }, glance(message)) },
       { label: 'Virtual host', text: (message) => message.vhost, sort: 'vhost', isWide: true },
       { label: 'QoS', text: (message) => String(message.qos), sort: 'qos', isNumber: true, isWide: true },

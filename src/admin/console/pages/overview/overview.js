@@ -116,7 +116,7 @@ function totalCharts() {
 function largestQueues() {
   const { node, update } = table({
     caption: 'Largest queues', key: (/** @type {Queue} */ queue) => JSON.stringify([queue.vhost, queue.name]),
-    actions: [linkButton('All queues', link('queues'), { kind: 'quiet' })],
+    actions: [linkButton('All queues', `${link('queues')}?sort=messages_ready&reverse=true`, { kind: 'quiet' })],
     columns: [
       { label: 'Queue', text: (q) => q.name, href: (q) => link('queues', q.vhost, q.name) },
       { label: 'Virtual host', text: (q) => q.vhost, isWide: true },
