@@ -7,21 +7,22 @@ import { launch, logIn, open, visit } from './console.js'
 const [address, directory] = process.argv.slice(2)
 const PICTURES = [
   { name: 'overview', page: 'overview', colorScheme: 'light' },
-  { name: 'flow', page: 'flow?vhost=demo', colorScheme: 'light', fullPage: true },
+  { name: 'flow', page: 'flow?vhost=demo', colorScheme: 'light', isWhole: true },
   { name: 'queue', page: 'queues/demo/invoices', colorScheme: 'dark' },
   { name: 'messages', page: 'queues/demo/orders.dead-letters/messages', colorScheme: 'light', opens: true },
   { name: 'phone', page: 'queues/demo/invoices', colorScheme: 'dark', width: 390 },
 ]
 
 const browser = await launch()
-for (const { name, page: hash, colorScheme, width = 1360, opens, fullPage } of PICTURES) {
+for (const { name, page: hash, colorScheme, width = 1360, opens, isWhole } of PICTURES) {
   const page = await visit(browser, address, { colorScheme, width })
   await page.setViewportSize({ width, height: 860 })
   await logIn(page)
   await open(page, hash)
   if (opens) await page.locator('.message-line button').first().click()
+  if (isWhole) await page.setViewportSize({ width, height: await page.evaluate(() => document.body.scrollHeight) })
   await page.waitForTimeout(1_000)
-  await page.screenshot({ path: join(directory, `console-${name}.png`), fullPage })
+  await page.screenshot({ path: join(directory, `console-${name}.png`) })
   await page.context().close()
 }
 await browser.close()
