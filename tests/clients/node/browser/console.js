@@ -81,11 +81,16 @@ export async function open(page, address) {
 
 const AXE = createRequire(import.meta.url).resolve('axe-core/axe.min.js')
 
-/** Checks what is on the screen, an open dialog included: no error, no sideways scrolling, WCAG 2.2 AA. */
-export async function checkPage(page, what = page.url()) {
+/** Checks that the page has loaded without an error, and does not scroll sideways. */
+export async function checkLayout(page, what) {
   assert.equal(await page.locator('.stale:visible').count(), 0, `${what} shows a failure`)
   const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
   assert.ok(overflow <= 0, `${what} is ${overflow} px too wide`)
+}
+
+/** Checks the layout and WCAG 2.2 AA of what is on the screen, an open dialog included. */
+export async function checkPage(page, what = page.url()) {
+  await checkLayout(page, what)
   // The debugger runs it, which no Content-Security-Policy holds back.
   if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(`(() => { ${readFileSync(AXE, 'utf8')} })()`)
   const violations = await page.evaluate(async () => {

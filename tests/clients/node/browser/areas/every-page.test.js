@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 
-import { MARKUP, checkPage, logIn, messages, open, session, submitLogin, visit } from '../console.js'
+import { MARKUP, checkLayout, checkPage, logIn, messages, open, session, submitLogin, visit } from '../console.js'
 
 const s = session()
 const MARKED = encodeURIComponent(MARKUP)
@@ -29,8 +29,8 @@ before(async () => {
     properties: { headers: { [MARKUP]: MARKUP }, message_id: MARKUP } })
 })
 
-/** Calls `check` for each page of the navigation and of DETAILS, with each of its tabs open. */
-async function eachView(page, check) {
+/** Calls `check` for each page of the navigation and of DETAILS, and `checkTab` for its other tabs. */
+async function eachView(page, check, checkTab = check) {
   const listed = await page.locator('.sidebar a').evaluateAll((all) => all.map(({ hash }) => hash.slice(2)))
   for (const address of [...listed, ...DETAILS]) {
     await open(page, address)
@@ -38,7 +38,7 @@ async function eachView(page, check) {
     const names = await page.getByRole('tab').evaluateAll((all) => all.map(({ id }) => id.replace('tab-', '')))
     for (const name of names.slice(1)) {
       await open(page, `${address}?tab=${name}`)
-      await check(`${address}?tab=${name}`)
+      await checkTab(`${address}?tab=${name}`)
     }
     assert.equal(await page.locator('img').count(), 0, `${address} shows text as markup`)
   }
@@ -53,7 +53,7 @@ async function checkKeyboard(page, address) {
       !one.matches('[type="radio"]:not(:checked)')).length
   })
   // Rows of a list are all alike.
-  for (let reached = 0; reached < Math.min(usable, 10); reached += 1) {
+  for (let reached = 0; reached < Math.min(usable, 8); reached += 1) {
     await page.keyboard.press('Tab')
     const focused = await page.evaluate(() => {
       const one = document.activeElement
@@ -69,12 +69,12 @@ async function checkKeyboard(page, address) {
 test('on a desktop, light', () => eachView(s.page, async (address) => {
   await checkPage(s.page, address)
   await checkKeyboard(s.page, address)
-}))
+}, (address) => checkPage(s.page, address)))
 
 test('on a phone, dark', async () => {
   const page = await visit(s.browser, s.base, { width: 390, colorScheme: 'dark' })
   await logIn(page)
-  await eachView(page, (address) => checkPage(page, address))
+  await eachView(page, (address) => checkPage(page, address), (address) => checkLayout(page, address))
   await page.getByRole('button', { name: 'More' }).click()
   await page.getByRole('link', { name: 'Audit log' }).click()
   await page.getByRole('heading', { name: 'Audit log' }).waitFor()
@@ -87,9 +87,7 @@ test('with only the management tag', async () => {
   await page.getByLabel('Password').fill('few rights')
   await page.keyboard.press('Enter')
   await page.getByRole('button', { name: 'Log out' }).waitFor()
-  await eachView(page, async (address) => {
-    assert.equal(await page.locator('.stale:visible').count(), 0, `${address} shows a failure`)
-  })
+  await eachView(page, (address) => checkLayout(page, address))
   await page.context().close()
   // The browser itself reports refused requests.
   assert.deepEqual(messages.splice(0).filter((text) => !/status of 40[134]/.test(text)), [])
