@@ -52,7 +52,7 @@ pub(crate) enum ApiError {
     #[error("--client-cert: {0}")]
     Identity(String),
     /// The URL cannot be used.
-    #[error("--url {0}: it must start with http:// or https://, and https needs --ca")]
+    #[error("--url {0}: use http://…, or https://… together with --ca")]
     Url(String),
     /// The URL is that of a page, to which the API's paths cannot be appended.
     #[error("--url {0}: remove the query or fragment (from '?' or '#' on)")]
@@ -78,6 +78,21 @@ pub(crate) enum ApiError {
         /// What it says.
         reason: String,
     },
+}
+
+impl ApiError {
+    /// Adds what the API's response leaves open.
+    fn with_hint(mut self, path: &str) -> ApiError {
+        if let ApiError::Refused { status, reason, .. } = &mut self {
+            let (path, _query) = path.split_once('?').unwrap_or((path, ""));
+            match *status {
+                401 => reason.push_str("; check the password, and --user, which defaults to guest"),
+                404 if reason == "Not Found" => *reason = format!("Not Found: {path}"),
+                _ => {}
+            }
+        }
+        self
+    }
 }
 
 /// An answer that is read while it comes.
@@ -152,7 +167,7 @@ impl ApiClient {
         let value = serde_json::from_slice::<Value>(&text);
         match value {
             _ if !(200..300).contains(&status) => {
-                Err(refused(what, status, &value.unwrap_or_default()))
+                Err(refused(what, status, &value.unwrap_or_default()).with_hint(path))
             }
             // The login page of a proxy, for example, must not count as success.
             Err(_) if !text.is_empty() => Err(ApiError::NotJson(self.url(path))),
@@ -393,7 +408,7 @@ mod tests {
         let mode = |mode| std::fs::set_permissions(&path, PermissionsExt::from_mode(mode));
         mode(0o644).expect("set");
         let refused = password_from_file(&path).expect_err("others may read it");
-        assert!(refused.to_string().ends_with("chmod 600"), "{refused}");
+        assert!(refused.to_string().contains("chmod 600"), "{refused}");
         mode(0o600).expect("set");
         assert_eq!(password_from_file(&path).expect("read"), "secret");
     }

@@ -99,7 +99,7 @@ fn noted_damage_refuses_every_start_until_repaired() {
         assert_eq!(output.status.code(), Some(1));
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(said.contains(&format!("{file} is damaged at offset {FIRST_PAGE}")), "{said}");
-        assert!(said.contains("is noted in DAMAGE"), "{said}");
+        assert!(said.contains("is recorded in DAMAGE"), "{said}");
     }
     flip(dir, &file, WITHIN_FIRST_PAGE);
     let mended = Program::start_on(copy(dir));

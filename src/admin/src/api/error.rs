@@ -35,7 +35,7 @@ pub enum ApiError {
     #[error("{0}")]
     Upstream(String),
     /// The broker has not started yet, or is stopping.
-    #[error("the broker is starting or stopping; try again")]
+    #[error("the broker is starting or stopping, or its cluster has no leader; try again")]
     Unavailable,
     /// The node is short of something, and publishers must wait.
     #[error("publishers are blocked because the node is low on {0}; try again later")]

@@ -481,6 +481,6 @@ mod tests {
         let expected = Limits { queues_max: Some(1), ..Limits::default() };
         assert_eq!(Limits::read(&queues, &Limits::OF_VHOSTS), Ok(expected));
         let refused = Limits::read(&queues, &Limits::OF_USERS).expect_err("not of a user");
-        assert!(refused.to_string().contains("there are max-connections, max-channels"));
+        assert!(refused.to_string().contains("one of: max-connections, max-channels"));
     }
 }

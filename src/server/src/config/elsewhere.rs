@@ -10,7 +10,10 @@ const ELSEWHERE: [(&str, &str); 50] = [
     ("auth_oauth2", "[auth.oauth2]"),
     ("channel_max", "`limits.channels_max`"),
     ("cluster_formation", "`cluster.nodes`"),
-    ("cluster_name", "`isthmus cluster-name NAME`, or the global parameter in `definitions.file`"),
+    (
+        "cluster_name",
+        "the command isthmus cluster-name, or a global parameter in `definitions.file`",
+    ),
     ("connection_max", "`limits.connections_max`"),
     ("default_pass", "the environment variable ISTHMUS_DEFAULT_PASS"),
     ("default_permissions", "`definitions.file` for the first users, or the management API"),

@@ -411,7 +411,7 @@ mod tests {
             ("10.0.0/8", "is not a network"),
             ("10.0.0.0/x", "is not a network"),
             ("proxy.example", "is not a network"),
-            ("0.0.0.0/0", "everybody"),
+            ("0.0.0.0/0", "every address"),
         ] {
             let error = read(text).expect_err(text);
             assert!(error.contains(why), "{error}");

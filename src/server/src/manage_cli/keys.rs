@@ -96,7 +96,7 @@ pub(super) fn access_keys(broker: &Broker, args: &AccessKeysArgs) -> Result<(), 
                 ("id", "id"),
                 ("active", "active"),
                 ("usable", "usable"),
-                ("made", "created_at"),
+                ("created", "created_at"),
                 ("last used", "last_used_at"),
             ];
             broker.show(&list, &columns);
@@ -142,7 +142,7 @@ pub(super) fn keys(broker: &Broker, args: &KeysArgs) -> Result<(), ManageError> 
                 say(reason);
             }
             let list = with_ages(broker, ring["keys"].clone());
-            broker.show(&list, &[("key", "number"), ("made", "created_at")]);
+            broker.show(&list, &[("key", "number"), ("created", "created_at")]);
         }
         Some(KeysCommand::Rotate { discard }) => {
             broker.post("/api/keys/rotate", &json!({ "discard": discard }))?;

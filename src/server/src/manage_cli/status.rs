@@ -43,6 +43,8 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
     let [nodes, bridges] =
         ["/api/nodes", "/api/bridges"].map(|path| broker.get(path).unwrap_or_default());
     let findings = &report["findings"];
+    // The finding follows a few seconds later, which is too late for a rolling restart.
+    let is_node_down = rows(&nodes).iter().any(|node| node["running"] == false);
     if broker.json {
         let all = json!({
             "health": health,
@@ -53,7 +55,7 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
         });
         say(&format!("{all:#}"));
     } else {
-        show_summary(code == 200, &health, &overview, findings);
+        show_summary(code == 200, &health, &overview, findings, is_node_down);
         show_nodes(rows(&nodes));
         show_bridges(rows(&bridges));
         show_findings(&report);
@@ -63,7 +65,10 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
         }
     }
     let is_serving = code == 200 && health["alarms"].as_array().is_some_and(Vec::is_empty);
-    let fails = |check: Threshold| rows(findings).iter().any(|one| check.is_reached_by(one));
+    let fails = |check: Threshold| {
+        rows(findings).iter().any(|one| check.is_reached_by(one))
+            || (is_node_down && matches!(check, Threshold::Warning))
+    };
     if is_serving && !args.check.is_some_and(fails) { Ok(()) } else { Err(ManageError::Unwell) }
 }
 
@@ -71,7 +76,13 @@ fn rows(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn show_summary(is_ready: bool, health: &Value, overview: &Value, findings: &Value) {
+fn show_summary(
+    is_ready: bool,
+    health: &Value,
+    overview: &Value,
+    findings: &Value,
+    is_node_down: bool,
+) {
     let number = |path: &str| cell(overview.pointer(path).unwrap_or(&Value::Null));
     let alarms = match cell(&health["alarms"]) {
         none if none.is_empty() => "none".to_owned(),
@@ -86,6 +97,7 @@ fn show_summary(is_ready: bool, health: &Value, overview: &Value, findings: &Val
     let count = |severity| rows(findings).iter().filter(|one| one["severity"] == severity).count();
     let verdict = match (count("urgent"), count("warning")) {
         _ if findings.is_null() => "unknown".to_owned(),
+        (0, 0) if is_node_down => "a node is down".to_owned(),
         (0, 0) => "ok".to_owned(),
         (urgent, 1) => format!("{urgent} urgent, 1 warning"),
         (urgent, warnings) => format!("{urgent} urgent, {warnings} warnings"),
@@ -144,6 +156,10 @@ fn show_bridges(bridges: &[Value]) {
     let mut first = bridges.to_vec();
     first.sort_by_key(|bridge| bridge["state"] == "running" || bridge["state"] == "idle");
     first.truncate(BRIDGES_MAX);
+    for bridge in &mut first {
+        let in_flight = bridge["in_flight"].as_u64().unwrap_or(0);
+        bridge["backlog"] = bridge["backlog"].as_u64().map(|backlog| backlog + in_flight).into();
+    }
     let columns = [
         ("bridge", "name"),
         ("vhost", "vhost"),

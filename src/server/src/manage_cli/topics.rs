@@ -1,5 +1,7 @@
 //! The topics and subscriptions of SNS.
 
+use std::io::Write;
+
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
@@ -209,6 +211,15 @@ pub(super) fn topics(broker: &Broker, args: &TopicsArgs) -> Result<(), ManageErr
                 json!({ "protocol": protocol, "endpoint": endpoint, "attributes": with.texts() });
             let made = broker.post(&format!("{}/subscriptions", topic(of)), &body)?;
             say(&if broker.json { format!("{made:#}") } else { cell(&made["id"]) });
+            // SNS accepts a queue that does not exist, so a typo would go unnoticed.
+            if protocol == "sqs" && !endpoint.contains(':') {
+                let queues = in_vhost.replacen("/topics/", "/queues/", 1);
+                let path = format!("{queues}/{}", segment(endpoint));
+                if matches!(broker.api.answer("GET", &path, None), Ok((404, _))) {
+                    let warning = "does not exist; messages are dropped until you create it";
+                    writeln!(std::io::stderr(), "warning: queue {endpoint} {warning}").ok();
+                }
+            }
         }
         Some(TopicsCommand::Change { of, id, with }) => {
             broker.put(&subscription(of, id), &json!({ "attributes": with.texts() }))?;

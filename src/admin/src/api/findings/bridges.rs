@@ -30,8 +30,9 @@ fn text<'b>(bridge: &'b Value, field: &str) -> &'b str {
     bridge[field].as_str().unwrap_or_default()
 }
 
+/// Messages in flight count too: a failing bridge holds them.
 fn backlog(bridge: &Value) -> u64 {
-    bridge["backlog"].as_u64().unwrap_or(0)
+    ["backlog", "in_flight"].iter().filter_map(|field| bridge[*field].as_u64()).sum()
 }
 
 impl Checks {

@@ -45,6 +45,7 @@ fn about(member: &Member) -> About {
 fn down(member: &Member, (running, all): (usize, usize), spare: usize) -> Finding {
     let silent = member.silent.map(|time| format!(" for {}", duration(time))).unwrap_or_default();
     let outlook = match spare {
+        0 if running <= all / 2 => "that is not a majority".to_owned(),
         0 => "one more failure stops the cluster".to_owned(),
         spare => format!("the cluster tolerates {}", counted(spare as u64, "more failure")),
     };

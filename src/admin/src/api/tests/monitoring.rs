@@ -98,7 +98,7 @@ async fn alarms_hold_publishers_back_who_use_the_api() {
     world.api.status.set_alarms(false, true);
     let (status, answer) = world.post(publish, body.clone()).await;
     assert_eq!(status, 503);
-    assert!(answer["reason"].as_str().unwrap().contains("short of disk"), "{answer}");
+    assert!(answer["reason"].as_str().unwrap().contains("low on disk"), "{answer}");
     world.api.status.set_alarms(false, false);
     assert_eq!(world.post(publish, body).await, (200, json!({ "routed": true })));
 }

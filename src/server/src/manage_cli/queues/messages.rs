@@ -27,7 +27,7 @@ pub(super) struct SendArgs {
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     delay: Option<u64>,
     /// A message attribute; numbers get the type Number
-    #[arg(long, value_name = "NAME=VALUE")]
+    #[arg(short, long, value_name = "NAME=VALUE")]
     attribute: Vec<String>,
 }
 
