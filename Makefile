@@ -86,7 +86,8 @@ test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 
 test-bridges: build $(VENV)/requirements.txt | $(RESULTS)
 	$(PYTEST_BRIDGES) -n 4 --dist=loadfile --ignore suite_peers.py --ignore suite_tinyproxy.py \
-	  --ignore suite_minio.py --ignore suite_prometheus.py --junitxml $(RESULTS)/bridges.xml
+	  --ignore suite_minio.py --ignore suite_prometheus.py --ignore suite_alerts.py \
+	  --junitxml $(RESULTS)/bridges.xml
 
 .PHONY: test-peers peers-rabbitmq peers-rabbitmq-all peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
 test-peers: peers-rabbitmq peers-ldap peers-bridges peers-browser peers-go peers-jms peers-mosquitto peers-qpid peers-tools
