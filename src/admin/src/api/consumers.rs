@@ -147,7 +147,7 @@ fn show_one(consumer: &ConsumerStatus) -> Value {
         0 => json!({}),
         priority => json!({ "x-priority": priority }),
     };
-    json!({
+    let mut shown = json!({
         "consumer_tag": &*consumer.tag,
         "queue": { "name": &*consumer.queue, "vhost": &*consumer.vhost },
         "ack_required": consumer.mode == AttachMode::Consume,
@@ -157,10 +157,14 @@ fn show_one(consumer: &ConsumerStatus) -> Value {
         "active": consumer.is_active,
         "activity_status": activity,
         "arguments": arguments,
-        "selector": consumer.selector.as_deref(),
         // None: a consumer may hold a message for as long as it likes.
         "consumer_timeout": 0,
-    })
+    });
+    // Absent rather than null, on which `rabbitmqadmin list consumers` fails.
+    if let Some(selector) = &consumer.selector {
+        shown["selector"] = (**selector).into();
+    }
+    shown
 }
 
 /// The connection that a queue belongs to.
