@@ -98,7 +98,7 @@ export async function checkPage(page, what = page.url()) {
     const result = await window.axe.run(document, { runOnly: tags, resultTypes: ['violations'], preload: false })
     return result.violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html)}`)
   })
-  assert.deepEqual(violations, [], what)
+  assert.ok(violations.length === 0, `${what}: ${violations.join('; ')}`)
 }
 
 /** The ports of the broker's listeners, by name. */

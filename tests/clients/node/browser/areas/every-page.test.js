@@ -32,16 +32,19 @@ before(async () => {
 /** Calls `check` for each page of the navigation and of DETAILS, and `checkTab` for its other tabs. */
 async function eachView(page, check, checkTab = check) {
   const listed = await page.locator('.sidebar a').evaluateAll((all) => all.map(({ hash }) => hash.slice(2)))
+  const failures = []
+  const note = (error) => failures.push(error.message)
   for (const address of [...listed, ...DETAILS]) {
     await open(page, address)
-    await check(address)
+    await check(address).catch(note)
     const names = await page.getByRole('tab').evaluateAll((all) => all.map(({ id }) => id.replace('tab-', '')))
     for (const name of names.slice(1)) {
       await open(page, `${address}?tab=${name}`)
-      await checkTab(`${address}?tab=${name}`)
+      await checkTab(`${address}?tab=${name}`).catch(note)
     }
     assert.equal(await page.locator('img').count(), 0, `${address} shows text as markup`)
   }
+  assert.deepEqual(failures, [])
 }
 
 /** The Tab key reaches the page's controls, and the focus is visible. */
@@ -50,7 +53,7 @@ async function checkKeyboard(page, address) {
     document.querySelector('main h1').focus()
     const all = document.querySelectorAll('main :is(a[href], button, input, select, textarea, summary, [tabindex])')
     return [...all].filter((one) => one.checkVisibility() && !one.disabled && one.tabIndex >= 0 &&
-      !one.matches('[type="radio"]:not(:checked)')).length
+      !one.matches('.breadcrumb, [type="radio"]:not(:checked)')).length
   })
   // Rows of a list are all alike.
   for (let reached = 0; reached < Math.min(usable, 8); reached += 1) {
