@@ -8,6 +8,9 @@ NAMES = {
     "/vhosts/{vhost}": {"vhost": "staging"},
     "/users/{user}": {},
     "/queues/{vhost}/{name}": {},
+    "/queues/{vhost}/{name}/send": {},
+    "/queues/{vhost}/{name}/receive": {},
+    "/queues/{vhost}/{name}/delete-message": {},
     "/exchanges/{vhost}/{name}": {},
     "/parameters/{component}/{vhost}/{name}": {"component": "shovel"},
     "/topics/{vhost}/{name}": {"name": "uploads"},
@@ -41,7 +44,7 @@ USUAL = {
 def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path):
     with Broker(tmp_path / "data", {"aws.sns.capture": "true"}) as broker:
         document = ask(broker, "GET", "openapi.json").json
-        paths, sent, last_id = document["paths"], set(), None
+        paths, sent, last_id, last = document["paths"], set(), None, None
         for path in [*NAMES, *(path for path in paths if path not in NAMES)]:
             for method in "put", "post":
                 body = paths[path].get(method, {}).get("requestBody")
@@ -57,6 +60,8 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path):
                     continue
                 if name == "Backup":
                     example = {"directory": str(tmp_path / "backup")}
+                elif name == "DeleteMessage":
+                    example = {"receipt_handle": last["messages"][0]["receipt_handle"]}
                 usual = (
                     USUAL | {"id": last_id} | ({"name": "uploads"} if "/topics/" in path else {})
                 )
@@ -64,6 +69,8 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path):
                 answer = ask(broker, method.upper(), target, example)
                 assert answer.status < 300, (target, answer.json)
                 if isinstance(answer.json, dict):
-                    last_id = answer.json.get("id", last_id)
+                    arn = answer.json.get("arn", "")
+                    last_id = answer.json.get("id") or arn.rpartition("/")[2] or last_id
+                last = answer.json
                 sent.add(name)
         assert sent == set(document["components"]["schemas"])
