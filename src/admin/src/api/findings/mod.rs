@@ -34,6 +34,10 @@ use crate::mirror::now_ms;
 /// The time between evaluations while nobody asks.
 const PERIOD: Duration = Duration::from_secs(5);
 
+/// A large broker pauses this many times as long as an evaluation takes, up to the maximum.
+const PAUSE_FACTOR: u32 = 20;
+const PERIOD_MAX: Duration = Duration::from_secs(30);
+
 /// How long requests share an evaluation.
 const SHARED: Duration = Duration::from_secs(2);
 
@@ -110,12 +114,15 @@ impl Api {
     pub fn watch_health(self: Arc<Self>, mqtt_exchange: &str) -> BoxFuture<'static, ()> {
         self.findings.mqtt_exchange.set(mqtt_exchange.to_owned()).ok();
         Box::pin(async move {
+            let mut pause = PERIOD;
             loop {
-                tokio::time::sleep(PERIOD).await;
+                tokio::time::sleep(pause).await;
                 let mut state = self.findings.state.lock().await;
                 if !is_within(state.evaluated_at, SHARED) {
+                    let started = Instant::now();
                     // It fails on a node that does not lead, which has nothing to report.
-                    self.evaluate(&mut state).await.ok();
+                    let took = self.evaluate(&mut state).await.map(|()| started.elapsed());
+                    pause = (took.unwrap_or_default() * PAUSE_FACTOR).clamp(PERIOD, PERIOD_MAX);
                 }
             }
         })
