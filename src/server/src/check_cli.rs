@@ -18,7 +18,8 @@ use crate::tls::{self, Tls};
 use crate::traces::Collector;
 use crate::users::Users;
 
-/// Runs the command. It fails for what would stop a start, and for warnings if `is_strict`.
+/// Runs the command. Warnings make it fail only if `is_strict`: the configuration may be meant for
+/// another machine, which has the files and addresses.
 pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     let config = match Config::load(sources, Protocols::default()) {
         Ok(config) => Arc::new(config),
@@ -41,9 +42,8 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     let mut errors = examine(&config);
     errors.extend(DefaultUser::read(&config, &sources.environment).err());
     let name = file.display();
-    if !errors.is_empty() {
-        errors.iter().for_each(|error| complain(&format_args!("{name}: {error}")));
-        return ExitCode::FAILURE;
+    for error in &errors {
+        tracing::warn!("{error} (this would prevent a start here)");
     }
     let outcome = match warnings.count() {
         0 => format!("{name}: ok"),

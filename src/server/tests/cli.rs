@@ -167,12 +167,9 @@ fn check_reads_what_the_configuration_names() {
     ] {
         assert!(said.contains(expected), "{expected}: {said}");
     }
-    assert_eq!(checked.status.code(), Some(1), "three of them stop a start");
-    std::fs::write(&file, format!("data_dir = {:?}", dir.path().join("data"))).expect("written");
-    let checked = check(&[]);
     assert_eq!(checked.status.code(), Some(0));
     let outcome = String::from_utf8_lossy(&checked.stdout).into_owned();
-    assert!(outcome.contains("valid, with 1 warning"), "{outcome}");
+    assert!(outcome.contains("valid, with 4 warnings"), "{outcome}{said}");
     assert_eq!(check(&["--strict"]).status.code(), Some(1));
     assert!(!dir.path().join("data").exists(), "nothing is created");
 }

@@ -73,7 +73,9 @@ def test_a_mounted_certificate_is_served_checked_and_rotated(tmp_path):
         ('tls = { certificate = "none.pem", key = "none.key" }', "none.pem"),
     ],
 )
-def test_check_fails_for_what_stops_a_start(tmp_path, setting, reason):
+def test_check_names_what_stops_a_start(tmp_path, setting, reason):
     (tmp_path / "isthmus.toml").write_text(setting)
     checked = isthmus("check", "isthmus.toml", cwd=tmp_path)
-    assert checked.returncode == 1 and reason in checked.stderr
+    assert checked.returncode == 0 and reason in checked.stderr
+    assert "would prevent a start" in checked.stderr
+    assert isthmus("check", "--strict", "isthmus.toml", cwd=tmp_path).returncode == 1
