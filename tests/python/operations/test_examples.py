@@ -70,7 +70,9 @@ def test_the_tutorial(follow):
 def test_the_example_in_the_readme(follow, tmp_path):
     commands = (ROOT / "README.md").read_text().split("```sh\n")[2].split("```")[0]
     start = "<!-- test: until ready -->\n```sh\nisthmus serve\n```"
-    (tmp_path / "readme.md").write_text(f"{start}\n```sh\n{commands}```\n```text\ntoo warm\n```")
+    body = "<Body>too warm</Body>"
+    page = f"{start}\n```sh\n{commands.strip()} | grep -o '{body}'\n```\n```text\n{body}\n```"
+    (tmp_path / "readme.md").write_text(page)
     follow(tmp_path / "readme.md")
 
 
