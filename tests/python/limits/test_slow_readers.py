@@ -2,6 +2,7 @@
 notice."""
 
 import contextlib
+import os
 import select
 import socket
 import time
@@ -75,6 +76,8 @@ def stomp(broker):
 
 
 SUBSCRIBERS = {"amqp": amqp, "mqtt-qos-0": mqtt(0), "stomp": stomp, "mqtt-qos-1": mqtt(1)}
+# Each takes 20 s with nothing beside it.
+KINDS = SUBSCRIBERS if os.environ.get("ISTHMUS_SOAK") == "1" else ["amqp", "mqtt-qos-1"]
 
 
 @contextlib.contextmanager
@@ -144,7 +147,8 @@ def none_is_closed(sockets):
 
 
 @pytest.mark.timeout(200)
-@pytest.mark.parametrize("kind", SUBSCRIBERS)
+@pytest.mark.soak
+@pytest.mark.parametrize("kind", KINDS)
 def test_500_subscribers_that_never_read_cost_little_and_delay_nobody(measured, kind):
     properties = rawamqp.PERSISTENT if kind == "mqtt-qos-1" else rawamqp.NO_PROPERTIES
     with Client(measured.broker.ports["mqtt"], V5) as reader, contextlib.ExitStack() as slow:
