@@ -1,9 +1,11 @@
 """What the nodes of a cluster know of each other, over the management API."""
 
 import re
+import subprocess
 
 import pytest
 
+from broker import binary
 from cluster import Cluster
 from helpers import eventually
 from test_management import ask
@@ -40,3 +42,18 @@ def test_the_leader_knows_how_the_other_nodes_are(tmp_path):
         assert "one more failure stops the cluster" in finding["reason"]
         states = re.findall(r"^(\d) .* (\w+)$", cluster.nodes[3].cli("status")[1], re.MULTILINE)
         assert states == [("1", "running"), ("2", "down"), ("3", "running")]
+
+
+@pytest.mark.heavy
+def test_the_check_fails_as_soon_as_a_node_is_shown_as_down(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        leader = cluster.leader()
+
+        def status(node, *words):
+            command = [binary(), "status", "--url", f"http://127.0.0.1:{node.http_port}", *words]
+            return subprocess.run(command, capture_output=True, text=True, check=False)
+        eventually(lambda: status(leader, "--check").returncode == 0)
+        leader.kill()
+        leader = cluster.leader()
+        eventually(lambda: " down " in status(leader).stdout)
+        assert [status(leader, *words).returncode for words in ([], ["--check"])] == [0, 1]

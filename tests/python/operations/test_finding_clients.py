@@ -176,7 +176,7 @@ def test_consumers_show_their_selectors(broker):
     [jms] = column(broker, "connections", "name", name="erp:1")
     selectors = column(broker, "consumers", "selector", connection=jms, sort="selector")
     assert selectors == ["region = 'eu'", "size > 2"]
-    assert column(broker, "consumers", "selector", queue="from") == [None]
+    assert ["selector" in row for row in rows(broker, "consumers", queue="from")] == [False]
     assert rows(broker, "consumers/%2F", queue="missing") == []
     [durable] = rows(broker, "jms/subscriptions", name="prices")
     expected = {"name": "needle-durable", "client_id": "erp:1", "selector": "region = 'eu'"}
