@@ -51,7 +51,7 @@ fn with_pages() -> (TempDir, String) {
     for _ in 0..MESSAGES {
         client.send(&publish("q", &[7; 1000])).expect("sent");
     }
-    client.declare("q").expect("declared");
+    client.declare("filler").expect("declared");
     // Until the log is truncated, messages could still be read from there.
     let deadline = Instant::now() + Duration::from_secs(20);
     let is_paged = |names: &[String]| {
@@ -60,6 +60,10 @@ fn with_pages() -> (TempDir, String) {
     };
     while !is_paged(&names(program.data_dir())) {
         assert!(Instant::now() < deadline, "{:?}", names(program.data_dir()));
+        // The last checkpoint may still refer to the first file, and only more log brings another.
+        for _ in 0..50 {
+            client.send(&publish("filler", &[7; 1000])).expect("sent");
+        }
         std::thread::sleep(Duration::from_millis(20));
     }
     drop(client);
