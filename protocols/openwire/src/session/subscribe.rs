@@ -384,9 +384,13 @@ impl OpenWireSession {
 
     /// The broker has ended a source.
     pub(super) fn source_ended(&mut self, id: ConsumerId, reason: DetachReason) {
-        let Some(origin) = self.consumers.sources.get(&id).map(|s| s.origin) else { return };
+        let Some(source) = self.consumers.sources.get(&id) else { return };
+        // A browser just ends. Its client closes it without waiting, so it may be closed already.
+        let (origin, browses) = (source.origin, self.consumers.all[source.consumer].browses());
         if reason == DetachReason::QueueDeleted
-            && (origin == Origin::Pattern || origin == Origin::Queue && self.wait_for_queue(id))
+            && (browses
+                || origin == Origin::Pattern
+                || origin == Origin::Queue && self.wait_for_queue(id))
         {
             return self.drop_source(id, true);
         }
