@@ -224,7 +224,7 @@ impl Bridges {
         };
         let mut task = JoinSet::new();
         task.spawn(work.instrument(
-            tracing::warn_span!(parent: None, "bridge", vhost = &*key.vhost, name = &*key.name),
+            tracing::warn_span!(parent: None, "bridge", vhost = &*key.vhost, bridge = &*key.name),
         ));
         let trust = plan.as_ref().and_then(|plan| self.shared.trust(&plan.owner));
         Slot { plan, trust, meter, stop, task }

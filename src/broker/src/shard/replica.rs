@@ -66,7 +66,7 @@ impl Replica {
         formats.send_replace(ledger.formats().clone());
         Replica {
             formats_told: ledger.formats().clone(),
-            started_empty: applied == 0,
+            started_empty: ledger.term() == 0 || ledger.settings().is_initialising(),
             formats,
             settings_told: ledger.settings().version(),
             checkpointed_at_bytes: marks.bytes().saturating_sub(log_bytes),
