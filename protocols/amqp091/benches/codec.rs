@@ -155,6 +155,7 @@ fn encode(c: &mut Criterion) {
                     redelivered: false,
                     delivery_count: 0,
                     waited_ms: 0,
+                    appended_at: None,
                     salt: isthmus_model::IdSalt::NONE,
                     annotations: None,
                 };

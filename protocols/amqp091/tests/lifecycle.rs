@@ -369,6 +369,7 @@ fn sample_delivery(head: &[u8], annotations: Option<Annotations>) -> Delivery {
         redelivered: true,
         delivery_count: 0,
         waited_ms: 0,
+        appended_at: None,
         salt: isthmus_model::IdSalt::NONE,
         annotations: annotations.map(Arc::new),
     }

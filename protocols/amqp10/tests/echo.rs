@@ -51,6 +51,7 @@ pub(crate) fn delivery(consumer: ConsumerId, first: u64, batch: Arc<Batch>) -> D
         epoch: LeaseEpoch(1),
         deadline: Time::NEVER,
         waited_ms: 0,
+        appended_at: None,
         salt: isthmus_model::IdSalt::NONE,
         delivery_count: 0,
         redelivered: false,

@@ -250,6 +250,7 @@ fn messages_of_other_protocols_are_converted() {
             redelivered: true,
             delivery_count: 1,
             waited_ms: 0,
+            appended_at: None,
             salt: isthmus_model::IdSalt::NONE,
             annotations: None,
         }])
@@ -304,6 +305,7 @@ fn got_by(
         redelivered: false,
         delivery_count: 0,
         waited_ms: 0,
+        appended_at: None,
         salt: isthmus_model::IdSalt::NONE,
         annotations: None,
     }]))

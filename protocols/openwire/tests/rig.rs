@@ -122,6 +122,7 @@ impl Rig {
             redelivered: false,
             delivery_count: 0,
             waited_ms: 0,
+            appended_at: None,
             salt: isthmus_model::IdSalt::NONE,
             annotations: None,
         };

@@ -3,7 +3,7 @@
 //!
 //! A round goes in this order, and each step is durable before the next begins:
 //! 1. messages that are not young any more are gathered, a page's worth at a time, each in a turn
-//!    of its own, and written to a page file;
+//!    of its own, and written to a page file; those of streams are written to segments;
 //! 2. the ledger refers to the pages instead of the bodies, again a page a turn;
 //! 3. a copy of the ledger is written as the checkpoint: it names the pages, and the log entries
 //!    that still hold the bodies of what is young;
@@ -17,6 +17,7 @@
 //! on a thread that may be simulated.
 
 mod round;
+mod segments;
 
 use std::collections::HashSet;
 use std::io::{self, Write};

@@ -52,6 +52,7 @@ mod leased;
 mod message;
 mod notes;
 mod session;
+mod streams;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

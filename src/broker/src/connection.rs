@@ -527,19 +527,23 @@ impl Connection {
             return;
         }
         let Some(access) = &mut self.access else { return };
-        if let (Command::Publish(publish) | Command::Request(publish), Some(share)) =
-            (&command, &self.share)
+        let published = command.published();
+        let charged = match &command {
+            Command::Request(request) => Some(&request.batch),
+            _ => published.map(|(_, batch)| batch),
+        };
+        if let (Some(batch), Some(share)) = (charged, &self.share)
             && !again
         {
-            share.charge(&publish.batch);
+            share.charge(batch);
         }
-        if let Command::Publish(publish) = &command
-            && publish.token != Token::SILENT
+        if let Some((token, batch)) = published
+            && token != Token::SILENT
         {
             let publishing = self.publishing.get_or_insert_default();
-            if publishing.tokens.back().is_none_or(|(token, _)| *token != publish.token) {
-                let bytes = publish.batch.chunk.len() as u64;
-                publishing.tokens.push_back((publish.token, bytes));
+            if publishing.tokens.back().is_none_or(|(last, _)| *last != token) {
+                let bytes = batch.chunk.len() as u64;
+                publishing.tokens.push_back((token, bytes));
                 publishing.bytes += bytes;
             }
         }

@@ -55,6 +55,7 @@ mod scheduler;
 mod scrub;
 mod shard;
 mod stream;
+mod stream_reads;
 mod trace;
 mod transfer;
 
@@ -64,7 +65,7 @@ pub use isthmus_core::topology::{QueueEntry, Topology};
 pub use isthmus_core::{
     Backlog, ClientStatus, ConsumerStatus, Counters, ExchangeCounters, Link, LinkCount, Links,
     Named, ProtocolCounters, QueueChanges, QueueCounters, QueueFigures, QueueStatus, QueueTotals,
-    RoutingChanges, Stop, TopicCounters, Watch,
+    ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Watch,
 };
 pub use isthmus_core::{branches, clients, filtering, policy, retained, topology};
 pub use isthmus_storage as storage;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use isthmus_cluster::SingleOptions;
 use isthmus_core::paging::{self, PageContent, PageKey, PagedRun};
+use isthmus_core::stream::ReadError;
 use isthmus_core::{Ledger, Part, QueueLedger};
 use isthmus_model::{QueueId, Sequence};
 use isthmus_storage::fs::OverlayStorage;
@@ -31,7 +32,7 @@ pub struct QueueContent {
     pub name: Arc<str>,
     /// Messages in it.
     pub messages: u64,
-    /// Bytes of their bodies.
+    /// Bytes of their bodies; in a stream, including their properties.
     pub body_bytes: u64,
     /// Those of the messages that are in pages.
     pub in_pages: u64,
@@ -100,6 +101,11 @@ impl Offline {
                         Part::Paged(run) => content.in_pages += u64::from(run.left()),
                     }
                 }
+                if let Some(stream) = &queue.stream {
+                    content.in_pages = stream.tail().sequence - stream.first.sequence;
+                    content.messages += content.in_pages;
+                    content.body_bytes = stream.bytes - stream.first.bytes;
+                }
                 content
             })
             .collect();
@@ -128,6 +134,7 @@ pub(crate) fn check_pages(
     storage: &SharedStorage,
     tell: &mut dyn FnMut(BadPage),
 ) {
+    check_segments(ledger, files, storage, tell);
     let mut runs: Vec<(QueueId, &PagedRun)> = each_queue(ledger)
         .flat_map(|(id, queue)| queue.runs.iter().map(move |part| (id, part)))
         .filter_map(|(id, part)| match part {
@@ -164,6 +171,31 @@ pub(crate) fn check_pages(
                 }
             }
         }
+    }
+}
+
+/// The same for the segments of streams.
+fn check_segments(
+    ledger: &Ledger,
+    files: &BTreeSet<u64>,
+    storage: &SharedStorage,
+    tell: &mut dyn FnMut(BadPage),
+) {
+    let segments = each_queue(ledger).flat_map(|(_, queue)| queue.segments());
+    for segment in segments.filter(|segment| files.contains(&segment.index.file)) {
+        let Ok(file) = PageFile::open(&**storage, segment.index.file) else { continue };
+        let mut read = |PageKey { file: number, offset, len }| {
+            let content = file.read(PageAddress { file: number, offset, len });
+            content.map(Bytes::from).map_err(ReadError::Storage)
+        };
+        let (key, what) = match segment.verify(&mut read) {
+            Err(ReadError::Invalid(key, what)) => (key, what),
+            Err(ReadError::Storage(Error::Corrupt { .. })) if file.verify().is_ok() => {
+                (segment.index, "the file is whole and lacks a stream's segment".to_owned())
+            }
+            _ => continue,
+        };
+        tell(BadPage { file: key.file, offset: key.offset, what });
     }
 }
 

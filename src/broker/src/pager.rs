@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use isthmus_core::paging::{self, PageContent, PageKey};
-use isthmus_storage::pages::{PageAddress, PageFile};
+use isthmus_core::stream::ReadError;
+use isthmus_storage::pages::{self, PageAddress, PageFile};
 use isthmus_storage::threads::{Receiver, Threads};
 use isthmus_storage::{Error, SharedStorage};
 use parking_lot::Mutex;
@@ -110,6 +111,14 @@ impl Pager {
         })
     }
 
+    /// Reads a page of a stream's segment.
+    pub(crate) fn content(&self, key: PageKey) -> Result<Bytes, ReadError<Error>> {
+        let file = self.files.lock().get(&key.file).cloned();
+        let address = PageAddress { file: key.file, offset: key.offset, len: key.len };
+        let content = file.ok_or(ReadError::Gone(key))?.read(address);
+        content.map(Bytes::from).map_err(ReadError::Storage)
+    }
+
     /// Starts the thread that reads what is asked for. It ends when nobody can ask any more.
     ///
     /// # Errors
@@ -144,4 +153,14 @@ impl Pager {
         };
         threads.spawn("pages", serve).map(drop)
     }
+}
+
+/// The error for a segment that the ledger needs and that cannot be read.
+pub(crate) fn read_failure(error: ReadError<Error>) -> Error {
+    let (key, reason) = match error {
+        ReadError::Storage(error) => return error,
+        ReadError::Gone(key) => (key, "the file of a stream's segment is missing".to_owned()),
+        ReadError::Invalid(key, what) => (key, format!("a page of a stream is invalid: {what}")),
+    };
+    Error::Corrupt { file: pages::file_name(key.file), offset: key.offset, reason }
 }

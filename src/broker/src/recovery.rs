@@ -275,7 +275,8 @@ fn fold(
             }
         })?;
     }
-    ledger.restored().map_err(|what| RecoveryError::Missing { index, what })?;
+    let restored = ledger.restored().and_then(|()| ledger.check_streams());
+    restored.map_err(|what| RecoveryError::Missing { index, what })?;
     // A format begins only among the members that the entry names, as it did before the restart.
     if let Some(member) = member.filter(|_| index > 0) {
         ensure_members(&mut ledger, member);

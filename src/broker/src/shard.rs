@@ -42,6 +42,7 @@ use crate::clock::{ClockSource, monotonic};
 use crate::notices::QueueNotices;
 use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
+use crate::stream_reads::StreamReads;
 use crate::trace::Feed;
 
 pub(crate) use self::checkpoints::{Due, Snapshot};
@@ -77,6 +78,7 @@ pub(crate) struct Around {
     pub(crate) timer: watch::Sender<Time>,
     /// Where pages are asked for.
     pub(crate) pages: Sender<PageKey>,
+    pub(crate) stream_reads: StreamReads,
     /// In a cluster: told of checkpoints, by their index and the last entry that the log may forget.
     pub(crate) checkpoints: Option<async_mpsc::UnboundedSender<(u64, u64)>>,
     /// Told that the node leads after it has begun to, and that it does not before it stops.
@@ -129,6 +131,7 @@ pub struct Shard {
     vhosts: Vec<String>,
     timer: watch::Sender<Time>,
     pages: Sender<PageKey>,
+    stream_reads: StreamReads,
     checkpoints: Option<async_mpsc::UnboundedSender<(u64, u64)>>,
     leads: watch::Sender<bool>,
     unpaged_bytes_held: u64,
@@ -211,6 +214,7 @@ impl Shard {
             vhosts,
             timer,
             pages,
+            stream_reads: around.stream_reads,
             checkpoints,
             leads,
             unpaged_bytes_held: around.unpaged_bytes_held,
@@ -286,6 +290,9 @@ impl Shard {
             for key in leading.dispatcher.take_wanted_pages() {
                 // Nobody listens any more only when the process is about to end.
                 self.pages.send(key).ok();
+            }
+            for read in leading.dispatcher.take_stream_reads() {
+                self.stream_reads.send(read);
             }
             self.prefilter.follow(&leading.dispatcher);
             leading.dispatcher.take_changes().into_iter().for_each(&self.on_change);

@@ -89,6 +89,7 @@ impl Source {
         // A receiver that is ahead may have removed messages that the snapshot still has.
         if inventory.applied <= *index {
             plan.omitted = ledger.omit_unchanged(inventory.applied);
+            ledger.omit_stored(&inventory.streams);
         }
         let needed = ledger.page_files();
         self.files.retain(|file| needed.contains_key(&file.number()));
@@ -188,7 +189,8 @@ impl Target {
     /// Tells the sender what to leave out.
     pub(crate) fn inventory(&self) -> Bytes {
         let files = self.files.values().map(|file| (file.number(), file.salt())).collect();
-        Inventory { applied: self.own.index, files }.encode()
+        Inventory { applied: self.own.index, files, streams: self.own.ledger.stored_ends() }
+            .encode()
     }
 
     /// Receives the snapshot that stands at `at`. Blocks.
@@ -219,6 +221,10 @@ impl Target {
         read_checkpoint(&storage, input, at.index, &mut ledger).map_err(io::Error::other)?;
         ledger.restored().map_err(invalid)?;
         ledger.restore_omitted(&plan.omitted, &own.ledger).map_err(invalid)?;
+        if own.index <= at.index {
+            ledger.restore_stored(&own.ledger);
+        }
+        ledger.check_streams().map_err(invalid)?;
         let needed = ledger.page_files().into_keys().map(|number| {
             files.remove(&number).ok_or_else(|| invalid(format!("page file {number} is missing")))
         });

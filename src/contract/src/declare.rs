@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::{
     CommandError, ExchangeKind, Lifetime, Overflow, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions,
-    TTL_MS_MAX, Table, Value,
+    TTL_MS_MAX, Table, Value, stream,
 };
 
 /// The type of exchanges that hold messages back.
@@ -24,8 +24,30 @@ const WITHOUT_EFFECT: [&str; 8] = [
     "x-quorum-initial-group-size",
 ];
 
-/// Arguments for features that queues do not have here.
-const NOT_IMPLEMENTED: [&str; 2] = ["x-max-age", "x-stream-max-segment-size-bytes"];
+/// Arguments that only streams can have.
+const OF_STREAMS: [&str; 2] = [stream::MAX_AGE, stream::SEGMENT_BYTES];
+
+/// Arguments that streams cannot have, because only retention removes their messages.
+const NOT_OF_STREAMS: [&str; 18] = [
+    "x-dead-letter-exchange",
+    "x-dead-letter-routing-key",
+    "x-dead-letter-strategy",
+    "x-delayed-retry-max",
+    "x-delayed-retry-min",
+    "x-delayed-retry-type",
+    "x-delivery-limit",
+    "x-expires",
+    "x-max-in-memory-bytes",
+    "x-max-in-memory-length",
+    "x-max-length",
+    "x-max-priority",
+    "x-message-deduplication",
+    "x-message-ttl",
+    "x-overflow",
+    "x-queue-mode",
+    "x-quorum-initial-group-size",
+    "x-single-active-consumer",
+];
 
 /// The largest number of milliseconds that RabbitMQ takes.
 const MS_MAX: i64 = TTL_MS_MAX as i64;
@@ -34,7 +56,7 @@ const MS_MAX: i64 = TTL_MS_MAX as i64;
 ///
 /// # Errors
 /// [`CommandError::Precondition`] if an argument has a wrong type or value, or does not go with
-/// the rest; [`CommandError::NotImplemented`]. Unknown arguments are kept and mean nothing.
+/// the rest. Unknown arguments are kept and mean nothing.
 pub fn queue(
     name: Arc<str>,
     lifetime: Lifetime,
@@ -75,10 +97,7 @@ fn queue_options(
 ) -> Result<(QueueOptions, QueueKind), CommandError> {
     let mut options = QueueOptions::default();
     let (mut kind, mut limit) = (QueueKind::Classic, None);
-    // First, because a stream has arguments that other queues lack: they are not what is wrong.
-    if arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream") {
-        queue_type("stream")?;
-    }
+    let is_stream = arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream");
     for (argument, value) in &arguments.0 {
         let invalid = |why: String| {
             CommandError::Precondition(format!(
@@ -86,6 +105,25 @@ fn queue_options(
             ))
         };
         match argument.as_str() {
+            other if is_stream && NOT_OF_STREAMS.contains(&other) => {
+                return Err(invalid("streams do not support it".to_owned()));
+            }
+            other if !is_stream && OF_STREAMS.contains(&other) => {
+                return Err(invalid("it needs x-queue-type 'stream'".to_owned()));
+            }
+            stream::MAX_AGE if value.as_str().and_then(stream::parse_age).is_none() => {
+                let expected = "it must be a number with Y, M, D, h, m or s, such as 7D";
+                return Err(invalid(expected.to_owned()));
+            }
+            stream::SEGMENT_BYTES => {
+                number(value, stream::SEGMENT_BYTES_MAX as i64).map_err(invalid)?;
+            }
+            stream::FILTER_BYTES
+                if is_stream
+                    && number(value, 255).map_err(invalid)? < stream::FILTER_BYTES_MIN.into() =>
+            {
+                return Err(invalid("it must be 16 to 255".to_owned()));
+            }
             "x-message-ttl" => {
                 options.message_ttl_ms = Some(number(value, MS_MAX).map_err(invalid)?);
             }
@@ -123,9 +161,6 @@ fn queue_options(
                 limit = Some(u64::try_from(n).ok());
             }
             "x-queue-type" => kind = queue_type(&text(value).map_err(invalid)?)?,
-            other if NOT_IMPLEMENTED.contains(&other) => {
-                return Err(not_implemented(&format!("queue argument '{other}'")));
-            }
             other if WITHOUT_EFFECT.contains(&other) => {}
             _ => {}
         }
@@ -137,18 +172,19 @@ fn queue_options(
         )));
     }
     options.delivery_limit = limit.unwrap_or(match kind {
-        QueueKind::Classic => None,
+        QueueKind::Classic | QueueKind::Stream => None,
         QueueKind::Quorum => Some(QUORUM_DELIVERY_LIMIT),
     });
     Ok((options, kind))
 }
 
-/// What `x-queue-type` selects. Both are the same queue here; they differ in the options that they
-/// allow and in the default delivery limit.
+/// What `x-queue-type` selects. Classic and quorum queues are the same here; they differ in the
+/// options that they allow and in the default delivery limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QueueKind {
     Classic,
     Quorum,
+    Stream,
 }
 
 impl QueueKind {
@@ -161,6 +197,9 @@ impl QueueKind {
             _ if def.auto_delete => "auto-delete",
             Lifetime::Exclusive(_) => "exclusive-owner",
             Lifetime::Volatile => "non-durable",
+            Lifetime::Durable if self == QueueKind::Stream && def.name.is_empty() => {
+                return Err(CommandError::Precondition("a stream must have a name".to_owned()));
+            }
             Lifetime::Durable => return Ok(()),
         };
         let name = &def.name;
@@ -169,17 +208,11 @@ impl QueueKind {
     }
 }
 
-fn not_implemented(what: &str) -> CommandError {
-    CommandError::NotImplemented(format!("{what} is not implemented"))
-}
-
 fn queue_type(kind: &str) -> Result<QueueKind, CommandError> {
     match kind {
         "classic" => Ok(QueueKind::Classic),
         "quorum" => Ok(QueueKind::Quorum),
-        "stream" => Err(not_implemented(
-            "queue type 'stream' (declare it as 'classic' or 'quorum', which both are kept on disk)",
-        )),
+        "stream" => Ok(QueueKind::Stream),
         other => Err(CommandError::Precondition(format!("invalid queue type '{other}'"))),
     }
 }

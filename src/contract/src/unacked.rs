@@ -317,6 +317,7 @@ mod tests {
             redelivered: false,
             delivery_count: 0,
             waited_ms: 0,
+            appended_at: None,
             salt: isthmus_model::IdSalt::NONE,
             annotations: None,
         }

@@ -13,6 +13,7 @@ use crate::clients::{ClientChange, ClientKey};
 use crate::dedup::{DedupKey, DedupScope};
 use crate::leases::Lease;
 use crate::paging::{IndexRef, Over, Page, PageKey};
+use crate::stream::StreamChange;
 
 /// One log entry's contents: atomic, the facts in order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -344,6 +345,13 @@ pub enum Fact {
         key: BranchKey,
         /// The branch; `None` if it was removed.
         branch: Option<Arc<Branch>>,
+    },
+    /// A stream has changed. From format 4 on.
+    Stream {
+        /// The stream.
+        queue: QueueId,
+        /// The change.
+        change: Box<StreamChange>,
     },
     /// The number of the term's latest entry, in a checkpoint.
     EntryNumber(u64),

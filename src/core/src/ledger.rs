@@ -9,6 +9,7 @@ mod restore;
 mod retained;
 mod salts;
 mod settings;
+mod streams;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ mod write_out;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
     Annotations, Batch, Destination, IdSalt, QueueDef, QueueId, Sequence, Table, Time,
 };
@@ -29,6 +31,7 @@ use crate::dedup::{DedupScope, DedupWindow};
 use crate::leases::Leases;
 use crate::paging::Moved;
 use crate::retained::Retained;
+use crate::stream::StreamLedger;
 use crate::topology::{QueueEntry, Removed, Topology, TopologyError};
 use crate::{Fact, LogEntry, LogPosition, Members, MessageRun, Part, Placement, RunMap};
 
@@ -37,6 +40,7 @@ pub(crate) use self::clients::client_bytes;
 pub use self::formats::{FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard};
 use self::restore::Restoring;
 pub use self::settings::Settings;
+pub use self::streams::StoredEnds;
 use self::table::QueueTable;
 pub use self::write_out::PagingScope;
 
@@ -94,7 +98,7 @@ pub struct QueueLedger {
     pub vhost: Arc<str>,
     /// As it was declared.
     pub def: Arc<QueueDef>,
-    /// Unsettled messages.
+    /// Unsettled messages; of a stream, its tail.
     pub runs: RunMap,
     /// The sequence that the next message gets at least.
     pub next: Sequence,
@@ -108,6 +112,8 @@ pub struct QueueLedger {
     pub first_taken: BySequence<Time>,
     /// What may change about it ([`Fact::QueueAttributes`]).
     pub attributes: Arc<Table>,
+    /// If it is a stream.
+    pub stream: Option<Box<StreamLedger>>,
 }
 
 impl Default for Ledger {
@@ -356,6 +362,7 @@ impl Ledger {
                 Some(branch) => self.branches.insert_mut(key.clone(), Arc::clone(branch)),
                 None => drop(self.branches.remove_mut(key)),
             },
+            Fact::Stream { queue, change } => self.change(*queue, |q| q.change_stream(change)),
             Fact::EntryNumber(number) => self.number = *number,
             Fact::Setting { key, value } => self.settings.set(key, value.as_ref()),
             Fact::Client { key, change } => self.clients.apply(key, change),
@@ -464,6 +471,9 @@ impl Ledger {
                     leases: Leases::default(),
                     first_taken: BySequence::default(),
                     attributes: Arc::clone(&self.no_attributes),
+                    stream: def
+                        .is_stream()
+                        .then(|| Box::new(StreamLedger::new(&StreamOptions::of(&def.arguments)))),
                 };
                 let before = self.queues.insert(*id, queue);
                 assert!(before.is_none(), "queue id {id} is given out a second time");
@@ -508,7 +518,10 @@ impl Ledger {
             logged_at: self.index,
         };
         // Nothing happens if the queue was deleted before its messages were committed.
-        self.change(placement.queue, |queue| queue.insert(Part::Here(run)));
+        self.change(placement.queue, |queue| {
+            queue.note_appended(&run);
+            queue.insert(Part::Here(run));
+        });
     }
 
     /// A message is in other queues from now on, with these annotations, since when, and with so many

@@ -10,6 +10,7 @@
 //! - [`dedup`]: messages that were seen before; [`answers`]: what they were answered with.
 //! - [`branches`]: two-phase transactions that are prepared.
 //! - [`paging`]: messages that are on disk and no longer in memory.
+//! - [`stream`]: the segments of streams.
 //! - [`retained`]: the latest message of each routing key, which topic exchanges retain.
 //! - [`Ledger`]: what is true on every replica, a fold over the log.
 //! - [`Dispatcher`]: what the leader decides; it proposes facts and delivers what is committed.
@@ -33,6 +34,7 @@ pub mod planted;
 pub mod policy;
 pub mod retained;
 mod runs;
+pub mod stream;
 #[cfg(test)]
 mod testing;
 pub mod topology;
@@ -41,11 +43,11 @@ pub use dispatcher::{
     Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
     DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Link, LinkCount, Links,
     Named, Output, ProtocolCounters, QueueChanges, QueueCounters, QueueFigures, QueueStatus,
-    QueueTotals, RoutingChanges, Stop, TopicCounters, Warning, Watch,
+    QueueTotals, ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};
 pub use ledger::{
     FORMAT_4, FORMAT_FIRST, FORMAT_NEWEST, Formats, FormatsHeard, Ledger, Omitted, PagingScope,
-    QueueLedger, Settings,
+    QueueLedger, Settings, StoredEnds,
 };
 pub use runs::{MessageRun, Part, RunMap};

@@ -15,9 +15,11 @@ mod jms_keys;
 mod names;
 mod needs;
 mod retry;
+mod stream_keys;
 
 use std::sync::Arc;
 
+use isthmus_model::stream::StreamOptions;
 use isthmus_model::{BindingFilters, Overflow, QueueDef, SettingKind, Table, Value};
 use isthmus_pattern::{Pattern, PatternError};
 use thiserror::Error;
@@ -33,9 +35,9 @@ pub use isthmus_pattern::Names;
 /// The largest number of milliseconds that a policy may say, as a declaration may.
 const MS_MAX: u64 = isthmus_model::TTL_MS_MAX;
 
-/// Keys that say how RabbitMQ replicates and lays out queues, or what its streams do: accepted,
-/// so that definitions can be taken along, and without effect.
-const WITHOUT_EFFECT: [&str; 18] = [
+/// Keys that say how RabbitMQ replicates and lays out queues. They are accepted without effect,
+/// so that definitions can be imported.
+const WITHOUT_EFFECT: [&str; 14] = [
     "ha-mode",
     "ha-params",
     "ha-promote-on-failure",
@@ -43,16 +45,12 @@ const WITHOUT_EFFECT: [&str; 18] = [
     "ha-sync-batch-size",
     "ha-sync-mode",
     "initial-cluster-size",
-    "max-age",
     "max-in-memory-bytes",
     "max-in-memory-length",
-    "max-segment-size",
     "queue-leader-locator",
     "queue-master-locator",
     "queue-mode",
     "queue-version",
-    "stream-filter-size-bytes",
-    "stream-max-segment-size-bytes",
     "target-group-size",
 ];
 
@@ -171,7 +169,7 @@ impl ApplyTo {
             ApplyTo::Exchanges | ApplyTo::Topics => false,
             ApplyTo::ClassicQueues => queue_type(def).is_none_or(|kind| kind == "classic"),
             ApplyTo::QuorumQueues => is_quorum(def),
-            ApplyTo::Streams => queue_type(def) == Some("stream"),
+            ApplyTo::Streams => def.is_stream(),
         }
     }
 }
@@ -244,6 +242,8 @@ pub struct Definition {
     pub virtual_topic_prefix: Option<VirtualTopicPrefix>,
     /// `last-value-key`, or its default for `last-value-queue`.
     pub last_value_key: Option<Arc<str>>,
+    /// `max-age`, `stream-max-segment-size-bytes` and `stream-filter-size-bytes`.
+    pub stream: StreamOptions,
 }
 
 /// A policy that was found to make sense.
@@ -256,6 +256,8 @@ pub struct Policy {
     without_effect: Vec<Arc<str>>,
     /// Whether it has a key that needs data format 4.
     has_jms_keys: bool,
+    /// Whether streams support all of its keys.
+    fits_streams: bool,
 }
 
 impl Policy {
@@ -297,6 +299,7 @@ impl Policy {
             definition: Definition::default(),
             without_effect: Vec::new(),
             has_jms_keys: false,
+            fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
         };
         // Every publish to a topic is matched with it.
         if apply_to == ApplyTo::Topics && policy.pattern.backtracks() {
@@ -326,6 +329,17 @@ impl Policy {
         self.has_jms_keys
     }
 
+    /// Refuses a new policy with an invalid setting for streams. [`Policy::parse`] ignores such a
+    /// setting, so that the rest of a stored policy still applies.
+    ///
+    /// # Errors
+    /// The first invalid setting.
+    pub fn check_stream_keys(table: &Table) -> Result<(), PolicyError> {
+        let Some(Value::Map(keys)) = table.get("definition") else { return Ok(()) };
+        let mut definition = Definition::default();
+        keys.0.iter().filter_map(|(key, value)| definition.read_stream_key(key, value)).collect()
+    }
+
     /// Refuses selectors that do not compile.
     pub(crate) fn check_selectors(&self, filters: BindingFilters) -> Result<(), String> {
         for target in self.definition.forward_to.iter().flat_map(|targets| targets.iter()) {
@@ -344,6 +358,10 @@ impl Policy {
             let is_jms = d.read_jms_key(key, value)?;
             jms_keys::check_scope(key, is_jms, self.apply_to)?;
             self.has_jms_keys |= is_jms;
+            // Earlier releases stored any value of these keys; see `check_stream_keys`.
+            if d.read_stream_key(key, value).is_some() {
+                continue;
+            }
             match key {
                 _ if is_jms => {}
                 "message-ttl" => d.message_ttl_ms = Some(number(key, value, 0, MS_MAX)?),
@@ -408,6 +426,7 @@ impl Policy {
         }
         // Its limits and times to live would discard the dead letters that it has saved.
         self.apply_to.includes_queue(def)
+            && (self.fits_streams || !def.is_stream())
             && !self.dead_letters_to(&def.name)
             && self.pattern.matches(&def.name)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::advisory::AdvisoryOp;
 use crate::jobs::JobOp;
+use crate::stream::{StreamCommand, StreamOp};
 use crate::{
     Attach, Batch, BranchKey, ChangeLeases, ConsumerId, Credit, DiscardReason, Enqueue, Note,
     NotesOf, OpenSession, Recall, Resolution, SettingKey, Settlement, Table, Take, Time, Token,
@@ -161,6 +162,8 @@ pub enum Command {
         /// Which step.
         op: TwoPhaseOp,
     },
+    /// Append to a stream, or ask about it.
+    Stream(StreamCommand),
     /// Register a producer, or enqueue advisories. It is not answered.
     Advisory(AdvisoryOp),
     /// Act on a queue as an operator would.
@@ -170,6 +173,20 @@ pub enum Command {
         /// What to do.
         op: ManageOp,
     },
+}
+
+impl Command {
+    /// The token and the messages, if it publishes or appends any.
+    #[inline]
+    pub fn published(&self) -> Option<(Token, &Arc<Batch>)> {
+        match self {
+            Command::Publish(Publish { token, batch, .. })
+            | Command::Stream(StreamCommand {
+                token, op: StreamOp::Append { batch, .. }, ..
+            }) => Some((*token, batch)),
+            _ => None,
+        }
+    }
 }
 
 /// Text that must not be logged.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::stream::{Offset, offset_of};
 use crate::{Annotations, Batch, ConsumerId, IdSalt, LeaseEpoch, QueueId, Sequence, Time};
 
 /// A run of messages for one consumer: consecutive sequences of one queue, consecutive records of
@@ -35,11 +36,19 @@ pub struct Delivery {
     /// How long they have been in the queue, in milliseconds: for protocols that tell what is left
     /// of a message's time to live.
     pub waited_ms: u64,
+    /// When they were appended, in log time, if they come from a stream.
+    pub appended_at: Option<Time>,
     /// What the broker wrote beside them.
     pub annotations: Option<Arc<Annotations>>,
 }
 
 impl Delivery {
+    /// The offset of the message `sequence`, if it comes from a stream.
+    #[inline]
+    pub fn stream_offset(&self, sequence: Sequence) -> Option<Offset> {
+        self.appended_at.map(|_| offset_of(sequence))
+    }
+
     /// A `JMSMessageID` for the message `sequence`, for when its sender has set none. `None` for a
     /// message that was stored before format 4.
     pub fn jms_message_id(&self, sequence: Sequence) -> Option<String> {

@@ -23,10 +23,13 @@ impl EncodingId {
     pub const AMQP_1_0: EncodingId = EncodingId(5);
     /// The fields of an OpenWire message beside its body.
     pub const OPENWIRE: EncodingId = EncodingId(6);
+    /// An entry of RabbitMQ's stream protocol beside its body, and its filter value.
+    pub const STREAM: EncodingId = EncodingId(7);
 
     /// Whether senders choose the types of headers, so that a string is meant as a string.
     pub fn has_typed_headers(self) -> bool {
-        matches!(self, EncodingId::AMQP_0_9_1 | EncodingId::AMQP_1_0 | EncodingId::OPENWIRE)
+        use EncodingId as Id;
+        matches!(self, Id::AMQP_0_9_1 | Id::AMQP_1_0 | Id::OPENWIRE | Id::STREAM)
     }
 }
 
@@ -86,6 +89,13 @@ pub trait Encoding: Send + Sync {
         true
     }
 
+    /// The value by which consumers of a stream can [filter](crate::stream::FILTER) the message. It is
+    /// asked of every message in a stream, so it must be quick if there is none.
+    fn stream_filter_value(&self, head: &[u8]) -> Option<String> {
+        let headers = may_name_filter_value(head).then(|| self.headers(head))?;
+        headers.get(crate::stream::FILTER_VALUE)?.as_str().map(str::to_owned)
+    }
+
     /// Whether the publisher follows ActiveMQ's conventions, and so expects an expired message in
     /// [`DEAD_LETTER_QUEUE`](crate::jms::DEAD_LETTER_QUEUE).
     fn is_jms(&self, _head: &[u8]) -> bool {
@@ -108,11 +118,22 @@ pub trait Encoding: Send + Sync {
 /// Whether `head` has the letters that `isthmus-group-id` and `JMSXGroupID` have in common: for
 /// [`Encoding::may_have_group`] of a protocol that writes names as they are.
 pub fn may_name_group(head: &[u8]) -> bool {
+    has_letters(head, *b"roup")
+}
+
+/// False if `head` does not have the name `x-stream-filter-value`, in a protocol that writes names as
+/// they are.
+pub fn may_name_filter_value(head: &[u8]) -> bool {
+    has_letters(head, *b"er-v")
+}
+
+#[inline]
+fn has_letters(head: &[u8], letters: [u8; 4]) -> bool {
     // No early exit, so that the compiler takes 16 places at a time: 24 instead of 158 ns for 230 B.
     let from = |at| head.get(at..).unwrap_or_default().iter();
     let parts = from(0).zip(from(1)).zip(from(2).zip(from(3)));
-    parts.fold(false, |found, ((r, o), (u, p))| {
-        found | (*r == b'r') & (*o == b'o') & (*u == b'u') & (*p == b'p')
+    parts.fold(false, |found, ((a, b), (c, d))| {
+        found | (*a == letters[0]) & (*b == letters[1]) & (*c == letters[2]) & (*d == letters[3])
     })
 }
 

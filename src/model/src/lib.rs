@@ -34,6 +34,7 @@ mod schedule;
 mod seed;
 mod setting;
 pub mod shape;
+pub mod stream;
 mod time;
 mod topology;
 mod two_phase;
@@ -51,7 +52,7 @@ pub use client::{
 pub use command::{Command, Credentials, ManageOp, Publish, Secret, TransactOp, Transfer};
 pub use delivery::Delivery;
 pub use discard::{DiscardReason, Discards};
-pub use encoding::{Encoding, EncodingId, Encodings, may_name_group};
+pub use encoding::{Encoding, EncodingId, Encodings, may_name_filter_value, may_name_group};
 pub use event::{CloseReason, Event, Shortage};
 pub use filter::{Candidate, Filter, FilterContext, SharedFilter};
 pub use forms::{Form, Forms};

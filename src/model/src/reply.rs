@@ -6,6 +6,7 @@ use thiserror::Error;
 
 use crate::advisory::Reports;
 use crate::jobs::Job;
+use crate::stream::{Partition, StreamDescription};
 use crate::{
     Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Sequence, Table, Taken, Use,
     Xid,
@@ -69,6 +70,12 @@ pub enum Reply {
         /// The sequence at which to continue, if there may be more.
         next: Option<Sequence>,
     },
+    /// An offset or a publishing id of a stream, if there is one.
+    Number(Option<u64>),
+    /// What a stream holds.
+    Stream(Box<StreamDescription>),
+    /// The streams of a super stream, in order.
+    Partitions(Vec<Partition>),
     /// The permissions that a session is using.
     Uses(Vec<Use>),
     /// The state of a branch of a two-phase transaction.

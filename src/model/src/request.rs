@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use crate::{
-    BindingDef, ConsumerId, ExchangeDef, QueueDef, SharedFilter, Table, Time, Token, Use, WindowId,
+    BindingDef, ConsumerId, ExchangeDef, QueueDef, SharedFilter, Table, Time, Token, Use, Value,
+    WindowId,
 };
 
 /// Declarations and deletions.
@@ -224,6 +225,11 @@ impl Attach {
     /// An argument, true for a consumer to which messages count as redelivered only if a delivery has
     /// failed, or may have with an earlier leader. JMS clients give back what they only prefetched.
     pub const FLAGS_FAILED_ONLY: &str = "x-flag-failed-only";
+
+    /// Whether the consumer has set an argument to true.
+    pub fn asks_for(&self, argument: &str) -> bool {
+        self.arguments.get(argument) == Some(&Value::Bool(true))
+    }
 }
 
 /// A request for what a topic exchange keeps ([`RecordFlags::RETAIN`](crate::RecordFlags)): copies

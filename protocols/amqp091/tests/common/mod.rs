@@ -232,6 +232,7 @@ impl Broker {
             redelivered: false,
             delivery_count: 0,
             waited_ms: 0,
+            appended_at: None,
             salt: isthmus_model::IdSalt::NONE,
             annotations: None,
         }
@@ -304,6 +305,7 @@ impl Broker {
             Command::Credit { .. } | Command::Window { .. } | Command::Discarded { .. } => vec![],
             Command::Extend { .. }
             | Command::Enqueue(_)
+            | Command::Stream(_)
             | Command::Take(_)
             | Command::GiveUp { .. }
             | Command::ChangeLeases(_) => panic!("AMQP 0-9-1 has no leases"),

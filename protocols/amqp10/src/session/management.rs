@@ -374,6 +374,7 @@ fn response(consumer: LinkId, message: Vec<u8>) -> Delivery {
         redelivered: false,
         delivery_count: 0,
         waited_ms: 0,
+        appended_at: None,
         salt: isthmus_model::IdSalt::NONE,
         annotations: None,
     }

@@ -464,6 +464,7 @@ pub fn delivery_of(consumer: u64, qos: Qos, topic: &str, first: u64) -> Delivery
         redelivered: false,
         delivery_count: 0,
         waited_ms: 0,
+        appended_at: None,
         salt: isthmus_model::IdSalt::NONE,
         annotations: None,
     }

@@ -286,6 +286,7 @@ pub(crate) fn delivery(consumer: u64, batch: &Arc<Batch>, first: u64, redelivere
         redelivered,
         delivery_count: 0,
         waited_ms: 0,
+        appended_at: None,
         salt: isthmus_model::IdSalt::NONE,
         annotations: None,
     }])

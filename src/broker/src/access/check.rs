@@ -10,7 +10,8 @@ use isthmus_model::{
 };
 
 use super::needs::{
-    check_change, check_later, check_read, check_recall, check_record, check_transfer, check_write,
+    check_change, check_later, check_read, check_recall, check_record, check_stream,
+    check_transfer, check_write,
 };
 use super::virtual_topics::note_refused_topic;
 use super::{Access, Asking, Denied};
@@ -170,6 +171,7 @@ fn look_at(
         Command::Topology { token, change } => (*token, check_change(access, owned, change)),
         Command::Attach(attach) => (attach.token, check_read(access, owned, &attach.queue)),
         Command::Enqueue(enqueue) => (enqueue.token, check_write(access, owned, &enqueue.queue)),
+        Command::Stream(command) => (command.token, check_stream(access, command)),
         Command::Take(take) => (take.token, check_read(access, owned, &take.queue)),
         Command::ChangeLeases(change) => (change.token, check_read(access, owned, &change.queue)),
         Command::Manage { token, op: ManageOp::Purge { queue } | ManageOp::PurgeAll { queue } } => {

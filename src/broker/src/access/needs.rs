@@ -11,6 +11,7 @@
 use isthmus_contract::Recall;
 use isthmus_core::topology::SERVICE_QUEUE_PREFIX;
 use isthmus_model::binding::MARK;
+use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef, REPLY_QUEUE_PREFIX,
     RecordFlags, Resource, Table, TopologyChange, Transfer, Use, Value, attributes,
@@ -59,6 +60,21 @@ pub(super) fn check_write(
 ) -> Result<(), Denied> {
     check_use(access, owned, Action::Write, queue)?;
     access.check_direct_send(queue)
+}
+
+/// As in RabbitMQ's stream protocol, a publisher writes to the stream itself.
+pub(super) fn check_stream(access: &mut dyn Access, command: &StreamCommand) -> Result<(), Denied> {
+    let action = match command.op {
+        StreamOp::Describe | StreamOp::Partitions => return Ok(()),
+        StreamOp::Append { .. } | StreamOp::OpenPublisher(_) | StreamOp::QueryPublisher(_) => {
+            Action::Write
+        }
+        StreamOp::QueryOffset(_) | StreamOp::StoreOffset(..) | StreamOp::ResetOffset(..) => {
+            Action::Read
+        }
+        StreamOp::ForgetPublisher(_) => Action::Configure,
+    };
+    check_named(access, action, &command.stream)
 }
 
 /// Whether `action` may be done to a queue that is not the session's own.

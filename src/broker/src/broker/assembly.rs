@@ -38,6 +38,7 @@ use crate::registry::Registry;
 use crate::rounds::{Latest, Rounds};
 use crate::scrub::Scrub;
 use crate::shard::{Around, Input, OnSettings, Recovered};
+use crate::stream_reads::{self, StreamReaders};
 use crate::trace::Feed;
 
 /// A broker that is being put together.
@@ -73,6 +74,7 @@ pub(crate) struct Services {
     /// Those of its files that were verified.
     verified: BTreeSet<u64>,
     asked: Receiver<PageKey>,
+    stream_readers: StreamReaders,
     timer_set: watch::Receiver<Time>,
     leads: watch::Receiver<bool>,
     pub(crate) formats: watch::Receiver<Formats>,
@@ -140,11 +142,13 @@ impl Assembly {
         let (leads, led) = watch::channel(false);
         let (formats, formats_told) = watch::channel(Formats::default());
         let (pages, asked) = options.threads.channel();
+        let (stream_reads, stream_readers) = stream_reads::channel(&options.threads);
         let RecoveredLedger { ledger, applied, checkpoint, extents, log_bytes, .. } = recovered;
         let services = Services {
             pager: Arc::new(recovered.pager),
             verified: recovered.verified,
             asked,
+            stream_readers,
             timer_set,
             leads: led,
             formats: formats_told,
@@ -168,6 +172,7 @@ impl Assembly {
             vhosts: options.vhosts.clone(),
             timer,
             pages,
+            stream_reads,
             checkpoints,
             leads,
             formats,
@@ -198,6 +203,7 @@ impl Assembly {
         let report_bytes = (options.slow_outbox_bytes_max() / 4).max(1);
         let threads = options.threads;
         pager.serve(&threads, asked, Arc::downgrade(&driver), Arc::clone(&on_failure))?;
+        services.stream_readers.start(&threads, &pager, &Arc::downgrade(&driver), &on_failure)?;
         tokio::spawn(tick(Arc::downgrade(&driver), timer_set, start));
         let (running, checkpoints_end) = threads.channel();
         let backups = Backups::new(Arc::clone(&pager), stop.subscribe(), threads.clone());

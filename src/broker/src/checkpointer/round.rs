@@ -125,7 +125,7 @@ impl Round {
     }
 
     /// Asks the shard; stopped if it is gone.
-    fn ask<T: Send + 'static>(
+    pub(super) fn ask<T: Send + 'static>(
         &self,
         question: impl FnOnce(&mut Shard) -> T + Send + 'static,
     ) -> Result<T, Ended> {
@@ -152,12 +152,14 @@ impl Round {
     /// Writes to pages what is wanted, and lets the ledger refer to them.
     fn page_out(&self, wanted: &Arc<PagingScope>) -> Result<(), Ended> {
         let asked = Arc::clone(wanted);
-        let queues = self.ask(move |shard| {
-            let mut queues: BTreeSet<QueueId> =
-                shard.ledger().unpaged_queues().into_iter().collect();
-            queues.extend(shard.ledger().queues_in(&asked.files));
-            queues
+        let (streams, queues): (Vec<_>, Vec<_>) = self.ask(move |shard| {
+            let ledger = shard.ledger();
+            let mut queues: BTreeSet<QueueId> = ledger.unpaged_queues().into_iter().collect();
+            queues.extend(ledger.queues_in(&asked.files));
+            let is_stream = |id: &QueueId| ledger.queue(*id).is_some_and(|q| q.stream.is_some());
+            queues.into_iter().partition(is_stream)
         })?;
+        self.write_segments(streams, wanted)?;
         let mut open: Option<IndexingWriter> = None;
         for queue in queues {
             let mut from = 0;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use isthmus_core::Ledger;
 use isthmus_core::paging::{Page, PageContent, PageKey, WrittenRun};
+use isthmus_core::stream::{Segment, StreamReadResult};
+use isthmus_model::QueueId;
 
 use super::leading::LogAccess;
 use super::replica::Replica;
@@ -100,6 +102,18 @@ impl Shard {
     /// A page is durable that was written from this ledger.
     pub(crate) fn page_out(&mut self, page: &Arc<Page>, written: &[WrittenRun]) {
         self.replica.ledger.page_out(page, written);
+    }
+
+    /// A segment is durable that was written from this ledger.
+    pub(crate) fn add_segment(&mut self, stream: QueueId, segment: Segment) {
+        self.replica.ledger.add_segment(stream, segment);
+    }
+
+    /// A read of a stream has finished.
+    pub(crate) fn stream_read(&mut self, result: StreamReadResult) {
+        if let Role::Leading(leading) = &mut self.role {
+            leading.dispatcher.stream_read(&self.replica.ledger, result);
+        }
     }
 
     /// A checkpoint at `index` is durable: the log may forget entries up to `kept_from`, save for

@@ -85,11 +85,7 @@ impl Input {
     /// Bytes of the messages that it brings from a client.
     pub(crate) fn published_bytes(&self) -> usize {
         let Input::Commands { commands, .. } = self else { return 0 };
-        let bytes = |command: &Command| match command {
-            Command::Publish(publish) => publish.batch.chunk.len(),
-            _ => 0,
-        };
-        commands.iter().map(bytes).sum()
+        commands.iter().filter_map(Command::published).map(|(_, batch)| batch.chunk.len()).sum()
     }
 }
 

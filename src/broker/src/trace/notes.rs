@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use isthmus_core::topology::Topology;
 use isthmus_core::{Fact, Ledger, Output};
+use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{
     Batch, ChangeLeases, Command, DeathReason, Delivery, Enqueue, Event, LeaseChange, LeaseEnd,
     Outcome, Publish, PublishException, QueueId, Reply, Sequence, SessionId, Settlement, Token,
@@ -110,7 +111,10 @@ impl Notes {
             Command::Publish(Publish { token, batch, transaction, .. }) => {
                 self.published(session, *token, batch, transaction.is_some());
             }
-            Command::Enqueue(Enqueue { token, batch, .. }) => {
+            Command::Enqueue(Enqueue { token, batch, .. })
+            | Command::Stream(StreamCommand {
+                token, op: StreamOp::Append { batch, .. }, ..
+            }) => {
                 self.published(session, *token, batch, false);
             }
             Command::Settle { settlements, transaction, .. } => {

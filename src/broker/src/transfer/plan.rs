@@ -5,15 +5,17 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use isthmus_cluster::raft::INVENTORY_BYTES_MAX;
-use isthmus_core::Omitted;
+use isthmus_core::{Omitted, StoredEnds};
 use isthmus_model::QueueId;
 
-/// What the receiver has: `applied`, the count of files, and the number and salt of each.
+/// What the receiver has: `applied`; the count of files, and the number and salt of each; the count
+/// of streams, and for each its id and the sequence at which its segments end.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     /// The last log entry in its ledger.
     pub(super) applied: u64,
     pub(super) files: BTreeSet<(u64, u64)>,
+    pub(super) streams: StoredEnds,
 }
 
 /// What the sender leaves out: the count of files and their numbers; then the count of queues, and
@@ -27,16 +29,21 @@ pub(super) struct Plan {
 
 impl Inventory {
     pub(super) fn encode(&self) -> Bytes {
-        // A file that is not listed is merely sent again.
-        let files = self.files.iter().take(INVENTORY_BYTES_MAX / 16 - 1);
+        // What is not listed is merely sent again.
+        let max = INVENTORY_BYTES_MAX / 32 - 1;
+        let (files, streams) = (self.files.iter().take(max), self.streams.iter().take(max));
         let mut fields = vec![self.applied, files.len() as u64];
         fields.extend(files.flat_map(|(number, salt)| [number, salt]));
+        fields.push(streams.len() as u64);
+        fields.extend(streams.flat_map(|(id, end)| [id.0, *end]));
         encode(fields)
     }
 
     pub(super) fn decode(input: &mut impl Read) -> io::Result<Inventory> {
         let applied = read_u64(input)?;
-        Ok(Inventory { applied, files: read_list(input, |i| Ok((read_u64(i)?, read_u64(i)?)))? })
+        let files = read_list(input, |i| Ok((read_u64(i)?, read_u64(i)?)))?;
+        let streams = read_list(input, |i| Ok((QueueId(read_u64(i)?), read_u64(i)?)))?;
+        Ok(Inventory { applied, files, streams })
     }
 }
 

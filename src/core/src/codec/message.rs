@@ -17,12 +17,21 @@ const SAME_ADDRESS: u8 = 0x80;
 
 /// Writes the records of `batch` in `ranges` (ascending, apart) and no others.
 pub(super) fn put_records(out: &mut Vec<u8>, batch: &Batch, ranges: &[(u32, u32)]) {
-    out.push(batch.encoding.0);
-    put_uint(out, ranges.iter().map(|(_, len)| u64::from(*len)).sum());
-    let chunk = &batch.chunk[..];
+    put_records_of(out, batch.encoding, ranges.iter().map(|(first, len)| (batch, *first, *len)));
+}
+
+/// Writes records of several batches as one. Each part is (batch, first record, how many).
+pub(super) fn put_records_of<'b>(
+    out: &mut Vec<u8>,
+    encoding: EncodingId,
+    parts: impl Iterator<Item = (&'b Batch, u32, u32)> + Clone,
+) {
+    out.push(encoding.0);
+    put_uint(out, parts.clone().map(|(_, _, len)| u64::from(len)).sum());
     let mut address: (&[u8], &[u8]) = (&[], &[]);
-    for (first, len) in ranges {
-        for record in &batch.records[*first as usize..(*first + *len) as usize] {
+    for (batch, first, len) in parts {
+        let chunk = &batch.chunk[..];
+        for record in &batch.records[first as usize..(first + len) as usize] {
             let here = (record.exchange.of(chunk), record.routing_key.of(chunk));
             let same = here == address;
             address = here;

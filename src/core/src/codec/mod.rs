@@ -12,6 +12,7 @@ mod invisible;
 mod message;
 mod page;
 mod retained;
+mod stream;
 mod topology;
 mod value;
 mod wire;
@@ -21,6 +22,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use isthmus_model::{Annotations, Batch, IdSalt, QueueId, Sequence, SettingKey, SettingKind, Time};
 
+pub use stream::decode_chunk;
+pub(crate) use stream::{decode_chunk_index, encode_chunk, encode_chunk_index};
 pub use value::LEVELS_MAX;
 pub use wire::DecodeError;
 use wire::{Reader, put_bytes, put_opt_uint, put_uint};
@@ -287,6 +290,7 @@ fn put_fact(out: &mut Vec<u8>, fact: &Fact) {
             message::put_annotations(out, annotations);
             put_opt_uint(out, enqueued_at.map(|at| at.0));
         }
+        Fact::Stream { queue, change } => stream::put(out, *queue, change),
         Fact::Branch { key, branch } => branches::put(out, key, branch.as_deref()),
         Fact::Client { key, change } => {
             out.push(30);
@@ -424,6 +428,7 @@ fn fact(r: &mut Reader<'_>, enqueued: Option<&Arc<Batch>>) -> Result<Fact, Decod
             annotations: message::annotations(r)?,
             enqueued_at: r.opt_uint()?.map(Time),
         },
+        stream::STREAM => stream::read(r)?,
         branches::BRANCH => branches::read(r)?,
         retained::RETAIN => retained::read_retain(r, enqueued)?,
         retained::REMOVE_RETAINED => {

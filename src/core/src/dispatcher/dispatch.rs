@@ -48,6 +48,7 @@ impl Dispatcher {
         }
         self.report_advisories();
         self.queues.trim_pages();
+        self.consumers.reads.trim(self.turn.options.page_bytes_max);
     }
 
     /// Delivers from one queue until it is empty or nobody has credit.
@@ -58,6 +59,13 @@ impl Dispatcher {
             return self.ingress().release_due(ledger, id);
         }
         let Some(queue) = self.queues.get_mut(id) else { return };
+        if queue.stream().is_some() {
+            // The identities of direct sends are forgotten on time.
+            if queue.leased().is_some() {
+                self.lease_manager().serve_leases(ledger, id);
+            }
+            return self.stream_manager().serve(ledger, id);
+        }
         let has_last_values = queue.ready.last_values_mut().is_some();
         let rare = queue.rare();
         let holds_dead_letters = rare.is_some_and(|rare| rare.held_dead_letters.is_some());

@@ -16,7 +16,7 @@
 //! |---|---|
 //! | state that most parts use | [`turn`], [`queues`], [`sessions`], [`stats`] |
 //! | into a queue | [`topology`], [`routing`], [`dead_letters`], [`ingress`] |
-//! | out of a queue | [`consumers`], [`delivery`], [`leases`] |
+//! | out of a queue | [`consumers`], [`streams`], [`delivery`], [`leases`] |
 //! | built on both | [`clients`], [`transactions`] |
 //! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`] |
 //!
@@ -35,7 +35,8 @@
 //!    the turn before; and forgets pages beyond its bound.
 //! 4. [`next_timeout`](Dispatcher::next_timeout), which says when it wants another turn.
 //! 5. [`take_entry`](Dispatcher::take_entry), to propose it;
-//!    [`take_wanted_pages`](Dispatcher::take_wanted_pages), to read them;
+//!    [`take_wanted_pages`](Dispatcher::take_wanted_pages) and
+//!    [`take_stream_reads`](Dispatcher::take_stream_reads), to read them;
 //!    [`take_outputs`](Dispatcher::take_outputs), to pass them on to the sessions.
 
 mod advisories;
@@ -53,6 +54,7 @@ mod routing;
 mod sessions;
 mod stats;
 mod status;
+mod streams;
 mod topology;
 mod transactions;
 mod turn;
@@ -85,6 +87,7 @@ pub use self::stats::{
     Warning, Watch,
 };
 pub use self::status::{ConsumerStatus, QueueStatus};
+pub use self::streams::{ReaderStatus, StreamStatus};
 pub use self::topology::{Definition, DefinitionChange};
 pub use self::turn::{Clock, DispatcherOptions};
 

@@ -10,6 +10,7 @@ use super::Dispatcher;
 use super::clients::ClientStatus;
 use super::queues::Queue;
 use super::stats::{Counters, ExchangeCounters, QueueChanges, QueueFigures, QueueTotals, Watch};
+use super::streams::ReaderStatus;
 use crate::clients::{ClientKey, Clients};
 use crate::policy::{Effective, Policies};
 use crate::retained::Retained;
@@ -72,11 +73,14 @@ pub struct ConsumerStatus {
     pub is_active: bool,
     /// Its selector or filter, as text.
     pub selector: Option<Arc<str>>,
+    /// Its position, if it consumes from a stream.
+    pub reader: Option<ReaderStatus>,
 }
 
 impl Queue {
     pub(super) fn status(&self) -> QueueStatus {
         let (policy, operator_policy) = self.policies().names();
+        let (ready, ready_bytes) = self.size();
         QueueStatus {
             policy,
             operator_policy,
@@ -85,8 +89,8 @@ impl Queue {
             name: Arc::clone(&self.def.name),
             def: Arc::clone(&self.def),
             durable: self.is_durable(),
-            ready: self.ready.len(),
-            ready_bytes: self.ready_bytes,
+            ready,
+            ready_bytes,
             unacked: self.unacked(),
             consumers: self.consumers.len(),
         }
@@ -158,6 +162,7 @@ impl Dispatcher {
     fn consumer_status(&self, key: usize) -> Option<ConsumerStatus> {
         let consumer = self.consumers.get(key).filter(|consumer| !consumer.look)?;
         let queue = self.queues.get(consumer.queue)?;
+        let reader = queue.stream().zip(consumer.reader.as_deref()).map(|(s, r)| s.status_of(r));
         Some(ConsumerStatus {
             session: consumer.session,
             id: consumer.id,
@@ -174,8 +179,9 @@ impl Dispatcher {
             unacked: consumer.unsettled,
             is_exclusive: queue.is_exclusive,
             is_single: queue.options().single_active_consumer,
-            is_active: queue.serves(key),
+            is_active: queue.serves(key) && reader.as_ref().is_none_or(|reader| reader.is_active),
             selector: consumer.filter.as_ref().and_then(|filter| filter.0.text()),
+            reader,
         })
     }
 

@@ -12,6 +12,7 @@ use super::delivery::Deliverer;
 use super::ingress::Ingress;
 use super::leases::LeaseManager;
 use super::routing::Router;
+use super::streams::StreamManager;
 use super::topology::{Declarations, TopologyEditor};
 use super::transactions::Coordinator;
 
@@ -69,7 +70,15 @@ lend! {
     consumer_manager: ConsumerManager {
         turn, queues, stats, sessions, consumers
     }
-    to Deliverer<'_>, LeaseManager<'_>, Coordinator<'_>, Dispatcher
+    to StreamManager<'_>, Deliverer<'_>, LeaseManager<'_>, Coordinator<'_>, Dispatcher
+}
+
+// An exception to the order: removing a consumer also cleans up its reader.
+lend! {
+    stream_manager: StreamManager {
+        turn, queues, stats, sessions, consumers
+    }
+    to ConsumerManager<'_>, Deliverer<'_>, Dispatcher
 }
 
 lend! {

@@ -21,7 +21,15 @@ impl Ledger {
         if previous == salt {
             return;
         }
-        for QueueLedger { earlier_salts, runs, next, .. } in self.queues.values_mut() {
+        for QueueLedger { earlier_salts, runs, next, stream, .. } in self.queues.values_mut() {
+            // The runs of a stream are only its tail, which differs between nodes.
+            if let Some(stream) = stream {
+                if earlier_salts.last().is_none_or(|(end, _)| end < next) {
+                    earlier_salts.push((*next, previous));
+                }
+                earlier_salts.retain(|(end, _)| *end > stream.first.sequence);
+                continue;
+            }
             if !runs.is_empty() {
                 earlier_salts.push((*next, previous));
             }

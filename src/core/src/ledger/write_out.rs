@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::{IdSalt, QueueId, Sequence};
 
-use super::{FORMAT_FIRST, Ledger, client_bytes};
+use super::{FORMAT_FIRST, Ledger, QueueLedger, client_bytes};
 use crate::groups::Groups;
 use crate::paging::{Gathered, IndexRef, Page, PageKey, WrittenRun};
 use crate::topology::{HOLDING_PREFIX, QueueEntry};
@@ -22,6 +22,9 @@ const KEY_BYTES: u64 = 26;
 
 /// About how many bytes each answer has there.
 const ANSWER_BYTES: u64 = 50;
+
+/// Runs that a segment counts as in the cost of a checkpoint, which also lists its file.
+const SEGMENT_RUNS: usize = 32;
 
 /// Runs in one page at the most, so that gathering them takes little of a turn.
 const PAGE_RUNS_MAX: usize = 4096;
@@ -69,7 +72,9 @@ impl Ledger {
         }
         let is_in =
             |part: &Part| matches!(part, Part::Paged(run) if files.contains(&run.page.key.file));
-        let queues = self.queues.iter().filter(|(_, queue)| queue.runs.iter().any(is_in));
+        let queues = self.queues.iter().filter(|(_, queue)| {
+            queue.runs.iter().any(is_in) || queue.segments().any(|s| files.contains(&s.index.file))
+        });
         let mut ids: Vec<QueueId> = queues.map(|(id, _)| id).collect();
         ids.sort_unstable();
         ids
@@ -144,12 +149,17 @@ impl Ledger {
             let share = bytes * u64::from(run.left()) / u64::from(page.count.max(1));
             *files.entry(page.key.file).or_default() += share;
         }
+        for segment in self.queues.iter().flat_map(|(_, queue)| queue.segments()) {
+            *files.entry(segment.index.file).or_default() += segment.file_bytes;
+        }
         files
     }
 
     /// How many runs of messages a checkpoint has to visit.
     pub fn run_count(&self) -> u64 {
-        self.queues.iter().map(|(_, queue)| queue.runs.count() as u64).sum()
+        let runs =
+            |queue: &QueueLedger| queue.runs.count() + queue.segments().count() * SEGMENT_RUNS;
+        self.queues.iter().map(|(_, queue)| runs(queue) as u64).sum()
     }
 
     /// References to the indexes that describe pages of these queues.
@@ -198,8 +208,8 @@ impl Ledger {
             let is_indexed = |part: &Part| matches!(part, Part::Paged(run) if run.is_as_indexed());
             let parts = queue.runs.iter().filter(move |part| !is_indexed(part));
             let parts = parts.map(move |part| Message::Part(id, part));
-            let beside =
-                Ledger::invisible_facts(id, queue).chain(queue.salt_facts(id)).map(Message::State);
+            let beside = Ledger::invisible_facts(id, queue).chain(queue.salt_facts(id));
+            let beside = beside.chain(queue.stream_facts(id)).map(Message::State);
             parts.chain([Message::State(state)]).chain(beside)
         });
         let messages = messages.flat_map(move |message| -> Vec<Fact> {

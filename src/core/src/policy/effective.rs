@@ -16,6 +16,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use isthmus_model::stream::StreamOptions;
 use isthmus_model::{Overflow, QueueDef, QueueOptions, SettingKey, SettingKind, Table, Value};
 
 use super::names::durable_queue;
@@ -106,6 +107,13 @@ impl Effective {
             priority_max: declared.priority_max,
             single_active_consumer: declared.single_active_consumer,
         }
+    }
+
+    /// The settings of a stream that was declared as `def`.
+    pub fn stream_options(&self, def: &QueueDef) -> StreamOptions {
+        self.definitions().fold(StreamOptions::of(&def.arguments), |options, d| {
+            options.least(StreamOptions { bytes_max: d.bytes_max, ..d.stream })
+        })
     }
 
     /// What its policy says, without the operator policy.

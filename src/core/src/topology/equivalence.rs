@@ -12,17 +12,19 @@ const OF_BOTH: [&str; 4] =
     ["x-cache-size", "x-cache-ttl", "x-deduplication-header", "x-message-deduplication"];
 
 /// Arguments that say how a queue behaves. RabbitMQ compares these too, and no unknown ones.
-const OF_QUEUES: [&str; 11] = [
+const OF_QUEUES: [&str; 13] = [
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",
     "x-delivery-limit",
     "x-expires",
+    "x-max-age",
     "x-max-length",
     "x-max-length-bytes",
     "x-max-priority",
     "x-message-ttl",
     "x-overflow",
     "x-single-active-consumer",
+    "x-stream-max-segment-size-bytes",
     QUEUE_TYPE,
 ];
 

@@ -407,6 +407,7 @@ mod tests {
             redelivered: false,
             delivery_count: 0,
             waited_ms: 3000,
+            appended_at: None,
             salt: isthmus_contract::model::IdSalt::NONE,
             annotations: None,
         };

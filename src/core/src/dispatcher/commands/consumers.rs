@@ -2,15 +2,19 @@
 
 use isthmus_model::{Attach, ConsumerId, Reply, SessionId, Token};
 
+use crate::Ledger;
 use crate::dispatcher::Dispatcher;
 
 impl Dispatcher {
     /// Begins to consume from a queue.
-    pub(super) fn attach(&mut self, id: SessionId, attach: &Attach) {
+    pub(super) fn attach(&mut self, ledger: &Ledger, id: SessionId, attach: &Attach) {
         let queue = self.catalog.usable_queue(&self.sessions, id, &attach.queue);
         let result = queue.and_then(|(queue, _)| {
+            if self.queues.is_stream(queue) {
+                return self.stream_manager().attach(ledger, id, queue, attach);
+            }
             let reclaims = attach.exclusive && self.clients.holds(&self.sessions, id, queue);
-            self.consumer_manager().add_consumer(id, queue, attach, reclaims)
+            self.consumer_manager().add_consumer(id, queue, attach, reclaims).map(drop)
         });
         self.sessions.answer(&mut self.turn, id, attach.token, result.map(|()| Reply::Attached));
     }

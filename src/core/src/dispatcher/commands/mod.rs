@@ -11,6 +11,7 @@ mod vhosts;
 use std::sync::Arc;
 
 use isthmus_model::advisory;
+use isthmus_model::stream::StreamOp;
 use isthmus_model::{
     Batch, Command, CommandError, ManageOp, Publish, Reply, SessionId, Token, TopologyChange,
     TransactOp, TransactionId, Will,
@@ -100,6 +101,7 @@ impl Dispatcher {
             Command::Manage { op: ManageOp::Jobs { .. }, .. } => true,
             // Its copies lie behind what its session has published.
             Command::Recall(_) => true,
+            Command::Stream(command) => matches!(command.op, StreamOp::Describe),
             _ => false,
         }
     }
@@ -175,9 +177,8 @@ impl Dispatcher {
     }
 
     fn execute_now(&mut self, ledger: &Ledger, id: SessionId, command: Command) {
-        if let Some((token, error)) =
-            self.catalog.refuse_access(&self.sessions, ledger, id, &command)
-        {
+        let refusal = self.catalog.refuse_access(&self.sessions, ledger, id, &command);
+        if let Some((token, error)) = refusal.or_else(|| self.refuse_on_stream(id, &command)) {
             return self.sessions.answer(&mut self.turn, id, token, Err(error));
         }
         if self.waits_for_cleanup(id, &command) {
@@ -216,7 +217,8 @@ impl Dispatcher {
             Command::Extend { token, deliveries, deadline } => {
                 self.deliverer().extend(id, token, &deliveries, deadline);
             }
-            Command::Attach(attach) => self.attach(id, &attach),
+            Command::Attach(attach) => self.attach(ledger, id, &attach),
+            Command::Stream(command) => self.execute_stream_op(ledger, id, command),
             Command::Detach { token, consumer } => self.detach(id, token, consumer),
             Command::Enqueue(enqueue) => self.ingress().enqueue_each(ledger, id, enqueue),
             Command::Take(take) => self.lease_manager().take(ledger, id, &take),

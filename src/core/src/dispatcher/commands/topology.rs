@@ -196,9 +196,13 @@ impl Dispatcher {
     fn uses_of(&self, id: SessionId, subscription_prefixes: &[&str]) -> Vec<Use> {
         let Some(session) = self.sessions.get(id) else { return Vec::new() };
         let consumers = session.consumers.values().filter_map(|key| self.consumers.get(*key));
-        let queues: BTreeSet<_> = consumers.map(|consumer| consumer.queue).collect();
+        let (publishers, consumers): (Vec<_>, Vec<_>) =
+            consumers.partition(|c| c.reader.is_none() && self.queues.is_stream(c.queue));
+        let queues: BTreeSet<_> = consumers.iter().map(|consumer| consumer.queue).collect();
         let to_create = |name: &Arc<str>| Use::Queue(Action::Configure, Arc::clone(name));
         let mut uses: Vec<Use> = self.sessions.send_targets(id).map(to_create).collect();
+        let written = publishers.iter().filter_map(|publisher| self.queues.get(publisher.queue));
+        uses.extend(written.map(|stream| Use::Queue(Action::Write, Arc::clone(&stream.def.name))));
         for queue in queues.iter().filter_map(|queue| self.queues.get(*queue)) {
             let name = &queue.def.name;
             uses.push(Use::Queue(Action::Read, Arc::clone(name)));

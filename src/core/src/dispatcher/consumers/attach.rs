@@ -15,11 +15,6 @@ use crate::policy::{CONSUMER_TIMEOUT, milliseconds};
 /// Ranges of declined messages that are remembered for a consumer; the oldest are offered to it again.
 const DECLINED_MAX: usize = 4096;
 
-/// Whether a consumer has set an argument to true.
-fn asks_for(attach: &Attach, argument: &str) -> bool {
-    attach.arguments.get(argument) == Some(&Value::Bool(true))
-}
-
 /// The priority that a consumer asks for.
 fn priority_of(attach: &Attach) -> Result<i64, CommandError> {
     let Some(value) = attach.arguments.get("x-priority") else { return Ok(0) };
@@ -33,13 +28,14 @@ fn priority_of(attach: &Attach) -> Result<i64, CommandError> {
 
 impl ConsumerManager<'_> {
     /// Attaches a consumer to a queue. If it `reclaims` the queue, those of other sessions are detached.
+    /// Returns its key.
     pub(crate) fn add_consumer(
         &mut self,
         id: SessionId,
         queue_id: QueueId,
         attach: &Attach,
         reclaims: bool,
-    ) -> Result<(), CommandError> {
+    ) -> Result<usize, CommandError> {
         let priority = priority_of(attach)?;
         if reclaims {
             self.reclaim(id, queue_id);
@@ -77,7 +73,7 @@ impl ConsumerManager<'_> {
             mode: attach.mode,
             look: attach.look,
             no_local: attach.no_local,
-            flags_failed_only: asks_for(attach, Attach::FLAGS_FAILED_ONLY),
+            flags_failed_only: attach.asks_for(Attach::FLAGS_FAILED_ONLY),
             priority,
             credit: attach.credit,
             lease_ms: attach.lease_ms.or(timeout_ms),
@@ -88,19 +84,22 @@ impl ConsumerManager<'_> {
             has_turn: false,
             filter: attach.filter.clone(),
             tag: Arc::clone(&attach.tag),
+            reader: None,
             has_seen_all: false,
             waits_for_window: false,
             waits_for_outbox: false,
         });
         self.consumers[key].set_credit(attach.credit);
         let browses = attach.mode == AttachMode::Browse;
-        if browses && !asks_for(attach, Attach::KEEPS_BROWSING) {
+        if queue.stream().is_some() {
+            // Its reader has the position.
+        } else if browses && !attach.asks_for(Attach::KEEPS_BROWSING) {
             // Later messages are not shown, so that browsing ends.
             queue.ready.begin_choosing(key, queue.next);
         } else if browses || attach.filter.is_some() || queue.owners().is_some() {
             queue.ready.begin_choosing(key, Sequence::MAX);
         }
-        if browses && asks_for(attach, Attach::BROWSES_UNSETTLED) {
+        if browses && attach.asks_for(Attach::BROWSES_UNSETTLED) && queue.stream().is_none() {
             queue.ready.show_held_to(key);
         }
 
@@ -116,13 +115,13 @@ impl ConsumerManager<'_> {
             self.queues.mark_used(self.turn, queue_id);
         } else {
             queue.add_consumer(key, self.consumers[key].seniority(), attach.exclusive);
-            if asks_for(attach, Attach::SOLE) && !browses && !one_at_a_time {
+            if attach.asks_for(Attach::SOLE) && !browses && !one_at_a_time {
                 self.add_sole(queue_id, key);
             }
         }
         self.watch_drain(key);
         self.wake_consumer(key);
-        Ok(())
+        Ok(key)
     }
 
     /// Adds a consumer that wants its queue for itself. If it is the first, the others stand by.
@@ -183,7 +182,7 @@ impl ConsumerManager<'_> {
     /// session.
     pub(crate) fn remove_consumer(&mut self, key: usize) -> QueueId {
         self.stop_waiting(key);
-        let consumer = self.consumers.table.remove(key);
+        let mut consumer = self.consumers.table.remove(key);
         if let Some(session) = self.sessions.get(consumer.session).filter(|_| !consumer.look) {
             let ended = || Change::Ended(Source::Consumer(consumer.number));
             self.stats.advisories.note(&session.vhost, ended);
@@ -207,6 +206,9 @@ impl ConsumerManager<'_> {
                 queue.turns.remove(consumer.priority, key);
             }
             queue.ready.end_choosing(key);
+        }
+        if consumer.reader.is_some() || self.queues.is_stream(consumer.queue) {
+            self.stream_manager().detached(key, &mut consumer);
         }
         self.take_groups_back(consumer.queue, |owner| owner == consumer.number);
         self.remove_sole(consumer.queue, key);

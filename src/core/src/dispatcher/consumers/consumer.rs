@@ -8,6 +8,7 @@ use isthmus_model::{
 };
 
 use crate::dispatcher::queues::{Keys, Ranges};
+use crate::dispatcher::streams::Reader;
 
 /// The order in which consumers become the single active one, the smallest first: by priority, then the
 /// oldest.
@@ -47,7 +48,9 @@ pub(crate) struct Consumer {
     pub(crate) filter: Option<SharedFilter>,
     /// The name that its client knows it by.
     pub(crate) tag: Arc<str>,
-    /// Whether it chooses, and had seen every message when its queue was last served.
+    /// Its position, if it consumes from a stream.
+    pub(crate) reader: Option<Box<Reader>>,
+    /// Whether it chooses or reads a stream, and had seen every message when its queue was last served.
     pub(crate) has_seen_all: bool,
     /// Whether it is among those that wait for their shared window.
     pub(super) waits_for_window: bool,

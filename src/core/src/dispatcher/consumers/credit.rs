@@ -146,7 +146,7 @@ impl ConsumerManager<'_> {
             groups.is_empty() && (unknown.is_none() || !groups.has_room())
         });
         // Where messages are on their way back, there is something to wait for.
-        let is_empty = (ready == 0 && !q.waits_for_returns()) || all_wait;
+        let is_empty = (ready == 0 && !q.waits_for_returns() && q.stream().is_none()) || all_wait;
         let now = self.turn.clock.monotonic;
         let (mut drains, browsing) = (false, q.ready.browsers_of_held());
         for key in q.receivers() {
@@ -228,10 +228,26 @@ impl ConsumerManager<'_> {
             self.wake_consumer(holder.consumer);
         }
         self.queues.mark_dirty(queue);
-        let Some(window) = holder.window else { return };
-        let Some(session) = self.sessions.get_mut(holder.session) else { return };
+        if let Some(window) = holder.window {
+            self.refund_window(holder.session, window, c.len);
+        }
+    }
+
+    /// Gives `len` of credit back to a consumer and its shared window, and serves it again.
+    pub(crate) fn refund_to(&mut self, key: usize, len: u32) {
+        let consumer = &mut self.consumers[key];
+        consumer.unsettled -= len;
+        if let (session, Some(window)) = (consumer.session, consumer.window()) {
+            self.refund_window(session, window, len);
+        }
+        self.wake_consumer(key);
+    }
+
+    /// Gives `len` of credit back to a shared window.
+    pub(crate) fn refund_window(&mut self, session: SessionId, window: WindowId, len: u32) {
+        let Some(session) = self.sessions.get_mut(session) else { return };
         if let Some(window) = session.windows.get_mut(window) {
-            window.used = window.used.saturating_sub(c.len);
+            window.used = window.used.saturating_sub(len);
             let waiting = std::mem::take(&mut window.waiting);
             self.wake_waiting(&waiting, |consumer| consumer.waits_for_window = false);
         }

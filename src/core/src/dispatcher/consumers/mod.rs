@@ -15,6 +15,7 @@ use slab::Slab;
 use super::queues::Queues;
 use super::sessions::Sessions;
 use super::stats::Stats;
+use super::streams::Reads;
 use super::turn::Turn;
 
 pub(crate) use self::consumer::{Consumer, CreditWindow, Seniority};
@@ -26,6 +27,8 @@ pub(crate) struct Consumers {
     table: Slab<Consumer>,
     /// The [`Consumer::number`] of the latest.
     last_number: u64,
+    /// What is read for the consumers of streams.
+    pub(crate) reads: Reads,
 }
 
 /// Attaches and detaches consumers, and keeps account of their credit.
@@ -44,6 +47,11 @@ impl Consumers {
 
     fn get_mut(&mut self, key: usize) -> Option<&mut Consumer> {
         self.table.get_mut(key)
+    }
+
+    /// A consumer, and the buffers that its reader refers to.
+    pub(crate) fn with_reads(&mut self, key: usize) -> (&mut Consumer, &mut Reads) {
+        (&mut self.table[key], &mut self.reads)
     }
 
     /// All keys are below this.

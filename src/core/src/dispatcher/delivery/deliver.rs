@@ -43,7 +43,7 @@ pub(super) fn outbox_cost(record: &Record) -> u64 {
 
 /// How many of the first `len` messages of `run` fit into `room` bytes of an outbox (at least one),
 /// and what they count there.
-fn fits(run: &MessageRun, len: u32, room: u64) -> (u32, u64) {
+pub(crate) fn fits(run: &MessageRun, len: u32, room: u64) -> (u32, u64) {
     let mut cost = 0;
     let records = &run.batch.records[run.record as usize..(run.record + len) as usize];
     for (i, record) in records.iter().enumerate() {
@@ -229,6 +229,7 @@ impl Deliverer<'_> {
             redelivered,
             delivery_count: run.delivery_count,
             waited_ms: self.turn.clock.log.since(run.enqueued_at).as_millis() as u64,
+            appended_at: None,
             annotations: run.annotations,
         };
         self.sessions.deliver(session, delivery, bytes);

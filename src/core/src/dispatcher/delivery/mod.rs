@@ -28,7 +28,7 @@ use super::topology::Catalog;
 use super::turn::Turn;
 
 pub(crate) use self::choose::Served;
-pub(crate) use self::deliver::{Found, Search};
+pub(crate) use self::deliver::{Found, Search, fits};
 pub(crate) use self::purge::PurgeProgress;
 pub(crate) use self::retention::Retention;
 

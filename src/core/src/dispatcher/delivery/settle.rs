@@ -109,6 +109,10 @@ impl Deliverer<'_> {
         let mark = self.turn.proposals.mark();
         for s in settlements {
             let Some(queue) = self.queues.get_mut(s.queue) else { continue };
+            if queue.stream().is_some() {
+                self.stream_manager().settle(s);
+                continue;
+            }
             let taken = queue.checkouts_mut().take(s.first, s.len, s.epoch);
             if s.outcome == Outcome::Accept && !taken.is_empty() {
                 let len: u64 = taken.iter().map(|checkout| u64::from(checkout.len)).sum();

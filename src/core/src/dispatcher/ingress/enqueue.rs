@@ -207,6 +207,8 @@ impl Ingress<'_> {
         draft: &mut Draft,
     ) -> Sequence {
         let Some(queue) = self.queues.get_mut(id) else { return 0 };
+        // A stream gets its copy of a delayed message at once.
+        let lease = lease.filter(|_| queue.stream().is_none());
         let Some(placement) = queue.accept(&run.batch, run.record, 1) else {
             let first = queue.next;
             match lease {

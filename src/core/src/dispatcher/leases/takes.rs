@@ -433,6 +433,7 @@ impl LeaseManager<'_> {
                 redelivered,
                 delivery_count: run.delivery_count,
                 waited_ms: now.since(run.enqueued_at).as_millis() as u64,
+                appended_at: None,
                 annotations: run.annotations,
             });
         }

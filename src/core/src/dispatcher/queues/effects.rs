@@ -26,6 +26,8 @@ pub(crate) enum QueueEffect {
     EnqueueVolatile { queue: QueueId, run: MessageRun },
     /// The same, hidden for the queue's delivery delay.
     EnqueueDelayed { queue: QueueId, run: MessageRun },
+    /// The oldest messages of a stream are gone.
+    Trimmed { queue: QueueId },
     /// The ledger has these annotations of a message.
     Annotated { message: (QueueId, Sequence), annotations: Arc<Annotations> },
 }
@@ -62,6 +64,12 @@ impl Queues {
                 let queue = self.table.get_mut(&queue);
                 if let Some(leased) = queue.and_then(|queue| queue.leased_if_any()) {
                     leased.forgetting -= 1;
+                }
+            }
+            QueueEffect::Trimmed { queue } => {
+                if let Some(stream) = self.table.get_mut(&queue).and_then(|q| q.stream_mut()) {
+                    stream.end_trim();
+                    self.mark_dirty(queue);
                 }
             }
             QueueEffect::Annotated { message, annotations } => {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use isthmus_model::stream::StreamOptions;
 use isthmus_model::{
     Encodings, Lifetime, NO_TTL, Overflow, QueueDef, QueueId, QueueOptions, Sequence, SessionId,
     Table, Time,
@@ -21,6 +22,7 @@ use crate::dispatcher::dead_letters::{Cause, HeldDeadLetters};
 use crate::dispatcher::delivery::Retention;
 use crate::dispatcher::ingress::{Delays, RecallProgress};
 use crate::dispatcher::stats::QueueStats;
+use crate::dispatcher::streams::Stream;
 use crate::leases::{Lease, LeasedRun};
 use crate::ledger::QueueLedger;
 use crate::policy::{Effective, Retry, is_quorum};
@@ -162,6 +164,8 @@ pub(crate) struct RareState {
     pub(super) delay_ms: Option<u32>,
     /// If the size of its messages' bodies is limited.
     pub(super) body_bytes_max: Option<u32>,
+    /// If it is a stream.
+    stream: Option<Box<Stream>>,
 }
 
 impl Queue {
@@ -171,6 +175,8 @@ impl Queue {
         id: QueueId,
         encodings: Encodings,
     ) -> Queue {
+        let stream = def.is_stream().then(|| Stream::new(StreamOptions::of(&def.arguments)));
+        let rare = |stream| RareState { stream: Some(Box::new(stream)), ..RareState::default() };
         Queue {
             id,
             vhost: Arc::clone(vhost),
@@ -195,7 +201,7 @@ impl Queue {
             turns: Turns::default(),
             is_exclusive: false,
             drains: false,
-            rare: None,
+            rare: stream.map(rare).map(Box::new),
             had_consumer: false,
             was_released: false,
             new_from: Sequence::MAX,
@@ -208,6 +214,9 @@ impl Queue {
     /// Takes over what the ledger holds, at the beginning of a term.
     pub(crate) fn recover(&mut self, held: &QueueLedger) {
         self.next = held.next;
+        if let Some(stream) = self.stream_mut() {
+            return stream.recover(held);
+        }
         for part in held.runs.iter() {
             self.note_ttl(part);
             if !held.leases.is_empty() {
@@ -258,6 +267,22 @@ impl Queue {
         }
     }
 
+    /// Its state as a stream, if it is one.
+    #[inline]
+    pub(crate) fn stream(&self) -> Option<&Stream> {
+        self.rare()?.stream.as_deref()
+    }
+
+    /// The same, to be changed.
+    pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
+        self.rare.as_mut()?.stream.as_deref_mut()
+    }
+
+    /// The messages that are ready, or all messages of a stream; and their bytes.
+    pub(crate) fn size(&self) -> (u64, u64) {
+        self.stream().map_or((self.ready.len(), self.ready_bytes), Stream::size)
+    }
+
     /// What was set on it.
     pub(crate) fn attributes(&self) -> Option<&Arc<Table>> {
         self.rare()?.attributes.as_ref()
@@ -282,6 +307,9 @@ impl Queue {
     pub(crate) fn set_policies(&mut self, policies: Effective) {
         if self.delays.is_some() {
             return;
+        }
+        if let Some(stream) = self.rare.as_mut().and_then(|rare| rare.stream.as_mut()) {
+            stream.options = policies.stream_options(&self.def);
         }
         let with_attributes =
             self.attributes().and_then(|attributes| with_attributes(&self.def, attributes));
@@ -358,6 +386,9 @@ impl Queue {
             max.map_or(u64::MAX, |max| (max - max / 4).max(1).saturating_sub(used))
         };
         let (options, (messages, bytes)) = (self.options(), self.waiting());
+        if self.stream().is_some() {
+            return u64::MAX;
+        }
         if room(options.bytes_max, bytes) == 0 { 0 } else { room(options.length_max, messages) }
     }
 
@@ -508,9 +539,12 @@ impl Queue {
 
     /// Durable messages are committed and become ready.
     pub(super) fn enqueue_committed(&mut self, ledger: &Ledger, first: Sequence, len: u64) {
+        self.counters_mut().published += len;
+        if self.stream().is_some() {
+            return;
+        }
         self.new_from = self.new_from.min(first);
         self.pending -= len;
-        self.counters_mut().published += len;
         let as_one = self.priority_max.is_none() && self.delays.is_none();
         if as_one {
             self.ready.push(0, first, len);

@@ -61,7 +61,7 @@ impl Ranges {
     }
 
     /// Takes out what is here of `first..first + len`; returns how many these were.
-    pub(super) fn cut(&mut self, first: Sequence, len: u64) -> u64 {
+    pub(crate) fn cut(&mut self, first: Sequence, len: u64) -> u64 {
         let end = first.saturating_add(len);
         let mut cut = 0;
         while let Some((at, left)) = self.next_from(first).filter(|(at, _)| *at < end) {

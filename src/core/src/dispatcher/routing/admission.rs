@@ -73,8 +73,13 @@ impl Queue {
     /// theirs in [`Queue::enqueue_volatile`], which the caller must bring about.
     #[inline]
     pub(crate) fn accept(&mut self, batch: &Batch, record: u32, len: u32) -> Option<Placement> {
-        self.reserve(len.into(), batch.body_bytes(record, len));
-        let is_durable = batch.records[record as usize].flags.has(RecordFlags::DURABLE);
+        // A stream stores transient messages too, and has no limit that pending ones count against.
+        let is_stream = self.stream().is_some();
+        if !is_stream {
+            self.reserve(len.into(), batch.body_bytes(record, len));
+        }
+        let is_durable =
+            is_stream || batch.records[record as usize].flags.has(RecordFlags::DURABLE);
         (is_durable && self.is_durable()).then(|| Placement {
             queue: self.id,
             first: self.assign_sequences(len),

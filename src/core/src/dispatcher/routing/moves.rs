@@ -46,6 +46,8 @@ impl Router<'_> {
     ) {
         // With its annotations, and applying it in a later turn, a move takes some 5 µs.
         self.turn.budget.add_steps(2 + targets.len().max(1) as u64);
+        // The log would only refer to a body that may be in a page. A stream needs it in its tail.
+        let is_copied = from != Origin::Log || targets.iter().any(|id| self.queues.is_stream(*id));
         let (mut to, mut volatile) = (Vec::new(), Vec::new());
         for target in targets {
             let queue = self.queues.get_mut(target);
@@ -55,35 +57,27 @@ impl Router<'_> {
             }
         }
         if !to.is_empty() {
-            let fact = match from {
-                Origin::Log => {
-                    let (queue, sequence) = (id, run.first);
-                    let (to, annotations) = (to.clone(), Arc::clone(annotations));
-                    match keeps {
-                        None => Fact::Move { queue, sequence, to, annotations },
-                        Some((enqueued_at, delivery_count)) => Fact::MoveOn {
-                            queue,
-                            sequence,
-                            to,
-                            annotations,
-                            enqueued_at,
-                            delivery_count,
-                        },
-                    }
-                }
-                Origin::Memory | Origin::Publisher | Origin::Job => Fact::Enqueue {
+            let fact = if is_copied {
+                let place = |&(queue, first)| Placement { queue, first, record: 0, len: 1 };
+                Fact::Enqueue {
                     batch: Arc::new(run.batch.compacted(run.record, 1)),
-                    placements: to
-                        .iter()
-                        .map(|(queue, first)| Placement {
-                            queue: *queue,
-                            first: *first,
-                            record: 0,
-                            len: 1,
-                        })
-                        .collect(),
+                    placements: to.iter().map(place).collect(),
                     annotations: Some(Arc::clone(annotations)),
-                },
+                }
+            } else {
+                let (queue, sequence) = (id, run.first);
+                let (to, annotations) = (to.clone(), Arc::clone(annotations));
+                match keeps {
+                    None => Fact::Move { queue, sequence, to, annotations },
+                    Some((enqueued_at, delivery_count)) => Fact::MoveOn {
+                        queue,
+                        sequence,
+                        to,
+                        annotations,
+                        enqueued_at,
+                        delivery_count,
+                    },
+                }
             };
             self.turn
                 .proposals
@@ -112,7 +106,7 @@ impl Router<'_> {
             groups.gone(run.first, 1);
         }
         let leaves = match from {
-            Origin::Log => to.is_empty(), // else the move says so
+            Origin::Log => to.is_empty() || is_copied, // else the move says so
             Origin::Memory => true,
             Origin::Publisher | Origin::Job => false,
         };

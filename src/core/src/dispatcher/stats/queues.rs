@@ -162,9 +162,10 @@ impl Totals {
 
 impl Queue {
     fn amounts(&self) -> Amounts {
+        let (ready, ready_bytes) = self.size();
         Amounts {
-            ready: self.ready.len(),
-            ready_bytes: self.ready_bytes,
+            ready,
+            ready_bytes,
             unacked: self.unacked(),
             delayed: self.leased().map_or(0, |leased| leased.hidden.delayed())
                 + self.held_dead_letters().0,

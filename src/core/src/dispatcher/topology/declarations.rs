@@ -12,9 +12,9 @@ use super::editor::holding_queue_of;
 use super::{DECLARATION_BYTES, Declarations};
 use crate::dedup::DedupOptions;
 use crate::dispatcher::queues::{after_changes, check_attributes};
-use crate::dispatcher::turn::check_nesting;
+use crate::dispatcher::turn::{check_format, check_nesting};
 use crate::topology::{Declared, DeclaredQueue, SERVICE_QUEUE_PREFIX};
-use crate::{Fact, Ledger};
+use crate::{FORMAT_4, Fact, Ledger};
 
 /// The prefix of queues that clients declare without a name.
 const GENERATED_PREFIX: &str = "amq.gen-";
@@ -24,6 +24,15 @@ const GENERATED_PREFIX: &str = "amq.gen-";
 pub(crate) enum Declarer {
     Client,
     Broker,
+}
+
+/// Refuses a stream that would not be permanent, or that some members of the cluster cannot store.
+fn check_stream(ledger: &Ledger, def: &QueueDef, by: Declarer) -> Result<(), CommandError> {
+    if by == Declarer::Broker || def.lifetime != Lifetime::Durable || def.auto_delete {
+        let text = "a temporary queue or a subscription cannot be a stream";
+        return Err(CommandError::Precondition(text.to_owned()));
+    }
+    check_format(ledger, FORMAT_4, "streams")
 }
 
 impl Declarations<'_> {
@@ -47,6 +56,9 @@ impl Declarations<'_> {
         by: Declarer,
     ) -> Result<Reply, CommandError> {
         check_nesting(&def.arguments)?;
+        if def.is_stream() {
+            check_stream(ledger, &def, by)?;
+        }
         let id = self.catalog.next_queue;
         let namesake = self.catalog.topology.queue(vhost, &def.name).ok().map(|entry| entry.id);
         if let Some(dying) = namesake.filter(|namesake| self.catalog.dying.contains(namesake)) {
@@ -158,6 +170,10 @@ impl Declarations<'_> {
         attributes: Table,
     ) -> Result<Reply, CommandError> {
         check_attributes(ledger, &attributes)?;
+        if def.is_stream() && !attributes.is_empty() {
+            let text = format!("stream '{}' cannot have the attributes of a queue", def.name);
+            return Err(CommandError::Precondition(text));
+        }
         def.arguments.0.retain(|(name, _)| name != TOPIC_REFUSED);
         self.fill_in_queue_type(ledger, vhost, &mut def);
         let reply = if def.name.is_empty() {
@@ -208,7 +224,7 @@ impl Declarations<'_> {
         let timed_out = queue.leased().map_or(0, |leased| leased.hidden.timed_out());
         Ok(Reply::QueueDescription(Box::new(QueueDescription {
             id,
-            ready: queue.ready.len() + timed_out,
+            ready: queue.size().0 + timed_out,
             taken: queue.unacked() - timed_out,
             delayed: queue.leased().map_or(0, |leased| leased.hidden.delayed()),
             attributes: queue.attributes().cloned().unwrap_or_default(),
@@ -226,7 +242,7 @@ impl Declarations<'_> {
         let queue = self.queues.get(id);
         Reply::Queue {
             name,
-            ready: queue.map_or(0, |q| q.ready.len()),
+            ready: queue.map_or(0, |q| q.size().0),
             consumers: queue.map_or(0, |q| q.consumers.len() as u32),
             is_new,
         }

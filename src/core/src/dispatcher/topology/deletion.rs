@@ -191,10 +191,10 @@ impl Declarations<'_> {
         if is_alive && if_unused && !queue.consumers.is_empty() {
             return refused("in use");
         }
-        if is_alive && if_empty && !queue.ready.is_empty() {
+        let (messages, _) = queue.size();
+        if is_alive && if_empty && messages > 0 {
             return refused("is not empty");
         }
-        let messages = queue.ready.len();
         self.topology_editor().remove_queue(id);
         Ok(Reply::Messages(messages))
     }

@@ -64,7 +64,8 @@ impl Declarations<'_> {
         check_nesting(value)?;
         match key.kind {
             SettingKind::Policy | SettingKind::OperatorPolicy => {
-                let policy = Policy::parse(key.kind, value)
+                let policy = Policy::check_stream_keys(value)
+                    .and_then(|()| Policy::parse(key.kind, value))
                     .map_err(|error| CommandError::Invalid(error.to_string()))?;
                 policy.check_selectors(self.turn.options.filters).map_err(CommandError::Invalid)?;
                 check_policy(ledger, key.kind, &policy)

@@ -348,6 +348,9 @@ impl Coordinator<'_> {
         if work.has_failed {
             return Err(rolled_back(key, "a part was refused, or one of its connections closed"));
         }
+        if work.settlements.iter().any(|settlement| self.queues.is_stream(settlement.queue)) {
+            return Err(rolled_back(key, "streams cannot be consumed in XA transactions"));
+        }
         if !work.settlements.iter().all(|settlement| self.is_checked_out(settlement)) {
             return Err(rolled_back(key, "a message that it consumed was requeued or deleted"));
         }

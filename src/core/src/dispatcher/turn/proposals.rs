@@ -91,7 +91,7 @@ impl Proposals {
 
     /// Lets `extend` add about `bytes` bytes to the latest fact of the next entry, if there is one
     /// and it fits; returns whether it did.
-    pub(super) fn extend_last(
+    pub(crate) fn extend_last(
         &mut self,
         bytes: u64,
         extend: impl FnOnce(&mut Fact) -> bool,

@@ -1,0 +1,174 @@
+//! Streams: their consumers, stored offsets, publishers and retention.
+//!
+//! A stream is a [`Queue`] that never has ready messages. Each consumer has a [`Reader`] with its own
+//! position. The dispatcher counts credit and hands over whole runs; reading, decoding and filtering
+//! are [`StreamRead`]s, which run outside the turn.
+
+mod attach;
+mod buffers;
+mod commands;
+mod deliver;
+mod reader;
+mod retention;
+mod status;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use isthmus_model::stream::{NAME_BYTES_MAX, NAMES_MAX, StreamOptions};
+use isthmus_model::{CommandError, IdMap, LeaseEpoch, QueueId, Sequence};
+
+use self::retention::Trimming;
+use super::consumers::Consumers;
+use super::queues::{Queue, Queues};
+use super::sessions::Sessions;
+use super::stats::Stats;
+use super::turn::Turn;
+use crate::stream::{Layout, Names, StreamChange, StreamLedger, set_name};
+use crate::{Fact, QueueLedger};
+
+pub(crate) use self::buffers::Reads;
+pub(crate) use self::reader::Reader;
+pub use self::status::{ReaderStatus, StreamStatus};
+
+/// About how many bytes a change of a stream has in the log, beside a name.
+const CHANGE_BYTES: u64 = 32;
+
+/// What the leader has of one stream.
+#[derive(Debug)]
+pub(crate) struct Stream {
+    /// The settings in effect.
+    pub(crate) options: StreamOptions,
+    /// As in the ledger, including what is not committed yet.
+    layout: Layout,
+    offsets: Names,
+    publishers: Names,
+    /// The committed sequences and their bytes when it was last served.
+    first: Sequence,
+    next: Sequence,
+    bytes: u64,
+    /// The keys of its consumers. Each has its own epoch, by which settlements find it.
+    readers: IdMap<LeaseEpoch, usize>,
+    last_epoch: u64,
+    /// Consumers that have read everything. Some may have been detached.
+    waiting: Vec<LeaseEpoch>,
+    /// The consumers of each name. The first is active.
+    named: BTreeMap<Arc<str>, VecDeque<usize>>,
+    trimming: Trimming,
+    /// Counts since the term began; see [`StreamStatus`].
+    trimmed: u64,
+    missed: u64,
+    open_publishers: u32,
+}
+
+/// Serves streams.
+pub(crate) struct StreamManager<'a> {
+    pub(crate) turn: &'a mut Turn,
+    pub(crate) queues: &'a mut Queues,
+    pub(crate) stats: &'a mut Stats,
+    pub(crate) sessions: &'a mut Sessions,
+    pub(crate) consumers: &'a mut Consumers,
+}
+
+impl Stream {
+    /// An empty stream that was declared with `options`.
+    pub(crate) fn new(options: StreamOptions) -> Stream {
+        Stream {
+            options,
+            layout: Layout::of(&options),
+            offsets: Names::default(),
+            publishers: Names::default(),
+            first: 1,
+            next: 1,
+            bytes: 0,
+            readers: IdMap::default(),
+            last_epoch: 0,
+            waiting: Vec::new(),
+            named: BTreeMap::new(),
+            trimming: Trimming::Idle,
+            trimmed: 0,
+            missed: 0,
+            open_publishers: 0,
+        }
+    }
+
+    /// Takes over what the ledger holds, at the beginning of a term.
+    pub(crate) fn recover(&mut self, queue: &QueueLedger) {
+        let Some(held) = queue.stream.as_deref() else { return };
+        self.layout = held.layout;
+        (self.offsets, self.publishers) = (held.offsets.clone(), held.publishers.clone());
+        self.follow(queue, held);
+    }
+
+    fn follow(&mut self, queue: &QueueLedger, held: &StreamLedger) {
+        (self.first, self.next) = (held.first.sequence, queue.next);
+        self.bytes = held.bytes - held.first.bytes;
+    }
+
+    /// How many messages it holds, and their bytes.
+    pub(crate) fn size(&self) -> (u64, u64) {
+        (self.next - self.first, self.bytes)
+    }
+
+    /// Stores the offset that is read next under a name, or deletes the name.
+    fn set_offset(&mut self, turn: &mut Turn, id: QueueId, name: &Arc<str>, next: Option<u64>) {
+        if self.offsets.get(name).copied() == next {
+            return;
+        }
+        set_name(&mut self.offsets, name, next);
+        let replaces = turn.proposals.extend_last(0, |last| match last {
+            Fact::Stream { queue, change } if *queue == id => match &mut **change {
+                StreamChange::Offset(same, stored) if same == name => {
+                    *stored = next;
+                    true
+                }
+                _ => false,
+            },
+            _ => false,
+        });
+        if !replaces {
+            log_change(turn, id, StreamChange::Offset(Arc::clone(name), next));
+        }
+    }
+
+    fn set_publisher(&mut self, turn: &mut Turn, id: QueueId, name: &Arc<str>, last: Option<u64>) {
+        if self.publishers.get(name).copied() != last {
+            set_name(&mut self.publishers, name, last);
+            log_change(turn, id, StreamChange::Publisher(Arc::clone(name), last));
+        }
+    }
+}
+
+impl Queues {
+    fn stream_mut(&mut self, id: QueueId) -> Option<&mut Stream> {
+        self.get_mut(id).and_then(Queue::stream_mut)
+    }
+
+    /// Whether this queue is a stream.
+    #[inline]
+    pub(crate) fn is_stream(&self, id: QueueId) -> bool {
+        self.get(id).is_some_and(|queue| queue.stream().is_some())
+    }
+}
+
+fn log_change(turn: &mut Turn, queue: QueueId, change: StreamChange) {
+    let name_bytes = match &change {
+        StreamChange::Offset(name, _) | StreamChange::Publisher(name, _) => name.len() as u64,
+        _ => 0,
+    };
+    turn.proposals.add(Fact::Stream { queue, change: Box::new(change) }, CHANGE_BYTES + name_bytes);
+}
+
+/// Refuses a name that is invalid, or one too many. `kind` is `consumer` or `publisher`.
+fn check_name(names: &Names, name: &str, kind: &str) -> Result<(), CommandError> {
+    if name.is_empty() || name.len() > NAME_BYTES_MAX {
+        let text = format!("the name of a {kind} must have 1 to {NAME_BYTES_MAX} bytes");
+        return Err(CommandError::Precondition(text));
+    }
+    if names.size() >= NAMES_MAX && !names.contains_key(name) {
+        return Err(CommandError::Limit(format!(
+            "the stream has {NAMES_MAX} {kind} names: delete those that are no longer used"
+        )));
+    }
+    Ok(())
+}

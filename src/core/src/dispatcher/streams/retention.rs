@@ -1,0 +1,90 @@
+//! Removing the oldest messages of a stream, by age and by size.
+
+use std::time::Duration;
+
+use isthmus_model::Time;
+
+use super::deliver::Held;
+use super::{Stream, StreamManager, log_change};
+use crate::dispatcher::queues::QueueEffect;
+use crate::stream::{Found, Requester, StreamChange, StreamRead, Target};
+
+/// A limit is exceeded by this fraction before anything is removed. Each trim may read a chunk, so
+/// it should remove many messages.
+const SLACK: u64 = 32;
+
+/// The bounds of that slack for ages.
+const SLACK_MS_MIN: u64 = 1000;
+const SLACK_MS_MAX: u64 = 600_000;
+
+/// How long a message stays even in a stream that is too large, so that consumers at its end get it.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// The progress of a trim.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Trimming {
+    Idle,
+    /// The stream was too large when it had received `bytes` in total.
+    Waiting {
+        until: Time,
+        bytes: u64,
+    },
+    /// The new beginning is being searched for, or committed.
+    Busy,
+}
+
+impl Stream {
+    /// A trim is committed.
+    pub(crate) fn end_trim(&mut self) {
+        self.trimming = Trimming::Idle;
+    }
+}
+
+impl StreamManager<'_> {
+    /// Begins a trim if one is due, or sets a timer for it.
+    pub(super) fn enforce_retention(&mut self, held: Held<'_>) {
+        let Some(stream) = self.queues.stream_mut(held.id) else { return };
+        let (now, options) = (self.turn.clock.log, stream.options);
+        let is_too_large = options.bytes_max.is_some_and(|max| stream.bytes > max + max / SLACK);
+        if is_too_large && matches!(stream.trimming, Trimming::Idle) {
+            stream.trimming = Trimming::Waiting { until: now + GRACE, bytes: held.stream.bytes };
+        }
+        let (due, bytes) = match (stream.trimming, options.age_ms_max) {
+            (Trimming::Waiting { until, bytes }, _) => (until, bytes),
+            (Trimming::Idle, Some(age)) if stream.first < stream.next => {
+                let slack = (age / SLACK).clamp(SLACK_MS_MIN, SLACK_MS_MAX);
+                (Time::from_millis(age.saturating_add(held.stream.first_ms + slack)), 0)
+            }
+            _ => return,
+        };
+        if now < due {
+            return self.queues.serve_by(held.id, due);
+        }
+        stream.trimming = Trimming::Busy;
+        let target = Target {
+            ms: options.age_ms_max.map_or(0, |age| now.as_millis().saturating_sub(age)),
+            bytes: options.bytes_max.map_or(0, |max| bytes.saturating_sub(max)),
+        };
+        match held.seek(target) {
+            Ok(found) => self.trim(held, &found),
+            Err(task) => {
+                let requester = Requester::Retention(self.turn.term);
+                self.consumers.reads.wanted.push(StreamRead { queue: held.id, requester, task });
+            }
+        }
+    }
+
+    /// Logs the new beginning that a search has found.
+    pub(super) fn trim(&mut self, held: Held<'_>, found: &Found) {
+        match *found {
+            Found::Position(first, first_ms) if first >= held.stream.first => {
+                log_change(self.turn, held.id, StreamChange::Trim { first, first_ms });
+                self.turn.proposals.after_next(QueueEffect::Trimmed { queue: held.id });
+            }
+            _ => {
+                self.queues.stream_mut(held.id).into_iter().for_each(Stream::end_trim);
+                self.queues.mark_dirty(held.id);
+            }
+        }
+    }
+}
