@@ -98,6 +98,13 @@ peers-rabbitmq: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 peers-rabbitmq-all: $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	tools/python tests/python/rabbitmq_reference.py --all --junitxml $(RESULTS)/peers.xml
 
+# The tests of streams against RabbitMQ 4. RABBITMQ_PREFIX names a conda environment that has
+# conda-forge's rabbitmq-server.
+.PHONY: peers-streams
+peers-streams: $(VENV)/requirements.txt $(NODE_MODULES)
+	test -d "$${RABBITMQ_PREFIX:?name a conda environment with rabbitmq-server}"
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider streams -m 'not isthmus_only'
+
 # The tests that need Debian's slapd.
 peers-ldap: | $(RESULTS)
 	tools/build/apt-install slapd

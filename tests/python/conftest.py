@@ -18,6 +18,7 @@ import pytest
 from broker import Broker, binary
 from helpers import VIA
 from java import ActiveMq, Java
+from stream_peer import running_peer
 
 EXTERNAL = os.environ.get("ISTHMUS_TEST_AMQP")
 
@@ -107,6 +108,13 @@ def own_isthmus(tmp_path):
     """A broker of the test's own, started, which the test may stop, kill and restart."""
     with Broker(tmp_path / "data") as broker:
         yield broker
+
+
+@pytest.fixture(scope="session")
+def stream_peer(tmp_path_factory):
+    """The broker for tests of streams; see `make peers-streams`."""
+    with running_peer(tmp_path_factory.mktemp("streams")) as peer:
+        yield peer
 
 
 @pytest.fixture
