@@ -22,6 +22,48 @@ pub struct Description {
     pub channels: Vec<ChannelDescription>,
     /// Its topic filters, if the protocol subscribes by filter rather than by consumer (MQTT).
     pub subscriptions: Vec<SubscriptionDescription>,
+    /// Its publishers, in the stream protocol.
+    pub stream_publishers: Vec<StreamPublisherDescription>,
+    /// Its subscriptions, in the stream protocol.
+    pub stream_subscriptions: Vec<StreamSubscriptionDescription>,
+}
+
+/// A publisher of the stream protocol.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamPublisherDescription {
+    /// Its number on the connection.
+    pub id: u8,
+    /// Its stream.
+    pub stream: Box<str>,
+    /// The name by which it is deduplicated; empty if it has none.
+    pub reference: Box<str>,
+    /// Messages that it has published.
+    pub published: u64,
+    /// Those that were confirmed.
+    pub confirmed: u64,
+    /// Those that were refused.
+    pub errored: u64,
+}
+
+/// A subscription of the stream protocol.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct StreamSubscriptionDescription {
+    /// Its number on the connection.
+    pub id: u8,
+    /// Its stream.
+    pub stream: Box<str>,
+    /// Its consumer, while it is attached.
+    pub consumer: Option<ConsumerId>,
+    /// Chunks that it may still be sent.
+    pub credits: u32,
+    /// Messages that it was sent.
+    pub consumed: u64,
+    /// The offset of the last of them.
+    pub offset: Option<u64>,
+    /// False while it stands by for a single active consumer.
+    pub is_active: bool,
+    /// The properties that it subscribed with.
+    pub properties: Table,
 }
 
 /// A subscription to a topic filter, with MQTT's options.

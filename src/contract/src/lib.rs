@@ -53,7 +53,10 @@ pub use backpressure::{OUTBOX_BYTES_MAX, PublishGate, REQUESTS_MAX, is_congested
 pub use channel_quota::{ChannelPermit, ChannelQuota};
 pub use channel_totals::{ChannelCounts, ChannelTotals};
 pub use confirms::{ConfirmRun, Confirms};
-pub use description::{ChannelDescription, Description, SubscriptionDescription};
+pub use description::{
+    ChannelDescription, Description, StreamPublisherDescription, StreamSubscriptionDescription,
+    SubscriptionDescription,
+};
 pub use input::Input;
 pub use isthmus_model as model;
 pub use isthmus_model::{

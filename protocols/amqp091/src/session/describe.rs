@@ -29,8 +29,8 @@ impl Amqp091Session {
             frame_bytes_max: Some(self.peer.frame_max),
             channels_max: Some(self.peer.channel_max),
             channels: channels.collect(),
-            subscriptions: Vec::new(),
             client_properties,
+            ..Description::default()
         }
     }
 }

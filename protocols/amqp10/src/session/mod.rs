@@ -358,7 +358,7 @@ impl Session for Amqp10Session {
             frame_bytes_max: Some(self.config.frame_bytes_max),
             channels_max: Some(self.config.channel_max),
             channels: channels.map(|(number, one)| self.describe_channel(*number, one)).collect(),
-            subscriptions: Vec::new(),
+            ..Description::default()
         }
     }
 
