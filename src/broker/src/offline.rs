@@ -40,6 +40,8 @@ pub struct QueueContent {
     pub in_log: u64,
     /// The sequence that the next message gets at least.
     pub next: Sequence,
+    /// Its segments, if it is a stream.
+    pub segments: Option<u64>,
 }
 
 /// A page that does not hold what it should.
@@ -93,6 +95,7 @@ impl Offline {
                     in_pages: 0,
                     in_log: 0,
                     next: queue.next,
+                    segments: queue.stream.as_ref().map(|stream| stream.segments.len() as u64),
                 };
                 for part in queue.runs.iter() {
                     content.body_bytes += part.body_bytes();

@@ -10,6 +10,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use isthmus_core::codec::decode_chunk;
 use isthmus_storage::{
     SharedStorage, SimStorage, Storage,
     pages::{PageAddress, PageFile, PageOptions, PageWriter},
@@ -61,6 +62,9 @@ fn read(bytes: &[u8], addresses: &[(PageAddress, Vec<u8>)]) {
 
 fuzz_target!(|input: &[u8]| {
     read(input, &[]);
+    for run in decode_chunk(&input.to_vec().into()).unwrap_or_default() {
+        assert!(run.payload_bytes() <= input.len() as u64, "a stream's chunk invents bytes");
+    }
     let Some((at, overlay)) = input.split_first_chunk::<2>() else { return };
     let mut bytes = written().bytes.clone();
     let at = usize::from(u16::from_le_bytes(*at)) % bytes.len();

@@ -13,12 +13,13 @@ use crate::{Fact, MessageRun};
 pub type StoredEnds = BTreeMap<QueueId, Sequence>;
 
 impl QueueLedger {
-    /// Notes messages that are appended, if this is a stream.
+    /// Notes messages that are appended, if this is a stream. Within an entry they may be out of
+    /// order: a dead letter is logged before the batch that has caused it.
     pub(super) fn note_appended(&mut self, run: &MessageRun) {
         let Some(stream) = &mut self.stream else { return };
-        assert_eq!(run.first, self.next, "the offsets of a stream have no gaps");
         stream.bytes += run.payload_bytes();
-        (stream.last_batch, stream.last_ms) = (run.first, run.enqueued_at.as_millis());
+        stream.last_batch = stream.last_batch.max(run.first);
+        stream.last_ms = run.enqueued_at.as_millis();
         if stream.first.sequence == run.first {
             stream.first_ms = stream.last_ms;
         }

@@ -199,7 +199,7 @@ impl Segment {
         Ok(index.into_iter().zip(ends).collect())
     }
 
-    pub(super) fn read<E>(
+    pub(crate) fn read<E>(
         &self,
         from: Sequence,
         bytes: u64,

@@ -62,7 +62,7 @@ fn queues(contents: Option<&[QueueContent]>) {
     };
     line(&format_args!("queues      {}", contents.len()));
     for queue in contents {
-        let QueueContent { vhost, name, messages, body_bytes, in_pages, in_log, next } = queue;
+        let QueueContent { vhost, name, messages, body_bytes, in_pages, in_log, next, .. } = queue;
         line(&format_args!(
             "  {name} in {vhost}: {messages} messages, {}, {in_pages} in pages, {in_log} in the \
              log, next sequence {next}",

@@ -19,6 +19,7 @@ use crate::branches::{Branch, Consumed};
 use crate::clients::{ClientChange, ClientKey};
 use crate::dedup::{DedupKey, DedupScope};
 use crate::leases::Lease;
+use crate::stream::{Layout, Position, Segment, StreamChange};
 
 fn name() -> impl Strategy<Value = Arc<str>> {
     prop_oneof![Just("".to_owned()), "[a-z.#*]{1,8}", "\\PC{1,3}"].prop_map(Arc::from)
@@ -258,6 +259,8 @@ fn fact() -> impl Strategy<Value = Fact> {
         (id(), number(), number().prop_map(IdSalt))
             .prop_map(|(queue, end, salt)| Fact::EarlierSalt { queue, end, salt }),
         id().prop_map(Fact::NextQueue),
+        (id(), stream_change().prop_map(Box::new))
+            .prop_map(|(queue, change)| Fact::Stream { queue, change }),
         number().prop_map(Fact::EntryNumber),
         (number(), number(), proptest::collection::vec(any::<u8>(), 0..40)).prop_map(
             |(index, term, members)| {
@@ -425,4 +428,31 @@ fn remembering() -> impl Strategy<Value = Fact> {
 
 pub(super) fn entry() -> impl Strategy<Value = LogEntry> {
     (number(), vec(fact(), 0..5)).prop_map(|(time, facts)| LogEntry { time: Time(time), facts })
+}
+
+fn stream_change() -> BoxedStrategy<StreamChange> {
+    let position =
+        || (number(), number()).prop_map(|(sequence, bytes)| Position { sequence, bytes });
+    let named = || (name(), option::of(number()));
+    let key = (number(), number(), any::<u32>())
+        .prop_map(|(file, offset, len)| crate::paging::PageKey { file, offset, len });
+    prop_oneof![
+        (position(), number()).prop_map(|(first, first_ms)| StreamChange::Trim { first, first_ms }),
+        named().prop_map(|(name, next)| StreamChange::Offset(name, next)),
+        named().prop_map(|(name, id)| StreamChange::Publisher(name, id)),
+        (number(), any::<u8>()).prop_map(|(segment_bytes_max, filter_bytes)| {
+            StreamChange::Layout(Layout { segment_bytes_max, filter_bytes })
+        }),
+        (number(), number(), number()).prop_map(|(bytes, last_batch, last_ms)| StreamChange::End {
+            bytes,
+            last_batch,
+            last_ms
+        }),
+        (position(), position(), number(), key, number()).prop_map(
+            |(first, end, last_ms, index, file_bytes)| {
+                StreamChange::Segment(Segment { first, end, last_ms, index, file_bytes })
+            }
+        ),
+    ]
+    .boxed()
 }

@@ -169,6 +169,10 @@ pub struct Counters {
     pub queues_created: u64,
     /// Queues that were deleted, by whomever.
     pub queues_deleted: u64,
+    /// Messages that retention has removed from streams.
+    pub stream_trimmed: u64,
+    /// Those that were removed before a consumer got them, counted for each consumer.
+    pub stream_missed: u64,
 }
 
 /// What queues have together.
@@ -182,4 +186,8 @@ pub struct QueueTotals {
     pub ready_bytes: u64,
     /// Messages that are delivered and not settled.
     pub unacked: u64,
+    /// The part of `ready` that streams keep. It is no backlog.
+    pub stream_messages: u64,
+    /// The part of `ready_bytes` that streams keep.
+    pub stream_bytes: u64,
 }

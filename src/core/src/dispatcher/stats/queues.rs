@@ -101,6 +101,8 @@ struct Amounts {
     unacked: u64,
     delayed: u64,
     consumers: u32,
+    /// Whether `ready` counts messages of a stream.
+    is_stream: bool,
 }
 
 /// What a queue keeps for its statistics, from its first message or consumer on.
@@ -125,6 +127,8 @@ pub(super) struct Totals {
     ready_bytes: u64,
     unacked: u64,
     consumers: u64,
+    stream_messages: u64,
+    stream_bytes: u64,
     /// The number of the latest watch; 0 before the first.
     watch: u32,
     /// Queues that have changed since the observer took them; `None` while nobody observes.
@@ -137,6 +141,10 @@ impl Totals {
         self.ready_bytes = self.ready_bytes - old.ready_bytes + new.ready_bytes;
         self.unacked = self.unacked - old.unacked + new.unacked;
         self.consumers = self.consumers - u64::from(old.consumers) + u64::from(new.consumers);
+        if old.is_stream || new.is_stream {
+            self.stream_messages = self.stream_messages - old.ready + new.ready;
+            self.stream_bytes = self.stream_bytes - old.ready_bytes + new.ready_bytes;
+        }
     }
 
     fn list(&mut self, id: QueueId, stats: &mut QueueStats) {
@@ -170,6 +178,7 @@ impl Queue {
             delayed: self.leased().map_or(0, |leased| leased.hidden.delayed())
                 + self.held_dead_letters().0,
             consumers: self.consumers.len() as u32,
+            is_stream: ready > 0 && self.stream().is_some(),
         }
     }
 
@@ -187,7 +196,7 @@ impl Queue {
 
     /// How much is in it now.
     pub(crate) fn stats(&self) -> QueueFigures {
-        let Amounts { ready, ready_bytes, unacked, delayed, consumers } = self.amounts();
+        let Amounts { ready, ready_bytes, unacked, delayed, consumers, .. } = self.amounts();
         let stats = self.stats.as_deref();
         QueueFigures {
             ready,
@@ -296,8 +305,15 @@ impl Stats {
     pub(crate) fn queue_totals(&self, catalog: &Catalog) -> QueueTotals {
         let vhosts = catalog.topology().vhosts().into_iter();
         let queues = vhosts.filter_map(|vhost| catalog.topology().queue_count(vhost).ok());
-        let Totals { ready, ready_bytes, unacked, .. } = self.totals;
-        QueueTotals { queues: queues.sum::<usize>() as u64, ready, ready_bytes, unacked }
+        let Totals { ready, ready_bytes, unacked, stream_messages, stream_bytes, .. } = self.totals;
+        QueueTotals {
+            queues: queues.sum::<usize>() as u64,
+            ready,
+            ready_bytes,
+            unacked,
+            stream_messages,
+            stream_bytes,
+        }
     }
 
     /// See [`crate::Dispatcher::consumer_count`].

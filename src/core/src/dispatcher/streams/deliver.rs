@@ -9,6 +9,7 @@ use isthmus_model::{AttachMode, Delivery, Outcome, QueueId, Sequence, Settlement
 use super::reader::BUFFERS_MAX;
 use super::{Reader, StreamManager, log_change};
 use crate::dispatcher::delivery::fits;
+use crate::dispatcher::queues::QueueEffect;
 use crate::dispatcher::stats::count_delivery;
 use crate::stream::{
     Found, Layout, Requester, StreamChange, StreamLedger, StreamRead, StreamReadResult, Target,
@@ -77,7 +78,15 @@ impl StreamManager<'_> {
     /// Delivers to the consumers of a stream, and enforces its retention.
     pub(crate) fn serve(&mut self, ledger: &Ledger, id: QueueId) {
         self.follow_ledger(ledger, id);
-        let Some(held) = Held::of(ledger, id) else { return };
+        let Some(held) = Held::of(ledger, id) else {
+            // It is served again once its declaration is committed.
+            let number = self.turn.proposals.newest_number();
+            return drop(
+                self.turn
+                    .proposals
+                    .after(number, QueueEffect::Ready { queue: id, first: 1, len: 0 }),
+            );
+        };
         if let Some(stream) = self.queues.stream_mut(id) {
             let layout = Layout::of(&stream.options);
             if std::mem::replace(&mut stream.layout, layout) != layout {
@@ -104,8 +113,18 @@ impl StreamManager<'_> {
             return;
         };
         let has_grown = stream.next < held.queue.next;
-        stream.trimmed += held.stream.first.sequence - stream.first;
+        let trimmed = held.stream.first.sequence - stream.first;
         stream.follow(held.queue, held.stream);
+        if trimmed > 0 {
+            let mut missed = 0;
+            for key in stream.readers.values() {
+                let Some(reader) = self.consumers[*key].reader.as_deref_mut() else { continue };
+                missed += reader.skip_to(stream.first);
+            }
+            (stream.trimmed, stream.missed) = (stream.trimmed + trimmed, stream.missed + missed);
+            self.stats.counters.stream_trimmed += trimmed;
+            self.stats.counters.stream_missed += missed;
+        }
         if !has_grown {
             return;
         }
@@ -179,7 +198,10 @@ impl StreamManager<'_> {
         let stream = self.queues.stream_mut(held.id)?;
         let (consumer, reads) = self.consumers.with_reads(key);
         let reader = consumer.reader.as_deref_mut()?;
-        stream.missed += reader.skip_to(stream.first);
+        // A stored offset, or a requeued message, may lie before the oldest.
+        let missed = reader.skip_to(stream.first);
+        stream.missed += missed;
+        self.stats.counters.stream_missed += missed;
         let wanted = reader.wanted(stream.next);
         consumer.has_seen_all = wanted.is_empty();
         if !wanted.is_empty() {

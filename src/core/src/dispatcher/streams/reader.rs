@@ -57,6 +57,9 @@ impl Reader {
 
     /// Moves past trimmed messages; returns how many it has missed.
     pub(super) fn skip_to(&mut self, first: Sequence) -> u64 {
+        if !self.is_active || self.seeks_ms.is_some() {
+            return 0;
+        }
         let missed = self.returned.cut(0, first) + first.saturating_sub(self.next);
         self.next = self.next.max(first);
         missed

@@ -77,11 +77,14 @@ impl StreamManager<'_> {
     /// Logs the new beginning that a search has found.
     pub(super) fn trim(&mut self, held: Held<'_>, found: &Found) {
         match *found {
-            Found::Position(first, first_ms) if first >= held.stream.first => {
+            Found::Position(first, first_ms) => {
+                // A segment may still hold trimmed messages, and the search may end among them.
+                let first = first.max(held.stream.first);
+                let first_ms = first_ms.max(held.stream.first_ms);
                 log_change(self.turn, held.id, StreamChange::Trim { first, first_ms });
                 self.turn.proposals.after_next(QueueEffect::Trimmed { queue: held.id });
             }
-            _ => {
+            Found::Messages(_) | Found::Nothing => {
                 self.queues.stream_mut(held.id).into_iter().for_each(Stream::end_trim);
                 self.queues.mark_dirty(held.id);
             }

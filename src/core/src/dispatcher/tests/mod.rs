@@ -38,6 +38,7 @@ mod scheduler;
 mod settle;
 mod single_active;
 mod stats;
+mod streams;
 mod transaction;
 mod transfer;
 mod two_phase;

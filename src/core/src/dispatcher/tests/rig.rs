@@ -7,6 +7,7 @@
 mod commands;
 mod inputs;
 mod outputs;
+mod segments;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(super) use self::inputs::*;
 pub(super) use self::outputs::*;
 use crate::dispatcher::{Clock, Dispatcher, DispatcherOptions, Output, QueueStatus};
 use crate::paging::{self, PageContent, PageKey};
+use crate::stream::StreamChange;
 use crate::{Fact, Ledger, LogEntry, MessageRun, PagingScope, Part, codec};
 
 /// The default virtual host of sessions.
@@ -285,10 +287,13 @@ impl Rig {
     }
 
     fn write_pages(&mut self, wanted: &PagingScope, keeps: &dyn Fn(QueueId, Sequence) -> bool) {
-        let file = 1 + self.pages.keys().map(|key| key.file).max().unwrap_or(0);
-        let mut offset = 0;
         let mut queues = self.ledger.unpaged_queues();
         queues.extend(self.ledger.queues_in(&wanted.files));
+        let is_stream = |id: &QueueId| self.ledger.queue(*id).is_some_and(|q| q.stream.is_some());
+        let (streams, queues): (Vec<_>, Vec<_>) = queues.into_iter().partition(is_stream);
+        streams.into_iter().for_each(|stream| self.write_segments(stream, wanted));
+        let file = 1 + self.pages.keys().map(|key| key.file).max().unwrap_or(0);
+        let mut offset = 0;
         for queue in queues {
             let mut from = 0;
             while let Some((gathered, next)) = self.ledger.gather(queue, from, wanted) {
@@ -351,7 +356,7 @@ impl Rig {
         self.dispatcher.dispatch(&self.ledger);
         while self.reads_pages {
             let wanted = self.dispatcher.take_wanted_pages();
-            if wanted.is_empty() {
+            if self.read_streams().is_none() && wanted.is_empty() {
                 break;
             }
             wanted.into_iter().for_each(|key| self.read_page(key));
@@ -428,10 +433,12 @@ impl Rig {
             match fact {
                 Fact::Restore { .. } | Fact::Logged { .. } | Fact::Page(_) | Fact::Paged { .. } => {
                 }
+                Fact::Stream { change, .. } if matches!(*change, StreamChange::Segment(_)) => {}
                 Fact::QueueState { id, .. } => {
                     lines.push(format!("{fact:?}"));
                     let parts = ledger.queue(id).into_iter().flat_map(|queue| queue.runs.iter());
-                    for run in parts.flat_map(|part| self.run_of(part)) {
+                    let stored = self.stored_runs(ledger, id).into_iter();
+                    for run in stored.chain(parts.flat_map(|part| self.run_of(part))) {
                         lines.extend((0..run.len).map(|i| in_full(id, &run, i)));
                     }
                 }

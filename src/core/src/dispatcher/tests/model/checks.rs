@@ -165,7 +165,7 @@ impl Model {
             let sum = |of: fn(&QueueStatus) -> u64| all.iter().map(of).sum();
             let (ready, ready_bytes) = (sum(|s| s.ready), sum(|s| s.ready_bytes));
             let (queues, unacked) = (all.len() as u64, sum(|s| s.unacked));
-            let totals = QueueTotals { queues, ready, ready_bytes, unacked };
+            let totals = QueueTotals { queues, ready, ready_bytes, unacked, ..Default::default() };
             assert_eq!(dispatcher.queue_totals(), totals);
             assert_eq!(dispatcher.consumer_count() as u64, sum(|s| s.consumers as u64));
         }
