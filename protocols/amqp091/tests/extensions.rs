@@ -145,8 +145,8 @@ fn invalid_queue_arguments_are_named_in_the_error() {
         let text = format!("invalid arg '{argument}' for queue 'q' in vhost '/': {why}");
         assert_eq!(refused, format!("PRECONDITION_FAILED - {text}"));
     }
-    let stream = declare(&[("x-queue-type", text("stream"))], |_| {});
-    assert!(stream.starts_with("NOT_IMPLEMENTED - queue type 'stream'"), "{stream}");
+    let age = declare(&[("x-queue-type", text("stream")), ("x-max-age", text("7d"))], |_| {});
+    assert!(age.starts_with("PRECONDITION_FAILED - invalid arg 'x-max-age'"), "{age}");
     let unknown = declare(&[("x-queue-type", text("magic"))], |_| {});
     assert_eq!(unknown, "PRECONDITION_FAILED - invalid queue type 'magic'");
 }

@@ -247,7 +247,7 @@ fn unsupported_requests_are_refused_with_a_hint() {
         ("SUBSCRIBE\nid:1\ndestination:/topic/a\nselector:x =\n\n\0", "at character 4"),
         ("SUBSCRIBE\nid:1\ndestination:/queue/a,/amq/queue/a\n\n\0", "names '/amq/queue/a' twice"),
         ("SUBSCRIBE\nid:1\ndestination:/queue/a\nexclusive:maybe\n\n\0", "neither true nor false"),
-        ("SUBSCRIBE\nid:1\ndestination:/queue/a\nx-queue-type:stream\n\n\0", "not implemented"),
+        ("SUBSCRIBE\nid:1\ndestination:/queue/a\nx-stream-offset:now\n\n\0", "is not valid"),
         ("SUBSCRIBE\nid:1\ndestination:/topic/a\nactivemq.subscriptionName:s\n\n\0", "'client-id'"),
         ("UNSUBSCRIBE\nid:9\n\n\0", "there is no subscription '9'"),
         ("ACK\nid:7-1-1\n\n\0", "no message '7-1-1'"),

@@ -217,11 +217,9 @@ def test_a_quorum_queue_is_durable_and_shared(channel, name, declaration):
         channel.queue_declare(name, arguments={"x-queue-type": "quorum"}, **declaration)
 
 
-def test_streams_are_540(amqp, channel, name):
-    if not amqp.is_isthmus:
-        pytest.skip("RabbitMQ has streams")
-    with connection_closes(540):
-        channel.queue_declare(name, durable=True, arguments={"x-queue-type": "stream"})
+def test_a_stream_is_durable(channel, name):
+    with channel_closes(406):
+        channel.queue_declare(name, arguments={"x-queue-type": "stream"})
 
 
 def test_an_unknown_type_of_queue_is_406(channel, name):

@@ -8,6 +8,7 @@ pub mod fields;
 pub mod frame;
 pub mod head;
 pub mod method;
+pub mod offset;
 pub mod publish;
 mod reader;
 pub mod similar;

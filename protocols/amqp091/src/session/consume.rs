@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use amq_protocol::protocol::{AMQPClass, basic};
 use isthmus_contract::{Attach, AttachMode, Command, Credit, Delivery, Outbox, Reply};
+use isthmus_model::stream::{NEEDS_PREFETCH, Offset};
 use isthmus_model::{
     Annotations, ConsumerId, DiscardReason, EncodingId, Encodings, Outcome, Record, RecordFlags,
-    Settlement, Token, WindowId,
+    Settlement, Token, Value, WindowId,
 };
 
 use crate::codec::deaths;
 use crate::codec::deliver::{self, Content, DeliverPrefix, Route};
 use crate::codec::head::Head;
 use crate::codec::method::{self, Method};
+use crate::codec::offset::write_with_offset;
 use crate::codec::publish::REPLY_TO;
 use crate::convert;
 use crate::fault::{Fault, ReplyCode};
@@ -44,9 +46,11 @@ enum Role {
 
 impl Consumer {
     fn credit(&self, shared: Option<WindowId>) -> Credit {
-        match self.mode {
-            AttachMode::Consume => Credit::Window { limit: self.limit, shared },
-            AttachMode::ConsumeSettled | AttachMode::Browse => Credit::Unlimited,
+        match (self.mode, self.limit) {
+            (AttachMode::Consume, limit) => Credit::Window { limit, shared },
+            (_, None) => Credit::Unlimited,
+            // It limits nothing without acknowledgements, but a stream's refusal depends on it.
+            (_, limit) => Credit::Window { limit, shared: None },
         }
     }
 }
@@ -105,7 +109,7 @@ impl Amqp091Session {
         consume: &basic::Consume,
         method: &Method<'_>,
     ) -> Handled {
-        let arguments =
+        let mut arguments =
             method.arguments().map_err(|e| Fault::new(ReplyCode::SyntaxError, e.to_string()))?;
         let id = self.next_consumer_id();
         let tag: Arc<str> = match consume.consumer_tag.as_str() {
@@ -135,6 +139,9 @@ impl Amqp091Session {
         };
         let shared = channel.windowed.then_some(WindowId(u32::from(number)));
         let (mode, credit) = (consumer.mode, consumer.credit(shared));
+        if consume.no_ack || consumer.limit.is_none() {
+            arguments.0.insert(0, (NEEDS_PREFETCH.to_owned(), Value::Bool(true)));
+        }
         self.consumers.insert(id, consumer);
         let token = self.out.token(number);
         let op = Op::Consume { consumer: id, nowait: consume.nowait };
@@ -408,6 +415,9 @@ fn write_run(
     encodings: Encodings,
     payload_max: u32,
 ) {
+    if let Some(offset) = delivery.stream_offset(delivery.first) {
+        return write_stream_run(out, prefix, (first, offset), delivery, encodings, payload_max);
+    }
     let Delivery { batch, redelivered, .. } = delivery;
     let chunk = &batch.chunk;
     let is_as_published = batch.encoding == EncodingId::AMQP_0_9_1
@@ -425,6 +435,29 @@ fn write_run(
                 deliver::deliver(out, prefix, tag, *redelivered, route, content, payload_max);
             });
         }
+    }
+}
+
+/// As [`write_run`] for messages of a stream, from the given tag and offset on.
+#[inline(never)]
+fn write_stream_run(
+    out: &mut Outbox,
+    prefix: &DeliverPrefix,
+    (tag, offset): (u64, Offset),
+    delivery: &Delivery,
+    encodings: Encodings,
+    payload_max: u32,
+) {
+    let Delivery { batch, redelivered, .. } = delivery;
+    let records = batch.records.iter().skip(delivery.record as usize).take(delivery.len as usize);
+    let mut head = Vec::new();
+    for (record, at) in records.zip(0..) {
+        Message { delivery, record }.with_content(encodings, |route, content| {
+            head.clear();
+            write_with_offset(&mut head, content.head, offset + at);
+            let content = Content { head: &head, ..content };
+            deliver::deliver(out, prefix, tag + at, *redelivered, route, content, payload_max);
+        });
     }
 }
 

@@ -77,7 +77,7 @@ pub(crate) const X_DELAY: &str = "x-delay";
 /// In front of the name of a header that means something else in STOMP.
 const ESCAPED: &str = "isthmus-header-";
 /// Announces the type of the header whose name follows.
-const TYPE_OF: &str = "isthmus-type-of-";
+pub(crate) const TYPE_OF: &str = "isthmus-type-of-";
 
 /// Timestamps from here on are in milliseconds.
 const MS_FROM: i64 = 100_000_000_000;

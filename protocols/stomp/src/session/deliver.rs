@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use isthmus_contract::{Command as Ask, Delivery, Stencils};
+use isthmus_model::stream::Offset;
 use isthmus_model::{
     Annotations, Batch, Candidate, ConsumerId, EncodingId, Encodings, FilterContext, Outcome,
     Properties, Record, Settlement, Time, Token, Value,
@@ -11,6 +12,7 @@ use isthmus_model::{
 use super::StompSession;
 use super::copied::{self, Layout};
 use super::settle::{write_id_of, write_number};
+use super::streams::write_with_offset;
 use super::subscribe::{AckMode, Subscription};
 use crate::codec::{Headers, Rules, Version, header};
 use crate::convert::properties::{DELAY, X_DELAY, from_neutral, is_of_frame};
@@ -43,6 +45,7 @@ impl StompSession {
             delivery,
         };
         before.begin(self.config.id_prefix, consumer, &shared);
+        let stream_offset = delivery.stream_offset(delivery.first);
         for offset in 0..delivery.len {
             let batch = &delivery.batch;
             let Some(record) = batch.records.get((delivery.record + offset) as usize) else {
@@ -50,7 +53,8 @@ impl StompSession {
             };
             let tag = first + u64::from(offset);
             if shared.is_wanted(subscription, record) {
-                shared.write(&mut self.outbox, &subscription.prefix, record, tag, before);
+                let at = stream_offset.map(|first| first + u64::from(offset));
+                shared.write(&mut self.outbox, &subscription.prefix, record, tag, at, before);
             } else if !is_settled {
                 // Nobody else gets it: the queue is the subscription's own.
                 unwanted.extend(subscription.unacked.settle_one(tag, Outcome::Accept));
@@ -204,6 +208,7 @@ impl<'a> Shared<'a> {
         prefix: &[u8],
         record: &Record,
         tag: u64,
+        stream_offset: Option<Offset>,
         before: &mut Before<'a>,
     ) {
         let batch = &*self.delivery.batch;
@@ -213,7 +218,11 @@ impl<'a> Shared<'a> {
         before.move_to(Rules::of(self.version), exchange, key);
         before.write_start(out, prefix, tag, self.has_ack);
         let head = (batch.encoding == EncodingId::STOMP).then(|| batch.head(record));
-        if let Some(head) = head.filter(|_| moved.is_none())
+        if let Some(offset) = stream_offset {
+            before.lines.clear();
+            self.write_lines(&mut before.lines, record);
+            write_with_offset(out, &before.lines, offset);
+        } else if let Some(head) = head.filter(|_| moved.is_none())
             && let Some(layout) = before.layouts.find(head)
         {
             let content_length = layout.copy(out, head);

@@ -14,6 +14,7 @@ mod queues;
 mod repeated;
 mod send;
 mod settle;
+mod streams;
 mod subscribe;
 mod transaction;
 mod unsubscribe;

@@ -22,7 +22,7 @@ const TEMPORARY_PREFIX: &str = "stomp-temp-topic.";
 
 /// Headers of a SUBSCRIBE or SEND that are arguments of its queue, as RabbitMQ has them, by the
 /// types of their values.
-const NUMBERS: [&str; 8] = [
+const NUMBERS: [&str; 9] = [
     "x-message-ttl",
     "x-expires",
     "x-max-length",
@@ -31,6 +31,7 @@ const NUMBERS: [&str; 8] = [
     "x-delivery-limit",
     "x-quorum-initial-group-size",
     "x-stream-max-segment-size-bytes",
+    "x-stream-filter-size-bytes",
 ];
 const TEXTS: [&str; 7] = [
     "x-dead-letter-exchange",

@@ -17,11 +17,11 @@ use isthmus_model::{
 };
 use isthmus_selector::{Selected, Selector};
 
-use super::StompSession;
 use super::pending::{FrameNumber, Purpose};
 use super::queues::{is_durable, number, switch};
 use super::send::is_multicast;
 use super::transaction::Ack;
+use super::{StompSession, streams};
 use crate::codec::{Frame, Headers, Rules, header};
 use crate::destination::{Destination, split_destinations};
 use crate::fault::Fault;
@@ -593,5 +593,5 @@ fn consumer_arguments(headers: Headers<'_>, browses: bool) -> Result<Table, Faul
     };
     let argument = priority.map(|n| ("x-priority".to_owned(), Value::Int(n)));
     let browsing = browses.then(|| (Attach::BROWSES_UNSETTLED.to_owned(), Value::Bool(true)));
-    Ok(Table(argument.into_iter().chain(browsing).collect()))
+    Ok(Table(argument.into_iter().chain(browsing).chain(streams::arguments(headers)?).collect()))
 }
