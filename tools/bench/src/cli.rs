@@ -1,5 +1,7 @@
 //! The command line.
 
+mod stream;
+
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -16,8 +18,8 @@ use crate::plan::{
 use crate::report;
 use crate::storm::{self, StormPlan};
 
-/// Load generator for AMQP 0-9-1, MQTT and STOMP brokers. It measures throughput and latency, and
-/// checks that every message arrives once, unchanged and in order.
+/// Load generator for AMQP 0-9-1, MQTT, STOMP and RabbitMQ's stream protocol. It measures throughput
+/// and latency, and checks that every message arrives once, unchanged and in order.
 ///
 /// Exit codes: 0 success; 1 messages were lost, duplicated, corrupted or out of order, or there
 /// were errors; 2 invalid command line; 3 the load could not be started.
@@ -34,13 +36,17 @@ enum Command {
     Run(Box<RunArgs>),
     /// Open many connections, to measure logins or idle connections
     Connect(Box<ConnectArgs>),
+    /// Write and replay streams, with RabbitMQ's stream protocol
+    #[command(subcommand)]
+    Stream(Box<stream::StreamCommand>),
 }
 
 #[derive(Debug, Args)]
 struct AccessArgs {
-    /// The broker: amqp://USER:PASSWORD@HOST:PORT/VHOST, or the same with amqps, mqtt, mqtts, stomp
-    /// or stomps. Connections are distributed over several URLs, which must be nodes of one
-    /// cluster. User and password can also be set in ISTHMUS_BENCH_USER and ISTHMUS_BENCH_PASSWORD
+    /// The broker: amqp://USER:PASSWORD@HOST:PORT/VHOST, or the same with amqps, mqtt, mqtts, stomp,
+    /// stomps, rabbitmq-stream or rabbitmq-stream+tls. Connections are distributed over several
+    /// URLs, which must be nodes of one cluster. User and password can
+    /// also be set in ISTHMUS_BENCH_USER and ISTHMUS_BENCH_PASSWORD
     #[arg(value_name = "URL", required = true)]
     urls: Vec<String>,
     /// MQTT version: 3.1.1 or 5
@@ -377,6 +383,9 @@ impl RunArgs {
             ("--keep", self.keep, &[Amqp]),
             ("--mqtt 3.1.1", self.access.mqtt == MqttVersion::V311, &[Mqtt]),
         ];
+        if protocol == Protocol::Stream {
+            return Err("use `stream write` and `stream replay` with this URL".to_owned());
+        }
         if self.real && self.access.mqtt == MqttVersion::V311 {
             return Err("--real needs --mqtt 5: messages of 3.1.1 have no properties".to_owned());
         }
@@ -466,6 +475,7 @@ pub(crate) fn main() -> ExitCode {
             Err(text) => usage_error(&text),
         },
         Command::Connect(args) => connect(&args),
+        Command::Stream(command) => command.run(),
     }
 }
 

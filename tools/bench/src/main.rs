@@ -1,4 +1,4 @@
-//! A load generator for AMQP 0-9-1, MQTT and STOMP brokers that checks the delivery of every
+//! A load generator for AMQP 0-9-1, MQTT, STOMP and streams that checks the delivery of every
 //! message. `docs/reference/bench.md` describes its use and its figures.
 
 mod cli;
@@ -11,6 +11,7 @@ mod report;
 mod run;
 mod seen;
 mod storm;
+mod streams;
 mod window;
 mod wire;
 mod worker;

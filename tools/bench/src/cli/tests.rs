@@ -6,7 +6,7 @@ fn plan(flags: &str) -> Result<Plan, String> {
     let words = ["isthmus-bench", "run"].into_iter().chain(flags.split_whitespace());
     match Cli::try_parse_from(words).map_err(|error| error.to_string())?.command {
         Command::Run(args) => args.plan(),
-        Command::Connect(_) => unreachable!("the command is run"),
+        Command::Connect(_) | Command::Stream(_) => unreachable!("the command is run"),
     }
 }
 
@@ -51,6 +51,7 @@ fn errors_say_how_to_fix_the_command_line() {
         ("mqtt://h --window 5", "--qos 1"),
         ("mqtt://h --qos 1 --window 0", "1 to 65535"),
         ("mqtt://h --qos 3", "0..=2"),
+        ("rabbitmq-stream://h", "`stream write`"),
         ("amqp://h --size 8", "--no-check"),
         ("amqp://h --size big", "write bytes"),
         ("amqp://h --rate fast", "invalid rate"),

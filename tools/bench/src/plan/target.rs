@@ -10,6 +10,7 @@ pub(crate) enum Protocol {
     Amqp,
     Mqtt,
     Stomp,
+    Stream,
 }
 
 impl Protocol {
@@ -19,6 +20,7 @@ impl Protocol {
             Protocol::Amqp => "amqp",
             Protocol::Mqtt => "mqtt",
             Protocol::Stomp => "stomp",
+            Protocol::Stream => "stream",
         }
     }
 }
@@ -39,8 +41,8 @@ pub(crate) struct Target {
 /// An invalid URL, with a hint how to write it.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0}; write it as amqp://USER:PASSWORD@HOST:PORT/VHOST, or with amqps, mqtt, mqtts, stomp or \
-         stomps"
+    "{0}; write it as amqp://USER:PASSWORD@HOST:PORT/VHOST, or with amqps, mqtt, mqtts, stomp, \
+     stomps, rabbitmq-stream or rabbitmq-stream+tls"
 )]
 pub(crate) struct BadUrl(String);
 
@@ -58,6 +60,8 @@ impl Target {
             "mqtts" => (Protocol::Mqtt, true, 8883),
             "stomp" => (Protocol::Stomp, false, 61613),
             "stomps" => (Protocol::Stomp, true, 61614),
+            "rabbitmq-stream" => (Protocol::Stream, false, 5552),
+            "rabbitmq-stream+tls" => (Protocol::Stream, true, 5551),
             other => {
                 return Err(BadUrl(format!("unsupported URL scheme '{other}'")));
             }
@@ -97,6 +101,8 @@ impl Target {
             (Protocol::Mqtt, true) => "mqtts",
             (Protocol::Stomp, false) => "stomp",
             (Protocol::Stomp, true) => "stomps",
+            (Protocol::Stream, false) => "rabbitmq-stream",
+            (Protocol::Stream, true) => "rabbitmq-stream+tls",
         }
     }
 }

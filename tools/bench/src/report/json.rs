@@ -8,6 +8,7 @@ use super::per_second;
 use crate::plan::{Length, MqttVersion, Plan, Protocol};
 use crate::run::{Outcome, Sample, Usage};
 use crate::storm::StormOutcome;
+use crate::streams::{StreamOutcome, Streams};
 
 /// The version of the format.
 const VERSION: u32 = 1;
@@ -160,5 +161,40 @@ pub(crate) fn storm(outcome: &StormOutcome) -> Value {
         "opened_per_second": per_second(outcome.opened, outcome.opening),
         "login_us": marks(&outcome.login),
         "broker_process": outcome.broker.map(|usage| uses(usage, outcome.opened)),
+    })
+}
+
+/// The result of `stream write` or `stream replay`.
+pub(crate) fn stream(kind: &str, streams: &Streams, outcome: &StreamOutcome) -> Value {
+    let defects = outcome.defects;
+    json!({
+        "version": VERSION,
+        "kind": kind,
+        "ok": outcome.failures.is_empty(),
+        "failures": outcome.failures,
+        "errors": outcome.errors,
+        "plan": {
+            "url": streams.access.target.to_string(),
+            "name": streams.name,
+            "streams": streams.count,
+            "connections": streams.connections,
+            "linger_seconds": streams.linger.as_secs_f64(),
+        },
+        "measured": {
+            "seconds": outcome.length.as_secs_f64(),
+            "messages": outcome.messages,
+            "messages_per_second": per_second(outcome.messages, outcome.length),
+            "body_bytes": outcome.bytes,
+            "batches": outcome.batches,
+        },
+        "check": (kind == "replay").then(|| json!({
+            "offset_gaps": defects.offset_gaps,
+            "missing": defects.missing,
+            "out_of_order": defects.out_of_order,
+            "corrupt": defects.corrupt,
+        })),
+        "confirm_latency_us": marks(&outcome.confirm),
+        "broker_process": outcome.broker.map(|usage| uses(usage, outcome.messages)),
+        "generator_process": outcome.generator.map(|usage| uses(usage, outcome.messages)),
     })
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use super::{rate, time};
+use super::{number, rate, time};
 use crate::plan::Plan;
 use crate::run::Sample;
 
@@ -41,6 +41,12 @@ pub(crate) fn line(sample: &Sample, plan: &Plan, refused: u64, errors: u64) {
 pub(crate) fn connections(at: Duration, opened: u64, failed: u64, dropped: u64) {
     let at = at.as_secs_f64();
     print(&format!("{at:5.1} s  opened {opened}  failed {failed}  broken {dropped}"));
+}
+
+/// Prints the progress of `stream`.
+pub(crate) fn stream(at: Duration, last_second: u64, total: u64) {
+    let (at, rate) = (at.as_secs_f64(), number(last_second as f64));
+    print(&format!("{at:5.1} s  {rate:>6} msg/s  {total} in total"));
 }
 
 fn print(line: &str) {

@@ -7,6 +7,7 @@ use hdrhistogram::Histogram;
 use super::{number, per_second, rate, time};
 use crate::run::{Outcome, Usage};
 use crate::storm::StormOutcome;
+use crate::streams::{Defects, StreamOutcome, Streams};
 
 const MARKS: [(&str, f64); 6] =
     [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999), ("max", 1.0)];
@@ -105,6 +106,34 @@ pub(crate) fn storm(outcome: &StormOutcome) -> String {
     }
     if let Some(usage) = outcome.broker {
         line("broker uses", uses(usage, outcome.opened));
+    }
+    out
+}
+
+/// The summary of `stream write` or `stream replay`.
+pub(crate) fn stream(kind: &str, streams: &Streams, outcome: &StreamOutcome) -> String {
+    let mut out = String::new();
+    let mut line =
+        |name: &str, text: String| writeln!(out, "{name:<12} {text}").unwrap_or_default();
+    let StreamOutcome { messages, bytes, batches, length, .. } = *outcome;
+    line("broker", streams.access.target.to_string());
+    let (count, connections) = (many(streams.count, "stream"), streams.connections);
+    let seconds = length.as_secs_f64();
+    line(kind, format!("{count}, {}, {seconds:.1} s", many(connections, "connection")));
+    let (rate, mb) = (rate(messages, length), per_second(bytes, length) / 1e6);
+    line("messages", format!("{rate} msg/s  {mb:.1} MB/s  {messages} in {batches} batches"));
+    if !outcome.confirm.is_empty() {
+        line("confirm", marks(&outcome.confirm));
+    }
+    for (name, usage) in [("broker uses", outcome.broker), ("this uses", outcome.generator)] {
+        if let Some(usage) = usage {
+            line(name, uses(usage, messages));
+        }
+    }
+    if kind == "replay" {
+        let Defects { offset_gaps, missing, out_of_order, corrupt } = outcome.defects;
+        let order = format!("{missing} missing, {out_of_order} out of order");
+        line("checked", format!("{offset_gaps} gaps in the offsets, {order}, {corrupt} corrupt"));
     }
     out
 }

@@ -9,6 +9,7 @@ mod headers;
 mod input;
 mod mqtt;
 mod stomp;
+pub(crate) mod stream;
 
 use std::io;
 
@@ -146,7 +147,7 @@ pub(crate) struct Inbound {
 pub(crate) async fn set_up(dialer: &Dialer, plan: &Plan) -> Result<(), Fault> {
     match plan.access.target.protocol {
         Protocol::Amqp => amqp::set_up(dialer, plan).await,
-        Protocol::Mqtt | Protocol::Stomp => Ok(()),
+        Protocol::Mqtt | Protocol::Stomp | Protocol::Stream => Ok(()),
     }
 }
 
@@ -154,7 +155,7 @@ pub(crate) async fn set_up(dialer: &Dialer, plan: &Plan) -> Result<(), Fault> {
 pub(crate) async fn tear_down(dialer: &Dialer, plan: &Plan) -> Result<(), Fault> {
     match plan.access.target.protocol {
         Protocol::Amqp => amqp::tear_down(dialer, plan).await,
-        Protocol::Mqtt | Protocol::Stomp => Ok(()),
+        Protocol::Mqtt | Protocol::Stomp | Protocol::Stream => Ok(()),
     }
 }
 
@@ -165,6 +166,7 @@ pub(crate) async fn producer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<O
             Protocol::Amqp => amqp::producer(dialer, plan, n).await,
             Protocol::Mqtt => mqtt::producer(dialer, plan, n).await,
             Protocol::Stomp => stomp::producer(dialer, plan, n).await,
+            Protocol::Stream => unreachable!("`run` refuses the stream protocol"),
         }
     })
     .await
@@ -177,6 +179,7 @@ pub(crate) async fn consumer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<I
             Protocol::Amqp => amqp::consumer(dialer, plan, n).await,
             Protocol::Mqtt => mqtt::consumer(dialer, plan, n).await,
             Protocol::Stomp => stomp::consumer(dialer, plan, n).await,
+            Protocol::Stream => unreachable!("`run` refuses the stream protocol"),
         }
     })
     .await
@@ -189,6 +192,7 @@ pub(crate) async fn idle(dialer: &Dialer, access: &Access, name: &str) -> Result
             Protocol::Amqp => amqp::login(dialer, access).await,
             Protocol::Mqtt => mqtt::login(dialer, access, name).await,
             Protocol::Stomp => stomp::login(dialer, access).await,
+            Protocol::Stream => Ok(stream::handshake(dialer, access).await?.0),
         }
     })
     .await
@@ -200,10 +204,12 @@ pub(crate) fn goodbye(access: &Access) -> &'static [u8] {
         Protocol::Amqp => amqp::GOODBYE,
         Protocol::Mqtt => mqtt::GOODBYE,
         Protocol::Stomp => stomp::GOODBYE,
+        Protocol::Stream => stream::GOODBYE,
     }
 }
 
-async fn within<T>(
+/// Fails `work` if it takes longer than `timeout`.
+pub(crate) async fn within<T>(
     timeout: std::time::Duration,
     what: &'static str,
     work: impl Future<Output = Result<T, Fault>>,
