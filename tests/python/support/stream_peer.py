@@ -56,7 +56,8 @@ class Peer:
         return name
 
 
-def _wait_for_port(port: int) -> None:
+def wait_for_port(port: int) -> None:
+    """Waits for a plugin of RabbitMQ, which may listen later than the server."""
     deadline = time.monotonic() + READY_WITHIN_S
     while True:
         try:
@@ -81,7 +82,7 @@ def running_peer(directory: Path) -> Iterator[Peer]:
     try:
         ports = dict(zip(("http", "mqtt", "stomp", "stream"), server.more_ports, strict=True))
         for port in ports.values():
-            _wait_for_port(port)
+            wait_for_port(port)
         yield Peer(ports | {"amqp": server.amqp_port}, None)
     finally:
         server.stop()
