@@ -265,7 +265,7 @@ async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {
     let (broker, vhost) = (&cx.shared.broker, Arc::from(place.vhost.as_str()));
     let access = user.enter(&vhost).await.ok()?;
     let client = broker.client(vhost, access).await.ok()?;
-    let mut message = local::source::peek(&client, &from.queue.name, broker.encodings()).await?;
+    let mut message = local::source::peek(&cx.shared, &client, from).await?;
     let is_selected = cx.definition.selector.as_ref().is_none_or(|selector| {
         isthmus_selector::matches(selector, &message.properties, message.redelivered)
     });

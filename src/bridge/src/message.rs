@@ -66,6 +66,8 @@ pub struct Message {
     pub redelivered: bool,
     /// Whether its source may deliver a message again without saying so.
     pub(crate) may_be_unflagged: bool,
+    /// Whether a stream has delivered it although its filter value is not wanted.
+    pub(crate) is_unwanted: bool,
     pub(crate) expiry: Expiry,
     /// How long it has waited at the source.
     pub waited_ms: u64,

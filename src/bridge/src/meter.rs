@@ -1,5 +1,6 @@
 //! The state and the figures of a bridge.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use isthmus_broker::Environment;
@@ -128,9 +129,11 @@ pub(crate) struct Figures {
 pub(crate) struct Meter {
     env: Environment,
     pub(crate) since_ms: u64,
-    /// These two are kept here because they must outlive connections and workers.
+    /// These are kept here because they must outlive connections and workers.
     pub(crate) recent: Mutex<Recent>,
     pub(crate) history: History,
+    /// The local ends that were found to be streams, by virtual host and name.
+    pub(crate) streams: Mutex<BTreeSet<(String, String)>>,
     figures: Mutex<Figures>,
 }
 
@@ -141,6 +144,7 @@ impl Meter {
             env,
             recent: Mutex::default(),
             history: History::default(),
+            streams: Mutex::default(),
             figures: Mutex::default(),
         }
     }

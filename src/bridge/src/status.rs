@@ -8,7 +8,7 @@ use isthmus_broker::Unrestricted;
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
-use crate::definition::{Definition, Input};
+use crate::definition::{Consuming, Definition, Input, declares_stream};
 use crate::local;
 use crate::meter::{Figures, Meter, REQUEST_BUCKETS_S};
 use crate::stored::{Key, Owner, Plan};
@@ -51,15 +51,15 @@ fn in_words(status: &Json, end: &str) -> String {
     }
 }
 
-/// The virtual host and name of the source, if it is a queue of this broker.
+/// The virtual host and the source, if it is a queue of this broker.
 fn local_source<'d>(
     plan: &Plan,
     definition: &'d Result<Definition, String>,
-) -> Option<(&'d str, &'d str)> {
+) -> Option<(&'d str, &'d Consuming)> {
     // Nobody has checked what a bridge without an owner may read.
     let definition = definition.as_ref().ok().filter(|_| plan.owner != Owner::Nobody)?;
     let Input::Local(place, from) = &definition.input else { return None };
-    Some((&place.vhost, &from.queue.name))
+    Some((&place.vhost, from))
 }
 
 impl Bridges {
@@ -143,8 +143,8 @@ impl Bridges {
         for (field, text) in definition.iter().flat_map(|definition| &definition.shown) {
             status[field.replace('-', "_")] = text.as_str().into();
         }
-        if let Some((vhost, name)) = local_source(plan, definition) {
-            status["source_queue"] = json!({ "vhost": vhost, "name": name });
+        if let Some((vhost, from)) = local_source(plan, definition) {
+            status["source_queue"] = json!({ "vhost": vhost, "name": from.queue.name });
         }
         if let Ok(definition) = definition {
             status["dead_letter_queue"] = definition.dead_letter_queue.as_str().into();
@@ -155,13 +155,23 @@ impl Bridges {
     }
 
     /// Asks a local source queue itself, so that a paused or failing bridge shows its lag too.
-    async fn measure_lag(&self, (vhost, queue): (&str, &str), figures: &mut Figures) -> Option<()> {
+    async fn measure_lag(
+        &self,
+        (vhost, from): (&str, &Consuming),
+        figures: &mut Figures,
+    ) -> Option<()> {
         let broker = &self.shared.broker;
         let client = broker.client(vhost.into(), Box::new(Unrestricted)).await.ok()?;
-        let ready = client.describe_queue(queue).await.ok()?.ready;
+        let queue = client.describe_queue(&from.queue.name).await.ok()?;
+        let ready = match declares_stream(&queue.arguments) {
+            true => local::source::stream::backlog(&client, from)
+                .await?
+                .saturating_sub(figures.in_flight),
+            false => queue.ready,
+        };
         figures.backlog = Some(ready);
         if ready > 0 && figures.in_flight == 0 {
-            let first = local::source::peek(&client, queue, broker.encodings()).await?;
+            let first = local::source::peek(&self.shared, &client, from).await?;
             figures.oldest = Some(Duration::from_millis(first.waited_ms));
         }
         Some(())

@@ -1,4 +1,4 @@
-//! The bridge's position in a RabbitMQ stream.
+//! The bridge's position in a stream of another broker.
 //!
 //! A stream keeps no position for AMQP consumers. The bridge stores its own as a note of a
 //! persistent session, so that it is replicated and backed up with the messages.
@@ -7,18 +7,17 @@ use std::collections::BTreeMap;
 use std::future::pending;
 
 use isthmus_broker::{Answer, Client, Unrestricted};
-use isthmus_model::{CommandError, Note, Value};
+pub(crate) use isthmus_model::stream::OFFSET;
+use isthmus_model::{CommandError, Note, Table, Value};
 use tokio::time::Instant;
 
 use crate::context::Context;
+use crate::definition::FilterValues;
 use crate::local;
 use crate::message::{Id, Message, Receipt, hash, text_of};
 
-/// The consumer argument, and the header of each delivery.
-pub(crate) const OFFSET: &str = "x-stream-offset";
-
-/// After a crash, this many prefetch windows beyond the stored offset may have been forwarded.
-const WINDOWS_IN_DOUBT: i64 = 4;
+/// After a crash, up to this many prefetch windows beyond the last delivery count as redelivered.
+pub(crate) const WINDOWS_IN_DOUBT: u8 = 4;
 
 /// See the module's documentation.
 pub(crate) struct Position {
@@ -26,6 +25,8 @@ pub(crate) struct Position {
     /// Names the stream and the configured start: a change of either starts anew.
     key: Id,
     prefetch: u16,
+    /// RabbitMQ filters whole chunks, so other values come too.
+    wanted: FilterValues,
     /// Where a consumer starts until a message has been delivered.
     start: Value,
     /// When the position was created at the end of the stream, until a consumer starts there.
@@ -34,16 +35,26 @@ pub(crate) struct Position {
     next: Option<i64>,
     /// Messages before this offset may have been forwarded by an earlier connection.
     redelivered_below: i64,
+    /// The same for the next connection, as it is stored. Nothing beyond is forwarded.
+    marked: i64,
     /// Offsets by tag.
     unsettled: BTreeMap<u64, i64>,
     /// By offset: settled messages that would still come again.
     settled: BTreeMap<i64, Id>,
     stored: Option<i64>,
-    storing: Option<(Answer, i64)>,
+    /// With the offset and the mark.
+    storing: Option<(Answer, i64, i64)>,
 }
 
 fn session_name(cx: &Context) -> String {
     format!("{}/{}/offset", cx.name, cx.vhost_mark)
+}
+
+/// Opens the session that has the bridge's position, and returns its notes.
+pub(crate) async fn open_session(cx: &Context) -> Result<(Client, Vec<Note>), CommandError> {
+    let client = cx.shared.broker.client(cx.vhost.clone(), Box::new(Unrestricted)).await?;
+    let notes = client.open_bridge_session(&session_name(cx)).await?;
+    Ok((client, notes))
 }
 
 /// Deletes the stored position, if there is one.
@@ -52,15 +63,16 @@ pub(crate) async fn forget(cx: &Context) -> Result<(), CommandError> {
 }
 
 impl Position {
-    /// Loads the position in `stream`. Without a stored one, it is the `configured` start or the end.
+    /// Loads the position in `stream`. Without a stored one, it is the start in the consumer
+    /// `arguments`, or the end.
     pub(crate) async fn load(
         cx: &Context,
         stream: &str,
-        configured: Option<&Value>,
+        arguments: &Table,
     ) -> Result<Position, CommandError> {
-        let client = cx.shared.broker.client(cx.vhost.clone(), Box::new(Unrestricted)).await?;
-        let notes = client.open_bridge_session(&session_name(cx)).await?;
-        let start = configured.cloned().unwrap_or_else(|| Value::String("next".to_owned()));
+        let (client, notes) = open_session(cx).await?;
+        let start =
+            arguments.get(OFFSET).cloned().unwrap_or_else(|| Value::String("next".to_owned()));
         let vhost = cx.definition.uris().next().map_or("", |uri| uri.vhost());
         let key = hash(&[vhost, stream, &text_of(&start)].map(str::as_bytes));
         let note = notes.iter().find(|note| *note.key == key.to_be_bytes());
@@ -68,10 +80,12 @@ impl Position {
             client,
             key,
             prefetch: cx.definition.prefetch,
+            wanted: FilterValues::of(arguments),
             start,
             created_at: None,
             next: None,
             redelivered_below: 0,
+            marked: 0,
             unsettled: BTreeMap::new(),
             settled: BTreeMap::new(),
             stored: None,
@@ -81,6 +95,7 @@ impl Position {
             [offset, redelivered_below] => {
                 this.next = Some(i64::from_be_bytes(offset));
                 this.redelivered_below = i64::from_be_bytes(redelivered_below);
+                this.marked = this.redelivered_below;
             }
             [since_ms] => this.start = Value::Timestamp(i64::from_be_bytes(since_ms)),
             // The end has no known offset until a message comes, so the time stands for it.
@@ -103,6 +118,11 @@ impl Position {
         self.next.map_or_else(|| self.start.clone(), Value::Int)
     }
 
+    /// Whether the source has shown itself to be a stream.
+    pub(crate) fn has_offset(&self) -> bool {
+        self.next.is_some()
+    }
+
     fn write(&self, numbers: &[i64]) -> Answer {
         let value = numbers.iter().flat_map(|number| number.to_be_bytes()).collect();
         self.client.note(vec![Note { key: self.key.to_be_bytes().into(), value: Some(value) }])
@@ -117,7 +137,10 @@ impl Position {
         if self.stored.is_some() && Some(offset) < self.next {
             return;
         }
-        if let Some(wanted) = self.next.filter(|next| self.stored.is_none() && *next != offset) {
+        if let Some(wanted) = self
+            .next
+            .filter(|next| self.stored.is_none() && *next != offset && self.wanted.is_any())
+        {
             tracing::warn!(
                 wanted,
                 offset,
@@ -125,6 +148,7 @@ impl Position {
             );
         }
         message.redelivered |= offset < self.redelivered_below;
+        message.is_unwanted = !self.wanted.wants(message);
         message.receipt.id =
             Some(hash(&[&self.key.to_be_bytes(), &offset.to_be_bytes(), &message.body]));
         self.unsettled.insert(message.receipt.tag, offset);
@@ -153,20 +177,24 @@ impl Position {
     }
 
     fn store(&mut self) {
-        if let Some(offset) = self.first_unsettled()
+        if let Some((offset, next)) = self.first_unsettled().zip(self.next)
             && self.storing.is_none()
-            && self.stored != Some(offset)
+            && (self.stored != Some(offset) || next > self.marked)
         {
-            let in_doubt = offset.saturating_add(WINDOWS_IN_DOUBT * i64::from(self.prefetch));
-            self.storing =
-                Some((self.write(&[offset, in_doubt.max(self.redelivered_below)]), offset));
+            // With a filter, the offsets of one window can be far apart.
+            let lead = i64::from(WINDOWS_IN_DOUBT) * i64::from(self.prefetch);
+            let mark = offset.saturating_add(lead).max(next).max(self.marked);
+            self.storing = Some((self.write(&[offset, mark]), offset, mark));
             self.stored = Some(offset);
         }
     }
 
-    /// Whether forwarding must wait for the position to be stored.
-    pub(crate) fn lags(&self) -> bool {
-        self.storing.is_some() && self.settled.len() > 2 * usize::from(self.prefetch)
+    /// How much of `room` may be used: none while forwarding waits for the position to be stored.
+    pub(crate) fn room(position: Option<&Position>, room: usize) -> usize {
+        let lags = position.filter(|this| this.storing.is_some()).is_some_and(|this| {
+            this.next > Some(this.marked) || this.settled.len() > 2 * usize::from(this.prefetch)
+        });
+        if lags { 0 } else { room }
     }
 
     /// Waits until a position is stored, and returns the ids of the messages before it. Cancel safe.
@@ -174,10 +202,11 @@ impl Position {
         position: Option<&mut Position>,
     ) -> Result<Vec<Id>, CommandError> {
         let Some(this) = position else { return pending().await };
-        let Some((answer, offset)) = &mut this.storing else { return pending().await };
-        let (offset, result) = (*offset, answer.await);
+        let Some((answer, offset, mark)) = &mut this.storing else { return pending().await };
+        let (offset, mark, result) = (*offset, *mark, answer.await);
         this.storing = None;
         result?;
+        this.marked = mark;
         let later = this.settled.split_off(&offset);
         this.store();
         Ok(std::mem::replace(&mut this.settled, later).into_values().collect())

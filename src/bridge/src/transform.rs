@@ -34,9 +34,9 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     if message.rejection.is_some() {
         return Fate::DeadLetter;
     }
-    if let Some(selector) = selector.as_ref().filter(|_| !leaves_unselected)
-        && !isthmus_selector::matches(selector, &message.properties, message.redelivered)
-    {
+    let is_unselected =
+        |selector| !isthmus_selector::matches(selector, &message.properties, message.redelivered);
+    if message.is_unwanted || !leaves_unselected && selector.as_ref().is_some_and(is_unselected) {
         cx.meter.lock().counts.filtered += 1;
         return Fate::Drop;
     }

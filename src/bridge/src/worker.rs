@@ -178,7 +178,8 @@ impl Worker {
         };
         let cleaned = timeout(RETIRE_TIMEOUT, cleaning).await;
         if let Err(failure) = cleaned.unwrap_or_else(|_| Err(Failure::temporary("timed out"))) {
-            tracing::warn!(error = %failure.text, "cannot remove the bridge's own queue, binding or session; remove it manually");
+            tracing::warn!(error = %failure.text, "cannot clean up after the bridge: its own queue, subscription or stored offset may remain, \
+                 and keep collecting messages; at the source, delete what is named after the bridge");
         }
     }
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use isthmus_amqp091::ReplyCode;
 use isthmus_amqp091::codec::frame;
+use isthmus_model::stream::MAX_AGE;
 use isthmus_model::{Table, Value};
 
 use super::decode::{Decoder, Event};
 use super::method::Argument::{self, Bits, Fields, Long, Name, Short, Text};
 use super::method::{self, MethodId, TICKET, reply_to};
 use crate::context::Context;
-use crate::definition::{Queue, Uri};
+use crate::definition::{Queue, Uri, declares_stream};
 use crate::end::Failure;
 use crate::message::OVERSIZED_BYTES_MAX;
 use crate::wire::Wire;
@@ -36,6 +37,7 @@ pub(super) struct QueueKind {
     /// Cancelling the last consumer would then delete it with its messages.
     pub(super) may_auto_delete: bool,
     pub(super) may_be_stream: bool,
+    pub(super) is_stream: bool,
 }
 
 pub(super) struct Connection {
@@ -195,10 +197,11 @@ impl Connection {
         let declare = [TICKET, Name(&queue.name), Bits(DURABLE), Fields(&queue.arguments)];
         let refusal = match self.call(method::DECLARE, &declare).await {
             Ok(_) => {
-                let kind = queue.arguments.get("x-queue-type").and_then(Value::as_str);
+                let is_stream = declares_stream(&queue.arguments);
                 return Ok(QueueKind {
                     may_auto_delete: false,
-                    may_be_stream: kind == Some("stream"),
+                    may_be_stream: is_stream,
+                    is_stream,
                 });
             }
             Err(failure) if self.closed_with.is_none() => return Err(failure),
@@ -215,6 +218,8 @@ impl Connection {
         Ok(QueueKind {
             may_auto_delete: is_temporary || is_unknown,
             may_be_stream: !is_temporary && !is_queue,
+            is_stream: differs("x-queue-type") && actual.contains("stream")
+                || differs(MAX_AGE) && !actual.contains("none"),
         })
     }
 

@@ -16,7 +16,7 @@ use super::decode::{Content, Event};
 use super::method::Argument::{Bits, Fields, Name};
 use super::method::{self, CHANNEL, TICKET};
 use crate::context::Context;
-use crate::definition::{Consuming, Uri};
+use crate::definition::{Consuming, Uri, stream_argument};
 use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Id, Message, Receipt, Unread};
 use crate::stream::{self, OFFSET, Position};
@@ -87,9 +87,9 @@ pub(crate) async fn open(
     }
     let kind =
         if cx.is_test { QueueKind::default() } else { connection.kind_of(&from.queue).await? };
-    let (configured, mut position) = (from.arguments.get(OFFSET), None);
-    if !cx.is_test && (kind.may_be_stream || configured.is_some()) {
-        position = Some(Position::load(cx, &from.queue.name, configured).await?);
+    let mut position = None;
+    if !cx.is_test && (kind.may_be_stream || stream_argument(&from.arguments).is_some()) {
+        position = Some(Position::load(cx, &from.queue.name, &from.arguments).await?);
     }
     Ok(Box::new(AmqpSource {
         connection,
@@ -199,7 +199,7 @@ impl Source for AmqpSource {
                 // It is not a stream.
                 Err(refusal)
                     if refusal.text.contains(OFFSET)
-                        && self.from.arguments.get(OFFSET).is_none() =>
+                        && stream_argument(&self.from.arguments).is_none() =>
                 {
                     self.position = None;
                     stream::forget(&self.cx).await?;
@@ -221,7 +221,6 @@ impl Source for AmqpSource {
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
             self.acknowledge();
-            let room = if self.position.as_ref().is_some_and(Position::lags) { 0 } else { room };
             loop {
                 match self.connection.poll()? {
                     Some(Event::Content(content)) => self.deliver(content)?,
@@ -239,7 +238,7 @@ impl Source for AmqpSource {
                         self.adjust_consumer();
                     }
                     Some(_) => {}
-                    None => match self.unread.take(room) {
+                    None => match self.unread.take(Position::room(self.position.as_ref(), room)) {
                         Some(messages) => return Ok(Received::Messages(messages)),
                         None => tokio::select! {
                             ids = Position::confirmed(self.position.as_mut()) => {
@@ -274,7 +273,12 @@ impl Source for AmqpSource {
             );
         }
         self.ask_for_confirmation();
-        Box::pin(std::future::ready(Ok(Some(u64::from(self.backlog) + self.unread.len() as u64))))
+        // A stream counts all that it keeps, whether the bridge has read it or not.
+        let is_stream = self.kind.is_stream
+            || stream_argument(&self.from.arguments).is_some()
+            || self.position.as_ref().is_some_and(Position::has_offset);
+        let backlog = u64::from(self.backlog) + self.unread.len() as u64;
+        Box::pin(std::future::ready(Ok((!is_stream).then_some(backlog))))
     }
 
     fn close(mut self: Box<Self>) -> Work<'static> {

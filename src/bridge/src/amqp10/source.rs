@@ -11,7 +11,8 @@ use isthmus_amqp10::codec::{
 };
 use isthmus_amqp10::convert::batch_of;
 use isthmus_contract::jms::Destination;
-use isthmus_model::{Encoding, EncodingId, Value};
+use isthmus_model::stream::{FILTER, MATCH_UNFILTERED};
+use isthmus_model::{Encoding, EncodingId, Table, Value};
 
 use super::connection::{Connection, Product};
 use super::probe::Probe;
@@ -55,14 +56,24 @@ pub(crate) fn topic_of(address: &str) -> Option<(&str, &str)> {
     after(["/exchange/", "/exchanges/"]).map(|rest| rest.split_once('/').unwrap_or((rest, "")))
 }
 
-/// The filter that starts a link from a RabbitMQ stream at `start`.
-fn offset_filter(start: &Value) -> Encoded {
-    let name = Symbol("rabbitmq:stream-offset-spec");
-    // A described value whose descriptor is the name.
-    let mut described = Encoded(vec![0]);
-    name.encode(&mut described.0);
-    start.encode(&mut described.0);
-    Encoded::of(&Map(&[(name, &described)]))
+/// The filters of a link that reads a stream from `start`, with the filter values in `arguments`.
+fn stream_filters(start: &Value, arguments: &Table) -> Encoded {
+    let filters = [
+        (Symbol("rabbitmq:stream-offset-spec"), Some(start)),
+        (Symbol("rabbitmq:stream-filter"), arguments.get(FILTER)),
+        (Symbol("rabbitmq:stream-match-unfiltered"), arguments.get(MATCH_UNFILTERED)),
+    ];
+    // Each is a described value whose descriptor is its name.
+    let described = filters.into_iter().filter_map(|(name, value)| {
+        let mut described = Encoded(vec![0]);
+        name.encode(&mut described.0);
+        value?.encode(&mut described.0);
+        Some((name, described))
+    });
+    let described: Vec<_> = described.collect();
+    let entries: Vec<_> =
+        described.iter().map(|(name, value)| (*name, value as &dyn Encode)).collect();
+    Encoded::of(&Map(&entries))
 }
 
 /// Attaches the link. Returns the initial delivery count, and the position if it may be a stream.
@@ -72,17 +83,21 @@ async fn attach(
     uris: &[Uri],
     address: &str,
 ) -> Result<(u32, Option<Position>), Failure> {
+    let arguments = &cx.definition.link_arguments;
     if connection.product == Product::RabbitMq && !is_topic(address) {
-        let mut position = Position::load(cx, address, None).await?;
-        let filter = offset_filter(&position.start());
+        let mut position = Position::load(cx, address, arguments).await?;
+        let filter = stream_filters(&position.start(), arguments);
         match connection.attach(cx, address, RECEIVER, &filter).await {
             // It is not a stream.
-            Err(refusal) if refusal.text.contains(OFFSET) => {
+            Err(refusal) if refusal.text.contains(OFFSET) && arguments.is_empty() => {
                 stream::forget(cx).await?;
                 *connection = Connection::open(cx, uris, RECEIVER).await?;
             }
             attached => return Ok((attached?.0, Some(position))),
         }
+    } else if !arguments.is_empty() {
+        let text = format!("'{address}' is not a stream; remove the consumer arguments");
+        return Err(Failure::refused(text));
     }
     Ok((connection.attach(cx, address, RECEIVER, &Encoded::default()).await?.0, None))
 }
@@ -252,7 +267,6 @@ impl Source for Receiver {
 
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
-            let room = if self.position.as_ref().is_some_and(Position::lags) { 0 } else { room };
             loop {
                 while let Some(frame) = self.connection.poll()? {
                     let Performative { descriptor, fields, payload } = frame.performative()?;
@@ -264,7 +278,9 @@ impl Source for Receiver {
                         return Ok(Received::Confirmed(ids));
                     }
                 }
-                if let Some(messages) = self.unread.take(room) {
+                if let Some(messages) =
+                    self.unread.take(Position::room(self.position.as_ref(), room))
+                {
                     return Ok(Received::Messages(messages));
                 }
                 tokio::select! {

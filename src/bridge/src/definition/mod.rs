@@ -7,6 +7,7 @@ mod keys;
 mod kinds;
 mod lambda;
 mod read;
+mod stream;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
 pub(crate) use self::lambda::Invoking;
+pub(crate) use self::stream::{FilterValues, declares_stream, stream_argument};
 pub(crate) use self::template::Template;
 pub(crate) use self::uri::{Password, Uri};
 use crate::extension::{DestinationFactory, SourceFactory};
@@ -32,6 +34,8 @@ use crate::pump::Goal;
 pub(crate) struct Definition {
     pub(crate) input: Input,
     pub(crate) output: Output,
+    /// The start and the filter of a stream that is read over AMQP 1.0.
+    pub(crate) link_arguments: Table,
     /// Unsettled messages at most.
     pub(crate) prefetch: u16,
     pub(crate) order: Order,
@@ -102,6 +106,8 @@ pub(crate) struct Consuming {
     /// Exchange and key, if the queue is the bridge's own.
     pub(crate) binding: Option<(String, String)>,
     pub(crate) tag: String,
+    /// Tells the bridge from others in the queue's virtual host.
+    pub(crate) own_name: String,
     pub(crate) arguments: Table,
 }
 

@@ -11,6 +11,7 @@ use isthmus_selector::Selector;
 
 use super::keys::{Keys, Spelling};
 use super::kinds::{EndKinds, Kind};
+use super::stream::{consumer_arguments, declares_stream, link_arguments, stream_argument};
 use super::uri::{AMQP, MQTT, Scheme};
 use super::{
     Changes, Consuming, Definition, Input, Invoking, MqttServer, Order, Output, Place, Queue,
@@ -126,6 +127,10 @@ impl Reader<'_> {
         };
         Ok(Definition {
             prefetch: self.prefetch(&output, input.can_lease(leaves_unselected))?,
+            link_arguments: match input {
+                Input::Amqp10(..) => link_arguments(keys)?,
+                _ => Table::default(),
+            },
             order,
             linger,
             leaves_unselected,
@@ -215,8 +220,11 @@ impl Reader<'_> {
             Broker::This(place) => {
                 let mut from = self.consuming(true)?;
                 // Bridges of several virtual hosts may have one name.
-                if from.binding.is_some() && place.vhost != self.vhost {
-                    from.queue.name += &format!(".{:08x}", hash(&[self.vhost.as_bytes()]) >> 96);
+                if place.vhost != self.vhost {
+                    from.own_name += &format!(".{:08x}", hash(&[self.vhost.as_bytes()]) >> 96);
+                }
+                if from.binding.is_some() {
+                    from.queue.name.clone_from(&from.own_name);
                 }
                 Input::Local(place, from)
             }
@@ -310,17 +318,28 @@ impl Reader<'_> {
     fn consuming(&self, is_local: bool) -> Result<Consuming, String> {
         let (keys, own_name) = (&self.keys, format!("bridge.{}", self.name));
         let key = keys.name("src-exchange-key")?.unwrap_or_default();
+        let arguments = consumer_arguments(keys, is_local)?;
         let (queue, binding) = match (keys.name("src-queue")?, keys.name("src-exchange")?) {
-            (Some(queue), None) => (self.queue("src", queue, is_local)?, None),
+            (Some(name), None) => {
+                let mut queue = self.queue("src", name, is_local)?;
+                // An ordinary queue must not take the name of the stream that is meant.
+                queue.is_predeclared |=
+                    stream_argument(&arguments).is_some() && !declares_stream(&queue.arguments);
+                (queue, None)
+            }
             (None, Some(exchange)) => {
                 let mut queue =
                     Queue { is_predeclared: false, ..self.queue("src", &own_name, is_local)? };
-                let mut arguments = Table(vec![
-                    ("x-max-length-bytes".to_owned(), Value::Int(OWN_QUEUE_BYTES_MAX)),
-                    ("x-overflow".to_owned(), Value::String("reject-publish".to_owned())),
-                ]);
-                arguments.merge(&queue.arguments);
-                queue.arguments = arguments;
+                let mut limits =
+                    Table(vec![("x-max-length-bytes".to_owned(), Value::Int(OWN_QUEUE_BYTES_MAX))]);
+                if !declares_stream(&queue.arguments) {
+                    limits.0.push((
+                        "x-overflow".to_owned(),
+                        Value::String("reject-publish".to_owned()),
+                    ));
+                }
+                limits.merge(&queue.arguments);
+                queue.arguments = limits;
                 (queue, Some((exchange.to_owned(), key.to_owned())))
             }
             _ => {
@@ -331,8 +350,8 @@ impl Reader<'_> {
                 ));
             }
         };
-        let tag = keys.name("src-consumer-name")?.map_or(own_name, str::to_owned);
-        Ok(Consuming { queue, binding, tag, arguments: keys.table("src-consumer-args")? })
+        let tag = keys.name("src-consumer-name")?.unwrap_or(&own_name).to_owned();
+        Ok(Consuming { queue, binding, tag, own_name, arguments })
     }
 
     /// Reads where messages are published. Returns the queue, if they go to one.

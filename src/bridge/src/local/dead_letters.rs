@@ -46,7 +46,7 @@ pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<R
 async fn publish(cx: &Context, queue: &Queue, left: &mut Vec<&Message>) -> Result<(), Failure> {
     let place = Place { vhost: cx.vhost.to_string(), user: None };
     let client = cx.client(&place).await?;
-    ensure_queue(&client, &cx.vhost, queue, false).await?;
+    ensure_queue(cx, &client, &cx.vhost, queue).await?;
     while !left.is_empty() {
         let (encoding, count) = first_run(&cx.shared.broker, left.iter().copied());
         let alike = &left[..count];

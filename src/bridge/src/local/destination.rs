@@ -41,6 +41,8 @@ struct LocalDestination {
     user: Arc<str>,
     /// Whether the bridge declares its destination queue.
     has_queue: bool,
+    /// Whether that is a stream, which stores transient messages too.
+    is_stream: bool,
     /// Whether all messages go to one exchange.
     has_exchange: bool,
     /// All ids that have a note.
@@ -60,9 +62,10 @@ pub(crate) async fn open(
     queue: Option<&Queue>,
 ) -> Result<Box<dyn Destination>, Failure> {
     let client = cx.client(place).await?;
-    if let Some(queue) = queue {
-        ensure_queue(&client, &place.vhost, queue, cx.is_test).await?;
-    }
+    let is_stream = match queue {
+        Some(queue) => ensure_queue(cx, &client, &place.vhost, queue).await?.is_some(),
+        None => false,
+    };
     if let Some(name) = cx.definition.changes.fixed_exchange().filter(|name| !name.is_empty()) {
         change(&client, TopologyChange::LookUpExchange { name: name.into() }).await?;
     }
@@ -88,6 +91,7 @@ pub(crate) async fn open(
         vhost: place.vhost.clone(),
         user: Arc::clone(cx.user(place)?.name()),
         has_queue: queue.is_some(),
+        is_stream,
         has_exchange: cx.definition.changes.fixed_exchange().is_some(),
         noted: ids.iter().copied().collect(),
         inherited: newest.iter().copied().collect(),
@@ -200,7 +204,7 @@ impl LocalDestination {
         let (encoding, count) = first_run(&self.broker, batch);
         for (message, verdict) in batch[..count].iter().zip(verdicts) {
             // The note of a transient message would outlive it, and its redelivery would be dropped.
-            let id = message.receipt.id.filter(|_| message.properties.durable);
+            let id = message.receipt.id.filter(|_| message.properties.durable || self.is_stream);
             let may_be_known = message.redelivered || message.may_be_unflagged;
             if may_be_known && id.is_some_and(|id| self.inherited.remove(&id)) {
                 *verdict = Verdict::Known;

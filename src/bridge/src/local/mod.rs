@@ -6,10 +6,10 @@ pub(crate) mod source;
 
 use isthmus_broker::Client;
 use isthmus_contract::{Command, ManageOp, declare};
-use isthmus_model::{BRIDGE_CLIENT_PREFIX, CommandError, Lifetime, TopologyChange};
+use isthmus_model::{BRIDGE_CLIENT_PREFIX, CommandError, Lifetime, QueueId, TopologyChange};
 
 use crate::context::Context;
-use crate::definition::Queue;
+use crate::definition::{Queue, declares_stream};
 
 async fn change(client: &Client, change: TopologyChange) -> Result<(), CommandError> {
     client.ask(|token| Command::Topology { token, change }).await.map(drop)
@@ -25,16 +25,24 @@ pub(crate) async fn end_session(cx: &Context, vhost: &str, name: &str) -> Result
     }
 }
 
-/// Declares `queue` if it is missing. One that exists is used as it is.
+/// Declares `queue` if it is missing, unless this is a test. One that exists is used as it is.
+/// Returns its id if it is a stream.
 async fn ensure_queue(
+    cx: &Context,
     client: &Client,
     vhost: &str,
     queue: &Queue,
-    is_test: bool,
-) -> Result<(), CommandError> {
+) -> Result<Option<QueueId>, CommandError> {
     let Queue { name, arguments, is_predeclared } = queue;
-    match client.describe_queue(name).await {
-        Err(CommandError::NotFound(_)) if !is_predeclared && is_test => Ok(()),
+    let key = (vhost.to_owned(), name.clone());
+    let was_stream = cx.meter.streams.lock().contains(&key);
+    let found = match client.describe_queue(name).await {
+        Err(CommandError::NotFound(_)) if was_stream && !declares_stream(arguments) => {
+            return Err(CommandError::NotFound(format!(
+                "stream '{name}' in vhost '{vhost}' was deleted; declare it again"
+            )));
+        }
+        Err(CommandError::NotFound(_)) if !is_predeclared && cx.is_test => return Ok(None),
         Err(CommandError::NotFound(_)) if !is_predeclared => {
             let def = declare::queue(
                 name.as_str().into(),
@@ -43,8 +51,21 @@ async fn ensure_queue(
                 arguments.clone(),
                 vhost,
             )?;
-            change(client, TopologyChange::DeclareQueue(def)).await
+            let declaration = match def.is_stream() {
+                true => TopologyChange::DeclareQueue(def),
+                // With sticky groups, as if a JMS client had created it.
+                false => TopologyChange::DeclareQueueFor { def, uses: Vec::new() },
+            };
+            change(client, declaration).await?;
+            client.describe_queue(name).await?
         }
-        found => found.map(drop),
+        found => found?,
+    };
+    let (is_stream, mut streams) = (declares_stream(&found.arguments), cx.meter.streams.lock());
+    if is_stream {
+        streams.insert(key);
+    } else {
+        streams.remove(&key);
     }
+    Ok(is_stream.then_some(found.id))
 }

@@ -1,6 +1,7 @@
-//! Consumes a queue of this broker.
+//! Consumes a queue or a stream of this broker.
 
 mod leased;
+pub(crate) mod stream;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
@@ -18,12 +19,14 @@ use isthmus_selector::Selected;
 use tokio::time::Instant;
 
 use self::leased::LeasedSource;
+use self::stream::StreamSource;
 use super::{change, ensure_queue};
 use crate::context::{Context, check_access};
-use crate::definition::{Consuming, Output, Place};
+use crate::definition::{Consuming, Output, Place, declares_stream, stream_argument};
 use crate::end::{Failure, Received, Source, Work};
 use crate::expiry::Expiry;
 use crate::message::{Id, Message, Receipt, hash, matches_any};
+use crate::supervisor::Shared;
 
 /// Gives a message back without counting a failed delivery.
 const GIVE_BACK: Outcome = Outcome::Modify { delivery_failed: false, undeliverable_here: false };
@@ -65,7 +68,16 @@ pub(crate) async fn open(
     if let Some((exchange, _)) = &from.binding {
         change(&client, TopologyChange::LookUpExchange { name: exchange.as_str().into() }).await?;
     }
-    ensure_queue(&client, &place.vhost, &from.queue, cx.is_test).await?;
+    let stream = ensure_queue(cx, &client, &place.vhost, &from.queue).await?;
+    if let Some(argument) = stream_argument(&from.arguments).filter(|_| stream.is_none())
+        // A test does not declare the stream.
+        && !(cx.is_test && declares_stream(&from.queue.arguments))
+    {
+        return Err(Failure::refused(format!(
+            "'{}' is not a stream; remove {argument} from the consumer arguments",
+            from.queue.name
+        )));
+    }
     let forwarder = match cx.shared.endpoint.get() {
         Some(endpoint) => Some(endpoint.forwarder().await.map_err(Failure::temporary)?),
         None => None,
@@ -89,8 +101,10 @@ pub(crate) async fn open(
         queue_ttl_ms: None,
     };
     let definition = &cx.definition;
-    match &definition.output {
-        Output::Lambda(function, how)
+    match (stream, &definition.output) {
+        (Some(_), _) if cx.is_test => Ok(Box::new(source)),
+        (Some(stream), _) => StreamSource::open(source, stream).await,
+        (None, Output::Lambda(function, how))
             if definition.input.can_lease(definition.leaves_unselected) =>
         {
             LeasedSource::open(source, &function.region, how.batch_size).await
@@ -113,10 +127,15 @@ pub(crate) async fn retire(
     Ok(change(&client, if deletes { delete } else { TopologyChange::Unbind(binding) }).await?)
 }
 
-/// The first message of `queue`, which stays there.
-pub(crate) async fn peek(client: &Client, queue: &str, encodings: Encodings) -> Option<Message> {
+/// The message that the bridge gets next. It stays in its queue.
+pub(crate) async fn peek(shared: &Shared, client: &Client, from: &Consuming) -> Option<Message> {
+    let (queue, encodings, now_ms) =
+        (&from.queue.name, shared.broker.encodings(), shared.env.now_ms());
+    if declares_stream(&client.describe_queue(queue).await.ok()?.arguments) {
+        return stream::peek(client, from, encodings, now_ms).await;
+    }
     let look = Receive { max: 1, wait: Duration::ZERO, mode: AttachMode::Browse, lease: None };
-    Some(convert(client.receive(queue, look).await.ok()?.first()?.delivery(), encodings))
+    Some(convert(client.receive(queue, look).await.ok()?.first()?.delivery(), encodings, now_ms))
 }
 
 fn binding(from: &Consuming) -> Option<BindingDef> {
@@ -129,7 +148,7 @@ fn binding(from: &Consuming) -> Option<BindingDef> {
 }
 
 /// The message as a consumer would see it.
-fn convert(delivery: &Delivery, encodings: Encodings) -> Message {
+fn convert(delivery: &Delivery, encodings: Encodings, now_ms: u64) -> Message {
     let (batch, record) = (&*delivery.batch, &delivery.batch.records[delivery.record as usize]);
     let slice = |span: Span| batch.chunk.slice(span.start as usize..span.end() as usize);
     let annotations = delivery.annotations.as_deref();
@@ -156,7 +175,8 @@ fn convert(delivery: &Delivery, encodings: Encodings) -> Message {
         body: slice(record.body),
         retain: record.flags.has(RecordFlags::RETAIN),
         redelivered: delivery.redelivered,
-        waited_ms: delivery.waited_ms,
+        waited_ms: (delivery.appended_at)
+            .map_or(delivery.waited_ms, |at| now_ms.saturating_sub(at.as_millis())),
         ..Message::default()
     }
 }
@@ -175,9 +195,14 @@ impl LocalSource {
         message.expiry = Expiry::new(arrived_at, own_ms, queue_ms);
     }
 
-    fn settle(&mut self, receipts: &[Receipt], outcome: Outcome) {
+    fn settle(&mut self, receipts: &[Receipt], outcome: Outcome) -> Answer {
         let held = receipts.iter().filter_map(|each| self.unsettled.remove(&each.tag));
-        let answer = self.client.settle(held.map(|held| Settlement { outcome, ..held }));
+        self.client.settle(held.map(|held| Settlement { outcome, ..held }))
+    }
+
+    /// Settles messages. Their ids are confirmed with the answer.
+    fn settle_and_confirm(&mut self, receipts: &[Receipt], outcome: Outcome) {
+        let answer = self.settle(receipts, outcome);
         self.settling.push_back((answer, receipts.iter().filter_map(|each| each.id).collect()));
     }
 
@@ -189,7 +214,8 @@ impl LocalSource {
 
     /// The one message of `delivery`, with a new tag.
     fn message(&mut self, delivery: &Delivery, arrived_at: Instant) -> Message {
-        let mut message = convert(delivery, self.cx.shared.broker.encodings());
+        let mut message =
+            convert(delivery, self.cx.shared.broker.encodings(), self.cx.env().now_ms());
         if let Some(forwarder) = &self.forwarder {
             let removes =
                 |name: &str| matches_any(&self.cx.definition.changes.removed_headers, name);
@@ -212,7 +238,10 @@ impl LocalSource {
         };
         self.last_tag += 1;
         message.receipt = Receipt { tag: self.last_tag, id: Some(id) };
-        self.start_expiry(&mut message, delivery, arrived_at);
+        // Messages of a stream do not expire.
+        if delivery.appended_at.is_none() {
+            self.start_expiry(&mut message, delivery, arrived_at);
+        }
         message
     }
 
@@ -299,11 +328,11 @@ impl Source for LocalSource {
     }
 
     fn accept(&mut self, receipts: &[Receipt]) {
-        self.settle(receipts, Outcome::Accept);
+        self.settle_and_confirm(receipts, Outcome::Accept);
     }
 
     fn return_expired(&mut self, receipts: &[Receipt]) -> bool {
-        self.settle(receipts, GIVE_BACK);
+        self.settle_and_confirm(receipts, GIVE_BACK);
         true
     }
 
