@@ -1,4 +1,4 @@
-//! A bridge between two queues of the cluster, and a client that feeds it. The bridge runs on whichever
+//! A bridge from a queue or a stream to a queue, and a client that feeds it. The bridge runs on whichever
 //! node leads. Each message must arrive once, and in order.
 
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{Client, Disconnected, batch};
 use crate::oracle::Violation;
+use crate::streams::{declare_stream, stream_type};
 use crate::workload::{ClientContext, contents};
 
 const SOURCE: &str = "bridge source";
@@ -24,11 +25,17 @@ const DESTINATION: &str = "bridge destination";
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs the bridge whenever `broker` leads.
-pub(crate) fn start(broker: &Broker, env: Environment, runner: &mut ServiceRunner) {
+pub(crate) fn start(
+    broker: &Broker,
+    env: Environment,
+    runner: &mut ServiceRunner,
+    is_stream: bool,
+) {
     let text = |text: &str| Value::String(text.to_owned());
     let keys = [
         ("name", text("sim")),
         ("src-queue", text(SOURCE)),
+        ("src-queue-args", Value::Map(Table(is_stream.then(stream_type).into_iter().collect()))),
         ("dest-queue", text(DESTINATION)),
         // Few, so that a change of leader often finds some under way and others waiting.
         ("src-prefetch-count", Value::Int(4)),
@@ -50,6 +57,7 @@ pub(crate) fn start(broker: &Broker, env: Environment, runner: &mut ServiceRunne
 /// Publishes numbered messages to the bridge's source.
 #[derive(Default)]
 pub(crate) struct Feeder {
+    is_stream: bool,
     last: u64,
     /// The messages that the broker has confirmed, in order.
     confirmed: Vec<u64>,
@@ -57,8 +65,8 @@ pub(crate) struct Feeder {
 
 impl Feeder {
     /// Publishes until the run ends.
-    pub(crate) async fn run(context: ClientContext, mut rng: Rng) -> Feeder {
-        let mut feeder = Feeder::default();
+    pub(crate) async fn run(context: ClientContext, mut rng: Rng, is_stream: bool) -> Feeder {
+        let mut feeder = Feeder { is_stream, ..Feeder::default() };
         while let Some(mut client) = context.connect(&mut rng).await {
             feeder.feed(&context, &mut rng, &mut client).await.unwrap_or_default();
         }
@@ -71,7 +79,13 @@ impl Feeder {
         rng: &mut Rng,
         client: &mut Client,
     ) -> Result<(), Disconnected> {
-        client.declare(SOURCE).await?;
+        if !self.is_stream {
+            client.declare(SOURCE).await?;
+        } else if declare_stream(client, SOURCE, Vec::new()).await.is_err() {
+            // It is refused while an older member cannot read streams.
+            sleep(Duration::from_millis(100)).await;
+            return Err(Disconnected);
+        }
         while !context.stops() {
             let first = self.last + 1;
             self.last += 1 + rng.below(6);

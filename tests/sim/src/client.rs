@@ -188,6 +188,17 @@ impl Client {
 
     /// Starts a consumer without waiting for the answer.
     pub(crate) async fn consume(&mut self, queue: &str, consumer: u64, credit: Credit) {
+        self.consume_with(queue, consumer, credit, Table::default()).await;
+    }
+
+    /// As [`Client::consume`], with consumer arguments.
+    pub(crate) async fn consume_with(
+        &mut self,
+        queue: &str,
+        consumer: u64,
+        credit: Credit,
+        arguments: Table,
+    ) {
         let token = self.token();
         let attach = Attach {
             token,
@@ -200,7 +211,7 @@ impl Client {
             look: false,
             no_local: false,
             filter: None,
-            arguments: Table::default(),
+            arguments,
             tag: "sim".into(),
         };
         self.send(Command::Attach(attach)).await;

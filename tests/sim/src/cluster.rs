@@ -217,6 +217,11 @@ impl<'a> Cluster<'a> {
         self.members.0.lock().joining.is_empty()
     }
 
+    /// The disk of a node.
+    pub(crate) fn disk(&self, node: usize) -> SimStorage {
+        self.disks[node].disk.clone()
+    }
+
     fn new_disk(&self, seed: u64) -> SlowDisk {
         let disk = SimStorage::new(seed);
         (self.prepare)(&disk);
@@ -468,7 +473,7 @@ fn written(disk: &SimStorage) -> Tally {
         trace.iter().filter(|op| op.kind == OpKind::Sync && is_it(&op.file)).count() as u64
     };
     Tally {
-        snapshots: synced(|name| name == "snapshot.tmp"),
+        snapshots: synced(|name| name.starts_with("snapshot-installing")),
         checkpoints: synced(|name| name.ends_with(".ckp.tmp")),
         page_files: synced(|name| name.starts_with("pages-")),
         ..Tally::default()

@@ -21,7 +21,10 @@
 //!   message before an earlier one of its group is deleted. Counts of deliveries do not go back.
 //! - A prepared transaction is never lost, hides what it has consumed and published, and takes effect
 //!   once or not at all.
-//! - A bridge between two queues stores each confirmed message once, and in order.
+//! - A bridge from a queue or a stream stores each confirmed message once, and in order.
+//! - Each node has every confirmed message of a stream that retention keeps, at the same offset and
+//!   without gaps; those of a named publisher once. Consumers skip nothing that they asked for, and a
+//!   stored offset is never ahead of the acknowledgements.
 //! - Each confirmed message of an SNS topic reaches each subscribed queue whose policy allows it, and no
 //!   other; that of a FIFO topic once and in order.
 //! - A term has at most one leader, and two nodes never act as the leader at the same time.
@@ -42,8 +45,9 @@ mod run;
 mod runtime;
 mod scheduler;
 mod sns;
+mod streams;
 mod two_phase;
 mod workload;
 
-pub use oracle::{Tally, Violation};
+pub use oracle::{StreamTally, Tally, Violation};
 pub use run::{Faults, Plan, Trace, run};

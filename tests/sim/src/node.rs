@@ -20,6 +20,7 @@ use isthmus_cluster::peer::{
     Network, PeerError, PeerOptions, PeerServer, Security, SnapshotMeta, Versions,
 };
 use isthmus_cluster::raft::{Incoming, Install, RaftLogOptions};
+use isthmus_core::stream::StreamChange;
 use isthmus_core::{Fact, Ledger, Part};
 use isthmus_model::QueueId;
 use isthmus_storage::fs::Rng;
@@ -60,6 +61,8 @@ pub(crate) struct Setup {
     pub(crate) forgets: bool,
     /// Whether the nodes have a bridge.
     pub(crate) bridges: bool,
+    /// Whether clients use streams, and the bridge reads one.
+    pub(crate) streams: bool,
     /// Whether they serve SNS and SQS.
     pub(crate) serves_aws: bool,
 }
@@ -288,7 +291,7 @@ impl Node {
             endpoint.start_move_tasks(&mut runner);
         }
         if setup.bridges && !incarnation.is_old {
-            crate::bridge::start(&broker, env, &mut runner);
+            crate::bridge::start(&broker, env, &mut runner, setup.streams);
         }
         let services = Mutex::new(Some(runner));
         let this = Node { broker, aws, driver, serving, directory, listening, clients, services };
@@ -363,16 +366,16 @@ impl Held {
     /// The content of the ledger of a shard.
     pub(crate) fn of(shard: &Shard) -> Held {
         let ledger = shard.ledger();
-        let rest = ledger.entries(u64::MAX).flat_map(|entry| entry.facts).filter(|fact| {
-            !matches!(
-                fact,
+        let rest =
+            ledger.entries(u64::MAX).flat_map(|entry| entry.facts).filter(|fact| match fact {
                 Fact::Restore { .. }
-                    | Fact::Logged { .. }
-                    | Fact::Page(_)
-                    | Fact::PageIndex(_)
-                    | Fact::Paged { .. }
-            )
-        });
+                | Fact::Logged { .. }
+                | Fact::Page(_)
+                | Fact::PageIndex(_)
+                | Fact::Paged { .. } => false,
+                Fact::Stream { change, .. } => !matches!(**change, StreamChange::Segment(_)),
+                _ => true,
+            });
         let queues = (1..ledger.next_queue().0)
             .filter_map(|id| Some((id, HeldQueue::of(ledger, QueueId(id))?)));
         Held {
@@ -403,7 +406,8 @@ impl HeldQueue {
         let queue = ledger.queue(id)?;
         let mut messages = Vec::new();
         let mut at = 0;
-        while let Some(sequence) = queue.runs.first_from(at) {
+        // Each node has its own tail of a stream.
+        while let Some(sequence) = queue.runs.first_from(at).filter(|_| queue.stream.is_none()) {
             at = sequence + 1;
             let (count, body) = match queue.runs.find(sequence, 1) {
                 Some(Part::Here(run)) => {

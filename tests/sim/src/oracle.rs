@@ -57,6 +57,7 @@ struct State {
     prepared: u64,
     bridged: u64,
     notified: u64,
+    streams: StreamTally,
 }
 
 /// Records the events of clients. Clones share it.
@@ -100,6 +101,31 @@ pub struct Tally {
     pub page_files: u64,
     /// Disks that lost the tail of the log.
     pub tails_lost: u64,
+    /// What was done with streams.
+    pub streams: StreamTally,
+}
+
+/// How much was done with streams.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamTally {
+    /// Messages that were confirmed.
+    pub confirmed: u64,
+    /// Messages that the named publisher sent again.
+    pub retried: u64,
+    /// Messages that consumers with a filter got.
+    pub filtered: u64,
+    /// How often the named consumer resumed at a stored offset.
+    pub resumed: u64,
+    /// Messages that retention removed.
+    pub trimmed: u64,
+    /// Segments that were written from the tail alone.
+    pub written: u64,
+    /// Segments that were merged from smaller ones.
+    pub merged: u64,
+    /// Segments that were moved out of a sparse file.
+    pub moved: u64,
+    /// Segments that were sent in snapshots.
+    pub sent: u64,
 }
 
 impl Oracle {
@@ -143,6 +169,7 @@ impl Oracle {
             prepared: state.prepared,
             bridged: state.bridged,
             notified: state.notified,
+            streams: state.streams,
             exactly_once: count(|message| message.exactly_once && message.deliveries > 0),
             terms: state.leaders.len() as u64,
             ..Tally::default()
@@ -229,6 +256,14 @@ impl Oracle {
     pub(crate) fn bridged(&self, messages: usize) {
         self.with(("bridged", messages), |state| {
             state.bridged += messages as u64;
+            None
+        });
+    }
+
+    /// Records what was done with streams, and a hash of it.
+    pub(crate) fn streamed(&self, tally: StreamTally, digest: u64) {
+        self.with(("streamed", digest), |state| {
+            state.streams = tally;
             None
         });
     }
@@ -385,6 +420,23 @@ impl Tally {
             checkpoints: self.checkpoints + other.checkpoints,
             page_files: self.page_files + other.page_files,
             tails_lost: self.tails_lost + other.tails_lost,
+            streams: self.streams.and(other.streams),
+        }
+    }
+}
+
+impl StreamTally {
+    fn and(self, other: StreamTally) -> StreamTally {
+        StreamTally {
+            confirmed: self.confirmed + other.confirmed,
+            retried: self.retried + other.retried,
+            filtered: self.filtered + other.filtered,
+            resumed: self.resumed + other.resumed,
+            trimmed: self.trimmed + other.trimmed,
+            written: self.written + other.written,
+            merged: self.merged + other.merged,
+            moved: self.moved + other.moved,
+            sent: self.sent + other.sent,
         }
     }
 }

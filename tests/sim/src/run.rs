@@ -19,6 +19,7 @@ use crate::protocols::mqtt;
 use crate::runtime::simulated;
 use crate::scheduler::Jobs;
 use crate::sns;
+use crate::streams::{self, Streams};
 use crate::two_phase::Coordinator;
 use crate::workload::{ClientContext, consumer, publisher, queue_contents};
 
@@ -72,6 +73,25 @@ pub fn run(seed: u64, plan: Plan, prepare: &dyn Fn(&SimStorage)) -> Result<Trace
     Ok(trace)
 }
 
+fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
+    // By the seed itself, so that the shortest run of seeds has them.
+    let (serves_aws, streams) = (seed % 5 == 3, seed % 2 == 1);
+    Setup {
+        nodes: plan.nodes,
+        // Topics and streams need the newest format, so fewer of their runs begin without it.
+        begins_old: rng.chance(if serves_aws || streams { 10 } else { 40 }),
+        clocks_apart: Duration::from_millis(if rng.chance(50) { 0 } else { rng.below(100_000) }),
+        clocks_jump: rng.chance(30),
+        power_fails: plan.faults != Faults::LostTails,
+        disks_fail: plan.faults == Faults::All && rng.chance(40),
+        pages: rng.chance(if streams { 70 } else { 40 }),
+        forgets: rng.chance(if streams { 60 } else { 40 }),
+        bridges: rng.chance(25),
+        streams,
+        serves_aws,
+    }
+}
+
 async fn in_simulation(
     seed: u64,
     mut rng: Rng,
@@ -79,21 +99,7 @@ async fn in_simulation(
     simulation: Simulation,
     prepare: &dyn Fn(&SimStorage),
 ) -> Result<Trace, Violation> {
-    // By the seed itself, so that the shortest run of seeds has one.
-    let serves_aws = seed % 5 == 3;
-    let setup = Setup {
-        nodes: plan.nodes,
-        // Topics need the newest format, so fewer of their runs begin without it.
-        begins_old: rng.chance(if serves_aws { 10 } else { 40 }),
-        clocks_apart: Duration::from_millis(if rng.chance(50) { 0 } else { rng.below(100_000) }),
-        clocks_jump: rng.chance(30),
-        power_fails: plan.faults != Faults::LostTails,
-        disks_fail: plan.faults == Faults::All && rng.chance(40),
-        pages: rng.chance(40),
-        forgets: rng.chance(40),
-        bridges: rng.chance(25),
-        serves_aws,
-    };
+    let setup = setup(seed, &mut rng, plan);
     let mut cluster = Cluster::new(setup, simulation, &mut rng, prepare);
     let oracle = Oracle::default();
     let (stop, stopping) = watch::channel(false);
@@ -133,22 +139,37 @@ async fn in_simulation(
     let coordinator = rng
         .chance(40)
         .then(|| tokio::spawn(Coordinator::run(context.clone(), Rng::new(rng.next_u64()))));
-    let feeder =
-        setup.bridges.then(|| tokio::spawn(Feeder::run(context.clone(), Rng::new(rng.next_u64()))));
+    let feeder = setup.bridges.then(|| {
+        tokio::spawn(Feeder::run(context.clone(), Rng::new(rng.next_u64()), setup.streams))
+    });
     let sns = setup
         .serves_aws
         .then(|| tokio::spawn(sns::Publisher::run(context.clone(), Rng::new(rng.next_u64()))));
     let jobs = (seed % 3 == 1).then(|| tokio::spawn(Jobs::run(context.clone(), Rng::new(!seed))));
+    let streams =
+        setup.streams.then(|| Streams::start(&context, Rng::new(rng.next_u64()), &mut clients));
     let watching = tokio::spawn(watch_leaders(running.clone(), oracle.clone()));
     let taking_in = tokio::spawn(add_members(running, cluster.members.clone()));
-    let later = if setup.serves_aws { sns::SUBSCRIBING } else { Duration::ZERO };
+    let later = match setup {
+        Setup { serves_aws: true, .. } => sns::SUBSCRIBING,
+        Setup { streams: true, .. } => streams::WARMING_UP,
+        _ => Duration::ZERO,
+    };
     let result = inject_faults(&mut cluster, &mut rng, plan, later, &oracle).await;
     stop.send_replace(true);
     let checked = match result {
         // A cluster that has broken a promise may not even be usable, and is not waited for.
         Ok(()) if oracle.broken().is_none() => {
-            let clients =
-                Clients { clients, publishers_ended, subscribers, groups, feeder, sns, jobs };
+            let clients = Clients {
+                clients,
+                publishers_ended,
+                subscribers,
+                groups,
+                feeder,
+                sns,
+                jobs,
+                streams,
+            };
             check(&mut cluster, &mut rng, &oracle, clients, coordinator).await
         }
         broken => broken,
@@ -176,6 +197,7 @@ struct Clients {
     feeder: Option<JoinHandle<Feeder>>,
     sns: Option<JoinHandle<sns::Publisher>>,
     jobs: Option<JoinHandle<Jobs>>,
+    streams: Option<Streams>,
 }
 
 impl Clients {
@@ -205,7 +227,7 @@ async fn check(
     tracing::info!("healing everything and checking the result");
     cluster.heal().await?;
     let (groups, feeder, sns) = (clients.groups.take(), clients.feeder.take(), clients.sns.take());
-    let jobs = clients.jobs.take();
+    let (jobs, streams) = (clients.jobs.take(), clients.streams.take());
     clients.end().await?;
     let context = ClientContext {
         running: cluster.running.clone(),
@@ -239,8 +261,15 @@ async fn check(
     if let Some(sns) = sns {
         sns.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
     }
+    if let Some(streams) = &streams {
+        streams.replay(&context, rng).await?;
+    }
     oracle.broken().map_or(Ok(()), Err)?;
-    compare(cluster).await
+    compare(cluster).await?;
+    match streams {
+        Some(streams) => streams.check(cluster).await,
+        None => Ok(()),
+    }
 }
 
 /// Waits until all nodes have applied the same entries, and compares their ledgers.

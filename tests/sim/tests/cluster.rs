@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use isthmus_cluster::planted::refuse_proposals;
-use isthmus_sim::{Faults, Plan, Tally, run};
+use isthmus_sim::{Faults, Plan, StreamTally, Tally, run};
 use isthmus_storage::SimStorage;
 use isthmus_storage::fs::SyncSite;
 use isthmus_test_support::alone::{has_passed, run_alone};
@@ -71,6 +71,15 @@ fn run_seeds(short: u64, plan: Plan) {
     assert!(sum.bridged > 0, "no bridge moved anything");
     assert!(sum.notified > 0, "SNS delivered nothing");
     assert!(sum.prepared > 0, "no transaction was prepared");
+    let StreamTally { confirmed, retried, filtered, resumed, trimmed, .. } = sum.streams;
+    assert!(
+        ![confirmed, retried, filtered, resumed, trimmed].contains(&0),
+        "streams did too little"
+    );
+    let StreamTally { written, merged, moved, sent, .. } = sum.streams;
+    assert!(![written, merged, moved].contains(&0), "segments were not written, merged and moved");
+    // Few runs have a snapshot, so only the longest test is sure to.
+    assert!(short < 40 || sent > 0, "no snapshot had a segment");
     assert!(plan.faults != Faults::All || sum.joined > 0, "no node joined");
     assert!(plan.faults != Faults::LostTails || sum.tails_lost > 0, "no disk lost entries");
 }
