@@ -113,8 +113,9 @@ function controls(name, own, parameter) {
   const edit = button('Edit', async () => editBridge(await get(parameter)), { tag, kind: 'primary', icon: 'edit' })
   const remove = button('Delete', () => ask({
     title: `Delete bridge ${name}?`, action: 'Delete bridge', isDangerous: true,
-    content: [el('p', {}, 'A source queue keeps its messages. If the source is an exchange or MQTT topics, ',
-      'the messages that are waiting for this bridge are deleted. Drain it first to forward them.')],
+    content: [el('p', {}, 'A source queue or stream keeps its messages, but the bridge’s offset in a stream is deleted. ',
+      'If the source is an exchange or MQTT topics, the messages that are waiting for this bridge are deleted. ',
+      'Drain it first to forward them.')],
     requests: () => [{ method: 'DELETE', path: parameter }],
     done: 'Bridge deleted.', then: () => { location.hash = link('bridges') },
   }), { tag, kind: 'danger', icon: 'trash' })

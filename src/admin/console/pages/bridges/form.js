@@ -12,6 +12,8 @@ import { connectionTest } from './test.js'
 /**
  * @typedef {object} Input
  * @property {string} key without `src-` or `dest-`
+ * @property {string} [argument] if the key is an object: the one argument in it that this edits
+ * @property {string} [checked] the value of a flag that is set, instead of true
  * @property {string} label
  * @property {string[]} protocols that have it
  * @property {'src' | 'dest'} [end] if only one has it
@@ -27,6 +29,10 @@ const PROTOCOLS = [['local', 'This broker'], ['amqp091', 'AMQP 0-9-1 broker'], [
 const ONLY_DESTINATIONS = ['sns', 'lambda']
 const [AWS, LAMBDA] = [['sqs', 'sns', 'lambda'], ['lambda']]
 const INSTEAD = 'Instead of a queue.'
+const READS_STREAM = /** @type {const} */ ({ key: 'consumer-args', end: 'src' })
+const STARTS = 'first, last, next, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z. ' +
+  'Changing it discards the stored offset.'
+const AMQP = ['local', 'amqp091', 'amqp10']
 
 /** @type {Input[]} */
 const INPUTS = [
@@ -58,11 +64,21 @@ const INPUTS = [
   { key: 'aws-access-key-id', label: 'Access key ID', protocols: AWS, example: 'The machine’s credentials' },
   { key: 'aws-secret-access-key', label: 'Secret access key', protocols: AWS, type: 'secret',
     example: '${secret.NAME}' },
+  { ...READS_STREAM, argument: 'x-stream-offset', label: 'Start', protocols: ['local'], example: 'first',
+    hint: STARTS },
+  { ...READS_STREAM, argument: 'x-stream-offset', label: 'Start', protocols: ['amqp091', 'amqp10'], example: 'next',
+    hint: STARTS },
+  { ...READS_STREAM, argument: 'x-stream-filter', label: 'Filter values', protocols: AMQP, type: 'list',
+    example: 'All messages' },
+  { ...READS_STREAM, argument: 'x-stream-match-unfiltered', label: 'Include messages without a filter value',
+    protocols: AMQP, type: 'flag' },
+  { key: 'queue-args', argument: 'x-queue-type', checked: 'stream', label: 'Create as a stream if missing',
+    protocols: ['local', 'amqp091'], type: 'flag' },
 ]
 
 /** @param {Input} input @param {any} before @param {() => string} vhost */
-function control({ label, example: placeholder, hint, type, suggests }, before, vhost) {
-  if (type === 'flag') return checkbox(label, { value: before === true || before === 'true', hint })
+function control({ label, example: placeholder, hint, type, suggests, checked }, before, vhost) {
+  if (type === 'flag') return checkbox(label, { value: [checked ?? true, 'true'].includes(before), hint })
   const text = [before ?? ''].flat().join(', ')
   const isHidden = type === 'secret' && text !== '' && !text.startsWith('${')
   const plain = el('input', { value: text, placeholder, spellcheck: 'false', autocomplete: 'off',
@@ -86,32 +102,44 @@ function control({ label, example: placeholder, hint, type, suggests }, before, 
  * @param {() => string} vhost
  */
 function endFields(end, rest, vhost) {
-  const take = (/** @type {string} */ key) => {
-    const value = rest[`${end}-${key}`]
-    delete rest[`${end}-${key}`]
+  const take = (/** @type {Pick<Input, 'key' | 'argument' | 'checked'>} */ { key, argument, checked }) => {
+    const whole = rest[`${end}-${key}`]
+    const value = argument ? whole?.[argument] : whole
+    if (value === undefined || (checked && value !== checked)) return undefined
+    const others = argument ? Object.entries(whole).filter(([name]) => name !== argument) : []
+    if (others.length > 0) rest[`${end}-${key}`] = Object.fromEntries(others)
+    else delete rest[`${end}-${key}`]
     return value
   }
-  const chosen = take('protocol') ?? (rest[`${end}-uri`] ? 'amqp091' : 'local')
+  const chosen = take({ key: 'protocol' }) ?? (rest[`${end}-uri`] ? 'amqp091' : 'local')
   const offered = PROTOCOLS.filter(([name]) => end === 'dest' || !ONLY_DESTINATIONS.includes(name))
   const protocol = select({ oninput: show }, offered, chosen)
   const inputs = INPUTS.filter((input) => (input.end ?? end) === end).map((input) =>
-    ({ ...input, ...control(input, input.protocols.includes(chosen) ? take(input.key) : undefined, vhost) }))
+    ({ ...input, ...control(input, input.protocols.includes(chosen) ? take(input) : undefined, vhost) }))
+  const ofStreams = inputs.filter((input) => input.argument)
+  const streams = optional('Stream settings', ofStreams.some(({ value }) => value() !== undefined && value() !== false),
+    ...ofStreams.map((input) => input.node))
 
   function show() {
     for (const { node, protocols } of inputs) node.hidden = !protocols.includes(protocol.value)
+    streams.hidden = ofStreams.every(({ node }) => node.hidden)
   }
 
-  function read() {
+  /** @param {Definition} others the keys that have no field */
+  function read(others) {
     /** @type {Definition} */
     const keys = { [`${end}-protocol`]: protocol.value }
-    for (const { key, node, value } of inputs) {
-      if (!node.hidden && value() !== undefined && value() !== false) keys[`${end}-${key}`] = value()
+    for (const { key, argument, checked, node, value } of inputs) {
+      if (node.hidden || value() === undefined || value() === false) continue
+      const name = `${end}-${key}`
+      keys[name] = argument ? { ...others[name], ...keys[name], [argument]: checked ?? value() } : value()
     }
     return keys
   }
   show()
   const title = end === 'src' ? 'Source' : 'Destination'
-  return { node: section(title, field('Type', protocol), ...inputs.map((input) => input.node)), read }
+  const usual = inputs.filter((input) => !input.argument).map((input) => input.node)
+  return { node: section(title, field('Type', protocol), ...usual, streams), read }
 }
 
 /** A key such as `aws-region` counts for both ends. It is shown at each end that is AWS. @param {Definition} rest */
@@ -135,7 +163,8 @@ export async function editBridge(stored) {
   const hasMore = Object.keys(rest).length > 0
   const more = jsonField('Other keys', { value: hasMore ? JSON.stringify(rest, null, 2) : '', rows: 4,
     placeholder: '{"src-prefetch-count": 100}', hint: 'Any key of the bridges manual, as JSON.' })
-  const body = () => ({ value: { ...more.value(), ...from.read(), ...to.read(), filter: filter.value || undefined } })
+  const body = (others = more.value() ?? {}) =>
+    ({ value: { ...others, ...from.read(others), ...to.read(others), filter: filter.value || undefined } })
   const result = connectionTest()
   const test = button('Test connection', () => result.run(
     () => change('POST', path`bridges/${vhost()}/${name.value || 'new'}/test`, body())), { icon: 'test' })

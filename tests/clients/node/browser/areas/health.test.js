@@ -74,6 +74,25 @@ test('task: repair a bridge', async () => {
   await page.getByText('No matching bridges').waitFor()
 })
 
+test('the stream settings of a bridge keep its other arguments', async () => {
+  const { page, dialog } = s
+  const parameter = 'parameters/shovel/%2F/replay'
+  await s.api('PUT', parameter, { value: { 'src-queue': 'events', 'dest-queue': 'copy', 'dest-predeclared': true,
+    'src-consumer-args': { 'x-stream-offset': 7, 'x-priority': 1 } } })
+  await open(page, 'bridges/%2F/replay')
+  await press('Edit')
+  await end('Source').getByLabel('Filter values').fill('eu, us')
+  await end('Destination').getByText('Stream settings').click()
+  await end('Destination').getByLabel('Create as a stream if missing').check()
+  await checkPage(page)
+  await dialog.getByText('Show as a command').click()
+  await dialog.getByText('"src-consumer-args":{"x-priority":1,"x-stream-offset":7,"x-stream-filter":["eu","us"]}').waitFor()
+  await dialog.getByText('"dest-queue-args":{"x-queue-type":"stream"}').waitFor()
+  await press('Save')
+  await page.getByText('Bridge saved.').waitFor()
+  await s.api('DELETE', parameter)
+})
+
 test('a bridge that does not exist says so', async () => {
   await open(s.page, 'bridges/%2F/missing')
   await s.page.getByText('This bridge does not exist').waitFor()
