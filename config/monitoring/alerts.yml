@@ -144,6 +144,26 @@ groups:
         annotations:
           summary: "Queues whose backlog keeps growing: {{ $value }}"
           description: *details
+      - alert: IsthmusStreamConsumerOvertaken
+        expr: isthmus_findings{kind="stream_overtaken", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Streams whose retention removes, or is about to remove, unread messages: {{ $value }}"
+          description: *details
+      - alert: IsthmusStreamLagGrows
+        expr: isthmus_findings{kind="stream_lag", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Streams with a consumer whose lag keeps growing: {{ $value }}"
+          description: *details
+      - alert: IsthmusStreamWithoutRetention
+        expr: isthmus_findings{kind="stream_without_retention", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Large streams without retention: {{ $value }}"
+          description: *details
       - alert: IsthmusDeadLetters
         expr: isthmus_findings{kind="dead_letters", severity!="note"} > 0
         for: 5m

@@ -3,8 +3,8 @@
 use isthmus_broker::ProtocolCounters;
 
 /// The protocols as the API and the metrics name them.
-pub(crate) const PROTOCOLS: [&str; 9] =
-    ["amqp091", "amqp10", "mqtt", "stomp", "openwire", "sqs", "sns", "bridge", "http"];
+pub(crate) const PROTOCOLS: [&str; 10] =
+    ["amqp091", "amqp10", "mqtt", "stomp", "openwire", "stream", "sqs", "sns", "bridge", "http"];
 
 /// The protocol of the management API's sessions.
 pub(crate) const HTTP: &str = "HTTP";
@@ -12,12 +12,13 @@ pub(crate) const HTTP: &str = "HTTP";
 /// Which of [`PROTOCOLS`] a session speaks; `None` for the broker's own services. SNS clients use
 /// the same sessions as SQS clients.
 pub(crate) fn family(protocol: &str) -> Option<&'static str> {
-    const BY_PREFIX: [(&str, &str); 9] = [
+    const BY_PREFIX: [(&str, &str); 10] = [
         ("AMQP 1", "amqp10"),
         ("AMQP", "amqp091"),
         ("MQTT", "mqtt"),
         ("STOMP", "stomp"),
         ("OpenWire", "openwire"),
+        ("stream", "stream"),
         ("SQS", "sqs"),
         ("SNS", "sqs"),
         ("bridge", "bridge"),

@@ -45,7 +45,9 @@ pub fn preview(
 fn refused_policy(Job { section, entry, change }: Job) -> Vec<LeftOut> {
     let Change::Policy(key, mut table) = change else { return Vec::new() };
     let mut left_out = Vec::new();
-    while let Err(error) = Policy::parse(key.kind, &table) {
+    while let Err(error) =
+        Policy::check_stream_keys(&table).and_then(|()| Policy::parse(key.kind, &table))
+    {
         let error = CommandError::Invalid(error.to_string());
         let Some(setting) = remove_refused(&mut table, &error) else {
             return vec![LeftOut::refused(section, &entry, &error)];

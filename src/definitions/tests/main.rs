@@ -123,8 +123,12 @@ fn a_preview_names_what_would_be_left_out() {
             policy("good", json!({ "max-length": 1 })),
             policy("both", json!({ "federation-upstream-set": "all", "max-length": 5 })),
             policy("bad", json!({ "max-length": "many" })),
+            policy("old", json!({ "max-age": "a week" })),
         ],
-        "queues": [{ "name": "log", "vhost": "/", "arguments": { "x-queue-type": "stream" } }],
+        "queues": [
+            { "name": "events", "vhost": "/", "arguments": { "x-queue-type": "stream" } },
+            { "name": "log", "vhost": "/", "arguments": { "x-queue-type": "journal" } },
+        ],
     });
     let left_out = preview(parse(&document), "/", &|_| Default::default()).unwrap();
     let described: Vec<String> = left_out.iter().map(LeftOut::described).collect();
@@ -133,6 +137,7 @@ fn a_preview_names_what_would_be_left_out() {
         "queues: name 'log', vhost '/'",
         "policies: name 'both', vhost '/', definition.federation-upstream-set",
         "policies: name 'bad', vhost '/'",
+        "policies: name 'old', vhost '/'",
     ];
     assert_eq!(described, expected);
     assert!(Document::parse(b"{").is_err());

@@ -180,7 +180,7 @@ fn check_names_definitions_that_would_be_left_out() {
     let (file, definitions) =
         (dir.path().join("isthmus.toml"), dir.path().join("definitions.json"));
     let queue = r#"{"name": "events", "vhost": "/", "durable": true, "auto_delete": false,
-                    "arguments": {"x-queue-type": "stream"}}"#;
+                    "arguments": {"x-queue-type": "journal"}}"#;
     std::fs::write(&definitions, format!("{{\"queues\": [{queue}]}}")).expect("written");
     std::fs::write(&file, format!("[definitions]\nfile = {definitions:?}\n")).expect("written");
     let checked = isthmus().arg("check").arg(&file).output().expect("runs");

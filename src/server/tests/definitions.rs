@@ -70,7 +70,7 @@ fn deleted_guest_is_not_created_again() {
 #[test]
 fn new_leader_serves_clients_without_refused_definitions() {
     let file = tempfile::NamedTempFile::new().expect("file");
-    let queue = r#"{"name": "log", "vhost": "/", "arguments": {"x-queue-type": "stream"}}"#;
+    let queue = r#"{"name": "log", "vhost": "/", "arguments": {"x-queue-type": "journal"}}"#;
     let parameter = r#"{"name": "contact", "value": "ops"}"#;
     let document = format!(r#"{{"queues": [{queue}], "global_parameters": [{parameter}]}}"#);
     std::fs::write(file.path(), document).expect("written");
@@ -92,7 +92,7 @@ fn new_leader_serves_clients_without_refused_definitions() {
     let line = program.wait_for_line("not all definitions were imported");
     assert!(line.contains("name 'log'"), "{line}");
     let line = program.wait_for_line("definition skipped");
-    assert!(line.contains("stream") && line.contains("action="), "{line}");
+    assert!(line.contains("journal") && line.contains("action="), "{line}");
     let deadline = Instant::now() + Duration::from_secs(20);
     while !program.get("/health/ready").starts_with("HTTP/1.1 200") {
         assert!(Instant::now() < deadline, "the node does not become ready");
@@ -151,7 +151,7 @@ fn guest_is_not_created_beside_an_imported_administrator() {
 fn the_check_of_a_configuration_names_what_would_be_left_out() {
     let dir = tempfile::tempdir().expect("directory");
     let (file, definitions) = (dir.path().join("isthmus.toml"), dir.path().join("rabbit.json"));
-    let queue = r#"{"name": "log", "vhost": "/", "arguments": {"x-queue-type": "stream"}}"#;
+    let queue = r#"{"name": "log", "vhost": "/", "arguments": {"x-queue-type": "journal"}}"#;
     std::fs::write(&definitions, format!(r#"{{"queues": [{queue}]}}"#)).expect("written");
     let text = format!("[definitions]\nfile = \"{}\"\n", definitions.display());
     std::fs::write(&file, text).expect("written");

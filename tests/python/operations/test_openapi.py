@@ -25,6 +25,8 @@ NAMES = {
     "/iam/users/{name}/policies/{policy}": {"name": "billing"},
     "/user-limits/{name}/{limit}": {"name": "billing"},
     "/vhost-limits/{name}/{limit}": {"name": "staging"},
+    "/stream/super-streams/{vhost}/{name}": {"name": "events"},
+    "/streams/{vhost}/{name}/offsets/{consumer}": {"name": "events-0", "consumer": "billing"},
     "/behaviours/{name}": {"name": "typed-selectors"},
 }
 USUAL = {

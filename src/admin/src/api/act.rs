@@ -23,7 +23,7 @@ use super::body::Body;
 use super::caller::Caller;
 use super::jobs::Job;
 use super::message_search::{Conditions, Place, Search, ranges};
-use super::{Api, ApiError, ApiState, publish};
+use super::{Api, ApiError, ApiState, publish, streams};
 
 /// Messages that are taken out together.
 const BATCH: u32 = 100;
@@ -92,6 +92,7 @@ pub(super) async fn act(
     let asked = body.0?;
     let is_dry = asked.dry_run;
     let client = caller.client(&api, &vhost).await?;
+    streams::refuse(&api, &vhost, &queue, "acting on messages").await?;
     let name: Arc<str> = queue.into();
     let change = TopologyChange::LookUpQueue { name: Arc::clone(&name) };
     let ready = match client.ask(|token| Command::Topology { token, change }).await? {

@@ -18,7 +18,7 @@ use super::caller::{Caller, Tag};
 use super::columns::Columns;
 use super::pages::{Completed, Key, Part, Row, write_json};
 use super::view::apart;
-use super::{Api, ApiError, ApiState, stats};
+use super::{Api, ApiError, ApiState, stats, streams};
 pub(super) use crate::mirror::connection_name as name;
 use crate::mirror::{Member, host_name, is_internal};
 use crate::pace;
@@ -405,6 +405,51 @@ pub(super) async fn list_of_user(
     part: Part,
 ) -> Result<Response, ApiError> {
     listed(&api, caller, part, Of::User(user), filters).await
+}
+
+pub(super) async fn list_of_streams(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+    Query(filters): Query<Filters>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    let filters = Filters { protocol: streams::protocol::PROTOCOL.to_owned(), ..filters };
+    match vhost {
+        Some(vhost) => list_of_vhost(State(api), caller, vhost, Query(filters), part).await,
+        None => listed(&api, caller, part, Of::All, filters).await,
+    }
+}
+
+/// As [`find`], among the connections of the stream protocol to `vhost`.
+pub(super) fn find_of_streams(
+    api: &Api,
+    caller: &Caller,
+    vhost: &str,
+    wanted: &str,
+) -> Result<ConnectionStatus, ApiError> {
+    let found = find(api, caller, wanted)?;
+    let is_it =
+        found.protocol == streams::protocol::PROTOCOL && found.vhost.as_deref() == Some(vhost);
+    is_it.then_some(found).ok_or(ApiError::NotFound)
+}
+
+pub(super) async fn get_of_streams(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, wanted)): Path<(String, String)>,
+) -> Result<Json<Value>, ApiError> {
+    find_of_streams(&api, &caller, &vhost, &wanted)?;
+    get(State(api), caller, Path(wanted)).await
+}
+
+pub(super) async fn close_of_streams(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, wanted)): Path<(String, String)>,
+) -> Result<StatusCode, ApiError> {
+    find_of_streams(&api, &caller, &vhost, &wanted)?;
+    close(State(api), caller, Path(wanted)).await
 }
 
 /// The connection of this name, if `caller` may see it.

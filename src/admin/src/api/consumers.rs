@@ -36,8 +36,9 @@ impl Row for Listed {
     }
 
     fn matches(&self, filter: impl Fn(&str) -> bool) -> bool {
-        let ConsumerStatus { tag, queue, selector, .. } = &self.consumer;
-        filter(tag) || filter(queue) || selector.as_deref().is_some_and(&filter)
+        let ConsumerStatus { tag, queue, selector, reader, .. } = &self.consumer;
+        let name = reader.as_ref().and_then(|reader| reader.name.as_deref());
+        filter(tag) || filter(queue) || selector.as_deref().into_iter().chain(name).any(filter)
     }
 
     fn key(&self, field: &str) -> Option<Key<'_>> {
@@ -49,6 +50,7 @@ impl Row for Listed {
             "selector" => Key::Text(consumer.selector.as_deref().unwrap_or_default().into()),
             "messages_unacknowledged" => Key::Number(consumer.unacked.into()),
             "prefetch_count" => Key::Number(consumer.prefetch.unwrap_or_default().into()),
+            "lag" => Key::Number(consumer.reader.as_ref().map_or(0, |reader| reader.lag) as f64),
             _ => return None,
         })
     }
@@ -138,7 +140,8 @@ fn channel_details(node: &str, connection: &ConnectionStatus, number: u16) -> Va
 }
 
 fn show_one(consumer: &ConsumerStatus) -> Value {
-    let activity = match (consumer.is_single, consumer.is_active) {
+    let is_named = consumer.reader.as_ref().is_some_and(|reader| reader.name.is_some());
+    let activity = match (consumer.is_single || is_named, consumer.is_active) {
         (false, _) => "up",
         (true, true) => "single_active",
         (true, false) => "waiting",
@@ -163,6 +166,13 @@ fn show_one(consumer: &ConsumerStatus) -> Value {
     // Absent rather than null, on which `rabbitmqadmin list consumers` fails.
     if let Some(selector) = &consumer.selector {
         shown["selector"] = (**selector).into();
+    }
+    if let Some(reader) = &consumer.reader {
+        shown["next_offset"] = reader.next.into();
+        shown["lag"] = reader.lag.into();
+        if let Some(name) = &reader.name {
+            shown["consumer_name"] = (**name).into();
+        }
     }
     shown
 }

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::body::Body;
 use super::caller::Caller;
 use super::message_search::Search;
-use super::{ApiError, ApiState, messages};
+use super::{ApiError, ApiState, messages, streams};
 
 /// About how many bytes of bodies one answer has at the most.
 const BYTES_MAX: u64 = 32 << 20;
@@ -109,6 +109,7 @@ pub(super) async fn post(
     let body = body.0?;
     let (then, base64) = (body.then()?, body.is_always_base64()?);
     let client = caller.client(&api, &vhost).await?;
+    streams::refuse(&api, &vhost, &queue, "basic.get").await?;
     let asked = queue.clone();
     let status = api.inspect(move |leader| leader.dispatcher().queue_status(&vhost, &asked));
     let (status, _) = status.await?.ok_or(ApiError::NotFound)?;

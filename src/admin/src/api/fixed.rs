@@ -13,13 +13,11 @@ use super::{ApiError, ApiState};
 pub(super) const RABBITMQ_VERSION: &str = "4.1.0";
 
 /// What clients look for before they rely on a feature: name and description.
-const FEATURE_FLAGS: [(&str, &str); 3] = [
+const FEATURE_FLAGS: [(&str, &str); 5] = [
     ("quorum_queue", "Quorum queues can be declared"),
-    (
-        "stream_queue",
-        "Clients ask for this to know that dead letters are never lost. Streams themselves cannot be \
-         declared",
-    ),
+    ("stream_filtering", "Consumers of streams can filter by value"),
+    ("stream_queue", "Streams can be declared"),
+    ("stream_single_active_consumer", "Streams can have a single active consumer"),
     ("user_limits", "Users can have limits"),
 ];
 

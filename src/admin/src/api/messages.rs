@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::message_search::{Conditions, Search, ranges};
-use super::{ApiError, ApiState, fetch};
+use super::{ApiError, ApiState, fetch, streams};
 
 /// Messages in an answer.
 const LIMIT: u32 = 50;
@@ -39,17 +39,13 @@ pub(super) struct Asked {
     sequences: Option<String>,
 }
 
-pub(super) async fn list(
-    State(api): ApiState,
-    caller: Caller,
-    Path((vhost, queue)): Path<(String, String)>,
-    Query(asked): Query<Asked>,
-) -> Result<Json<Value>, ApiError> {
-    let limit = asked.limit.unwrap_or(LIMIT);
+/// The number of messages in a page, and the bytes that are shown of each body.
+pub(super) fn page_size(limit: Option<u32>, truncate: Option<u32>) -> Result<(u32, u32), ApiError> {
+    let limit = limit.unwrap_or(LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(ApiError::Invalid(format!("limit must be from 1 to {LIMIT_MAX}")));
     }
-    let truncate = asked.truncate.unwrap_or(TRUNCATE);
+    let truncate = truncate.unwrap_or(TRUNCATE);
     if u64::from(truncate) * u64::from(limit) > SHOWN_BYTES_MAX {
         let why = format!(
             "truncate: {limit} messages of {truncate} bytes are more than the {SHOWN_BYTES_MAX} \
@@ -57,6 +53,16 @@ pub(super) async fn list(
         );
         return Err(ApiError::Invalid(why));
     }
+    Ok((limit, truncate))
+}
+
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, queue)): Path<(String, String)>,
+    Query(asked): Query<Asked>,
+) -> Result<Json<Value>, ApiError> {
+    let (limit, truncate) = page_size(asked.limit, asked.truncate)?;
     let encodings = api.broker()?.encodings();
     let (selector, text) = (asked.selector.as_deref(), asked.text.as_deref());
     let conditions = Arc::new(Conditions::new(selector, text, encodings)?);
@@ -74,6 +80,7 @@ pub(super) async fn list(
         }
     };
     let client = caller.client(&api, &vhost).await?;
+    streams::refuse(&api, &vhost, &queue, "browsing by sequence").await?;
     let search = Arc::new(Search::new(conditions, from, within));
     let filter = SharedFilter(Arc::<Search>::clone(&search));
     let mut found = client.look(&queue, AttachMode::Browse, limit, filter).await?;
@@ -101,7 +108,7 @@ pub(super) async fn list(
 }
 
 /// A message, with up to `truncate` bytes of its body.
-fn shown(message: &Message, encodings: Encodings, truncate: u32) -> Value {
+pub(super) fn shown(message: &Message, encodings: Encodings, truncate: u32) -> Value {
     let delivery = message.delivery();
     let deaths = delivery.annotations.as_deref().map_or(&[][..], |a| &a.deaths);
     let mut shown = fetch::show(message, encodings, false, Some(truncate));

@@ -65,6 +65,7 @@ mod setting_rows;
 mod sns_lists;
 mod sqs;
 mod stats;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod topics;

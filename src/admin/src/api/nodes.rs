@@ -72,6 +72,16 @@ impl Api {
         }
     }
 
+    /// The names of the members that are running.
+    pub(super) fn running_node_names(&self) -> Vec<String> {
+        let membership = self.broker().ok().and_then(|broker| broker.membership());
+        let Some(status) = membership.map(|membership| membership.status()) else {
+            return vec![own_name()];
+        };
+        let members = status.peers.iter().map(|peer| Member::of(&status, peer, None));
+        members.filter(|member| member.is_running).map(|member| member.name).collect()
+    }
+
     /// The name of this node.
     pub(super) fn node_name(&self) -> String {
         let membership = self.broker().ok().and_then(|broker| broker.membership());
@@ -158,6 +168,9 @@ fn plugins(api: &Api) -> Vec<&'static str> {
     }
     if is_open("stomp") || is_open("any") {
         plugins.extend(["rabbitmq_stomp", "rabbitmq_web_stomp"]);
+    }
+    if is_open("stream") {
+        plugins.extend(["rabbitmq_stream", "rabbitmq_stream_management"]);
     }
     plugins
 }

@@ -1,11 +1,12 @@
 //! `/metrics/per-object` and `/metrics/detailed`: the metrics of single queues under RabbitMQ's paths,
-//! names and groups, and our own groups for backlogs, SNS topics and bridges.
+//! names and groups, and our own groups for backlogs, streams, SNS topics and bridges.
 //!
 //! Unlike `/metrics` they need a login, because they show names. The figures come from the mirror, and
 //! the page is written while it is sent, so that 100,000 queues cost neither the core's time nor much
 //! memory.
 
 mod backlog;
+mod streams;
 mod topics;
 
 use std::convert::Infallible;
@@ -134,6 +135,7 @@ struct Row {
     vhost: Arc<str>,
     name: Arc<str>,
     figures: QueueFigures,
+    is_stream: bool,
 }
 
 /// They are not in the table of routes, which describes what is under `/api`.
@@ -196,6 +198,9 @@ async fn page(
     if is_wanted(backlog::GROUP) {
         own.push(backlog::pieces(api, format, &rows).await?);
     }
+    if is_wanted(streams::GROUP) {
+        own.push(streams::pieces(api, format, &rows).await?);
+    }
     if is_wanted(topics::GROUP) {
         own.push(topics::pieces(api, format, shown).await?);
     }
@@ -232,6 +237,7 @@ async fn rows(
                     vhost: Arc::clone(vhost),
                     name: Arc::clone(&queue.def.name),
                     figures: known.get(queue.id).map(|known| known.figures).unwrap_or_default(),
+                    is_stream: queue.def.is_stream(),
                 });
             }
         }

@@ -75,6 +75,7 @@ pub(super) async fn overview(
             "exchanges": exchanges,
             "queues": queues.queues,
         },
+        "stream_totals": { "messages": queues.stream_messages, "bytes": queues.stream_bytes },
         "churn_rates": {
             "connection_created": opened,
             "connection_closed": opened.saturating_sub(connections as u64),
@@ -99,8 +100,8 @@ pub(super) async fn overview(
         values[..exact.len()].copy_from_slice(&exact);
         let details =
             |series: usize| track.details(series, is_count(TOTAL_SERIES[series]), &ranges);
-        // The last five are amounts of other things.
-        let messages = TOTAL_SERIES.len() - 5;
+        // The last six are not among RabbitMQ's totals of messages.
+        let messages = TOTAL_SERIES.len() - 6;
         stats::add(&mut totals, &TOTAL_SERIES[..messages], &values[..messages], details);
     });
     let stats = totals.as_object_mut().and_then(|totals| totals.remove("message_stats"));

@@ -25,7 +25,7 @@ use super::pages::{Key, Part, Row};
 use super::queue_index::{self, Index};
 use super::sqs::SqsCaller;
 use super::view::{View, apart};
-use super::{Api, ApiError, ApiState, body, consumers, stats, vhosts};
+use super::{Api, ApiError, ApiState, body, consumers, stats, streams, vhosts};
 use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Ranges, Wanted, now_ms, queue_point};
 use crate::{internal, pace};
 
@@ -40,6 +40,8 @@ struct Shared {
     view: View,
     index: Arc<Index>,
     node: String,
+    /// The members of the cluster, and those that are running. Each has every stream.
+    members: [Vec<String>; 2],
     at_ms: u64,
 }
 
@@ -50,6 +52,8 @@ struct Listed<'a> {
     entry: &'a QueueEntry,
     /// `None` if it was not used since the leader took over.
     known: Option<&'a Arc<Known>>,
+    /// Of a stream that is shown.
+    segments: Option<u64>,
 }
 
 /// What is kept of a queue that is shown, once the list is gone.
@@ -72,6 +76,9 @@ impl Listed<'_> {
         let Shared { index, at_ms, .. } = self.shared;
         let mut shown =
             self.shared.show(self.vhost, self.entry, index.attributes(self.entry.id), figures);
+        if let Some(segments) = self.segments {
+            shown["segments"] = segments.into();
+        }
         let values = queue_point(*at_ms, figures).values;
         let unused = Known::default();
         let known = self.known.map_or(&unused, |known| &**known);
@@ -88,7 +95,8 @@ impl Listed<'_> {
 
 impl Chosen {
     fn listed<'a>(&'a self, shared: &'a Shared) -> Listed<'a> {
-        Listed { shared, vhost: &self.vhost, entry: &self.entry, known: self.known.as_ref() }
+        let (vhost, entry) = (&self.vhost, &self.entry);
+        Listed { shared, vhost, entry, known: self.known.as_ref(), segments: None }
     }
 }
 
@@ -102,6 +110,7 @@ impl Row for Listed<'_> {
             "name" => Key::Text(self.name()),
             "vhost" => Key::Text(Cow::Borrowed(self.vhost)),
             "internal" => Key::Text(internal::purpose(&self.entry.def).unwrap_or_default().into()),
+            "stream" => Key::Other(self.entry.def.is_stream().into()),
             "fifo" => {
                 Key::Other(queue_index::is_fifo(self.shared.index.attributes(self.entry.id)).into())
             }
@@ -160,7 +169,8 @@ impl Shared {
     async fn new(api: &Api) -> Result<Shared, ApiError> {
         let view = api.view().await?;
         let index = api.queue_index(&view).await?;
-        Ok(Shared { view, index, node: api.node_name(), at_ms: now_ms() })
+        let members = [api.node_names(), api.running_node_names()];
+        Ok(Shared { view, index, node: api.node_name(), members, at_ms: now_ms() })
     }
 
     /// A queue with the attributes `set`, its policies, and those statistics that have no rates.
@@ -171,7 +181,7 @@ impl Shared {
         set: Option<&Table>,
         figures: &QueueFigures,
     ) -> Value {
-        let Shared { view, index, node, .. } = self;
+        let Shared { view, index, node, members: [members, online], .. } = self;
         let policies = view.policies.of_queue(vhost, &entry.def);
         let (policy, operator_policy) = policies.names();
         let mut shown = declared(vhost, &entry.def);
@@ -183,6 +193,12 @@ impl Shared {
         shown["consumers"] = figures.consumers.into();
         shown["dead_letter_target"] = index.is_target(view, vhost, entry).into();
         queue_index::add_own(&mut shown, &entry.def, &policies, set);
+        if entry.def.is_stream() {
+            shown["leader"] = node.as_str().into();
+            shown["members"] = json!(members);
+            shown["online"] = json!(online);
+            shown["readers"] = json!({ node: figures.consumers });
+        }
         let changed_ms = figures.changed_at.as_millis();
         if figures.changed_at != Time(0) && now_ms().saturating_sub(changed_ms) > IDLE_AFTER_MS {
             shown["idle_since"] = stats::time_text(changed_ms).into();
@@ -204,7 +220,8 @@ async fn listed(
     let shared = Shared::new(api).await?;
     let (part, shared, places, rows) = apart(move || {
         queues.sort(&shared.view.topology);
-        let hidden = Marks::INTERNAL.when(part.excludes("internal"));
+        let hidden = Marks::INTERNAL.when(part.excludes("internal"))
+            | Marks::STREAM.when(part.excludes("stream"));
         let wanted = Wanted { hidden, ..wanted(&part).unwrap_or(Wanted::ALL) };
         let (found, left_out) = queues.select(sees, wanted, shared.at_ms);
         let rows = found.map(|(Placed { vhost, entry }, known)| Listed {
@@ -212,6 +229,7 @@ async fn listed(
             vhost,
             entry,
             known,
+            segments: None,
         });
         let rows: Vec<Listed<'_>> = rows.collect();
         let chosen = part.choose_among(&rows, left_out)?;
@@ -223,10 +241,14 @@ async fn listed(
     .await??;
     ranges.check_list(rows.len(), 3, QUEUE_SERIES.len() as u64 - 3).map_err(ApiError::Invalid)?;
     let exact = if rows.len() <= EXACT_MAX { exact(api, &rows).await? } else { Vec::new() };
+    let of_streams = rows.iter().filter(|row| row.entry.def.is_stream());
+    let ids: Vec<QueueId> = of_streams.map(|row| row.entry.id).collect();
+    let streams = streams::reading::read(api, &ids, 0).await?;
     apart(move || {
         let mut exact = exact.into_iter().peekable();
         let shown = rows.iter().map(|row| {
-            let row = row.listed(&shared);
+            let segments = streams.get(&row.entry.id).map(|read| read.status.description.segments);
+            let row = Listed { segments, ..row.listed(&shared) };
             match exact.next_if(|(id, _)| *id == row.entry.id) {
                 Some((_, figures)) => row.show_with(&ranges, &figures),
                 None => row.show_with(&ranges, &row.figures()),
@@ -250,6 +272,7 @@ fn wanted(part: &Part) -> Option<Wanted> {
                 (_, Some((_, true))) => Marks::RATES,
                 (_, Some((series, false))) => Marks::series(series),
                 ("internal", None) => Marks::INTERNAL,
+                ("stream", None) => Marks::STREAM,
                 ("consumers", None) => Marks::CONSUMERS,
                 ("message_bytes_ready", None) => Marks::MESSAGES,
                 (_, None) => return None,
@@ -308,9 +331,10 @@ pub(super) async fn get(
         let (status, _) = dispatcher.queue_status(&asked_vhost, &asked)?;
         let (_, backlog) = dispatcher.backlogs_of(leader.ledger(), &[status.id]).pop()?;
         let next = dispatcher.next_message(leader.ledger(), status.id);
-        Some((status.id, status.def, backlog, dispatcher.consumers_of(status.id), next))
+        let stream = dispatcher.stream_status(leader.ledger(), status.id);
+        Some((status.id, status.def, backlog, dispatcher.consumers_of(status.id), next, stream))
     });
-    let (id, def, backlog, consumers, next) = found.await?.ok_or(ApiError::NotFound)?;
+    let (id, def, backlog, consumers, next, stream) = found.await?.ok_or(ApiError::NotFound)?;
     let figures = backlog.figures;
     // Whoever may see the virtual host may see this. An exclusive queue has no description.
     let client = api.broker()?.client(vhost.as_str().into(), Box::new(Unrestricted)).await?;
@@ -321,14 +345,21 @@ pub(super) async fn get(
     if let Some(description) = description {
         shown["messages_delayed"] = description.delayed.into();
         shown["attributes"] = convert::object(&description.attributes);
-        if let Ok(sqs) = api.sqs() {
+        if let Ok(sqs) = api.sqs()
+            && !def.is_stream()
+        {
             shown["sqs"] =
                 sqs.describe_queue(&vhost, &name, description, host_of(&headers).as_deref());
         }
     }
-    shown["oldest_message_age_seconds"] = (backlog.oldest_age.as_millis() as f64 / 1000.0).into();
-    shown["backlog_per_consumer"] = backlog.per_consumer().into();
-    shown["pollers"] = backlog.pollers.into();
+    if let Some(stream) = stream {
+        shown["segments"] = stream.description.segments.into();
+    } else {
+        let age_s = backlog.oldest_age.as_millis() as f64 / 1000.0;
+        shown["oldest_message_age_seconds"] = age_s.into();
+        shown["backlog_per_consumer"] = backlog.per_consumer().into();
+        shown["pollers"] = backlog.pollers.into();
+    }
     let values = queue_point(0, &figures).values;
     let known = api.mirror.queue(api.broker()?, id).await.ok_or(ApiError::Unavailable)?;
     let at_ms = now_ms();
@@ -390,8 +421,8 @@ pub(super) async fn put(
         return Err(ApiError::Precondition(format!("A queue named '{name}' already exists")));
     }
     // An existing queue keeps its type, whatever its name.
-    let needs_sqs =
-        !attributes.is_empty() || !tags.is_empty() || (is_new && name.ends_with(".fifo"));
+    let is_fifo = is_new && name.ends_with(".fifo") && !def.is_stream();
+    let needs_sqs = !attributes.is_empty() || !tags.is_empty() || is_fifo;
     let to_create = if needs_sqs && is_new {
         Some(def)
     } else {

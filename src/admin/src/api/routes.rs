@@ -19,7 +19,7 @@ use super::{
     checks, cluster_name, columns, connection_groups, connections, consumers, definitions,
     exchanges, fetch, findings, fixed, flow, global_search, history, iam, jms, jobs, keys, limits,
     login, matches, may, messages, mobile, mqtt, nodes, openapi, overview, parameters, permissions,
-    policies, publish, queues, retained, route, scheduled, sessions, sqs, topics, trace,
+    policies, publish, queues, retained, route, scheduled, sessions, sqs, streams, topics, trace,
     transactions, users, vhosts,
 };
 
@@ -190,6 +190,36 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/queues/{vhost}/{name}/send" management sqs::send "Send a message, as SQS's SendMessage does";
     post   "/api/queues/{vhost}/{name}/receive" management sqs::receive "Receive messages with a visibility timeout, as SQS's ReceiveMessage does";
     post   "/api/queues/{vhost}/{name}/delete-message" management sqs::delete_message "Delete a received message by its receipt handle";
+
+    // Streams. They are declared, bound and deleted as queues.
+    get    "/api/streams" management streams::list "All streams, with offsets, retention and lag";
+    get    "/api/streams/{vhost}" management streams::list "The streams of a virtual host";
+    get    "/api/streams/{vhost}/{name}" management streams::get "A stream";
+    get    "/api/streams/{vhost}/{name}/messages" management streams::browse::list "Browse messages, starting at the offset or time `from`";
+    get    "/api/streams/{vhost}/{name}/offsets" management streams::tracking::list_offsets "The stored offsets of a stream, with their lag";
+    put    "/api/streams/{vhost}/{name}/offsets/{consumer}" management streams::tracking::reset_offset "Set the offset that is read next under a name";
+    delete "/api/streams/{vhost}/{name}/offsets/{consumer}" management streams::tracking::delete_offset "Delete a stored offset";
+    get    "/api/streams/{vhost}/{name}/publishers" management streams::tracking::list_publishers "The named publishers of a stream, with their highest publishing ids";
+    delete "/api/streams/{vhost}/{name}/publishers/{publisher}" management streams::tracking::forget_publisher "Forget the highest publishing id of a publisher";
+    get    "/api/stream/{vhost}/{name}/tracking" management streams::tracking::get "The stored offsets and publishing ids of a stream, in RabbitMQ's form";
+    get    "/api/stream/super-streams" management streams::super_streams::list "All super streams, with their partitions";
+    get    "/api/stream/super-streams/{vhost}" management streams::super_streams::list "The super streams of a virtual host";
+    get    "/api/stream/super-streams/{vhost}/{name}" management streams::super_streams::get "A super stream";
+    put    "/api/stream/super-streams/{vhost}/{name}" management streams::super_streams::put "Create a super stream";
+    delete "/api/stream/super-streams/{vhost}/{name}" management streams::super_streams::delete "Delete a super stream with its partitions";
+
+    // Clients of the stream protocol.
+    get    "/api/stream/connections" management connections::list_of_streams "The connections of the stream protocol";
+    get    "/api/stream/connections/{vhost}" management connections::list_of_streams "The stream connections to a virtual host";
+    get    "/api/stream/connections/{vhost}/{name}" management connections::get_of_streams "A stream connection";
+    delete "/api/stream/connections/{vhost}/{name}" management connections::close_of_streams "Close a stream connection";
+    get    "/api/stream/connections/{vhost}/{name}/publishers" management streams::protocol::publishers "The publishers of a stream connection";
+    get    "/api/stream/connections/{vhost}/{name}/consumers" management streams::protocol::consumers "The consumers of a stream connection";
+    get    "/api/stream/publishers" management streams::protocol::publishers "The publishers of the stream protocol";
+    get    "/api/stream/publishers/{vhost}" management streams::protocol::publishers "The stream publishers in a virtual host";
+    get    "/api/stream/publishers/{vhost}/{stream}" management streams::protocol::publishers "The publishers that are connected to a stream";
+    get    "/api/stream/consumers" management streams::protocol::consumers "The consumers of the stream protocol";
+    get    "/api/stream/consumers/{vhost}" management streams::protocol::consumers "The stream consumers in a virtual host";
 
     // Exchanges.
     get    "/api/exchanges" management exchanges::list "All exchanges";

@@ -60,12 +60,13 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiErro
     // The leader serves a virtual host for every node.
     let running = api.node_names().into_iter().map(|node| (node, Value::from("running")));
     let cluster_state = Value::Object(running.collect());
-    let status = move |name: &Arc<str>, (ready, unacked): (u64, u64)| {
+    let status = move |name: &Arc<str>, [ready, unacked, in_streams]: [u64; 3]| {
         let properties = settings.get(&vhost::key(name));
         let mut shown = vhost::to_json(name, properties.map(|table| &**table));
         shown.extend([
             ("messages".to_owned(), (ready + unacked).into()),
             ("messages_ready".to_owned(), ready.into()),
+            ("messages_ready_in_queues".to_owned(), (ready - in_streams).into()),
             ("messages_unacknowledged".to_owned(), unacked.into()),
             ("cluster_state".to_owned(), cluster_state.clone()),
             ("tracing".to_owned(), false.into()),
@@ -74,12 +75,15 @@ async fn statuses(api: &Api, names: Vec<Arc<str>>) -> Result<Vec<Value>, ApiErro
     };
     apart(move || {
         known.sort(&topology);
-        let mut sums: HashMap<&str, _> = names.iter().map(|name| (&**name, (0, 0))).collect();
+        let mut sums: HashMap<&str, _> = names.iter().map(|name| (&**name, [0; 3])).collect();
         let wanted = Wanted::with(Marks::MESSAGES);
         for (queue, known) in known.select(|_| true, wanted, now_ms()).0 {
-            if let (Some(known), Some((ready, unacked))) = (known, sums.get_mut(&*queue.vhost)) {
+            if let (Some(known), Some([ready, unacked, in_streams])) =
+                (known, sums.get_mut(&*queue.vhost))
+            {
                 *ready += known.figures.ready;
                 *unacked += known.figures.unacked;
+                *in_streams += if queue.entry.def.is_stream() { known.figures.ready } else { 0 };
             }
         }
         names.iter().map(|name| status(name, sums[&**name])).collect()

@@ -96,10 +96,18 @@ pub struct Snapshot {
     pub messages_dropped_total: u64,
     /// All messages that were neither delivered nor dead-lettered, by reason.
     pub messages_discarded_total: isthmus_model::Discards,
-    /// Messages in queues that wait for a consumer.
+    /// Messages in queues that wait for a consumer, and those in streams.
     pub messages_ready: u64,
     /// Messages delivered and not yet acknowledged.
     pub messages_unacked: u64,
+    /// Messages that streams keep.
+    pub stream_messages: u64,
+    /// Their size in bytes.
+    pub stream_bytes: u64,
+    /// Messages that retention has removed from streams.
+    pub stream_trimmed_total: u64,
+    /// Those that a consumer had not read, counted for each consumer.
+    pub stream_missed_total: u64,
     /// Scheduled messages.
     pub scheduled_messages: u64,
     /// Retained messages.

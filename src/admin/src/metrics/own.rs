@@ -11,6 +11,7 @@ use crate::process::ProcessUsage;
 pub(super) fn write(page: &mut Page, now: &Snapshot, usage: &ProcessUsage, status: &Status) {
     clients(page, now);
     messages(page, now);
+    streams(page, now);
     protocols(page, now);
     log(page, now);
     alarms(page, &now.alarms);
@@ -92,7 +93,7 @@ fn messages(page: &mut Page, now: &Snapshot) {
         page.sample(name, &[("reason", reason)], total);
     }
     let help = "Messages waiting for a consumer";
-    page.gauge("isthmus_messages_ready", help, now.messages_ready);
+    page.gauge("isthmus_messages_ready", help, now.messages_ready - now.stream_messages);
     let help = "Messages delivered and not yet acknowledged";
     page.gauge("isthmus_messages_unacked", help, now.messages_unacked);
     let help = "Scheduled messages that wait for their next delivery";
@@ -102,6 +103,16 @@ fn messages(page: &mut Page, now: &Snapshot) {
     page.measure("isthmus_retained_bytes", help, now.retained_bytes as f64);
     let help = "1 while bridges and outgoing SNS deliveries are paused after a restore";
     page.gauge("isthmus_paused_after_restore", help, u64::from(now.is_paused_after_restore));
+}
+
+fn streams(page: &mut Page, now: &Snapshot) {
+    page.gauge("isthmus_streams_messages", "Messages in all streams", now.stream_messages);
+    let help = "Size of the messages in all streams";
+    page.measure("isthmus_streams_bytes", help, now.stream_bytes as f64);
+    let help = "Messages removed from streams by retention";
+    page.counter("isthmus_streams_trimmed_messages_total", help, now.stream_trimmed_total);
+    let help = "Messages removed before a consumer had read them, counted for each consumer";
+    page.counter("isthmus_streams_missed_messages_total", help, now.stream_missed_total);
 }
 
 fn protocols(page: &mut Page, now: &Snapshot) {

@@ -71,7 +71,7 @@ pub(crate) const QUEUE_SERIES: [&str; 14] = [
 ];
 
 /// The totals of the broker: those of a queue, and more.
-pub(crate) const TOTAL_SERIES: [&str; 20] = [
+pub(crate) const TOTAL_SERIES: [&str; 21] = [
     "messages",
     "messages_ready",
     "messages_unacknowledged",
@@ -92,6 +92,7 @@ pub(crate) const TOTAL_SERIES: [&str; 20] = [
     "queues",
     "recv_oct",
     "send_oct",
+    "messages_ready_in_queues",
 ];
 
 /// Whether a series is a count, which only grows, and not an amount.
@@ -326,6 +327,7 @@ impl Mirror {
             queues.queues,
             bytes.0,
             bytes.1,
+            queues.ready - queues.stream_messages,
         ];
         record(&self.totals, values);
         let traffic = self.traffic(broker).await?;

@@ -26,8 +26,9 @@ impl Marks {
     pub(crate) const RATES: Marks = Marks::series(QUEUE_SERIES.len() + 1);
     /// See [`internal::purpose`].
     pub(crate) const INTERNAL: Marks = Marks::series(QUEUE_SERIES.len() + 2);
+    pub(crate) const STREAM: Marks = Marks::series(QUEUE_SERIES.len() + 3);
     /// The marks that follow from its declaration, and never change.
-    const DECLARED: Marks = Marks::INTERNAL;
+    const DECLARED: Marks = Marks(Marks::INTERNAL.0 | Marks::STREAM.0);
 
     /// This figure of [`QUEUE_SERIES`] is above 0.
     pub(crate) const fn series(series: usize) -> Marks {
@@ -186,7 +187,8 @@ impl Order {
             let slot =
                 self.queues.insert(Placed { vhost: Arc::clone(vhost), entry: (*entry).clone() });
             self.summaries.resize(self.summaries.len().max(slot + 1), QueueSummary::default());
-            let declared = Marks::INTERNAL.when(internal::purpose(&entry.def).is_some());
+            let declared = Marks::INTERNAL.when(internal::purpose(&entry.def).is_some())
+                | Marks::STREAM.when(entry.def.is_stream());
             self.summaries[slot] = summary_of(entry.id).with_declared(declared);
             let slot = u32::try_from(slot).expect("no memory holds 2^32 queues");
             self.slots.insert(entry.id, slot);

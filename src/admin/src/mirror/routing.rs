@@ -160,7 +160,8 @@ impl Routing {
             let (vhost, Destination::Queue(queue)) = ends.as_ref()?[0].local.as_ref()? else {
                 return None;
             };
-            Some(leader.dispatcher().queue_status(vhost, queue)?.1.ready)
+            let (queue, _) = leader.dispatcher().queue_status(vhost, queue)?;
+            (!queue.def.is_stream()).then_some(queue.ready)
         };
         let ends: Vec<_> = self.bridges.values().map(|bridge| bridge.ends.clone()).collect();
         let ready = inspect_each(broker, &ends, ready).await?;

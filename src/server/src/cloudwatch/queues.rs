@@ -65,13 +65,14 @@ impl Queue {
     }
 }
 
-/// The queues of `vhost` that match a pattern, by name.
+/// The queues of `vhost` that match a pattern, by name. Streams have no backlog to scale by.
 pub(super) fn matching(topology: &Topology, vhost: &str, patterns: &[Pattern]) -> Vec<Queue> {
     let is_wanted = |name: &str| {
         !name.starts_with(SERVICE_QUEUE_PREFIX) && patterns.iter().any(|one| one.matches(name))
     };
     let all = topology.unsorted_queues(vhost).into_iter().flatten();
-    let wanted = all.filter(|entry| is_wanted(&entry.def.name)).map(|entry| Queue {
+    let queues = all.filter(|entry| !entry.def.is_stream());
+    let wanted = queues.filter(|entry| is_wanted(&entry.def.name)).map(|entry| Queue {
         id: entry.id,
         name: Arc::clone(&entry.def.name),
         latest: Backlog::default(),

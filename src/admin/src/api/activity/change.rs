@@ -9,7 +9,7 @@ const TOPIC_POLICY: &str = "topic_access_policy";
 
 /// What has happened to a definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(in crate::api) enum Action {
     Created,
     Changed,
     Deleted,
@@ -95,13 +95,13 @@ fn is_same(one: &Definition, other: &Definition) -> bool {
 }
 
 fn changed(action: Action, definition: &Definition) -> Changed {
-    let changed = |kind, vhost: &str, name: &str| {
-        let (vhost, name) = (vhost.into(), name.into());
-        Changed { action, kind, vhost, name, policy: None }
-    };
+    let changed = |kind, vhost: &str, name: &str| Changed::new(action, kind, vhost, name);
     match definition {
         Definition::Vhost(name) => changed("vhost", name, name),
         Definition::Exchange { vhost, def } => changed("exchange", vhost, &def.name),
+        Definition::Queue { vhost, def, .. } if def.is_stream() => {
+            changed("stream", vhost, &def.name)
+        }
         Definition::Queue { vhost, def, .. } => changed("queue", vhost, &def.name),
         Definition::Binding { vhost, def } => {
             let (Destination::Queue(to) | Destination::Exchange(to)) = &def.destination;
@@ -148,6 +148,10 @@ fn changed(action: Action, definition: &Definition) -> Changed {
 }
 
 impl Changed {
+    pub(super) fn new(action: Action, kind: &'static str, vhost: &str, name: &str) -> Changed {
+        Changed { action, kind, vhost: vhost.into(), name: name.into(), policy: None }
+    }
+
     /// The user whom this has deleted, if it has.
     pub(super) fn deleted_user(&self) -> Option<&str> {
         (self.action == Action::Deleted && self.kind == "user").then_some(&*self.name)

@@ -21,11 +21,12 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use self::change::{Action, Changed};
+pub(super) use self::change::Action;
+use self::change::Changed;
 use super::caller::{Caller, Tag};
 use super::pages::{Key, Part, Row};
 use super::view::apart;
-use super::{ApiError, ApiState, request};
+use super::{Api, ApiError, ApiState, request};
 
 /// Activities that are remembered.
 const REMEMBERED_MAX: usize = 1000;
@@ -108,6 +109,19 @@ impl Activities {
     }
 }
 
+impl Api {
+    /// Records a change by the current request that is no definition, such as a stream's offset.
+    pub(super) fn audit(&self, action: Action, kind: &'static str, vhost: &str, name: &str) {
+        let (Ok(broker), Some(author)) = (self.broker(), request::author()) else { return };
+        self.activities.catch_up(broker.changes());
+        let mut last = self.activities.last.lock();
+        let at = last.activity_of(author, SystemTime::now());
+        let activity = &mut last.activities[at];
+        activity.final_because = Some("only definitions can be restored");
+        activity.add(vec![Changed::new(action, kind, vhost, name)], Vec::new(), true);
+    }
+}
+
 impl Last {
     fn add(&mut self, change: Change, now: SystemTime) {
         let Change { author, added, removed, is_complete } = change;
@@ -115,10 +129,23 @@ impl Last {
         if changes.is_empty() {
             return;
         }
+        let at = self.activity_of(author, now);
+        let has_removed = !removed.is_empty();
+        let users: Vec<Box<str>> =
+            changes.iter().filter_map(Changed::deleted_user).map(Into::into).collect();
+        self.activities[at].add(changes, removed, is_complete);
+        users.iter().for_each(|user| self.forget_rights(user, at));
+        if has_removed {
+            self.limit_deleted();
+        }
+    }
+
+    /// The place of the activity of this request, which is added if it is new.
+    fn activity_of(&mut self, author: Author, now: SystemTime) -> usize {
         self.forget(now);
         let request = author.request;
         let is_same = |a: &Activity| request != 0 && a.author.request == request;
-        let at = self.activities.iter().rposition(is_same).unwrap_or_else(|| {
+        self.activities.iter().rposition(is_same).unwrap_or_else(|| {
             self.last_id += 1;
             self.activities.push_back(Activity {
                 id: self.last_id,
@@ -130,15 +157,7 @@ impl Last {
                 final_because: None,
             });
             self.activities.len() - 1
-        });
-        let has_removed = !removed.is_empty();
-        let users: Vec<Box<str>> =
-            changes.iter().filter_map(Changed::deleted_user).map(Into::into).collect();
-        self.activities[at].add(changes, removed, is_complete);
-        users.iter().for_each(|user| self.forget_rights(user, at));
-        if has_removed {
-            self.limit_deleted();
-        }
+        })
     }
 
     /// The activity at `at` has deleted `user`. Its permissions must not pass to a new user that

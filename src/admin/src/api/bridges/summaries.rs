@@ -38,7 +38,9 @@ pub(in crate::api) async fn summaries(api: &Api) -> Result<Vec<Value>, ApiError>
             let dispatcher = leader.dispatcher();
             let backlog = |source: Option<(Arc<str>, Arc<str>)>| {
                 let (vhost, name) = source?;
-                let id = dispatcher.topology().queue(&vhost, &name).ok()?.id;
+                let queue = dispatcher.topology().queue(&vhost, &name).ok();
+                // What a stream keeps is no backlog.
+                let id = queue.filter(|queue| !queue.def.is_stream())?.id;
                 Some(dispatcher.backlogs_of(leader.ledger(), &[id]).pop()?.1)
             };
             sources.into_iter().map(backlog).collect::<Vec<_>>()

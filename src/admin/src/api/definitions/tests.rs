@@ -156,11 +156,11 @@ async fn what_has_no_counterpart_is_named_and_the_rest_imported() {
         "policies/federated//unsupported",
         "policies/both/definition.federation-upstream-set/unsupported",
         "exchanges/dice//unsupported",
-        "queues/log//unsupported",
         "qeues///invalid",
     ];
     assert_eq!(left_out(&import(&world, "definitions", &document).await), set(&expected));
     assert_eq!(world.get("queues/v/jobs").await.status, 200);
+    assert_eq!(world.get("streams/v/log").await.json["max_age_seconds"], 7 * 86_400);
     let policies = world.get("policies/v").await.json;
     assert_eq!(policies[0]["definition"], json!({ "max-length": 5 }), "{policies}");
     let upstreams = world.get("parameters/federation-upstream-set/v").await.json;

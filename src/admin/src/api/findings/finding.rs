@@ -71,6 +71,9 @@ kinds! {
     SnsFailing "sns_failing" Warning,
     ProviderCredentials "provider_credentials" Urgent,
     ProviderFailing "provider_failing" Urgent,
+    StreamOvertaken "stream_overtaken" Urgent,
+    StreamLag "stream_lag" Warning,
+    StreamUnbounded "stream_without_retention" Warning,
     Stuck "stuck" Warning,
     FallsBehind "falls_behind" Warning,
     UnmatchedSelector "unmatched_selector" Warning,
@@ -107,6 +110,7 @@ pub(super) enum About {
     /// The SMS gateway, or the provider of a platform application.
     Provider(String),
     Queue(Name),
+    Stream(Name),
     Exchange(Name),
     Bridge(Name),
     Topic(Name),

@@ -47,6 +47,7 @@ fn parts(about: &About) -> (&'static str, Option<&str>, Option<&str>) {
         About::KeyRing => return ("key_ring", None, None),
         About::Provider(_) => return ("provider", None, None),
         About::Queue(name) => ("queue", name),
+        About::Stream(name) => ("stream", name),
         About::Exchange(name) => ("exchange", name),
         About::Bridge(name) => ("bridge", name),
         About::Topic(name) | About::Subscription(name, _) => ("topic", name),
@@ -67,6 +68,7 @@ impl Viewer {
             About::Node(_) | About::Exchanges | About::Connections => self.is_monitor,
             About::User(_) | About::KeyRing | About::Provider(_) => self.is_administrator,
             About::Queue(name)
+            | About::Stream(name)
             | About::Exchange(name)
             | About::Bridge(name)
             | About::Topic(name)

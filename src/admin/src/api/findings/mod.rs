@@ -15,6 +15,7 @@ mod queue_rules;
 mod queues;
 mod security;
 mod sns;
+mod streams;
 mod traffic;
 mod trend;
 mod words;
@@ -59,6 +60,7 @@ struct State {
     queues: queues::Checks,
     bridges: bridges::Checks,
     sns: sns::Checks,
+    streams: streams::Checks,
     traffic: traffic::Checks,
 }
 
@@ -174,6 +176,7 @@ impl Api {
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
         found.extend(state.sns.check(&deliveries, now));
         found.extend(state.traffic.check(self, &view, &snapshot, now).await?);
+        found.extend(state.streams.check(self, view.clone(), now).await?);
         let mut roles = bridges::queue_roles(&all_bridges);
         roles.dead_letter_queues.extend(deliveries.dead_letter_queues());
         found.extend(state.queues.check(self, view, roles, now).await?);

@@ -140,7 +140,7 @@ fn is_meant_to_wait(queue: &QueueEntry, consumers: u32) -> bool {
         Some("mqtt-session" | "sns") => true,
         // The subscriber is offline.
         Some(_) => consumers == 0,
-        None => false,
+        None => queue.def.is_stream(),
     }
 }
 

@@ -117,7 +117,11 @@ impl<'a> Builder<'a> {
                 self.owner(id, purpose).or_else(|| Some(self.plain_queue(id, &def.name)))
             }
         };
-        self.stand_for(id, at, *messages);
+        if let Some(node) = at.filter(|_| def.is_stream()).map(|at| &mut self.graph.nodes[at]) {
+            // What a stream keeps is no backlog.
+            node.details.insert("stream_messages".to_owned(), (*messages).into());
+        }
+        self.stand_for(id, at, if def.is_stream() { 0 } else { *messages });
         at
     }
 

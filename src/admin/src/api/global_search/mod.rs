@@ -97,7 +97,8 @@ pub(super) async fn search(
     apart(move || {
         let _turn = turn;
         let mut groups = vec![
-            sources.queues(),
+            sources.queues("queue"),
+            sources.queues("stream"),
             sources.exchanges(),
             sns::topics(&sources),
             mqtt_clients,

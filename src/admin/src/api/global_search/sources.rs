@@ -48,8 +48,9 @@ impl Sources {
         self.view.settings.of_kind(kind).filter(|(key, _)| self.sees(&key.vhost))
     }
 
-    /// By name, or by an SQS queue's URL or ARN. Internal queues are left out.
-    pub(super) fn queues(&self) -> Group {
+    /// Those of the kind `queue` or `stream`: by name, or by an SQS queue's URL or ARN. Internal
+    /// queues are left out.
+    pub(super) fn queues(&self, kind: &'static str) -> Group {
         let text = &self.wanted.text;
         let is_address =
             ["arn:aws:sqs:", "http://", "https://"].iter().any(|s| text.starts_with(s));
@@ -62,10 +63,12 @@ impl Sources {
             let name = &*def.name;
             let is_addressed = addressed.is_some_and(|last| name.eq_ignore_ascii_case(last));
             let rank = if is_addressed { Some(Rank::Exact) } else { self.wanted.rank(name) };
-            rank.filter(|_| internal::purpose(def).is_none())
+            rank.filter(|_| {
+                internal::purpose(def).is_none() && def.is_stream() == (kind == "stream")
+            })
         };
         self.wanted.group(
-            "queue",
+            kind,
             all,
             |(_, def)| &def.name,
             |(_, def)| rank(def),

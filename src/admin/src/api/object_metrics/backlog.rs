@@ -32,11 +32,12 @@ static METRICS: [Metric<Backlog, f64>; 3] = [
     },
 ];
 
-/// The metrics of those `queues` that still exist.
+/// The metrics of those `queues` that still exist. Streams have no backlog.
 pub(super) async fn pieces(api: &Api, format: Format, queues: &[Row]) -> Result<Pieces, ApiError> {
     let mut rows = Vec::with_capacity(queues.len());
     for slice in queues.chunks(PIECE) {
-        let ids: Vec<_> = slice.iter().map(|queue| queue.id).collect();
+        let ids: Vec<_> =
+            slice.iter().filter(|queue| !queue.is_stream).map(|queue| queue.id).collect();
         let found =
             api.inspect(move |leader| leader.dispatcher().backlogs_of(leader.ledger(), &ids));
         let mut found = found.await?.into_iter().peekable();

@@ -1,0 +1,204 @@
+//! Streams: our own routes under `/api/streams`, and RabbitMQ's under `/api/stream`.
+
+pub(super) mod browse;
+pub(super) mod protocol;
+pub(super) mod reading;
+pub(super) mod super_streams;
+pub(super) mod tracking;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::response::Response;
+use isthmus_broker::{Leader, QueueEntry, QueueFigures, StreamStatus};
+use isthmus_model::json as convert;
+use serde_json::{Value, json};
+
+use self::reading::Reading;
+use super::caller::Caller;
+use super::pages::{Completed, Key, Part, Row};
+use super::view::{View, apart};
+use super::{Api, ApiError, ApiState};
+use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Wanted, now_ms};
+
+/// A stream in a list.
+#[derive(Clone)]
+struct Listed {
+    view: Arc<View>,
+    vhost: Arc<str>,
+    entry: QueueEntry,
+    known: Option<Arc<Known>>,
+    /// `None` until the row is completed, or if the stream was deleted meanwhile.
+    reading: Option<Arc<Reading>>,
+}
+
+impl Listed {
+    fn figures(&self) -> QueueFigures {
+        let exact = self.reading.as_ref().map(|reading| reading.figures);
+        exact.or_else(|| self.known.as_ref().map(|known| known.figures)).unwrap_or_default()
+    }
+
+    fn rate(&self, series: &str) -> f64 {
+        let series = QUEUE_SERIES.iter().position(|name| *name == series);
+        self.known.as_ref().zip(series).map_or(0.0, |(known, series)| known.rate(series, now_ms()))
+    }
+}
+
+impl Row for Listed {
+    fn name(&self) -> Cow<'_, str> {
+        Cow::Borrowed(&self.entry.def.name)
+    }
+
+    fn key(&self, field: &str) -> Option<Key<'_>> {
+        Some(match field {
+            "name" => Key::Text(self.name()),
+            "vhost" => Key::Text(Cow::Borrowed(&self.vhost)),
+            "messages" => Key::Number(self.figures().ready as f64),
+            "bytes" => Key::Number(self.figures().ready_bytes as f64),
+            "consumers" => Key::Number(self.figures().consumers.into()),
+            "publish_rate" => Key::Number(self.rate("publish")),
+            "deliver_rate" => Key::Number(self.rate("deliver_get")),
+            "max_lag" => Key::Number(self.reading.as_ref()?.max_lag().unwrap_or(0) as f64),
+            _ => return None,
+        })
+    }
+
+    fn show(&self) -> Value {
+        let (def, figures) = (&self.entry.def, self.figures());
+        let policies = self.view.policies.of_queue(&self.vhost, def);
+        let ((policy, operator_policy), options) = (policies.names(), policies.stream_options(def));
+        let super_stream = super_streams::of_partition(&self.view.topology, &self.vhost, &def.name);
+        let mut shown = json!({
+            "name": &*def.name,
+            "vhost": &*self.vhost,
+            "super_stream": super_stream,
+            "arguments": convert::object(&def.arguments),
+            "policy": policy.as_deref(),
+            "operator_policy": operator_policy.as_deref(),
+            "max_age_seconds": options.age_ms_max.map(|ms| ms / 1000),
+            "max_bytes": options.bytes_max,
+            "max_segment_bytes": options.segment_bytes_max,
+            "messages": figures.ready,
+            "bytes": figures.ready_bytes,
+            "consumers": figures.consumers,
+            "publish_rate": self.rate("publish"),
+            "deliver_rate": self.rate("deliver_get"),
+        });
+        if let Some(reading) = &self.reading {
+            let (status, held) = (&reading.status, &reading.status.description);
+            shown["first_offset"] = held.first.into();
+            shown["next_offset"] = held.next.into();
+            shown["first_timestamp"] = held.times_ms.map(|(first, _)| first).into();
+            shown["last_timestamp"] = held.times_ms.map(|(_, last)| last).into();
+            shown["segments"] = held.segments.into();
+            shown["max_lag"] = reading.max_lag().into();
+            shown["publishers"] = status.publishers.into();
+            shown["named_publishers"] = status.publisher_ids.size().into();
+            shown["stored_offsets"] = status.offsets.size().into();
+            shown["trimmed"] = status.trimmed.into();
+            shown["missed"] = status.missed.into();
+        }
+        shown
+    }
+}
+
+impl Completed for Listed {
+    const FIELDS: &'static [&'static str] = &[
+        "first_offset",
+        "next_offset",
+        "first_timestamp",
+        "last_timestamp",
+        "segments",
+        "max_lag",
+        "publishers",
+        "named_publishers",
+        "stored_offsets",
+        "trimmed",
+        "missed",
+    ];
+
+    async fn complete(api: &Api, rows: &mut [Listed]) -> Result<(), ApiError> {
+        let ids: Vec<_> = rows.iter().map(|row| row.entry.id).collect();
+        let mut readings = reading::read(api, &ids, reading::CONSUMERS_MAX).await?;
+        for row in rows {
+            row.reading = readings.remove(&row.entry.id).map(Arc::new);
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn list(
+    State(api): ApiState,
+    caller: Caller,
+    vhost: Option<Path<String>>,
+    part: Part,
+) -> Result<Response, ApiError> {
+    let seen = caller.vhosts(&api, vhost).await?;
+    let mut queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
+    let view = Arc::new(api.view().await?);
+    let rows = apart(move || {
+        queues.sort(&view.topology);
+        let sees = |vhost: &str| seen.iter().any(|seen| &**seen == vhost);
+        let (streams, _) = queues.select(sees, Wanted::with(Marks::STREAM), now_ms());
+        let rows = streams.map(|(Placed { vhost, entry }, known)| Listed {
+            view: Arc::clone(&view),
+            vhost: Arc::clone(vhost),
+            entry: entry.clone(),
+            known: known.cloned(),
+            reading: None,
+        });
+        rows.collect::<Vec<_>>()
+    });
+    part.of_completed(&api, rows.await?).await
+}
+
+pub(super) async fn get(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+) -> Result<Json<Value>, ApiError> {
+    caller.must_see(&api, &vhost).await?;
+    let view = Arc::new(api.view().await?);
+    let entry = view.topology.queue(&vhost, &name).ok().filter(|entry| entry.def.is_stream());
+    let entry = entry.ok_or(ApiError::NotFound)?.clone();
+    let known = api.mirror.queue(api.broker()?, entry.id).await;
+    let mut rows = [Listed { view, vhost: vhost.into(), entry, known, reading: None }];
+    Listed::complete(&api, &mut rows).await?;
+    let [row] = rows;
+    row.reading.as_ref().ok_or(ApiError::NotFound)?;
+    apart(move || Json(row.show())).await
+}
+
+/// The status of a stream; `None` if there is no stream of this name.
+async fn find(api: &Api, vhost: &str, name: &str) -> Result<Option<StreamStatus>, ApiError> {
+    let (vhost, name) = (vhost.to_owned(), name.to_owned());
+    api.inspect(move |leader: &Leader<'_>| {
+        let id = leader.dispatcher().topology().queue(&vhost, &name).ok()?.id;
+        leader.dispatcher().stream_status(leader.ledger(), id)
+    })
+    .await
+}
+
+/// The status of a stream that `caller` may see.
+async fn status(
+    api: &Api,
+    caller: &Caller,
+    vhost: &str,
+    name: &str,
+) -> Result<StreamStatus, ApiError> {
+    caller.must_see(api, vhost).await?;
+    find(api, vhost, name).await?.ok_or(ApiError::NotFound)
+}
+
+/// Refuses `what`, which only ordinary queues support, if this queue is a stream.
+pub(super) async fn refuse(api: &Api, vhost: &str, name: &str, what: &str) -> Result<(), ApiError> {
+    if find(api, vhost, name).await?.is_none() {
+        return Ok(());
+    }
+    Err(ApiError::Invalid(format!(
+        "{what} not supported by stream queue '{name}' in vhost '{vhost}'; to read it, use \
+         `isthmus streams browse` or GET /api/streams/VHOST/NAME/messages"
+    )))
+}
