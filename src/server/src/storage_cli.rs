@@ -263,6 +263,7 @@ fn queue(queue: &QueueContent) -> Value {
         "messages_in_pages": queue.in_pages,
         "messages_in_log": queue.in_log,
         "next_sequence": queue.next,
+        "stream_segments": queue.segments,
     })
 }
 

@@ -22,6 +22,16 @@ const BYTE_UNITS: [(&str, u64); 9] = [
 ];
 
 impl ByteSize {
+    /// A size in the largest binary unit of which there is one, with one decimal.
+    pub(crate) fn rounded(bytes: u64) -> String {
+        const UNITS: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+        let unit = UNITS.iter().find(|(_, unit)| bytes >= *unit);
+        unit.map_or_else(
+            || format!("{bytes} B"),
+            |(name, unit)| format!("{:.1} {name}", bytes as f64 / *unit as f64),
+        )
+    }
+
     /// `count` kibibytes.
     pub(crate) const fn kib(count: u64) -> Self {
         Self(count << 10)

@@ -13,7 +13,7 @@ use super::{Broker, ManageError, Target, say};
 use crate::api_client::segment;
 
 /// Bytes of all bodies in an answer of the API, if messages are looked at.
-const BODIES_BYTES_MAX: u32 = 16 << 20;
+pub(super) const BODIES_BYTES_MAX: u32 = 16 << 20;
 
 #[derive(Debug, Args)]
 pub(crate) struct PublishArgs {
@@ -132,7 +132,7 @@ pub(super) fn get(broker: &Broker, args: &GetArgs) -> Result<(), ManageError> {
 }
 
 /// A message for people: where it came from, its properties, and its body.
-fn text(message: &Value) -> String {
+pub(super) fn text(message: &Value) -> String {
     let mut lines = vec![format!(
         "exchange `{}`, routing key `{}`{}",
         cell(&message["exchange"]),

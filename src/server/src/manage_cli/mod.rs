@@ -18,6 +18,7 @@ mod routing;
 mod scheduled;
 mod search;
 mod status;
+mod streams;
 mod table;
 mod topics;
 mod trace;
@@ -78,6 +79,8 @@ pub(crate) enum ManageCommand {
     Status(status::StatusArgs),
     /// List, declare, edit and delete queues, and send and receive as SQS clients do
     Queues(queues::QueuesArgs),
+    /// List, create, browse and delete streams, and reset their stored offsets
+    Streams(streams::StreamsArgs),
     /// List, declare and delete exchanges
     Exchanges(routing::ExchangesArgs),
     /// List, create and delete bindings
@@ -180,6 +183,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
     match command {
         ManageCommand::Status(args) => status::status(&to(&args.target)?, args),
         ManageCommand::Queues(args) => queues::run(&to(&args.target)?, args),
+        ManageCommand::Streams(args) => streams::run(&to(&args.target)?, args),
         ManageCommand::Exchanges(args) => routing::exchanges(&to(&args.target)?, args),
         ManageCommand::Bindings(args) => routing::bindings(&to(&args.target)?, args),
         ManageCommand::Vhosts(args) => vhosts::run(&to(&args.target)?, args),

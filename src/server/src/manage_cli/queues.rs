@@ -33,7 +33,7 @@ enum QueuesCommand {
     Declare {
         /// The queue name
         name: String,
-        /// The queue type: classic or quorum
+        /// The queue type: classic, quorum or stream
         #[arg(long = "type", value_name = "TYPE")]
         kind: Option<String>,
         /// An argument, e.g. x-max-length=1000; numbers, true and false are recognised
@@ -136,7 +136,10 @@ pub(super) fn run(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError>
 
 fn list(broker: &Broker, args: &QueuesArgs) -> Result<(), ManageError> {
     let filter = if args.no_internal { "?without=internal" } else { "" };
-    let list = broker.get(&(list_path("/api/queues", args.vhost.as_deref()) + filter))?;
+    let mut list = broker.get(&(list_path("/api/queues", args.vhost.as_deref()) + filter))?;
+    let rows = list.as_array_mut().into_iter().flatten();
+    rows.filter(|row| row["fifo"] == true && !broker.json)
+        .for_each(|row| row["type"] = "fifo".into());
     broker.show(
         &list,
         &[

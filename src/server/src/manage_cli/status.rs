@@ -88,12 +88,19 @@ fn show_summary(
         none if none.is_empty() => "none".to_owned(),
         alarms => format!("{alarms}: publishers are blocked"),
     };
-    let messages = format!(
+    let in_streams = overview["stream_totals"]["messages"].as_u64().unwrap_or(0);
+    let in_queues = |field: &str| {
+        cell(&overview["queue_totals"][field].as_u64().map(|all| all - in_streams).into())
+    };
+    let mut messages = format!(
         "{} ({} ready, {} unacknowledged)",
-        number("/queue_totals/messages"),
-        number("/queue_totals/messages_ready"),
+        in_queues("messages"),
+        in_queues("messages_ready"),
         number("/queue_totals/messages_unacknowledged"),
     );
+    if in_streams > 0 {
+        messages += &format!(", and {in_streams} in streams");
+    }
     let count = |severity| rows(findings).iter().filter(|one| one["severity"] == severity).count();
     let verdict = match (count("urgent"), count("warning")) {
         _ if findings.is_null() => "unknown".to_owned(),

@@ -5,6 +5,9 @@ use std::io::{self, Write};
 
 use isthmus_broker::offline::QueueContent;
 use isthmus_broker::storage::verify::{FileReport, Finding, Report, Severity};
+use isthmus_model::stream::offset_of;
+
+use crate::config::ByteSize;
 
 /// Writes a line to standard output. If that is closed, the exit code still has the result.
 pub(super) fn line(line: &dyn Display) {
@@ -62,11 +65,21 @@ fn queues(contents: Option<&[QueueContent]>) {
     };
     line(&format_args!("queues      {}", contents.len()));
     for queue in contents {
-        let QueueContent { vhost, name, messages, body_bytes, in_pages, in_log, next, .. } = queue;
+        let QueueContent { vhost, name, messages, body_bytes, in_pages, in_log, next, segments } =
+            queue;
+        if let Some(segments) = segments {
+            line(&format_args!(
+                "  {name} in {vhost}: stream, {messages} messages, {}, {in_pages} in {segments} \
+                 segments, {in_log} in the log, next offset {}",
+                ByteSize::rounded(*body_bytes),
+                offset_of(*next)
+            ));
+            continue;
+        }
         line(&format_args!(
             "  {name} in {vhost}: {messages} messages, {}, {in_pages} in pages, {in_log} in the \
              log, next sequence {next}",
-            size(*body_bytes)
+            ByteSize::rounded(*body_bytes)
         ));
     }
 }
@@ -91,7 +104,7 @@ fn state(report: &Report) {
 fn log(report: &Report) -> String {
     let bytes = report.segments.iter().map(|segment| segment.bytes).sum();
     let last = report.last_index.map_or_else(|| "unknown".to_owned(), |last| last.to_string());
-    format!("{} segments, {}, last entry {last}", report.segments.len(), size(bytes))
+    format!("{} segments, {}, last entry {last}", report.segments.len(), ByteSize::rounded(bytes))
 }
 
 fn segments(report: &Report) {
@@ -102,7 +115,10 @@ fn segments(report: &Report) {
             _ => "no entries".to_owned(),
         };
         let (file, condition) = (&segment.file, segment.condition.as_str());
-        line(&format_args!("  {file}  {:>10}  {condition:<7}  {entries}", size(segment.bytes)));
+        line(&format_args!(
+            "  {file}  {:>10}  {condition:<7}  {entries}",
+            ByteSize::rounded(segment.bytes)
+        ));
     }
 }
 
@@ -112,14 +128,17 @@ fn checkpoints(report: &Report) {
         let term = checkpoint.term.map(|term| format!(", term {term}")).unwrap_or_default();
         let age = if checkpoint.newest { "" } else { ", older" };
         let (file, index) = (&checkpoint.file, checkpoint.index);
-        line(&format_args!("  {file}  {:>10}  index {index}{term}{age}", size(checkpoint.bytes)));
+        line(&format_args!(
+            "  {file}  {:>10}  index {index}{term}{age}",
+            ByteSize::rounded(checkpoint.bytes)
+        ));
     }
 }
 
 fn pages(report: &Report) -> String {
     let bytes = report.pages.iter().map(|file| file.bytes).sum();
     let pages: u64 = report.pages.iter().map(|file| file.pages).sum();
-    format!("{}, {}, {pages} pages", report.pages.len(), size(bytes))
+    format!("{}, {}, {pages} pages", report.pages.len(), ByteSize::rounded(bytes))
 }
 
 fn page_files(report: &Report) {
@@ -127,23 +146,16 @@ fn page_files(report: &Report) {
     for file in &report.pages {
         let needed = if file.needed == Some(false) { ", not needed" } else { "" };
         let (name, pages) = (&file.file, file.pages);
-        line(&format_args!("  {name}  {:>10}  {pages} pages{needed}", size(file.bytes)));
+        line(&format_args!(
+            "  {name}  {:>10}  {pages} pages{needed}",
+            ByteSize::rounded(file.bytes)
+        ));
     }
 }
 
 fn others(what: &str, files: &[FileReport]) {
     if !files.is_empty() {
         let bytes = files.iter().map(|file| file.bytes).sum();
-        line(&format_args!("{what}: {}, {}", files.len(), size(bytes)));
+        line(&format_args!("{what}: {}, {}", files.len(), ByteSize::rounded(bytes)));
     }
-}
-
-/// A size in the largest unit of which there is one.
-fn size(bytes: u64) -> String {
-    const UNITS: [(&str, u64); 3] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-    let unit = UNITS.iter().find(|(_, unit)| bytes >= *unit);
-    unit.map_or_else(
-        || format!("{bytes} B"),
-        |(name, unit)| format!("{:.1} {name}", bytes as f64 / *unit as f64),
-    )
 }

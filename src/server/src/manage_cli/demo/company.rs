@@ -22,6 +22,9 @@ pub(super) const QUEUES: [(&str, Option<(&str, &str)>); 8] = [
     ("emails", None),
 ];
 
+/// The stream that keeps all order events.
+pub(super) const STREAM: &str = "order-history";
+
 const ZONES: [&str; 3] = ["freezer", "cold-store", "loading-dock"];
 const SENSORS_PER_ZONE: usize = 4;
 
@@ -131,6 +134,7 @@ pub(super) fn apps(has_faults: bool) -> Vec<App> {
         app("order-service", Amqp091, "orders", fails_on(r#""currency":"CHF""#)),
         app("billing", Amqp091, "invoices", billing).instance(1),
         app("billing", Amqp091, "invoices", billing).instance(2),
+        app("reporting", Amqp091, STREAM, works(5)),
         app("historian", Amqp091, "telemetry", works(5)),
         app("warehouse", Amqp10, "/queues/shipping", works(40)),
         app("stock-scanner", Amqp10, "/queues/stock-updates", sends(4.0, stock_update)),

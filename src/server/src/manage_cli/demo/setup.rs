@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 
 use super::Outcome;
 use super::clients::Aws;
-use super::company::{Protocol, QUEUES, USERS, VHOST};
+use super::company::{Protocol, QUEUES, STREAM, USERS, VHOST};
 use crate::api_client::{ApiError, segment};
 use crate::manage_cli::{Broker, ManageError, say};
 
@@ -175,6 +175,11 @@ fn create_queues(broker: &Broker, has_aws: bool) -> Outcome {
             broker.post(&path, &json!({ "routing_key": key }))?;
         }
     }
+    let arguments =
+        json!({ "x-queue-type": "stream", "x-max-age": "1h", "x-max-length-bytes": 50 << 20 });
+    broker.put(&format!("/api/queues/{VHOST}/{STREAM}"), &json!({ "arguments": arguments }))?;
+    let path = format!("/api/bindings/{VHOST}/e/shop/q/{STREAM}");
+    broker.post(&path, &json!({ "routing_key": "order.#" }))?;
     Ok(())
 }
 

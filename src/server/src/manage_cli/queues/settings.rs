@@ -130,12 +130,16 @@ pub(super) fn describe(queue: &Value) -> String {
         let all: Value = all.map(|(key, value)| format!("{key}={}", cell(value))).collect();
         text(&all)
     };
-    let fifo = if queue["fifo"] == true { "FIFO" } else { "standard" };
+    let kind = match cell(&queue["type"]) {
+        kind if kind == "stream" => kind,
+        kind if queue["fifo"] == true => format!("FIFO, {kind}"),
+        kind => format!("standard, {kind}"),
+    };
     let retention = time("MessageRetentionPeriod").unwrap_or_else(|| "unlimited".to_owned());
     let lines = [
         ("name", text(&queue["name"])),
         ("virtual host", text(&queue["vhost"])),
-        ("type", Some(format!("{fifo}, {}", cell(&queue["type"])))),
+        ("type", Some(kind)),
         ("internal", text(&queue["internal"])),
         ("URL", text(&sqs["url"])),
         ("ARN", text(&sqs["arn"])),
