@@ -21,6 +21,8 @@ import { policies } from './pages/policies/policies.js'
 import { queue } from './pages/queues/queue.js'
 import { queues } from './pages/queues/queues.js'
 import { scheduled } from './pages/scheduled.js'
+import { stream } from './pages/streams/stream.js'
+import { streams } from './pages/streams/streams.js'
 import { subscription } from './pages/topics/subscription.js'
 import { topic } from './pages/topics/topic.js'
 import { topics } from './pages/topics/topics.js'
@@ -58,6 +60,7 @@ export const PAGES = [
 
   { page: 'queues', label: 'Queues', icon: 'queue', group: 'Messaging', isMain: true,
     open: (r) => r.names.length > 1 ? queue(r) : queues() },
+  { page: 'streams', label: 'Streams', icon: 'stream', open: (r) => r.names.length > 1 ? stream(r) : streams() },
   { page: 'exchanges', label: 'Exchanges', icon: 'exchange',
     open: (r) => r.names.length > 1 ? exchange(r) : exchanges() },
   { page: 'topics', label: 'SNS topics', icon: 'topic',

@@ -24,6 +24,7 @@ const filtered = (page, query) => `${link(page)}?${new URLSearchParams(query)}`
 /** @type {Record<string, [label: string, icon: IconName, href: (match: Match) => string]>} */
 const KINDS = {
   queue: ['Queues', 'queue', (m) => link('queues', m.vhost, m.name)],
+  stream: ['Streams', 'stream', (m) => link('streams', m.vhost, m.name)],
   exchange: ['Exchanges', 'exchange', (m) => link('exchanges', m.vhost, m.name)],
   topic: ['SNS topics', 'topic', (m) => link('topics', m.vhost, m.name)],
   subscription: ['SNS subscriptions', 'link', (m) => link('topics', m.vhost, m.topic, m.id)],

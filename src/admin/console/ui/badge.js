@@ -20,6 +20,7 @@ const PROTOCOLS = [
   [/mqtt/i, 'mqtt', 'MQTT'],
   [/stomp/i, 'stomp', 'STOMP'],
   [/^openwire/i, 'openwire', 'OpenWire'],
+  [/^stream/i, 'stream', 'Stream'],
   [/^sqs/i, 'sqs', 'SQS'],
   [/^sns/i, 'sns', 'SNS'],
   [/^aws/i, 'sqs', 'AWS'],

@@ -52,6 +52,7 @@ export function choice(label, choices, initial, onChange) {
  * @property {string} [placeholder]
  * @property {number} [min]
  * @property {number} [max]
+ * @property {string} [unit] the one that is selected while there is no value
  */
 
 /** @type {[string, number][]} */
@@ -75,11 +76,12 @@ export const millisecondsField = (label, options = {}) => amount(label, MILLISEC
 export const bytesField = (label, options = {}) => amount(label, BYTES, 2, options)
 
 /** @param {string} label @param {[string, number][]} all @param {number} usual @param {Amount} options */
-function amount(label, all, usual, { value: initial, hint, placeholder, min = 0, max = Number.MAX_SAFE_INTEGER }) {
+function amount(label, all, usual, options) {
+  const { value: initial, hint, placeholder, min = 0, max = Number.MAX_SAFE_INTEGER } = options
   const units = all.filter(([, size]) => size <= max)
   const exact = (/** @type {number} */ n) => (n && units.findLast(([, size]) => n % size === 0)) || units[0]
   const words = (/** @type {number} */ n) => `${(n / exact(n)[1]).toLocaleString('en')} ${exact(n)[0]}`.trim()
-  const [, size] = initial ? exact(initial) : units[usual] ?? units[0]
+  const [, size] = initial ? exact(initial) : units.find(([name]) => name === options.unit) ?? units[usual] ?? units[0]
   const input = el('input', { type: 'number', step: 'any', placeholder,
     value: typeof initial === 'number' ? initial / size : null })
   const unit = select({ 'aria-label': `Unit of ${label.toLowerCase()}` },

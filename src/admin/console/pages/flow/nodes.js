@@ -19,6 +19,7 @@ import { stateOf } from '../bridges/status.js'
  * @property {string} [protocol]
  * @property {'application' | 'user' | 'protocol'} [grouped_by]
  * @property {string} [connection] if there is exactly one
+ * @property {number} [stream_messages] what a queue keeps that is a stream
  * @property {string} [type] of an exchange
  * @property {string} [vhost] of a bridge
  * @property {string} [state] of a bridge
@@ -60,6 +61,9 @@ export function lookOf(node, vhost) {
     case 'topic':
       return { title: name, detail: 'SNS topic', icon: 'topic', href: link('topics', vhost, name) }
     case 'queue':
+      if (node.stream_messages !== undefined) {
+        return { title: name, detail: `Stream · ${count(node.stream_messages)}`, icon: 'stream', href: link('streams', vhost, name) }
+      }
       return { title: name, detail: backlog || 'Empty', icon: 'queue', href: link('queues', vhost, name) }
     case 'bridge': {
       const { label, tone } = stateOf(/** @type {any} */ (node))

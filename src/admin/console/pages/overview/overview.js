@@ -63,7 +63,7 @@ export function overview() {
       return
     }
     totals.update(headlines(answer))
-    await Promise.all([traffic.refresh(range().ms), charts.refresh(range().ms),
+    await Promise.all([traffic.refresh(range().ms), charts.refresh(range().ms, 'stream_totals' in answer),
       refreshes++ % LISTED_EVERY === 0 && largest.refresh()])
   }
 
@@ -75,12 +75,13 @@ export function overview() {
 }
 
 /** @param {any} overview the API's answer @returns {import('../../ui/card.js').Stat[]} */
-function headlines({ object_totals: objects, queue_totals: queued, message_stats: messages }) {
+function headlines({ object_totals: objects, queue_totals: queued, stream_totals: streams, message_stats: messages }) {
   const perSecond = (/** @type {string} */ name) => ({ value: rate(messages[`${name}_details`]?.rate ?? 0), unit: '/s' })
   return [
     { label: 'Published', ...perSecond('publish') },
     { label: 'Delivered', ...perSecond('deliver_get') },
-    { label: 'Ready', value: count(queued.messages_ready) },
+    { label: 'Ready', value: count(queued.messages_ready - (streams?.messages ?? 0)),
+      note: streams?.messages > 0 ? `${count(streams.messages)} in streams` : '' },
     { label: 'Unacknowledged', value: count(queued.messages_unacknowledged) },
     { label: 'Queues', value: count(objects.queues) },
     { label: 'Consumers', value: count(objects.consumers) },
@@ -94,12 +95,12 @@ function totalCharts() {
   /** @type {{ history: History, charts: ReturnType<typeof chart>[] } | undefined} */
   let shown
 
-  /** @param {number} spanMs */
-  async function refresh(spanMs) {
+  /** @param {number} spanMs @param {boolean} hasStreams false with an older leader */
+  async function refresh(spanMs, hasStreams) {
     if (!may('monitoring')) return
     if (shown?.history.spanMs !== spanMs) {
       const history = new History('history', ['publish', 'deliver_get', 'ack'],
-        ['messages_ready', 'messages_unacknowledged'], spanMs)
+        [hasStreams ? 'messages_ready_in_queues' : 'messages_ready', 'messages_unacknowledged'], spanMs)
       shown = { history, charts: [
         chart({ title: 'Message rates', lines: ['Published', 'Delivered', 'Acknowledged'], format: rate, unit: '/s',
           series: history.rates }),
@@ -127,7 +128,7 @@ function largestQueues() {
   })
 
   async function refresh() {
-    const { items } = await get('queues?page=1&page_size=5&sort=messages_ready&sort_reverse=true')
+    const { items } = await get('queues?page=1&page_size=5&sort=messages_ready&sort_reverse=true&without=stream')
     const waiting = items.filter((/** @type {Queue} */ queue) => queue.messages_ready > 0)
     update(waiting)
     node.hidden = waiting.length === 0

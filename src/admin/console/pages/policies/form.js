@@ -1,11 +1,12 @@
 // The dialog that creates or edits a policy.
 
 import { path } from '../../api.js'
-import { el, field, select } from '../../dom.js'
+import { el, field, fill, select } from '../../dom.js'
+import { stack } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
-import { argumentsField, bytesField, millisecondsField, numberField, optional, picker, row, vhostField }
+import { argumentsField, bytesField, millisecondsField, numberField, optional, picker, row, secondsField, vhostField }
   from '../../ui/form.js'
-import { GROUPS } from './keys.js'
+import { GROUPS, ageSeconds, ageText } from './keys.js'
 import { policyPreview } from './preview.js'
 
 /** @typedef {import('./keys.js').Key} Key */
@@ -14,7 +15,7 @@ import { policyPreview } from './preview.js'
 
 /** @type {Record<string, string>} */
 export const SCOPES = { queues: 'Queues', classic_queues: 'Classic queues', quorum_queues: 'Quorum queues',
-  exchanges: 'Exchanges', all: 'Queues and exchanges', topics: 'Topics' }
+  streams: 'Streams', exchanges: 'Exchanges', all: 'Queues and exchanges', topics: 'Topics' }
 
 const AMOUNTS = { count: numberField, bytes: bytesField, time: millisecondsField }
 
@@ -33,6 +34,10 @@ function inputFor({ label, type, hint, min }, value, vhost) {
   if (type === 'count' || type === 'bytes' || type === 'time') {
     return AMOUNTS[type](label, { value, hint, min: Math.min(min ?? 0, value ?? 0) })
   }
+  if (type === 'age') {
+    const age = secondsField(label, { value: ageSeconds(value), hint, min: 1, unit: 'days' })
+    return { node: age.node, value: () => age.value() && ageText(Number(age.value())) }
+  }
   if (type === 'exchange') {
     const name = picker(label, () => path`exchanges/${vhost()}`, { hint, value: value === '' ? 'amq.default' : value })
     return { node: name.node, value: () => name.value() === 'amq.default' ? '' : name.value() || null }
@@ -50,33 +55,39 @@ function inputFor({ label, type, hint, min }, value, vhost) {
     (text) => type === 'flag' ? text === 'true' : text)
 }
 
+/** @param {HTMLElement} field */
+function hasValue(field) {
+  // The selects for units have no id.
+  /** @type {HTMLInputElement | null} */
+  const control = field.querySelector('[id]:is(input, select, textarea)')
+  return Boolean(control?.value)
+}
+
 /** @param {Record<string, unknown>} before @param {boolean} isForOperators @param {() => string} vhost */
 function definitionFields(before, isForOperators, vhost) {
   const isNew = Object.keys(before).length === 0
   const groups = GROUPS.flatMap(({ title, scopes, keys }, i) => {
     const inputs = keys.filter((key) => !isForOperators || key.isForOperators).map((key) => {
       const input = inputFor(key, before[key.name], vhost)
-      return { name: key.name, initial: JSON.stringify(input.value()), ...input }
+      return { name: key.name, scopes: key.only ? [key.only] : scopes, initial: JSON.stringify(input.value()), ...input }
     })
-    const isOpen = inputs.some(({ name }) => name in before) || (isNew && (i === 0 || !scopes.includes('queues')))
-    const nodes = inputs.map((input) => input.node)
-    // Two fields make a row.
-    const rows = title === 'Forwarding' ? nodes : nodes.flatMap((_, n) => n % 2 ? [] : [row(...nodes.slice(n, n + 2))])
-    return inputs.length === 0 ? [] : [{ scopes, inputs, node: optional(title, isOpen, ...rows) }]
+    const isOpen = inputs.some(({ name }) => name in before) || (isNew && (i === 0 || scopes.includes('exchanges')))
+    const body = stack()
+    return inputs.length === 0 ? [] : [{ title, inputs, body, node: optional(title, isOpen, body) }]
   })
   const inputs = groups.flatMap((group) => group.inputs)
   const unlabelled = Object.entries(before).filter(([key]) => !inputs.some(({ name }) => name === key))
   const others = argumentsField('key', Object.fromEntries(unlabelled))
 
-  /** Hides the groups that have no effect there, unless they have values. @param {string} applyTo */
+  /** Hides the keys that have no effect there, unless they have values. @param {string} applyTo */
   function setScope(applyTo) {
-    const wanted = applyTo === 'all' ? ['queues', 'exchanges']
-      : [applyTo === 'streams' ? 'queues' : applyTo.replace(/.*_/, '')]
-    for (const { scopes, node } of groups) {
-      // The selects for units have no id.
-      /** @type {NodeListOf<HTMLInputElement>} */
-      const controls = node.querySelectorAll('[id]:is(input, select, textarea)')
-      node.hidden = !scopes.some((scope) => wanted.includes(scope)) && [...controls].every(({ value }) => !value)
+    const wanted = applyTo === 'all' ? ['queues', 'exchanges'] : [applyTo.replace(/.*_/, '')]
+    for (const { title, inputs, body, node } of groups) {
+      const nodes = inputs.filter((input) => input.scopes.some((scope) => wanted.includes(scope)) || hasValue(input.node))
+        .map((input) => input.node)
+      // Two fields make a row.
+      fill(body, ...title === 'Forwarding' ? nodes : nodes.flatMap((_, n) => n % 2 ? [] : [row(...nodes.slice(n, n + 2))]))
+      node.hidden = nodes.length === 0
     }
   }
 
@@ -104,7 +115,7 @@ export async function editPolicy({ path: base, one, isForOperators }, policy) {
   const pattern = el('input', { required: true, value: policy?.pattern, class: 'code', autocapitalize: 'none',
     spellcheck: 'false' })
   const fields = definitionFields(policy?.definition ?? {}, isForOperators, vhost)
-  const offered = Object.keys(SCOPES).filter((key) => !isForOperators || key.endsWith('queues'))
+  const offered = Object.keys(SCOPES).filter((key) => !isForOperators || /(queues|streams)$/.test(key))
   const scope = select({ onchange: () => fields.setScope(scope.value) },
     [...new Set([...offered, policy?.['apply-to'] ?? 'queues'])].map(
       (key) => /** @type {[string, string]} */ ([key, SCOPES[key] ?? key])), policy?.['apply-to'])

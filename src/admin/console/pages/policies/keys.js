@@ -6,28 +6,35 @@ import { bytes, count, duration, plain } from '../../format.js'
  * @typedef {object} Key
  * @property {string} name
  * @property {string} label
- * @property {'count' | 'bytes' | 'time' | 'fraction' | 'text' | 'exchange' | 'flag' | 'targets' |
+ * @property {'count' | 'bytes' | 'time' | 'age' | 'fraction' | 'text' | 'exchange' | 'flag' | 'targets' |
  *   Record<string, string>} type an object is a choice: values with their labels
  * @property {string} [hint]
  * @property {number} [min]
  * @property {boolean} [isForOperators]
+ * @property {string} [only] the one of its group's scopes that it is for
  */
 
-/** @typedef {{ title: string, scopes: ('queues' | 'exchanges' | 'topics')[], keys: Key[] }} Group */
+/** @typedef {{ title: string, scopes: ('queues' | 'streams' | 'exchanges' | 'topics')[], keys: Key[] }} Group */
 /** @typedef {{ queue?: string, topic?: string, selector?: string }} Target */
 
 /** @type {Group[]} */
 export const GROUPS = [
-  { title: 'Limits and expiry', scopes: ['queues'], keys: [
-    { name: 'max-length', label: 'Maximum length', type: 'count', hint: 'In messages.', isForOperators: true },
+  { title: 'Limits and expiry', scopes: ['queues', 'streams'], keys: [
+    { name: 'max-length', label: 'Maximum length', type: 'count', hint: 'In messages.', isForOperators: true, only: 'queues' },
     { name: 'max-length-bytes', label: 'Maximum size', type: 'bytes', hint: 'Of all message bodies.',
       isForOperators: true },
-    { name: 'overflow', label: 'Overflow', isForOperators: true, type: { 'drop-head': 'Drop oldest',
+    { name: 'max-age', label: 'Maximum age', type: 'age', hint: 'Of the messages in a stream.', only: 'streams' },
+    { name: 'overflow', label: 'Overflow', isForOperators: true, only: 'queues', type: { 'drop-head': 'Drop oldest',
       'reject-publish': 'Reject new', 'reject-publish-dlx': 'Reject and dead-letter new' } },
-    { name: 'message-ttl', label: 'Message TTL', type: 'time', isForOperators: true },
-    { name: 'expires', label: 'Queue TTL', type: 'time', isForOperators: true,
+    { name: 'message-ttl', label: 'Message TTL', type: 'time', isForOperators: true, only: 'queues' },
+    { name: 'expires', label: 'Queue TTL', type: 'time', isForOperators: true, only: 'queues',
       hint: 'An unused queue is deleted with its messages.' },
-    { name: 'expires-when-empty', label: 'Empty queue TTL', type: 'time', hint: 'An unused, empty queue is deleted.' },
+    { name: 'expires-when-empty', label: 'Empty queue TTL', type: 'time', only: 'queues',
+      hint: 'An unused, empty queue is deleted.' },
+  ] },
+  { title: 'Stream storage', scopes: ['streams'], keys: [
+    { name: 'stream-max-segment-size-bytes', label: 'Maximum segment size', type: 'bytes' },
+    { name: 'stream-filter-size-bytes', label: 'Bloom filter size', type: 'count', hint: 'In bytes, from 16 to 255.' },
   ] },
   { title: 'Dead-lettering', scopes: ['queues'], keys: [
     { name: 'dead-letter-exchange', label: 'Dead-letter exchange', type: 'exchange',
@@ -77,6 +84,21 @@ export function milliseconds(ms) {
   return isExact ? duration(seconds) : `${count(seconds)} s`
 }
 
+/** The units of a stream's ages, in seconds. */
+const AGE_UNITS = new Map(Object.entries({ Y: 31_536_000, M: 2_592_000, D: 86_400, h: 3_600, m: 60, s: 1 }))
+
+/** The seconds of an age such as `7D`; `null` if it is none. @param {unknown} age */
+export function ageSeconds(age) {
+  const [, number, unit] = /^(\d+)(.)$/.exec(String(age)) ?? []
+  return Number(number) * (AGE_UNITS.get(unit) ?? NaN) || null
+}
+
+/** @param {number} seconds */
+export function ageText(seconds) {
+  const [unit, size] = [...AGE_UNITS].slice(2).find(([, size]) => seconds % size === 0) ?? ['s', 1]
+  return `${seconds / size}${unit}`
+}
+
 /** @param {Key['type']} type @param {any} value @returns {string} */
 function inWords(type, value) {
   if (typeof type === 'object') return type[value] ?? plain(value)
@@ -84,6 +106,7 @@ function inWords(type, value) {
     case 'count': return value < 0 ? 'Unlimited' : count(value)
     case 'bytes': return bytes(value)
     case 'time': return milliseconds(value)
+    case 'age': return ageSeconds(value) ? milliseconds(Number(ageSeconds(value)) * 1_000) : plain(value)
     case 'flag': return value ? 'Yes' : 'No'
     case 'exchange': return value || 'Default exchange'
     case 'targets': return value.map((/** @type {Target} */ { queue, topic }) => queue ?? topic).join(', ')

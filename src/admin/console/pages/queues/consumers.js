@@ -22,23 +22,37 @@ import { selectorCell } from '../connections/consumers.js'
  *   user_provided_name?: string, protocol?: string }} channel_details empty for the broker's own consumers
  */
 
+/** @param {Consumer} consumer */
+const clientOf = ({ channel_details: { user_provided_name: name, peer_host: host, peer_port: port } }) =>
+  name || (host ? `${host}:${port}` : 'Internal')
+
+/** @param {Consumer} c */
+export const consumerKey = (c) => JSON.stringify([c.channel_details.connection_name, c.channel_details.number, c.consumer_tag])
+
+/** @param {Consumer} consumer */
+export const statusOf = ({ active }) => active === false ? status('Standby', 'neutral') : status('Active', 'ok')
+
+/** @type {import('../../ui/table.js').Column<Consumer>[]} */
+export const CLIENT_COLUMNS = [
+  { label: 'Client', text: clientOf, sort: 'consumer_tag',
+    note: (c) => [c.channel_details.user, c.consumer_tag && `tag ${c.consumer_tag}`].filter(Boolean).join(' · '),
+    href: ({ channel_details: { connection_name: connection } }) => connection ? link('connections', connection) : null },
+  { label: 'Protocol', content: ({ channel_details: { protocol } }) => protocol ? protocolBadge(protocol) : '–', isWide: true },
+]
+
 /** @param {import('./queue.js').Context} context @returns {import('../../ui/tabs.js').View} */
 export function consumersTab({ vhost, name, latest }) {
   const hint = slot()
   const list = serverList({
     path: () => `${path`consumers/${vhost}`}?${new URLSearchParams({ queue: name })}`,
     what: 'consumers', sort: 'consumer_tag', placeholder: 'Filter by tag or selector',
-    key: (/** @type {Consumer} */ c) => JSON.stringify([c.channel_details.connection_name, c.channel_details.number, c.consumer_tag]),
+    key: consumerKey,
     // An older leader lists those of all queues.
     prepare: (rows) => rows.splice(0, rows.length, ...rows.filter((c) => c.queue.name === name)),
     columns: [
-      { label: 'Client', text: clientOf, sort: 'consumer_tag',
-        note: (c) => [c.channel_details.user, c.consumer_tag && `tag ${c.consumer_tag}`].filter(Boolean).join(' · '),
-        href: ({ channel_details: { connection_name: connection } }) => connection ? link('connections', connection) : null },
-      { label: 'Protocol', content: ({ channel_details: { protocol } }) => protocol ? protocolBadge(protocol) : '–', isWide: true },
+      ...CLIENT_COLUMNS,
       { label: 'Selector', content: (c) => selectorCell(c.selector), sort: 'selector' },
-      { label: 'Status', isWide: true, content: (c) => badges(
-        c.active === false ? status('Standby', 'neutral') : status('Active', 'ok'), !c.ack_required && badge('Auto ack')) },
+      { label: 'Status', isWide: true, content: (c) => badges(statusOf(c), !c.ack_required && badge('Auto ack')) },
       { label: 'Prefetch', text: (c) => c.prefetch_count ? count(c.prefetch_count) : 'Unlimited', isNumber: true,
         isWide: true, sort: 'prefetch_count' },
       { label: 'Unacked', text: (c) => count(c.messages_unacknowledged ?? 0), isNumber: true, isWide: true,
@@ -61,7 +75,3 @@ export function consumersTab({ vhost, name, latest }) {
   }
   return { content: [hint.node, list.node], refresh }
 }
-
-/** @param {Consumer} consumer */
-const clientOf = ({ channel_details: { user_provided_name: name, peer_host: host, peer_port: port } }) =>
-  name || (host ? `${host}:${port}` : 'Internal')

@@ -3,6 +3,10 @@
 import { el } from '../../dom.js'
 import { rowsOf } from '../../ui/table.js'
 
+/** A body in one line, which opens its message. @param {string} body @param {string} note @param {() => void} open */
+export const messageLine = (body, note, open) => el('div', { class: 'message-line' },
+  el('button', { type: 'button', 'aria-haspopup': 'dialog', onclick: open }, body), note && el('small', {}, note))
+
 /**
  * @template Row
  * @param {object} options
@@ -39,10 +43,7 @@ export function messageList({ key, body, note, open, onSelect, columns }) {
     return box
   }
 
-  /** @param {Row} row */
-  const opener = (row) => el('div', { class: 'message-line' },
-    el('button', { type: 'button', 'aria-haspopup': 'dialog', onclick: () => open(row) }, body(row)),
-    note(row) && el('small', {}, note(row)))
+  const opener = (/** @type {Row} */ row) => messageLine(body(row), note(row), () => open(row))
 
   const rows = rowsOf({ caption: 'Messages', key,
     columns: [{ label: '', isTick: true, control: tick }, { label: 'Body', control: opener }, ...columns] })

@@ -32,12 +32,14 @@ import { BROKER_HEADERS, publish } from './publish.js'
  * @property {string} [deduplication_id]
  * @property {string} [subject]
  * @property {number} [sent_at]
+ * @property {number} [offset] in a stream
+ * @property {number} [appended_at] in a stream
  *
  * @typedef {MessageFields & Payload} Message
  */
 
 /** The most that is loaded of a body. */
-const WHOLE_BYTES = 16 * 1024 * 1024
+export const WHOLE_BYTES = 16 * 1024 * 1024
 
 /** @type {Record<string, string>} */
 const REASONS = { rejected: 'Rejected', expired: 'Expired', maxlen: 'Maximum length exceeded',
@@ -64,9 +66,15 @@ export async function loadMessage(queue, sequence) {
   return messages[0]
 }
 
-/** @param {{ vhost: string, name: string }} queue @param {Message} message @param {() => void} onSent */
-export function showMessage(queue, message, onSent) {
-  const whole = async () => isCut(message) ? loadMessage(queue, message.sequence) : message
+/**
+ * @param {{ vhost: string, name: string }} queue
+ * @param {Message} message
+ * @param {() => void} onSent
+ * @param {() => Promise<Message>} [loadWhole]
+ */
+export function showMessage(queue, message, onSent, loadWhole = () => loadMessage(queue, message.sequence)) {
+  const whole = async () => isCut(message) ? loadWhole() : message
+  const number = message.offset ?? message.sequence
   const again = button('Publish again', async () => {
     // A toast would be behind this dialog.
     dialog.close()
@@ -75,8 +83,8 @@ export function showMessage(queue, message, onSent) {
   }, { icon: 'send' })
   const headers = Object.entries(message.properties.headers ?? {}).filter(
     ([name]) => !BROKER_HEADERS.test(name) && !(name === 'MessageDeduplicationId' && message.deduplication_id))
-  const dialog = inform({ title: `Message ${message.sequence}`, isWide: true, content: [
-    bodyView(message, `message-${message.sequence}`, whole),
+  const dialog = inform({ title: `Message ${'offset' in message ? 'at offset ' : ''}${number}`, isWide: true, content: [
+    bodyView(message, `message-${number}`, whole),
     properties(details(message)).node,
     namedValues(/^S[QN]S$/.test(message.protocol) ? 'Message attributes' : 'Headers',
       headers.map(([name, value]) => [name, plain(value)])),
@@ -90,14 +98,15 @@ export function showMessage(queue, message, onSent) {
 
 /** @param {Message} message @returns {import('../../ui/card.js').Property[]} */
 function details(message) {
-  const { properties: given, protocol, sqs_message_id: sqsId, sent_at: sent = Date.now() - message.waited_ms } = message
+  const { properties: given, protocol, sqs_message_id: sqsId, appended_at: appended } = message
+  const sent = appended ?? message.sent_at ?? Date.now() - message.waited_ms
   /** @param {string} label @param {unknown} value @returns {import('../../ui/card.js').Property} */
   const ifSet = (label, value) => value !== undefined && [label, plain(value)]
   const isStampedBySender = given.timestamp !== undefined && given.timestamp !== Math.floor(sent / 1_000)
   return [
     ['Protocol', protocol !== 'unknown' && protocolBadge(protocol)],
-    ['Sent', date(sent)],
-    ['Receive count', `${count(message.delivery_count)}${message.redelivered ? ' (redelivered)' : ''}`],
+    [appended ? 'Appended' : 'Sent', date(sent)],
+    !appended && ['Receive count', `${count(message.delivery_count)}${message.redelivered ? ' (redelivered)' : ''}`],
     ifSet('SQS message ID', sqsId),
     given.message_id !== sqsId && ifSet('Message ID', given.message_id),
     ifSet('Message group ID', message.group_id),

@@ -31,8 +31,11 @@ export function bodyField({ body = '', encoding } = {}) {
     value: () => input.value === untouched ? body : input.value }
 }
 
-/** @param {Record<string, any>} [initial] */
-export function propertyFields(initial = {}) {
+/**
+ * @param {Record<string, any>} [initial]
+ * @param {{ isForStream?: boolean }} [options] streams ignore priority, TTL and persistence
+ */
+export function propertyFields(initial = {}, { isForStream } = {}) {
   // Another user's name would be refused, and what has expired would expire again.
   const { headers: given = {}, user_id: _, expiration: __, ...kept } = initial
   const texts = Object.entries(TEXTS).map(([name, label]) => {
@@ -51,7 +54,8 @@ export function propertyFields(initial = {}) {
     return Object.fromEntries(Object.entries(all).filter(([, value]) => value !== null))
   }
   return { value, content: [
-    optional('Properties', false, row(...texts.map(({ node }) => node), priority.node, ttl.node), persistent.node),
+    optional('Properties', false, row(...texts.map(({ node }) => node), ...isForStream ? [] : [priority.node, ttl.node]),
+      !isForStream && persistent.node),
     optional('Headers', own.length > 0, headers.node)] }
 }
 

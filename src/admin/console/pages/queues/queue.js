@@ -48,9 +48,17 @@ export function queue({ names: [vhost, name, tab] }) {
       button('Edit', () => editQueue(latest()), { icon: 'edit' }),
       button('Send message', () => sendMessage(latest(), changed), { kind: 'primary', icon: 'send' }),
     ],
-    build: (latest) => content(Object.assign(shared, { latest }), tab),
+    build: (latest) => latest().type === 'stream' ? redirect(link('streams', vhost, name, ...tab ? [tab] : []))
+      : content(Object.assign(shared, { latest }), tab),
   })
   return { title: name, description: vhost !== '/' && `Virtual host ${vhost}`, ...page }
+}
+
+/** Links to a stream come here too: bindings and consumers do not tell the type. @param {string} address */
+function redirect(address) {
+  // The user may have left while the queue was loading.
+  if (location.hash.startsWith(link('queues', ''))) location.replace(address)
+  return { content: [], refresh: async () => {} }
 }
 
 /** @param {Context} context @param {string | undefined} tab */

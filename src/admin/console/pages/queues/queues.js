@@ -33,7 +33,7 @@ export function queues() {
   const create = () => button('Create queue', () => createQueue(list.selection.vhost), { kind: 'primary', icon: 'plus' })
   /** @type {ReturnType<typeof serverList<Queue>>} */
   const list = serverList({
-    path: (vhost) => `${vhost ? path`queues/${vhost}` : 'queues'}?${TREND}`, hasVhosts: true,
+    path: (vhost) => `${vhost ? path`queues/${vhost}` : 'queues'}?${TREND}&without=stream`, hasVhosts: true,
     what: 'queues', sort: 'name', key: keyOf, kinds: KINDS,
     toggle: { label: 'Show internal queues', off: 'without=internal' },
     above: selected.node, prepare: selected.update,
@@ -58,8 +58,9 @@ export function queues() {
       text: 'Applications declare the queues that they need, or you can create one here.',
       actions: [linkButton('Connect a client', link('connect'))] }),
   })
-  return { title: 'Queues', description: 'Every protocol sends to and receives from the same queues.',
-    actions: [create()], content: list.content, refresh: list.refresh }
+  return { title: 'Queues', description: el('span', {}, 'Every protocol sends to and receives from the same queues. ',
+    el('a', { href: link('streams') }, 'Streams'), ' are listed separately.'),
+  actions: [create()], content: list.content, refresh: list.refresh }
 }
 
 /** @param {Queue} queue */

@@ -16,6 +16,7 @@ import { total } from '../access/lookup.js'
  * @property {boolean} [protected_from_deletion]
  * @property {number} messages
  * @property {number} messages_ready
+ * @property {number} [messages_ready_in_queues] without those that streams keep
  * @property {number} messages_unacknowledged
  */
 

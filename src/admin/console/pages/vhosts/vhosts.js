@@ -20,6 +20,9 @@ import { deleteVhost, editVhost } from './dialogs.js'
 const queueType = (vhost) => vhost.default_queue_type === 'quorum' ? 'Quorum' : 'Classic'
 
 /** @param {Vhost} vhost */
+const ready = (vhost) => count(vhost.messages_ready_in_queues ?? vhost.messages_ready)
+
+/** @param {Vhost} vhost */
 const protection = (vhost) => vhost.protected_from_deletion && badge('Protected', 'info')
 
 /** @param {Vhost} vhost */
@@ -36,7 +39,7 @@ export function vhosts() {
         note: ({ description = '' }) => description },
       { label: 'Properties', isWide: true, content: (vhost) => badges(protection(vhost), ...tagBadges(vhost)) },
       { label: 'Default queue type', isWide: true, text: queueType },
-      { label: 'Ready', sort: 'messages_ready', isNumber: true, text: (vhost) => count(vhost.messages_ready) },
+      { label: 'Ready', sort: 'messages_ready_in_queues', isNumber: true, text: ready },
       { label: 'Unacknowledged', sort: 'messages_unacknowledged', isNumber: true, isWide: true,
         text: (vhost) => count(vhost.messages_unacknowledged) },
       may('administrator') && { label: '', control: ({ name }, latest) => actions(
@@ -81,7 +84,7 @@ export function vhost({ names: [name] }) {
       may('monitoring') ? get(path`vhost-limits/${name}`) : [], all.refresh()])
     patch(marks, protection(found))
     numbers.update([{ label: 'Queues', value: count(queues) }, { label: 'Connections', value: count(connections) },
-      { label: 'Ready', value: count(found.messages_ready) },
+      { label: 'Ready', value: ready(found) },
       { label: 'Unacknowledged', value: count(found.messages_unacknowledged) }])
     details.update([['Description', found.description], ['Tags', found.tags?.length ? badges(...tagBadges(found)) : null],
       ['Default queue type', queueType(found)], ['Deletion protection', found.protected_from_deletion ? 'On' : 'Off']])

@@ -7,8 +7,8 @@ import { MARKUP, checkLayout, checkPage, logIn, messages, open, session, submitL
 
 const s = session()
 const MARKED = encodeURIComponent(MARKUP)
-const DETAILS = [`queues/%2F/${MARKED}`, `exchanges/%2F/${MARKED}`, 'exchanges/%2F/', 'topics/%2F/news',
-  `bridges/%2F/${MARKED}`, `users/${MARKED}`, `vhosts/${MARKED}`]
+const DETAILS = [`queues/%2F/${MARKED}`, `streams/%2F/${MARKED}-0`, `exchanges/%2F/${MARKED}`, 'exchanges/%2F/',
+  'topics/%2F/news', `bridges/%2F/${MARKED}`, `users/${MARKED}`, `vhosts/${MARKED}`]
 
 before(async () => {
   const all = { configure: '.*', write: '.*', read: '.*' }
@@ -18,6 +18,9 @@ before(async () => {
     [`permissions/%2F/${MARKED}`]: all,
     [`queues/%2F/${MARKED}`]: { arguments: { [MARKUP]: MARKUP } },
     'queues/%2F/from': {},
+    [`queues/%2F/${MARKED}-0`]: { arguments: { 'x-queue-type': 'stream' } },
+    [`streams/%2F/${MARKED}-0/offsets/${MARKED}`]: { to: 'first' },
+    [`stream/super-streams/%2F/${MARKED}s`]: { 'binding-keys': [MARKUP] },
     [`exchanges/%2F/${MARKED}`]: { type: 'topic' },
     'topics/%2F/news': { attributes: { DisplayName: MARKUP }, tags: { [MARKUP]: MARKUP } },
     [`policies/%2F/${MARKED}`]: { pattern: MARKUP.replace(/[()]/g, '.'), definition: { 'max-length': 10 } },
@@ -25,6 +28,7 @@ before(async () => {
     'cluster-name': { name: MARKUP },
   })) await s.api('PUT', path, body)
   await s.api('POST', `bindings/%2F/e/${MARKED}/q/${MARKED}`, { routing_key: MARKUP })
+  await s.api('POST', `bindings/%2F/e/${MARKED}/q/${MARKED}-0`, { routing_key: MARKUP })
   await s.api('POST', `exchanges/%2F/${MARKED}/publish`, { routing_key: MARKUP, payload: MARKUP,
     properties: { headers: { [MARKUP]: MARKUP }, message_id: MARKUP } })
 })
