@@ -1,4 +1,4 @@
-//! Selectors: nothing breaks the parser, and what it takes can be evaluated.
+//! Selectors and SQL filters: nothing breaks the parser, and what it takes can be evaluated.
 
 #![no_main]
 
@@ -8,6 +8,7 @@ use isthmus_model::{
     Annotations, Batch, Candidate, EncodingId, Encodings, FilterContext, NO_TTL, Record,
     RecordFlags, Span, Table, Value as Header,
 };
+use isthmus_selector::sql::{Scalar, SqlFilter};
 use isthmus_selector::{CompiledSelector, Selector, Value};
 use libfuzzer_sys::fuzz_target;
 
@@ -45,6 +46,13 @@ fuzz_target!(|text: &str| {
     }
     // What follows the first NUL is the text of the header `s`.
     let (text, header) = text.split_once('\0').unwrap_or((text, "a,b"));
+    if let Ok(sql) = SqlFilter::parse(text) {
+        let numbers = [Scalar::Int(i128::MIN), Scalar::Int(-1), Scalar::Float(f64::MAX)];
+        let others = [Scalar::Bool(true), Scalar::Bytes(header.as_bytes()), Scalar::Bytes(b"\xff")];
+        for value in numbers.into_iter().chain(others).map(Some).chain([None]) {
+            sql.matches(&|_| value);
+        }
+    }
     let Ok(selector) = Selector::parse(text) else { return };
     selects_typed(&selector, header);
     selector.matches(&|_| None);

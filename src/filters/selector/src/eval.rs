@@ -50,6 +50,7 @@ impl<'m> Evaluator<'_, 'm> {
                 self.value(of).map_or(Some(false), |of| regex.is_found(&of.to_text()))
             }
             Expr::InList(list, wanted) => self.is_in_list(list, self.value(wanted).as_ref()),
+            Expr::Sql(_) => None,
             Expr::Literal(_)
             | Expr::Octal { .. }
             | Expr::Name(_)
@@ -137,14 +138,7 @@ impl<'m> Evaluator<'_, 'm> {
             }
             .map(Value::Int);
         }
-        let (a, b) = (left.as_f64(), right.as_f64());
-        Some(Value::Float(match operator {
-            Operator::Add => a + b,
-            Operator::Subtract => a - b,
-            Operator::Multiply => a * b,
-            Operator::Divide => a / b,
-            Operator::Remainder => a % b,
-        }))
+        Some(Value::Float(operator.apply(left.as_f64(), right.as_f64())))
     }
 
     /// Comparing values of different types is false (section 3.8.1.1). In ActiveMQ, `<>` is true.
@@ -161,21 +155,39 @@ impl<'m> Evaluator<'_, 'm> {
             Some(Pair::Bool(a, b)) => (is_equality || self.like_activemq).then(|| a.cmp(&b)),
         };
         // NaN is not equal to anything.
-        let Some(ordering) = ordering else { return comparison == Comparison::NotEqual };
-        match comparison {
-            Comparison::Equal => ordering == Ordering::Equal,
-            Comparison::NotEqual => ordering != Ordering::Equal,
-            Comparison::Less => ordering == Ordering::Less,
-            Comparison::LessOrEqual => ordering != Ordering::Greater,
-            Comparison::Greater => ordering == Ordering::Greater,
-            Comparison::GreaterOrEqual => ordering != Ordering::Less,
+        ordering.map_or(comparison == Comparison::NotEqual, |order| comparison.accepts(order))
+    }
+}
+
+impl Operator {
+    pub(crate) fn apply(self, a: f64, b: f64) -> f64 {
+        match self {
+            Operator::Add => a + b,
+            Operator::Subtract => a - b,
+            Operator::Multiply => a * b,
+            Operator::Divide => a / b,
+            Operator::Remainder => a % b,
+        }
+    }
+}
+
+impl Comparison {
+    /// Whether it is true of two values in this order.
+    pub(crate) fn accepts(self, order: Ordering) -> bool {
+        match self {
+            Comparison::Equal => order.is_eq(),
+            Comparison::NotEqual => order.is_ne(),
+            Comparison::Less => order.is_lt(),
+            Comparison::LessOrEqual => order.is_le(),
+            Comparison::Greater => order.is_gt(),
+            Comparison::GreaterOrEqual => order.is_ge(),
         }
     }
 }
 
 /// `decides` if any of `parts` has that value; the opposite if all have the opposite; otherwise
 /// unknown.
-fn any(parts: impl IntoIterator<Item = Option<bool>>, decides: bool) -> Option<bool> {
+pub(crate) fn any(parts: impl IntoIterator<Item = Option<bool>>, decides: bool) -> Option<bool> {
     let mut is_known = true;
     for part in parts {
         match part {

@@ -28,6 +28,7 @@ mod like;
 mod message;
 mod parse;
 mod regex;
+pub mod sql;
 mod token;
 mod value;
 

@@ -1,11 +1,14 @@
 //! The parser: one function for each level of precedence, the lowest first.
 
 mod functions;
+mod sql;
 
 pub(crate) use self::functions::List;
+pub(crate) use self::sql::parse_sql;
 use crate::like::Pattern;
 use crate::message::TIMES;
 use crate::regex::Regex;
+use crate::sql::Operand;
 use crate::token::{Placed, Token, Tokens, syntax, tokens};
 use crate::value::Value;
 use crate::{DEPTH_MAX, PASSES_MAX, Selector, SelectorError};
@@ -46,6 +49,8 @@ pub(crate) enum Expr {
     Replace(Box<Expr>, Regex, Box<Expr>),
     /// Whether a list has a value.
     InList(List, Box<Expr>),
+    /// A name or a constant of an SQL filter.
+    Sql(Operand),
 }
 
 /// An operator of arithmetic.
@@ -103,22 +108,9 @@ pub(crate) fn parse(text: &str) -> Result<Selector, SelectorError> {
     let Tokens { all, converts_strings, is_extended } = tokens(text)?;
     let is_time = |(token, _): &Placed| matches!(token, Token::Name(n) if TIMES.contains(&&**n));
     let reads_time = all.iter().any(is_time);
-    let mut parser = Parser {
-        text,
-        tokens: all,
-        at: 0,
-        depth: 0,
-        operands: 0,
-        passes: 0,
-        regexes: 0,
-        converts_literals: converts_strings == Some(true),
-        is_extended,
-    };
-    let expr = parser.or()?;
-    parser.want(&expr, 0, Kind::Truth, "a condition, such as a comparison")?;
-    if *parser.peek() != Token::End {
-        return Err(parser.unexpected("AND, OR or the end"));
-    }
+    let converts_literals = converts_strings == Some(true);
+    let mut parser = Parser { converts_literals, is_extended, ..Parser::new(text, all) };
+    let expr = parser.condition()?;
     let Parser { operands, passes, regexes, is_extended, .. } = parser;
     Ok(Selector {
         text: text.into(),
@@ -133,6 +125,7 @@ pub(crate) fn parse(text: &str) -> Result<Selector, SelectorError> {
     })
 }
 
+#[derive(Default)]
 struct Parser<'a> {
     text: &'a str,
     tokens: Vec<Placed>,
@@ -150,13 +143,26 @@ struct Parser<'a> {
     converts_literals: bool,
     /// Whether it has met syntax that JMS does not define.
     is_extended: bool,
+    /// Whether it is an SQL filter, whose types are only checked against each message.
+    is_sql: bool,
 }
 
 type Parsed = Result<Expr, SelectorError>;
 
-impl Parser<'_> {
+impl<'a> Parser<'a> {
+    fn new(text: &'a str, tokens: Vec<Placed>) -> Parser<'a> {
+        Parser { text, tokens, ..Parser::default() }
+    }
+
+    /// Parses all tokens as one condition.
+    fn condition(&mut self) -> Parsed {
+        let expr = self.or()?;
+        self.want(&expr, 0, Kind::Truth, "a condition, such as a comparison")?;
+        self.expect(&Token::End, "AND, OR or the end")?;
+        Ok(expr)
+    }
+
     fn peek(&self) -> &Token {
-        // The last token is `End`, which is never consumed.
         self.tokens.get(self.at).map_or(&Token::End, |(token, _)| token)
     }
 
@@ -210,6 +216,7 @@ impl Parser<'_> {
         expected: &str,
     ) -> Result<(), SelectorError> {
         let found = match expr.kind() {
+            _ if self.is_sql => return Ok(()),
             Kind::Any if kind == Kind::Truth && matches!(expr, Expr::Arithmetic(..)) => "a sum",
             Kind::Any => return Ok(()),
             own if own == kind => return Ok(()),
@@ -283,7 +290,8 @@ impl Parser<'_> {
             self.at += 1;
             return self.compare(left, at, comparison);
         }
-        if self.takes_word("IS") {
+        let is_name = self.at == at + 1 && matches!(left, Expr::Sql(Operand::Variable(_)));
+        if (is_name || !self.is_sql) && self.takes_word("IS") {
             let negated = self.takes_word("NOT");
             self.expect(&Token::Word("NULL"), "NULL or NOT NULL")?;
             let of = self.operand(left, at, "IS NULL")?;
@@ -293,14 +301,17 @@ impl Parser<'_> {
         if self.takes_word("BETWEEN") {
             return self.between(left, at, negated);
         }
-        let expr = if self.takes_word("IN") {
+        let expr = if self.is_sql && self.takes_word("IN") {
+            self.sql_in(left)?
+        } else if self.takes_word("IN") {
             let of = self.operand(left, at, "IN")?;
             Expr::In(of, self.texts()?)
         } else if self.takes_word("LIKE") {
             let of = self.operand(left, at, "LIKE")?;
             Expr::Like(of, self.pattern()?)
         } else if negated {
-            return Err(self.unexpected("BETWEEN, IN or LIKE after NOT"));
+            let between = if self.is_sql { "" } else { "BETWEEN, " };
+            return Err(self.unexpected(&format!("{between}IN or LIKE after NOT")));
         } else {
             return Ok(left);
         };
@@ -347,7 +358,8 @@ impl Parser<'_> {
         at: usize,
         operator: &str,
     ) -> Result<Box<Expr>, SelectorError> {
-        if matches!(expr, Expr::Literal(_)) || !matches!(expr.kind(), Kind::Any | Kind::Text) {
+        let is_literal = matches!(expr, Expr::Literal(_));
+        if !self.is_sql && (is_literal || !matches!(expr.kind(), Kind::Any | Kind::Text)) {
             let place = self.tokens.get(at).map_or(0, |(_, at)| *at);
             let expected = format!("the name of a header before {operator}");
             return Err(syntax(self.text, place, "a value", &expected));
@@ -383,6 +395,9 @@ impl Parser<'_> {
     fn pattern(&mut self) -> Result<Pattern, SelectorError> {
         let place = self.place();
         let text = self.text("a pattern in single quotes")?;
+        if self.is_sql && text.contains(|c: char| c.is_ascii_control()) {
+            return Err(syntax(self.text, place, "a control character", "a pattern without one"));
+        }
         let mut escape = None;
         if self.takes_word("ESCAPE") {
             let expected = "one character in single quotes after ESCAPE";
@@ -422,7 +437,7 @@ impl Parser<'_> {
             "%" => Some(Operator::Remainder),
             _ => None,
         };
-        self.arithmetic(operator, Parser::signed)
+        self.arithmetic(operator, if self.is_sql { Parser::sql_signed } else { Parser::signed })
     }
 
     fn arithmetic(

@@ -6,6 +6,7 @@ use winnow::combinator::{alt, delimited, opt, preceded, repeat, terminated};
 use winnow::token::{one_of, take_while};
 
 use crate::SelectorError;
+use crate::sql::Operand;
 
 /// A token.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +25,8 @@ pub(crate) enum Token {
     Float(f64),
     /// An operator, a parenthesis or a comma.
     Sign(&'static str),
+    /// A name or a constant of an SQL filter.
+    Sql(Operand),
     /// The end of the selector.
     End,
 }
@@ -112,7 +115,7 @@ fn unknown(text: &str, at: usize) -> SelectorError {
     syntax(text, at, &first_char(rest), expected)
 }
 
-fn first_char(rest: &str) -> String {
+pub(crate) fn first_char(rest: &str) -> String {
     rest.chars().next().map_or("the end".to_owned(), |c| format!("'{}'", c.escape_debug()))
 }
 
@@ -137,7 +140,7 @@ fn token(input: &mut &str, has_hyphens: bool) -> winnow::Result<Token> {
 }
 
 /// The text between two quotes, in which a doubled quote means one.
-fn quoted<'a>(quote: char) -> impl Parser<&'a str, String, winnow::error::ContextError> {
+pub(crate) fn quoted<'a>(quote: char) -> impl Parser<&'a str, String, winnow::error::ContextError> {
     let part = alt((
         take_while(1.., move |c| c != quote),
         (quote, quote).take().map(|two: &str| &two[..1]),
@@ -159,7 +162,7 @@ fn name(input: &mut &str, has_hyphens: bool) -> winnow::Result<Token> {
     })
 }
 
-fn sign(input: &mut &str) -> winnow::Result<Token> {
+pub(crate) fn sign(input: &mut &str) -> winnow::Result<Token> {
     // Signs of two characters come first in the list.
     let sign = SIGNS.iter().find(|sign| input.starts_with(**sign));
     let Some(sign) = sign else { return Err(winnow::error::ContextError::new()) };

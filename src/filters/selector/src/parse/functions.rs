@@ -8,7 +8,7 @@ use crate::{REGEXES_MAX, SelectorError};
 /// The first argument of INLIST.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum List {
-    /// MAKELIST.
+    /// MAKELIST, or the list after IN in an SQL filter.
     Values(Vec<Expr>),
     /// SPLIT: a text, its separator, and the limit of Java's `String.split`.
     Split(Box<Expr>, Regex, Option<Box<Expr>>),
