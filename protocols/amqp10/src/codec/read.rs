@@ -214,6 +214,12 @@ impl<'a> Item<'a> {
         self.as_u64().unwrap_or_else(by_name)
     }
 
+    /// The name of its descriptor, if it is described by a name.
+    pub(crate) fn descriptor_name(self) -> Option<&'a str> {
+        let mut rest = (self.code == code::DESCRIBED).then_some(self.data)?;
+        Item::take(&mut rest).ok()?.as_str()
+    }
+
     /// The number of its descriptor and its value, if it is described.
     #[inline]
     pub fn described(self) -> Option<(u64, Item<'a>)> {

@@ -6,7 +6,7 @@ use isthmus_contract::jms::Destination;
 use isthmus_contract::typed::as_text;
 use isthmus_model::shape::{self, SHAPE};
 use isthmus_model::{
-    Annotations, Delivery, Encoding, EncodingId, Properties as Neutral, Typed, Value,
+    Annotations, Delivery, Encoding, EncodingId, Encodings, Properties as Neutral, Typed, Value,
 };
 
 use super::outgoing::write_section;
@@ -262,13 +262,29 @@ pub(super) fn head(audience: &Audience, delivery: &Delivery, n: u32) -> Vec<u8> 
         properties.message_id = Some(Value::String(id));
     }
     let mut message = Foreign::new(&properties, body).with_types(encoding, head);
-    // Only AMQP verifies the name of a sender.
-    if batch.encoding == EncodingId::AMQP_0_9_1 && properties.user_id.is_some() {
-        message.verified_user = encoding.property(head, "user_id");
-    }
+    message.verified_user = verified_user(batch.encoding, encoding, head, &properties);
     message.jms_destination = (audience.is_jms)
         .then(|| Destination::new(batch.exchange(record), batch.routing_key(record)));
     message.head()
+}
+
+/// The sections that filters read of a message of another protocol, as its receivers get them.
+pub(crate) fn filtered_head(encodings: Encodings, id: EncodingId, head: &[u8]) -> Vec<u8> {
+    let Some(encoding) = encodings.get(id) else { return Vec::new() };
+    let properties = encoding.properties(head);
+    let verified_user = verified_user(id, encoding, head, &properties);
+    Foreign { verified_user, ..Foreign::new(&properties, &[]) }.head()
+}
+
+/// Only AMQP verifies the name of a sender.
+fn verified_user(
+    id: EncodingId,
+    encoding: &dyn Encoding,
+    head: &[u8],
+    properties: &Neutral,
+) -> Option<String> {
+    let is_verified = id == EncodingId::AMQP_0_9_1 && properties.user_id.is_some();
+    is_verified.then(|| encoding.property(head, "user_id"))?
 }
 
 /// Writes all sections before the body.

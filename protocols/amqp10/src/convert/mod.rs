@@ -13,11 +13,12 @@ mod stored;
 pub(crate) mod value;
 
 pub use foreign::Foreign;
+pub(crate) use foreign::filtered_head;
 pub use neutral::Amqp10Encoding;
 pub(crate) use outgoing::Heads;
 pub use outgoing::{Audience, write_head};
 pub use stored::batch_of;
-pub(crate) use stored::{Draft, Drafts, Shape};
+pub(crate) use stored::{DEFAULT_PRIORITY, Draft, Drafts, Shape};
 
 /// The header that other protocols see for the field `to`.
 pub const TO: &str = "isthmus-to";

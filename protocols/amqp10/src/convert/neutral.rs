@@ -3,7 +3,8 @@
 use isthmus_contract::jms::SCHEDULED_DELAY;
 use isthmus_contract::typed::as_text;
 use isthmus_model::jobs::JobCopy;
-use isthmus_model::{Encoding, Properties as Neutral, Table, Typed, Value};
+use isthmus_model::stream::FILTER_VALUE;
+use isthmus_model::{Encoding, Properties as Neutral, Table, Typed, Value, may_name_filter_value};
 
 use super::stored::typed_body;
 use super::value::{Tree, key_text, to_value};
@@ -195,6 +196,16 @@ impl Encoding for Amqp10Encoding {
     fn is_jms(&self, head: &[u8]) -> bool {
         let annotations = Sections::read(head).unwrap_or_default().annotations;
         annotations.entries().any(|(key, _)| key.data.starts_with(b"x-opt-jms-"))
+    }
+
+    fn stream_filter_value(&self, head: &[u8]) -> Option<String> {
+        let sections = may_name_filter_value(head).then(|| Sections::read(head))?.ok()?;
+        let value = match sections.annotations.get(FILTER_VALUE) {
+            // JMS applications cannot set annotations.
+            none if none.is_null() && self.is_jms(head) => sections.application.get(FILTER_VALUE),
+            annotation => annotation,
+        };
+        value.as_str().map(str::to_owned)
     }
 
     fn may_have_group(&self, head: &[u8]) -> bool {

@@ -1,6 +1,7 @@
 //! A stored message as a receiver gets it. The broker writes the header and adds annotations; it
 //! does not change the body, and changes properties only for JMS clients (3.2).
 
+use isthmus_model::stream::OFFSET;
 use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Record, Span};
 
 use super::value::to_value;
@@ -30,7 +31,10 @@ pub struct Audience {
 pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32) -> Span {
     let (batch, added) = (&*delivery.batch, delivery.annotations.as_deref());
     let record = &batch.records[(delivery.record + n) as usize];
-    let is_dead = added.is_some_and(Annotations::expiry_spent);
+    let offset = stream_offset(delivery, n);
+    // JMS clients discard what has expired, but the messages of a stream do not expire.
+    let never_expires =
+        added.is_some_and(Annotations::expiry_spent) || to.is_jms && offset.is_some();
     let converted;
     let head = if batch.encoding == EncodingId::AMQP_1_0 {
         batch.head(record)
@@ -45,17 +49,19 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
     let mut header = Compound::list(out);
     header.push(&sections.header.durable);
     header.push(&sections.header.priority);
-    header.push(&sections.header.ttl.filter(|_| !is_dead));
+    header.push(&sections.header.ttl.filter(|_| !never_expires));
     header.push(&!delivery.redelivered);
     // JMS derives JMSRedelivered from the count, which a restart or failover does not raise.
     header.push(&delivery.delivery_count.max(u32::from(to.is_jms && delivery.redelivered)));
     header.end();
 
-    if to.is_rabbitmq || record.exchange.len > 0 || added.is_some() {
+    if to.is_rabbitmq || record.exchange.len > 0 || added.is_some() || offset.is_some() {
         let exchange = added.and_then(|added| added.exchange.as_deref());
         let key = added.and_then(|added| added.routing_key.as_deref());
         Described(descriptor::MESSAGE_ANNOTATIONS, ()).encode(out);
         let mut map = Compound::map(out);
+        // `Heads` relies on this being the first entry.
+        offset.iter().for_each(|offset| map.insert(&Symbol(OFFSET), offset));
         map.insert(&Symbol(EXCHANGE), exchange.unwrap_or_else(|| batch.exchange(record)));
         map.insert(&Symbol(ROUTING_KEY), key.unwrap_or_else(|| batch.routing_key(record)));
         // RabbitMQ counts released messages here too, for which the broker has only the flag.
@@ -63,17 +69,21 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
         if is_counted {
             map.insert(&Symbol(DELIVERY_COUNT), &i64::from(delivery.delivery_count.max(1)));
         }
-        annotate(&mut map, sections.annotations, added, is_counted);
+        let is_written = |name: &str| match name {
+            DELIVERY_COUNT => is_counted,
+            OFFSET => offset.is_some(),
+            _ => matches!(name, EXCHANGE | ROUTING_KEY),
+        };
+        annotate(&mut map, sections.annotations, added, is_written);
         map.end();
     } else {
         write_section(out, descriptor::MESSAGE_ANNOTATIONS, sections.annotations);
     }
-    match added.filter(|_| to.is_jms) {
-        Some(added) => write_jms_properties(out, &sections, added),
-        None => {
-            write_section(out, descriptor::PROPERTIES, sections.properties);
-            write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
-        }
+    if to.is_jms && (added.is_some() || offset.is_some()) {
+        write_jms_properties(out, &sections, added, offset);
+    } else {
+        write_section(out, descriptor::PROPERTIES, sections.properties);
+        write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
     }
     out.extend_from_slice(sections.body.0);
     write_section(out, descriptor::FOOTER, sections.early_footer);
@@ -81,30 +91,46 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
     if has_whole_body { Span::default() } else { record.body }
 }
 
-/// Writes both property sections of a delayed or dead-lettered message for a JMS client.
-fn write_jms_properties(out: &mut Vec<u8>, sections: &Sections<'_>, added: &Annotations) {
+/// The offset of message `n` of `delivery`, if it comes from a stream. RabbitMQ sends it as a long.
+#[inline]
+fn stream_offset(delivery: &Delivery, n: u32) -> Option<i64> {
+    delivery.stream_offset(delivery.first + u64::from(n)).map(u64::cast_signed)
+}
+
+/// Writes both property sections for a JMS client, of a message that was delayed or dead-lettered,
+/// or comes from a stream.
+fn write_jms_properties(
+    out: &mut Vec<u8>,
+    sections: &Sections<'_>,
+    added: Option<&Annotations>,
+    offset: Option<i64>,
+) {
     // JMS clients discard what has expired: a dead letter, or a delayed message that was released
     // late. Without this field they go by `ttl`.
     let has_ttl = sections.header.ttl.is_some_and(|ms| ms > 0);
+    let is_spent = added.is_some_and(|added| added.expiry_spent() || added.delay_spent && has_ttl);
     match sections.properties() {
-        Ok(properties) if added.expiry_spent() || added.delay_spent && has_ttl => {
+        Ok(properties) if is_spent || offset.is_some() => {
             Properties { absolute_expiry_time: None, ..properties }.encode(out);
         }
         _ => write_section(out, descriptor::PROPERTIES, sections.properties),
     }
     // Applications cannot read annotations, and look for `originalExpiration` among the properties.
-    let more = || added.headers.0.iter().filter(|(name, _)| !name.starts_with("x-"));
-    if more().next().is_none() {
+    let headers = added.map_or(&[][..], |added| &added.headers.0[..]);
+    let more = || headers.iter().filter(|(name, _)| !name.starts_with("x-"));
+    if more().next().is_none() && offset.is_none() {
         return write_section(out, descriptor::APPLICATION_PROPERTIES, sections.application);
     }
     Described(descriptor::APPLICATION_PROPERTIES, ()).encode(out);
     let mut map = Compound::map(out);
     for (key, value) in sections.application.entries() {
-        if more().all(|(name, _)| name.as_bytes() != key.data) {
+        let is_offset = offset.is_some() && key.is(OFFSET);
+        if !is_offset && more().all(|(name, _)| name.as_bytes() != key.data) {
             map.insert(&key, &value);
         }
     }
     more().for_each(|(name, value)| map.insert(&name.as_str(), value));
+    offset.iter().for_each(|offset| map.insert(OFFSET, offset));
     map.end();
 }
 
@@ -114,6 +140,8 @@ fn write_jms_properties(out: &mut Vec<u8>, sections: &Sections<'_>, added: &Anno
 pub(crate) struct Heads {
     /// The head of the next message; empty if it is not known.
     next: Vec<u8>,
+    /// Where `next` has the eight bytes of its stream offset.
+    offset_at: Option<usize>,
 }
 
 impl Heads {
@@ -131,6 +159,11 @@ impl Heads {
             write_head(out, to, delivery, n)
         } else {
             out.extend_from_slice(&self.next);
+            if let Some(at) = self.offset_at
+                && let Some(offset) = stream_offset(delivery, n)
+            {
+                out[start + at..][..8].copy_from_slice(&offset.to_be_bytes());
+            }
             record.body
         };
         let is_alike = |next: &Record| {
@@ -138,10 +171,18 @@ impl Heads {
                 && batch.head(next) == batch.head(record)
         };
         let is_own = batch.encoding == EncodingId::AMQP_1_0 && body == record.body;
-        if !(is_own && n + 1 < delivery.len && is_alike(&batch.records[number + 1])) {
+        let has_offset = delivery.appended_at.is_some();
+        // JMS clients get the offset in two places.
+        let can_copy = is_own && !(has_offset && to.is_jms);
+        if !(can_copy && n + 1 < delivery.len && is_alike(&batch.records[number + 1])) {
             self.next.clear();
         } else if self.next.is_empty() {
             self.next.extend_from_slice(&out[start..]);
+            if has_offset {
+                let key = self.next.windows(OFFSET.len()).position(|key| key == OFFSET.as_bytes());
+                // The format code of the value lies between.
+                self.offset_at = key.map(|at| at + OFFSET.len() + 1);
+            }
         }
         body
     }
@@ -156,13 +197,17 @@ pub(super) fn write_section(out: &mut Vec<u8>, descriptor: u64, section: Item<'_
 }
 
 /// Adds the publisher's annotations, and those of the broker and of consumers, which replace them.
-fn annotate(map: &mut Compound<'_>, own: Item<'_>, added: Option<&Annotations>, is_counted: bool) {
+/// `is_written` tells which names the map has already.
+fn annotate(
+    map: &mut Compound<'_>,
+    own: Item<'_>,
+    added: Option<&Annotations>,
+    is_written: impl Fn(&str) -> bool,
+) {
     let is_dead = added.is_some_and(|added| !added.deaths.is_empty());
     let is_brokers = |name: &str| {
         let of_death = name.starts_with("x-first-death-") || name.starts_with("x-last-death-");
-        matches!(name, EXCHANGE | ROUTING_KEY)
-            || is_dead && (of_death || name == DEATHS)
-            || is_counted && name == DELIVERY_COUNT
+        is_written(name) || is_dead && (of_death || name == DEATHS)
     };
     let was_delayed = added.is_some_and(|added| added.delay_spent);
     for (key, value) in own.entries() {

@@ -21,7 +21,7 @@ const HEAD_BYTES_MAX: usize = 256 * 1024;
 /// The most values in a structured body. Each takes 32 bytes or more while it is converted.
 const VALUES_MAX: usize = 1_000_000;
 
-const DEFAULT_PRIORITY: u8 = 4;
+pub(crate) const DEFAULT_PRIORITY: u8 = 4;
 
 /// A message that has been checked.
 pub(crate) struct Draft<'a> {

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use isthmus_contract::jms::{Destination, Kind, Setup, Subscription};
-use isthmus_contract::{CommandError, TopologyChange};
-use isthmus_model::{Action, ConsumerId, Use};
+use isthmus_contract::{CommandError, Reply, TopologyChange};
+use isthmus_model::{Action, ConsumerId, Use, Value};
 
 use super::deliver::Consumer;
 use super::operation::{Goal, Task};
 use super::publish::{Node, Publisher};
 use super::routes::Router;
-use super::source::stored_source;
+use super::source::{source_queue, stored_source};
+use super::streams::StreamLink;
 use super::{Amqp10Session, LinkId, Place};
 use crate::address::{Address, MANAGEMENT, Rules, kind_of_terminus};
 use crate::codec::{
@@ -87,22 +88,53 @@ impl Amqp10Session {
         let place = Place { id: ConsumerId(self.links_made), channel, handle: request.handle };
         self.channel(channel)?.handles.insert(place.handle, Some(place.id));
 
+        match source_queue(&request) {
+            Some(name) => {
+                let describe = TopologyChange::DescribeQueue { name };
+                self.start([describe.into()], Goal::Source(place, Encoded::of(&fields)));
+            }
+            None => self.plan_link(place, &request, fields, false),
+        }
+        Ok(())
+    }
+
+    /// Continues to attach a receiver. Its filters and options depend on whether it reads a stream.
+    pub(super) fn source_described(
+        &mut self,
+        place: Place,
+        fields: Item<'_>,
+        result: Result<Reply, CommandError>,
+    ) {
+        let request = Attach::from_list(fields).unwrap_or_default();
+        let is_stream = match result {
+            Ok(Reply::QueueDescription(queue)) => {
+                queue.arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream")
+            }
+            Err(error) if error.is_temporary() => {
+                return self.refuse(place, &request, &error.into());
+            }
+            // The plan creates a missing queue, or fails with the right error.
+            _ => false,
+        };
+        self.plan_link(place, &request, fields, is_stream);
+    }
+
+    fn plan_link(&mut self, place: Place, request: &Attach<'_>, fields: Item<'_>, is_stream: bool) {
         let mut tasks = Vec::new();
         let planned = if request.name.len() > NAME_BYTES_MAX {
             Err(Fault::new(INVALID_FIELD, format!("a link name exceeds {NAME_BYTES_MAX} bytes")))
         } else if request.role == RECEIVER {
-            self.plan_consumer(place, &request, &mut tasks)
+            self.plan_consumer(place, request, is_stream, &mut tasks)
         } else {
-            self.plan_publisher(place, &request, &mut tasks)
+            self.plan_publisher(place, request, &mut tasks)
         };
         match planned {
             Ok((link, terminus)) => {
                 let attaching = Attaching { place, request: Encoded::of(&fields), link, terminus };
                 self.start(tasks, Goal::Attach(Box::new(attaching)));
             }
-            Err(fault) => self.refuse(place, &request, &fault),
+            Err(fault) => self.refuse(place, request, &fault),
         }
-        Ok(())
     }
 
     /// What the names begin with that only this connection makes.
@@ -196,7 +228,7 @@ impl Amqp10Session {
         attaching: Attaching,
         result: Result<Option<&Subscription>, CommandError>,
     ) {
-        let Attaching { place, request, link, terminus } = attaching;
+        let Attaching { place, request, mut link, terminus } = attaching;
         let request = Attach::from_list(request.item()).unwrap_or_default();
         let terminus = match result {
             Ok(found) => found.map_or(terminus, stored_source),
@@ -207,7 +239,11 @@ impl Amqp10Session {
                 return self.refuse(place, &request, &error.into());
             }
         };
-        self.send_attach(place, &request, terminus.item());
+        let stream = match &mut link {
+            Link::Consumer(consumer) => consumer.stream.take(),
+            Link::Publisher(_) => None,
+        };
+        self.send_attach(place, &request, terminus.item(), &stream.unwrap_or_default());
         self.register(&link);
         match link {
             Link::Consumer(consumer) => drop(self.consumers.insert(place.id, consumer)),
@@ -220,11 +256,17 @@ impl Amqp10Session {
 
     /// A null terminus tells the client that a `detach` with the reason follows.
     fn refuse(&mut self, place: Place, request: &Attach<'_>, fault: &Fault) {
-        self.send_attach(place, request, Item::NULL);
+        self.send_attach(place, request, Item::NULL, &StreamLink::default());
         self.fail_link(place, fault);
     }
 
-    fn send_attach(&mut self, place: Place, request: &Attach<'_>, terminus: Item<'_>) {
+    fn send_attach(
+        &mut self,
+        place: Place,
+        request: &Attach<'_>,
+        terminus: Item<'_>,
+        stream: &StreamLink,
+    ) {
         let paired = Encoded::of(&Map(&[(Symbol("paired"), &true)]));
         let is_paired = request.properties.get("paired").as_bool() == Some(true);
         let wants_delays = request.desired_capabilities.contains(DELAYED_DELIVERY);
@@ -233,7 +275,11 @@ impl Amqp10Session {
             name: request.name,
             handle: place.handle,
             snd_settle_mode: request.snd_settle_mode.or(Some(MODE_MIXED)),
-            properties: if is_paired { paired.item() } else { Item::NULL },
+            properties: if is_paired && stream.properties.item().is_null() {
+                paired.item()
+            } else {
+                stream.properties.item()
+            },
             ..Attach::default()
         };
         let answer = match request.role {
@@ -243,6 +289,7 @@ impl Amqp10Session {
                 source: terminus,
                 target: request.target,
                 initial_delivery_count: Some(0),
+                offered_capabilities: stream.capabilities.item(),
                 ..common
             },
             // As a receiver the broker always settles first.

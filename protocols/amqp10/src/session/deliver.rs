@@ -11,6 +11,7 @@ use isthmus_model::{AttachMode, DiscardReason, Outcome, Span};
 use super::channel::Channel;
 use super::settle::RELEASE;
 use super::source::Unsubscribe;
+use super::streams::StreamLink;
 use super::{Amqp10Session, LinkId, Place};
 use crate::codec::Flow;
 use crate::codec::frame::{TransferHead, set_size};
@@ -38,6 +39,8 @@ pub(super) struct Consumer {
     pub(super) default_outcome: Outcome,
     /// Whether ActiveMQ's rules apply to the messages that it gives up on.
     pub(super) has_jms_dead_letters: bool,
+    /// For the answer to its `attach`, if it reads a stream.
+    pub(super) stream: Option<Box<StreamLink>>,
     message_bytes_max: u64,
     delivery_count: u32,
     credit: u32,
@@ -104,6 +107,7 @@ impl Consumer {
             mode: AttachMode::Browse,
             default_outcome: RELEASE,
             has_jms_dead_letters: false,
+            stream: None,
             message_bytes_max: message_bytes_max.filter(|max| *max > 0).unwrap_or(u64::MAX),
             delivery_count: 0,
             credit: 0,
@@ -243,10 +247,11 @@ impl Amqp10Session {
             }
         }
         // The client has taken credit back while messages were on their way: others may have them.
+        // A stream would not deliver them again, so those wait for more credit.
         let mut surplus = VecDeque::new();
         if consumer.credit == 0
             && consumer.mode == AttachMode::Consume
-            && !consumer.waiting.is_empty()
+            && consumer.waiting.front().is_some_and(|next| next.appended_at.is_none())
         {
             surplus = std::mem::take(&mut consumer.waiting);
             consumer.handled += surplus.iter().map(|delivery| u64::from(delivery.len)).sum::<u64>();

@@ -1,9 +1,10 @@
 //! The filters of a source (3.5.8): JMS selectors, no-local, and the filter expressions that
-//! RabbitMQ's clients send.
+//! RabbitMQ's clients send. Those of streams are in [`super::streams`].
 
 use std::sync::Arc;
 
 use isthmus_model::{Candidate, Encodings, Filter, Properties, SharedFilter, Table, Value};
+use isthmus_selector::sql::FIELDS;
 use isthmus_selector::{Selected, Selector};
 
 use crate::codec::{Compound, Encoded, Item, descriptor};
@@ -12,24 +13,7 @@ use crate::convert::{ABSOLUTE_EXPIRY, GROUP_SEQUENCE, REPLY_TO_GROUP, TO};
 use crate::fault::{Fault, INVALID_FIELD};
 
 /// The most properties that filters compare, as in RabbitMQ.
-const PROPERTIES_MAX: usize = 16;
-
-/// The fields that filter expressions can name.
-const FIELDS: [&str; 13] = [
-    "message-id",
-    "user-id",
-    "to",
-    "subject",
-    "reply-to",
-    "correlation-id",
-    "content-type",
-    "content-encoding",
-    "absolute-expiry-time",
-    "creation-time",
-    "group-id",
-    "group-sequence",
-    "reply-to-group-id",
-];
+pub(super) const PROPERTIES_MAX: usize = 16;
 
 /// The filters that the broker applies.
 #[derive(Default)]
@@ -43,7 +27,7 @@ pub(super) struct Filters<'a> {
     pub(super) in_force: Encoded,
 }
 
-fn parse(text: &str) -> Result<Selector, Fault> {
+pub(super) fn parse(text: &str) -> Result<Selector, Fault> {
     Selector::parse(text)
         .map_err(|error| Fault::new(INVALID_FIELD, format!("invalid selector: {error}")))
 }
@@ -157,6 +141,12 @@ fn is_match(wanted: &Value, found: Option<&Value>) -> bool {
     }
 }
 
+/// One comparison of a property filter, as operators see it.
+pub(super) fn describe(is_field: bool, name: &str, wanted: &Value) -> String {
+    let section = if is_field { "properties." } else { "" };
+    format!("{section}{name} = {}", isthmus_model::json::json(wanted))
+}
+
 /// Adds headers under the qualified names of SQL filters, long and short.
 fn qualify(message: &mut Properties) {
     let mut qualified = Vec::new();
@@ -208,10 +198,8 @@ impl Filter for Wanted {
         if self.equal.is_empty() {
             return selector;
         }
-        let compared = self.equal.iter().map(|(is_field, name, wanted)| {
-            let section = if *is_field { "properties." } else { "" };
-            format!("{section}{name} = {}", isthmus_model::json::json(wanted))
-        });
+        let compared =
+            self.equal.iter().map(|(is_field, name, wanted)| describe(*is_field, name, wanted));
         let all: Vec<String> = compared.chain(selector.map(|text| format!("({text})"))).collect();
         Some(all.join(" AND ").into())
     }

@@ -23,6 +23,7 @@ mod registrations;
 mod routes;
 mod settle;
 mod source;
+mod streams;
 mod transaction;
 mod unsettled;
 

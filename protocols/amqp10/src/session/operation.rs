@@ -11,6 +11,7 @@ use super::attach::{Attaching, Link};
 use super::management::Request;
 use super::publish::Incoming;
 use super::{Amqp10Session, Place};
+use crate::codec::Encoded;
 
 /// One part of an operation.
 pub(super) enum Task {
@@ -49,6 +50,8 @@ impl From<Setup> for Task {
 pub(super) enum Goal {
     Login,
     Open,
+    /// A receiver waits for the type of its queue. It has the fields of the client's `attach`.
+    Source(Place, Encoded),
     Attach(Box<Attaching>),
     /// A message waits for the queues that its `to` names.
     Publish(Incoming, Vec<Arc<str>>),
@@ -169,6 +172,7 @@ impl Amqp10Session {
         match goal {
             Goal::Login => self.logged_in(result.err()),
             Goal::Open => self.opened(result.err()),
+            Goal::Source(place, request) => self.source_described(place, request.item(), result),
             Goal::Attach(mut attaching) => {
                 if let Link::Consumer(consumer) = &mut attaching.link {
                     consumer.own_queue = own_queue;

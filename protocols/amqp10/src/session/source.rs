@@ -1,4 +1,4 @@
-//! What the source of a link means (3.5.3): a queue, a browser, or a subscription to topics.
+//! What the source of a link means (3.5.3): a queue or stream, a browser, or a subscription to topics.
 
 use std::sync::Arc;
 
@@ -6,21 +6,24 @@ use isthmus_contract::jms::{
     Destination, Kind, Setup, Subscription, SubscriptionName, binding_key,
 };
 use isthmus_contract::{Attach as Consume, AttachMode, Credit, Token, TopologyChange};
-use isthmus_model::{Action, BindingDef, Destination as BoundTo, Table, Use, Value};
+use isthmus_model::{Action, BindingDef, Destination as BoundTo, Encodings, Table, Use, Value};
 
 use super::attach::{Link, dynamic_node_properties};
 use super::deliver::Consumer;
 use super::filters::Filters;
 use super::operation::Task;
 use super::settle::outcome_of;
+use super::streams::{self, StreamFilters};
 use super::{Amqp10Session, Place};
-use crate::address::{Address, MANAGEMENT, Rules, kind_of_terminus, split_options, v2_address};
+use crate::address::{
+    Address, MANAGEMENT, Rules, kind_of_terminus, split_options, split_stream_options, v2_address,
+};
 use crate::codec::{
-    Attach, Compound, Decode, Described, Encoded, Item, MODE_SETTLED, Source, Symbol, Symbols,
-    descriptor,
+    Attach, Compound, Decode, Described, Encoded, Item, MODE_SETTLED, RECEIVER, Source, Symbol,
+    Symbols, descriptor,
 };
 use crate::convert::Audience;
-use crate::fault::{Fault, INVALID_FIELD, NOT_IMPLEMENTED, UNAUTHORIZED};
+use crate::fault::{Fault, INVALID_FIELD, NOT_IMPLEMENTED, PRECONDITION_FAILED, UNAUTHORIZED};
 
 /// The highest `durable` of a terminus, which JMS clients give durable subscriptions.
 const UNSETTLED_STATE: u32 = 2;
@@ -36,6 +39,7 @@ pub(super) struct Unsubscribe {
 struct Plan<'t> {
     consumer: Consumer,
     consume: Consume,
+    is_stream: bool,
     tasks: &'t mut Vec<Task>,
 }
 
@@ -48,6 +52,31 @@ impl Plan<'_> {
 
     fn argument(&mut self, name: &str, value: Value) {
         self.consume.arguments.0.push((name.to_owned(), value));
+    }
+
+    /// Applies the stream options in the address `text`, and the name in the link's `properties`.
+    fn stream_options(
+        &mut self,
+        text: &str,
+        address: &Address,
+        properties: Item<'_>,
+    ) -> Result<(), Fault> {
+        // In topics and in RabbitMQ's addresses they are part of the name.
+        let is_in_name = |options: &str| {
+            address.nodes.iter().any(|node| !node.is_queue() || node.key.contains(options))
+        };
+        let options = split_stream_options(text)
+            .filter(|(_, options)| address.rules == Rules::Jms && !is_in_name(options));
+        let options = options.map(|(_, options)| streams::option_arguments(options));
+        let mut arguments = options.transpose()?.unwrap_or_default();
+        arguments.extend(streams::consumer_name(properties));
+        if !self.is_stream && !arguments.is_empty() {
+            let text =
+                format!("stream options need an existing stream as the source, not '{text}'");
+            return Err(Fault::new(PRECONDITION_FAILED, text));
+        }
+        self.consume.arguments.0.extend(arguments);
+        Ok(())
     }
 
     /// Applies ActiveMQ's destination options.
@@ -75,6 +104,25 @@ impl Plan<'_> {
         Ok(())
     }
 
+    fn filters<'a>(
+        &mut self,
+        set: Item<'a>,
+        address: &Address,
+        encodings: Encodings,
+    ) -> Result<Filters<'a>, Fault> {
+        if !self.is_stream {
+            let is_queue = address.nodes.iter().any(Destination::is_queue);
+            let filters = Filters::read(set, is_queue, encodings)?;
+            self.consume.filter = filters.of_queue.clone();
+            return Ok(filters);
+        }
+        let StreamFilters { arguments, filter, in_force, link } =
+            StreamFilters::read(set, encodings)?;
+        self.consume.arguments.0.extend(arguments);
+        (self.consume.filter, self.consumer.stream) = (filter, Some(Box::new(link)));
+        Ok(Filters { in_force, ..Filters::default() })
+    }
+
     /// Fails early if `topic` cannot be bound to, so that no new queue is left behind.
     fn check_topic(&mut self, topic: &Destination) {
         let name = Arc::clone(&topic.exchange);
@@ -85,6 +133,9 @@ impl Plan<'_> {
 
     fn queue(&mut self, queue: &Destination, address: &Address, source: &Source<'_>) {
         self.consume.queue = Arc::clone(&queue.key);
+        // Every consumer of a stream gets copies, so RabbitMQ ignores the distribution mode.
+        let can_browse =
+            !self.is_stream || address.rules == Rules::Jms || self.consumer.audience.is_jms;
         if let Some(topic) = &address.bound_to {
             self.check_topic(topic);
             let write = Use::Queue(Action::Write, Arc::clone(&queue.key));
@@ -101,11 +152,21 @@ impl Plan<'_> {
                 arguments: Table::default(),
             };
             self.tasks.push(TopologyChange::Bind(binding).into());
-        } else if source.distribution_mode == Some(Symbol("copy")) {
+        } else if source.distribution_mode == Some(Symbol("copy")) && can_browse {
             (self.consume.mode, self.consume.look) = (AttachMode::Browse, true);
             self.argument(Consume::KEEPS_BROWSING, Value::Bool(true));
             self.argument(Consume::BROWSES_UNSETTLED, Value::Bool(true));
         }
+    }
+}
+
+/// The queue that a link wants to receive from, if its address names exactly one.
+pub(super) fn source_queue(request: &Attach<'_>) -> Option<Arc<str>> {
+    let source = Source::decode(request.source).ok().filter(|_| request.role == RECEIVER)?;
+    let text = source.address.filter(|text| !source.dynamic && *text != MANAGEMENT)?;
+    match &Address::parse(text, kind_of_terminus(source.capabilities)).ok()?.nodes[..] {
+        [queue] if queue.is_queue() => Some(Arc::clone(&queue.key)),
+        _ => None,
     }
 }
 
@@ -145,6 +206,7 @@ impl Amqp10Session {
         &self,
         place: Place,
         request: &Attach<'_>,
+        is_stream: bool,
         tasks: &'t mut Vec<Task>,
     ) -> Plan<'t> {
         let is_settled = request.snd_settle_mode == Some(MODE_SETTLED);
@@ -165,7 +227,7 @@ impl Amqp10Session {
             tag: request.name.into(),
         };
         let consumer = Consumer::new(place, audience, is_settled, request.max_message_size);
-        let mut plan = Plan { consumer, consume, tasks };
+        let mut plan = Plan { consumer, consume, is_stream, tasks };
         if is_jms {
             plan.argument(Consume::FLAGS_FAILED_ONLY, Value::Bool(true));
         }
@@ -180,9 +242,10 @@ impl Amqp10Session {
         &self,
         place: Place,
         request: &Attach<'_>,
+        is_stream: bool,
         tasks: &mut Vec<Task>,
     ) -> Result<(Link, Encoded), Fault> {
-        let mut plan = self.new_plan(place, request, tasks);
+        let mut plan = self.new_plan(place, request, is_stream, tasks);
         let Some(source) = Option::<Source<'_>>::decode(request.source)? else {
             // JMS unsubscribes by attaching without a source, and then closing the link.
             let name = self.subscription_name(request.name, request.desired_capabilities, true);
@@ -208,7 +271,11 @@ impl Amqp10Session {
             None => return Err(Fault::new(INVALID_FIELD, "a source needs an address, or dynamic")),
         }
         let address = Address::parse(&text, kind_of_terminus(source.capabilities))?;
-        plan.options(split_options(&text).1)?;
+        // Filters come before the options: of two arguments with one name, the first applies.
+        let filters = plan.filters(source.filter, &address, self.config.encodings)?;
+        let (name, options) = split_options(&text);
+        plan.options(options)?;
+        plan.stream_options(name, &address, request.properties)?;
         plan.consumer.audience.is_rabbitmq = address.rules != Rules::Jms;
         if let Some(outcome) = outcome_of(source.default_outcome)? {
             plan.consumer.default_outcome = outcome;
@@ -216,8 +283,6 @@ impl Amqp10Session {
         let is_queue = address.nodes.iter().any(Destination::is_queue);
         plan.consumer.has_jms_dead_letters = (address.rules == Rules::Jms || self.peer.is_jms)
             && (is_queue || source.durable.is_some_and(|durability| durability > 0));
-        let filters = Filters::read(source.filter, is_queue, self.config.encodings)?;
-        plan.consume.filter = filters.of_queue.clone();
         match &address.nodes[..] {
             [queue] if is_queue && !(address.rules == Rules::Jms && queue.is_queue_pattern()) => {
                 plan.queue(queue, &address, &source);
