@@ -5,6 +5,7 @@ import subprocess
 import time
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pika
 import pytest
@@ -97,7 +98,9 @@ class Collector(rabbit.AMQPMessagingHandler):
 
 
 def test_rabbitmq_client(stream_peer, name):
-    environment = rabbit.Environment(uri=f"amqp://guest:guest@127.0.0.1:{stream_peer.ports['amqp']}/")
+    environment = rabbit.Environment(
+        uri=f"amqp://guest:guest@127.0.0.1:{stream_peer.ports['amqp']}/"
+    )
     connection = environment.connection()
     connection.dial()
     management = connection.management()
@@ -152,7 +155,7 @@ def test_rhea(stream_peer, filled):
     assert json.loads(subprocess.check_output(command, cwd=directory, timeout=60)) == ["m2", 2]
 
 
-def test_management(client, filled, name):
+def test_management(client, filled):
     eventually(lambda: client.manage("GET", filled)[1]["message_count"] == 5)
     assert client.manage("DELETE", f"{filled}/messages")[0] == 400
     assert client.manage("PUT", filled, {"arguments": {"x-queue-type": "quorum"}})[0] == 409
@@ -228,12 +231,12 @@ def test_equal_messages_of_one_batch_have_their_own_offsets(client, stream, anno
     sender = client.sender(stream)
     client.read("flow", handle=sender)
     # One write, so that the broker reads them as one batch.
-    frames, send = [], client.socket
-    client.socket = type("Buffer", (), {"sendall": staticmethod(frames.append)})
+    frames, socket = [], client.socket
+    client.socket = SimpleNamespace(sendall=frames.append)
     for _ in range(100):
         client.transfer(sender, Message("same", annotations=annotations), settled=True)
-    client.socket = send
-    send.sendall(b"".join(frames))
+    client.socket = socket
+    socket.sendall(b"".join(frames))
     link = client.receiver(stream, link={"snd_settle_mode": 1}, filter=start("first"))
     deliveries = take(client, link, 30) + take(client, link, 70)
     assert offsets(deliveries) == list(range(100))
@@ -321,7 +324,9 @@ def test_jms_clients_send_read_and_browse(jms, stream, name):
         assert jms.send(sender, message) == "accepted"
     assert jms.drain(jms.receiver(name, **queue)) == []
     failed = make("modified", failed=True)
-    link = jms.receiver(f"{name}?offset=first", filter=selector("n > 0"), default_outcome=failed, **queue)
+    link = jms.receiver(
+        f"{name}?offset=first", filter=selector("n > 0"), default_outcome=failed, **queue
+    )
     assert list(jms.attached.source.filter) == ["jms-selector"]
     messages = [each.message for each in jms.drain(link)]
     found = [(m.properties["x-stream-offset"], m.expiry_time, m.ttl) for m in messages]

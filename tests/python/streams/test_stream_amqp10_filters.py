@@ -5,8 +5,19 @@ import uuid
 import pika
 import pytest
 from proton import (
-    Described, byte, char, float32, int32, short, symbol, timestamp, ubyte, uint, ulong, ushort,
-)  # fmt: skip
+    Described,
+    byte,
+    char,
+    float32,
+    int32,
+    short,
+    symbol,
+    timestamp,
+    ubyte,
+    uint,
+    ulong,
+    ushort,
+)
 
 from rawamqp10 import connect, section, selector
 
@@ -37,7 +48,7 @@ FIRST = {
     "a]b[c": 1,
     "and": 1,
     "dotted.name": 1,
-    "quote": "it's \"so\"",
+    "quote": 'it\'s "so"',
     "wild": "50%_off",
     "city": "Zürich 🥕",
     "big": ulong(2**64 - 1),
@@ -202,7 +213,9 @@ INVALID_SQL = [
 
 
 def properties(fields):
-    return {"p": Described(symbol("amqp:properties-filter"), {symbol(k): v for k, v in fields.items()})}
+    return {
+        "p": Described(symbol("amqp:properties-filter"), {symbol(k): v for k, v in fields.items()})
+    }
 
 
 def application(wanted):
