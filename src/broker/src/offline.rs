@@ -105,7 +105,7 @@ impl Offline {
                     }
                 }
                 if let Some(stream) = &queue.stream {
-                    content.in_pages = stream.tail().sequence - stream.first.sequence;
+                    content.in_pages = queue.paged_len();
                     content.messages += content.in_pages;
                     content.body_bytes = stream.bytes - stream.first.bytes;
                 }

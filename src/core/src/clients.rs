@@ -9,6 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_model::stream::OFFSET_NOTE;
 use isthmus_model::{CommandError, NEVER_EXPIRES, Note, QueueId, Time, Will};
 use rpds::RedBlackTreeMapSync;
 
@@ -145,6 +146,15 @@ impl Notes {
             value: Some(Arc::clone(value)),
         };
         self.map.iter().map(note)
+    }
+
+    /// The stored offsets that end with the session: the names of stream and offset.
+    pub(crate) fn offsets(&self) -> impl Iterator<Item = (&str, &str)> {
+        let from = (Bound::Included(OFFSET_NOTE), Bound::Unbounded);
+        self.map.range::<[u8], _>(from).filter_map(|(key, stream)| {
+            let name = key.strip_prefix(OFFSET_NOTE)?;
+            str::from_utf8(stream).ok().zip(str::from_utf8(name).ok())
+        })
     }
 
     /// Notes `note`.

@@ -225,7 +225,7 @@ impl Ledger {
         self.time
     }
 
-    /// How many of its messages are in pages.
+    /// How many of its messages are in pages or segments.
     pub fn paged_len(&self) -> u64 {
         self.paged_len
     }
@@ -392,16 +392,16 @@ impl Ledger {
     /// Changes a queue, if it is there.
     fn change(&mut self, id: QueueId, change: impl FnOnce(&mut QueueLedger)) {
         let Some(queue) = self.queues.get_mut(id) else { return };
-        let before = (queue.runs.unpaged_bytes(), queue.runs.paged_len());
+        let before = (queue.runs.unpaged_bytes(), queue.paged_len());
         change(queue);
         self.unpaged_bytes = self.unpaged_bytes - before.0 + queue.runs.unpaged_bytes();
-        self.paged_len = self.paged_len - before.1 + queue.runs.paged_len();
+        self.paged_len = self.paged_len - before.1 + queue.paged_len();
     }
 
     fn forget(&mut self, id: QueueId) {
         if let Some(queue) = self.queues.remove(id) {
             self.unpaged_bytes -= queue.runs.unpaged_bytes();
-            self.paged_len -= queue.runs.paged_len();
+            self.paged_len -= queue.paged_len();
             if queue.runs.count() >= LARGE_RUNS {
                 self.deleted.push(queue);
             }

@@ -22,6 +22,8 @@ pub enum Behaviour {
     SignedEnvelopes,
     /// A queue's `DelaySeconds` and `MaximumMessageSize` apply to the publishers of every protocol.
     SqsQueueSettings,
+    /// Ordinary queues refuse the consumer arguments of streams.
+    StreamArguments,
     /// A listener that is configured at its default address must get its port.
     StrictListeners,
     /// Selectors compare values by their types, as ActiveMQ does.
@@ -40,6 +42,7 @@ impl Behaviour {
         Behaviour::ProxyVariables,
         Behaviour::SignedEnvelopes,
         Behaviour::SqsQueueSettings,
+        Behaviour::StreamArguments,
         Behaviour::StrictListeners,
         Behaviour::TypedSelectors,
         Behaviour::VirtualTopicQueues,
@@ -55,6 +58,7 @@ impl Behaviour {
             Behaviour::ProxyVariables => "proxy-variables",
             Behaviour::SignedEnvelopes => "signed-envelopes",
             Behaviour::SqsQueueSettings => "sqs-queue-settings",
+            Behaviour::StreamArguments => "stream-arguments",
             Behaviour::StrictListeners => "strict-listeners",
             Behaviour::TypedSelectors => "typed-selectors",
             Behaviour::VirtualTopicQueues => "virtual-topic-queues",
@@ -84,6 +88,9 @@ impl Behaviour {
             }
             Behaviour::SqsQueueSettings => {
                 "A queue's DelaySeconds and MaximumMessageSize also apply to AMQP, MQTT, STOMP and JMS publishers"
+            }
+            Behaviour::StreamArguments => {
+                "A queue that is not a stream refuses consumers with x-stream-offset or another argument of streams"
             }
             Behaviour::StrictListeners => {
                 "The broker does not start if the port of a configured aws or awss listener is in use"

@@ -23,6 +23,12 @@ pub const CONSUMER_NAME: &str = "x-stream-consumer-name";
 /// own prefetch limit, as RabbitMQ does for AMQP 0-9-1.
 pub const NEEDS_PREFETCH: &str = "x-stream-needs-prefetch";
 
+/// The consumer arguments that mean nothing to an ordinary queue.
+pub const CONSUMER_ARGUMENTS: [&str; 4] = [OFFSET, FILTER, MATCH_UNFILTERED, CONSUMER_NAME];
+/// The key of a [`Note`](crate::Note) begins with this, followed by the name of a stored offset, if
+/// the offset is to be deleted with the persistent session. Its value is the stream's name.
+pub const OFFSET_NOTE: &[u8] = b"\xffo";
+
 /// A queue argument: how long messages are kept, as in [`parse_age`].
 pub const MAX_AGE: &str = "x-max-age";
 /// A queue argument: the largest size of a segment.

@@ -48,6 +48,12 @@ impl QueueLedger {
         }
     }
 
+    /// How many of its messages are in pages or segments.
+    pub fn paged_len(&self) -> u64 {
+        let stored = |stream: &StreamLedger| stream.tail().sequence - stream.first.sequence;
+        self.stream.as_deref().map_or(self.runs.paged_len(), stored)
+    }
+
     /// Its segments; none unless it is a stream.
     pub fn segments(&self) -> impl Iterator<Item = &Segment> {
         self.stream.iter().flat_map(|stream| stream.segments.iter())

@@ -140,6 +140,11 @@ impl ClientManager<'_> {
         for queue in &client.held {
             self.queue_released(*queue);
         }
+        for (stream, name) in client.notes.offsets() {
+            if let Ok(stream) = self.catalog.topology().queue(&key.vhost, stream) {
+                self.queues.delete_offset(self.turn, stream.id, name);
+            }
+        }
     }
 
     /// Publishes a will. The caller adds a fact to the same entry by which it is not published again.

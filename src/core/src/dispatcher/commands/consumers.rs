@@ -1,9 +1,21 @@
 //! Commands that attach and detach consumers.
 
-use isthmus_model::{Attach, ConsumerId, Reply, SessionId, Token};
+use isthmus_model::{Attach, Behaviour, CommandError, ConsumerId, Reply, SessionId, Token, stream};
 
 use crate::Ledger;
 use crate::dispatcher::Dispatcher;
+
+/// Refuses a consumer of an ordinary queue that expects a stream: it would remove what it replays.
+fn check_not_for_stream(ledger: &Ledger, attach: &Attach) -> Result<(), CommandError> {
+    let mut given = stream::CONSUMER_ARGUMENTS.iter().filter(|n| attach.arguments.get(n).is_some());
+    match given.next().filter(|_| ledger.settings().is_enabled(Behaviour::StreamArguments)) {
+        None => Ok(()),
+        Some(name) => Err(CommandError::Precondition(format!(
+            "invalid arg '{name}' for queue '{}': it is not a stream",
+            attach.queue
+        ))),
+    }
+}
 
 impl Dispatcher {
     /// Begins to consume from a queue.
@@ -13,6 +25,7 @@ impl Dispatcher {
             if self.queues.is_stream(queue) {
                 return self.stream_manager().attach(ledger, id, queue, attach);
             }
+            check_not_for_stream(ledger, attach)?;
             let reclaims = attach.exclusive && self.clients.holds(&self.sessions, id, queue);
             self.consumer_manager().add_consumer(id, queue, attach, reclaims).map(drop)
         });

@@ -136,8 +136,9 @@ impl StreamManager<'_> {
             is_waiting: false,
         };
         stream.resume(&mut reader);
-        // With `no_local`, the session's messages would be missing for all other consumers too.
-        let attach = Attach { no_local: false, ..attach.clone() };
+        // These would take messages from all other consumers too.
+        let mut attach = Attach { no_local: false, ..attach.clone() };
+        attach.arguments.0.retain(|(name, _)| name != Attach::SOLE);
         let key = self.consumer_manager().add_consumer(session, id, &attach, false)?;
         let Some(stream) = self.queues.stream_mut(id) else { return Ok(()) };
         stream.readers.insert(reader.epoch, key);

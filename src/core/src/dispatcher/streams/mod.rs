@@ -144,6 +144,13 @@ impl Queues {
         self.get_mut(id).and_then(Queue::stream_mut)
     }
 
+    /// Deletes a stored offset, if this queue is a stream.
+    pub(crate) fn delete_offset(&mut self, turn: &mut Turn, id: QueueId, name: &str) {
+        if let Some(stream) = self.stream_mut(id) {
+            stream.set_offset(turn, id, &name.into(), None);
+        }
+    }
+
     /// Whether this queue is a stream.
     #[inline]
     pub(crate) fn is_stream(&self, id: QueueId) -> bool {

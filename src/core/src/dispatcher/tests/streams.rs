@@ -2,11 +2,12 @@
 
 use isthmus_model::stream::{self, Publisher, Start, StreamCommand, StreamOp};
 use isthmus_model::{
-    Attach, AttachMode, Command, ConsumerId, Credit, Event, Outcome, Overflow, QueueDef, Reply,
-    SettingKind, Time, Value,
+    Attach, AttachMode, Behaviour, Command, ConsumerId, Credit, Event, ManageOp, Note, OpenSession,
+    Outcome, Overflow, QueueDef, Reply, SettingKind, Time, Value,
 };
 use proptest::prelude::*;
 
+use super::clients::{HOUR_MS, lasting};
 use super::rig::*;
 use crate::dispatcher::{Output, StreamStatus};
 use crate::testing::cases;
@@ -240,6 +241,34 @@ fn a_second_consumer_of_a_name_stands_by_and_a_reset_moves_the_active_one() {
 }
 
 #[test]
+fn an_offset_that_a_session_has_noted_ends_with_it() {
+    let mut rig = with_stream(&[]);
+    rig.stream_op(StreamOp::StoreOffset("n".into(), 5));
+    rig.ask("c", |token| Command::OpenSession(OpenSession { token, ..lasting("device") }));
+    let key = [stream::OFFSET_NOTE, b"n"].concat().into();
+    let notes = vec![Note { key, value: Some(b"s"[..].into()) }];
+    rig.ask("c", |token| Command::Note { token, notes, of: None, transaction: None });
+    rig.close("c");
+    assert_eq!(rig.number(StreamOp::QueryOffset("n".into())), Some(5));
+    rig.advance_ms(HOUR_MS);
+    rig.run();
+    assert_eq!(rig.number(StreamOp::QueryOffset("n".into())), None);
+}
+
+#[test]
+fn an_ordinary_queue_refuses_an_offset_only_with_the_flag() {
+    let mut rig = with_stream(&[]);
+    rig.declare("c", queue("q"));
+    for (consumer, answer) in [(1, "done"), (2, "precondition")] {
+        rig.attach("c", Attach { queue: "q".into(), ..reading(consumer, Start::First, &[]) });
+        assert_eq!(rig.last_answer("c"), answer);
+        let (key, value) = (Behaviour::StreamArguments.key(), Some(Default::default()));
+        rig.manage("p", ManageOp::Set { key, value });
+        rig.run();
+    }
+}
+
+#[test]
 fn duplicates_are_dropped_also_after_a_restart_and_a_trim() {
     let mut rig = with_stream(&[(stream::MAX_AGE, text("1s"))]);
     let append = |ids: &[(u64, u32)]| {
@@ -292,7 +321,7 @@ fn old_messages_go_on_a_timer_also_after_a_fail_over() {
     rig.advance_ms(6000);
     rig.run();
     assert_eq!((rig.counts("s"), rig.timeout_ms()), ((0, 0), None));
-    assert!(rig.ledger.page_files().is_empty());
+    assert!(rig.ledger.page_files().is_empty() && rig.ledger.paged_len() == 0);
 }
 
 #[test]
