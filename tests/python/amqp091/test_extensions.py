@@ -10,7 +10,6 @@ import rawamqp
 from helpers import (
     Consumer,
     channel_closes,
-    connection_closes,
     eventually,
     exchange_exists,
     get_all,

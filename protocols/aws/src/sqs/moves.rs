@@ -371,6 +371,10 @@ pub(crate) async fn start(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         return Err(Error::value(&rate.to_string(), "MaxNumberOfMessagesPerSecond", reason));
     }
     let Named { account, queue } = queue_of(call, &source_arn, "SourceArn").await?;
+    if queue.arguments().get("x-queue-type").and_then(Value::as_str) == Some("stream") {
+        let text = "The source is a stream, and messages cannot be moved out of a stream.";
+        return Err(Error::new(Code::UnsupportedOperation, text));
+    }
     let sources = sources(&call.connection.shared.broker, &account.vhost, &queue.name).await?;
     let invalid = |text: &'static str| Err(Error::new(Code::InvalidParameterValue, text));
     if sources.is_empty() {
