@@ -7,6 +7,7 @@
 pub(crate) mod foreign;
 mod job;
 mod neutral;
+pub(crate) mod replayed;
 pub(crate) mod stored;
 
 use isthmus_model::shape::{self, SHAPE};

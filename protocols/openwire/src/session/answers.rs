@@ -28,6 +28,8 @@ pub(super) enum Wait {
     Published(Vec<Sent>),
     /// If it fails, the command with this token counts as failed.
     PartOf(Token),
+    /// The stream of a consumer with options is looked up.
+    Stream(Box<Opening>, Arc<str>),
     Attached(Box<Opening>),
     /// The queues that match a pattern of the consumer with this id, and the rest of its opening.
     Found((i64, i64), Option<Box<Opening>>),
@@ -96,6 +98,7 @@ impl OpenWireSession {
                     self.waits.insert(whole, Wait::Nothing);
                 }
             }
+            Some(Wait::Stream(opening, stream)) => self.attach(opening, answer.map(|_| stream)),
             Some(Wait::Attached(opening)) => self.attached(opening, answer),
             Some(Wait::Found(id, opening)) => self.found(id, opening, answer),
             Some(Wait::Matched(source)) => self.matched(source, &answer),

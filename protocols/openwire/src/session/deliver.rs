@@ -13,6 +13,7 @@ use super::consumer::{BROWSER_BIT, Consumer, Entry, returned};
 use super::destinations::Named;
 use crate::codec::{Fields, Message, MessageId, Put, Request, Text, WireDestination, types};
 use crate::convert::foreign::{annotated, converted, expiration};
+use crate::convert::replayed::replayed;
 use crate::convert::stored::{Content, Head};
 
 /// The most groups that a consumer remembers. After that, each is its first again.
@@ -82,6 +83,10 @@ impl Consumer {
     }
 }
 
+fn read_made(head: &[u8]) -> Head<'_> {
+    Head::read(head).expect("a head that was just written can be read")
+}
+
 /// Where a message of a run goes.
 struct Target<'a> {
     consumer: usize,
@@ -145,17 +150,23 @@ impl OpenWireSession {
         let batch = &*delivery.batch;
         let own =
             (batch.encoding == EncodingId::OPENWIRE).then(|| Head::read(batch.head(record)).ok());
-        let made = match (own.flatten(), &delivery.annotations) {
-            (Some(head), None) => return self.dispatch(delivery, record, sequence, target, &head),
+        let made;
+        let head = match (own.flatten(), &delivery.annotations) {
+            (Some(head), None) => head,
             (Some(head), Some(annotations)) => {
-                annotated(head, annotations, expiration(delivery, record, self.unix_ms()))
+                made = annotated(head, annotations, expiration(delivery, record, self.unix_ms()));
+                read_made(&made)
             }
             (None, _) => {
-                converted(self.config.encodings, delivery, record, sequence, self.unix_ms())
+                made = converted(self.config.encodings, delivery, record, sequence, self.unix_ms());
+                read_made(&made)
             }
         };
-        let head = Head::read(&made).expect("a head that was just written can be read");
-        self.dispatch(delivery, record, sequence, target, &head);
+        if delivery.appended_at.is_none() {
+            return self.dispatch(delivery, record, sequence, target, &head);
+        }
+        let head = replayed(&head, delivery, sequence, self.peer.version);
+        self.dispatch(delivery, record, sequence, target, &read_made(&head));
     }
 
     fn dispatch(

@@ -16,6 +16,7 @@ use isthmus_model::{Action, CommandError};
 
 use super::OpenWireSession;
 use super::answers::{AfterSetup, Wait};
+use super::streams::split_options;
 use crate::codec::{Request, Text, WireDestination};
 use crate::fault::{Exception, Fault};
 
@@ -60,12 +61,15 @@ impl Destinations {
         self.prefix = format!("{:032x}.", u128::from_be_bytes(Blake2s::<U16>::digest(user).into()));
     }
 
-    /// The parts of a destination, which may be composite.
+    /// The parts of a destination, which may be composite. The options of a stream are left out.
     pub(super) fn resolve(&self, wire: WireDestination<'_>) -> Result<Vec<Destination>, Fault> {
         match wire.kind.is_temporary() {
             true => Ok(vec![self.resolve_one(wire)?]),
             false => {
-                Destination::parse_list(&wire.name.decode(), wire.kind).map_err(|e| invalid(&e))
+                let name = wire.name.decode();
+                let stream = split_options(&name).filter(|_| wire.kind == Kind::Queue);
+                Destination::parse_list(stream.map_or(&name, |(stream, _)| stream), wire.kind)
+                    .map_err(|e| invalid(&e))
             }
         }
     }

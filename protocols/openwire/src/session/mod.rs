@@ -20,6 +20,7 @@ mod not_local;
 mod poison;
 mod registrations;
 mod send;
+mod streams;
 mod subscribe;
 mod transaction;
 mod xa;

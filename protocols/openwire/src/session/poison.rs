@@ -96,6 +96,13 @@ impl OpenWireSession {
 
     pub(super) fn go_on_with_poison(&mut self, mut poisoned: Box<Poisoned>, answer: Answer) {
         match answer {
+            // The consumer skips the message, which stays in the stream.
+            Ok(Reply::QueueDescription(queue))
+                if queue.arguments.get("x-queue-type").and_then(Value::as_str)
+                    == Some("stream") =>
+            {
+                self.settle(Request::default(), in_runs(&poisoned.current, Outcome::Reject));
+            }
             Ok(Reply::QueueDescription(queue))
                 if !queue.jms_dead_letters && queue.options.dead_letter_exchange.is_none() =>
             {

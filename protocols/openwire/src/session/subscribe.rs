@@ -10,6 +10,7 @@ use isthmus_contract::jms::{
     is_pattern,
 };
 use isthmus_contract::{Command as Ask, is_congested};
+use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{
     Action, Attach, AttachMode, CommandError, ConsumerId, Credit, DetachReason, Recall, Reply,
     SharedFilter, Table, Time, Token, TopologyChange, Value,
@@ -21,6 +22,7 @@ use super::advisory::TEMPORARY_QUEUES;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::consumer::{BROWSER_BIT, Consumer, Flow, Origin, Source, in_runs, returned};
 use super::not_local::NotLocal;
+use super::streams;
 use crate::codec::{ConsumerInfo, Put, Request, types};
 use crate::fault::{Exception, Fault};
 
@@ -49,6 +51,20 @@ pub(super) struct Opening {
     patterns: Vec<Arc<str>>,
     /// Topics whose retained messages it gets first.
     recalls: Vec<Destination>,
+    /// The stream that it has options for, until that is looked up.
+    stream: Option<Arc<str>>,
+}
+
+impl Opening {
+    /// Makes it the consumer of an existing stream. A queue must not be created, or consumed from.
+    fn read_stream(&mut self, parts: &[Destination]) -> Result<(), Fault> {
+        let ([stream], Some((_, Origin::Queue))) = (parts, self.setups.pop_front()) else {
+            let text = "stream options need the name of one stream, without wildcards";
+            return Err(Exception::InvalidDestination.with(text));
+        };
+        self.stream = Some(Arc::clone(&stream.key));
+        Ok(())
+    }
 }
 
 impl OpenWireSession {
@@ -71,8 +87,16 @@ impl OpenWireSession {
             self.advisories.set_consumer(id);
             parts.clear();
         }
-        let attach = self.attach_of(info)?;
-        let opening = self.plan(request, info, &parts)?;
+        let mut attach = self.attach_of(info)?;
+        let mut opening = self.plan(request, info, &parts)?;
+        if info.destination.kind == Kind::Queue
+            && let Some((_, options)) = streams::split_options(&info.destination.name.decode())
+        {
+            opening.read_stream(&parts)?;
+            // Being exclusive would stop all other readers. Consumers of one name take turns anyway.
+            attach.arguments.0.retain(|(name, _)| name != Attach::SOLE);
+            attach.arguments.0.extend(streams::arguments(options)?);
+        }
         let (consumers, max) = (&mut self.consumers, self.config.consumers_max);
         if consumers.all.len() >= max || consumers.sources.len() + opening.setups.len() > max {
             return Err(Fault::limit(max, "consumers"));
@@ -198,7 +222,15 @@ impl OpenWireSession {
                 setups.push_back((setup, Origin::Subscription));
             }
         }
-        Ok(Opening { request, id: info.id.key(), setups, origin: Origin::Queue, patterns, recalls })
+        Ok(Opening {
+            request,
+            id: info.id.key(),
+            setups,
+            origin: Origin::Queue,
+            patterns,
+            recalls,
+            stream: None,
+        })
     }
 
     fn subscription_name<'a>(&'a self, name: &'a str) -> SubscriptionName<'a> {
@@ -214,6 +246,10 @@ impl OpenWireSession {
     }
 
     fn go_on_opening(&mut self, mut opening: Box<Opening>) {
+        if let Some(stream) = opening.stream.take() {
+            let (wait, op) = (Wait::Stream(opening, Arc::clone(&stream)), StreamOp::Describe);
+            return self.ask_first(wait, |token| Ask::Stream(StreamCommand { token, stream, op }));
+        }
         if let Some((setup, origin)) = opening.setups.pop_front() {
             opening.origin = origin;
             return self.set_up(setup, AfterSetup::Consumer(opening));
