@@ -34,7 +34,7 @@ use crate::codec::{Properties, PropertiesBuf, Property, Qos};
 /// What all names of the broker's own user properties begin with.
 const PREFIX: &str = "isthmus-";
 /// Announces the type of the header whose name follows.
-const TYPE_OF: &str = "isthmus-type-of:";
+pub(crate) const TYPE_OF: &str = "isthmus-type-of:";
 
 /// A field that MQTT carries in a user property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

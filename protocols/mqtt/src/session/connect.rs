@@ -93,7 +93,7 @@ pub(super) struct Client {
     /// Whether the session may exist before or after the connection, so that notes are needed.
     pub(super) lasts: bool,
     /// The will, until the broker has it.
-    will: Option<Will>,
+    will: Option<Box<Will>>,
 }
 
 impl Default for Client {
@@ -226,7 +226,7 @@ impl MqttSession {
                 .will
                 .as_ref()
                 .filter(|will| !is_system(will.topic))
-                .map(|will| self.will_of(will)),
+                .map(|will| Box::new(self.will_of(will))),
         }
     }
 
@@ -395,6 +395,9 @@ impl MqttSession {
             return Err(Fault::protocol(Kind::Disconnect, "Session Expiry Interval", problem));
         }
         self.flush();
+        if asked.map_or(self.client.expiry_ms == 0, |s| s == 0) {
+            self.end_replays();
+        }
         self.commands.push_back(Command::CloseSession {
             token: Token::SILENT,
             expiry_ms: asked.map(|s| expiry_ms(s).min(self.config.session_expiry_ms_max)),
@@ -515,7 +518,7 @@ impl MqttSession {
             client: self.client.id.clone(),
             clean: self.client.is_clean,
             expiry_ms: self.client.expiry_ms,
-            will: self.client.will.take(),
+            will: self.client.will.take().map(|will| *will),
             if_open: IfOpen::TakeOver,
         }));
     }

@@ -45,6 +45,7 @@ impl MqttSession {
     pub(super) fn description(&self) -> Description {
         let id = self.client.id.to_string();
         let all = self.subscriptions.filters.iter().chain(self.subscriptions.shared.iter());
+        let all = all.chain(self.subscriptions.replays.iter());
         Description {
             client_properties: Table(vec![("client_id".to_owned(), Value::String(id.clone()))]),
             client_name: Some(id),

@@ -7,6 +7,7 @@
 //! | [`resume`], [`notes`] | restoring a session when its client comes back |
 //! | [`incoming`], [`in_use`] | messages that clients publish |
 //! | [`subscribe`], [`lanes`], [`shared`] | subscriptions, and the queues behind them |
+//! | [`replays`], [`replay_delivery`] | subscriptions to streams |
 //! | [`filters`], [`by_filter`] | which subscriptions a message matches |
 //! | [`outgoing`], [`packet_ids`], [`claims`] | deliveries, and how far each of them is |
 //! | [`neighbours`], [`encode_once`] | deliveries that are written together |
@@ -39,6 +40,8 @@ mod neighbours;
 mod notes;
 mod outgoing;
 mod packet_ids;
+mod replay_delivery;
+mod replays;
 mod resume;
 mod shared;
 mod subscribe;

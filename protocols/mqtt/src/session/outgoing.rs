@@ -13,6 +13,7 @@ use super::lanes::Lane;
 use super::neighbours::Next;
 use super::notes;
 use super::packet_ids::{Held, Step, of_sequence};
+use super::replays::is_replay_consumer;
 use crate::ReasonCode;
 use crate::codec::ack::{PUB_ACK_BYTES, pub_acks};
 use crate::codec::publish::{Outgoing, TopicName};
@@ -66,7 +67,9 @@ impl MqttSession {
             }
             // QoS 0 waits for nothing, since there is no limit for it.
             let may_wait = Lane::from_number(delivery.consumer.0).is_none_or(Lane::is_acknowledged);
-            let (mut offset, mut single_until) = (0, 0);
+            // Replayed messages are sent one by one: each has its own offset.
+            let mut single_until = if is_replay_consumer(delivery.consumer) { u32::MAX } else { 0 };
+            let mut offset = 0;
             while offset < delivery.len {
                 let is_behind = may_wait
                     && (self.has_claims_to_send()
@@ -135,6 +138,9 @@ impl MqttSession {
         let annotations = delivery.annotations.as_deref();
         let moved = annotations.and_then(|a| a.routing_key.as_deref());
         let key = moved.unwrap_or_else(|| batch.routing_key(record));
+        if is_replay_consumer(delivery.consumer) {
+            return self.deliver_replayed(delivery, record, held, key);
+        }
         let is_recalled = annotations.is_some_and(|a| a.recalled);
         let is_held = lane.is_none_or(Lane::is_acknowledged);
         let granted = match self.granted(delivery.consumer, key, is_recalled) {
@@ -232,7 +238,7 @@ impl MqttSession {
     }
 
     /// The packet identifier of a delivery; `None` if it must wait.
-    fn packet_id(&mut self, lane: Option<Lane>, qos: Qos, sequence: u64) -> Option<u16> {
+    pub(super) fn packet_id(&mut self, lane: Option<Lane>, qos: Qos, sequence: u64) -> Option<u16> {
         if qos == Qos::AtMostOnce {
             return Some(0);
         }

@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 
 use isthmus_contract::{Attach, Command, CommandError, Reply, Token, TopologyChange};
-use isthmus_model::Note;
+use isthmus_model::stream::StreamCommand;
+use isthmus_model::{ConsumerId, Note};
 
 use super::MqttSession;
 use super::connect::Phase;
 use super::lanes::Lane;
 use super::notes::{self, Options, StoredNote};
+use super::replays::is_replay;
 use super::subscribe::is_without_system;
 use crate::ReasonCode;
 use crate::codec::topic::Filter;
@@ -26,6 +28,8 @@ pub(super) enum Resuming {
     Filter(Box<str>, Lane),
     /// A shared subscription: its filter, share name included.
     Group(Box<str>),
+    /// A replay: the check of its stream, then its consumer.
+    Replay(ConsumerId),
 }
 
 /// What was asked for, by the tokens of the commands.
@@ -44,6 +48,9 @@ impl MqttSession {
         for note in notes {
             match notes::read(note) {
                 Some(StoredNote::Lane(lane)) => lanes.push(lane),
+                Some(StoredNote::Subscription(filter, options)) if is_replay(filter) => {
+                    self.resume_replay(filter, options);
+                }
                 Some(StoredNote::Subscription(filter, options)) => {
                     subscriptions.push((filter, options));
                 }
@@ -97,6 +104,15 @@ impl MqttSession {
         }
     }
 
+    fn resume_replay(&mut self, filter: &str, options: Options) {
+        if let Some(consumer) = self.subscriptions.replays.add(filter, options, true)
+            && let Some(check) = self.check_replay(consumer)
+        {
+            let check = |token| Command::Stream(StreamCommand { token, ..check });
+            self.ask_again(Resuming::Replay(consumer), check);
+        }
+    }
+
     /// Stops a subscription that its user may no longer have.
     fn suspend(&mut self, filter: &str, lane: Lane) {
         self.subscriptions.filters.activate(filter, None);
@@ -122,11 +138,16 @@ impl MqttSession {
     ) -> bool {
         let what = self.resuming.as_mut().and_then(|resuming| resuming.remove(&token));
         let Some(what) = what else { return false };
+        if let (Resuming::Replay(consumer), Ok(Reply::Number(_))) = (&what, result)
+            && let Some(attach) = self.attach_replay(*consumer)
+        {
+            self.ask_again(what.clone(), |token| Command::Attach(Attach { token, ..attach }));
+        }
         let Err(error) = result else { return true };
         let is_system = match &what {
             Resuming::Filter(filter, _) => filter.starts_with('$'),
             Resuming::Group(text) => Filter::parse(text).is_ok_and(|f| f.filter.starts_with('$')),
-            Resuming::Lane => false,
+            Resuming::Lane | Resuming::Replay(_) => false,
         };
         match (&what, error) {
             _ if is_system && is_without_system("$", error) => {}
@@ -137,6 +158,9 @@ impl MqttSession {
             }
             (Resuming::Group(text), CommandError::Refused(_)) => {
                 self.leave_refused(text);
+            }
+            (Resuming::Replay(consumer), CommandError::Refused(_) | CommandError::NotFound(_)) => {
+                self.subscriptions.replays.suspend(*consumer);
             }
             // The client believes that it is subscribed; the next connection tries again.
             _ => {

@@ -1,12 +1,14 @@
 //! What clients subscribe to (section 3.8 to 3.11).
 //!
 //! A filter is a binding of one of the session's lanes ([`super::lanes`]), or of a group's queue
-//! ([`super::shared`]). Commands go out at once, in order; the answer waits for all of them.
+//! ([`super::shared`]), or a consumer of a stream ([`super::replays`]). Commands go out at once, in
+//! order; the answer waits for all of them.
 
 use std::collections::BTreeMap;
 
-use isthmus_contract::{Command, CommandError, Recall, Reply, Token, TopologyChange};
-use isthmus_model::Note;
+use isthmus_contract::{Attach, Command, CommandError, Recall, Reply, Token, TopologyChange};
+use isthmus_model::stream::StreamCommand;
+use isthmus_model::{ConsumerId, Note};
 
 use super::MqttSession;
 use super::connect::Phase;
@@ -14,11 +16,12 @@ use super::filters::Filters;
 use super::gather::reason_of;
 use super::lanes::{Lane, WINDOW};
 use super::notes::{self, Options};
+use super::replays::{Replays, Source, is_replay};
 use super::shared::Shared;
 use crate::ReasonCode;
 use crate::codec::topic::Filter;
 use crate::codec::{
-    Kind, Properties, Property, RetainHandling, SubAck, Subscribe, Subscription, UnsubAck,
+    Kind, Properties, Property, Qos, RetainHandling, SubAck, Subscribe, Subscription, UnsubAck,
     Unsubscribe, Version,
 };
 use crate::convert::topic::swapped_text;
@@ -33,6 +36,7 @@ const FILTER_BYTES_MAX: usize = 16 << 20;
 pub(super) struct Subscriptions {
     pub(super) filters: Filters,
     pub(super) shared: Shared,
+    pub(super) replays: Replays,
     /// Which lanes were asked for.
     pub(super) lanes: [bool; Lane::ALL.len()],
     /// Whether the window that deliveries share has been given its size.
@@ -74,6 +78,10 @@ enum Step {
     Join { filter: Box<str> },
     /// Ends its membership.
     Leave,
+    /// Checks the stream of a replay, which is to have these options.
+    FindStream { consumer: ConsumerId, options: Options },
+    /// Attaches the consumer of a replay.
+    Replay { consumer: ConsumerId, options: Options },
     /// Notes what was done.
     Note,
 }
@@ -117,7 +125,7 @@ impl Subscriptions {
     }
 
     fn len(&self) -> usize {
-        self.filters.len() + self.shared.len()
+        self.filters.len() + self.shared.len() + self.replays.len()
     }
 
     /// Whether a SUBSCRIBE or UNSUBSCRIBE with this packet identifier is not answered.
@@ -127,11 +135,13 @@ impl Subscriptions {
     }
 
     fn bytes(&self) -> usize {
-        self.filters.bytes() + self.shared.bytes()
+        self.filters.bytes() + self.shared.bytes() + self.replays.bytes()
     }
 
     fn has(&self, filter: &str) -> bool {
-        self.filters.asked(filter).is_some() || self.shared.get(filter).is_some()
+        self.filters.asked(filter).is_some()
+            || self.shared.get(filter).is_some()
+            || self.replays.consumer_of(filter).is_some()
     }
 }
 
@@ -159,6 +169,13 @@ impl MqttSession {
         let mut noted = Vec::new();
         for (index, subscription) in packet.subscriptions.iter().enumerate() {
             let reason = match self.check_subscription(&subscription) {
+                Ok(filter) if is_replay(filter.filter) => {
+                    // A stored offset cannot say which messages the client has had exactly once.
+                    let qos = subscription.qos.min(Qos::AtLeastOnce);
+                    let options = Options { qos, ..Options::of(&subscription, id) };
+                    self.grant_replay(request, index, filter.filter, options);
+                    ReasonCode(qos.bits())
+                }
                 Ok(filter) => {
                     let mut options = Options::of(&subscription, id);
                     if self.peer.is_bridge {
@@ -184,6 +201,16 @@ impl MqttSession {
     ) -> Result<Filter<'a>, ReasonCode> {
         let filter =
             Filter::parse(subscription.filter).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID)?;
+        if is_replay(filter.filter) {
+            Source::parse(filter.filter).ok_or(ReasonCode::TOPIC_FILTER_INVALID)?;
+            if filter.group.is_some() {
+                return Err(ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED);
+            }
+            // A stream does not record who published a message.
+            if subscription.no_local {
+                return Err(ReasonCode::IMPLEMENTATION_SPECIFIC_ERROR);
+            }
+        }
         let subscriptions = &self.subscriptions;
         let is_full = subscriptions.len() >= self.config.subscriptions_max
             || subscriptions.bytes() + subscription.filter.len() > FILTER_BYTES_MAX;
@@ -259,6 +286,27 @@ impl MqttSession {
         }
     }
 
+    /// Starts a replay. One that exists continues, with the new options [MQTT-3.8.4-3].
+    fn grant_replay(&mut self, request: u64, index: usize, filter: &str, options: Options) {
+        if let Some(consumer) = self.subscriptions.replays.add(filter, options, false)
+            && let Some(check) = self.check_replay(consumer)
+        {
+            let check = |token| Command::Stream(StreamCommand { token, ..check });
+            self.ask(request, index, Step::FindStream { consumer, options }, check);
+        }
+    }
+
+    /// A replay is attached, unless it was ended meanwhile.
+    fn establish_replay(&mut self, request: u64, consumer: ConsumerId, options: Options) {
+        let Some(replay) = self.subscriptions.replays.get_mut(consumer) else { return };
+        let is_changed = !replay.is_established || replay.options != options;
+        (replay.is_established, replay.options) = (true, options);
+        if is_changed {
+            let note = notes::subscription(&replay.filter, Some(options));
+            self.note(request, vec![note]);
+        }
+    }
+
     /// Calls `ask` with the commands that make `lane` and receive from it.
     pub(super) fn make_lane(
         &mut self,
@@ -302,6 +350,9 @@ impl MqttSession {
                     let release = |token| Command::Topology { token, change };
                     self.ask(request, index, Step::Leave, release);
                 }
+                true
+            } else if let Some(consumer) = self.subscriptions.replays.consumer_of(filter) {
+                self.end_replay(consumer);
                 true
             } else if let Some(before) = self.subscriptions.filters.ask(filter, None) {
                 let queue = self.lane_queue(before.lane());
@@ -382,7 +433,7 @@ impl MqttSession {
         let Some(Waiting { request, index, step }) = waiting else { return Err(result) };
         let failed = match result {
             Ok(_) => {
-                self.step_done(step);
+                self.step_done(request, index, step);
                 None
             }
             Err(error) => self.step_failed(step, &error),
@@ -401,8 +452,16 @@ impl MqttSession {
         Ok(())
     }
 
-    fn step_done(&mut self, step: Step) {
+    fn step_done(&mut self, request: u64, index: usize, step: Step) {
         match step {
+            Step::FindStream { consumer, options } => match self.attach_replay(consumer) {
+                Some(attach) => {
+                    let attach = |token| Command::Attach(Attach { token, ..attach });
+                    self.ask(request, index, Step::Replay { consumer, options }, attach);
+                }
+                None => self.establish_replay(request, consumer, options),
+            },
+            Step::Replay { consumer, options } => self.establish_replay(request, consumer, options),
             Step::Bind { filter, options, recalls } => {
                 self.subscriptions.filters.activate(&filter, Some(options));
                 if recalls {
@@ -456,6 +515,14 @@ impl MqttSession {
                 }
             }
             Step::Leave => {}
+            Step::FindStream { consumer, .. } | Step::Replay { consumer, .. } => {
+                let replays = &mut self.subscriptions.replays;
+                if replays.get(consumer).is_some_and(|replay| !replay.is_established) {
+                    replays.remove(consumer);
+                } else if let Step::Replay { .. } = step {
+                    replays.suspend(consumer);
+                }
+            }
             // Without its notes the session could not be resumed correctly.
             Step::Note => self.disconnect(reason_of(error), Some(&error.to_string())),
         }

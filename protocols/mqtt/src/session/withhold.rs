@@ -6,6 +6,7 @@ use isthmus_model::{DiscardReason, Outcome};
 use super::MqttSession;
 use super::lanes::Lane;
 use super::packet_ids::Held;
+use super::replays::is_replay_consumer;
 use crate::ReasonCode;
 
 impl TopicSubscriber for MqttSession {
@@ -17,7 +18,8 @@ impl TopicSubscriber for MqttSession {
         let lane = Lane::from_number(delivery.consumer.0);
         // Otherwise anybody could join a group and destroy the messages of its other members.
         let for_others = Outcome::Modify { delivery_failed: false, undeliverable_here: true };
-        let outcome = if lane.is_some() { Outcome::Accept } else { for_others };
+        let is_own = lane.is_some() || is_replay_consumer(delivery.consumer);
+        let outcome = if is_own { Outcome::Accept } else { for_others };
         for sequence in delivery.first..delivery.first + u64::from(delivery.len) {
             if lane.is_some() {
                 self.report_discard(DiscardReason::Forbidden);

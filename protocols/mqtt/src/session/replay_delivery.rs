@@ -1,0 +1,83 @@
+//! Sends the messages of a [replay](super::replays).
+
+use isthmus_contract::Delivery;
+use isthmus_model::stream::{OFFSET, Offset, offset_of};
+use isthmus_model::{Outcome, Record, RecordFlags};
+
+use super::MqttSession;
+use super::notes::Options;
+use super::packet_ids::{Held, Step};
+use crate::codec::publish::Outgoing;
+use crate::codec::{Properties, PropertiesBuf, Property, Qos, Version};
+use crate::convert::properties::TYPE_OF;
+use crate::convert::topic::{is_topic_name, swapped_text};
+
+/// The user property that has the topic which a replayed message was published to.
+const TOPIC: &str = "x-stream-topic";
+
+/// A message's own properties, with its offset and topic in place of any that it has.
+fn with_position(own: Properties<'_>, offset: Offset, key: Option<&str>) -> PropertiesBuf {
+    let is_replaced = |property: &Property<'_>| {
+        matches!(property, Property::UserProperty(name, _)
+            if [OFFSET, TOPIC].contains(&name.strip_prefix(TYPE_OF).unwrap_or(name)))
+    };
+    let (offset, topic) = (offset.to_string(), key.map(swapped_text));
+    let mut properties = PropertiesBuf::new();
+    // None of them is too long: they were read from a packet, or checked as a topic.
+    let mut add = |property: Property<'_>| {
+        let _ = properties.push(property);
+    };
+    own.iter().filter(|property| !is_replaced(property)).for_each(&mut add);
+    add(Property::UserProperty(OFFSET, &offset));
+    if let Some(topic) = &topic {
+        add(Property::UserProperty(TOPIC, topic));
+    }
+    properties
+}
+
+impl MqttSession {
+    /// Delivers one message of a stream, whose routing key is `key`; false if it must wait.
+    ///
+    /// It has the QoS of the subscription, since a stream stores all messages alike, and it does not
+    /// expire. Its topic matches the subscription's filter [MQTT-3.3.2-3].
+    pub(super) fn deliver_replayed(
+        &mut self,
+        delivery: &Delivery,
+        record: &Record,
+        held: Held,
+        key: &str,
+    ) -> bool {
+        // After an UNSUBSCRIBE there is nothing to settle.
+        let Some(replay) = self.subscriptions.replays.get(delivery.consumer) else { return true };
+        let Options { qos, retain_as_published, id, .. } = replay.options;
+        let (source, key) = (&replay.source, is_topic_name(key).then_some(key));
+        let topic = match key.filter(|_| source.topics.is_some()) {
+            Some(key) => format!("{}.{key}", source.key),
+            None => source.key.to_string(),
+        };
+        let Some(packet_id) = self.packet_id(None, qos, held.sequence) else { return false };
+        let properties = (self.version() == Version::V5).then(|| {
+            let own = self.attributes(delivery, record);
+            with_position(own.properties(), offset_of(held.sequence), key)
+        });
+        let outgoing = Outgoing {
+            version: self.version(),
+            dup: false,
+            qos,
+            retain: retain_as_published && record.flags.has(RecordFlags::RETAIN),
+            topic: self.assigned_aliases.name(&topic),
+            packet_id,
+            expiry_left_s: None,
+            subscription_ids: id.as_slice(),
+            properties: properties.as_ref().map_or(Properties::NONE, PropertiesBuf::as_properties),
+            chunk: &delivery.batch.chunk,
+            payload: record.body,
+        };
+        if self.write(outgoing, &topic) && qos != Qos::AtMostOnce {
+            self.flights.begin(packet_id, Step::Published(held), true);
+        } else {
+            self.settle(held, 1, Outcome::Accept);
+        }
+        true
+    }
+}
