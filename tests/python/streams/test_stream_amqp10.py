@@ -7,6 +7,7 @@ from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
+import paho.mqtt.publish
 import pika
 import pytest
 import rabbitmq_amqp_python_client as rabbit
@@ -243,6 +244,35 @@ def test_equal_messages_of_one_batch_have_their_own_offsets(client, stream, anno
     assert {(each.body, each.settled) for each in deliveries} == {("same", True)}
 
 
+def test_filters_read_a_long_stream(client, stream):
+    sender = client.sender(stream)
+    client.read("flow", handle=sender)
+    for n in range(120):
+        value = {VALUE: "rare" if n % 50 == 7 else "common"}
+        client.send(sender, Message(bytes(50_000), annotations=value, properties={"n": n}))
+    take(client, client.receiver(stream, filter=start(119)), 1)
+    sql = {"sql-filter": Described(ulong(0x120), "n % 40 = 17")}
+    rare = described("rabbitmq:stream-filter", "rare")
+    for filters, expected in [(sql, [17, 57, 97]), (sql | rare, [57])]:
+        link = client.receiver(stream, filter=start("first") | filters)
+        assert offsets(client.drain(link)) == expected
+
+
+def test_messages_of_mqtt_have_offsets(stream_peer, client, stream, name):
+    with stream_peer.connect() as connection:
+        connection.channel().queue_bind(name, "amq.topic", "replay.amqp10")
+    link = client.receiver(stream)
+    paho.mqtt.publish.multiple(
+        [("replay/amqp10", b"m", 1)] * 3,
+        hostname="127.0.0.1",
+        port=stream_peer.ports["mqtt"],
+        auth={"username": "guest", "password": "guest"},
+    )
+    deliveries = take(client, link, 3)
+    assert offsets(deliveries) == [0, 1, 2]
+    assert deliveries[2].message.annotations["x-exchange"] == "amq.topic"
+
+
 def test_no_outcome_removes_or_repeats_a_message(client, filled):
     link = client.receiver(filled, filter=start("first"))
     deliveries = client.drain(link)
@@ -265,7 +295,7 @@ def test_revoked_credit_skips_nothing(client, filled):
     client.flow(link, 0)
     client.sync()
     client.window = 1000
-    assert offsets([first, *take(client, link, 4)]) == [0, 1, 2, 3, 4]
+    assert offsets([first, *client.drain(link, 2), *client.drain(link)]) == [0, 1, 2, 3, 4]
 
 
 def test_deleting_the_stream_closes_its_links(stream_peer, client, stream, name):
