@@ -286,6 +286,7 @@ def test_no_outcome_removes_or_repeats_a_message(client, filled):
     assert [each.payload for each in again] == [each.payload for each in deliveries]
 
 
+@pytest.mark.isthmus_only
 def test_revoked_credit_skips_nothing(client, filled):
     link = client.receiver(filled, filter=start("first"))
     client.window = 1
