@@ -178,8 +178,8 @@ impl Worker {
         };
         let cleaned = timeout(RETIRE_TIMEOUT, cleaning).await;
         if let Err(failure) = cleaned.unwrap_or_else(|_| Err(Failure::temporary("timed out"))) {
-            tracing::warn!(error = %failure.text, "cannot clean up after the bridge: its own queue, subscription or stored offset may remain, \
-                 and keep collecting messages; at the source, delete what is named after the bridge");
+            tracing::warn!(error = %failure.text, "cannot clean up after the bridge: its own queue or subscription may keep collecting \
+                 messages, and its stream offset stays; delete them manually at the source");
         }
     }
 }

@@ -7,9 +7,9 @@ use isthmus_amqp10::codec::frame::{
     self, AMQP_HEADER, Frame, HEARTBEAT, MIN_MAX_BYTES, Performative, SASL_HEADER,
 };
 use isthmus_amqp10::codec::{
-    Attach, Begin, Binary, Close, Detach, Encode, Encoded, End, Error, Flow, MODE_UNSETTLED,
-    Malformed, Map, Open, RECEIVER, SaslInit, SaslOutcome, Source, Symbol, Symbols, Target,
-    descriptor,
+    Attach, Begin, Binary, Close, Decode, Detach, Encode, Encoded, End, Error, Flow,
+    MODE_UNSETTLED, Malformed, Map, Open, RECEIVER, SaslInit, SaslOutcome, Source, Symbol, Symbols,
+    Target, descriptor,
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -76,6 +76,8 @@ pub(super) struct Connection {
     /// The highest channel that the server accepts.
     pub(super) channel_max: u16,
     pub(super) product: Product,
+    /// The filters that the server applies to the link.
+    pub(super) filters: Encoded,
     /// How often the server needs to hear from the bridge, and when it does next.
     heartbeat: (Duration, Instant),
     /// The server's channel for the session with the link.
@@ -101,6 +103,7 @@ impl Connection {
                 channel_max: 0,
                 heartbeat: (unlimited, Instant::now() + unlimited),
                 product: Product::Other,
+                filters: Encoded::default(),
                 channel: 0,
                 next_incoming_id: 0,
                 next_outgoing_id: 0,
@@ -236,6 +239,9 @@ impl Connection {
         if terminus.is_null() {
             self.expect(descriptor::DETACH).await?;
             return Err(Failure::refused("the server refused the link"));
+        }
+        if let Ok(source) = Source::decode(answer.source) {
+            self.filters = Encoded::of(&source.filter);
         }
         let message_bytes_max = answer.max_message_size.filter(|max| *max > 0).unwrap_or(u64::MAX);
         Ok((answer.initial_delivery_count.unwrap_or(0), message_bytes_max))

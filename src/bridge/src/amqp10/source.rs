@@ -22,6 +22,8 @@ use crate::end::{Failure, Received, Source, Window, Work};
 use crate::message::{Message, OVERSIZED_BYTES_MAX, Receipt, Unread};
 use crate::stream::{self, OFFSET, Position};
 
+const OFFSET_FILTER: &str = "rabbitmq:stream-offset-spec";
+
 struct Receiver {
     connection: Connection,
     address: String,
@@ -59,7 +61,7 @@ pub(crate) fn topic_of(address: &str) -> Option<(&str, &str)> {
 /// The filters of a link that reads a stream from `start`, with the filter values in `arguments`.
 fn stream_filters(start: &Value, arguments: &Table) -> Encoded {
     let filters = [
-        (Symbol("rabbitmq:stream-offset-spec"), Some(start)),
+        (Symbol(OFFSET_FILTER), Some(start)),
         (Symbol("rabbitmq:stream-filter"), arguments.get(FILTER)),
         (Symbol("rabbitmq:stream-match-unfiltered"), arguments.get(MATCH_UNFILTERED)),
     ];
@@ -93,9 +95,13 @@ async fn attach(
                 stream::forget(cx).await?;
                 *connection = Connection::open(cx, uris, RECEIVER).await?;
             }
+            Ok(_)
+                if !arguments.is_empty()
+                    && connection.filters.item().get(OFFSET_FILTER).is_null() => {}
             attached => return Ok((attached?.0, Some(position))),
         }
-    } else if !arguments.is_empty() {
+    }
+    if !arguments.is_empty() {
         let text = format!("'{address}' is not a stream; remove the consumer arguments");
         return Err(Failure::refused(text));
     }

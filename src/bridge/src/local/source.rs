@@ -22,7 +22,7 @@ use self::leased::LeasedSource;
 use self::stream::StreamSource;
 use super::{change, ensure_queue};
 use crate::context::{Context, check_access};
-use crate::definition::{Consuming, Output, Place, declares_stream, stream_argument};
+use crate::definition::{Consuming, Output, Place, declares_stream};
 use crate::end::{Failure, Received, Source, Work};
 use crate::expiry::Expiry;
 use crate::message::{Id, Message, Receipt, hash, matches_any};
@@ -69,15 +69,6 @@ pub(crate) async fn open(
         change(&client, TopologyChange::LookUpExchange { name: exchange.as_str().into() }).await?;
     }
     let stream = ensure_queue(cx, &client, &place.vhost, &from.queue).await?;
-    if let Some(argument) = stream_argument(&from.arguments).filter(|_| stream.is_none())
-        // A test does not declare the stream.
-        && !(cx.is_test && declares_stream(&from.queue.arguments))
-    {
-        return Err(Failure::refused(format!(
-            "'{}' is not a stream; remove {argument} from the consumer arguments",
-            from.queue.name
-        )));
-    }
     let forwarder = match cx.shared.endpoint.get() {
         Some(endpoint) => Some(endpoint.forwarder().await.map_err(Failure::temporary)?),
         None => None,
