@@ -122,11 +122,14 @@ def test_what_would_remove_messages_is_540(channel, stream, act):
         act(channel, stream)
 
 
-@pytest.mark.isthmus_only
-def test_a_global_prefetch_applies_too(channel, stream):
+def test_a_global_prefetch_applies_too(stream_peer, channel, stream):
     publish(channel, stream, range(5))
     channel.basic_qos(prefetch_count=10)
     channel.basic_qos(prefetch_count=2, global_qos=True)
+    if not stream_peer.isthmus:
+        with connection_closes(540):
+            Consumer(channel, stream)
+        return
     consumer = Consumer(channel, stream, arguments={"x-stream-offset": "first"})
     consumer.wait_for(2)
     assert len(consumer.settle()) == 2

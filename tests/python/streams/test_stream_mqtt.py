@@ -5,7 +5,7 @@ import pytest
 
 from broker import Broker
 from cluster import Cluster
-from helpers import Consumer, message_count
+from helpers import Consumer, eventually, message_count
 from mqttclient import V3, V5, Client
 from rawmqtt import DISCONNECT, Mqtt
 from test_mqtt import api, permit
@@ -198,6 +198,36 @@ def test_a_persistent_session_resumes_until_it_unsubscribes(port, stream, name, 
     with Mqtt(port, version, name, lasts_s=60) as client:
         client.subscribe(filter)
         assert take(client, 1) == [0]
+
+
+@only_isthmus
+@pytest.mark.parametrize("end", ["unsubscribe", "clean start", "deletion"])
+def test_the_stored_offset_ends_with_its_subscription(stream_peer, port, stream, name, end):
+    def stored():
+        return api(stream_peer, "GET", f"streams/%2F/{stream}/offsets")[1]
+
+    with Mqtt(port, 5, name, lasts_s=60) as client, Mqtt(port) as transient:
+        for each in (transient, client):
+            assert each.subscribe(f"$replay/next/{stream}") == 1
+        eventually(lambda: len(stored()) == 1)
+        if end == "unsubscribe":
+            client.unsubscribe(f"$replay/next/{stream}")
+        elif end == "clean start":
+            Mqtt(port, 5, name).disconnect()
+        else:
+            api(stream_peer, "DELETE", f"sessions/%2F/{name}")
+        eventually(lambda: stored() == [])
+
+
+@only_isthmus
+def test_a_replay_from_segments_keeps_topics_and_order(stream_peer, port, stream):
+    with Mqtt(port) as client:
+        for number in range(60):
+            client.publish(f"{stream}/{number % 2}", b"%-50000d" % number)
+        eventually(lambda: api(stream_peer, "GET", f"queues/%2F/{stream}")[1]["segments"] > 0)
+    with Mqtt(port, 4) as client:
+        client.subscribe(f"$replay/first/{stream}/+/1")
+        assert take(client, 30) == list(range(1, 60, 2))
 
 
 @only_isthmus

@@ -1,12 +1,11 @@
 """Streams over STOMP."""
 
 import queue
-import time
 
 import pika
 import pytest
-import stomp
 
+import stomp
 from helpers import PATIENCE_S, Consumer
 from rawstomp import Stomp
 
@@ -132,13 +131,20 @@ def test_an_invalid_offset_is_refused(client, stream):
     assert "header 'x-stream-offset': 'yesterday' is not valid" in error
 
 
+@pytest.mark.parametrize("headers", [{"ack": "client"}, {"prefetch_count": 10}], ids=str)
+def test_acknowledgements_and_prefetch_are_optional(stream_peer, client, stream, headers):
+    send(client, stream, range(2))
+    client.send("SUBSCRIBE", destination=stream, id="s", x_stream_offset="first", **headers)
+    if stream_peer.isthmus:
+        assert offsets(client, 2) == [0, 1]
+    else:
+        client.read("ERROR")
+
+
 @pytest.mark.isthmus_only
-def test_acknowledgements_and_prefetch_are_optional(client, stream):
-    send(client, stream, range(2), expiration=1)
-    time.sleep(0.02)
-    client.subscribe(stream, x_stream_offset="first")
-    assert offsets(client, 2) == [0, 1]
-    client.subscribe(stream, "browser", browser="true")
+def test_a_browser_starts_at_the_first_message(client, stream):
+    send(client, stream, range(2), expiration=0)
+    client.subscribe(stream, browser="true")
     assert offsets(client, 2) == [0, 1]
     assert client.read("MESSAGE").headers["browser"] == "end"
 

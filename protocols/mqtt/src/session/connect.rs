@@ -395,9 +395,6 @@ impl MqttSession {
             return Err(Fault::protocol(Kind::Disconnect, "Session Expiry Interval", problem));
         }
         self.flush();
-        if asked.map_or(self.client.expiry_ms == 0, |s| s == 0) {
-            self.end_replays();
-        }
         self.commands.push_back(Command::CloseSession {
             token: Token::SILENT,
             expiry_ms: asked.map(|s| expiry_ms(s).min(self.config.session_expiry_ms_max)),

@@ -7,10 +7,12 @@
 //! | `p` packet identifier | | a QoS 2 publish of the client is taken, and not released |
 //! | `r` packet identifier | | a QoS 2 delivery is recorded by the client, and not complete |
 //! | `c` packet identifier | the message ([`super::claims`]) | a group's message is this client's, and not recorded |
+//! | [`OFFSET_NOTE`] name | the stream | the stored offset of a replay, which the broker deletes with the session |
 
 use std::sync::Arc;
 
 use isthmus_model::Note;
+use isthmus_model::stream::OFFSET_NOTE;
 
 use super::lanes::Lane;
 use crate::codec::{Qos, RetainHandling, Subscription};
@@ -125,6 +127,12 @@ fn mark(kind: u8, key: &[u8], is_there: bool) -> Note {
 /// That there is a subscription, or none any more.
 pub(super) fn subscription(filter: &str, options: Option<Options>) -> Note {
     note(SUBSCRIPTION, filter.as_bytes(), options.map(Options::to_bytes))
+}
+
+/// That the session has a stored offset in `stream`, or none any more.
+pub(super) fn stored_offset(name: &str, stream: Option<&str>) -> Note {
+    let key = [OFFSET_NOTE, name.as_bytes()].concat().into();
+    Note { key, value: stream.map(|stream| stream.as_bytes().into()) }
 }
 
 /// That the session has the durable queue of `lane`.

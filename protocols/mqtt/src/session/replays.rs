@@ -10,12 +10,12 @@ use std::sync::Arc;
 use isthmus_contract::jms::percent_decoded;
 use isthmus_contract::{Attach, AttachMode, Command, Credit, Token};
 use isthmus_model::stream::{CONSUMER_NAME, Start, StreamCommand, StreamOp};
-use isthmus_model::{Candidate, ConsumerId, SharedFilter, Table, Value};
+use isthmus_model::{Candidate, ConsumerId, Note, SharedFilter, Table, Value};
 use sha2::{Digest, Sha256};
 
 use super::MqttSession;
 use super::lanes::WINDOW;
-use super::notes::Options;
+use super::notes::{self, Options};
 use crate::codec::topic::{Filter, has_wildcard};
 use crate::convert::topic::{is_topic_name, swapped_text};
 
@@ -95,6 +95,11 @@ impl Replay {
     fn offset_name(&self, client: &str) -> String {
         let hash = format!("{:x}", Sha256::digest(&*self.filter));
         format!("mqtt:{client}:{}", &hash[..16])
+    }
+
+    /// The note that has its stored offset deleted with the session, or the removal of that note.
+    pub(super) fn offset_note(&self, client: &str, is_there: bool) -> Note {
+        notes::stored_offset(&self.offset_name(client), is_there.then_some(&self.source.stream))
     }
 
     fn command(&self, client: &str, op: fn(Arc<str>) -> StreamOp) -> StreamCommand {
@@ -185,11 +190,15 @@ impl Replays {
 }
 
 impl MqttSession {
+    pub(super) fn is_established(&self, consumer: ConsumerId) -> bool {
+        self.subscriptions.replays.get(consumer).is_some_and(|replay| replay.is_established)
+    }
+
     /// The command that must succeed before a replay is attached. It fails unless there is a stream
     /// of that name which the user may read: from a queue, the replay would remove the messages.
     pub(super) fn check_replay(&self, consumer: ConsumerId) -> Option<StreamCommand> {
         let replay = self.subscriptions.replays.get(consumer)?;
-        // An earlier session of this client may have left its offset behind.
+        // An offset is left behind if the user had lost the permission to delete it.
         let starts = self.client.lasts && !replay.is_established;
         let op = if starts { delete_offset } else { StreamOp::QueryOffset };
         Some(replay.command(&self.client.id, op))
@@ -234,14 +243,8 @@ impl MqttSession {
         if self.client.lasts {
             let delete = replay.command(&self.client.id, delete_offset);
             self.commands.push_back(Command::Stream(delete));
-        }
-    }
-
-    /// Ends all replays, because the session ends.
-    pub(super) fn end_replays(&mut self) {
-        let all = self.subscriptions.replays.0.iter().flat_map(|all| all.by_consumer.keys());
-        for consumer in all.copied().collect::<Vec<_>>() {
-            self.end_replay(consumer);
+            let note = replay.offset_note(&self.client.id, false);
+            self.gathered.get_or_insert_default().notes.push(note);
         }
     }
 }

@@ -456,6 +456,9 @@ impl MqttSession {
         match step {
             Step::FindStream { consumer, options } => match self.attach_replay(consumer) {
                 Some(attach) => {
+                    let replay = self.subscriptions.replays.get(consumer);
+                    let note = replay.map(|replay| replay.offset_note(&self.client.id, true));
+                    self.note(request, note.into_iter().collect());
                     let attach = |token| Command::Attach(Attach { token, ..attach });
                     self.ask(request, index, Step::Replay { consumer, options }, attach);
                 }
@@ -515,14 +518,13 @@ impl MqttSession {
                 }
             }
             Step::Leave => {}
-            Step::FindStream { consumer, .. } | Step::Replay { consumer, .. } => {
-                let replays = &mut self.subscriptions.replays;
-                if replays.get(consumer).is_some_and(|replay| !replay.is_established) {
-                    replays.remove(consumer);
-                } else if let Step::Replay { .. } = step {
-                    replays.suspend(consumer);
-                }
+            // One that the session has had stays, and the next connection tries again.
+            Step::FindStream { consumer, .. } if self.is_established(consumer) => {}
+            Step::Replay { consumer, .. } if self.is_established(consumer) => {
+                self.subscriptions.replays.suspend(consumer);
             }
+            Step::FindStream { consumer, .. } => drop(self.subscriptions.replays.remove(consumer)),
+            Step::Replay { consumer, .. } => self.end_replay(consumer),
             // Without its notes the session could not be resumed correctly.
             Step::Note => self.disconnect(reason_of(error), Some(&error.to_string())),
         }

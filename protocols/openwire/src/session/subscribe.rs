@@ -93,8 +93,6 @@ impl OpenWireSession {
             && let Some((_, options)) = streams::split_options(&info.destination.name.decode())
         {
             opening.read_stream(&parts)?;
-            // Being exclusive would stop all other readers. Consumers of one name take turns anyway.
-            attach.arguments.0.retain(|(name, _)| name != Attach::SOLE);
             attach.arguments.0.extend(streams::arguments(options)?);
         }
         let (consumers, max) = (&mut self.consumers, self.config.consumers_max);
