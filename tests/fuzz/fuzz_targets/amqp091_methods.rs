@@ -3,7 +3,7 @@
 #![no_main]
 
 use isthmus_amqp091::codec::head::Head;
-use isthmus_amqp091::codec::{deaths, method, publish};
+use isthmus_amqp091::codec::{deaths, method, offset, publish};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
@@ -13,6 +13,12 @@ fuzz_target!(|data: &[u8]| {
     let _ = publish::read_arguments(data);
     if let Ok(header) = publish::read_header(data) {
         let known = Head::read(header.head);
+        let mut with_offset = Vec::new();
+        offset::write_with_offset(&mut with_offset, header.head, 7);
+        if let Ok(known) = &known {
+            let again = Head::read(&with_offset).expect("what is written can be read");
+            assert_eq!(again.ttl_ms(&with_offset), known.ttl_ms(header.head));
+        }
         if let Some(rewritten) = deaths::annotated(header.head, None, 1) {
             let known = known.expect("only what can be read is rewritten");
             let again = Head::read(&rewritten).expect("what is written can be read");
