@@ -222,12 +222,12 @@ def test_the_stored_offset_ends_with_its_subscription(stream_peer, port, stream,
 @only_isthmus
 def test_a_replay_from_segments_keeps_topics_and_order(stream_peer, port, stream):
     with Mqtt(port) as client:
-        for number in range(60):
+        for number in range(120):
             client.publish(f"{stream}/{number % 2}", b"%-50000d" % number)
         eventually(lambda: api(stream_peer, "GET", f"queues/%2F/{stream}")[1]["segments"] > 0)
     with Mqtt(port, 4) as client:
         client.subscribe(f"$replay/first/{stream}/+/1")
-        assert take(client, 30) == list(range(1, 60, 2))
+        assert take(client, 60) == list(range(1, 120, 2))
 
 
 @only_isthmus
