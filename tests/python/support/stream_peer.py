@@ -16,6 +16,7 @@ from with_rabbitmq import PREFIX, READY_WITHIN_S, RabbitMq
 SETTINGS = {
     "storage.segment_bytes": "1 MiB",
     "storage.checkpoint_after_bytes": "1 MiB",
+    "listeners.stream": "127.0.0.1:0",
 }
 PLUGINS = (
     "rabbitmq_management",

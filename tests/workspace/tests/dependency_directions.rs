@@ -64,6 +64,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-selector",
         ],
     ),
+    // Its entries are AMQP 1.0 messages.
+    ("isthmus-stream", &["isthmus-model", "isthmus-contract", "isthmus-amqp10"]),
     ("isthmus-aws-mapping", &["isthmus-model", "isthmus-contract"]),
     (
         "isthmus-aws",

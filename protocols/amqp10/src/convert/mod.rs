@@ -5,6 +5,7 @@
 //! text (a map, several sections, a footer), the head has the whole message, and the record's body
 //! is a copy for other protocols: the joined bytes, or JSON.
 
+pub mod entry;
 mod foreign;
 mod job;
 mod neutral;

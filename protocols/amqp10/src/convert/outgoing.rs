@@ -4,6 +4,7 @@
 use isthmus_model::stream::OFFSET;
 use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Record, Span};
 
+use super::entry::sections_of;
 use super::value::to_value;
 use super::{DELAY, EXCHANGE, ROUTING_KEY, foreign};
 use crate::codec::{
@@ -36,8 +37,8 @@ pub fn write_head(out: &mut Vec<u8>, to: &Audience, delivery: &Delivery, n: u32)
     let never_expires =
         added.is_some_and(Annotations::expiry_spent) || to.is_jms && offset.is_some();
     let converted;
-    let head = if batch.encoding == EncodingId::AMQP_1_0 {
-        batch.head(record)
+    let head = if let Some(head) = sections_of(batch.encoding, batch.head(record)) {
+        head
     } else {
         converted = foreign::head(to, delivery, n);
         &converted

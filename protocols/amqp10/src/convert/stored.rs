@@ -87,6 +87,11 @@ impl<'a> Draft<'a> {
             || self.properties.creation_time.is_some_and(|at| at.0 > 0)
     }
 
+    /// How many of its bytes are the record's head, and the record's body if that is not the rest.
+    pub(super) fn into_split(self) -> (usize, Option<Vec<u8>>) {
+        (self.head_len, self.converted)
+    }
+
     /// The bytes that it takes in a queue.
     #[inline]
     pub(crate) fn stored_len(&self) -> usize {

@@ -99,7 +99,7 @@ fn protocol_name(asked: &str) -> String {
     let is_tls = asked.ends_with("ssl")
         || asked.ends_with("tls")
         || asked.starts_with("https")
-        || ["amqps", "mqtts", "stomps", "awss"].contains(&asked.as_str());
+        || ["amqps", "mqtts", "stomps", "streams", "awss"].contains(&asked.as_str());
     let is_web = asked.contains("web") || asked.starts_with("http");
     let is_management = ["management", "management_ui", "ui"].contains(&asked.as_str());
     match (is_web || is_management, is_tls) {
@@ -107,7 +107,8 @@ fn protocol_name(asked: &str) -> String {
         (true, true) => return "https".to_owned(),
         (false, _) => {}
     }
-    let plain = ["amqp", "mqtt", "stomp", "aws"].into_iter().find(|name| asked.starts_with(name));
+    let plain =
+        ["amqp", "mqtt", "stomp", "stream", "aws"].into_iter().find(|name| asked.starts_with(name));
     match (plain, is_tls) {
         (Some(plain), false) => plain.to_owned(),
         (Some(plain), true) => format!("{plain}/ssl"),
@@ -226,6 +227,7 @@ mod tests {
             ("mqtt3.1.1", "mqtt"),
             ("mqtt+tls", "mqtt/ssl"),
             ("stomps", "stomp/ssl"),
+            ("streams", "stream/ssl"),
             ("aws", "aws"),
             ("awss", "aws/ssl"),
             ("web-mqtt", "http"),

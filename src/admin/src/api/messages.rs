@@ -127,6 +127,7 @@ fn protocol(encoding: EncodingId) -> &'static str {
         EncodingId::STOMP => "STOMP",
         EncodingId::AMQP_1_0 => "AMQP 1.0",
         EncodingId::OPENWIRE => "OpenWire",
+        EncodingId::STREAM => "stream",
         _ => "unknown",
     }
 }

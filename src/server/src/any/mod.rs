@@ -63,6 +63,9 @@ fn is_any(name: &str) -> bool {
 pub(crate) struct Client {
     pub(crate) stream: Stream,
     pub(crate) peer: Peer,
+    /// `HOST:PORT` of the node that accepted it, for the stream protocol, whose clients are told where
+    /// to connect. Empty if its listener does not serve that protocol.
+    pub(crate) advertised: String,
     /// The number of the node that serves clients, if this one refuses them.
     pub(crate) elsewhere: Option<u16>,
     pub(crate) closing: Closing,
@@ -122,7 +125,7 @@ impl From<io::Error> for Undetected {
 }
 
 async fn detect(broker: &Broker, name: &str, client: Client) -> Next {
-    let Client { mut stream, mut peer, elsewhere, closing, spent } = client;
+    let Client { mut stream, mut peer, advertised, elsewhere, closing, spent } = client;
     let Detection { timeout, websockets } = broker.detection();
     let address = peer.address;
     let detecting = async {
@@ -163,7 +166,7 @@ async fn detect(broker: &Broker, name: &str, client: Client) -> Next {
     let spent = spent + started.elapsed();
     match detected {
         Ok(Ok(Detected { protocol, name, stream })) => {
-            let client = Client { stream, peer, elsewhere, closing, spent };
+            let client = Client { stream, peer, advertised, elsewhere, closing, spent };
             return client.serve(broker, protocol, name);
         }
         Ok(Err(Undetected::Refused(kind, reason))) => refuse(kind, &reason),

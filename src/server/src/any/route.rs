@@ -96,7 +96,7 @@ async fn upgrade(
             }
             Ok(Err(Undetected::Disconnected(_))) | Err(_) => return Next::END,
         };
-        take(broker, clients, name, (stream, peer, started.elapsed()), closing).await
+        take(broker, clients, name, (stream, peer, String::new(), started.elapsed()), closing).await
     });
     if let Err(why) = spawned {
         log_not_accepted(&refusals, address, why);

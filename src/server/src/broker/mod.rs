@@ -13,14 +13,15 @@ use isthmus_aws::Endpoint;
 use isthmus_broker::{Refusal, RefusalKind};
 use isthmus_contract::Shortage;
 use isthmus_model::Behaviour;
+use tokio::net::TcpStream;
 
 pub(crate) use start::{BrokerError, open_storage};
 
 use crate::any::{Client, Detection};
 use crate::cluster::Peers;
-use crate::config::Config;
+use crate::config::{ANY, Config, StreamProtocol};
 use crate::connections::Next;
-use crate::protocols::{NewClient, Served};
+use crate::protocols::{NewClient, STREAM, Served};
 use crate::users::Users;
 
 /// The running broker. Clones share it.
@@ -29,6 +30,7 @@ pub(crate) struct Broker {
     broker: isthmus_broker::Broker,
     protocols: Arc<[Served]>,
     detection: Arc<Detection>,
+    stream: Arc<StreamProtocol>,
     handshake_timeout: Duration,
     data_dir: PathBuf,
     aws: Endpoint,
@@ -81,7 +83,8 @@ impl Broker {
         let handshake_timeout = config.limits.handshake_timeout.0;
         let data_dir = config.data_dir().to_owned();
         let aws = crate::aws::endpoint(&config, &broker, &users, sns);
-        Ok(Self { broker, protocols, detection, handshake_timeout, data_dir, aws })
+        let stream = Arc::new(config.stream.clone());
+        Ok(Self { broker, protocols, detection, stream, handshake_timeout, data_dir, aws })
     }
 
     /// The protocols that clients may speak.
@@ -99,6 +102,21 @@ impl Broker {
         self.handshake_timeout
     }
 
+    /// [`Client::advertised`] for a client of `listener`. `server_name` is from its TLS handshake.
+    pub(crate) fn advertised(
+        &self,
+        listener: &str,
+        socket: &TcpStream,
+        server_name: Option<&str>,
+    ) -> String {
+        let is_tls = [STREAM.tls.name, ANY.tls.name].contains(&listener);
+        if !is_tls && ![STREAM.plain.name, ANY.plain.name].contains(&listener) {
+            return String::new();
+        }
+        let advertised = |local| self.stream.advertised(local, is_tls, server_name);
+        socket.local_addr().map(advertised).unwrap_or_default()
+    }
+
     /// Serves a connection in `protocol`, over a WebSocket if there is a `subprotocol`. When
     /// `client.closing` completes, the connection closes in the protocol's way.
     pub(crate) fn serve(
@@ -107,7 +125,7 @@ impl Broker {
         subprotocol: Option<&'static str>,
         client: Client,
     ) -> Next {
-        let Client { stream, peer, elsewhere, closing, spent } = client;
+        let Client { stream, peer, advertised, elsewhere, closing, spent } = client;
         let mut random = [[0; 16]; 2];
         if let Err(error) = getrandom::fill(random.as_flattened_mut()) {
             tracing::error!(%error, "closing a connection: cannot get random numbers from the system");
@@ -117,18 +135,6 @@ impl Broker {
         let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
         let allows_anonymous = peer.anonymous_user.is_some();
         let handshake_timeout = self.handshake_timeout.saturating_sub(spent);
-        let new = move |id| NewClient {
-            id,
-            name_secret: u128::from_le_bytes(random[0]),
-            nonce: u128::from_le_bytes(random[1]) as u64,
-            address,
-            is_tls,
-            has_certificate,
-            allows_anonymous,
-            handshake_timeout,
-            subprotocol,
-            refer_to: elsewhere,
-        };
         if let Some(leader) = elsewhere
             && !protocol.row.can_refer
         {
@@ -141,7 +147,22 @@ impl Broker {
             return Next::END;
         }
         let open_session = Arc::clone(&protocol.open_session);
-        let session = move |id, now| open_session(new(id), now);
+        let session = move |id, now| {
+            let client = NewClient {
+                id,
+                name_secret: u128::from_le_bytes(random[0]),
+                nonce: u128::from_le_bytes(random[1]) as u64,
+                address,
+                advertised: &advertised,
+                is_tls,
+                has_certificate,
+                allows_anonymous,
+                handshake_timeout,
+                subprotocol,
+                refer_to: elsewhere,
+            };
+            open_session(client, now)
+        };
         let serving = self.broker.serve(stream, peer, session, closing.requested());
         // Mapped, and not in an async block: that would hold the connection's future twice, as what
         // it has captured and as what it awaits. The broker logs why a connection was lost.

@@ -19,9 +19,9 @@ use super::control::{Answer, Question, ask};
 use crate::config::StandbyClients;
 
 /// Serves a client that a peer has passed through, by the name of the listener that it connected
-/// to.
+/// to, and with the address that the peer advertises to it.
 pub(crate) type Serve =
-    Arc<dyn Fn(&str, BoxedStream, Peer) -> BoxFuture<'static, ()> + Send + Sync>;
+    Arc<dyn Fn(&str, String, BoxedStream, Peer) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The pause before the next attempt to connect to the leader.
 const RETRY: Duration = Duration::from_millis(50);
@@ -93,17 +93,23 @@ impl Clients {
     ) -> Option<io::Result<impl PeerStream + use<>>> {
         let way = self.0.as_ref()?;
         match way.place() {
-            Place::There(member, addr) => Some(way.dial(listener, member, &addr, peer).await),
+            Place::There(member, addr) => Some(way.dial(listener, "", member, &addr, peer).await),
             Place::Here | Place::Nowhere => None,
         }
     }
 
     /// Decides where a client of `listener` is served, and passes it through if that is the leader.
     /// Waits up to `cluster.hold` for a leader.
-    pub(crate) async fn take(&self, listener: &str, stream: Stream, peer: Peer) -> Taken {
+    pub(crate) async fn take(
+        &self,
+        listener: &str,
+        advertised: &str,
+        stream: Stream,
+        peer: Peer,
+    ) -> Taken {
         match &self.0 {
             None => Taken::Here(stream, peer),
-            Some(way) => way.take(listener, stream, peer).await,
+            Some(way) => way.take(listener, advertised, stream, peer).await,
         }
     }
 }
@@ -120,7 +126,13 @@ impl Way {
         }
     }
 
-    async fn take(&self, listener: &str, mut stream: Stream, peer: Peer) -> Taken {
+    async fn take(
+        &self,
+        listener: &str,
+        advertised: &str,
+        mut stream: Stream,
+        peer: Peer,
+    ) -> Taken {
         let until = Instant::now() + self.hold;
         let (mut serves, mut standing) = (self.serves.clone(), self.standing.clone());
         loop {
@@ -132,7 +144,7 @@ impl Way {
                     return Taken::Refused(stream, peer, member);
                 }
                 Place::There(member, addr) => {
-                    match self.dial(listener, member, &addr, &peer).await {
+                    match self.dial(listener, advertised, member, &addr, &peer).await {
                         Ok(mut there) => {
                             let is_served = || self.is_served(&addr, &peer);
                             self.pass(member, &mut stream, &mut there, is_served).await;
@@ -163,6 +175,7 @@ impl Way {
     async fn dial(
         &self,
         listener: &str,
+        advertised: &str,
         member: MemberId,
         addr: &str,
         peer: &Peer,
@@ -170,7 +183,7 @@ impl Way {
         let header = ClientHeader {
             listener: listener.to_owned(),
             client: peer.address.to_string(),
-            local: String::new(),
+            local: advertised.to_owned(),
             tls: encode_tls(peer.tls.as_deref()),
             anonymous_user: peer.anonymous_user.as_deref().map(str::to_owned),
         };

@@ -287,7 +287,7 @@ impl Handler for Handling {
                     let mut peer = peer_of(address, &header.tls);
                     // Like TLS, this is a setting of the node that accepted the client.
                     peer.anonymous_user = header.anonymous_user.as_deref().map(Arc::from);
-                    serve(&header.listener, Box::new(stream), peer).await;
+                    serve(&header.listener, header.local.clone(), Box::new(stream), peer).await;
                 }
                 Err(_) => {
                     let client = header.client;

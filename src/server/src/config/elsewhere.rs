@@ -2,7 +2,7 @@
 
 /// Keys and sections of `rabbitmq.conf` and the like, each with what to use instead. A section
 /// stands for everything in it.
-const ELSEWHERE: [(&str, &str); 50] = [
+const ELSEWHERE: [(&str, &str); 52] = [
     ("auth_backends", "`auth.backends`"),
     ("auth_cache", "`auth.http.cache` or `auth.ldap.cache`"),
     ("auth_http", "[auth.http]"),
@@ -56,6 +56,8 @@ const ELSEWHERE: [(&str, &str); 50] = [
     ("prometheus", "`listeners.http`, which serves /metrics"),
     ("ssl_options", "[tls] with `certificate`, `key`, `client_ca` and `client_auth`"),
     ("stomp.listeners", "`listeners.stomp`, like \"0.0.0.0:61613\""),
+    ("stream.frame_max", "`stream.frame_bytes_max`"),
+    ("stream.listeners", "`listeners.stream`, like \"0.0.0.0:5552\""),
     ("total_memory_available_override_value", "`alarms.memory` with a size"),
     ("vm_memory_high_watermark", "`alarms.memory`"),
     ("web_mqtt", "`listeners.http`, which serves WebSockets at /ws"),
@@ -63,11 +65,12 @@ const ELSEWHERE: [(&str, &str); 50] = [
 ];
 
 /// Sections that have a listener, with its key and its usual port.
-const SERVED: [(&str, &str, u16); 4] = [
+const SERVED: [(&str, &str, u16); 5] = [
     ("amqp", "amqp", 5672),
     ("http", "http", 15672),
     ("mqtt", "mqtt", 1883),
     ("stomp", "stomp", 61613),
+    ("stream", "stream", 5552),
 ];
 
 /// What to use instead of the unknown key or section `path`, if that is known.

@@ -15,6 +15,7 @@ use super::elsewhere::instead_of;
 use super::listen::{ListenAddrs, Listeners, ServerNames};
 use super::mqtt::topic_prefix;
 use super::per_listener::PerListener;
+use super::stream::advertised_host;
 use super::traces;
 use super::units::{ByteSize, TimeSpan};
 use super::value::{Setting, Value, read_word};
@@ -45,6 +46,7 @@ impl Keys {
         keys.extend(cloudwatch_keys());
         keys.extend(mobile_keys());
         keys.extend(openwire_keys());
+        keys.extend(stream_keys());
         keys.extend(traces_keys());
         keys.extend(bridge_keys());
         keys.extend(outgoing_keys());
@@ -398,6 +400,24 @@ fn openwire_keys() -> Vec<Key> {
     ]
 }
 
+fn stream_keys() -> Vec<Key> {
+    vec![
+        checked(
+            "stream.advertised_host",
+            |c| &mut c.stream.advertised_host,
+            |host| advertised_host(host),
+        ),
+        ranged("stream.advertised_port", |c| &mut c.stream.advertised_port, 0..=65_535),
+        ranged("stream.advertised_tls_port", |c| &mut c.stream.advertised_tls_port, 0..=65_535),
+        ranged(
+            "stream.frame_bytes_max",
+            |c| &mut c.stream.frame_bytes_max,
+            ByteSize::kib(4)..=ByteSize::mib(16),
+        ),
+        checked("stream.heartbeat", |c| &mut c.stream.heartbeat, |span| keep_alive(*span)),
+    ]
+}
+
 fn outgoing_keys() -> Vec<Key> {
     vec![
         plain("outgoing.proxy", |c| &mut c.outgoing.settings.proxy),
@@ -685,7 +705,7 @@ fn checked<T: Setting + 'static>(
     Key { path: path.to_owned(), apply: Box::new(apply) }
 }
 
-/// MQTT sends the keep alive as whole seconds in 16 bits.
+/// Whole seconds in 16 bits, as MQTT sends its keep alive.
 fn keep_alive(span: TimeSpan) -> Result<(), String> {
     let (secs, max) = (span.0.as_secs(), u64::from(u16::MAX));
     if span.0 == Duration::from_secs(secs) && secs <= max {

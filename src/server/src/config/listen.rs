@@ -355,7 +355,7 @@ mod tests {
         assert!(
             read("a=sqs")
                 .expect_err("refused")
-                .contains("`sqs` is not amqp, amqp10, mqtt, stomp, openwire or websocket")
+                .contains("`sqs` is not amqp, amqp10, mqtt, stomp, openwire, stream or websocket")
         );
         assert!(read("a=mqtt,A=amqp").expect_err("refused").contains("A twice"));
     }

@@ -22,6 +22,7 @@ mod outgoing;
 mod per_listener;
 pub(crate) mod secret_file;
 mod sources;
+mod stream;
 mod structured;
 mod tls;
 mod traces;
@@ -51,6 +52,7 @@ pub(crate) use listen::{
 pub(crate) use mqtt::Mqtt;
 pub(crate) use outgoing::OutgoingError;
 pub(crate) use sources::{Origin, Problem, Sources};
+pub(crate) use stream::StreamProtocol;
 pub(crate) use tls::{ClientAuth, ExpiredCrls, Tls, TlsVersion};
 pub(crate) use traces::Traces;
 pub(crate) use units::{ByteSize, TimeSpan};
@@ -95,6 +97,8 @@ pub(crate) struct Config {
     pub(crate) stomp: Stomp,
     /// `[openwire]`
     pub(crate) openwire: openwire::OpenWire,
+    /// `[stream]`
+    pub(crate) stream: StreamProtocol,
     /// `[aws]`
     pub(crate) aws: Aws,
     /// `[[bridges]]`, `[[bridge_grants]]` and `[secrets]`
@@ -519,7 +523,13 @@ impl Config {
             }
         }
         let mut taken: Vec<(&str, &ListenAddr)> = Vec::new();
-        for (name, addrs) in self.open_listeners() {
+        // An optional listener at its default address gives way to a configured one.
+        let gives_way = |name| {
+            self.listeners
+                .iter()
+                .any(|each| each.listener.name == name && each.may_be_skipped(true))
+        };
+        for (name, addrs) in self.open_listeners().filter(|(name, _)| !gives_way(*name)) {
             for addr in addrs.0.iter().filter(|addr| addr.port != 0) {
                 match taken.iter().find(|(_, other)| *other == addr) {
                     Some((other, _)) => report(

@@ -424,8 +424,8 @@ fn keys_are_checked_against_each_other() {
 
 #[test]
 fn at_least_one_listener_is_required() {
-    let off =
-        ["amqp", "http", "mqtt", "stomp", "any", "aws"].map(|name| format!("{name} = \"off\""));
+    let off = ["amqp", "http", "mqtt", "stomp", "stream", "any", "aws"]
+        .map(|name| format!("{name} = \"off\""));
     let problems = problems(&format!("[listeners]\n{}", off.join("\n")));
     assert!(problems[0].contains("every listener is off"));
 }

@@ -29,7 +29,7 @@ use crate::cluster::{self, Clients, Serve, Taken};
 use crate::config::{ANY, Config, Configured, HTTP, ListenAddrs, Listeners, ServerNames};
 use crate::connections::{Connections, Next, NotAccepted};
 use crate::net::{ListenError, Reserved, accept_loop, local_addrs};
-use crate::protocols::Served;
+use crate::protocols::{STREAM, Served};
 use crate::tls::{self, Failure, Tls};
 
 /// Bytes that are read of a client before it is known what it speaks. Most logins begin with fewer:
@@ -67,7 +67,7 @@ impl ClientListeners {
     ///
     /// [`ListenError`], when another process began to listen since.
     pub(crate) fn open(
-        self,
+        mut self,
         accepting: &mut Accepting,
         tls: Option<&Tls>,
     ) -> Result<Listening, ListenError> {
@@ -75,16 +75,22 @@ impl ClientListeners {
         let settings = accepting.broker.inner().settings();
         let is_strict = settings.borrow().is_enabled(Behaviour::StrictListeners);
         // Optional listeners come last, so a configured listener wins a port that both want.
+        self.0.sort_by_key(|(each, _)| each.listener.is_optional);
         for (each, reserved) in self.0 {
             let name = each.listener.name;
             // Processes that start together can all bind a port, but only one can listen on it.
             let listeners = match reserved.and_then(Reserved::listen) {
                 Err(error) if error.is_in_use() && each.may_be_skipped(is_strict) => {
-                    tracing::warn!(
-                        %error,
+                    let text = format!(
                         "starting without this listener; stop the other program, or set \
                          listeners.{name} to another address or to \"off\""
                     );
+                    // Most deployments do not use the stream protocol.
+                    if each.listener == STREAM.plain || each.listener == STREAM.tls {
+                        tracing::info!(%error, "{text}");
+                    } else {
+                        tracing::warn!(%error, "{text}");
+                    }
                     continue;
                 }
                 listeners => listeners?,
@@ -175,9 +181,10 @@ impl Accepting {
                         broker.inner().refusals().log(&Refusal { protocol: Some(name), ..refusal });
                         return Next::END;
                     }
+                    let advertised = broker.advertised(name, &stream, None);
                     let stream = Stream::from(stream).preceded_by(begun);
-                    let client =
-                        (stream, Peer { anonymous_user, ..Peer::plain(peer) }, started.elapsed());
+                    let peer = Peer { anonymous_user, ..Peer::plain(peer) };
+                    let client = (stream, peer, advertised, started.elapsed());
                     take(broker, clients, name, client, closing).await
                 }
             };
@@ -204,8 +211,10 @@ impl Accepting {
                         true => requested_protocol(&stream, broker.protocols(), &server_names),
                         false => None,
                     };
-                    let client =
-                        (Stream::new(stream), Peer { anonymous_user, ..peer }, Duration::ZERO);
+                    let (socket, connection) = stream.get_ref();
+                    let advertised = broker.advertised(name, socket, connection.server_name());
+                    let peer = Peer { anonymous_user, ..peer };
+                    let client = (Stream::new(stream), peer, advertised, Duration::ZERO);
                     take(broker, clients, requested.unwrap_or(name), client, closing).await
                 }
             };
@@ -225,17 +234,18 @@ impl Accepting {
 }
 
 /// Serves a client of `listener`: here, which is the next stage, or by passing its bytes to the
-/// leader. With the client comes how much of `limits.handshake_timeout` it has spent.
+/// leader. With the client come the address that is advertised to it, and how much of
+/// `limits.handshake_timeout` it has spent.
 pub(crate) async fn take(
     broker: Broker,
     clients: Clients,
     listener: &'static str,
-    (stream, peer, spent): (Stream, Peer, Duration),
+    (stream, peer, advertised, spent): (Stream, Peer, String, Duration),
     closing: Closing,
 ) -> Next {
     let taken = tokio::select! {
         biased;
-        taken = clients.take(listener, stream, peer) => taken,
+        taken = clients.take(listener, &advertised, stream, peer) => taken,
         // A client that is passed through is cut off, and connects to another node.
         () = closing.clone().requested() => return Next::END,
     };
@@ -244,7 +254,8 @@ pub(crate) async fn take(
         Taken::Refused(stream, peer, leader) => (stream, peer, Some(leader.node())),
         Taken::Elsewhere => return Next::END,
     };
-    any::serve(broker, listener, any::Client { stream, peer, elsewhere, closing, spent }).await
+    let client = any::Client { stream, peer, advertised, elsewhere, closing, spent };
+    any::serve(broker, listener, client).await
 }
 
 /// Serves clients that other nodes pass through, as if they had connected to this one.
@@ -254,7 +265,7 @@ pub(crate) fn serve_for_peers(
     router: &Router,
 ) -> Serve {
     let (broker, connections, router) = (broker.clone(), connections.clone(), router.clone());
-    Arc::new(move |listener, stream, peer| {
+    Arc::new(move |listener, advertised, stream, peer| {
         let (served, done) = oneshot::channel::<()>();
         let (broker, router) = (broker.clone(), router.clone());
         let is_http = listener == cluster::HTTP;
@@ -267,7 +278,8 @@ pub(crate) fn serve_for_peers(
                 http::serve(stream, peer, router, None, closing).await;
             } else {
                 let spent = Duration::ZERO;
-                let client = any::Client { stream, peer, elsewhere: None, closing, spent };
+                let client =
+                    any::Client { stream, peer, advertised, elsewhere: None, closing, spent };
                 any::serve(broker, &listener, client).await.run().await;
             }
             drop(served);

@@ -9,6 +9,7 @@ mod amqp10;
 mod mqtt;
 mod openwire;
 mod stomp;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -26,9 +27,11 @@ use isthmus_front::upgrade::Subprotocol;
 use crate::config::Config;
 pub(crate) use mqtt::{SYSTEM_EXCHANGE, delivery_checks, mqtt_mapping};
 pub(crate) use openwire::IDLE_CONNECTIONS;
+pub(crate) use stream::LISTENERS as STREAM;
 
 /// The protocols of this version, in the order of the `ready` line.
-static ROWS: [Protocol; 5] = [amqp091::ROW, amqp10::ROW, mqtt::ROW, stomp::ROW, openwire::ROW];
+static ROWS: [Protocol; 6] =
+    [amqp091::ROW, amqp10::ROW, mqtt::ROW, stomp::ROW, openwire::ROW, stream::ROW];
 
 /// A protocol: its row of the table.
 pub(crate) struct Protocol {
@@ -81,7 +84,7 @@ impl ListenerPair {
         }
     }
 
-    /// Unless the listeners are configured, a port that is in use only causes a warning. Every new
+    /// Unless the listeners are configured, a port that is in use is only logged. Every new
     /// listener must be optional, so that older configurations still start.
     pub(crate) const fn optional(mut self) -> Self {
         (self.plain.is_optional, self.tls.is_optional) = (true, true);
@@ -94,7 +97,7 @@ pub(crate) type OpenSession = Arc<dyn Fn(NewClient, Time) -> Box<dyn Session> + 
 
 /// What a session is told of its client.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NewClient {
+pub(crate) struct NewClient<'a> {
     /// The session's number.
     pub(crate) id: SessionId,
     /// Random bits for names that nobody can guess, such as those of temporary queues.
@@ -103,6 +106,8 @@ pub(crate) struct NewClient {
     pub(crate) nonce: u64,
     /// Its address.
     pub(crate) address: IpAddr,
+    /// See [`Client::advertised`](crate::any::Client::advertised).
+    pub(crate) advertised: &'a str,
     /// Whether it connected over TLS.
     pub(crate) is_tls: bool,
     /// Whether it has shown a client certificate, by which it may log in.

@@ -1,15 +1,16 @@
 //! Evaluates property filters and SQL filters against the messages of a stream. Messages that were
-//! published with AMQP 1.0 are read in place.
+//! published in the format of AMQP 1.0 are read in place.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use isthmus_model::{Candidate, EncodingId, Encodings, Filter};
+use isthmus_model::{Candidate, Encodings, Filter};
 use isthmus_selector::Selected;
 use isthmus_selector::sql::{FIELDS, Scalar, SqlFilter, Variable};
 
 use crate::codec::{Encoded, Item, Sections, code};
+use crate::convert::entry::sections_of;
 use crate::convert::value::to_value;
 use crate::convert::{DEFAULT_PRIORITY, filtered_head};
 use crate::session::filters::{PROPERTIES_MAX, describe};
@@ -169,12 +170,13 @@ impl Condition {
             return true;
         }
         let converted;
-        let message = Message::read(if batch.encoding == EncodingId::AMQP_1_0 {
-            batch.head(record)
-        } else {
-            converted = filtered_head(self.encodings, batch.encoding, batch.head(record));
-            &converted
-        });
+        let message =
+            Message::read(if let Some(head) = sections_of(batch.encoding, batch.head(record)) {
+                head
+            } else {
+                converted = filtered_head(self.encodings, batch.encoding, batch.head(record));
+                &converted
+            });
         let passes = |Comparison { variable, test, .. }: &Comparison| {
             message.item(variable).is_some_and(|found| test.passes(found))
         };

@@ -11,7 +11,7 @@ import { may } from '../../user.js'
 
 /** @type {Record<string, string[]>} what each listener serves */
 const SERVES = {
-  any: ['AMQP 0-9-1', 'AMQP 1.0', 'MQTT', 'STOMP', 'OpenWire'],
+  any: ['AMQP 0-9-1', 'AMQP 1.0', 'MQTT', 'STOMP', 'OpenWire', 'Stream'],
   amqp: ['AMQP 0-9-1', 'AMQP 1.0'],
   aws: ['SQS', 'SNS'],
   http: ['Console and API', 'WebSockets'],
