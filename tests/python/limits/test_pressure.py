@@ -247,9 +247,11 @@ def test_a_login_gets_through_although_its_hash_yields_to_everybody(tmp_path):
 # Slow strangers.
 
 # All HTTP listeners together take 256 connections; what comes beyond is closed at once.
-STRANGERS = {"amqp": 250, "mqtt": 250, "stomp": 250, "any": 250, "http": 100, "aws": 100,
-             "amqps": 150, "mqtts": 150, "stomps": 150, "anys": 150, "https": 100, "awss": 100}
+STRANGERS = {"amqp": 250, "mqtt": 250, "stomp": 150, "any": 250, "http": 100, "aws": 100,
+             "stream": 100, "streams": 50,
+             "amqps": 150, "mqtts": 150, "stomps": 100, "anys": 150, "https": 100, "awss": 100}
 CLOSED_WITHIN_S = {"amqp": 10, "mqtt": 10, "stomp": 10, "any": 10, "http": 10, "aws": 10,
+                   "stream": 10, "streams": 5,
                    "amqps": 5, "mqtts": 5, "stomps": 5, "anys": 5, "https": 5, "awss": 5}
 # Between the moment at which the broker lets go and that at which this process notices: the machine
 # may stand still meanwhile. Less than between two of the times above.
@@ -260,10 +262,11 @@ DRIPS = {
     "amqp": rawamqp.PROTOCOL_HEADER + b"\1\0\0\0\0\0\xff" + bytes(20),
     "mqtt": b"\x10\x7f\0\4MQTT\4\2\0\0\0\x70" + bytes(20),
     "stomp": b"CONNECT\naccept-version:1.2\nhost:/\n",
+    "stream": b"\0\0\1\0\0\x11\0\1" + bytes(20),
     "any": rawamqp.PROTOCOL_HEADER + b"\1\0\0\0\0\0\xff" + bytes(20),
     "http": b"GET /health/live HTTP/1.1\r\nHost: localhost\r\n",
     "aws": b"POST / HTTP/1.1\r\nHost: localhost\r\n",
-} | dict.fromkeys(("amqps", "mqtts", "stomps", "anys", "https", "awss"), HELLO)
+} | dict.fromkeys(("amqps", "mqtts", "stomps", "streams", "anys", "https", "awss"), HELLO)
 
 
 class Stranger:
@@ -337,10 +340,9 @@ def besiege(broker, trips, while_open):
 
 def test_2000_slow_strangers_on_every_port_are_closed_and_hold_nobody_up(
         tmp_path, certificates, many_descriptors):
-    secured = {f"listeners.{listener}": "127.0.0.1:0" for listener in STRANGERS
-               if listener.endswith("s")}
-    settings = secured | {"tls.certificate": certificates / "server.pem",
-                          "tls.key": certificates / "server.key"}
+    opened = {f"listeners.{listener}": "127.0.0.1:0" for listener in STRANGERS}
+    settings = opened | {"tls.certificate": certificates / "server.pem",
+                         "tls.key": certificates / "server.key"}
     with Broker(tmp_path / "data", settings) as broker:
         assert set(broker.ports) == set(CLOSED_WITHIN_S), "a port that nobody besieges"
         trips = RoundTrips(broker.amqp)
