@@ -17,11 +17,15 @@ services:
       # Optional: credentials for SQS and SNS clients.
       ISTHMUS_DEFAULT_ACCESS_KEY_ID: ${ISTHMUS_DEFAULT_ACCESS_KEY_ID:-}
       ISTHMUS_DEFAULT_SECRET_ACCESS_KEY: ${ISTHMUS_DEFAULT_SECRET_ACCESS_KEY:-}
+      ISTHMUS__LISTENERS__STREAM: 0.0.0.0:5552
+      # Stream clients connect again to the address that the broker names.
+      ISTHMUS__STREAM__ADVERTISED_HOST: 127.0.0.1
     # These ports use plain text, so they are published to this machine only.
     ports:
       - 127.0.0.1:5672:5672 # AMQP 0-9-1 and 1.0
       - 127.0.0.1:1883:1883 # MQTT
       - 127.0.0.1:61613:61613 # STOMP
+      - 127.0.0.1:5552:5552 # RabbitMQ's stream protocol
       - 127.0.0.1:61616:61616 # OpenWire, WebSockets
       - 127.0.0.1:4566:4566 # SQS and SNS
       - 127.0.0.1:15672:15672 # console, management API, metrics

@@ -35,6 +35,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 amqp: 5672
 mqtt: 1883
 stomp: 61613
+stream: 5552
 any: 61616
 aws: 4566
 http: 15672
@@ -45,6 +46,7 @@ http: 15672
 amqps: 5671
 mqtts: 8883
 stomps: 61614
+streams: 5551
 anys: 61617
 awss: 4567
 https: 15671

@@ -87,7 +87,7 @@ spec:
               value: "{{ $address }}:{{ $port }}"
             {{- end }}
             {{- if not .Values.listeners.plaintext }}
-            {{- range list "AMQP" "MQTT" "STOMP" "ANY" "AWS" }}
+            {{- range list "AMQP" "MQTT" "STOMP" "STREAM" "ANY" "AWS" }}
             - name: ISTHMUS__LISTENERS__{{ . }}
               value: "off"
             {{- end }}
