@@ -233,6 +233,7 @@ impl Streams {
         let (mut links, mut errors, mut before) = (Vec::new(), Vec::new(), 0);
         let mut seconds = tokio::time::interval_at((progress.start + SECOND).into(), SECOND);
         let mut end = std::pin::pin!(tokio::time::sleep(duration.unwrap_or(Duration::MAX)));
+        let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
         loop {
             let is_stopping = *progress.stop.borrow();
             tokio::select! {
@@ -243,7 +244,7 @@ impl Streams {
                     Some(Err(panic)) => errors.push(panic.to_string()),
                 },
                 () = &mut end, if !is_stopping => progress.finish(),
-                _ = tokio::signal::ctrl_c() => progress.finish(),
+                _ = &mut interrupt, if !is_stopping => progress.finish(),
                 _ = seconds.tick(), if !self.quiet => {
                     let total = progress.messages.load(Ordering::Relaxed);
                     live::stream(progress.start.elapsed(), total - before, total);
