@@ -199,7 +199,7 @@ impl MqttSession {
     pub(super) fn check_replay(&self, consumer: ConsumerId) -> Option<StreamCommand> {
         let replay = self.subscriptions.replays.get(consumer)?;
         // An offset is left behind if the user had lost the permission to delete it.
-        let starts = self.client.lasts && !replay.is_established;
+        let starts = self.client.lasts && !replay.is_established && !replay.is_attached;
         let op = if starts { delete_offset } else { StreamOp::QueryOffset };
         Some(replay.command(&self.client.id, op))
     }
