@@ -1,5 +1,6 @@
 """Streams over AMQP 1.0: RabbitMQ's client, Proton, rhea, and the frames that Qpid JMS sends."""
 
+import asyncio
 import json
 import subprocess
 import time
@@ -11,6 +12,7 @@ import paho.mqtt.publish
 import pika
 import pytest
 import rabbitmq_amqp_python_client as rabbit
+import rstream
 from proton import Described, Message, symbol, timestamp, ubyte, uint, ulong
 from proton.reactor import Filter
 from proton.utils import BlockingConnection
@@ -271,6 +273,30 @@ def test_messages_of_mqtt_have_offsets(stream_peer, client, stream, name):
     deliveries = take(client, link, 3)
     assert offsets(deliveries) == [0, 1, 2]
     assert deliveries[2].message.annotations["x-exchange"] == "amq.topic"
+
+
+def test_messages_of_the_stream_protocol_can_be_filtered(stream_peer, client, stream, name):
+    messages = [
+        rstream.AMQPMessage(
+            body=b"%d" % n,
+            properties=rstream.Properties(to="/somewhere"),
+            application_properties={"half": n // 3},
+        )
+        for n in range(6)
+    ]
+    link = client.receiver(stream)
+
+    async def publish():
+        login = {"username": "guest", "password": "guest", "port": stream_peer.ports["stream"]}
+        async with rstream.Producer("127.0.0.1", **login) as producer:
+            await producer.send_batch(name, messages)
+            return await asyncio.to_thread(take, client, link, 6)
+
+    assert offsets(asyncio.run(publish())) == list(range(6))
+    sql = {"sql-filter": Described(ulong(0x120), "half = 1 AND p.to = '/somewhere'")}
+    deliveries = client.drain(client.receiver(stream, filter=start("first") | sql))
+    assert offsets(deliveries) == [3, 4, 5]
+    assert [each.body for each in deliveries] == [b"3", b"4", b"5"]
 
 
 def test_no_outcome_removes_or_repeats_a_message(client, filled):

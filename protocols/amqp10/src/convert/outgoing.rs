@@ -2,7 +2,7 @@
 //! does not change the body, and changes properties only for JMS clients (3.2).
 
 use isthmus_model::stream::OFFSET;
-use isthmus_model::{Annotations, Death, Delivery, EncodingId, Encodings, Record, Span};
+use isthmus_model::{Annotations, Death, Delivery, Encodings, Record, Span};
 
 use super::entry::sections_of;
 use super::value::to_value;
@@ -171,7 +171,8 @@ impl Heads {
             (next.exchange, next.routing_key) == (record.exchange, record.routing_key)
                 && batch.head(next) == batch.head(record)
         };
-        let is_own = batch.encoding == EncodingId::AMQP_1_0 && body == record.body;
+        let is_own =
+            sections_of(batch.encoding, batch.head(record)).is_some() && body == record.body;
         let has_offset = delivery.appended_at.is_some();
         // JMS clients get the offset in two places.
         let can_copy = is_own && !(has_offset && to.is_jms);
