@@ -78,8 +78,8 @@ fn run_seeds(short: u64, plan: Plan) {
     );
     let StreamTally { written, merged, moved, sent, .. } = sum.streams;
     assert!(![written, merged, moved].contains(&0), "segments were not written, merged and moved");
-    // Few runs have a snapshot, so only the longest test is sure to.
-    assert!(short < 40 || sent > 0, "no snapshot had a segment");
+    // With other faults, few nodes fall behind far enough.
+    assert!(plan.faults != Faults::LostTails || sent > 0, "no snapshot had a segment");
     assert!(plan.faults != Faults::All || sum.joined > 0, "no node joined");
     assert!(plan.faults != Faults::LostTails || sum.tails_lost > 0, "no disk lost entries");
 }
