@@ -26,9 +26,10 @@ fuzz_target!(|data: &[u8]| {
             assert!(frames.iter().any(|(key, fields)| *key == 8 && fields[49..] == sized(rest)));
         }
         // A sub-entry batch of one message and up to 1 MiB, with each compression.
-        3 => drop(rig.feed(&publish(
-            &[&[0x80 | choice & 0x70, 0, 1, 0, 0x10, 0, 0], &sized(rest)[..]].concat(),
-        ))),
+        3 => {
+            let head = vec![0x80 | (choice & 0x70), 0, 1, 0, 0x10, 0, 0];
+            rig.feed(&publish(&[head, sized(rest)].concat()));
+        }
         // One byte each for length and key, so that most mutations reach the commands.
         _ => {
             while let Some((&[len, key], after)) = rest.split_first_chunk()

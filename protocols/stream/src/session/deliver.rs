@@ -11,7 +11,7 @@ use isthmus_amqp10::convert::entry::EntryHead;
 use isthmus_amqp10::convert::{Audience, write_head};
 use isthmus_contract::{Command, Credit, Delivery};
 use isthmus_model::stream::offset_of;
-use isthmus_model::{EncodingId, Encodings};
+use isthmus_model::{EncodingId, Encodings, Record};
 
 use super::subscribe::{NO_CREDIT, Subscription};
 use super::{Commands, Phase, StreamSession};
@@ -33,28 +33,35 @@ fn unix_ms(delivery: &Delivery) -> u64 {
     delivery.appended_at.unwrap_or_default().as_millis()
 }
 
+fn records_of(delivery: &Delivery) -> &[Record] {
+    &delivery.batch.records[delivery.record as usize..][..delivery.len as usize]
+}
+
 /// How many deliveries from the front can share a chunk of `bytes_max`, and about its size.
 fn joinable(backlog: &VecDeque<Delivery>, bytes_max: usize) -> (usize, usize) {
     let Some(first) = backlog.front() else { return (0, 0) };
     let (mut count, mut bytes, mut next) = (0, 0, first.first);
     for delivery in backlog {
         let is_near = unix_ms(delivery) <= unix_ms(first) + CHUNK_SPAN_MS;
-        if delivery.first != next || !is_near || bytes >= bytes_max {
+        if delivery.first != next || !is_near {
             break;
         }
-        let Delivery { batch, record, len, .. } = delivery;
-        bytes += batch.payload_bytes(*record, *len) as usize + 4 * *len as usize;
-        (count, next) = (count + 1, next + u64::from(*len));
+        for record in records_of(delivery) {
+            bytes += 4 + (record.head.len + record.body.len) as usize;
+            if bytes >= bytes_max {
+                return (count + 1, bytes_max);
+            }
+        }
+        (count, next) = (count + 1, next + u64::from(delivery.len));
     }
-    (count, bytes.min(bytes_max))
+    (count, bytes)
 }
 
 /// Adds messages from the front of `delivery` while they fit. Returns how many.
 fn add_messages(chunk: &mut Chunk<'_>, delivery: &Delivery, encodings: Encodings) -> u32 {
     let batch = &*delivery.batch;
     if batch.encoding == EncodingId::STREAM {
-        let records = &batch.records[delivery.record as usize..][..delivery.len as usize];
-        let added = records.iter().take_while(|record| {
+        let added = records_of(delivery).iter().take_while(|record| {
             let head = EntryHead::read(batch.head(record));
             chunk.add(|out| {
                 out.extend_from_slice(head.sections);
