@@ -69,11 +69,12 @@ export class Rates {
  * @param {Series} options.series
  * @param {string} [options.unit] follows each value, such as "/s"
  * @param {boolean} [options.isStacked] the lines are parts of a whole
+ * @param {number} [options.height] of the plot, in pixels
  * @param {import('../dom.js').Child[]} [options.actions]
  */
-export function chart({ title, lines: given, format, series, unit = '', isStacked = false, actions }) {
+export function chart({ title, lines: given, format, series, unit = '', isStacked = false, height = HEIGHT, actions }) {
   const lines = given.map((line, i) => typeof line === 'string' ? { name: line, colour: `series-${i}` } : line)
-  const picture = svg('svg', { height: HEIGHT, 'aria-hidden': 'true' })
+  const picture = svg('svg', { height, 'aria-hidden': 'true' })
   const cursor = svg('g', { class: 'cursor' })
   const tooltip = el('div', { class: 'tooltip', role: 'status', hidden: true })
   const plot = el('div', { class: 'plot', tabindex: '0', role: 'group', 'aria-label': `Chart: ${title}`,
@@ -84,7 +85,7 @@ export function chart({ title, lines: given, format, series, unit = '', isStacke
   const legend = el('div', { class: 'legend' }, ...lines.map((line, i) => entry(line, latest[i])))
   /** @type {number | null} the time that the tooltip shows */
   let chosenAt = null
-  let scale = scaleOf([], 0, isStacked)
+  let scale = scaleOf([], 0, height, isStacked)
 
   /** @param {PointerEvent} event */
   function point(event) {
@@ -121,11 +122,11 @@ export function chart({ title, lines: given, format, series, unit = '', isStacke
     const last = points.at(-1)
     latest.forEach((value, i) => setText(value, last ? format(last.values[i]) + unit : '–'))
     if (plot.clientWidth === 0) return
-    scale = scaleOf(points, plot.clientWidth, isStacked)
+    scale = scaleOf(points, plot.clientWidth, height, isStacked)
     // The first line is the most important, so it is drawn last.
     const drawn = lines.map(({ colour }, i) => drawLine(points, i, colour, scale, isStacked)).reverse()
     fill(picture, ...axes(scale), ...drawn, cursor, points.length < 2 &&
-      svg('text', { class: 'no-data', x: (scale.left + scale.right) / 2, y: HEIGHT / 2 - 16 }, 'No data yet'))
+      svg('text', { class: 'no-data', x: (scale.left + scale.right) / 2, y: height / 2 - 16 }, 'No data yet'))
     choose(chosenAt)
   }
 
@@ -142,8 +143,14 @@ const entry = ({ name, colour }, value) => el('span', { class: `entry ${colour}`
 const nearest = (points, at) => points.reduce((/** @type {Point | null} */ best, point) =>
   best && Math.abs(best.at - at) < Math.abs(point.at - at) ? best : point, null)
 
-/** Where times and values are drawn. @param {Point[]} points @param {number} width @param {boolean} isStacked */
-function scaleOf(points, width, isStacked) {
+/**
+ * Where times and values are drawn.
+ * @param {Point[]} points
+ * @param {number} width
+ * @param {number} height
+ * @param {boolean} isStacked
+ */
+function scaleOf(points, width, height, isStacked) {
   /** @param {Point} point @param {number} i */
   const top = ({ values }, i) => isStacked ? values.slice(0, i + 1).reduce((sum, v) => sum + v, 0) : values[i]
   const highest = points.reduce((most, point) => Math.max(most, ...point.values.map((_, i) => top(point, i))), 0)
@@ -152,7 +159,7 @@ function scaleOf(points, width, isStacked) {
   const ticks = Math.max(2, Math.ceil(highest / tick))
   const end = points.at(-1)?.at ?? Date.now()
   const start = Math.min(end - SPAN_MS_MIN, points[0]?.at ?? end)
-  const [left, right, bottom] = [MARGIN.left, width - MARGIN.right, HEIGHT - MARGIN.bottom]
+  const [left, right, bottom] = [MARGIN.left, width - MARGIN.right, height - MARGIN.bottom]
   const round = (/** @type {number} */ n) => Math.round(n * 10) / 10
   return {
     start, end, left, right, tick, ticks, top,
@@ -179,7 +186,7 @@ function axes({ start, end, left, right, tick, ticks, x, y }) {
   for (let at = Math.ceil((start - zone) / step) * step + zone; at <= end; at += step) {
     if (x(at) > right - LABEL_WIDTH / 4) break
     parts.push(svg('path', { class: 'rule base', d: `M${x(at)} ${y(0)}v4` }),
-      svg('text', { class: 'time', x: x(at), y: HEIGHT - 6 }, (step < 60_000 ? axisSecond : axisMinute).format(at)))
+      svg('text', { class: 'time', x: x(at), y: y(0) + MARGIN.bottom - 6 }, (step < 60_000 ? axisSecond : axisMinute).format(at)))
   }
   return parts
 }

@@ -62,7 +62,8 @@ export function lookOf(node, vhost) {
       return { title: name, detail: 'SNS topic', icon: 'topic', href: link('topics', vhost, name) }
     case 'queue':
       if (node.stream_messages !== undefined) {
-        return { title: name, detail: `Stream · ${count(node.stream_messages)}`, icon: 'stream', href: link('streams', vhost, name) }
+        return { title: name, detail: `Stream · ${counted(node.stream_messages, 'message')}`,
+          icon: 'stream', href: link('streams', vhost, name) }
       }
       return { title: name, detail: backlog || 'Empty', icon: 'queue', href: link('queues', vhost, name) }
     case 'bridge': {

@@ -119,7 +119,9 @@ function row(finding) {
 function action({ kind, title, about, related = [] }, here) {
   if (kind === 'paused_after_restore') return button('Resume', resumeOutgoing, { tag: 'administrator' })
   const [label, href] = target(kind, related.length === 1 && related[0].subscription ? related[0] : about)
-  return href !== here && `${href}/messages` !== here && linkButton(label, href, { name: `${label}: ${title}` })
+  // The address of a queue or stream may end with a tab.
+  const isHere = href === here || (/^#\/(queues|streams)\//.test(href) && here?.startsWith(`${href}/`))
+  return !isHere && linkButton(label, href, { name: `${label}: ${title}` })
 }
 
 /** @param {string} finding its kind @param {About | null} about @returns {[label: string, href: string]} */

@@ -81,7 +81,7 @@ function headlines({ object_totals: objects, queue_totals: queued, stream_totals
     { label: 'Published', ...perSecond('publish') },
     { label: 'Delivered', ...perSecond('deliver_get') },
     { label: 'Ready', value: count(queued.messages_ready - (streams?.messages ?? 0)),
-      note: streams?.messages > 0 ? `${count(streams.messages)} in streams` : '' },
+      note: streams?.messages > 0 ? `Streams keep ${count(streams.messages)}` : '' },
     { label: 'Unacknowledged', value: count(queued.messages_unacknowledged) },
     { label: 'Queues', value: count(objects.queues) },
     { label: 'Consumers', value: count(objects.consumers) },

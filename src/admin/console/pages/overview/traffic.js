@@ -20,6 +20,9 @@ import { table } from '../../ui/table.js'
  * @property {{ rate: number }} delivered_details
  */
 
+/** About that of the table beside it. */
+const CHART_HEIGHT = 228
+
 /** @param {Traffic} one */
 const isUsed = ({ connections, received, delivered }) => (connections ?? 0) + received + delivered > 0
 
@@ -75,7 +78,7 @@ export function trafficByProtocol() {
       series.points = []
       shown = { key, lines: used.length, history: new History('traffic/history', counts, [], spanMs),
         chart: chart({ title: 'Traffic by protocol', lines: used.map(lineOf), format: rate, unit: '/s', series,
-          isStacked: true, actions: [directions.node] }) }
+          isStacked: true, height: CHART_HEIGHT, actions: [directions.node] }) }
       place.node.replaceChildren(shown.chart.node)
     }
     await shown.history.refresh()

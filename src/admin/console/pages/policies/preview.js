@@ -42,7 +42,8 @@ export function policyPreview(base, wanted, controls) {
     if (!asked.pattern) return [hint('Enter a pattern to see what the policy would apply to.')]
     if (asked['apply-to'] === 'topics') return [hint('Applies to the matching routing keys at amq.topic.')]
     const found = await get(`${base}/${path`${vhost}`}/matches?${new URLSearchParams(asked)}`)
-    const lists = [list('queue', found.queues), list('exchange', found.exchanges)].filter(Boolean)
+    const lists = [list(asked['apply-to'] === 'streams' ? 'stream' : 'queue', found.queues),
+      list('exchange', found.exchanges)].filter(Boolean)
     return lists.length > 0 ? lists : [hint('Nothing matches yet. The policy also applies to what is created later.')]
   }
 

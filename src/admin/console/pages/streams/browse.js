@@ -18,7 +18,7 @@ import { positionFields } from './position.js'
 /** @typedef {import('../queues/message.js').Message & { offset: number, appended_at: number }} Message */
 /** @typedef {import('./model.js').Context} Context */
 
-const PAGE = 50
+const PAGE = 20
 /** What is loaded of each body at first. */
 const GLANCE_BYTES = 4_096
 /** The last page. The API's `last` is only the last batch. */

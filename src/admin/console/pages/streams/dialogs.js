@@ -45,14 +45,14 @@ function partitionFields() {
     if (number.value() === null) throw new Error('Enter the number of partitions, or binding keys.')
     return { partitions: number.value() }
   }
-  return { value, node: row(number.node, field('Binding keys', keys, 'Optional. Names the partitions instead of numbering them.')) }
+  return { value, node: row(number.node, field('Binding keys', keys, 'Optional. One partition for each key.')) }
 }
 
 export async function createStream() {
   const vhost = await vhostField()
   const [retention, partitions] = [retentionFields(), partitionFields()]
   const type = choice('Type', [
-    { name: 'stream', label: 'Stream', hint: 'One ordered log, which any number of consumers can read.' },
+    { name: 'stream', label: 'Stream', hint: 'One ordered log for any number of consumers.' },
     { name: 'super', label: 'Super stream', hint: 'An exchange with a stream for each partition.' },
   ], 'stream', (chosen) => { partitions.node.hidden = chosen !== 'super' })
   const name = nameInput({ required: true, maxlength: 255, autofocus: true, placeholder: 'events' })

@@ -85,7 +85,7 @@ function statistics(stream) {
 function overviewTab(context) {
   const history = new History(`${pathOf(context)}/history`, ['publish', 'deliver_get'], ['messages'])
   const charts = [
-    chart({ title: 'Retained messages', lines: ['Messages'], format: count, series: history.amounts }),
+    chart({ title: 'Stored messages', lines: ['Messages'], format: count, series: history.amounts }),
     chart({ title: 'Message rates', lines: ['Published', 'Delivered'], format: rate, unit: '/s', series: history.rates }),
   ]
   const list = properties()

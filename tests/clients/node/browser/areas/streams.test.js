@@ -1,6 +1,7 @@
 // The pages of streams. The tests follow on each other.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
 
 import amqplib from 'amqplib'
@@ -45,9 +46,9 @@ test('task: browse by offset and time, then replay from an offset', async (t) =>
   await channel.waitForConfirms()
   // Links to a queue lead to the stream.
   await open(s.page, 'queues/%2F/events/messages')
-  await see('Offsets 70–119')
+  await see('Offsets 100–119')
   await press('Older')
-  await see('Offsets 20–69 · 50 newer')
+  await see('Offsets 80–99 · 20 newer')
   await s.page.getByLabel('Offset', { exact: true }).fill('117')
   await press('Show messages')
   await see('Offsets 117–119')
@@ -56,19 +57,19 @@ test('task: browse by offset and time, then replay from an offset', async (t) =>
   await press('Close')
   await s.page.getByLabel('Start at').selectOption('time')
   await press('Show messages')
-  await see('Offsets 0–49')
+  await see('Offsets 0–19')
   await checkPage(s.page)
 
   await channel.prefetch(1)
-  const replayed = Promise.withResolvers()
-  await channel.consume('events', (message) => replayed.resolve(String(message.content)),
+  const replayed = once(channel, 'replayed')
+  await channel.consume('events', (message) => channel.emit('replayed', String(message.content)),
     { arguments: { 'x-stream-consumer-name': 'billing' } })
   await s.page.getByRole('tab', { name: 'Stored offsets' }).click()
   await press('Reset billing')
   await s.dialog.getByLabel('Continue at').selectOption('offset')
   await type('Offset', '100')
   await submit('Reset offset')
-  assert.equal(await replayed.promise, 'event 100')
+  assert.deepEqual(await replayed, ['event 100'])
   await s.page.getByRole('tab', { name: 'Consumers' }).click()
   await s.page.locator('tbody tr', { hasText: 'billing' }).getByText('19', { exact: true }).waitFor()
 })
