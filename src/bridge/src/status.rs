@@ -144,7 +144,7 @@ impl Bridges {
             status[field.replace('-', "_")] = text.as_str().into();
         }
         if let Some((vhost, from)) = local_source(plan, definition) {
-            status["source_queue"] = json!({ "vhost": vhost, "name": from.queue.name });
+            status["source_queue"] = json!({ "vhost": vhost, "name": from.queue.name, "offset_name": from.offset_name() });
         }
         if let Ok(definition) = definition {
             status["dead_letter_queue"] = definition.dead_letter_queue.as_str().into();

@@ -3,9 +3,11 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use isthmus_broker::{Backlog, Leader};
 use serde_json::Value;
 
 use super::super::pages::{Key, Row};
+use super::super::streams::reading::lag;
 use super::super::view::apart;
 use super::super::{Api, ApiError};
 
@@ -28,29 +30,66 @@ pub(in crate::api) fn source_queue(bridge: &Value) -> Option<(Arc<str>, Arc<str>
     Some((queue["vhost"].as_str()?.into(), queue["name"].as_str()?.into()))
 }
 
+/// What waits at a bridge's local source.
+enum Source {
+    Queue(Backlog),
+    /// The lag of the bridge's stored offset, if it has one yet.
+    Stream(Option<u64>),
+}
+
+impl Source {
+    fn read(
+        leader: &Leader<'_>,
+        (vhost, name): &(Arc<str>, Arc<str>),
+        offset_name: Option<&str>,
+    ) -> Option<Source> {
+        let dispatcher = leader.dispatcher();
+        let id = dispatcher.topology().queue(vhost, name).ok()?.id;
+        Some(match dispatcher.stream_status(leader.ledger(), id) {
+            Some(stream) => {
+                let next = offset_name.and_then(|name| stream.offsets.get(name));
+                Source::Stream(next.map(|next| lag(&stream.description, *next)))
+            }
+            None => Source::Queue(dispatcher.backlogs_of(leader.ledger(), &[id]).pop()?.1),
+        })
+    }
+
+    fn add_to(self, bridge: &mut Value) {
+        let in_flight = bridge["in_flight"].as_u64().unwrap_or(0);
+        match self {
+            Source::Queue(Backlog { figures, oldest_age, .. }) => {
+                bridge["backlog"] = figures.ready.into();
+                if figures.ready > 0 && in_flight == 0 {
+                    bridge["oldest_seconds"] = (oldest_age.as_millis() as f64 / 1000.0).into();
+                }
+            }
+            Source::Stream(lag) => {
+                bridge["source_queue"]["type"] = "stream".into();
+                if let Some(lag) = lag {
+                    bridge["backlog"] = lag.saturating_sub(in_flight).into();
+                }
+            }
+        }
+    }
+}
+
 /// Every bridge, with the backlog of a local source even while the bridge is not consuming.
 pub(in crate::api) async fn summaries(api: &Api) -> Result<Vec<Value>, ApiError> {
     let Some(bridges) = api.bridges.get().cloned() else { return Ok(Vec::new()) };
     let mut all = apart(move || bridges.summaries()).await?;
     for slice in all.chunks_mut(SLICE) {
-        let sources: Vec<_> = slice.iter().map(source_queue).collect();
+        let offset_name =
+            |bridge: &Value| bridge["source_queue"]["offset_name"].as_str().map(Box::from);
+        let sources: Vec<_> =
+            slice.iter().map(|one| (source_queue(one), offset_name(one))).collect();
         let backlogs = api.inspect(move |leader| {
-            let dispatcher = leader.dispatcher();
-            let backlog = |source: Option<(Arc<str>, Arc<str>)>| {
-                let (vhost, name) = source?;
-                let queue = dispatcher.topology().queue(&vhost, &name).ok();
-                // What a stream keeps is no backlog.
-                let id = queue.filter(|queue| !queue.def.is_stream())?.id;
-                Some(dispatcher.backlogs_of(leader.ledger(), &[id]).pop()?.1)
+            let read = |(queue, name): &(Option<_>, Option<Box<str>>)| {
+                Source::read(leader, queue.as_ref()?, name.as_deref())
             };
-            sources.into_iter().map(backlog).collect::<Vec<_>>()
+            sources.iter().map(read).collect::<Vec<_>>()
         });
-        for (bridge, backlog) in slice.iter_mut().zip(backlogs.await?) {
-            let Some(backlog) = backlog else { continue };
-            bridge["backlog"] = backlog.figures.ready.into();
-            if backlog.figures.ready > 0 && bridge["in_flight"] == 0 {
-                bridge["oldest_seconds"] = (backlog.oldest_age.as_millis() as f64 / 1000.0).into();
-            }
+        for (bridge, source) in slice.iter_mut().zip(backlogs.await?) {
+            source.into_iter().for_each(|source| source.add_to(bridge));
         }
         tokio::task::yield_now().await;
     }

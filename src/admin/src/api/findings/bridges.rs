@@ -49,7 +49,9 @@ impl Checks {
             let name: Name = (text(bridge, "vhost").into(), text(bridge, "name").into());
             let mut track = before.remove(&name).unwrap_or_default();
             if let Some(finding) = track.check(bridge, About::Bridge(name.clone()), now) {
-                let related = source_queue(bridge).map(About::Queue).into_iter().collect();
+                let is_stream = bridge["source_queue"]["type"] == "stream";
+                let about = if is_stream { About::Stream } else { About::Queue };
+                let related = source_queue(bridge).map(about).into_iter().collect();
                 found.push(Finding { related, ..finding });
             }
             self.0.insert(name, track);
