@@ -108,10 +108,14 @@ impl LeftOut {
                 "the existing object is unchanged; to replace it, delete it and import the \
                  definitions again",
             ),
-            CommandError::Precondition(why) if why.ends_with(NOT_YET) => (
-                LeftOutCode::NotYet,
-                "upgrade the other nodes of the cluster and import the definitions again",
-            ),
+            CommandError::Precondition(why) | CommandError::NotImplemented(why)
+                if why.ends_with(NOT_YET) =>
+            {
+                (
+                    LeftOutCode::NotYet,
+                    "upgrade the other nodes of the cluster and import the definitions again",
+                )
+            }
             CommandError::Locked(_) => (
                 LeftOutCode::Exists,
                 "import the definitions again once the connection that owns it is closed",
