@@ -86,6 +86,16 @@ impl Completed for Listed {
                 details["user_provided_name"] = name.into();
             }
             *channel = Some(details);
+            // Only the session knows which of its subscriptions is a single active consumer.
+            let mut subscriptions = description.into_iter().flat_map(|d| &d.stream_subscriptions);
+            if let Some(own) = subscriptions.find(|own| own.consumer == Some(consumer.id)) {
+                let property = |name| own.properties.get(name).and_then(|value| value.as_str());
+                consumer.is_single = property("single-active-consumer") == Some("true");
+                consumer.is_active = own.is_active;
+                if let Some(reader) = &mut consumer.reader {
+                    reader.name = property("name").map(Arc::from);
+                }
+            }
             tokio::task::consume_budget().await;
         }
         Ok(())
@@ -140,8 +150,7 @@ fn channel_details(node: &str, connection: &ConnectionStatus, number: u16) -> Va
 }
 
 fn show_one(consumer: &ConsumerStatus) -> Value {
-    let is_named = consumer.reader.as_ref().is_some_and(|reader| reader.name.is_some());
-    let activity = match (consumer.is_single || is_named, consumer.is_active) {
+    let activity = match (consumer.is_single || !consumer.is_active, consumer.is_active) {
         (false, _) => "up",
         (true, true) => "single_active",
         (true, false) => "waiting",

@@ -59,7 +59,8 @@ fn table(pattern: &str, asked: &Asked) -> Table {
             let target = ModelValue::Map(Table(vec![("queue".to_owned(), text("any"))]));
             ("forward-to".to_owned(), ModelValue::List(vec![target]))
         }
-        _ => ("max-length".to_owned(), ModelValue::Int(1)),
+        // Streams have this key too.
+        _ => ("max-length-bytes".to_owned(), ModelValue::Int(1)),
     };
     let definition = Table(vec![setting]);
     Table(vec![

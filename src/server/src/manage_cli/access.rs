@@ -117,6 +117,8 @@ enum AppliesTo {
     /// Quorum queues
     #[value(name = "quorum_queues")]
     QuorumQueues,
+    /// Streams
+    Streams,
     /// Exchanges
     Exchanges,
     /// Topics, for forward-to
@@ -270,6 +272,7 @@ pub(super) fn policies(broker: &Broker, args: &PoliciesArgs) -> Result<(), Manag
                 AppliesTo::Queues => "queues",
                 AppliesTo::ClassicQueues => "classic_queues",
                 AppliesTo::QuorumQueues => "quorum_queues",
+                AppliesTo::Streams => "streams",
                 AppliesTo::Exchanges => "exchanges",
                 AppliesTo::Topics => "topics",
             };

@@ -29,6 +29,8 @@ const LOSS_MEMORY: Duration = Duration::from_secs(900);
 /// A stream without retention is reported from this size on.
 const UNBOUNDED_BYTES_MIN: u64 = 1 << 30;
 
+const REMOVED: &str = "has removed unread messages";
+
 #[derive(Debug, Default)]
 pub(super) struct Checks(IdMap<QueueId, Track>);
 
@@ -178,18 +180,18 @@ impl Track {
         if missed > 0 {
             let count = counted(missed, "message");
             let reason = format!("Retention removed {count} before a consumer had read them.");
-            return Some(stream.overtaken("has overtaken a consumer", reason, Severity::Urgent));
+            return Some(stream.overtaken(REMOVED, reason, Severity::Urgent));
         }
         if let Some(reader) = overtaken {
             let (subject, count) = (reader.subject(), counted(held.first - reader.next, "message"));
             let reason = format!("{subject} is {count} before the oldest message that is kept.");
-            return Some(stream.overtaken("has overtaken a consumer", reason, Severity::Warning));
+            return Some(stream.overtaken(REMOVED, reason, Severity::Warning));
         }
         if let Some((reader, lag)) = at_risk {
             let (subject, count) = (reader.subject(), counted(lag, "message"));
             let reason =
                 format!("{subject} lags by {count}; retention will soon remove the oldest.");
-            let what = "is about to overtake a consumer";
+            let what = "is about to remove unread messages";
             return Some(stream.overtaken(what, reason, Severity::Warning).after(GRACE));
         }
         let (reader, lag, rate) = growing?;

@@ -2,7 +2,7 @@
 
 use isthmus_broker::{ConsumerStatus, Leader, QueueFigures, ReaderStatus, StreamStatus};
 use isthmus_model::stream::{Offset, StreamDescription};
-use isthmus_model::{IdMap, QueueId};
+use isthmus_model::{AttachMode, IdMap, QueueId};
 
 use crate::api::{Api, ApiError};
 
@@ -24,7 +24,9 @@ pub(in crate::api) struct Reading {
 impl Reading {
     /// The active consumers, with their positions.
     pub(in crate::api) fn readers(&self) -> impl Iterator<Item = (&ConsumerStatus, &ReaderStatus)> {
-        let active = self.consumers.iter().filter(|consumer| consumer.is_active);
+        // A subscription of the stream protocol that stands by is attached as a browser.
+        let is_active = |one: &&ConsumerStatus| one.is_active && one.mode != AttachMode::Browse;
+        let active = self.consumers.iter().filter(is_active);
         active.filter_map(|consumer| Some((consumer, consumer.reader.as_ref()?)))
     }
 
