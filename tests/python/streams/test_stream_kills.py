@@ -12,6 +12,7 @@ from cluster import Cluster
 from helpers import PATIENCE_S, eventually
 from streamload import SMALL, SMALL_CLUSTER, Load, append, body, declare, page_bytes, replay
 from test_cluster_catch_up import last_sent
+from test_management import ask
 from test_stream_storage import verify
 from test_upgrade import install, old_binary, upgrade  # noqa: F401 (fixture)
 
@@ -132,6 +133,9 @@ def test_streams_are_refused_until_all_nodes_are_upgraded(tmp_path, old_binary):
         cluster.wait_for_guest()
         with pytest.raises(pika.exceptions.AMQPError, match="streams .* every node of the cluster"):
             declare(cluster.transfer(2), "s")
+        stream = {"name": "s", "vhost": "/", "arguments": {"x-queue-type": "stream"}}
+        imported = ask(cluster.leader(), "POST", "definitions", {"queues": [stream]})
+        assert [one["code"] for one in imported.json["left_out"]] == ["not_yet"]
         upgrade(cluster, 1)
         cluster.wait_for_format()
         declare(cluster.leader(), "s")
