@@ -162,7 +162,7 @@ def measure_writing(broker: Broker, *flags: object) -> tuple[Result, Figures]:
         WRITE_CPU: cpu_us(result),
         **latencies_ms("confirm", result["confirm_latency_us"]),
         WRITTEN: written,
-        "  of which to create log files": max(new_log, 0),
+        "  of which for new log files, at most": max(new_log, 0),
         "  by the arguments of write calls": passed,
         MEMORY: peak_mb(result),
         CHECKPOINT: max(map(size_of, broker.data_dir.glob("*.ckp")), default=0) / 1e3,

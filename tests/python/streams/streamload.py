@@ -16,7 +16,8 @@ import rawamqp
 from helpers import PATIENCE_S, eventually, message_count
 from stream_peer import SETTINGS
 
-SMALL = SETTINGS | {"listeners.stream": "127.0.0.1:0", "storage.body_cache_bytes": "8 MiB"}
+# With the smallest cache, a segment is written after every megabyte.
+SMALL = SETTINGS | {"storage.body_cache_bytes": "8 MiB"}
 # A node that was away for a while needs a snapshot.
 SMALL_CLUSTER = SMALL | {"cluster.log_kept_bytes": "1 MiB"}
 BATCH = 10

@@ -20,7 +20,7 @@ def stream(stream_peer, name):
 @pytest.mark.parametrize(("streams", "flags"), [
     (1, ["--size", "16-600", "--bytes", "2m", "--connections", 2, "--window", 250]),
     (1, ["--size", "100k-300k", "--messages", 12]),
-    (3, ["--size", "100", "--rate", "1000:200ms"]),
+    (3, ["--size", "100", "--rate", 1000, "--messages", 200]),
 ])
 def test_what_was_written_is_replayed(stream, streams, flags):
     code, written, errors = stream("write", "--streams", streams, *flags)

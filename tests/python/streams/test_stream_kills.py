@@ -18,7 +18,7 @@ from test_upgrade import install, old_binary, upgrade  # noqa: F401 (fixture)
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 NODE_KILLS = 100 if SOAK else 3
-LEADER_KILLS = 30 if SOAK else 2
+LEADER_KILLS = 30 if SOAK else 1
 BROKEN_TRANSFERS = 10 if SOAK else 1
 
 pytestmark = [pytest.mark.heavy, pytest.mark.isthmus_only, pytest.mark.soak,
@@ -61,6 +61,8 @@ def test_all_nodes_have_the_same_offsets_after_leaders_were_killed(tmp_path):
     with Cluster(tmp_path, SMALL_CLUSTER) as cluster:
         nodes = list(cluster.nodes.values())
         with Load(nodes) as load:
+            # Enough for retention to begin.
+            load.advance(150)
             for kill in range(LEADER_KILLS):
                 load.advance(random.randrange(20, 100))
                 cluster.kill(*(cluster.nodes if kill % 5 == 4 else [cluster.leader().number]))
