@@ -243,8 +243,8 @@ def test_messages_are_browsed_by_offset_and_time(stream_peer):
     peer, stream = stream_peer, stream_peer.declare("api-browsed")
     path = f"streams/%2F/{stream}/messages"
     assert get(peer, path) == {"messages": [], "next": None}
-    # Enough to reach segments.
-    publish(peer, stream, [number.ljust(100_000) for number in numbers(30)])
+    publish(peer, stream, [number.ljust(250_000) for number in numbers(30)])
+    eventually(lambda: get(peer, f"streams/%2F/{stream}")["segments"])
     time.sleep(0.01)
     publish(peer, stream, ["30"])
     seen, start = [], "first"
