@@ -8,6 +8,7 @@ use isthmus_model::{AttachMode, Delivery, Outcome, QueueId, Sequence, Settlement
 
 use super::reader::BUFFERS_MAX;
 use super::{Reader, StreamManager, log_change};
+use crate::dispatcher::consumers::Consumer;
 use crate::dispatcher::delivery::fits;
 use crate::dispatcher::queues::QueueEffect;
 use crate::dispatcher::stats::count_delivery;
@@ -74,6 +75,12 @@ impl<'l> Held<'l> {
     }
 }
 
+/// Moves a consumer past trimmed messages. Returns how many it has missed; a browser misses none.
+fn skip_trimmed(consumer: &mut Consumer, first: Sequence) -> u64 {
+    let skipped = consumer.reader.as_mut().map_or(0, |reader| reader.skip_to(first));
+    if consumer.mode == AttachMode::Browse { 0 } else { skipped }
+}
+
 impl StreamManager<'_> {
     /// Delivers to the consumers of a stream, and enforces its retention.
     pub(crate) fn serve(&mut self, ledger: &Ledger, id: QueueId) {
@@ -118,8 +125,7 @@ impl StreamManager<'_> {
         if trimmed > 0 {
             let mut missed = 0;
             for key in stream.readers.values() {
-                let Some(reader) = self.consumers[*key].reader.as_deref_mut() else { continue };
-                missed += reader.skip_to(stream.first);
+                missed += skip_trimmed(&mut self.consumers[*key], stream.first);
             }
             (stream.trimmed, stream.missed) = (stream.trimmed + trimmed, stream.missed + missed);
             self.stats.counters.stream_trimmed += trimmed;
@@ -197,9 +203,9 @@ impl StreamManager<'_> {
         }
         let stream = self.queues.stream_mut(held.id)?;
         let (consumer, reads) = self.consumers.with_reads(key);
-        let reader = consumer.reader.as_deref_mut()?;
         // A stored offset, or a requeued message, may lie before the oldest.
-        let missed = reader.skip_to(stream.first);
+        let missed = skip_trimmed(consumer, stream.first);
+        let reader = consumer.reader.as_deref_mut()?;
         stream.missed += missed;
         self.stats.counters.stream_missed += missed;
         let wanted = reader.wanted(stream.next);
