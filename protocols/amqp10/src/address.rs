@@ -1,7 +1,7 @@
 //! Addresses as clients of RabbitMQ, ActiveMQ and Artemis write them. `docs/reference/amqp10.md` has the
 //! table.
 
-use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX, percent_decoded};
+use isthmus_contract::jms::{Destination, Kind, NAME_BYTES_MAX, percent_decoded, stream_options};
 use isthmus_contract::url_encoded;
 
 use crate::codec::Item;
@@ -58,7 +58,7 @@ impl Address {
         }
         let (name, _) = split_options(name);
         let is_queue = |name| Destination::parse(name, kind).is_ok_and(|node| node.is_queue());
-        let stream = split_stream_options(name).map(|(stream, _)| stream);
+        let stream = stream_options::split(name).map(|(stream, _)| stream);
         let name = stream.filter(|stream| is_queue(stream)).unwrap_or(name);
         if let Some((topic, queue)) = name.split_once("::") {
             let bound_to = Some(Destination::parse(topic, kind)?).filter(|to| !to.is_queue());
@@ -110,13 +110,6 @@ fn of_rabbitmq(text: &str) -> Option<Result<Address, Fault>> {
 /// Splits ActiveMQ's destination options, such as `?consumer.priority=5`, off a name.
 pub(crate) fn split_options(text: &str) -> (&str, &str) {
     text.find("?consumer.").map_or((text, ""), |at| (&text[..at], &text[at + 1..]))
-}
-
-/// Splits the options of a stream, such as `;offset=first` or `?offset=first`, off a name.
-pub(crate) fn split_stream_options(text: &str) -> Option<(&str, &str)> {
-    let starts = ["offset=", "name=", "filter=", "match-unfiltered="];
-    let is_option = |options: &str| starts.iter().any(|start| options.starts_with(start));
-    text.split_once([';', '?']).filter(|(_, options)| is_option(options))
 }
 
 /// The kind that the capabilities of a terminus name.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_contract::jms::{
-    Destination, Kind, Setup, Subscription, SubscriptionName, binding_key,
+    Destination, Kind, Setup, Subscription, SubscriptionName, binding_key, stream_options,
 };
 use isthmus_contract::{Attach as Consume, AttachMode, Credit, Token, TopologyChange};
 use isthmus_model::{Action, BindingDef, Destination as BoundTo, Encodings, Table, Use, Value};
@@ -15,9 +15,7 @@ use super::operation::Task;
 use super::settle::outcome_of;
 use super::streams::{self, StreamFilters};
 use super::{Amqp10Session, Place};
-use crate::address::{
-    Address, MANAGEMENT, Rules, kind_of_terminus, split_options, split_stream_options, v2_address,
-};
+use crate::address::{Address, MANAGEMENT, Rules, kind_of_terminus, split_options, v2_address};
 use crate::codec::{
     Attach, Compound, Decode, Described, Encoded, Item, MODE_SETTLED, RECEIVER, Source, Symbol,
     Symbols, descriptor,
@@ -65,10 +63,11 @@ impl Plan<'_> {
         let is_in_name = |options: &str| {
             address.nodes.iter().any(|node| !node.is_queue() || node.key.contains(options))
         };
-        let options = split_stream_options(text)
+        let options = stream_options::split(text)
             .filter(|(_, options)| address.rules == Rules::Jms && !is_in_name(options));
-        let options = options.map(|(_, options)| streams::option_arguments(options));
-        let mut arguments = options.transpose()?.unwrap_or_default();
+        let options = options.map(|(_, options)| stream_options::arguments(options));
+        let options = options.transpose().map_err(|text| Fault::new(INVALID_FIELD, text))?;
+        let mut arguments = options.unwrap_or_default();
         arguments.extend(streams::consumer_name(properties));
         if !self.is_stream && !arguments.is_empty() {
             let text =

@@ -11,12 +11,11 @@ use std::sync::Arc;
 use blake2::digest::consts::U16;
 use blake2::{Blake2s, Digest};
 use isthmus_contract::Command as Ask;
-use isthmus_contract::jms::{Destination, Kind, Setup, Step};
+use isthmus_contract::jms::{Destination, Kind, Setup, Step, stream_options};
 use isthmus_model::{Action, CommandError};
 
 use super::OpenWireSession;
 use super::answers::{AfterSetup, Wait};
-use super::streams::split_options;
 use crate::codec::{Request, Text, WireDestination};
 use crate::fault::{Exception, Fault};
 
@@ -67,7 +66,7 @@ impl Destinations {
             true => Ok(vec![self.resolve_one(wire)?]),
             false => {
                 let name = wire.name.decode();
-                let stream = split_options(&name).filter(|_| wire.kind == Kind::Queue);
+                let stream = stream_options::split(&name).filter(|_| wire.kind == Kind::Queue);
                 Destination::parse_list(stream.map_or(&name, |(stream, _)| stream), wire.kind)
                     .map_err(|e| invalid(&e))
             }

@@ -20,7 +20,6 @@ mod not_local;
 mod poison;
 mod registrations;
 mod send;
-mod streams;
 mod subscribe;
 mod transaction;
 mod xa;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use isthmus_contract::jms::{
     Destination, Kind, NAME_BYTES_MAX, Setup, Subscription, SubscriptionName, binding_key,
-    is_pattern,
+    is_pattern, stream_options,
 };
 use isthmus_contract::{Command as Ask, is_congested};
 use isthmus_model::stream::{StreamCommand, StreamOp};
@@ -22,7 +22,6 @@ use super::advisory::TEMPORARY_QUEUES;
 use super::answers::{AfterSetup, Answer, Wait};
 use super::consumer::{BROWSER_BIT, Consumer, Flow, Origin, Source, in_runs, returned};
 use super::not_local::NotLocal;
-use super::streams;
 use crate::codec::{ConsumerInfo, Put, Request, types};
 use crate::fault::{Exception, Fault};
 
@@ -90,10 +89,14 @@ impl OpenWireSession {
         let mut attach = self.attach_of(info)?;
         let mut opening = self.plan(request, info, &parts)?;
         if info.destination.kind == Kind::Queue
-            && let Some((_, options)) = streams::split_options(&info.destination.name.decode())
+            && let Some((_, options)) = stream_options::split(&info.destination.name.decode())
         {
             opening.read_stream(&parts)?;
-            attach.arguments.0.extend(streams::arguments(options)?);
+            let arguments = stream_options::arguments(options);
+            attach
+                .arguments
+                .0
+                .extend(arguments.map_err(|e| Exception::InvalidDestination.with(e))?);
         }
         let (consumers, max) = (&mut self.consumers, self.config.consumers_max);
         if consumers.all.len() >= max || consumers.sources.len() + opening.setups.len() > max {

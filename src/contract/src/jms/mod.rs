@@ -6,11 +6,13 @@
 //! - [`Setup`]: what a session looks up, declares and binds before it publishes or consumes.
 //! - [`Service`]: destinations at which the broker itself answers.
 //! - [`Schedule`]: scheduled delivery.
+//! - [`stream_options`]: where a consumer starts in a stream, as part of its name.
 
 mod destination;
 mod names;
 mod service;
 mod setup;
+pub mod stream_options;
 mod subscription;
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! The options with which a consumer reads a stream: `STREAM;offset=first;name=NAME`.
+//! The options with which a JMS consumer reads a stream: `STREAM;offset=first;name=NAME`.
 //!
 //! They follow semicolons because ActiveMQ's clients do not send what follows a `?`. The usual form
 //! with `?` and `&` works too, from clients that do.
@@ -6,24 +6,22 @@
 use isthmus_model::Value;
 use isthmus_model::stream::{CONSUMER_NAME, FILTER, MATCH_UNFILTERED, Start};
 
-use crate::fault::{Exception, Fault};
-
 const OPTIONS: [&str; 4] = ["offset", "name", "filter", "match-unfiltered"];
 
 /// Splits the name of a queue from the options of a stream; `None` if it has none.
-pub(super) fn split_options(text: &str) -> Option<(&str, &str)> {
+pub fn split(text: &str) -> Option<(&str, &str)> {
     let (name, options) = text.split_once([';', '?'])?;
     OPTIONS.contains(&options.split_once('=')?.0).then_some((name, options))
 }
 
 /// The consumer arguments that options stand for.
-pub(super) fn arguments(options: &str) -> Result<Vec<(String, Value)>, Fault> {
+///
+/// # Errors
+/// The first invalid option, and what to use instead.
+pub fn arguments(options: &str) -> Result<Vec<(String, Value)>, String> {
     let (mut arguments, mut filters) = (Vec::new(), Vec::new());
     for option in options.split([';', '&']) {
-        let invalid = |expected: &str| {
-            let text = format!("invalid stream option '{option}': use {expected}");
-            Exception::InvalidDestination.with(text)
-        };
+        let invalid = |expected: &str| format!("invalid stream option '{option}': use {expected}");
         match option.split_once('=') {
             _ if option.contains(',') => return Err(invalid("one stream and no commas")),
             Some(("offset", start)) => {

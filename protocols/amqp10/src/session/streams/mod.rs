@@ -4,7 +4,6 @@
 //! property gives the reason. Only an invalid JMS selector is an error, as JMS requires.
 
 mod condition;
-mod options;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,7 +14,6 @@ use isthmus_selector::Selected;
 use isthmus_selector::sql::SqlFilter;
 
 use self::condition::Condition;
-pub(super) use self::options::option_arguments;
 use super::filters;
 use crate::codec::{Compound, Encode, Encoded, Item, Map, Symbol, Symbols, code, descriptor};
 use crate::convert::value::to_value;
