@@ -226,8 +226,8 @@ pub enum StreamOp {
     /// Set the offset that is read next under a name, and move its [named](CONSUMER_NAME) consumer
     /// there. `None` deletes the name. Needs read permission.
     ResetOffset(Arc<str>, Option<Offset>),
-    /// Needs write permission. Answer: [`Reply::Number`](crate::Reply::Number), the highest
-    /// publishing id of this publisher.
+    /// Needs write or read permission. Answer: [`Reply::Number`](crate::Reply::Number), the
+    /// highest publishing id of this publisher.
     QueryPublisher(Arc<str>),
     /// Forget the highest publishing id of a publisher. Needs configure permission.
     ForgetPublisher(Arc<str>),

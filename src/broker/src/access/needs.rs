@@ -66,9 +66,12 @@ pub(super) fn check_write(
 pub(super) fn check_stream(access: &mut dyn Access, command: &StreamCommand) -> Result<(), Denied> {
     let action = match command.op {
         StreamOp::Describe | StreamOp::Partitions => return Ok(()),
-        StreamOp::Append { .. } | StreamOp::OpenPublisher(_) | StreamOp::QueryPublisher(_) => {
-            Action::Write
-        }
+        StreamOp::Append { .. } | StreamOp::OpenPublisher(_) => Action::Write,
+        // RabbitMQ asks for read permission, but a publisher needs its own id too.
+        StreamOp::QueryPublisher(_) => match check_named(access, Action::Write, &command.stream) {
+            Err(Denied::Refused(_)) => Action::Read,
+            checked => return checked,
+        },
         StreamOp::QueryOffset(_) | StreamOp::StoreOffset(..) | StreamOp::ResetOffset(..) => {
             Action::Read
         }
