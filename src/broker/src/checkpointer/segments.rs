@@ -2,19 +2,44 @@
 
 use std::sync::Arc;
 
-use isthmus_core::PagingScope;
 use isthmus_core::paging::PageKey;
 use isthmus_core::stream::{Segment, SegmentPlan};
-use isthmus_model::QueueId;
+use isthmus_core::{Ledger, PagingScope};
+use isthmus_model::{QueueId, Sequence};
 use isthmus_storage::pages::{PageAddress, PageOptions, PageWriter};
 
 use super::round::{Ended, Round};
 use crate::pager::read_failure;
 
+/// What a round handles in one turn. Waiting for a turn for each of thousands of quiet streams would
+/// take longer than memory lasts.
+const STREAMS_PER_TURN: usize = 100;
+const RUNS_PER_TURN: usize = 4096;
+
 /// A file with segments that the ledger does not refer to yet.
 struct SegmentFile {
     writer: PageWriter,
     segments: Vec<(QueueId, Segment)>,
+}
+
+/// The streams that are still to be planned, last first, each with the sequence to plan from.
+type Left = Vec<(QueueId, Sequence)>;
+
+/// Plans as many segments as one turn may. Returns them, and what is left.
+fn plan_some(
+    ledger: &Ledger,
+    mut left: Left,
+    wanted: &PagingScope,
+) -> (Vec<(QueueId, SegmentPlan)>, Left) {
+    let (mut plans, mut runs) = (Vec::new(), 0);
+    for _ in 0..STREAMS_PER_TURN {
+        let Some((id, from)) = left.pop_if(|_| runs < RUNS_PER_TURN) else { break };
+        if let Some(plan) = ledger.plan_segment(id, from, wanted) {
+            runs += plan.run_count();
+            plans.push((id, plan));
+        }
+    }
+    (plans, left)
 }
 
 impl Round {
@@ -25,19 +50,19 @@ impl Round {
         wanted: &Arc<PagingScope>,
     ) -> Result<(), Ended> {
         let mut shared: Option<SegmentFile> = None;
-        for id in streams {
-            let mut from = 0;
-            loop {
-                let asked = Arc::clone(wanted);
-                let plan = self.ask(move |shard| shard.ledger().plan_segment(id, from, &asked))?;
-                let Some(plan) = plan else { break };
-                from = plan.end();
+        let mut left: Left = streams.into_iter().rev().map(|id| (id, 0)).collect();
+        while !left.is_empty() {
+            let asked = Arc::clone(wanted);
+            let plans;
+            (plans, left) = self.ask(move |shard| plan_some(shard.ledger(), left, &asked))?;
+            for (id, plan) in plans {
                 let mut own = None;
                 let file = if plan.has_own_file() { &mut own } else { &mut shared };
                 self.write_segment(file, id, &plan)?;
                 let full = shared.take_if(|file| file.writer.bytes() >= self.options.file_bytes);
                 // The plan is dropped after this, so that this thread frees the messages.
                 own.into_iter().chain(full).try_for_each(|file| self.finish_segments(file))?;
+                left.extend(plan.continues_at().map(|from| (id, from)));
             }
         }
         shared.map_or(Ok(()), |file| self.finish_segments(file))
@@ -68,8 +93,8 @@ impl Round {
 
     fn finish_segments(&self, file: SegmentFile) -> Result<(), Ended> {
         self.pager.add(file.writer.finish()?);
-        for (id, segment) in file.segments {
-            self.ask(move |shard| shard.add_segment(id, segment))?;
+        for some in file.segments.chunks(STREAMS_PER_TURN).map(<[_]>::to_vec) {
+            self.ask(move |shard| some.into_iter().for_each(|(id, s)| shard.add_segment(id, s)))?;
         }
         Ok(())
     }

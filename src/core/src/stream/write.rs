@@ -60,8 +60,7 @@ fn to_merge(stream: &StreamLedger, from: Sequence, added: u64, own_file: u64) ->
 }
 
 impl Ledger {
-    /// The next segment that a stream needs from sequence `from` on; `None` if there is none. The
-    /// one after it is planned from [`SegmentPlan::end`].
+    /// The next segment that a stream needs from sequence `from` on; `None` if there is none.
     pub fn plan_segment(
         &self,
         id: QueueId,
@@ -84,8 +83,7 @@ impl Ledger {
         {
             return Some(plan(vec![*segment], Vec::new(), segment.first, 0));
         }
-        // The rest of the tail waits for the next round if its beginning is not in the ledger yet.
-        let first = Some(stream.tail()).filter(|tail| tail.sequence >= from)?;
+        let first = stream.tail();
         let bytes_max = stream.layout.segment_bytes_max.max(own_file);
         let (mut runs, mut added) = (Vec::new(), 0);
         for part in queue.runs.iter().take(RUNS_MAX) {
@@ -107,10 +105,18 @@ impl SegmentPlan {
         self.has_own_file
     }
 
-    /// The sequence after its last message.
-    pub fn end(&self) -> Sequence {
-        let of_sources = self.sources.last().map_or(0, |segment| segment.end.sequence);
-        self.runs.last().map_or(of_sources, MessageRun::end)
+    /// How many runs of the tail it has.
+    pub fn run_count(&self) -> usize {
+        self.runs.len()
+    }
+
+    /// The sequence from which the stream may need another segment in this round. A segment with its
+    /// own file must be in the ledger before that is planned.
+    pub fn continues_at(&self) -> Option<Sequence> {
+        match self.runs.last() {
+            Some(run) => self.has_own_file.then(|| run.end()),
+            None => self.sources.last().map(|segment| segment.end.sequence),
+        }
     }
 
     /// Writes the segment's pages to one file, with `append`.

@@ -12,9 +12,9 @@ fn read(pages: &HashMap<PageKey, Bytes>, key: PageKey) -> Result<Bytes, ReadErro
 impl Rig {
     /// Writes a stream's segments as a round does: small ones count only once all are written.
     pub(super) fn write_segments(&mut self, id: QueueId, wanted: &PagingScope) {
-        let (mut from, mut shared) = (0, Vec::new());
-        while let Some(plan) = self.ledger.plan_segment(id, from, wanted) {
-            from = plan.end();
+        let (mut from, mut shared) = (Some(0), Vec::new());
+        while let Some(plan) = from.and_then(|from| self.ledger.plan_segment(id, from, wanted)) {
+            from = plan.continues_at();
             let file = 1 + self.pages.keys().map(|key| key.file).max().unwrap_or(0);
             let mut written = Vec::new();
             let mut append = |content: &[u8]| {
