@@ -118,6 +118,13 @@ def stream_peer(tmp_path_factory):
 
 
 @pytest.fixture
+def disable_stream_flag(stream_peer):
+    """Disables `stream-arguments` for one test, as in an upgraded data directory."""
+    yield lambda: stream_peer.set_flag(False)
+    stream_peer.set_flag(True)
+
+
+@pytest.fixture
 def amqp(request):
     """The AMQP endpoint under test."""
     if EXTERNAL:

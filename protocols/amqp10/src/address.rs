@@ -44,8 +44,13 @@ impl Address {
         Ok(Address { nodes: vec![node], rules, bound_to: None })
     }
 
-    /// Reads an address. `kind` applies to a name without a prefix.
-    pub(crate) fn parse(text: &str, kind: Kind) -> Result<Address, Fault> {
+    /// Reads an address. `kind` applies to a name without a prefix. With `has_stream_options`, they
+    /// are not part of a queue's name.
+    pub(crate) fn parse(
+        text: &str,
+        kind: Kind,
+        has_stream_options: bool,
+    ) -> Result<Address, Fault> {
         let url = text.strip_prefix("amqp://").or_else(|| text.strip_prefix("amqps://"));
         let path = url.and_then(|url| Some(&url[url.find('/')?..]));
         let name = path.map_or(text, |path| &path[1..]);
@@ -59,7 +64,7 @@ impl Address {
         let (name, _) = split_options(name);
         let is_queue = |name| Destination::parse(name, kind).is_ok_and(|node| node.is_queue());
         let stream = stream_options::split(name).map(|(stream, _)| stream);
-        let name = stream.filter(|stream| is_queue(stream)).unwrap_or(name);
+        let name = stream.filter(|stream| has_stream_options && is_queue(stream)).unwrap_or(name);
         if let Some((topic, queue)) = name.split_once("::") {
             let bound_to = Some(Destination::parse(topic, kind)?).filter(|to| !to.is_queue());
             let nodes = vec![Destination::parse(queue, Kind::Queue)?];

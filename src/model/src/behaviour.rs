@@ -22,7 +22,7 @@ pub enum Behaviour {
     SignedEnvelopes,
     /// A queue's `DelaySeconds` and `MaximumMessageSize` apply to the publishers of every protocol.
     SqsQueueSettings,
-    /// Ordinary queues refuse the consumer arguments of streams.
+    /// Ordinary queues refuse the consumer arguments of streams, and names can carry them.
     StreamArguments,
     /// A listener that is configured at its default address must get its port.
     StrictListeners,
@@ -90,7 +90,7 @@ impl Behaviour {
                 "A queue's DelaySeconds and MaximumMessageSize also apply to AMQP, MQTT, STOMP and JMS publishers"
             }
             Behaviour::StreamArguments => {
-                "A queue that is not a stream refuses consumers with x-stream-offset or another argument of streams"
+                "JMS queue names with ;offset= and MQTT filters with $replay/ read streams, and other queues refuse x-stream-offset"
             }
             Behaviour::StrictListeners => {
                 "The broker does not start if the port of a configured aws or awss listener is in use"

@@ -32,6 +32,8 @@ pub struct SessionConfig {
     pub anonymous: Option<Credentials>,
     /// Random bits for the names of temporary queues and topics.
     pub name_secret: u128,
+    /// Whether the name of a queue may end in stream options (`Behaviour::StreamArguments`).
+    pub stream_options: bool,
     /// Milliseconds from 1970 to the zero of the session's time.
     pub unix_ms_at_zero: i64,
     /// Reads the messages of all protocols.
@@ -54,6 +56,7 @@ impl SessionConfig {
             has_certificate: false,
             anonymous: None,
             name_secret: 0,
+            stream_options: true,
             unix_ms_at_zero: 0,
             encodings: Encodings(&[]),
         }

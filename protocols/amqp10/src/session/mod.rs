@@ -98,6 +98,7 @@ impl Amqp10Session {
     pub fn new(config: SessionConfig, now: Time) -> Amqp10Session {
         Amqp10Session {
             peer: Peer::new(now, config.handshake_timeout),
+            known_queues: KnownQueues::new(config.stream_options),
             config,
             now,
             phase: Phase::Header,
@@ -114,7 +115,6 @@ impl Amqp10Session {
             links_made: 0,
             handles: 0,
             partial_bytes: 0,
-            known_queues: KnownQueues::default(),
             transactions: Transactions::default(),
             gate: PublishGate::new(),
             eof: false,

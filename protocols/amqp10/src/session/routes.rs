@@ -16,6 +16,8 @@ const KNOWN_MAX: usize = 1000;
 /// The queues that anonymous links have found or created.
 #[derive(Default)]
 pub(super) struct KnownQueues {
+    /// See [`SessionConfig::stream_options`](super::SessionConfig::stream_options).
+    has_stream_options: bool,
     names: HashSet<Arc<str>>,
     /// Short addresses whose queues are among them, by their text.
     addresses: HashMap<Box<str>, (Kind, Arc<Address>)>,
@@ -24,6 +26,10 @@ pub(super) struct KnownQueues {
 }
 
 impl KnownQueues {
+    pub(super) fn new(has_stream_options: bool) -> KnownQueues {
+        KnownQueues { has_stream_options, ..KnownQueues::default() }
+    }
+
     pub(super) fn add(&mut self, queues: Vec<Arc<str>>) {
         if self.names.len() >= KNOWN_MAX {
             self.names.clear();
@@ -42,7 +48,7 @@ impl KnownQueues {
         if let Some((_, address)) = self.addresses.get(to).filter(|known| known.0 == kind) {
             return Ok((Arc::clone(address), true));
         }
-        let address = Arc::new(Address::parse(to, kind)?);
+        let address = Arc::new(Address::parse(to, kind, self.has_stream_options)?);
         let is_known = |node: &Destination| !node.is_queue() || self.names.contains(&node.key);
         let is_ready = address.rules != Rules::Jms || address.nodes.iter().all(is_known);
         if is_ready && address.nodes.len() == 1 && to.len() <= NAME_BYTES_MAX {

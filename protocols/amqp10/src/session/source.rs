@@ -56,6 +56,7 @@ impl Plan<'_> {
     fn stream_options(
         &mut self,
         text: &str,
+        has_options: bool,
         address: &Address,
         properties: Item<'_>,
     ) -> Result<(), Fault> {
@@ -63,8 +64,9 @@ impl Plan<'_> {
         let is_in_name = |options: &str| {
             address.nodes.iter().any(|node| !node.is_queue() || node.key.contains(options))
         };
-        let options = stream_options::split(text)
-            .filter(|(_, options)| address.rules == Rules::Jms && !is_in_name(options));
+        let options = stream_options::split(text).filter(|(_, options)| {
+            has_options && address.rules == Rules::Jms && !is_in_name(options)
+        });
         let options = options.map(|(_, options)| stream_options::arguments(options));
         let options = options.transpose().map_err(|text| Fault::new(INVALID_FIELD, text))?;
         let mut arguments = options.unwrap_or_default();
@@ -160,10 +162,13 @@ impl Plan<'_> {
 }
 
 /// The queue that a link wants to receive from, if its address names exactly one.
-pub(super) fn source_queue(request: &Attach<'_>) -> Option<Arc<str>> {
+pub(super) fn source_queue(request: &Attach<'_>, has_stream_options: bool) -> Option<Arc<str>> {
     let source = Source::decode(request.source).ok().filter(|_| request.role == RECEIVER)?;
     let text = source.address.filter(|text| !source.dynamic && *text != MANAGEMENT)?;
-    match &Address::parse(text, kind_of_terminus(source.capabilities)).ok()?.nodes[..] {
+    match &Address::parse(text, kind_of_terminus(source.capabilities), has_stream_options)
+        .ok()?
+        .nodes[..]
+    {
         [queue] if queue.is_queue() => Some(Arc::clone(&queue.key)),
         _ => None,
     }
@@ -269,12 +274,13 @@ impl Amqp10Session {
             Some(address) => text.push_str(address),
             None => return Err(Fault::new(INVALID_FIELD, "a source needs an address, or dynamic")),
         }
-        let address = Address::parse(&text, kind_of_terminus(source.capabilities))?;
+        let has_options = self.config.stream_options;
+        let address = Address::parse(&text, kind_of_terminus(source.capabilities), has_options)?;
         // Filters come before the options: of two arguments with one name, the first applies.
         let filters = plan.filters(source.filter, &address, self.config.encodings)?;
         let (name, options) = split_options(&text);
         plan.options(options)?;
-        plan.stream_options(name, &address, request.properties)?;
+        plan.stream_options(name, has_options, &address, request.properties)?;
         plan.consumer.audience.is_rabbitmq = address.rules != Rules::Jms;
         if let Some(outcome) = outcome_of(source.default_outcome)? {
             plan.consumer.default_outcome = outcome;

@@ -58,6 +58,8 @@ pub struct SessionConfig {
     /// Client identifiers for clients without one are made from it. It must be unpredictable and
     /// unique to this session.
     pub name_secret: u128,
+    /// Whether `$replay/` filters read streams (`Behaviour::StreamArguments`).
+    pub replays: bool,
     /// Set if another server serves the clients: its address (Server Reference of 5.0), empty if it
     /// is not known. Clients are redirected there.
     pub elsewhere: Option<Arc<str>>,
@@ -78,6 +80,8 @@ pub struct OwnConfig {
     pub allows_anonymous: bool,
     /// See [`SessionConfig::name_secret`].
     pub name_secret: u128,
+    /// See [`SessionConfig::replays`].
+    pub replays: bool,
 }
 
 impl OwnConfig {
@@ -89,9 +93,10 @@ impl OwnConfig {
             has_certificate,
             allows_anonymous,
             name_secret,
+            replays,
             ..
         } = *config;
-        OwnConfig { id, connect_timeout, has_certificate, allows_anonymous, name_secret }
+        OwnConfig { id, connect_timeout, has_certificate, allows_anonymous, name_secret, replays }
     }
 }
 
@@ -122,6 +127,7 @@ impl SessionConfig {
             has_certificate: false,
             allows_anonymous: false,
             name_secret: 0,
+            replays: true,
             elsewhere: None,
             encodings: Encodings(&[]),
         }

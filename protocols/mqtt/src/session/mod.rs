@@ -94,6 +94,8 @@ pub struct MqttSession {
     pendings: Pendings,
     /// Whether the transaction was begun.
     has_begun: bool,
+    /// See [`SessionConfig::replays`].
+    has_replays: bool,
     incoming: Incoming,
     subscriptions: Subscriptions,
     /// Commands that restore the session, while there are any.
@@ -130,6 +132,7 @@ impl MqttSession {
             gathered: None,
             pendings: Pendings::default(),
             has_begun: false,
+            has_replays: own.replays,
             incoming: Incoming::default(),
             subscriptions: Subscriptions::default(),
             resuming: None,

@@ -16,7 +16,7 @@ use super::filters::Filters;
 use super::gather::reason_of;
 use super::lanes::{Lane, WINDOW};
 use super::notes::{self, Options};
-use super::replays::{Replays, Source, is_replay};
+use super::replays::{Replays, Source};
 use super::shared::Shared;
 use crate::ReasonCode;
 use crate::codec::topic::Filter;
@@ -169,7 +169,7 @@ impl MqttSession {
         let mut noted = Vec::new();
         for (index, subscription) in packet.subscriptions.iter().enumerate() {
             let reason = match self.check_subscription(&subscription) {
-                Ok(filter) if is_replay(filter.filter) => {
+                Ok(filter) if self.is_replay(filter.filter) => {
                     // A stored offset cannot say which messages the client has had exactly once.
                     let qos = subscription.qos.min(Qos::AtLeastOnce);
                     let options = Options { qos, ..Options::of(&subscription, id) };
@@ -201,7 +201,7 @@ impl MqttSession {
     ) -> Result<Filter<'a>, ReasonCode> {
         let filter =
             Filter::parse(subscription.filter).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID)?;
-        if is_replay(filter.filter) {
+        if self.is_replay(filter.filter) {
             Source::parse(filter.filter).ok_or(ReasonCode::TOPIC_FILTER_INVALID)?;
             if filter.group.is_some() {
                 return Err(ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED);

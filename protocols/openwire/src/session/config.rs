@@ -38,6 +38,8 @@ pub struct SessionConfig {
     pub allows_anonymous: bool,
     /// Unpredictable and unique to this session, for the names of its subscriptions' queues.
     pub name_secret: u128,
+    /// Whether the name of a queue may end in stream options (`Behaviour::StreamArguments`).
+    pub stream_options: bool,
     /// Milliseconds from 1970 to the zero of the session's time.
     pub unix_ms_at_zero: i64,
     /// Reads the messages of other protocols.
@@ -63,6 +65,7 @@ impl SessionConfig {
             has_certificate: false,
             allows_anonymous: false,
             name_secret: 0,
+            stream_options: true,
             unix_ms_at_zero: 0,
             encodings: Encodings(&[]),
             reply_boards: Arc::default(),

@@ -87,7 +87,7 @@ impl OpenWireSession {
             gate: PublishGate::new(),
             quota: Arc::default(),
             sessions: HashMap::new(),
-            destinations: destinations::Destinations::default(),
+            destinations: destinations::Destinations::new(config.stream_options),
             sending: send::Sending::default(),
             consumers: consumer::Consumers::new(unix_ms),
             transactions: transaction::Transactions::default(),

@@ -88,9 +88,8 @@ impl OpenWireSession {
         }
         let mut attach = self.attach_of(info)?;
         let mut opening = self.plan(request, info, &parts)?;
-        if info.destination.kind == Kind::Queue
-            && let Some((_, options)) = stream_options::split(&info.destination.name.decode())
-        {
+        let name = info.destination.name.decode();
+        if let Some((_, options)) = self.destinations.split_stream(info.destination.kind, &name) {
             opening.read_stream(&parts)?;
             let arguments = stream_options::arguments(options);
             attach

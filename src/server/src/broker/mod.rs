@@ -146,6 +146,7 @@ impl Broker {
             self.broker.refusals().log(&Refusal { protocol, remedy: Some(remedy), ..refusal });
             return Next::END;
         }
+        let stream_names = self.broker.settings().borrow().is_enabled(Behaviour::StreamArguments);
         let open_session = Arc::clone(&protocol.open_session);
         let session = move |id, now| {
             let client = NewClient {
@@ -157,6 +158,7 @@ impl Broker {
                 is_tls,
                 has_certificate,
                 allows_anonymous,
+                stream_names,
                 handshake_timeout,
                 subprotocol,
                 refer_to: elsewhere,

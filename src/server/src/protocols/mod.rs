@@ -114,6 +114,8 @@ pub(crate) struct NewClient<'a> {
     pub(crate) has_certificate: bool,
     /// Whether its listener has an anonymous user.
     pub(crate) allows_anonymous: bool,
+    /// Whether names may ask for a stream's replay: `Behaviour::StreamArguments` as it connects.
+    pub(crate) stream_names: bool,
     /// What is left of `limits.handshake_timeout` for its login.
     pub(crate) handshake_timeout: Duration,
     /// The WebSocket subprotocol that was agreed on.

@@ -51,6 +51,7 @@ pub(super) const ROW: Protocol = Protocol {
                     has_certificate: client.has_certificate,
                     allows_anonymous: client.allows_anonymous,
                     name_secret: client.name_secret,
+                    replays: client.stream_names,
                 };
                 Box::new(MqttSession::sharing(Arc::clone(&shared), own, now))
             }

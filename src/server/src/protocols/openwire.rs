@@ -44,6 +44,7 @@ pub(super) const ROW: Protocol = Protocol {
                 has_certificate: client.has_certificate,
                 allows_anonymous: client.allows_anonymous,
                 connect_timeout: client.handshake_timeout,
+                stream_options: client.stream_names,
                 unix_ms_at_zero: unix_ms_at_zero(now),
                 ..shared.clone()
             };
