@@ -59,7 +59,10 @@ pub(super) fn put_opt_uint(out: &mut Vec<u8>, n: Option<u64>) {
     }
 }
 
-/// Reads a payload from front to back. Nothing is allocated from a declared size.
+/// The most elements for which a list allocates before it has read them.
+const LIST_CAPACITY_MAX: usize = 1024;
+
+/// Reads a payload from front to back. Little is allocated from a declared size.
 pub(super) struct Reader<'a> {
     payload: &'a Bytes,
     at: usize,
@@ -83,6 +86,7 @@ impl<'a> Reader<'a> {
         DecodeError { offset: self.at, what }
     }
 
+    #[inline]
     pub(super) fn u8(&mut self) -> Result<u8, DecodeError> {
         let byte = self.payload.get(self.at).ok_or(self.error("ends early"))?;
         self.at += 1;
@@ -104,7 +108,19 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
+    #[inline]
     pub(super) fn uint(&mut self) -> Result<u64, DecodeError> {
+        // Most numbers are short, and a replay reads three for each message.
+        let (n, len) = match self.payload.get(self.at..) {
+            Some([low @ ..0x80, ..]) => (u64::from(*low), 1),
+            Some([low, high @ ..0x80, ..]) => (u64::from(low & 0x7f) | u64::from(*high) << 7, 2),
+            _ => return self.long_uint(),
+        };
+        self.at += len;
+        Ok(n)
+    }
+
+    fn long_uint(&mut self) -> Result<u64, DecodeError> {
         let mut n = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;
@@ -134,6 +150,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Bytes behind their length, as a span of the payload.
+    #[inline]
     pub(super) fn span(&mut self) -> Result<Span, DecodeError> {
         let len = self.uint()?;
         let rest = self.payload.len() - self.at;
@@ -179,6 +196,10 @@ impl<'a> Reader<'a> {
         if count > (self.payload.len() - self.at) as u64 {
             return Err(self.error("more elements than bytes"));
         }
-        (0..count).map(|_| read(self)).collect()
+        let mut list = Vec::with_capacity((count as usize).min(LIST_CAPACITY_MAX));
+        for _ in 0..count {
+            list.push(read(self)?);
+        }
+        Ok(list)
     }
 }
