@@ -153,13 +153,16 @@ impl Checkpointer {
         let mut last = Instant::now();
         let mut paged_len = 0;
         let mut failures = Failures::default();
+        let mut looked = Instant::now();
         loop {
             tokio::select! {
                 // In this order, so that a simulation replays.
                 biased;
-                () = tokio::time::sleep(LOOK_EVERY) => {}
                 _ = self.stop.wait_for(|stop| *stop) => return,
+                // The last round counts as waiting: publishers may be blocked until the next one.
+                () = tokio::time::sleep_until(looked + LOOK_EVERY) => {}
             }
+            looked = Instant::now();
             if failures.is_pausing() {
                 continue;
             }
