@@ -49,6 +49,7 @@ WRITE_RATE, WRITE_CPU = "written, 1,000 records/s", "CPU per written record, µs
 REPLAY_RATE, REPLAY_CPU = "replayed, 1,000 records/s", "CPU per replayed record, µs"
 MEMORY, WRITTEN = "peak resident memory, MB", "bytes written per byte of body"
 AFTER_KILL, AFTER_STOP = "start after a kill, s", "start after a clean stop, s"
+NEW_LOG = "  of which for new log files, at most"
 CHECKPOINT = "checkpoint, KB"
 # Growth that is too small to matter, whatever its factor.
 NEGLIGIBLE = {MEMORY: 0, WRITTEN: 0, AFTER_KILL: 0.25, AFTER_STOP: 0.25, CHECKPOINT: 100}
@@ -143,14 +144,19 @@ def print_table(title: str, columns: dict[str, Figures]) -> None:
 
 
 def written_bytes(broker: Broker) -> list[int]:
-    """Bytes that the kernel writes to disks for the process, in whole pages; those passed to write
-    calls; and the size of the log's files, which are filled with zeros once and then reused."""
+    """Bytes written to the disk, by any process; those that the broker passed to write calls; and
+    the size of the log's files, which are filled with zeros once and then reused."""
+    # The process's own `write_bytes` counts a whole folio of the page cache for each small write.
+    device = broker.data_dir.stat().st_dev
+    disk = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    sectors = int(disk.read_text().split()[6]) if disk.exists() else 0
     counters = Path(f"/proc/{broker.pid}/io").read_text()
     log_bytes = sum(map(size_of, broker.data_dir.glob("*.seg")))
-    return [*numbers("\nwrite_bytes: ", counters), *numbers("wchar: ", counters), log_bytes]
+    return [512 * sectors, *numbers("wchar: ", counters), log_bytes]
 
 
 def measure_writing(broker: Broker, *flags: object) -> tuple[Result, Figures]:
+    os.sync()
     before = written_bytes(broker)
     result = Server.of(broker).bench("write", *LINGER, *flags)
     written, passed, new_log = ((now - then) / result["measured"]["body_bytes"]
@@ -162,7 +168,7 @@ def measure_writing(broker: Broker, *flags: object) -> tuple[Result, Figures]:
         WRITE_CPU: cpu_us(result),
         **latencies_ms("confirm", result["confirm_latency_us"]),
         WRITTEN: written,
-        "  of which for new log files, at most": max(new_log, 0),
+        NEW_LOG: max(new_log, 0),
         "  by the arguments of write calls": passed,
         MEMORY: peak_mb(result),
         CHECKPOINT: max(map(size_of, broker.data_dir.glob("*.ckp")), default=0) / 1e3,
@@ -259,7 +265,8 @@ def growth(options: argparse.Namespace) -> Targets:
     peak = max(each[row] for each in (small, large) for row in each if row.startswith("peak"))
     return {
         f"memory is under {MEMORY_MB_MAX} MB": peak < MEMORY_MB_MAX,
-        f"at most {WRITTEN_MAX} {WRITTEN}": max(small[WRITTEN], large[WRITTEN]) <= WRITTEN_MAX,
+        f"at most {WRITTEN_MAX} {WRITTEN}, once the log has its files": all(
+            each[WRITTEN] - each[NEW_LOG] <= WRITTEN_MAX for each in (small, large)),
         "the same at both sizes: write rate": ratios[WRITE_RATE] * SAME >= 1,
     } | {f"the same at both sizes: {row}": large[row] <= max(small[row] * SAME, small[row] + slack)
          for row, slack in NEGLIGIBLE.items()}
