@@ -13,8 +13,8 @@ pub trait Driver: Send + Sync + 'static {
     /// Hands `input` over; inputs of one caller are taken in order.
     fn submit(&self, input: Input);
 
-    /// As [`Driver::submit`], from a thread that has better things to do than to run a turn: the
-    /// one that writes the log.
+    /// As [`Driver::submit`], from a thread that has better things to do than to run a turn:
+    /// those that write the log and read streams.
     fn submit_elsewhere(&self, input: Input);
 }
 

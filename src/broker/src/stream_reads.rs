@@ -47,7 +47,14 @@ impl StreamReaders {
         for reads in self.0 {
             let (pager, driver) = (Arc::clone(pager), Weak::clone(driver));
             let on_failure = Arc::clone(on_failure);
-            threads.spawn("streams", move || serve(&reads, &pager, &driver, &on_failure))?;
+            let is_real = !threads.is_simulated();
+            threads.spawn("streams", move || {
+                // A replay uses all the CPU that it can get, and queues should not wait for it.
+                if is_real {
+                    isthmus_platform::lower_thread_priority();
+                }
+                serve(&reads, &pager, &driver, &on_failure);
+            })?;
         }
         Ok(())
     }
@@ -64,7 +71,8 @@ fn serve(
         let result = crate::abort_on_panic(|| read.run(&mut |key| pager.content(key)));
         let Some(driver) = driver.upgrade() else { return };
         let on_failure = Arc::clone(on_failure);
-        driver.submit(Input::Inspect(Box::new(move |shard: &mut Shard| match result {
+        // A turn on a thread of low priority would hold up everybody.
+        driver.submit_elsewhere(Input::Inspect(Box::new(move |shard: &mut Shard| match result {
             Ok(result) => shard.stream_read(result),
             // Skipping the messages would leave a gap that no consumer expects.
             Err(error) => {

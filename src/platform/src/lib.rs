@@ -18,8 +18,8 @@ use linux as os;
 use macos as os;
 pub use os::{
     Process, abstract_socket_address, allowed_memory_bytes, disable_huge_pages,
-    machine_memory_bytes, open_descriptors, raise_descriptor_limit, runnable_threads,
-    set_retransmission_timeout, thread_count,
+    lower_thread_priority, machine_memory_bytes, open_descriptors, raise_descriptor_limit,
+    runnable_threads, set_retransmission_timeout, thread_count,
 };
 pub use timer::Timer;
 

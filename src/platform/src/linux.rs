@@ -25,6 +25,12 @@ pub fn disable_huge_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
+/// Lets other threads run before this one when CPUs are scarce. It still gets a share.
+pub fn lower_thread_priority() {
+    // On Linux this affects only the calling thread. If it is refused, only latency suffers.
+    let _ = rustix::process::nice(10);
+}
+
 /// Raises the limit of open files as far as the system allows.
 ///
 /// # Errors

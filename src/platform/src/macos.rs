@@ -21,6 +21,12 @@ const TCP_RXT_CONNDROPTIME: c_int = 0x80;
 /// Does nothing: macOS has no transparent huge pages.
 pub fn disable_huge_pages() {}
 
+/// Lets other threads run before this one when CPUs are scarce. It still gets a share.
+pub fn lower_thread_priority() {
+    // SAFETY: the call takes no pointers, and affects only the calling thread.
+    unsafe { libc::pthread_set_qos_class_self_np(libc::qos_class_t::QOS_CLASS_UTILITY, 0) };
+}
+
 /// The machine's physical memory.
 pub fn machine_memory_bytes() -> Option<u64> {
     sysctl(c"hw.memsize")

@@ -32,6 +32,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-core",
             "isthmus-storage",
             "isthmus-cluster",
+            "isthmus-platform",
         ],
     ),
     (
