@@ -98,6 +98,11 @@ fn queue_options(
     let mut options = QueueOptions::default();
     let (mut kind, mut limit) = (QueueKind::Classic, None);
     let is_stream = arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream");
+    // AMQP 0-9-1 could not address it.
+    if is_stream && name.len() > usize::from(u8::MAX) {
+        let why = format!("a stream's name may have at most 255 bytes, not {}", name.len());
+        return Err(CommandError::Precondition(why));
+    }
     for (argument, value) in &arguments.0 {
         let invalid = |why: String| {
             CommandError::Precondition(format!(
@@ -111,8 +116,8 @@ fn queue_options(
             other if !is_stream && OF_STREAMS.contains(&other) => {
                 return Err(invalid("it needs x-queue-type 'stream'".to_owned()));
             }
-            stream::MAX_AGE if value.as_str().and_then(stream::parse_age).is_none() => {
-                let expected = "it must be a number with Y, M, D, h, m or s, such as 7D";
+            stream::MAX_AGE if stream::parse_max_age(value).is_none() => {
+                let expected = "it must be a positive number with Y, M, D, h, m or s, such as 7D";
                 return Err(invalid(expected.to_owned()));
             }
             stream::SEGMENT_BYTES => {

@@ -74,6 +74,11 @@ pub fn parse_age(text: &str) -> Option<u64> {
     parse_digits(number)?.checked_mul(seconds * 1000)
 }
 
+/// Reads [`MAX_AGE`]. Zero would remove every message, and RabbitMQ refuses it too.
+pub fn parse_max_age(value: &Value) -> Option<u64> {
+    parse_age(value.as_str()?).filter(|ms| *ms > 0)
+}
+
 fn parse_digits(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
@@ -134,7 +139,9 @@ impl Start {
         }
         let offset = parse_digits(text.strip_prefix("offset=").unwrap_or(text));
         let time = || Some(Start::Time(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()));
-        offset.map(Start::Offset).or_else(|| Start::from_word(text)).or_else(time)
+        // Our other durations have `d` for days.
+        let days = || Start::from_word(&format!("{}D", text.strip_suffix('d')?));
+        offset.map(Start::Offset).or_else(|| Start::from_word(text)).or_else(days).or_else(time)
     }
 
     /// The consumer argument that asks for this start.
@@ -169,7 +176,7 @@ impl StreamOptions {
     pub fn of(arguments: &Table) -> StreamOptions {
         let number = |name| u64::try_from(arguments.get(name)?.as_i64()?).ok();
         StreamOptions {
-            age_ms_max: arguments.get(MAX_AGE).and_then(Value::as_str).and_then(parse_age),
+            age_ms_max: arguments.get(MAX_AGE).and_then(parse_max_age),
             bytes_max: number("x-max-length-bytes"),
             segment_bytes_max: number(SEGMENT_BYTES),
             filter_bytes: number(FILTER_BYTES).and_then(|bytes| bytes.try_into().ok()),

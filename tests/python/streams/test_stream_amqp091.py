@@ -74,7 +74,7 @@ def test_a_stream_is_durable_shared_and_named(channel, name, declaration):
     ("x-message-ttl", 1000), ("x-expires", 1000), ("x-max-length", 10), ("x-max-priority", 5),
     ("x-dead-letter-exchange", "amq.direct"), ("x-single-active-consumer", True),
     ("x-overflow", "reject-publish"), ("x-delivery-limit", 3),
-    ("x-max-age", "7d"), ("x-max-age", 7), ("x-max-length-bytes", -1),
+    ("x-max-age", "7d"), ("x-max-age", "0s"), ("x-max-age", 7), ("x-max-length-bytes", -1),
     ("x-stream-max-segment-size-bytes", 3_000_000_001), ("x-stream-max-segment-size-bytes", "1"),
     ("x-stream-filter-size-bytes", 15), ("x-stream-filter-size-bytes", 256),
 ])

@@ -134,7 +134,12 @@ def test_the_command_line(stream_peer):
     assert json.loads(streams("offsets", "cli-events", "--json")) == []
     assert "an age such as 1h" in streams("browse", "cli-events", "--from", "then", code=2)
     assert "isthmus streams browse" in isthmus(stream_peer, "get", "cli-events", code=1)
+    assert "offset 0" in streams("browse", "cli-events", "--from", "7d")
+    assert "no offset 'x' of stream" in streams("delete-offset", "cli-events", "x", code=1)
     streams("delete", "cli-events")
+    assert "no stream 'cli-events'" in streams("show", "cli-events", code=1)
+    assert "keep nothing" in streams("create", "cli-events", "--max-size", "0", code=2)
+    assert "at most 255 bytes" in streams("create", "n" * 256, code=1)
 
     streams("create", "cli-super", "--binding-keys", "eu,us")
     assert row(streams("list", "--super"), "cli-super")[2] == "cli-super-eu,cli-super-us"

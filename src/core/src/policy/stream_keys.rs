@@ -1,7 +1,7 @@
 //! The keys of a policy that apply to streams.
 
 use isthmus_model::Value;
-use isthmus_model::stream::{FILTER_BYTES_MIN, SEGMENT_BYTES_MAX, parse_age};
+use isthmus_model::stream::{FILTER_BYTES_MIN, SEGMENT_BYTES_MAX, parse_max_age};
 
 use super::{Definition, PolicyError, invalid};
 
@@ -35,8 +35,11 @@ impl Definition {
         let stream = &mut self.stream;
         let (is_valid, expected) = match key {
             "max-age" => {
-                stream.age_ms_max = value.as_str().and_then(parse_age);
-                (stream.age_ms_max.is_some(), "a number with Y, M, D, h, m or s, such as 7D")
+                stream.age_ms_max = parse_max_age(value);
+                (
+                    stream.age_ms_max.is_some(),
+                    "a positive number with Y, M, D, h, m or s, such as 7D",
+                )
             }
             // The second is its name in RabbitMQ's first releases with streams.
             "stream-max-segment-size-bytes" | "max-segment-size" => {

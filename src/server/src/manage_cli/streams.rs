@@ -105,7 +105,7 @@ struct CreateArgs {
     #[arg(long, value_name = "AGE", value_parser = age)]
     max_age: Option<String>,
     /// How much is kept, e.g. 10GiB; in a super stream, of each partition
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = size_limit)]
     max_size: Option<ByteSize>,
     /// The largest size of a segment
     #[arg(long, value_name = "SIZE")]
@@ -130,6 +130,13 @@ fn age(text: &str) -> Result<String, String> {
     let age = text.replace('d', "D");
     let expected = "use a number with Y, M, D, h, m or s, such as 7D";
     parse_age(&age).map(|_| age).ok_or_else(|| expected.to_owned())
+}
+
+fn size_limit(text: &str) -> Result<ByteSize, String> {
+    match text.parse::<ByteSize>()? {
+        ByteSize(0) => Err("that would keep nothing; omit the option for no limit".to_owned()),
+        size => Ok(size),
+    }
 }
 
 pub(super) fn run(broker: &Broker, args: &StreamsArgs) -> Result<(), ManageError> {
@@ -290,6 +297,11 @@ fn show(broker: &Broker, vhost: &str, mut stream: Value) -> Result<(), ManageErr
 
 fn create(broker: &Broker, vhost: &str, args: &CreateArgs) -> Result<(), ManageError> {
     let mut all = arguments(&args.argument)?;
+    if all.get("x-queue-type").is_some_and(|given| given != "stream") {
+        return Err(ManageError::Usage(
+            "use `isthmus queues declare` for other queue types".into(),
+        ));
+    }
     let given = [
         ("x-queue-type", Some("stream".into())),
         (MAX_AGE, args.max_age.as_deref().map(Value::from)),

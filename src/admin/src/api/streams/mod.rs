@@ -13,7 +13,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use isthmus_broker::{Leader, QueueEntry, QueueFigures, StreamStatus};
-use isthmus_model::json as convert;
+use isthmus_model::{CommandError, json as convert};
 use serde_json::{Value, json};
 
 use self::reading::Reading;
@@ -162,13 +162,17 @@ pub(super) async fn get(
     caller.must_see(&api, &vhost).await?;
     let view = Arc::new(api.view().await?);
     let entry = view.topology.queue(&vhost, &name).ok().filter(|entry| entry.def.is_stream());
-    let entry = entry.ok_or(ApiError::NotFound)?.clone();
+    let entry = entry.ok_or_else(|| missing("stream", &vhost, &name))?.clone();
     let known = api.mirror.queue(api.broker()?, entry.id).await;
     let mut rows = [Listed { view, vhost: vhost.into(), entry, known, reading: None }];
     Listed::complete(&api, &mut rows).await?;
     let [row] = rows;
     row.reading.as_ref().ok_or(ApiError::NotFound)?;
     apart(move || Json(row.show())).await
+}
+
+fn missing(what: &str, vhost: &str, name: &str) -> ApiError {
+    CommandError::NotFound(format!("no {what} '{name}' in vhost '{vhost}'")).into()
 }
 
 /// The status of a stream; `None` if there is no stream of this name.
@@ -189,7 +193,7 @@ async fn status(
     name: &str,
 ) -> Result<StreamStatus, ApiError> {
     caller.must_see(api, vhost).await?;
-    find(api, vhost, name).await?.ok_or(ApiError::NotFound)
+    find(api, vhost, name).await?.ok_or_else(|| missing("stream", vhost, name))
 }
 
 /// Refuses `what`, which only ordinary queues support, if this queue is a stream.

@@ -119,7 +119,7 @@ pub(in crate::api) async fn get(
     caller.must_see(&api, &vhost).await?;
     let topology = api.view().await?.topology;
     if !exists(&topology, &vhost, &name) {
-        return Err(ApiError::NotFound);
+        return Err(super::missing("super stream", &vhost, &name));
     }
     apart(move || Json(SuperStream { topology: &topology, vhost: &vhost, name: &name }.show()))
         .await
@@ -188,7 +188,7 @@ pub(in crate::api) async fn put(
     let client = caller.client(&api, &vhost).await?;
     let (topology, arguments) = (api.view().await?.topology, declaration.arguments());
     if topology.exchange(&vhost, &name).is_ok() {
-        return Err(ApiError::Invalid(format!("there is already an exchange named '{name}'")));
+        return Err(ApiError::Invalid(format!("a super stream or exchange '{name}' exists")));
     }
     let mut partitions = Vec::new();
     for key in keys {
@@ -284,7 +284,8 @@ pub(in crate::api) async fn delete(
     let client = caller.client(&api, &vhost).await?;
     let (topology, name) = (api.view().await?.topology, Arc::<str>::from(name));
     let exchange = topology.exchange(&vhost, &name).ok().filter(|found| is_super_stream(found));
-    let exchange = ExchangeDef::clone(exchange.ok_or(ApiError::NotFound)?);
+    let exchange =
+        ExchangeDef::clone(exchange.ok_or_else(|| super::missing("super stream", &vhost, &name))?);
     let asked = Arc::clone(&name);
     let streams = apart(move || {
         let found = SuperStream { topology: &topology, vhost: &vhost, name: &asked };

@@ -208,7 +208,8 @@ async fn delete(
         _ => (status.publisher_ids, StreamOp::ForgetPublisher(Arc::clone(&name))),
     };
     if !names.contains_key(&name) {
-        return Err(ApiError::NotFound);
+        let what = format!("{} '{name}' of stream", kind.trim_start_matches("stream_"));
+        return Err(super::missing(&what, &vhost, &stream));
     }
     let deleting = request::spawn(async move {
         client.ask_stream(&stream, op).await?;

@@ -44,7 +44,7 @@ fn check_mode(attach: &Attach, vhost: &str) -> Result<(), CommandError> {
 }
 
 fn start_of(attach: &Attach) -> Result<Start, CommandError> {
-    let expected = "first, last, next, an integer, a timestamp, or an age such as 1h";
+    let expected = "first, last, next, an integer, an AMQP timestamp, or an age such as 1h";
     match attach.arguments.get(stream::OFFSET) {
         None if attach.mode == AttachMode::Browse => Ok(Start::First),
         None => Ok(Start::Next),
@@ -69,7 +69,7 @@ fn values_of(attach: &Attach) -> Result<Option<BTreeSet<String>>, CommandError> 
 fn name_of(attach: &Attach, stream: &Stream) -> Result<Option<Arc<str>>, CommandError> {
     let Some(value) = attach.arguments.get(stream::CONSUMER_NAME) else { return Ok(None) };
     let name = value.as_str().filter(|_| attach.mode != AttachMode::Browse);
-    let expected = "a string, and only consumers can have it";
+    let expected = if value.as_str().is_some() { "omitted by a browser" } else { "a string" };
     let name = name.ok_or_else(|| invalid(attach, stream::CONSUMER_NAME, expected))?;
     check_name(&stream.offsets, name, "consumer")?;
     Ok(Some(name.into()))
@@ -101,6 +101,10 @@ impl StreamManager<'_> {
     ) -> Result<(), CommandError> {
         check_mode(attach, &self.sessions.vhost_of(session)?)?;
         let (start, values) = (start_of(attach)?, values_of(attach)?);
+        let unfiltered = attach.arguments.get(stream::MATCH_UNFILTERED);
+        if unfiltered.is_some_and(|value| !matches!(value, Value::Bool(_))) {
+            return Err(invalid(attach, stream::MATCH_UNFILTERED, "a boolean"));
+        }
         let selection = (values.is_some() || attach.filter.is_some()).then(|| Selection {
             values,
             matches_unfiltered: attach.asks_for(stream::MATCH_UNFILTERED),

@@ -129,7 +129,7 @@ impl Dispatcher {
         command: &Command,
     ) -> Option<(Token, CommandError)> {
         let (token, name, what) = match command {
-            Command::Take(take) => (take.token, &take.queue, "receiving with a visibility timeout"),
+            Command::Take(take) => (take.token, &take.queue, "ReceiveMessage"),
             Command::ChangeLeases(change) => (change.token, &change.queue, "deleting messages"),
             Command::Enqueue(enqueue) if enqueue.each.iter().any(|each| each.delay_ms > 0) => {
                 (enqueue.token, &enqueue.queue, "a delivery delay")
