@@ -19,7 +19,7 @@ from test_management import ask
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = ROOT / "src" / "admin" / "console" / "pages" / "connect"
 # The others need Java, Mosquitto's clients or the AWS CLI.
-RUN = [f"python-{name}" for name in ("amqp", "amqp10", "mqtt", "stomp", "sqs", "sns")] + [
+RUN = [f"python-{name}" for name in ("amqp", "amqp10", "mqtt", "stomp", "stream", "sqs", "sns")] + [
     f"node-{name}" for name in ("amqp", "amqp10", "sqs", "sns")
 ]
 WRITE_ALL = """
@@ -35,7 +35,8 @@ console.log(JSON.stringify(Object.fromEntries(Object.entries({ ...SNIPPETS, ...A
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory):
     """A broker, and the name and the text of each program's file."""
-    with Broker(tmp_path_factory.mktemp("snippets") / "data") as broker:
+    settings = {"listeners.stream": "127.0.0.1:0"}
+    with Broker(tmp_path_factory.mktemp("snippets") / "data", settings) as broker:
         command = ["node", "--input-type=module", "-e", WRITE_ALL, PAGE, json.dumps(broker.ports)]
         yield broker, json.loads(subprocess.check_output(command))
 

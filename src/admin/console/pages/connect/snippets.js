@@ -17,6 +17,7 @@ export const PROTOCOLS = {
   mqtt: { label: 'MQTT', listener: 'mqtt', port: 1883 },
   stomp: { label: 'STOMP', listener: 'stomp', port: 61613 },
   openwire: { label: 'OpenWire', listener: 'any', port: 61616 },
+  stream: { label: 'Stream protocol', listener: 'stream', port: 5552 },
   sqs: { label: 'SQS', listener: 'aws', port: 4566 },
   sns: { label: 'SNS', listener: 'aws', port: 4566 },
 }
@@ -164,6 +165,25 @@ connection.connect(${quoted(user)}, getpass.getpass(), wait=True)
 connection.subscribe("/queue/hello", id="1")
 connection.send("/queue/hello", "Hello, Isthmus")
 input("Press Enter to quit.\\n")
+`,
+  },
+  'python-stream': {
+    protocol: 'stream', label: 'Python (rstream)', file: 'hello.py', install: 'pip install rstream',
+    run: 'python hello.py',
+    text: (host, port, user) => `import asyncio, getpass, rstream
+
+broker = {"host": ${quoted(host)}, "port": ${port}, "username": ${quoted(user)}, "password": getpass.getpass()}
+
+async def main():
+    async with rstream.Producer(**broker) as producer:
+        await producer.create_stream("hello-stream", {"max-age": "1D"}, exists_ok=True)
+        await producer.send_wait("hello-stream", rstream.AMQPMessage(body=b"Hello, Isthmus"))
+    async with rstream.Consumer(**broker) as consumer:
+        await consumer.subscribe("hello-stream", lambda message, context: print(message.body.decode()),
+            decoder=rstream.amqp_decoder)
+        await consumer.run()
+
+asyncio.run(main())
 `,
   },
 }
