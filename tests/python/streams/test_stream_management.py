@@ -188,10 +188,10 @@ def test_consumers_that_stand_by_have_no_lag_and_miss_nothing(stream_peer):
                 publish(peer, stream, ["a" * 100] * 5)
                 wait_for(connection, lambda: get(peer, path)["max_lag"] == 0)
             eventually(lambda: get(peer, path)["trimmed"])
+            assert get(peer, path)["missed"] == 0
             consumers = get(peer, f"consumers/%2F?queue={stream}")
         states = sorted((one["consumer_name"], one["active"]) for one in consumers)
         assert states == [("audit", False), ("audit", True), ("billing", False), ("billing", True)]
-        assert get(peer, path)["missed"] == 0
 
     async def run():
         first, second = (rstream.Consumer("127.0.0.1", **login) for _ in range(2))

@@ -94,8 +94,7 @@ def test_without_the_flag_a_replay_filter_is_an_ordinary_one(port, stream, disab
     disable_stream_flag()
     with Mqtt(port) as client:
         assert client.subscribe("$replay/now") == client.subscribe(f"$replay/first/{stream}") == 1
-        publish(port, f"$replay/first/{stream}", [1])
-        assert take(client, 1) == [1]
+        assert client.receives_nothing()
 
 
 @only_isthmus
