@@ -229,6 +229,17 @@ fn a_silent_client_gets_heartbeats_and_is_disconnected() {
 }
 
 #[test]
+fn a_second_close_is_answered() {
+    let (mut rig, close) = (opened(), request(22, &[&[0, 1, 0, 0]]));
+    for _ in 0..2 {
+        let frames = rig.feed(&[close.clone(), publish(&[sized(b"late")])].concat());
+        assert_eq!(frames.iter().map(|(key, _)| *key).collect::<Vec<_>>(), [0x8016]);
+    }
+    rig.session.handle_timeout(Time::from_millis(1000));
+    assert!(rig.session.is_closed());
+}
+
+#[test]
 fn a_change_of_leader_sends_no_close_frame() {
     let mut rig = opened();
     rig.session.handle_event(rig.now, Event::Closed(CloseReason::NotLeader));

@@ -1,11 +1,12 @@
 //! How a connection begins, is kept alive, and ends.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_contract::{
     Command, CommandError, Credentials, Description, HANDSHAKE_GRACE, HeartbeatTimer, IdleTimer,
-    Reply, Secret,
+    Secret,
 };
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{Table, Time, Value};
@@ -16,6 +17,8 @@ use crate::codec::{Code, Fault, Writer, key};
 
 /// Clients enable filters and super streams from RabbitMQ 3.13 on. AMQP 0-9-1 reports the same.
 const COMPATIBLE_VERSION: &str = "3.13.7";
+
+const LINGER: Duration = Duration::from_secs(1);
 
 const PLAIN: &str = "PLAIN";
 const EXTERNAL: &str = "EXTERNAL";
@@ -53,6 +56,9 @@ pub(super) enum Phase {
     Running,
     /// A frame was malformed. Close with this code follows the confirms of earlier publishes.
     Failing(Code),
+    /// The client's Close was answered, and it has until this time to close its socket. RabbitMQ's
+    /// JavaScript client may send a second Close meanwhile, and would wait for ever for the response.
+    Lingering(Time),
     Closed,
 }
 
@@ -242,16 +248,21 @@ impl StreamSession {
 
     /// Responds to Close once earlier publishes and stored offsets are committed.
     pub(super) fn close(&mut self) -> Served {
-        let respond = |session: &mut StreamSession, _: Vec<Result<Reply, CommandError>>| {
-            session.phase = Phase::Closed;
-            Ok(Step::Ok)
-        };
         if self.phase != Phase::Running {
-            return respond(self, Vec::new());
+            if !matches!(self.phase, Phase::Lingering(_)) {
+                self.phase = Phase::Closed;
+            }
+            return Ok(Step::Ok);
         }
         // Every stream command is answered after what came before it is committed.
         self.commands.stream("", StreamOp::Describe);
-        then(respond)
+        then(|session, _| {
+            let publishers = take(&mut session.publishers).into_values().map(|p| p.consumer);
+            let subscriptions = take(&mut session.subscriptions).into_values().map(|s| s.consumer);
+            publishers.chain(subscriptions).for_each(|id| session.commands.detach_silently(id));
+            session.phase = Phase::Lingering(session.now + LINGER);
+            Ok(Step::Ok)
+        })
     }
 
     pub(super) fn next_timeout(&self) -> Time {
@@ -261,12 +272,17 @@ impl StreamSession {
                 let Peer { heartbeat, idle, .. } = &self.peer;
                 heartbeat.deadline().min(idle.deadline()).min(self.update_deadline())
             }
+            Phase::Lingering(until) => until,
             Phase::Failing(_) | Phase::Closed => Time::NEVER,
         }
     }
 
     pub(super) fn timeout(&mut self) {
         if self.now < self.next_timeout() {
+            return;
+        }
+        if let Phase::Lingering(_) = self.phase {
+            self.phase = Phase::Closed;
             return;
         }
         if self.now >= self.peer.heartbeat.deadline() {

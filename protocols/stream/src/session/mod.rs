@@ -159,6 +159,8 @@ impl StreamSession {
             if frame.key == key::PUBLISH && is_running {
                 self.publishing = PublishFrame::read(frame, input.bytes())?;
                 input.skip(PublishFrame::HEAD_BYTES);
+            } else if matches!(self.phase, Phase::Lingering(_)) && frame.key != key::CLOSE {
+                input.skip(frame.len);
             } else {
                 let fields = &input.bytes()[Frame::HEAD_BYTES..frame.len];
                 self.handle(frame.key, Incoming::read(frame, fields)?)?;
