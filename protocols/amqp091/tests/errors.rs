@@ -347,10 +347,10 @@ fn channel_cases() -> Vec<(&'static str, Vec<u8>, Closed, &'static str)> {
             "routing_key_but_no_dlx_defined",
         ),
         (
-            "stream",
-            with_argument("x-queue-type", text("stream")),
-            on_connection(540, 50, 10),
-            "NOT_IMPLEMENTED - queue type 'stream'",
+            "age of a queue",
+            with_argument("x-max-age", text("1h")),
+            on_channel(406, 50, 10),
+            "it needs x-queue-type 'stream'",
         ),
         (
             "expires",

@@ -126,7 +126,8 @@ fn alerts_and_dashboards_find_their_metrics() {
         let (_, page) = answer.split_once("\r\n\r\n").expect("a body");
         // A new leader knows no member's lag until its first entry is written.
         let has_lags = page.contains("\nisthmus_cluster_lag_entries{");
-        if page.contains("\nisthmus_cluster_leader 1\n") && has_lags {
+        let has_disk = page.contains("\nisthmus_disk_free_bytes ");
+        if page.contains("\nisthmus_cluster_leader 1\n") && has_lags && has_disk {
             break served(page);
         }
         assert!(begun.elapsed() < Duration::from_secs(20), "{page}");

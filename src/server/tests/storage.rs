@@ -94,6 +94,7 @@ fn stopped_broker_verifies_and_a_running_one_is_refused() {
         "messages_in_pages": 0,
         "messages_in_log": 20,
         "next_sequence": 21,
+        "stream_segments": null,
     }]);
     assert_eq!(report["queues"], expected);
     assert!(content(dir) == before, "the data was changed");
