@@ -92,15 +92,21 @@ def test_a_map_message_keeps_its_types(near: Site, far: Site, name: str) -> None
 
 
 def test_a_topic_is_subscribed_to_durably(near: Site, far: Site, name: str) -> None:
+    def subscriptions() -> set[str]:
+        return {each["name"] for each in far.api("GET", "queues") if "jms-sub" in each["name"]}
+
+    # The broker is shared with other tests, which leave theirs.
+    others = subscriptions()
     near.bridge(name, dest_queue=name, **end("src", far.uri(), f"topic://{name}.>"))
     near.wait_open(name)
+    [own] = until(lambda: subscriptions() - others)
     near.act(name, "pause")
     near.wait(name, "paused")
     far.publish(f"{name}.a", [b"while paused"], "amq.topic")
     near.act(name, "resume")
     assert near.bodies(name, 1) == [b"while paused"]
     near.api("DELETE", f"parameters/shovel/%2F/{name}")
-    until(lambda: not any("jms-subscription" in each["name"] for each in far.api("GET", "queues")))
+    until(lambda: own not in subscriptions())
 
 
 def test_refused_messages_wait(near: Site, far: Site, name: str) -> None:
