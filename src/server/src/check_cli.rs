@@ -43,7 +43,7 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     errors.extend(DefaultUser::read(&config, &sources.environment).err());
     let name = file.display();
     for error in &errors {
-        tracing::warn!("{error} (this would prevent a start here)");
+        tracing::warn!("{error}; the broker would not start on this machine");
     }
     let outcome = match warnings.count() {
         0 => format!("{name}: ok"),

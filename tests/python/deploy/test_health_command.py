@@ -77,5 +77,5 @@ def test_check_names_what_stops_a_start(tmp_path, setting, reason):
     (tmp_path / "isthmus.toml").write_text(setting)
     checked = isthmus("check", "isthmus.toml", cwd=tmp_path)
     assert checked.returncode == 0 and reason in checked.stderr
-    assert "would prevent a start" in checked.stderr
+    assert "would not start on this machine" in checked.stderr
     assert isthmus("check", "--strict", "isthmus.toml", cwd=tmp_path).returncode == 1
