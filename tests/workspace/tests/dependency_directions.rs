@@ -14,6 +14,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-selector", &["isthmus-model", "isthmus-pattern"]),
     ("isthmus-filter-policy", &[]),
     ("isthmus-notify", &["isthmus-ciphers", "isthmus-outbound"]),
+    ("isthmus-firehose", &["isthmus-notify", "isthmus-outbound"]),
     ("isthmus-front", &[]),
     ("isthmus-outbound", &["isthmus-ciphers"]),
     ("isthmus-pattern", &[]),
@@ -73,6 +74,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         &[
             "isthmus-aws-mapping",
             "isthmus-filter-policy",
+            "isthmus-firehose",
             "isthmus-notify",
             "isthmus-iam",
             "isthmus-model",

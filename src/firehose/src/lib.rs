@@ -1,0 +1,1 @@
+//! What Firehose does with records: processors, file formats and destinations.
