@@ -114,6 +114,7 @@ impl Rig {
                     first: 0,
                     last_batch: 0,
                     next: 0,
+                    end: None,
                     bytes: 0,
                     times_ms: None,
                     segments: 0,

@@ -1,15 +1,16 @@
 //! Internal queues: those that a protocol or a service of the broker creates for its own use.
 
-use isthmus_broker::topology::SERVICE_QUEUE_PREFIX;
+use isthmus_broker::topology::{SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX};
 use isthmus_model::{JMS_SUBSCRIPTION_PREFIX, QueueDef, REPLY_QUEUE_PREFIX};
 
 /// How the names of internal queues begin, and what they are for. The scheduler's queues are in no list.
-const PURPOSES: [(&str, &str); 7] = [
+const PURPOSES: [(&str, &str); 8] = [
     ("mqtt-subscription-", "mqtt-session"),
     ("mqtt-shared-", "mqtt-shared-subscription"),
     ("stomp-subscription-", "stomp-subscription"),
     (JMS_SUBSCRIPTION_PREFIX, "jms-subscription"),
     (SERVICE_QUEUE_PREFIX, "sns"),
+    (SERVICE_STREAM_PREFIX, "service-stream"),
     (REPLY_QUEUE_PREFIX, "temporary"),
     ("amq.gen-", "temporary"),
 ];

@@ -39,6 +39,7 @@ use crate::driver::Driver;
 use crate::durable::Durable;
 use crate::numbers::PageNumbers;
 use crate::pager::Pager;
+use crate::pressure::Pressure;
 use crate::rounds::{Latest, Rounds};
 use crate::shard::{Due, Input, Shard};
 
@@ -87,6 +88,7 @@ pub(crate) struct Checkpointer {
     pub(crate) driver: Weak<dyn Driver>,
     pub(crate) storage: SharedStorage,
     pub(crate) pager: Arc<Pager>,
+    pub(crate) pressure: Arc<Pressure>,
     pub(crate) encodings: Encodings,
     pub(crate) options: PagingOptions,
     /// Bytes of the checkpoint there is.
@@ -153,16 +155,14 @@ impl Checkpointer {
         let mut last = Instant::now();
         let mut paged_len = 0;
         let mut failures = Failures::default();
-        let mut looked = Instant::now();
         loop {
             tokio::select! {
                 // In this order, so that a simulation replays.
                 biased;
+                () = tokio::time::sleep(LOOK_EVERY) => {}
                 _ = self.stop.wait_for(|stop| *stop) => return,
-                // The last round counts as waiting: publishers may be blocked until the next one.
-                () = tokio::time::sleep_until(looked + LOOK_EVERY) => {}
+                () = self.pressure.paging_is_behind.notified() => {}
             }
-            looked = Instant::now();
             if failures.is_pausing() {
                 continue;
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use isthmus_contract::Shortage;
+use tokio::sync::Notify;
 
 use crate::registry::Registry;
 
@@ -17,12 +18,14 @@ const PAGING: u8 = 4;
 pub(crate) struct Pressure {
     shortage: AtomicU8,
     registry: Arc<Registry>,
+    /// Wakes the checkpointer, for which publishers are waiting.
+    pub(crate) paging_is_behind: Notify,
 }
 
 impl Pressure {
     /// None yet, for the connections in `registry`.
     pub(crate) fn new(registry: Arc<Registry>) -> Pressure {
-        Pressure { shortage: AtomicU8::new(0), registry }
+        Pressure { shortage: AtomicU8::new(0), registry, paging_is_behind: Notify::new() }
     }
 
     /// What the node is short of.
@@ -42,6 +45,9 @@ impl Pressure {
     /// that is news.
     pub(crate) fn set_paging(&self, is_behind: bool) {
         self.change(PAGING, u8::from(is_behind) * PAGING);
+        if is_behind {
+            self.paging_is_behind.notify_one();
+        }
     }
 
     /// Gives the bits in `mask` another value; the others are somebody else's.

@@ -97,7 +97,7 @@ fn queue_options(
 ) -> Result<(QueueOptions, QueueKind), CommandError> {
     let mut options = QueueOptions::default();
     let (mut kind, mut limit) = (QueueKind::Classic, None);
-    let is_stream = arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream");
+    let is_stream = isthmus_model::stream::declares_stream(arguments);
     // AMQP 0-9-1 could not address it.
     if is_stream && name.len() > usize::from(u8::MAX) {
         let why = format!("a stream's name may have at most 255 bytes, not {}", name.len());

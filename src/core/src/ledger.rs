@@ -447,6 +447,7 @@ impl Ledger {
                 self.windows.remove(&of);
                 self.answers.remove(&of);
                 self.retained.forget_exchange(vhost, name);
+                self.settings.forget_super_stream(vhost, name);
                 self.deleting.remove(&(Arc::clone(vhost), Some(Arc::clone(name))));
                 let end = Destination::Exchange(Arc::clone(name));
                 let from = self.topology.bindings_from(vhost, name)?.cloned();

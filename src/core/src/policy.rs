@@ -421,7 +421,7 @@ impl Policy {
     }
 
     fn matches_queue(&self, def: &QueueDef) -> bool {
-        if def.name.starts_with(crate::topology::SERVICE_QUEUE_PREFIX) {
+        if crate::topology::is_service_queue(&def.name) {
             return false;
         }
         // Its limits and times to live would discard the dead letters that it has saved.

@@ -194,6 +194,15 @@ fn named(definition: &Definition) -> (&'static str, Value) {
                     ("platform_endpoints", json!({ "vhost": &*key.vhost, "id": id }))
                 }
                 SettingKind::Sms => ("sms", object(&key.vhost, &key.name)),
+                SettingKind::ShardMap | SettingKind::DataStream => {
+                    ("data_streams", object(&key.vhost, &key.name))
+                }
+                SettingKind::KinesisAccount => {
+                    ("kinesis_settings", json!({ "vhost": &*key.vhost }))
+                }
+                SettingKind::DeliveryStream => ("delivery_streams", object(&key.vhost, &key.name)),
+                SettingKind::TableSchema => ("table_schemas", object(&key.vhost, &key.name)),
+                SettingKind::Progress => ("progress", object(&key.vhost, &key.name)),
                 SettingKind::IdentityPolicy => ("iam_users", json!({ "name": &*key.name })),
                 SettingKind::Role => ("iam_roles", object(&key.vhost, &key.name)),
                 SettingKind::Behaviour => ("behaviours", json!({ "name": &*key.name })),

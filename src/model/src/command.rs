@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::advisory::AdvisoryOp;
 use crate::jobs::JobOp;
-use crate::stream::{StreamCommand, StreamOp};
+use crate::stream::StreamCommand;
 use crate::{
     Attach, Batch, BranchKey, ChangeLeases, ConsumerId, Credit, DiscardReason, Enqueue, Note,
     NotesOf, OpenSession, Recall, Resolution, SettingKey, Settlement, Table, Take, Time, Token,
@@ -180,10 +180,8 @@ impl Command {
     #[inline]
     pub fn published(&self) -> Option<(Token, &Arc<Batch>)> {
         match self {
-            Command::Publish(Publish { token, batch, .. })
-            | Command::Stream(StreamCommand {
-                token, op: StreamOp::Append { batch, .. }, ..
-            }) => Some((*token, batch)),
+            Command::Publish(Publish { token, batch, .. }) => Some((*token, batch)),
+            Command::Stream(StreamCommand { token, op, .. }) => Some((*token, op.appended()?)),
             _ => None,
         }
     }

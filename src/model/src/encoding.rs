@@ -25,6 +25,8 @@ impl EncodingId {
     pub const OPENWIRE: EncodingId = EncodingId(6);
     /// An entry of RabbitMQ's stream protocol beside its body, and its filter value.
     pub const STREAM: EncodingId = EncodingId(7);
+    /// A record of Kinesis or Firehose. Its head is empty; the partition key is the routing key.
+    pub const KINESIS: EncodingId = EncodingId(8);
 
     /// Whether senders choose the types of headers, so that a string is meant as a string.
     pub fn has_typed_headers(self) -> bool {

@@ -34,6 +34,7 @@ mod schedule;
 mod seed;
 mod setting;
 pub mod shape;
+pub mod shards;
 pub mod stream;
 mod time;
 mod topology;

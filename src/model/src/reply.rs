@@ -6,6 +6,7 @@ use thiserror::Error;
 
 use crate::advisory::Reports;
 use crate::jobs::Job;
+use crate::shards::{Placed, ShardRoutes};
 use crate::stream::{Partition, StreamDescription};
 use crate::{
     Batch, BranchState, Enqueued, LeaseAnswer, Note, QueueDescription, Sequence, Table, Taken, Use,
@@ -76,6 +77,10 @@ pub enum Reply {
     Stream(Box<StreamDescription>),
     /// The streams of a super stream, in order.
     Partitions(Vec<Partition>),
+    /// The shards of a super stream.
+    Shards(Arc<ShardRoutes>),
+    /// Where the records of a batch are, in their order.
+    Placed(Vec<Placed>),
     /// The permissions that a session is using.
     Uses(Vec<Use>),
     /// The state of a branch of a two-phase transaction.

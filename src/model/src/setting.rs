@@ -52,6 +52,19 @@ pub enum SettingKind {
     PlatformEndpoint = 20,
     /// The SMS attributes of a virtual host, or a phone number that has opted out there.
     Sms = 21,
+    /// The [shards](crate::shards::ShardMap) of a super stream. Only stream commands set it, and it
+    /// is deleted with the exchange.
+    ShardMap = 22,
+    /// The Kinesis attributes of a super stream. It is deleted with the exchange.
+    DataStream = 23,
+    /// The Kinesis settings of a virtual host; its name is empty.
+    KinesisAccount = 24,
+    /// A delivery stream of Firehose.
+    DeliveryStream = 25,
+    /// The columns of a table, for the Parquet files of Firehose.
+    TableSchema = 26,
+    /// How far a leader service has got. It is state, and not part of the definitions.
+    Progress = 27,
 }
 
 /// The field of [`SettingKind::VhostProperties`] that is true if the virtual host must not be deleted.
@@ -65,7 +78,7 @@ const COMPONENT_END: char = '\n';
 
 impl SettingKind {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [SettingKind; 21] = [
+    pub const ALL: [SettingKind; 27] = [
         SettingKind::User,
         SettingKind::Permission,
         SettingKind::TopicPermission,
@@ -87,6 +100,12 @@ impl SettingKind {
         SettingKind::PlatformApplication,
         SettingKind::PlatformEndpoint,
         SettingKind::Sms,
+        SettingKind::ShardMap,
+        SettingKind::DataStream,
+        SettingKind::KinesisAccount,
+        SettingKind::DeliveryStream,
+        SettingKind::TableSchema,
+        SettingKind::Progress,
     ];
 
     /// The kind of a stored number.

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crate::shards::{NewSuperStream, ShardMap};
 use crate::{Batch, ConsumerId, QueueDef, QueueId, Sequence, Table, Token, Value};
 
 /// A consumer argument: where to [`Start`]. Also the header that has the offset of a delivery.
@@ -86,8 +87,13 @@ fn parse_digits(text: &str) -> Option<u64> {
 impl QueueDef {
     /// Whether it declares a stream.
     pub fn is_stream(&self) -> bool {
-        self.arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream")
+        declares_stream(&self.arguments)
     }
+}
+
+/// Whether these are the arguments of a stream.
+pub fn declares_stream(arguments: &Table) -> bool {
+    arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream")
 }
 
 /// Where a consumer begins. A position outside the stream counts as the nearest end.
@@ -203,7 +209,7 @@ impl StreamOptions {
 pub struct StreamCommand {
     /// Names the answer.
     pub token: Token,
-    /// The stream's name; for [`StreamOp::Partitions`], the exchange's.
+    /// The name of the stream, or of the [super stream](StreamOp::is_of_super_stream).
     pub stream: Arc<str>,
     /// What to do.
     pub op: StreamOp,
@@ -241,6 +247,49 @@ pub enum StreamOp {
     /// List the streams that an exchange is bound to, by [`PARTITION_ORDER`]. Needs no permission.
     /// Answer: [`Reply::Partitions`](crate::Reply::Partitions).
     Partitions,
+    /// Replace the `x-max-age` of a stream, in milliseconds; `None` restores it. Needs configure
+    /// permission.
+    SetMaxAge(Option<u64>),
+    /// Create a super stream, or nothing. Needs configure and read permission on the exchange, and
+    /// configure and write permission on the partitions. Refused with
+    /// [`Locked`](crate::CommandError::Locked) if the exchange or one of the queues exists.
+    CreateSuperStream(Box<NewSuperStream>),
+    /// Delete a super stream and these partitions. Needs configure permission on all of them. Refused
+    /// with [`Locked`](crate::CommandError::Locked) if it has further partitions.
+    DeleteSuperStream(Vec<Arc<str>>),
+    /// Needs no permission. Answer: [`Reply::Shards`](crate::Reply::Shards).
+    Shards,
+    /// Store a changed copy of what [`StreamOp::Shards`] gave: close shards, add shards, or change the
+    /// retention. Needs configure permission on the exchange and the shards. Refused with
+    /// [`Locked`](crate::CommandError::Locked) if the copy is stale, or a new shard's name is taken.
+    SetShards(Box<ShardMap>),
+    /// Append each record to the open shard that owns its hash key, all in one entry. It costs least if
+    /// the records of a shard are neighbours. Needs write permission on the exchange. Answer:
+    /// [`Reply::Placed`](crate::Reply::Placed).
+    Put {
+        /// The records.
+        batch: Arc<Batch>,
+        /// The hash key of each.
+        hash_keys: Vec<u128>,
+    },
+}
+
+impl StreamOp {
+    /// Whether its target is the exchange of a super stream.
+    pub fn is_of_super_stream(&self) -> bool {
+        use StreamOp::{CreateSuperStream, DeleteSuperStream, Partitions, Put, SetShards, Shards};
+        matches!(self, Partitions | Shards | Put { .. })
+            || matches!(self, CreateSuperStream(_) | DeleteSuperStream(_) | SetShards(_))
+    }
+
+    /// The messages, if it appends any.
+    #[inline]
+    pub fn appended(&self) -> Option<&Arc<Batch>> {
+        match self {
+            StreamOp::Append { batch, .. } | StreamOp::Put { batch, .. } => Some(batch),
+            _ => None,
+        }
+    }
 }
 
 /// The sender of an append that is deduplicated.
@@ -264,6 +313,8 @@ pub struct StreamDescription {
     pub last_batch: Offset,
     /// The offset that the next message gets.
     pub next: Offset,
+    /// If it is a closed shard, the offset at which it ends. It may be above `next` for a moment.
+    pub end: Option<Offset>,
     /// Bytes of properties and bodies.
     pub bytes: u64,
     /// When the oldest and the newest message were appended, in Unix milliseconds.
@@ -275,7 +326,7 @@ pub struct StreamDescription {
 }
 
 /// A stream of a super stream.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Partition {
     /// The stream's name.
     pub stream: Arc<str>,

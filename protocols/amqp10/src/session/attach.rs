@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isthmus_contract::jms::{Destination, Kind, Setup, Subscription};
 use isthmus_contract::{CommandError, Reply, TopologyChange};
-use isthmus_model::{Action, ConsumerId, Use, Value};
+use isthmus_model::{Action, ConsumerId, Use};
 
 use super::deliver::Consumer;
 use super::operation::{Goal, Task};
@@ -108,7 +108,7 @@ impl Amqp10Session {
         let request = Attach::from_list(fields).unwrap_or_default();
         let is_stream = match result {
             Ok(Reply::QueueDescription(queue)) => {
-                queue.arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream")
+                isthmus_model::stream::declares_stream(&queue.arguments)
             }
             Err(error) if error.is_temporary() => {
                 return self.refuse(place, &request, &error.into());

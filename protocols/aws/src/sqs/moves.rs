@@ -371,7 +371,7 @@ pub(crate) async fn start(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
         return Err(Error::value(&rate.to_string(), "MaxNumberOfMessagesPerSecond", reason));
     }
     let Named { account, queue } = queue_of(call, &source_arn, "SourceArn").await?;
-    if queue.arguments().get("x-queue-type").and_then(Value::as_str) == Some("stream") {
+    if isthmus_model::stream::declares_stream(queue.arguments()) {
         let text = "The source is a stream, and messages cannot be moved out of a stream.";
         return Err(Error::new(Code::UnsupportedOperation, text));
     }

@@ -98,8 +98,7 @@ impl OpenWireSession {
         match answer {
             // The consumer skips the message, which stays in the stream.
             Ok(Reply::QueueDescription(queue))
-                if queue.arguments.get("x-queue-type").and_then(Value::as_str)
-                    == Some("stream") =>
+                if isthmus_model::stream::declares_stream(&queue.arguments) =>
             {
                 self.settle(Request::default(), in_runs(&poisoned.current, Outcome::Reject));
             }

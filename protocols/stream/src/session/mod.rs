@@ -68,6 +68,8 @@ pub struct StreamSession {
     signal: Option<Arc<Signal>>,
     /// The correlation id of the last request to the client.
     last_correlation: u32,
+    /// Whether a refusal that the client is not told of was logged as a warning.
+    has_warned: bool,
     /// The client will send no more.
     eof: bool,
     close_reason: Option<String>,
@@ -122,6 +124,7 @@ impl StreamSession {
             first_served: 0,
             signal: None,
             last_correlation: 0,
+            has_warned: false,
             eof: false,
             close_reason: None,
             config,
@@ -196,7 +199,12 @@ impl StreamSession {
     fn done(&mut self, token: Token, answer: Answer) {
         if token == Token::SILENT {
             if let Err(error) = answer {
-                tracing::debug!(%error, "a stream protocol command without a response failed");
+                // The client is not told, so somebody else has to be; once for each connection.
+                if std::mem::replace(&mut self.has_warned, true) {
+                    tracing::debug!(%error, "a stream protocol command without a response failed");
+                } else {
+                    tracing::warn!(%error, "a stream protocol command without a response failed");
+                }
             }
         } else if let Some(append) = self.appends.take(token) {
             self.confirm(&append, answer.err());

@@ -40,7 +40,7 @@ fn argument(name: &str, text: &str) -> Result<Option<Value>, Fault> {
     value.map(Some).ok_or_else(|| Fault::precondition(format!("invalid value of '{name}'")))
 }
 
-pub(super) fn delete_stream(name: Arc<str>) -> TopologyChange {
+fn delete_stream(name: Arc<str>) -> TopologyChange {
     TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false }
 }
 

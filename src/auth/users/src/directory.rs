@@ -106,6 +106,12 @@ impl Directory {
             | SettingKind::PlatformApplication
             | SettingKind::PlatformEndpoint
             | SettingKind::Sms
+            | SettingKind::ShardMap
+            | SettingKind::DataStream
+            | SettingKind::KinesisAccount
+            | SettingKind::DeliveryStream
+            | SettingKind::TableSchema
+            | SettingKind::Progress
             | SettingKind::Parameter
             | SettingKind::Behaviour
             | SettingKind::VhostProperties
@@ -160,6 +166,12 @@ impl Directory {
             | SettingKind::PlatformApplication
             | SettingKind::PlatformEndpoint
             | SettingKind::Sms
+            | SettingKind::ShardMap
+            | SettingKind::DataStream
+            | SettingKind::KinesisAccount
+            | SettingKind::DeliveryStream
+            | SettingKind::TableSchema
+            | SettingKind::Progress
             | SettingKind::Parameter
             | SettingKind::Behaviour
             | SettingKind::VhostProperties

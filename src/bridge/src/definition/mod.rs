@@ -24,11 +24,12 @@ pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
 pub(crate) use self::lambda::Invoking;
-pub(crate) use self::stream::{FilterValues, declares_stream, stream_argument};
+pub(crate) use self::stream::{FilterValues, stream_argument};
 pub(crate) use self::template::Template;
 pub(crate) use self::uri::{Password, Uri};
 use crate::extension::{DestinationFactory, SourceFactory};
 use crate::pump::Goal;
+pub(crate) use isthmus_model::stream::declares_stream;
 
 /// A checked definition.
 pub(crate) struct Definition {

@@ -9,9 +9,10 @@ use isthmus_mqtt::codec::topic::Filter;
 use isthmus_mqtt::convert::topic::swapped_text;
 use isthmus_selector::Selector;
 
+use super::declares_stream;
 use super::keys::{Keys, Spelling};
 use super::kinds::{EndKinds, Kind};
-use super::stream::{consumer_arguments, declares_stream, link_arguments, stream_argument};
+use super::stream::{consumer_arguments, link_arguments, stream_argument};
 use super::uri::{AMQP, MQTT, Scheme};
 use super::{
     Changes, Consuming, Definition, Input, Invoking, MqttServer, Order, Output, Place, Queue,

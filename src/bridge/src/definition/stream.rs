@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use isthmus_model::stream::{
-    CONSUMER_NAME, FILTER, FILTER_VALUE, MATCH_UNFILTERED, NAME_BYTES_MAX, OFFSET, Start,
+    CONSUMER_ARGUMENTS, CONSUMER_NAME, FILTER, FILTER_VALUE, MATCH_UNFILTERED, NAME_BYTES_MAX,
+    OFFSET, Start,
 };
 use isthmus_model::{Table, Value};
 
@@ -12,9 +13,6 @@ use super::keys::Keys;
 use crate::message::Message;
 
 const KEY: &str = "src-consumer-args";
-
-/// The arguments that only a stream understands.
-const ARGUMENTS: [&str; 4] = [OFFSET, FILTER, MATCH_UNFILTERED, CONSUMER_NAME];
 
 /// Reads the consumer arguments. A start that is only text in JSON and TOML gets its AMQP type.
 pub(super) fn consumer_arguments(keys: &Keys<'_>, is_local: bool) -> Result<Table, String> {
@@ -47,7 +45,7 @@ pub(super) fn consumer_arguments(keys: &Keys<'_>, is_local: bool) -> Result<Tabl
 /// As [`consumer_arguments`], for AMQP 1.0. There they become filters of the link.
 pub(super) fn link_arguments(keys: &Keys<'_>) -> Result<Table, String> {
     let arguments = consumer_arguments(keys, false)?;
-    if arguments.0.iter().all(|(name, _)| ARGUMENTS.contains(&name.as_str())) {
+    if arguments.0.iter().all(|(name, _)| CONSUMER_ARGUMENTS.contains(&name.as_str())) {
         return Ok(arguments);
     }
     Err(keys.error(KEY, format!("AMQP 1.0 has only {OFFSET}, {FILTER} and {MATCH_UNFILTERED}")))
@@ -55,12 +53,7 @@ pub(super) fn link_arguments(keys: &Keys<'_>) -> Result<Table, String> {
 
 /// The first of `arguments` that only a stream understands.
 pub(crate) fn stream_argument(arguments: &Table) -> Option<&'static str> {
-    ARGUMENTS.into_iter().find(|name| arguments.get(name).is_some())
-}
-
-/// Whether these queue arguments declare a stream.
-pub(crate) fn declares_stream(arguments: &Table) -> bool {
-    arguments.get("x-queue-type").and_then(Value::as_str) == Some("stream")
+    CONSUMER_ARGUMENTS.into_iter().find(|name| arguments.get(name).is_some())
 }
 
 fn texts(value: &Value) -> Option<BTreeSet<String>> {

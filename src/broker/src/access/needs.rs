@@ -9,7 +9,7 @@
 //! published in its name, and so is checked when it is left.
 
 use isthmus_contract::Recall;
-use isthmus_core::topology::SERVICE_QUEUE_PREFIX;
+use isthmus_core::topology::{SERVICE_QUEUE_PREFIX, is_service_queue};
 use isthmus_model::binding::MARK;
 use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{
@@ -64,8 +64,28 @@ pub(super) fn check_write(
 
 /// As in RabbitMQ's stream protocol, a publisher writes to the stream itself.
 pub(super) fn check_stream(access: &mut dyn Access, command: &StreamCommand) -> Result<(), Denied> {
-    let action = match command.op {
-        StreamOp::Describe | StreamOp::Partitions => return Ok(()),
+    let exchange = Resource::Exchange(&command.stream);
+    let action = match &command.op {
+        StreamOp::Describe | StreamOp::Partitions | StreamOp::Shards => return Ok(()),
+        StreamOp::Put { .. } => return access.check(Action::Write, exchange),
+        StreamOp::CreateSuperStream(new) => {
+            access.check(Action::Configure, exchange)?;
+            access.check(Action::Read, exchange)?;
+            return new.partitions.iter().try_for_each(|partition| {
+                check_named(access, Action::Configure, &partition.stream)?;
+                check_named(access, Action::Write, &partition.stream)?;
+                access.check_topic(Action::Read, &command.stream, &partition.routing_key)
+            });
+        }
+        StreamOp::DeleteSuperStream(streams) => {
+            access.check(Action::Configure, exchange)?;
+            return streams.iter().try_for_each(|s| check_named(access, Action::Configure, s));
+        }
+        StreamOp::SetShards(map) => {
+            access.check(Action::Configure, exchange)?;
+            let mut shards = map.shards.iter();
+            return shards.try_for_each(|s| check_named(access, Action::Configure, &s.stream));
+        }
         StreamOp::Append { .. } | StreamOp::OpenPublisher(_) => Action::Write,
         // RabbitMQ asks for read permission, but a publisher needs its own id too.
         StreamOp::QueryPublisher(_) => match check_named(access, Action::Write, &command.stream) {
@@ -75,15 +95,16 @@ pub(super) fn check_stream(access: &mut dyn Access, command: &StreamCommand) -> 
         StreamOp::QueryOffset(_) | StreamOp::StoreOffset(..) | StreamOp::ResetOffset(..) => {
             Action::Read
         }
-        StreamOp::ForgetPublisher(_) => Action::Configure,
+        StreamOp::ForgetPublisher(_) | StreamOp::SetMaxAge(_) => Action::Configure,
     };
     check_named(access, action, &command.stream)
 }
 
 /// Whether `action` may be done to a queue that is not the session's own.
 fn check_named(access: &mut dyn Access, action: Action, queue: &str) -> Result<(), Denied> {
-    if queue.starts_with(SERVICE_QUEUE_PREFIX) && !access.is_broker() {
-        let text = format!("queue '{queue}' belongs to SNS; clients cannot use it");
+    if is_service_queue(queue) && !access.is_broker() {
+        let owner = if queue.starts_with(SERVICE_QUEUE_PREFIX) { "SNS" } else { "the broker" };
+        let text = format!("queue '{queue}' belongs to {owner}; clients cannot use it");
         return Err(CommandError::Refused(text).into());
     }
     access.check(action, Resource::Queue(queue))
@@ -257,7 +278,7 @@ pub(super) fn check_transfer(
     transfer: &Transfer,
 ) -> Result<(), Denied> {
     check_read(access, owned, &transfer.from)?;
-    if transfer.to.starts_with(SERVICE_QUEUE_PREFIX) {
+    if is_service_queue(&transfer.to) {
         check_named(access, Action::Write, &transfer.to)?;
     }
     access.check(Action::Write, Resource::Exchange(""))?;

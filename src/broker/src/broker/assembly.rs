@@ -220,6 +220,7 @@ impl Assembly {
             driver: Arc::downgrade(&driver),
             storage: options.storage,
             pager,
+            pressure: Arc::clone(&pressure),
             encodings: options.encodings,
             options: options.paging,
             last_bytes: services.checkpoint_bytes,

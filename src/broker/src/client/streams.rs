@@ -1,6 +1,9 @@
 //! What a client can do with a stream beside publishing and consuming.
 
-use isthmus_model::stream::{Start, StreamCommand, StreamOp};
+use std::sync::Arc;
+
+use isthmus_model::shards::ShardRoutes;
+use isthmus_model::stream::{Start, StreamCommand, StreamDescription, StreamOp};
 use isthmus_model::{AttachMode, Command, CommandError, Credit, Reply, SharedFilter, Table, Time};
 
 use super::{Client, Consume, Consumer};
@@ -11,11 +14,55 @@ impl Client {
     /// # Errors
     /// What the broker refuses.
     pub async fn ask_stream(&self, stream: &str, op: StreamOp) -> Result<Reply, CommandError> {
-        let mut bytes = 0;
-        if let StreamOp::Append { batch, .. } = &op {
+        if let Some(batch) = op.appended() {
             self.0.wait_to_publish(batch).await?;
-            bytes = batch.chunk.len() as u64;
         }
+        self.ask_stream_now(stream, op).await
+    }
+
+    /// As [`Client::ask_stream`], for those who tell their client to try again later.
+    ///
+    /// # Errors
+    /// What the broker refuses; [`CommandError::Limit`] where an append would wait first.
+    pub async fn try_stream(&self, stream: &str, op: StreamOp) -> Result<Reply, CommandError> {
+        op.appended().map_or(Ok(()), |batch| self.admit(batch))?;
+        self.ask_stream_now(stream, op).await
+    }
+
+    /// The shards of a super stream.
+    ///
+    /// # Errors
+    /// [`CommandError::NotFound`] if there is no such super stream.
+    pub async fn shards(&self, super_stream: &str) -> Result<Arc<ShardRoutes>, CommandError> {
+        match self.ask_stream_now(super_stream, StreamOp::Shards).await? {
+            Reply::Shards(shards) => Ok(shards),
+            _ => Err(CommandError::NotFound(format!("no super stream '{super_stream}'"))),
+        }
+    }
+
+    /// Deletes a super stream with its partitions, or nothing.
+    ///
+    /// # Errors
+    /// What the broker refuses.
+    pub async fn delete_super_stream(&self, name: &str) -> Result<(), CommandError> {
+        let shards = self.shards(name).await?;
+        let streams = shards.map.shards.iter().map(|shard| Arc::clone(&shard.stream)).collect();
+        self.ask_stream_now(name, StreamOp::DeleteSuperStream(streams)).await.map(drop)
+    }
+
+    /// What a stream holds.
+    ///
+    /// # Errors
+    /// [`CommandError::NotFound`] if there is no such stream.
+    pub async fn describe_stream(&self, stream: &str) -> Result<StreamDescription, CommandError> {
+        match self.ask_stream_now(stream, StreamOp::Describe).await? {
+            Reply::Stream(description) => Ok(*description),
+            _ => Err(CommandError::NotFound(format!("no stream '{stream}'"))),
+        }
+    }
+
+    async fn ask_stream_now(&self, stream: &str, op: StreamOp) -> Result<Reply, CommandError> {
+        let bytes = op.appended().map_or(0, |batch| batch.chunk.len() as u64);
         let stream = stream.into();
         self.0.request(bytes, |token| Command::Stream(StreamCommand { token, stream, op })).await
     }

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use isthmus_core::topology::Topology;
 use isthmus_core::{Fact, Ledger, Output};
-use isthmus_model::stream::{StreamCommand, StreamOp};
+use isthmus_model::stream::StreamCommand;
 use isthmus_model::{
     Batch, ChangeLeases, Command, DeathReason, Delivery, Enqueue, Event, LeaseChange, LeaseEnd,
     Outcome, Publish, PublishException, QueueId, Reply, Sequence, SessionId, Settlement, Token,
@@ -111,10 +111,12 @@ impl Notes {
             Command::Publish(Publish { token, batch, transaction, .. }) => {
                 self.published(session, *token, batch, transaction.is_some());
             }
-            Command::Enqueue(Enqueue { token, batch, .. })
-            | Command::Stream(StreamCommand {
-                token, op: StreamOp::Append { batch, .. }, ..
-            }) => {
+            Command::Stream(StreamCommand { token, op, .. }) => {
+                if let Some(batch) = op.appended() {
+                    self.published(session, *token, batch, false);
+                }
+            }
+            Command::Enqueue(Enqueue { token, batch, .. }) => {
                 self.published(session, *token, batch, false);
             }
             Command::Settle { settlements, transaction, .. } => {

@@ -16,7 +16,7 @@ use isthmus_model::{QueueId, Time};
 use super::message::{opt_annotations, put_opt_annotations, put_records_of, records};
 use super::wire::{DecodeError, Reader, put_bytes, put_opt_uint, put_uint};
 use crate::paging::PageKey;
-use crate::stream::{Bloom, IndexEntry, Layout, Position, Segment, StreamChange};
+use crate::stream::{Bloom, Control, IndexEntry, Layout, Position, Segment, StreamChange};
 use crate::{Fact, MessageRun};
 
 /// The tag of [`Fact::Stream`].
@@ -49,6 +49,10 @@ pub(super) fn put(out: &mut Vec<u8>, queue: QueueId, change: &StreamChange) {
             put_all(out, 4, &[layout.segment_bytes_max]);
             out.push(layout.filter_bytes);
         }
+        StreamChange::Control(control) => {
+            out.extend([7, control.is_closed.into()]);
+            put_opt_uint(out, control.age_ms_max);
+        }
         StreamChange::End { bytes, last_batch, last_ms } => {
             put_all(out, 5, &[*bytes, *last_batch, *last_ms]);
         }
@@ -80,6 +84,7 @@ pub(super) fn read(r: &mut Reader<'_>) -> Result<Fact, DecodeError> {
             index: PageKey { file: r.uint()?, offset: r.uint()?, len: r.u32()? },
             file_bytes: r.uint()?,
         }),
+        7 => StreamChange::Control(Control { is_closed: r.bool()?, age_ms_max: r.opt_uint()? }),
         _ => return Err(r.error("an unknown change of a stream: a newer Isthmus wrote it")),
     };
     Ok(Fact::Stream { queue, change: Box::new(change) })

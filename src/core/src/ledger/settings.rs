@@ -86,6 +86,16 @@ impl Settings {
         }
     }
 
+    /// Forgets what belongs to a deleted exchange.
+    pub(super) fn forget_super_stream(&mut self, vhost: &str, name: &str) {
+        for kind in [SettingKind::ShardMap, SettingKind::DataStream] {
+            let key = SettingKey::of_vhost(kind, vhost, name);
+            if self.map.contains_key(&key) {
+                self.set(&key, None);
+            }
+        }
+    }
+
     /// Forgets what belongs to a virtual host.
     pub(super) fn forget_vhost(&mut self, vhost: &str) {
         let kinds = SettingKind::ALL.into_iter().filter(|kind| kind.is_of_vhost());

@@ -39,6 +39,7 @@ impl QueueLedger {
             StreamChange::Offset(name, next) => set_name(&mut stream.offsets, name, *next),
             StreamChange::Publisher(name, id) => set_name(&mut stream.publishers, name, *id),
             StreamChange::Layout(layout) => stream.layout = *layout,
+            StreamChange::Control(control) => stream.control = *control,
             StreamChange::End { bytes, last_batch, last_ms } => {
                 (stream.bytes, stream.last_batch, stream.last_ms) = (*bytes, *last_batch, *last_ms);
             }
@@ -67,6 +68,7 @@ impl QueueLedger {
                 StreamChange::Trim { first, first_ms },
                 StreamChange::End { bytes, last_batch, last_ms },
                 StreamChange::Layout(layout),
+                StreamChange::Control(stream.control),
             ];
             let (offsets, publishers) = (stream.offsets.iter(), stream.publishers.iter());
             state

@@ -111,7 +111,12 @@ impl Effective {
 
     /// The settings of a stream that was declared as `def`.
     pub fn stream_options(&self, def: &QueueDef) -> StreamOptions {
-        self.definitions().fold(StreamOptions::of(&def.arguments), |options, d| {
+        self.limit_stream(StreamOptions::of(&def.arguments))
+    }
+
+    /// A stream's own settings, lowered by these policies.
+    pub(crate) fn limit_stream(&self, own: StreamOptions) -> StreamOptions {
+        self.definitions().fold(own, |options, d| {
             options.least(StreamOptions { bytes_max: d.bytes_max, ..d.stream })
         })
     }

@@ -78,6 +78,15 @@ impl Layout {
     }
 }
 
+/// The settings of a stream that change without a new declaration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Control {
+    /// Replaces the declared `x-max-age`, in milliseconds.
+    pub age_ms_max: Option<u64>,
+    /// Whether it is a closed shard, which takes no more messages.
+    pub is_closed: bool,
+}
+
 /// A change of a stream other than an append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamChange {
@@ -94,6 +103,8 @@ pub enum StreamChange {
     Publisher(Arc<str>, Option<u64>),
     /// How segments are written from now on.
     Layout(Layout),
+    /// Its retention has changed, or it was closed.
+    Control(Control),
     /// The end of the stream, in a checkpoint.
     End {
         /// [`StreamLedger::bytes`]
@@ -122,6 +133,8 @@ pub struct StreamLedger {
     pub last_ms: u64,
     /// How segments are written.
     pub layout: Layout,
+    /// What was set after its declaration.
+    pub control: Control,
     /// Without gaps, from `first` or earlier up to the tail.
     pub segments: Arc<VecDeque<Segment>>,
     /// The offset that is read next under each name.
@@ -139,6 +152,7 @@ impl StreamLedger {
             last_batch: 1,
             last_ms: 0,
             layout: Layout::of(options),
+            control: Control::default(),
             segments: Arc::default(),
             offsets: Names::default(),
             publishers: Names::default(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::shards::{ShardRoutes, hash_key};
 use isthmus_model::{BindingDef, ExchangeDef, ExchangeKind, Table};
 
 use super::bindings::{Binding, Bindings};
@@ -23,6 +24,8 @@ pub(super) struct Exchange {
     declared_alternate: Option<Arc<str>>,
     /// The same, as a policy says where nothing is declared.
     pub(super) policy_alternate: Option<Arc<str>>,
+    /// The stored shards of a super stream. Only the leader has them.
+    pub(super) shards: Option<Arc<ShardRoutes>>,
     /// If messages that were seen before are not to be routed.
     pub(super) dedup: Option<Arc<DedupOptions>>,
     /// Of which it is the source.
@@ -70,6 +73,7 @@ impl Exchange {
         Exchange {
             dedup: DedupOptions::of_exchange(&def).ok().flatten().map(Arc::new),
             policy_alternate: None,
+            shards: None,
             declared_alternate: def
                 .arguments
                 .get("alternate-exchange")
@@ -205,10 +209,20 @@ impl Exchange {
         match &self.routes {
             Routes::Implicit => {}
             Routes::Direct(by_key) => {
+                let before = reached.queues.len();
                 for key in message.keys {
                     if let Some(targets) = by_key.get(key) {
                         targets.reach(reached);
                     }
+                }
+                // Unless its key names a shard, it is a partition key.
+                if let Some(shards) = &self.shards
+                    && !reached.queues[before..].iter().any(|id| shards.contains(*id))
+                    && let Some(owner) =
+                        message.keys.first().and_then(|k| shards.owner(hash_key(k)))
+                {
+                    reached.queues.push(owner.id);
+                    reached.any = true;
                 }
             }
             Routes::Fanout(targets) => targets.reach(reached),

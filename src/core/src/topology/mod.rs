@@ -41,6 +41,7 @@ mod vhost;
 
 use std::sync::Arc;
 
+use isthmus_model::shards::ShardRoutes;
 use isthmus_model::{BindingDef, Destination, ExchangeDef, QueueDef, QueueId, SessionId, Table};
 use rpds::HashTrieMapSync;
 
@@ -55,12 +56,27 @@ pub(crate) use values::write_value;
 use vhost::{Declarer, VirtualHost};
 
 pub(crate) use holding::{HOLDING_PREFIX, NOT_IN_COLUMN, delay_ms, holding_queue, needs_scheduler};
+pub(crate) use vhost::check_client_queue_name;
 
 use crate::dedup::DedupOptions;
 
 /// What the names of the queues begin with that SNS keeps for itself. Users cannot use them, and neither
 /// policies nor the limit on queues apply to them.
 pub const SERVICE_QUEUE_PREFIX: &str = "amq.sns.";
+
+/// The same for the streams of services: the buffers of Firehose and the archives of SNS. The default
+/// exchange does not route to them.
+pub const SERVICE_STREAM_PREFIX: &str = "amq.stream.";
+
+#[inline]
+fn is_service_stream(name: &str) -> bool {
+    name.starts_with(SERVICE_STREAM_PREFIX)
+}
+
+/// Whether a queue or stream of this name belongs to a service of the broker.
+pub fn is_service_queue(name: &str) -> bool {
+    name.starts_with(SERVICE_QUEUE_PREFIX) || is_service_stream(name)
+}
 
 /// The properties of a message that routing may depend on, beside its routing keys.
 pub trait Properties {
@@ -451,6 +467,18 @@ impl Topology {
         if let Some(vhost) = self.vhosts.get_mut(vhost) {
             vhost.set_policy_alternate(exchange, alternate);
         }
+    }
+
+    /// Lets a direct exchange route partition keys to these shards.
+    pub(crate) fn set_shard_routes(&mut self, vhost: &str, exchange: &str, routes: ShardRoutes) {
+        if let Some(vhost) = self.vhosts.get_mut(vhost) {
+            vhost.set_shard_routes(exchange, routes);
+        }
+    }
+
+    /// The stored shards of a super stream, in the leader's topology.
+    pub fn shard_routes(&self, vhost: &str, exchange: &str) -> Option<&Arc<ShardRoutes>> {
+        self.vhost(vhost).ok()?.exchange(exchange).ok()?.shards.as_ref()
     }
 
     /// How many queues a virtual host has, without those that hold what exchanges delay.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use isthmus_model::shards::ShardRoutes;
 use isthmus_model::{BindingDef, Destination, ExchangeDef, Lifetime, QueueDef, QueueId, SessionId};
 use rpds::HashTrieMapSync;
 
@@ -11,6 +12,7 @@ use super::by_text::ByText;
 use super::equivalence;
 use super::exchange::{self, Exchange};
 use super::holding::{HOLDING_PREFIX, delay_ms, holding_queue};
+use super::is_service_stream;
 use super::rule::has_filter;
 use super::targets::{Reached, Target};
 use super::{Declared, DeclaredQueue, Message, QueueEntry, Removed, ResourceKind, TopologyError};
@@ -111,6 +113,12 @@ impl VirtualHost {
             && !exchange.is_default()
         {
             exchange.policy_alternate = alternate.cloned();
+        }
+    }
+
+    pub(super) fn set_shard_routes(&mut self, exchange: &str, routes: ShardRoutes) {
+        if let Some(exchange) = self.exchanges.get_mut(exchange) {
+            exchange.shards = Some(Arc::new(routes));
         }
     }
 
@@ -429,7 +437,8 @@ impl VirtualHost {
             return;
         }
         if exchange.is_default() {
-            let keys = message.keys.iter().filter(|key| !is_holding(key));
+            let keys =
+                message.keys.iter().filter(|key| !is_holding(key) && !is_service_stream(key));
             for queue in keys.filter_map(|key| self.queues.get(key)) {
                 reached.any = true;
                 reached.queues.push(queue.entry.id);
@@ -456,4 +465,9 @@ fn check_name(kind: ResourceKind, name: &Arc<str>, by: Declarer) -> Result<(), T
         return Err(TopologyError::Reserved { kind, name: name.clone() });
     }
     Ok(())
+}
+
+/// Refuses a name that a client cannot give to a queue.
+pub(crate) fn check_client_queue_name(name: &Arc<str>) -> Result<(), TopologyError> {
+    check_name(ResourceKind::Queue, name, Declarer::Client)
 }

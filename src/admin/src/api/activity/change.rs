@@ -127,6 +127,11 @@ fn changed(action: Action, definition: &Definition) -> Changed {
                 SettingKind::PlatformApplication => "platform_application",
                 SettingKind::PlatformEndpoint => "platform_endpoint",
                 SettingKind::Sms => "sms_setting",
+                SettingKind::ShardMap | SettingKind::DataStream => "data_stream",
+                SettingKind::KinesisAccount => "kinesis_setting",
+                SettingKind::DeliveryStream => "delivery_stream",
+                SettingKind::TableSchema => "table_schema",
+                SettingKind::Progress => "progress",
                 SettingKind::Parameter
                 | SettingKind::GlobalParameter
                 | SettingKind::ComponentParameter => "parameter",

@@ -8,14 +8,12 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use isthmus_broker::{Client, Topology};
-use isthmus_contract::{Command, declare};
+use isthmus_broker::Topology;
+use isthmus_contract::declare;
 use isthmus_definitions::objects::lenient::object;
-use isthmus_model::stream::{PARTITION_ORDER, SUPER_STREAM};
-use isthmus_model::{
-    Action, BindingDef, CommandError, Destination, ExchangeDef, ExchangeKind, Lifetime, QueueDef,
-    Reply, Table, TopologyChange, Use, Value as ModelValue, json as convert,
-};
+use isthmus_model::shards::{NewSuperStream, OPEN_SHARDS_MAX as PARTITIONS_MAX};
+use isthmus_model::stream::{PARTITION_ORDER, Partition, StreamOp};
+use isthmus_model::{CommandError, Destination, Lifetime, Table, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -23,23 +21,11 @@ use crate::api::body::Body;
 use crate::api::caller::Caller;
 use crate::api::pages::{Part, Row};
 use crate::api::view::apart;
-use crate::api::{ApiError, ApiState, request};
+use crate::api::{ApiError, ApiState};
 use crate::pace;
 
-const PARTITIONS_MAX: usize = 1_000;
-
-/// The longest name of a stream, as in AMQP.
-const NAME_BYTES_MAX: usize = 255;
-
-/// Changes that share a turn of the core.
-const SLICE: usize = 100;
-
-fn is_super_stream(exchange: &ExchangeDef) -> bool {
-    exchange.arguments.get(SUPER_STREAM) == Some(&ModelValue::Bool(true))
-}
-
 fn exists(topology: &Topology, vhost: &str, name: &str) -> bool {
-    topology.exchange(vhost, name).is_ok_and(|exchange| is_super_stream(exchange))
+    topology.exchange(vhost, name).is_ok_and(|exchange| exchange.is_super_stream())
 }
 
 /// The super stream that a stream is a partition of.
@@ -99,7 +85,7 @@ pub(in crate::api) async fn list(
         let mut rows = Vec::new();
         for vhost in &vhosts {
             let exchanges = pace::each(topology.exchanges(vhost).unwrap_or_default());
-            let found = exchanges.filter(|exchange| is_super_stream(exchange));
+            let found = exchanges.filter(|exchange| exchange.is_super_stream());
             rows.extend(found.map(|one| SuperStream {
                 topology: &topology,
                 vhost,
@@ -186,94 +172,17 @@ pub(in crate::api) async fn put(
     let declaration = body.0?;
     let keys = declaration.keys().map_err(ApiError::Invalid)?;
     let client = caller.client(&api, &vhost).await?;
-    let (topology, arguments) = (api.view().await?.topology, declaration.arguments());
-    if topology.exchange(&vhost, &name).is_ok() {
-        return Err(ApiError::Invalid(format!("a super stream or exchange '{name}' exists")));
+    let arguments = declaration.arguments();
+    let def = declare::queue(name.as_str().into(), Lifetime::Durable, false, arguments, &vhost)?;
+    let partition =
+        |key: String| Partition { stream: format!("{name}-{key}").into(), routing_key: key.into() };
+    let partitions = keys.into_iter().map(partition).collect();
+    let new = Box::new(NewSuperStream { def, partitions, shards: None });
+    match client.ask_stream(&name, StreamOp::CreateSuperStream(new)).await {
+        Ok(_) => Ok(StatusCode::NO_CONTENT),
+        Err(CommandError::Locked(why)) => Err(ApiError::Invalid(why)),
+        Err(error) => Err(error.into()),
     }
-    let mut partitions = Vec::new();
-    for key in keys {
-        let stream = format!("{name}-{key}");
-        if stream.len() > NAME_BYTES_MAX {
-            let why = format!("the name '{stream}' is longer than {NAME_BYTES_MAX} bytes");
-            return Err(ApiError::Invalid(why));
-        }
-        if topology.queue(&vhost, &stream).is_ok() {
-            return Err(ApiError::Invalid(format!("there is already a queue named '{stream}'")));
-        }
-        let def =
-            declare::queue(stream.into(), Lifetime::Durable, false, arguments.clone(), &vhost);
-        partitions.push((def?, key));
-    }
-    // In its own task: a client that disconnects must not leave half of it.
-    let creating = request::spawn(async move { create(&client, name.into(), partitions).await });
-    creating.await.map_err(|_| ApiError::Unavailable)??;
-    Ok(StatusCode::NO_CONTENT)
-}
-
-/// Creates all of a super stream, or deletes what it has created.
-async fn create(
-    client: &Client,
-    name: Arc<str>,
-    partitions: Vec<(QueueDef, String)>,
-) -> Result<(), CommandError> {
-    let change = TopologyChange::DeclareExchange(ExchangeDef {
-        name: Arc::clone(&name),
-        kind: ExchangeKind::Direct,
-        delayed: false,
-        durable: true,
-        auto_delete: false,
-        internal: false,
-        arguments: Table(vec![(SUPER_STREAM.to_owned(), ModelValue::Bool(true))]),
-    });
-    client.ask(|token| Command::Topology { token, change }).await?;
-    let mut changes = Vec::new();
-    for (order, (stream, key)) in (0..).zip(partitions) {
-        let binding = BindingDef {
-            source: Arc::clone(&name),
-            destination: Destination::Queue(Arc::clone(&stream.name)),
-            routing_key: key.into(),
-            arguments: Table(vec![(PARTITION_ORDER.to_owned(), ModelValue::Int(order))]),
-        };
-        changes.extend([TopologyChange::DeclareQueue(stream), TopologyChange::Bind(binding)]);
-    }
-    let (mut created, mut failure) = (Vec::new(), None);
-    for answer in change_all(client, changes).await? {
-        match answer {
-            Ok(Reply::Queue { name, is_new: true, .. }) => created.push(name),
-            Ok(_) => {}
-            Err(error) => failure = failure.or(Some(error)),
-        }
-    }
-    let Some(failure) = failure else { return Ok(()) };
-    remove(client, name, created).await?;
-    Err(failure)
-}
-
-/// Deletes the streams first, so that the request can be repeated after a failure.
-async fn remove(
-    client: &Client,
-    name: Arc<str>,
-    streams: Vec<Arc<str>>,
-) -> Result<(), CommandError> {
-    let delete = |name| TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
-    for answer in change_all(client, streams.into_iter().map(delete).collect()).await? {
-        answer?;
-    }
-    let change = TopologyChange::DeleteExchange { name, if_unused: false };
-    client.ask(|token| Command::Topology { token, change }).await.map(drop)
-}
-
-async fn change_all(
-    client: &Client,
-    changes: Vec<TopologyChange>,
-) -> Result<Vec<Result<Reply, CommandError>>, CommandError> {
-    let mut answers = Vec::new();
-    for slice in changes.chunks(SLICE).map(<[_]>::to_vec) {
-        let command = |change| move |token| Command::Topology { token, change };
-        let commands: Vec<_> = slice.into_iter().map(command).collect();
-        answers.extend(client.ask_all(commands).await?);
-    }
-    Ok(answers)
 }
 
 pub(in crate::api) async fn delete(
@@ -282,23 +191,9 @@ pub(in crate::api) async fn delete(
     Path((vhost, name)): Path<(String, String)>,
 ) -> Result<StatusCode, ApiError> {
     let client = caller.client(&api, &vhost).await?;
-    let (topology, name) = (api.view().await?.topology, Arc::<str>::from(name));
-    let exchange = topology.exchange(&vhost, &name).ok().filter(|found| is_super_stream(found));
-    let exchange =
-        ExchangeDef::clone(exchange.ok_or_else(|| super::missing("super stream", &vhost, &name))?);
-    let asked = Arc::clone(&name);
-    let streams = apart(move || {
-        let found = SuperStream { topology: &topology, vhost: &vhost, name: &asked };
-        found.partitions().into_iter().map(|(_, name, _)| Arc::clone(name)).collect::<Vec<_>>()
-    })
-    .await?;
-    // Nothing is deleted unless everything may be. Declaring needs the same permission as deleting.
-    let uses = streams.iter().map(|stream| Use::Queue(Action::Configure, Arc::clone(stream)));
-    for change in [TopologyChange::Check(uses.collect()), TopologyChange::DeclareExchange(exchange)]
-    {
-        client.ask(|token| Command::Topology { token, change }).await?;
+    if !exists(&api.view().await?.topology, &vhost, &name) {
+        return Err(super::missing("super stream", &vhost, &name));
     }
-    let deleting = request::spawn(async move { remove(&client, name, streams).await });
-    deleting.await.map_err(|_| ApiError::Unavailable)??;
+    client.delete_super_stream(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

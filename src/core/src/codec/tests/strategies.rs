@@ -440,6 +440,9 @@ fn stream_change() -> BoxedStrategy<StreamChange> {
         (position(), number()).prop_map(|(first, first_ms)| StreamChange::Trim { first, first_ms }),
         named().prop_map(|(name, next)| StreamChange::Offset(name, next)),
         named().prop_map(|(name, id)| StreamChange::Publisher(name, id)),
+        (option::of(number()), any::<bool>()).prop_map(|(age_ms_max, is_closed)| {
+            StreamChange::Control(crate::stream::Control { age_ms_max, is_closed })
+        }),
         (number(), any::<u8>()).prop_map(|(segment_bytes_max, filter_bytes)| {
             StreamChange::Layout(Layout { segment_bytes_max, filter_bytes })
         }),

@@ -5,6 +5,7 @@
 
 mod clients;
 mod consumers;
+mod super_streams;
 mod topology;
 mod vhosts;
 
@@ -218,6 +219,9 @@ impl Dispatcher {
                 self.deliverer().extend(id, token, &deliveries, deadline);
             }
             Command::Attach(attach) => self.attach(ledger, id, &attach),
+            Command::Stream(command) if command.op.is_of_super_stream() => {
+                self.execute_super_stream_op(ledger, id, command);
+            }
             Command::Stream(command) => self.execute_stream_op(ledger, id, command),
             Command::Detach { token, consumer } => self.detach(id, token, consumer),
             Command::Enqueue(enqueue) => self.ingress().enqueue_each(ledger, id, enqueue),

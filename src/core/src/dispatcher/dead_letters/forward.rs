@@ -133,7 +133,8 @@ impl DeadLetters<'_> {
         let mut why = DiscardReason::DeadLetterUnroutable;
         routed.map_err(|_| why)?;
         targets.retain(|id| {
-            let Some(name) = self.queues.get(*id).map(|queue| &queue.def.name) else {
+            let Some(name) = self.queues.get(*id).filter(|q| !q.is_closed()).map(|q| &q.def.name)
+            else {
                 return false;
             };
             // A dead letter keeps its subscription's mark, so SNS would take it for a new notification.

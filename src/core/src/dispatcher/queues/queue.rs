@@ -280,6 +280,12 @@ impl Queue {
         self.rare.as_mut()?.stream.as_deref_mut()
     }
 
+    /// Whether it is a closed shard, which takes no more messages.
+    #[inline]
+    pub(crate) fn is_closed(&self) -> bool {
+        self.stream().is_some_and(|stream| stream.control.is_closed)
+    }
+
     /// The messages that are ready, or all messages of a stream; and their bytes.
     pub(crate) fn size(&self) -> (u64, u64) {
         self.stream().map_or((self.ready.len(), self.ready_bytes), Stream::size)
@@ -311,7 +317,7 @@ impl Queue {
             return;
         }
         if let Some(stream) = self.rare.as_mut().and_then(|rare| rare.stream.as_mut()) {
-            stream.options = policies.stream_options(&self.def);
+            stream.options = policies.limit_stream(stream.own_options(&self.def));
         }
         let with_attributes =
             self.attributes().and_then(|attributes| with_attributes(&self.def, attributes));

@@ -104,7 +104,7 @@ impl Queue {
     fn room_for(&self, batch: &Batch, record: u32, len: u32) -> u32 {
         let options = self.options();
         if options.overflow == Overflow::DropHead {
-            return len;
+            return if self.is_closed() { 0 } else { len };
         }
         let (dead_letters, dead_letter_bytes) = self.held_dead_letters();
         let held = self.ready.len() + self.pending + dead_letters;
@@ -129,7 +129,7 @@ impl Queue {
         let (options, (waiting, waiting_bytes)) = (self.options(), self.waiting());
         let is_over = options.length_max.is_some_and(|max| waiting + len > max)
             || options.bytes_max.is_some_and(|max| waiting_bytes + bytes > max);
-        options.overflow == Overflow::DropHead || !is_over
+        !self.is_closed() && (options.overflow == Overflow::DropHead || !is_over)
     }
 }
 

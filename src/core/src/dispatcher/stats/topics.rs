@@ -9,7 +9,7 @@ use crate::Ledger;
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::Queues;
 use crate::dispatcher::routing::Route;
-use crate::topology::SERVICE_QUEUE_PREFIX;
+use crate::topology::is_service_queue;
 
 /// What was routed for the subscriptions of a topic since the term began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,8 +32,7 @@ impl Stats {
     ) -> Option<Stop> {
         let marked = route.marks.marked_queues().filter_map(|id| queues.get(id));
         // A copy in an outbox is not delivered yet.
-        let direct =
-            marked.filter(|queue| !queue.def.name.starts_with(SERVICE_QUEUE_PREFIX)).count();
+        let direct = marked.filter(|queue| !is_service_queue(&queue.def.name)).count();
         let len = route.len as u64;
         let (delivered, filtered_out) = (len * direct as u64, len * u64::from(route.filtered_out));
         if filtered_out == 0 && route.marks.marked_queues().next().is_none() {

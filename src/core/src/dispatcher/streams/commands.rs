@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use isthmus_model::stream::{
-    PARTITION_ORDER, Partition, Publisher, StreamCommand, StreamOp, offset_of,
-};
+use isthmus_model::shards::Placed;
+use isthmus_model::stream::{Publisher, StreamCommand, StreamOp, offset_of, sequence_of};
 use isthmus_model::{
-    Attach, AttachMode, Batch, Command, CommandError, ConsumerId, Credit, Destination, ManageOp,
-    QueueId, Reply, SessionId, Table, Token, TopologyChange, Value,
+    Attach, AttachMode, Batch, Command, CommandError, ConsumerId, Credit, ManageOp, QueueId, Reply,
+    Sequence, SessionId, Table, Token, TopologyChange,
 };
 
 use super::{StreamManager, check_name};
@@ -16,7 +15,7 @@ use crate::dispatcher::Dispatcher;
 use crate::dispatcher::queues::QueueEffect;
 use crate::dispatcher::routing::add_placement;
 use crate::dispatcher::stats::Stop;
-use crate::stream::{StreamRead, StreamReadResult};
+use crate::stream::{Control, StreamRead, StreamReadResult};
 
 fn not_found(name: &str, vhost: &str) -> CommandError {
     CommandError::NotFound(format!("no stream '{name}' in vhost '{vhost}'"))
@@ -52,21 +51,26 @@ impl Dispatcher {
         op: StreamOp,
     ) -> Result<Reply, CommandError> {
         let vhost = self.sessions.vhost_of(session)?;
-        if let StreamOp::Partitions = op {
-            return self.partitions(&vhost, name).map(Reply::Partitions);
-        }
         let id = self.catalog.usable_queue(&self.sessions, session, name).map(|(id, _)| id);
         let id = id.map_err(|_| not_found(name, &vhost))?;
         self.catalog.ensure_policies(&self.turn, &mut self.queues, id);
+        let assigned = self.queues.get(id).map_or(1, |queue| queue.next);
         let stream = self.queues.stream_mut(id).ok_or_else(|| not_found(name, &vhost))?;
         match op {
+            StreamOp::Append { .. } | StreamOp::OpenPublisher(_) if stream.control.is_closed => {
+                return Err(CommandError::Precondition(format!(
+                    "stream '{name}' is a closed shard: publish to its super stream"
+                )));
+            }
             StreamOp::Append { batch, publisher } => {
                 return self.stream_manager().append(session, id, &batch, publisher.as_ref());
             }
             StreamOp::OpenPublisher(consumer) => {
                 self.stream_manager().open_publisher(session, id, name, consumer)?;
             }
-            StreamOp::Describe => return Ok(Reply::Stream(Box::new(stream.describe(ledger, id)))),
+            StreamOp::Describe => {
+                return Ok(Reply::Stream(Box::new(stream.describe(ledger, id, assigned))));
+            }
             StreamOp::QueryOffset(name) => {
                 let next = stream.offsets.get(&name);
                 return Ok(Reply::Number(next.and_then(|next| next.checked_sub(1))));
@@ -92,33 +96,14 @@ impl Dispatcher {
             StreamOp::ForgetPublisher(name) => {
                 stream.set_publisher(&mut self.turn, id, &name, None)
             }
-            StreamOp::Partitions => {}
+            StreamOp::SetMaxAge(age_ms_max) => {
+                let control =
+                    Control { age_ms_max: age_ms_max.map(|ms| ms.max(1)), ..stream.control };
+                self.queues.set_stream_control(&mut self.turn, id, control);
+            }
+            other => unreachable!("{other:?} is about a super stream"),
         }
         Ok(Reply::Ok)
-    }
-
-    /// The streams that an exchange is bound to, in the order of their partitions.
-    ///
-    /// # Errors
-    /// If there is no such exchange.
-    pub fn partitions(&self, vhost: &str, exchange: &str) -> Result<Vec<Partition>, CommandError> {
-        let topology = self.catalog.topology();
-        topology.exchange(vhost, exchange)?;
-        let mut partitions = Vec::new();
-        for binding in topology.bindings_from(vhost, exchange)? {
-            if let Destination::Queue(stream) = &binding.destination
-                && topology.queue(vhost, stream).is_ok_and(|entry| entry.def.is_stream())
-            {
-                let order = binding.arguments.get(PARTITION_ORDER).and_then(Value::as_i64);
-                partitions.push((order.unwrap_or(i64::MAX), stream, &binding.routing_key));
-            }
-        }
-        partitions.sort_unstable();
-        let partition = |(_, stream, key): (_, &Arc<str>, &Arc<str>)| Partition {
-            stream: Arc::clone(stream),
-            routing_key: Arc::clone(key),
-        };
-        Ok(partitions.into_iter().map(partition).collect())
     }
 
     /// The refusal of a command that would remove or hide messages of a stream.
@@ -146,6 +131,9 @@ impl Dispatcher {
                     (*token, name, "setting attributes")
                 }
                 TopologyChange::HoldQueue { name } => (*token, name, "use as a subscription"),
+                TopologyChange::DeleteQueue { name, .. } => {
+                    return Some((*token, self.refuse_to_delete_shard(session, name)?));
+                }
                 _ => return None,
             },
             _ => return None,
@@ -156,9 +144,57 @@ impl Dispatcher {
             (token, CommandError::NotImplemented(text))
         })
     }
+
+    /// Without an open shard, the records of its hash keys would have nowhere to go.
+    fn refuse_to_delete_shard(&self, session: SessionId, name: &str) -> Option<CommandError> {
+        let id = self.catalog.topology().queue(&self.sessions.get(session)?.vhost, name).ok()?.id;
+        let of = self.catalog.open_shard_of(&self.queues, id)?;
+        Some(CommandError::Precondition(format!(
+            "stream '{name}' is an open shard of '{of}': delete that super stream, or merge the shard"
+        )))
+    }
 }
 
 impl StreamManager<'_> {
+    /// Appends the runs of a batch to their shards, and fills in their offsets.
+    pub(crate) fn append_to_shards(
+        &mut self,
+        session: SessionId,
+        batch: &Arc<Batch>,
+        runs: &mut [Placed],
+    ) {
+        let (mut record, mut placements) = (0, Vec::with_capacity(runs.len()));
+        for run in &mut *runs {
+            if let Some(queue) = self.queues.get_mut(run.id) {
+                run.first = offset_of(queue.next);
+                placements.extend(queue.accept(batch, record, run.len));
+            }
+            record += run.len;
+        }
+        self.count_published(session, batch);
+        self.turn.budget.add_steps(runs.len() as u64);
+        if !placements.is_empty() {
+            self.turn.log_routed(batch, placements, None, Vec::new());
+        }
+        for run in runs {
+            self.announce(session, run.id, sequence_of(run.first), run.len.into());
+        }
+    }
+
+    fn count_published(&mut self, session: SessionId, batch: &Batch) {
+        let records = batch.records.len() as u32;
+        self.stats.counters.published += u64::from(records);
+        self.stats.counters.published_bytes += batch.body_bytes(0, records);
+        let protocol = self.sessions.get(session).map_or(0, |session| session.protocol);
+        self.stats.traffic.protocol(protocol).published += u64::from(records);
+    }
+
+    /// Lets the readers of a stream have messages once they are committed.
+    fn announce(&mut self, session: SessionId, id: QueueId, first: Sequence, len: u64) {
+        self.stats.traffic.count_sent(self.sessions, session, Stop::Queue(id), len);
+        self.turn.proposals.after_next(QueueEffect::Ready { queue: id, first, len });
+    }
+
     /// Appends the records that are no duplicates. The publisher's highest id is in the same entry.
     fn append(
         &mut self,
@@ -197,14 +233,10 @@ impl StreamManager<'_> {
             });
         }
         let len = queue.next - first;
-        self.stats.counters.published += u64::from(records);
-        self.stats.counters.published_bytes += batch.body_bytes(0, records);
-        let protocol = self.sessions.get(session).map_or(0, |session| session.protocol);
-        self.stats.traffic.protocol(protocol).published += u64::from(records);
-        self.stats.traffic.count_sent(self.sessions, session, Stop::Queue(id), len);
+        self.count_published(session, batch);
         if len > 0 {
             self.turn.log_routed(batch, placements, None, Vec::new());
-            self.turn.proposals.after_next(QueueEffect::Ready { queue: id, first, len });
+            self.announce(session, id, first, len);
         }
         Ok(Reply::Number((len > 0).then(|| offset_of(first))))
     }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use isthmus_model::stream::{NAME_BYTES_MAX, NAMES_MAX, StreamOptions};
-use isthmus_model::{CommandError, IdMap, LeaseEpoch, QueueId, Sequence};
+use isthmus_model::{CommandError, IdMap, LeaseEpoch, QueueDef, QueueId, Sequence};
 
 use self::retention::Trimming;
 use super::consumers::Consumers;
@@ -24,7 +24,7 @@ use super::queues::{Queue, Queues};
 use super::sessions::Sessions;
 use super::stats::Stats;
 use super::turn::Turn;
-use crate::stream::{Layout, Names, StreamChange, StreamLedger, set_name};
+use crate::stream::{Control, Layout, Names, StreamChange, StreamLedger, set_name};
 use crate::{Fact, QueueLedger};
 
 pub(crate) use self::buffers::Reads;
@@ -41,8 +41,11 @@ pub(crate) struct Stream {
     pub(crate) options: StreamOptions,
     /// As in the ledger, including what is not committed yet.
     layout: Layout,
+    pub(crate) control: Control,
     offsets: Names,
     publishers: Names,
+    /// The super stream whose stored shards have included it. That may have been deleted since.
+    pub(crate) shard_of: Option<Arc<str>>,
     /// The committed sequences and their bytes when it was last served.
     first: Sequence,
     next: Sequence,
@@ -76,6 +79,8 @@ impl Stream {
         Stream {
             options,
             layout: Layout::of(&options),
+            control: Control::default(),
+            shard_of: None,
             offsets: Names::default(),
             publishers: Names::default(),
             first: 1,
@@ -95,7 +100,8 @@ impl Stream {
     /// Takes over what the ledger holds, at the beginning of a term.
     pub(crate) fn recover(&mut self, queue: &QueueLedger) {
         let Some(held) = queue.stream.as_deref() else { return };
-        self.layout = held.layout;
+        (self.layout, self.control) = (held.layout, held.control);
+        self.options.age_ms_max = held.control.age_ms_max.or(self.options.age_ms_max);
         (self.offsets, self.publishers) = (held.offsets.clone(), held.publishers.clone());
         self.follow(queue, held);
     }
@@ -103,6 +109,12 @@ impl Stream {
     fn follow(&mut self, queue: &QueueLedger, held: &StreamLedger) {
         (self.first, self.next) = (held.first.sequence, queue.next);
         self.bytes = held.bytes - held.first.bytes;
+    }
+
+    /// Its settings without policies.
+    pub(crate) fn own_options(&self, def: &QueueDef) -> StreamOptions {
+        let declared = StreamOptions::of(&def.arguments);
+        StreamOptions { age_ms_max: self.control.age_ms_max.or(declared.age_ms_max), ..declared }
     }
 
     /// How many messages it holds, and their bytes.
@@ -149,6 +161,18 @@ impl Queues {
         if let Some(stream) = self.stream_mut(id) {
             stream.set_offset(turn, id, &name.into(), None);
         }
+    }
+
+    /// Changes the retention of a stream, or closes it.
+    pub(crate) fn set_stream_control(&mut self, turn: &mut Turn, id: QueueId, control: Control) {
+        let Some(queue) = self.get_mut(id) else { return };
+        let Some(stream) = queue.stream_mut().filter(|stream| stream.control != control) else {
+            return;
+        };
+        stream.control = control;
+        queue.set_policies(queue.policies().clone());
+        log_change(turn, id, StreamChange::Control(control));
+        self.mark_dirty(id);
     }
 
     /// Whether this queue is a stream.

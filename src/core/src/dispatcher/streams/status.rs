@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use isthmus_model::QueueId;
 use isthmus_model::stream::{Offset, StreamDescription, offset_of};
+use isthmus_model::{QueueId, Sequence};
 
 use super::deliver::Held;
 use super::{Reader, Stream};
@@ -43,7 +43,13 @@ pub struct ReaderStatus {
 }
 
 impl Stream {
-    pub(super) fn describe(&self, ledger: &Ledger, id: QueueId) -> StreamDescription {
+    /// `assigned` is the next sequence, counting messages that are not committed yet.
+    pub(super) fn describe(
+        &self,
+        ledger: &Ledger,
+        id: QueueId,
+        assigned: Sequence,
+    ) -> StreamDescription {
         let held = Held::of(ledger, id);
         let (first, next) = held.map_or((1, 1), |h| (h.stream.first.sequence, h.queue.next));
         let stream = held.map(|held| held.stream);
@@ -52,6 +58,7 @@ impl Stream {
             first: offset_of(first),
             last_batch: offset_of(stream.map_or(first, |s| s.last_batch.max(first))),
             next: offset_of(next),
+            end: self.control.is_closed.then(|| offset_of(assigned)),
             bytes: stream.map_or(0, |stream| stream.bytes - stream.first.bytes),
             times_ms: stream.filter(|_| first < next).map(|s| (s.first_ms, s.last_ms)),
             segments: stream.map_or(0, |stream| stream.segments.len() as u64),
@@ -72,9 +79,10 @@ impl Stream {
 impl Dispatcher {
     /// The status of a stream; `None` if this queue is none.
     pub fn stream_status(&self, ledger: &Ledger, id: QueueId) -> Option<StreamStatus> {
-        let stream = self.queues.get(id)?.stream()?;
+        let queue = self.queues.get(id)?;
+        let stream = queue.stream()?;
         Some(StreamStatus {
-            description: stream.describe(ledger, id),
+            description: stream.describe(ledger, id, queue.next),
             offsets: stream.offsets.clone(),
             publisher_ids: stream.publishers.clone(),
             publishers: stream.open_publishers,

@@ -13,7 +13,7 @@ use super::{DECLARATION_BYTES, Declarations};
 use crate::dedup::DedupOptions;
 use crate::dispatcher::queues::{after_changes, check_attributes};
 use crate::dispatcher::turn::{check_format, check_nesting};
-use crate::topology::{Declared, DeclaredQueue, SERVICE_QUEUE_PREFIX};
+use crate::topology::{Declared, DeclaredQueue, SERVICE_STREAM_PREFIX, is_service_queue};
 use crate::{FORMAT_4, Fact, Ledger};
 
 /// The prefix of queues that clients declare without a name.
@@ -27,8 +27,13 @@ pub(crate) enum Declarer {
 }
 
 /// Refuses a stream that would not be permanent, or that some members of the cluster cannot store.
-fn check_stream(ledger: &Ledger, def: &QueueDef, by: Declarer) -> Result<(), CommandError> {
-    if by == Declarer::Broker || def.lifetime != Lifetime::Durable || def.auto_delete {
+pub(super) fn check_stream(
+    ledger: &Ledger,
+    def: &QueueDef,
+    by: Declarer,
+) -> Result<(), CommandError> {
+    let is_temporary = by == Declarer::Broker && !def.name.starts_with(SERVICE_STREAM_PREFIX);
+    if is_temporary || def.lifetime != Lifetime::Durable || def.auto_delete {
         let text = "a temporary queue or a subscription cannot be a stream";
         return Err(CommandError::Precondition(text.to_owned()));
     }
@@ -65,7 +70,7 @@ impl Declarations<'_> {
             self.topology_editor().remove_queue(dying);
         }
         if self.catalog.topology.queue(vhost, &def.name).is_err() {
-            self.check_queue_limit(ledger, vhost, &def.name)?;
+            self.check_queue_limit(ledger, vhost, &def.name, 1)?;
             let is_permanent = def.lifetime == Lifetime::Durable && !def.auto_delete;
             if self.turn.jms_dead_letters && &*def.name == DEAD_LETTER_QUEUE && !is_permanent {
                 return Err(CommandError::Precondition(format!(
@@ -101,12 +106,13 @@ impl Declarations<'_> {
         Ok(self.queue_reply(id, name, true))
     }
 
-    /// Refuses another queue if the virtual host has reached its limit.
-    fn check_queue_limit(
+    /// Refuses `count` more queues if they would exceed the limit of the virtual host.
+    pub(super) fn check_queue_limit(
         &self,
         ledger: &Ledger,
         vhost: &Arc<str>,
         name: &str,
+        count: usize,
     ) -> Result<(), CommandError> {
         let limits = SettingKey::of_vhost(SettingKind::VhostLimit, vhost, "");
         let limit = ledger.settings().get(&limits).and_then(|limits| limits.get("max-queues"));
@@ -114,8 +120,7 @@ impl Declarations<'_> {
         let Some(max) = limit.and_then(|max| usize::try_from(max.as_i64()?).ok()) else {
             return Ok(());
         };
-        if self.catalog.topology.queue_count(vhost)? < max || name.starts_with(SERVICE_QUEUE_PREFIX)
-        {
+        if self.catalog.topology.queue_count(vhost)? + count <= max || is_service_queue(name) {
             return Ok(());
         }
         Err(CommandError::Limit(format!(

@@ -118,6 +118,9 @@ impl DefinitionChange {
             Fact::Bind { vhost, def } => {
                 Definition::Binding { vhost: Arc::clone(vhost), def: def.clone() }
             }
+            Fact::Setting { key, value: Some(value) } => {
+                Definition::Setting { key: key.clone(), value: Arc::clone(value) }
+            }
             _ => return,
         });
     }

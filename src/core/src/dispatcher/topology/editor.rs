@@ -38,6 +38,7 @@ impl TopologyEditor<'_> {
                 self.stats.update_queue(self.turn, self.queues, id);
             }
         }
+        self.recover_shards(ledger);
         self.catalog.apply_all_policies(self.turn, self.queues, ledger);
         for vhost in ledger.topology().vhosts() {
             self.declare_own_exchange(vhost);

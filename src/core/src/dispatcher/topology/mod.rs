@@ -18,6 +18,7 @@ mod policies;
 mod queue_names;
 mod search;
 mod settings;
+mod super_streams;
 mod virtual_topics;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

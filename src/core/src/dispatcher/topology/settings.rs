@@ -60,6 +60,9 @@ impl Declarations<'_> {
         if key.kind.is_of_vhost() && !self.catalog.has_vhost(&key.vhost) {
             return Err(CommandError::NotFound(format!("vhost '{}' not found", key.vhost)));
         }
+        if key.kind == SettingKind::ShardMap {
+            return Err(CommandError::Refused("shards are changed by stream commands".to_owned()));
+        }
         let Some(value) = value else { return Ok(()) };
         check_nesting(value)?;
         match key.kind {
@@ -73,6 +76,7 @@ impl Declarations<'_> {
             SettingKind::Permission | SettingKind::TopicPermission => {
                 check_permission(ledger, key.kind, value)
             }
+            SettingKind::DataStream => self.catalog.shard_routes(&key.vhost, &key.name).map(drop),
             SettingKind::User => check_password_hash(ledger, value),
             SettingKind::VhostLimit => {
                 let is_number = |name| value.get(name).is_none_or(|v| v.as_i64().is_some());

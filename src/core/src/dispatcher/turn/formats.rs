@@ -97,6 +97,14 @@ pub(crate) fn check_kind(ledger: &Ledger, kind: SettingKind) -> Result<(), Comma
         SettingKind::PlatformApplication | SettingKind::PlatformEndpoint | SettingKind::Sms => {
             return check_format(ledger, FORMAT_4, "settings of SMS and mobile push");
         }
+        SettingKind::ShardMap
+        | SettingKind::DataStream
+        | SettingKind::KinesisAccount
+        | SettingKind::DeliveryStream
+        | SettingKind::TableSchema
+        | SettingKind::Progress => {
+            return check_format(ledger, FORMAT_4, "settings of Kinesis and Firehose");
+        }
         SettingKind::VhostProperties => "properties of virtual hosts",
         SettingKind::GlobalParameter => "global parameters",
         SettingKind::ComponentParameter => "parameters",
