@@ -1,4 +1,4 @@
-//! Stored SQS messages as other protocols see them.
+//! Stored SQS messages and Kinesis records as other protocols see them.
 
 pub(crate) use isthmus_aws_mapping::head::DEDUPLICATION_ID;
 use isthmus_model::{Encoding, Properties, Table, Value, may_name_group};
@@ -51,6 +51,37 @@ impl Encoding for AwsEncoding {
 
     fn properties(&self, head: &[u8]) -> Properties {
         Head::read(head).map(Head::properties).unwrap_or_default()
+    }
+}
+
+/// Describes records of Kinesis and Firehose
+/// ([`EncodingId::KINESIS`](isthmus_model::EncodingId::KINESIS)): durable, and without other properties.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KinesisEncoding;
+
+impl Encoding for KinesisEncoding {
+    fn headers(&self, _head: &[u8]) -> Table {
+        Table::default()
+    }
+
+    fn may_have_group(&self, _head: &[u8]) -> bool {
+        false
+    }
+
+    fn stream_filter_value(&self, _head: &[u8]) -> Option<String> {
+        None
+    }
+
+    fn more_routing_keys(&self, _head: &[u8]) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn property(&self, _head: &[u8], name: &str) -> Option<String> {
+        (name == "delivery_mode").then(|| "2".to_owned())
+    }
+
+    fn properties(&self, _head: &[u8]) -> Properties {
+        Properties { durable: true, ..Properties::default() }
     }
 }
 

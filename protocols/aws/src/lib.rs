@@ -46,7 +46,7 @@ mod transport;
 mod value;
 
 pub use address::is_account;
-pub use convert::AwsEncoding;
+pub use convert::{AwsEncoding, KinesisEncoding};
 pub use endpoint::{Endpoint, Options};
 pub use isthmus_iam::{Deployment, Organization, VpcEndpoint};
 pub use isthmus_notify as notify;

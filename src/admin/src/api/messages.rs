@@ -128,6 +128,7 @@ fn protocol(encoding: EncodingId) -> &'static str {
         EncodingId::AMQP_1_0 => "AMQP 1.0",
         EncodingId::OPENWIRE => "OpenWire",
         EncodingId::STREAM => "stream",
+        EncodingId::KINESIS => "Kinesis",
         _ => "unknown",
     }
 }

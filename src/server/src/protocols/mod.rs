@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use isthmus_aws::AwsEncoding;
+use isthmus_aws::{AwsEncoding, KinesisEncoding};
 use isthmus_contract::Session;
 use isthmus_contract::model::{Encoding, EncodingId, Encodings, SessionId, Time};
 use isthmus_front::first::FirstBytes;
@@ -187,9 +187,10 @@ impl Protocols {
     /// The encodings of all protocols. What is returned lives as long as the process: call it once
     /// a start.
     pub(crate) fn encodings(self) -> Encodings {
-        // That of SQS, which has no sessions and so no row.
-        let aws: (EncodingId, &'static dyn Encoding) = (EncodingId::AWS, &AwsEncoding);
-        Encodings(self.iter().map(|row| row.encoding).chain([aws]).collect::<Vec<_>>().leak())
+        // SQS and Kinesis have no sessions, and so no rows.
+        let aws: [(EncodingId, &'static dyn Encoding); 2] =
+            [(EncodingId::AWS, &AwsEncoding), (EncodingId::KINESIS, &KinesisEncoding)];
+        Encodings(self.iter().map(|row| row.encoding).chain(aws).collect::<Vec<_>>().leak())
     }
 
     /// The protocols as a server with this configuration serves them.

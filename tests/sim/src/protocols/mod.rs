@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use isthmus_amqp10::{Amqp10Encoding, Amqp10Session};
 use isthmus_amqp091::{Amqp091Encoding, Amqp091Session};
-use isthmus_aws::AwsEncoding;
+use isthmus_aws::{AwsEncoding, KinesisEncoding};
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_contract::Session;
 use isthmus_model::{EncodingId, Encodings, SessionId, Time};
@@ -33,6 +33,7 @@ pub(crate) const ENCODINGS: Encodings = Encodings(&[
     (EncodingId::AMQP_0_9_1, &Amqp091Encoding),
     (EncodingId::AMQP_1_0, &Amqp10Encoding),
     (EncodingId::AWS, &AwsEncoding),
+    (EncodingId::KINESIS, &KinesisEncoding),
     (EncodingId::MQTT, &MqttEncoding),
     (EncodingId::STOMP, &StompEncoding),
     (EncodingId::OPENWIRE, &OpenWireEncoding),
