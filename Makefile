@@ -66,7 +66,7 @@ test-doc: | $(RESULTS)
 # run clusters take a core each. What measures time, or memory under load, runs alone.
 test-clients: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
-	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not jms and not mosquitto and not qpid' \
+	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not jms and not mosquitto and not qpid and not reference' \
 	  --junitxml $(RESULTS)/clients.xml ) || status=$$?; \
 	( $(PYTEST) -n 2 -m 'heavy and not serial' --junitxml $(RESULTS)/heavy.xml ) || status=$$?; \
 	( $(PYTEST) -m serial --junitxml $(RESULTS)/serial.xml ) || status=$$?; \
@@ -130,7 +130,13 @@ peers-qpid: build $(VENV)/requirements.txt | $(RESULTS)
 peers-jms: build $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install default-jdk-headless libactivemq-java libspring-jms-java \
 	  libgeronimo-jms-1.1-spec-java libslf4j-java mosquitto-clients
-	$(PYTEST) -n 2 -m jms --junitxml $(RESULTS)/jms.xml
+	$(PYTEST) -n 2 -m 'jms and not reference' --junitxml $(RESULTS)/jms.xml
+
+# What checks the tests and not Isthmus: the JMS scenarios against ActiveMQ, and planted faults. Run it
+# after changing one of those tests.
+.PHONY: peers-reference
+peers-reference: peers-jms
+	$(PYTEST) -n 2 -m reference
 
 # SQS with AWS's SDK for Go.
 peers-go: build $(VENV)/requirements.txt | $(RESULTS)
@@ -203,7 +209,7 @@ bench: build $(VENV)/requirements.txt
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 # It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO, and helm and docker-compose on the PATH.
-soak: build $(VENV)/requirements.txt peers-rabbitmq-all
+soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(PYTEST) -m soak --timeout=3600 -rP
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP

@@ -3,6 +3,7 @@ import java.util.List;
 import java.util.stream.IntStream;
 import javax.jms.*;
 import org.apache.activemq.ActiveMQSession;
+import org.apache.activemq.command.ActiveMQDestination;
 import org.apache.activemq.command.ActiveMQMessage;
 import org.apache.activemq.command.ActiveMQQueue;
 
@@ -174,7 +175,11 @@ public class Queues extends Jms {
             asking.createProducer(queue).send(request);
             equal(replies, receive(requests).getJMSReplyTo());
             send(answering, replies, "same connection");
-            send(session(), replies, "new connection");
+            ActiveMQSession fresh = (ActiveMQSession) session();
+            MessageProducer producer = fresh.createProducer(replies);
+            // ActiveMQ tells a new connection of temporary destinations in the background.
+            eventually(() -> !fresh.getConnection().isDeleted((ActiveMQDestination) replies));
+            producer.send(fresh.createTextMessage("new connection"));
             anonymous.send(replies, pooled.createTextMessage("pooled connection"));
             equal(replies, expect(consumer, "same connection", "new connection", "pooled connection").getJMSDestination());
             consumer.close();

@@ -99,7 +99,7 @@ def outcomes(directory):
     return found
 
 
-@pytest.mark.heavy
+@pytest.mark.reference
 @pytest.mark.timeout(2 * WITHIN_S + 20)
 def test_the_tests_of_each_row_notice_its_faults(tmp_path):
     found = outcomes(tmp_path)

@@ -33,6 +33,7 @@ def reference(classes: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 @pytest.mark.jms
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.reference
 def test_activemq(java: Java, reference: ActiveMq, scenario: str) -> None:
     java.run(scenario, reference.url)
 

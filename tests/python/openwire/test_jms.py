@@ -83,6 +83,7 @@ def test_scenario(java: Java, broker: Broker, scenario: str) -> None:
 
 
 @pytest.mark.parametrize("scenario", [each for each in SCENARIOS if each not in ISTHMUS_ONLY])
+@pytest.mark.reference
 def test_activemq_agrees(java: Java, activemq: ActiveMq, scenario: str) -> None:
     java.run(scenario, activemq.url, restart=activemq.restart)
 

@@ -39,6 +39,7 @@ def test_isthmus(java: Java, broker: Broker, scenario: str) -> None:
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.reference
 def test_activemq(java: Java, activemq: ActiveMq, scenario: str) -> None:
     java.run(scenario, activemq.url, seed=lambda: SEED, outlast=outlast, delete=lambda _: "by client")
 

@@ -62,6 +62,7 @@ def test_isthmus(java: Java, broker: Broker, scenario: str) -> None:
 
 
 @pytest.mark.parametrize("scenario", scenarios("Policies"))
+@pytest.mark.reference
 def test_activemq_agrees(java: Java, reference: ActiveMq, scenario: str) -> None:
     def exists(name: str) -> bool:
         answers: list[str] = []

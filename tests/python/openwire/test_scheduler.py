@@ -88,6 +88,7 @@ def test_scenario(java: Java, broker: Broker, scenario: str) -> None:
 @pytest.mark.jms
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("scenario", SCENARIOS)
+@pytest.mark.reference
 def test_activemq_agrees(java: Java, reference: ActiveMq, scenario: str) -> None:
     java.run(scenario, reference.url)
 
