@@ -1,7 +1,8 @@
-//! The addresses that web hooks may have. Whoever may subscribe makes the broker send requests, and
-//! must not reach through it what only the broker can reach.
+//! The addresses that web hooks and Firehose destinations may have. Whoever creates one makes the
+//! broker send requests, and must not reach through it what only the broker can reach.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use parking_lot::RwLock;
@@ -18,19 +19,33 @@ pub fn parse_network(text: &str) -> Result<IpNet, String> {
 /// Decides on each address that a web hook resolves to.
 #[derive(Debug)]
 pub struct Guard {
+    /// The section of the configuration with `targets` and `ports`.
+    section: &'static str,
     /// Networks that the operator allows, with every port.
     networks: Vec<IpNet>,
     /// The ports of other addresses, which must be public.
     ports: Vec<u16>,
     /// The listeners of this node and the addresses of its peers.
-    own: RwLock<Vec<SocketAddr>>,
+    own: Arc<RwLock<Vec<SocketAddr>>>,
     is_local: fn(IpAddr) -> bool,
 }
 
 impl Guard {
     /// Allows `networks` on every port, and public addresses on `ports`.
     pub fn new(networks: Vec<IpNet>, ports: Vec<u16>) -> Guard {
-        Guard { networks, ports, own: RwLock::default(), is_local }
+        Guard { section: "aws.sns", networks, ports, own: Arc::default(), is_local }
+    }
+
+    /// A guard for another `section` of the configuration. It shares the broker's own addresses
+    /// with this one.
+    #[must_use]
+    pub fn sibling(&self, section: &'static str, networks: Vec<IpNet>, ports: Vec<u16>) -> Guard {
+        Guard { section, networks, ports, own: Arc::clone(&self.own), is_local: self.is_local }
+    }
+
+    /// Whether `address` is in one of the networks that the operator allows.
+    pub fn is_listed(&self, address: IpAddr) -> bool {
+        self.networks.iter().any(|network| network.contains(&unwrapped(address)))
     }
 
     /// Sets the broker's own addresses, which are never allowed. Each closes its port on all
@@ -40,9 +55,11 @@ impl Guard {
         *self.own.write() = addresses;
     }
 
+    /// Decides on a connection to `target`.
+    ///
     /// # Errors
     /// Why a connection to `target` is not allowed.
-    pub(crate) fn check(&self, target: SocketAddr) -> Result<(), String> {
+    pub fn check(&self, target: SocketAddr) -> Result<(), String> {
         let (address, port) = (unwrapped(target.ip()), target.port());
         let is_local = (self.is_local)(address);
         let is_own = |own: &SocketAddr| {
@@ -52,16 +69,19 @@ impl Guard {
         if self.own.read().iter().any(is_own) {
             return Err(format!("{target} belongs to the broker itself, and is never allowed"));
         }
-        if self.networks.iter().any(|network| network.contains(&address)) {
+        if self.is_listed(address) {
             return Ok(());
         }
+        let section = self.section;
         if let Some(kind) = internal_kind(address) {
             return Err(format!(
-                "{address} is a {kind} address; the operator can allow it in aws.sns.targets"
+                "{address} is a {kind} address; the operator can allow it in {section}.targets"
             ));
         }
         if !self.ports.contains(&port) {
-            return Err(format!("port {port} is closed; the operator can add it to aws.sns.ports"));
+            return Err(format!(
+                "port {port} is closed; the operator can add it to {section}.ports"
+            ));
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
-//! Subscriptions of Lambda functions, which are invoked with the operator's credentials.
+//! Lambda functions of subscriptions and of Firehose, invoked with the operator's credentials.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode};
@@ -12,7 +13,7 @@ use isthmus_outbound::aws::{
 use isthmus_outbound::{Connector, Error, Network};
 use parking_lot::Mutex;
 
-use crate::{ATTEMPT_TIMEOUT, Envelope, Failure, RESPONSE_BYTES_MAX};
+use crate::{ATTEMPT_TIMEOUT, Envelope, Failure};
 
 /// The codes of status 400 that concern the event. Others, like a bad signature, do not.
 const INVALID_EVENT: [&str; 2] =
@@ -20,6 +21,9 @@ const INVALID_EVENT: [&str; 2] =
 
 /// Regions whose clients are kept. Subscribers can make up any number of them.
 const REGIONS_MAX: usize = 64;
+
+/// Above the 6 MiB that a function may return.
+const RESPONSE_BYTES_MAX: usize = 7 << 20;
 
 /// Invokes functions.
 pub struct Lambda {
@@ -92,6 +96,22 @@ impl Lambda {
         let service = self.service(function.region)?;
         let response = service.send(request, ATTEMPT_TIMEOUT).await?;
         if response.status().is_success() { Ok(()) } else { Err(failure(&response)) }
+    }
+
+    /// Makes one attempt to invoke a function, and waits for its result. If the function itself
+    /// fails, the response has the header `X-Amz-Function-Error`.
+    ///
+    /// # Errors
+    /// Unless the endpoint runs the function within `timeout`.
+    pub async fn call(
+        &self,
+        function: FunctionArn<'_>,
+        event: Bytes,
+        timeout: Duration,
+    ) -> Result<Response<Bytes>, Failure> {
+        let request = function.invocation("", InvocationType::RequestResponse).body(event)?;
+        let response = self.service(function.region)?.send(request, timeout).await?;
+        if response.status().is_success() { Ok(response) } else { Err(failure(&response)) }
     }
 }
 

@@ -138,6 +138,24 @@ impl Connector {
         })
     }
 
+    /// Starts TLS on an open connection to `host`, for protocols that negotiate it first.
+    ///
+    /// # Errors
+    /// [`Error::Connect`] if the handshake fails.
+    #[inline(never)]
+    pub fn start_tls<'a>(
+        &'a self,
+        stream: Stream,
+        host: &'a str,
+        port: u16,
+    ) -> Pending<'a, Stream> {
+        Box::pin(async move {
+            let server = Origin::new(host, port, true);
+            let name = self.server_name.as_deref().unwrap_or(&server.host);
+            self.secure(stream, &server, name, &self.tls).await
+        })
+    }
+
     /// The proxy for `server` at this moment.
     pub(crate) fn proxy_now(&self, server: &Origin) -> Result<Option<&Proxy>, Error> {
         match self.variables_of.as_ref().is_none_or(Network::follows_variables) {

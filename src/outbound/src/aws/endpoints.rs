@@ -60,7 +60,7 @@ fn is_service_host(host: &str) -> bool {
     let mut labels = rest.unwrap_or_default().rsplit('.').skip(1).filter(|l| *l != "dualstack");
     match labels.next().map(|label| label.trim_end_matches("-fips")) {
         Some("s3") => true,
-        Some("sqs" | "sns" | "lambda") => labels.next().is_none(),
+        Some("sqs" | "sns" | "lambda" | "kinesis") => labels.next().is_none(),
         _ => false,
     }
 }

@@ -5,6 +5,7 @@ mod credentials;
 mod endpoints;
 mod files;
 mod hashes;
+pub mod kpl;
 mod lambda;
 mod service;
 
@@ -46,6 +47,15 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Smaller differences between our clock and the service's are not corrected.
 const SKEW_S_MIN: i64 = 60;
+
+/// The header with the SHA-256 of a request's body. A [`Signer`] adds it unless it is there, so a
+/// caller can hash a large body on another thread with [`payload_hash`].
+pub const PAYLOAD_HASH: &str = "x-amz-content-sha256";
+
+/// The value of [`PAYLOAD_HASH`] for `body`.
+pub fn payload_hash(body: &[u8]) -> String {
+    hex_sha256(&Hashes, body).expect("SHA-256 has 32 bytes")
+}
 
 /// Where credentials come from.
 #[derive(Clone, PartialEq, Eq)]
@@ -160,8 +170,14 @@ impl Signer {
             },
             uses_s3_express_session_token: false,
         };
-        let signed = hex_sha256(&Hashes, &body).and_then(|hash| {
-            head.headers.insert("x-amz-content-sha256", HeaderValue::try_from(hash)?);
+        let hashed = match head.headers.contains_key(PAYLOAD_HASH) {
+            true => Ok(()),
+            false => hex_sha256(&Hashes, &body).and_then(|hash| {
+                head.headers.insert(PAYLOAD_HASH, HeaderValue::try_from(hash)?);
+                Ok(())
+            }),
+        };
+        let signed = hashed.and_then(|()| {
             let now = Timestamp::from_second(self.now_s())?;
             sign_request_parts(&Hashes, &mut head, credential, None, now, options)
         });

@@ -1,0 +1,126 @@
+//! The aggregates of the Kinesis Producer Library: a magic number, a Protocol Buffers message with
+//! many records, and the MD5 of that message.
+
+use bytes::{Buf, Bytes};
+use md5::{Digest, Md5};
+
+const MAGIC: [u8; 4] = [0xf3, 0x89, 0x9a, 0xc2];
+const DIGEST_BYTES: usize = 16;
+
+/// More than fit into 1 MiB. Decoded, a record or a key takes many times its encoded size.
+const FIELDS_MAX: usize = 200_000;
+
+/// One record of an aggregate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UserRecord {
+    /// Its own partition key.
+    pub partition_key: Bytes,
+    /// Its explicit hash key, as a decimal number.
+    pub explicit_hash_key: Option<Bytes>,
+    /// Its data.
+    pub data: Bytes,
+}
+
+/// Whether `data` begins like an aggregate.
+pub fn has_magic(data: &[u8]) -> bool {
+    data.starts_with(&MAGIC)
+}
+
+/// The records in `data`. `None` unless it is a valid aggregate; the KCL then treats it as one
+/// ordinary record.
+pub fn deaggregate(data: &Bytes) -> Option<Vec<UserRecord>> {
+    let end = data.len().checked_sub(DIGEST_BYTES).filter(|end| *end > MAGIC.len())?;
+    let mut message = has_magic(data).then(|| data.slice(MAGIC.len()..end))?;
+    if Md5::digest(&message)[..] != data[end..] {
+        return None;
+    }
+    let (mut keys, mut hash_keys, mut records) = (Vec::new(), Vec::new(), Vec::new());
+    while !message.is_empty() {
+        match field(&mut message)? {
+            (1, Field::Bytes(key)) => keys.push(key),
+            (2, Field::Bytes(key)) => hash_keys.push(key),
+            (3, Field::Bytes(record)) => records.push(record),
+            _ => {}
+        }
+        if keys.len() + hash_keys.len() + records.len() > FIELDS_MAX {
+            return None;
+        }
+    }
+    let records = records.into_iter().map(|record| user_record(record, &keys, &hash_keys));
+    records.collect::<Option<Vec<_>>>().filter(|records| !records.is_empty())
+}
+
+fn user_record(mut message: Bytes, keys: &[Bytes], hash_keys: &[Bytes]) -> Option<UserRecord> {
+    let entry = |table: &[Bytes], index: u64| table.get(usize::try_from(index).ok()?).cloned();
+    let (mut partition_key, mut explicit_hash_key, mut data) = (None, None, None);
+    while !message.is_empty() {
+        match field(&mut message)? {
+            (1, Field::Number(index)) => partition_key = Some(entry(keys, index)?),
+            (2, Field::Number(index)) => explicit_hash_key = Some(entry(hash_keys, index)?),
+            (3, Field::Bytes(bytes)) => data = Some(bytes),
+            _ => {}
+        }
+    }
+    Some(UserRecord { partition_key: partition_key?, explicit_hash_key, data: data? })
+}
+
+enum Field {
+    Number(u64),
+    Bytes(Bytes),
+}
+
+/// Takes the next field and its number from `message`.
+fn field(message: &mut Bytes) -> Option<(u64, Field)> {
+    let tag = varint(message)?;
+    let length = match tag & 7 {
+        0 => return Some((tag >> 3, Field::Number(varint(message)?))),
+        1 => 8,
+        2 => usize::try_from(varint(message)?).ok()?,
+        5 => 4,
+        _ => return None,
+    };
+    (length <= message.len()).then(|| (tag >> 3, Field::Bytes(message.split_to(length))))
+}
+
+fn varint(message: &mut Bytes) -> Option<u64> {
+    let mut value = 0;
+    for shift in (0..64).step_by(7) {
+        let byte = message.try_get_u8().ok()?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sealed(message: &[u8]) -> Bytes {
+        [&MAGIC[..], message, &Md5::digest(message)[..]].concat().into()
+    }
+
+    #[test]
+    fn records_refer_to_the_tables_of_keys() {
+        let message =
+            b"\x0a\x01a\x0a\x01b\x12\x017\x1a\x05\x08\x01\x1a\x01x\x1a\x06\x08\x00\x10\x00\x1a\x00";
+        let record = |key: &'static str, hash_key: Option<&'static str>, data: &'static str| {
+            let explicit_hash_key = hash_key.map(Bytes::from);
+            UserRecord { partition_key: key.into(), explicit_hash_key, data: data.into() }
+        };
+        let expected = vec![record("b", None, "x"), record("a", Some("7"), "")];
+        assert_eq!(deaggregate(&sealed(message)), Some(expected));
+    }
+
+    #[test]
+    fn a_damaged_aggregate_is_an_ordinary_record() {
+        let mut changed = sealed(b"\x0a\x01a\x1a\x05\x08\x00\x1a\x01x").to_vec();
+        changed[6] = b'b';
+        let (unknown_key, cut) = (sealed(b"\x1a\x05\x08\x00\x1a\x01x"), sealed(b"\x1a\x05\x08"));
+        for data in [changed.into(), unknown_key, cut, sealed(b""), Bytes::new()] {
+            assert_eq!(deaggregate(&data), None, "{data:?}");
+        }
+    }
+}
