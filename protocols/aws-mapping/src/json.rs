@@ -11,7 +11,7 @@ use serde::de::{
 
 /// Values in a JSON text at the most, those within others included. A batch has some hundreds, and
 /// each takes many times the memory of its text.
-const VALUES_MAX: usize = 100_000;
+pub const VALUES_MAX: usize = 100_000;
 
 /// A JSON value. Strings without escapes are borrowed from the input.
 #[derive(Clone, Debug, PartialEq)]
@@ -26,6 +26,8 @@ pub enum Value<'a> {
     Double(f64),
     /// A string.
     Text(Cow<'a, str>),
+    /// Binary data, which only CBOR has.
+    Bytes(Cow<'a, [u8]>),
     /// An array.
     List(Vec<Value<'a>>),
     /// An object, with its members in order. Names may repeat.
@@ -54,7 +56,7 @@ impl<'a> Value<'a> {
             Value::Bool(value) => Some(Cow::Borrowed(if *value { "true" } else { "false" })),
             Value::Int(number) => Some(Cow::Owned(number.to_string())),
             Value::Double(number) => Some(Cow::Owned(number.to_string())),
-            Value::Null | Value::List(_) | Value::Map(_) => None,
+            Value::Null | Value::Bytes(_) | Value::List(_) | Value::Map(_) => None,
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Writing answers, in JSON and in XML by the same calls.
+//! Writing answers, in JSON, CBOR and XML by the same calls.
+
+mod typed;
 
 use std::ops::Range;
 
@@ -6,6 +8,8 @@ use bytes::Bytes;
 pub(crate) use isthmus_aws_mapping::text::write_hex;
 use isthmus_aws_mapping::text::{escaped, json_text};
 
+use crate::budget::Reservation;
+use crate::cbor;
 use crate::error::{Code, Error};
 use crate::protocol::{JSON_TO_FORM, Names, Protocol};
 
@@ -19,6 +23,9 @@ pub(crate) struct XmlStyle {
 }
 
 impl XmlStyle {
+    /// For a service that has no forms.
+    pub(crate) const NONE: XmlStyle = XmlStyle { namespace: "", wraps_lists: true };
+
     /// SQS's older dialect has an XML declaration, and `<Detail/>` in errors.
     fn prolog_and_detail(self) -> (&'static str, &'static str) {
         if self.wraps_lists { ("", "") } else { ("<?xml version=\"1.0\"?>", "<Detail/>") }
@@ -49,10 +56,18 @@ fn has_result(operation: &str) -> bool {
     )
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Format {
+    Json,
+    Cbor,
+    Xml,
+}
+
 /// An answer that is being written.
 #[derive(Debug)]
 pub(crate) struct Answer {
     protocol: Protocol,
+    format: Format,
     operation: &'static str,
     out: Vec<u8>,
     /// Where the opening of the result is in `out`.
@@ -62,6 +77,7 @@ pub(crate) struct Answer {
     /// Whether it is JSON with the structure that XML has: so forms are answered in JSON.
     is_to_form: bool,
     wraps_lists: bool,
+    reservation: Option<Reservation>,
 }
 
 impl Answer {
@@ -73,22 +89,28 @@ impl Answer {
         bytes: usize,
     ) -> Answer {
         let mut out = Vec::with_capacity(bytes + 256);
-        let result = match protocol {
-            Protocol::Json => append(&mut out, &["{"]),
+        let (format, result) = match protocol {
+            Protocol::Json | Protocol::Json11 => (Format::Json, append(&mut out, &["{"])),
+            Protocol::Cbor => {
+                out.push(cbor::BEGIN_MAP);
+                (Format::Cbor, 0..1)
+            }
             Protocol::Query => {
                 let (prolog, namespace) = (xml.prolog_and_detail().0, xml.namespace);
                 append(&mut out, &[prolog, "<", operation, "Response xmlns=\"", namespace, "\">"]);
-                append(&mut out, &["<", operation, "Result>"])
+                (Format::Xml, append(&mut out, &["<", operation, "Result>"]))
             }
         };
         Answer {
             protocol,
+            format,
             operation,
             out,
             result,
             has_member: false,
             is_to_form: false,
             wraps_lists: xml.wraps_lists,
+            reservation: None,
         }
     }
 
@@ -99,12 +121,14 @@ impl Answer {
         let result = append(&mut out, &["\"", operation, "Result\":{"]);
         Answer {
             protocol: Protocol::Json,
+            format: Format::Json,
             operation,
             out,
             result,
             has_member: false,
             is_to_form: true,
             wraps_lists: false,
+            reservation: None,
         }
     }
 
@@ -117,10 +141,19 @@ impl Answer {
         if self.is_to_form { JSON_TO_FORM } else { self.protocol.content_type() }
     }
 
+    /// Keeps memory reserved until the answer is sent. What it does not need is released earlier.
+    pub(crate) fn hold(&mut self, reservation: Reservation) {
+        self.reservation = Some(reservation);
+    }
+
+    pub(crate) fn take_reservation(&mut self) -> Option<Reservation> {
+        self.reservation.take()
+    }
+
     /// The whole answer.
     pub(crate) fn finish(mut self, request_id: &str) -> Bytes {
-        match self.protocol {
-            Protocol::Json if self.is_to_form => {
+        match self.format {
+            Format::Json if self.is_to_form => {
                 match self.out.len() > self.result.end || has_result(self.operation) {
                     true => self.raw("},"),
                     false => self.out.truncate(self.result.start),
@@ -129,8 +162,9 @@ impl Answer {
                 json_text(&mut self.out, request_id);
                 self.raw("}}}");
             }
-            Protocol::Json => self.out.push(b'}'),
-            Protocol::Query => {
+            Format::Json => self.out.push(b'}'),
+            Format::Cbor => self.out.push(cbor::END),
+            Format::Xml => {
                 let operation = self.operation;
                 if self.out.len() > self.result.end {
                     ["</", operation, "Result>"].into_iter().for_each(|part| self.raw(part));
@@ -169,8 +203,25 @@ impl Answer {
         self.out.push(b'>');
     }
 
-    /// Begins a member of a JSON object.
+    /// Begins a member of an object whose name has no character that must be escaped.
+    #[inline(always)]
+    fn plain_member(&mut self, name: &'static str) {
+        if self.format == Format::Cbor {
+            return self.member(name);
+        }
+        if std::mem::replace(&mut self.has_member, true) {
+            self.out.push(b',');
+        }
+        self.out.push(b'"');
+        self.raw(name);
+        self.raw("\":");
+    }
+
+    /// Begins a member of an object.
     fn member(&mut self, name: &str) {
+        if self.format == Format::Cbor {
+            return cbor::write_text(&mut self.out, name.as_bytes());
+        }
         if std::mem::replace(&mut self.has_member, true) {
             self.out.push(b',');
         }
@@ -180,12 +231,16 @@ impl Answer {
 
     /// A text.
     pub(crate) fn text(&mut self, name: &str, value: &str) {
-        match self.protocol {
-            Protocol::Json => {
+        match self.format {
+            Format::Json => {
                 self.member(name);
                 json_text(&mut self.out, value);
             }
-            Protocol::Query => {
+            Format::Cbor => {
+                self.member(name);
+                cbor::write_text(&mut self.out, value.as_bytes());
+            }
+            Format::Xml => {
                 self.open(name);
                 xml_text(&mut self.out, value);
                 self.close(name);
@@ -193,16 +248,20 @@ impl Answer {
         }
     }
 
-    /// What is written alike in both: a number, or true or false.
-    fn bare(&mut self, name: &str, value: &str) {
-        match self.protocol {
-            Protocol::Json => {
+    /// A number or a boolean. JSON and XML have its `text`.
+    fn bare(&mut self, name: &str, value: impl minicbor::Encode<()>, text: &str) {
+        match self.format {
+            Format::Json => {
                 self.member(name);
-                self.raw(value);
+                self.raw(text);
             }
-            Protocol::Query => {
+            Format::Cbor => {
+                self.member(name);
+                cbor::write(&mut self.out, value);
+            }
+            Format::Xml => {
                 self.open(name);
-                self.raw(value);
+                self.raw(text);
                 self.close(name);
             }
         }
@@ -210,28 +269,27 @@ impl Answer {
 
     /// A number.
     pub(crate) fn number(&mut self, name: &str, value: i64) {
-        self.bare(name, itoa::Buffer::new().format(value));
+        self.bare(name, value, itoa::Buffer::new().format(value));
     }
 
     /// True or false.
     pub(crate) fn flag(&mut self, name: &str, value: bool) {
-        self.bare(name, if value { "true" } else { "false" });
+        self.bare(name, value, if value { "true" } else { "false" });
     }
 
     /// A text with no character that must be escaped.
     #[inline(always)]
     pub(crate) fn plain(&mut self, name: &'static str, value: &[u8]) {
-        if self.protocol == Protocol::Query {
+        if self.format == Format::Xml {
             self.open(name);
             self.out.extend_from_slice(value);
             return self.close(name);
         }
-        if std::mem::replace(&mut self.has_member, true) {
-            self.out.push(b',');
+        self.plain_member(name);
+        if self.format == Format::Cbor {
+            return cbor::write_text(&mut self.out, value);
         }
         self.out.push(b'"');
-        self.raw(name);
-        self.raw("\":\"");
         self.out.extend_from_slice(value);
         self.out.push(b'"');
     }
@@ -251,7 +309,7 @@ impl Answer {
     }
 
     /// Writes a list or a map: in JSON between `brackets`, in XML as an element for each item. An
-    /// empty one is left out, unless the service wraps its lists.
+    /// empty one is left out, unless the service wraps its lists or its protocol is strict.
     fn collection<T>(
         &mut self,
         Names(name, element): Names,
@@ -260,19 +318,13 @@ impl Answer {
         mut each: impl FnMut(&mut Answer, T),
     ) {
         let mut items = items.into_iter().peekable();
-        match self.protocol {
-            Protocol::Json if items.peek().is_none() => {}
-            Protocol::Json => {
+        match self.format {
+            Format::Json if !self.protocol.is_strict() && items.peek().is_none() => {}
+            Format::Json | Format::Cbor => {
                 self.member(name);
-                for (at, item) in items.enumerate() {
-                    self.out.push(if at == 0 { brackets[0] } else { b',' });
-                    self.has_member = false;
-                    each(self, item);
-                }
-                self.out.push(brackets[1]);
-                self.has_member = true;
+                self.items(brackets, items, each);
             }
-            Protocol::Query => {
+            Format::Xml => {
                 let write = |answer: &mut Answer| {
                     items.for_each(|item| answer.object(element, |answer| each(answer, item)));
                 };
@@ -281,10 +333,46 @@ impl Answer {
         }
     }
 
-    /// An empty list that the JSON protocol spells out.
+    /// Writes the items of a list or a map in JSON or CBOR. `brackets` are those of JSON.
+    fn items<T>(
+        &mut self,
+        brackets: [u8; 2],
+        items: impl IntoIterator<Item = T>,
+        mut each: impl FnMut(&mut Answer, T),
+    ) {
+        let [begin, end] = match (self.format, &brackets) {
+            (Format::Cbor, b"[]") => [cbor::BEGIN_ARRAY, cbor::END],
+            (Format::Cbor, _) => [cbor::BEGIN_MAP, cbor::END],
+            _ => brackets,
+        };
+        self.out.push(begin);
+        for (at, item) in items.into_iter().enumerate() {
+            if at > 0 && self.format == Format::Json {
+                self.out.push(b',');
+            }
+            self.has_member = false;
+            each(self, item);
+        }
+        self.out.push(end);
+        self.has_member = true;
+    }
+
+    /// Writes an object without a name in JSON or CBOR.
+    #[inline]
+    fn enclose(&mut self, write: impl FnOnce(&mut Answer)) {
+        let is_cbor = self.format == Format::Cbor;
+        self.out.push(if is_cbor { cbor::BEGIN_MAP } else { b'{' });
+        self.has_member = false;
+        write(self);
+        self.out.push(if is_cbor { cbor::END } else { b'}' });
+        self.has_member = true;
+    }
+
+    /// An empty list that SQS's JSON protocol spells out.
     pub(crate) fn empty_list(&mut self, name: &str) {
         if self.protocol == Protocol::Json && !self.is_to_form {
-            self.bare(name, "[]");
+            self.member(name);
+            self.raw("[]");
         }
     }
 
@@ -295,11 +383,9 @@ impl Answer {
         items: impl IntoIterator<Item = T>,
         mut each: impl FnMut(&mut Answer, T),
     ) {
-        let (open, close) = if self.protocol == Protocol::Json { ("{", "}") } else { ("", "") };
-        self.collection(names, *b"[]", items, |answer, item| {
-            answer.raw(open);
-            each(answer, item);
-            answer.raw(close);
+        self.collection(names, *b"[]", items, |answer, item| match answer.format {
+            Format::Xml => each(answer, item),
+            Format::Json | Format::Cbor => answer.enclose(|answer| each(answer, item)),
         });
     }
 
@@ -309,7 +395,11 @@ impl Answer {
         names: Names,
         items: impl IntoIterator<Item = T>,
     ) {
-        let write = if self.protocol == Protocol::Json { json_text } else { xml_text };
+        let write: fn(&mut Vec<u8>, &str) = match self.format {
+            Format::Json => json_text,
+            Format::Cbor => |out, text| cbor::write_text(out, text.as_bytes()),
+            Format::Xml => xml_text,
+        };
         self.collection(names, *b"[]", items, |answer, item| write(&mut answer.out, item.as_ref()));
     }
 
@@ -322,7 +412,7 @@ impl Answer {
         entries: impl IntoIterator<Item = (K, V)>,
         mut each: impl FnMut(&mut Answer, &str, V),
     ) {
-        if self.protocol == Protocol::Json && !self.is_to_form {
+        if self.format != Format::Xml && !self.is_to_form {
             return self.collection(names, *b"{}", entries, |answer, (name, entry)| {
                 each(answer, name.as_ref(), entry);
             });
@@ -335,16 +425,12 @@ impl Answer {
 
     /// An object, whose members `write` writes.
     pub(crate) fn object(&mut self, name: &str, write: impl FnOnce(&mut Answer)) {
-        match self.protocol {
-            Protocol::Json => {
+        match self.format {
+            Format::Json | Format::Cbor => {
                 self.member(name);
-                self.out.push(b'{');
-                self.has_member = false;
-                write(self);
-                self.out.push(b'}');
-                self.has_member = true;
+                self.enclose(write);
             }
-            Protocol::Query => {
+            Format::Xml => {
                 self.open(name);
                 write(self);
                 self.close(name);
@@ -364,14 +450,13 @@ fn append(out: &mut Vec<u8>, parts: &[&str]) -> Range<usize> {
 /// The answer to a request that is refused.
 pub(crate) fn refusal(protocol: Protocol, xml: XmlStyle, error: &Error, request_id: &str) -> Bytes {
     let row = error.code.row();
-    let mut out = Vec::with_capacity(256 + error.message.len());
+    let mut out = Vec::new();
     match protocol {
-        Protocol::Json => {
-            out.extend_from_slice(b"{\"__type\":");
-            json_text(&mut out, row.shape);
-            out.extend_from_slice(b",\"message\":");
-            json_text(&mut out, &error.message);
-            out.push(b'}');
+        Protocol::Json | Protocol::Json11 | Protocol::Cbor => {
+            let mut answer = Answer::new(protocol, xml, "", error.message.len());
+            answer.text("__type", row.shape);
+            answer.text("message", &error.message);
+            return answer.finish(request_id);
         }
         // Without an action the older protocol has no answer to put the error in.
         Protocol::Query if error.code == Code::UnknownOperation => {

@@ -7,8 +7,10 @@ use isthmus_model::{Action, Resource};
 
 use crate::address::is_account;
 use crate::answer::Answer;
+use crate::budget::Reservation;
 use crate::connection::{Caller, Connection};
 use crate::error::Error;
+use crate::events;
 use crate::protocol::{Protocol, wants_json};
 use crate::service::{Request, Service};
 use crate::transport::{Head, Headers};
@@ -25,6 +27,8 @@ pub(crate) struct Call<'c> {
     pub(crate) protocol: Protocol,
     pub(crate) service: &'static Service,
     pub(crate) operation: &'static str,
+    /// Only for an operation that responds with an event stream.
+    pub(crate) events: Option<&'c events::Sender>,
 }
 
 /// A virtual host, as an account.
@@ -47,7 +51,18 @@ impl<'c> Call<'c> {
         let Head { method, path, headers, .. } = *head;
         let Request { protocol, service, operation, .. } = *request;
         let operation = operation.name;
-        Call { connection, caller, region, method, path, headers, protocol, service, operation }
+        Call {
+            connection,
+            caller,
+            region,
+            method,
+            path,
+            headers,
+            protocol,
+            service,
+            operation,
+            events: None,
+        }
     }
 
     pub(crate) fn env(&self) -> &Environment {
@@ -60,6 +75,22 @@ impl<'c> Call<'c> {
             return Answer::for_form(self.operation, bytes);
         }
         Answer::new(self.protocol, self.service.xml, self.operation, bytes)
+    }
+
+    /// The answer with the [members](Answer::members) of `object`.
+    pub(crate) fn answer_with(&self, object: &serde_json::Value) -> Answer {
+        let mut answer = self.answer(0);
+        answer.members(object);
+        answer
+    }
+
+    /// Reserves memory for an answer or event of at most `bytes`, before its content is read. The
+    /// answer is to [hold](Answer::hold) it.
+    ///
+    /// # Errors
+    /// If others use the budget for too long.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Result<Reservation, Error> {
+        self.connection.shared.budgets.responses.reserve(bytes).await
     }
 
     /// The account with this number; without one, that of the endpoint's URL, or the user's.

@@ -11,9 +11,9 @@ use isthmus_iam::Deployment;
 use isthmus_model::{CommandError, Delivery, QueueDescription};
 use isthmus_notify::Guard;
 use serde_json::Value;
-use tokio::sync::Semaphore;
 
 use crate::address::Accounts;
+use crate::budget::Budgets;
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
 use crate::sns::mobile::{self, MobileErrors, MobileSections};
@@ -25,10 +25,6 @@ use crate::sqs::management::{self, QueueRequest};
 use crate::sqs::moves::{MoveTasks, Moves};
 use crate::sqs::queues::Queues;
 use crate::stats::{Counts, Stats};
-
-/// Large requests that are read at a time on connections where nobody has signed anything yet. They
-/// take 200 MB at the most; without a limit anybody could use up the memory.
-const UNPROVEN_MAX: usize = 32;
 
 /// Settings of the endpoint.
 #[derive(Clone, Debug, Default)]
@@ -66,8 +62,7 @@ pub(crate) struct Shared {
     pub(crate) counts: Counts,
     pub(crate) moves: Moves,
     pub(crate) sns: Sns,
-    /// Places for large requests whose signature is not verified yet.
-    pub(crate) unproven: Semaphore,
+    pub(crate) budgets: Budgets,
     /// The first half of the ids of requests, and how many there were.
     request_ids: (u64, AtomicU64),
 }
@@ -112,7 +107,7 @@ impl Endpoint {
             first_receives: FirstReceives::default(),
             counts: Counts::default(),
             moves: Moves::default(),
-            unproven: Semaphore::new(UNPROVEN_MAX),
+            budgets: Budgets::default(),
             request_ids: (first, AtomicU64::new(0)),
         }))
     }

@@ -1,4 +1,4 @@
-//! Refusals, by the names that AWS has for them in both wire protocols.
+//! Refusals, by the names that AWS has for them in its wire protocols.
 
 use std::borrow::Cow;
 
@@ -50,6 +50,8 @@ pub(crate) enum Code {
     ValidationError,
     /// One of SNS's, with its name and its HTTP status.
     Sns(&'static str, u16),
+    /// One of Kinesis's or Firehose's, with its name and its HTTP status.
+    Exception(&'static str, u16),
 }
 
 /// What a [`Code`] is called.
@@ -88,10 +90,24 @@ impl Code {
     pub(crate) const THROTTLED: Code = Code::Sns("Throttled", 429);
     pub(crate) const TOPIC_LIMIT_EXCEEDED: Code = Code::Sns("TopicLimitExceeded", 403);
 
+    pub(crate) const CONCURRENT_MODIFICATION: Code =
+        Code::Exception("ConcurrentModificationException", 400);
+    pub(crate) const DRY_RUN_OPERATION: Code = Code::Exception("DryRunOperationException", 400);
+    pub(crate) const EXPIRED_ITERATOR: Code = Code::Exception("ExpiredIteratorException", 400);
+    pub(crate) const EXPIRED_NEXT_TOKEN: Code = Code::Exception("ExpiredNextTokenException", 400);
+    pub(crate) const INVALID_ARGUMENT: Code = Code::Exception("InvalidArgumentException", 400);
+    pub(crate) const INVALID_SOURCE: Code = Code::Exception("InvalidSourceException", 400);
+    pub(crate) const LIMIT_EXCEEDED: Code = Code::Exception("LimitExceededException", 400);
+    pub(crate) const PROVISIONED_THROUGHPUT_EXCEEDED: Code =
+        Code::Exception("ProvisionedThroughputExceededException", 400);
+    pub(crate) const RESOURCE_IN_USE: Code = Code::Exception("ResourceInUseException", 400);
+
     /// Its names.
     pub(crate) fn row(self) -> Row {
         match self {
-            Code::Sns(name, status) => Row { shape: name, query: name, status },
+            Code::Sns(name, status) | Code::Exception(name, status) => {
+                Row { shape: name, query: name, status }
+            }
             Code::AccessDenied => common!("AccessDeniedException", "AccessDenied", 403),
             Code::BatchEntryIdsNotDistinct => sqs!(
                 "BatchEntryIdsNotDistinct",
@@ -232,6 +248,39 @@ impl Error {
         Error { code, ..self }
     }
 
+    /// The same refusal by the name and the status that Kinesis has for it.
+    pub(crate) fn for_kinesis(self) -> Error {
+        let Row { shape, status, .. } = self.code.row();
+        let code = match self.code {
+            Code::QueueDoesNotExist => {
+                let text = "The specified resource does not exist.";
+                return Error::new(Code::ResourceNotFound, text).for_kinesis();
+            }
+            Code::InternalFailure => Code::Exception("InternalFailureException", status),
+            Code::InvalidParameterValue
+            | Code::MalformedPolicyDocument
+            | Code::UnsupportedOperation => Code::INVALID_ARGUMENT,
+            Code::MissingParameter => Code::Exception("ValidationException", 400),
+            Code::OverLimit => Code::LIMIT_EXCEEDED,
+            Code::RequestThrottled => Code::PROVISIONED_THROUGHPUT_EXCEEDED,
+            _ => {
+                let name = shape.rsplit_once('#').map_or(shape, |(_, name)| name);
+                Code::Exception(name, if matches!(status, 403 | 404) { 400 } else { status })
+            }
+        };
+        Error { code, ..self }
+    }
+
+    /// The same for Firehose, which differs only in its name for a shortage.
+    pub(crate) fn for_firehose(self) -> Error {
+        match self.code {
+            Code::RequestThrottled => {
+                Error { code: Code::ServiceUnavailable, ..self }.for_kinesis()
+            }
+            _ => self.for_kinesis(),
+        }
+    }
+
     /// What [`Error::missing`] or [`Error::value`] was given.
     fn parameter_and_reason(&self) -> Option<(&str, &str)> {
         match self.message.strip_prefix(MISSING) {
@@ -253,7 +302,9 @@ impl Error {
 
     /// Whether the request itself is wrong, so that repeating it does not help.
     pub(crate) fn is_of_sender(&self) -> bool {
-        self.code.row().status < 500 && self.retry_after_ms().is_none()
+        self.code.row().status < 500
+            && self.retry_after_ms().is_none()
+            && self.code != Code::PROVISIONED_THROUGHPUT_EXCEEDED
     }
 }
 

@@ -1,36 +1,32 @@
 //! Handles one request of any service: authenticates it, executes its operation, and builds the
 //! response. It knows the HTTP server only through [`transport`](crate::transport).
 
-use bytes::BytesMut;
-use tokio::sync::SemaphorePermit;
+use bytes::{Bytes, BytesMut};
+use tokio::sync::mpsc;
 
 use crate::access::{not_public, unsigned};
 use crate::answer::{Answer, refusal, refusal_to_form};
+use crate::budget::{Budgets, Reservation, SMALL_BODY_BYTES_MAX, STEP_BYTES};
 use crate::call::Call;
 use crate::connection::{Connection, is_of_other_site};
-use crate::endpoint::Shared;
 use crate::error::{Code, Error};
-use crate::protocol::{JSON_TO_FORM, Protocol, wants_json};
-use crate::service::{Request, Service, of_signing_scope};
+use crate::protocol::{JSON_TO_FORM, Protocol, TARGET, wants_json};
+use crate::service::{Request, Service, body_bytes_max, of_signing_scope, of_target};
 use crate::signature::Claim;
 use crate::sns::{self, links};
-use crate::sqs;
 use crate::stats::add;
-use crate::transport::{BODY_TIMEOUT, BodyError, Head, RequestBody, Response};
+use crate::transport::{BODY_TIMEOUT, BodyError, Exchange, Gone, Head, Payload, Response};
 use crate::value::Fields;
-
-/// The largest body: a batch of 1 MiB, each byte of which may be written as `\u0041`, and what is
-/// around the messages.
-const BODY_BYTES_MAX: usize = (6 << 20) + (256 << 10);
+use crate::{events, firehose, sqs};
 
 /// The largest body of a request that is not signed, or whose key is not known.
-pub(crate) const UNKNOWN_BODY_BYTES_MAX: usize = 64 << 10;
+pub(crate) const UNKNOWN_BODY_BYTES_MAX: usize = SMALL_BODY_BYTES_MAX;
 
 /// Answers a request, whatever it is.
 pub(crate) async fn handle(
     connection: &Connection,
     head: &Head<'_>,
-    body: &mut impl RequestBody,
+    body: &mut impl Exchange,
 ) -> Response {
     let (protocol, shared) = (Protocol::of(head.headers), &connection.shared);
     if let Some(pem) = links::certificate(shared, head.path) {
@@ -39,8 +35,14 @@ pub(crate) async fn handle(
     let id = shared.request_id();
     add(&shared.counts.requests, 1);
     let mut service = None;
-    let mut response = match serve(connection, head, body, protocol, &mut service).await {
-        Ok(answer) => Response::new(200, answer.content_type(), answer.finish(&id)),
+    let mut response = match serve(connection, head, body, protocol, &id, &mut service).await {
+        Ok(_) if body.is_streaming() => Response::new(200, "", Bytes::new()),
+        Ok(mut answer) => {
+            let (content_type, reservation) = (answer.content_type(), answer.take_reservation());
+            let mut response = Response::new(200, content_type, Bytes::new());
+            response.body = Payload::new(answer.finish(&id), reservation);
+            response
+        }
         Err(error) => {
             // An operator has closed the connection, for example. It closes, and the client comes
             // again: otherwise each of its requests would be refused from now on.
@@ -54,6 +56,10 @@ pub(crate) async fn handle(
             if must_close {
                 connection.forget();
             }
+            if body.is_streaming() {
+                let body = events::exception(protocol, &error.for_kinesis());
+                return Response { must_close, body, ..Response::new(200, "", Bytes::new()) };
+            }
             Response { must_close, ..refuse(head, protocol, service, error, &id) }
         }
     };
@@ -62,7 +68,7 @@ pub(crate) async fn handle(
 }
 
 /// The response to a request that is refused, in the form of its service. Before a request is
-/// decoded, only its signature names the service.
+/// decoded, only its target or its signature names the service.
 #[cold]
 fn refuse(
     head: &Head<'_>,
@@ -72,8 +78,14 @@ fn refuse(
     id: &str,
 ) -> Response {
     let signed_for = || of_signing_scope(Claim::read(head).ok()?.service());
-    let service = service.or_else(signed_for).unwrap_or(&sqs::SERVICE);
-    let error = &if std::ptr::eq(service, &sns::SERVICE) { error.for_sns() } else { error };
+    let targeted = || of_target(head.headers.get(TARGET)?).map(|(service, _)| service);
+    let service = service.or_else(targeted).or_else(signed_for).unwrap_or(&sqs::SERVICE);
+    let error = &match protocol.is_strict() {
+        true if std::ptr::eq(service, &firehose::SERVICE) => error.for_firehose(),
+        true => error.for_kinesis(),
+        false if std::ptr::eq(service, &sns::SERVICE) => error.for_sns(),
+        false => error,
+    };
     let (row, headers) = (error.code.row(), head.headers);
     let is_to_form =
         protocol == Protocol::Query && wants_json(headers) && error.code != Code::UnknownOperation;
@@ -89,6 +101,9 @@ fn refuse(
         let who = error.fault();
         response.error_headers.push(("x-amzn-query-error", format!("{};{who}", row.query)));
     }
+    if protocol.is_strict() {
+        response.error_headers.push(("x-amzn-errortype", row.shape.to_owned()));
+    }
     if let Some(ms) = error.retry_after_ms() {
         response.error_headers.push(("x-amz-retry-after", ms.to_string()));
     }
@@ -99,11 +114,12 @@ fn refuse(
 async fn serve(
     connection: &Connection,
     head: &Head<'_>,
-    body: &mut impl RequestBody,
+    body: &mut impl Exchange,
     protocol: Protocol,
+    request_id: &str,
     service: &mut Option<&'static Service>,
 ) -> Result<Answer, Error> {
-    let headers = head.headers;
+    let (headers, max) = (head.headers, body_bytes_max(protocol, head.headers));
     if head.method == "GET" && links::is_link(head.query) {
         *service = Some(&sns::SERVICE);
         return Box::pin(links::follow(&connection.shared, head.query)).await;
@@ -111,28 +127,21 @@ async fn serve(
     let claim = match claim_of(head) {
         Err(error) if error.code == Code::MissingAuthenticationToken => {
             return match Box::pin(serve_unsigned(connection, head, body, protocol, service)).await {
-                Err(_) if body.announces_more_than(BODY_BYTES_MAX) => {
-                    Err(too_large(BODY_BYTES_MAX))
-                }
+                Err(_) if body.announces_more_than(max) => Err(too_large(max)),
                 result => result,
             };
         }
         claim => claim?,
     };
     let key = connection.credentials(claim.key_id(), head);
-    let permit = match key {
-        Some(_) if body.may_exceed(UNKNOWN_BODY_BYTES_MAX) && !connection.has_caller() => {
-            Box::pin(acquire_unproven(&connection.shared)).await?
-        }
-        _ => None,
-    };
-    let bytes = match key {
-        Some(_) => read_body(body, BODY_BYTES_MAX).await?,
+    let (mut bytes, mut _reservation) = (BytesMut::new(), None);
+    if key.is_none() {
         // Whatever it is, the client is to hear that there is no such key.
-        None => read_body(body, UNKNOWN_BODY_BYTES_MAX).await.unwrap_or_default(),
-    };
+        bytes = read_small_body(body).await.unwrap_or_default();
+    } else if !read_more(body, &mut bytes, SMALL_BODY_BYTES_MAX, max).await? {
+        _reservation = Some(Box::pin(read_large_body(connection, body, &mut bytes, max)).await?);
+    }
     let caller = connection.authenticate(&claim, key.as_ref(), head, &bytes)?;
-    drop(permit);
     let request = Request::read(protocol, headers, head.query, &bytes)?;
     *service = Some(request.service);
     let scope = request.service.signing_scope;
@@ -144,6 +153,9 @@ async fn serve(
         return Err(Error::new(Code::SignatureDoesNotMatch, text));
     }
     let call = Call::new(connection, &caller, claim.region(), head, &request);
+    if request.operation.is_event_stream {
+        return Box::pin(stream_events(call, &request, body, request_id)).await;
+    }
     execute(&call, &request, body).await
 }
 
@@ -152,7 +164,7 @@ async fn serve(
 async fn execute(
     call: &Call<'_>,
     request: &Request<'_>,
-    body: &mut impl RequestBody,
+    body: &mut impl Exchange,
 ) -> Result<Answer, Error> {
     let Request { operation, fields, protocol, .. } = request;
     tokio::select! {
@@ -162,16 +174,43 @@ async fn execute(
     }
 }
 
+/// Executes an operation that responds with an event stream, until it ends, the client leaves or the
+/// server closes.
+async fn stream_events(
+    call: Call<'_>,
+    request: &Request<'_>,
+    exchange: &mut impl Exchange,
+    request_id: &str,
+) -> Result<Answer, Error> {
+    let (sender, frames) = mpsc::channel(1);
+    let call = Call { events: Some(&sender), ..call };
+    let fields = Fields::of(&request.fields, request.protocol);
+    let producing = async {
+        let result = tokio::select! {
+            biased;
+            () = call.connection.closing.clone().requested() => {
+                Err(Error::new(Code::ServiceUnavailable, "The broker is shutting down."))
+            }
+            result = (request.operation.execute)(&call, fields) => result,
+        };
+        sender.send(None).await.map(|()| result).map_err(|_| Gone)
+    };
+    match tokio::try_join!(producing, events::forward(frames, exchange, request_id)) {
+        Ok((result, ())) => result,
+        Err(Gone) => Ok(call.answer(0)),
+    }
+}
+
 /// Serves a request without a signature, if the policy of its queue or topic allows it.
 async fn serve_unsigned(
     connection: &Connection,
     head: &Head<'_>,
-    body: &mut impl RequestBody,
+    body: &mut impl Exchange,
     protocol: Protocol,
     service: &mut Option<&'static Service>,
 ) -> Result<Answer, Error> {
     let caller = connection.anonymous(head).ok_or_else(unsigned)?;
-    let bytes = read_body(body, UNKNOWN_BODY_BYTES_MAX).await.map_err(|error| {
+    let bytes = read_small_body(body).await.map_err(|error| {
         let text = format!("The request is not signed. {}", error.message);
         Error::new(Code::MissingAuthenticationToken, text)
     })?;
@@ -213,26 +252,59 @@ fn claim_of<'r>(head: &Head<'r>) -> Result<Claim<'r>, Error> {
     Claim::read(head)
 }
 
-/// Waits until another large body may be read of somebody who may know no more of a key than its
-/// id.
-async fn acquire_unproven(shared: &Shared) -> Result<Option<SemaphorePermit<'_>>, Error> {
-    match tokio::time::timeout(BODY_TIMEOUT, shared.unproven.acquire()).await {
-        // Nobody closes it.
-        Ok(permit) => Ok(permit.ok()),
-        Err(_) => {
-            let text = "Too many large requests are arriving from new connections. Try again.";
-            Err(Error::new(Code::ServiceUnavailable, text))
-        }
-    }
+async fn read_small_body(exchange: &mut impl Exchange) -> Result<BytesMut, Error> {
+    let mut body = BytesMut::new();
+    read_more(exchange, &mut body, UNKNOWN_BODY_BYTES_MAX, UNKNOWN_BODY_BYTES_MAX).await?;
+    Ok(body)
 }
 
-/// Reads a body of `max` bytes at the most.
-async fn read_body(body: &mut impl RequestBody, max: usize) -> Result<BytesMut, Error> {
-    body.read_body(max).await.map_err(|error| match error {
+/// Reads the rest of a large body, once the budget has room for it.
+async fn read_large_body(
+    connection: &Connection,
+    exchange: &mut impl Exchange,
+    body: &mut BytesMut,
+    max: usize,
+) -> Result<Reservation, Error> {
+    let Budgets { first_requests, requests, .. } = &connection.shared.budgets;
+    let budget = if connection.has_caller() { requests } else { first_requests };
+    let remaining = exchange.remaining().and_then(|bytes| usize::try_from(bytes).ok());
+    let len = remaining.map_or(max, |bytes| body.len().saturating_add(bytes).min(max));
+    let reservation = budget.reserve(len).await?;
+    body.reserve(len - body.len());
+    let reading = async {
+        loop {
+            let enough = body.len() + STEP_BYTES;
+            match reservation.step(read_more(exchange, body, enough, max)).await {
+                Some(Ok(false)) => {}
+                Some(ended) => return ended.map(drop),
+                None => {
+                    let text = "The body arrived too slowly while other large requests waited.";
+                    return Err(Error::new(Code::ServiceUnavailable, text));
+                }
+            }
+        }
+    };
+    let read = tokio::time::timeout(BODY_TIMEOUT, reading).await;
+    read.unwrap_or_else(|_| Err(unreadable(BodyError::TimedOut, max)))?;
+    Ok(reservation)
+}
+
+/// See [`Exchange::read_more`].
+async fn read_more(
+    exchange: &mut impl Exchange,
+    body: &mut BytesMut,
+    enough: usize,
+    max: usize,
+) -> Result<bool, Error> {
+    exchange.read_more(body, enough, max).await.map_err(|error| unreadable(error, max))
+}
+
+fn unreadable(error: BodyError, max: usize) -> Error {
+    match error {
         BodyError::TooLarge => too_large(max),
         BodyError::TimedOut => Error::new(Code::MalformedRequest, "The body did not come in time."),
         BodyError::Broken => Error::new(Code::MalformedRequest, "The body is not whole."),
-    })
+    }
 }
 
 fn too_large(max: usize) -> Error {

@@ -18,7 +18,7 @@ use self::wire::Wire;
 use crate::connection::Connection;
 use crate::endpoint::Shared;
 use crate::handler::{self, UNKNOWN_BODY_BYTES_MAX};
-use crate::transport::Response;
+use crate::transport::{Exchange, Response};
 
 /// Serves a connection until the client closes it, is too slow, or `closing` is requested and the
 /// current request is answered.
@@ -51,8 +51,16 @@ async fn serve_requests(connection: &Connection, wire: &mut Wire) -> io::Result<
         let head = request.head();
         connection.identify(&head);
         let response = handler::handle(connection, &head, wire).await;
-        let (must_close, mut response) = (response.must_close, EncodedResponse::new(response));
         is_known = is_known || connection.has_caller();
+        if wire.is_streaming() {
+            let is_reusable = Box::pin(wire.end_stream(&response.body)).await?;
+            connection.count_bytes(wire.take_byte_counts());
+            if is_reusable && request.keeps_alive && !response.must_close {
+                continue;
+            }
+            break;
+        }
+        let (must_close, mut response) = (response.must_close, EncodedResponse::new(response));
         // A refusal does not wait for a large body: that is discarded after the response.
         let is_kept = wire.discard_body(UNKNOWN_BODY_BYTES_MAX).await
             && request.keeps_alive

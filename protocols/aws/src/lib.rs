@@ -8,7 +8,9 @@
 //!    table of services.
 //! 4. `sqs`, `sns` or `sts` executes it as a client within the process, which has the user's
 //!    permissions. `access` applies IAM policies first.
-//! 5. `answer` writes JSON or XML.
+//! 5. `answer` writes JSON, CBOR or XML, and `events` an event stream.
+//!
+//! Large requests and responses share a `budget` of memory.
 //!
 //! SQS and SNS store a `message` in the same way: `head` is the format, and `convert` shows it to
 //! other protocols.
@@ -18,12 +20,17 @@ mod address;
 mod answer;
 mod attributes;
 mod batch;
+mod blob;
 mod body_md5;
+mod budget;
 mod call;
+mod cbor;
 mod connection;
 mod convert;
 mod endpoint;
 mod error;
+mod events;
+mod firehose;
 mod form;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -31,6 +38,7 @@ mod handler;
 mod head;
 mod http;
 mod keys;
+mod kinesis;
 mod message;
 mod policy;
 mod protocol;

@@ -3,8 +3,8 @@
 use isthmus_aws_mapping::json::Value;
 
 use crate::error::{Code, Error};
-use crate::form;
 use crate::transport::Headers;
+use crate::{form, service};
 
 /// The header that names the operation of a JSON request.
 pub(crate) const TARGET: &str = "x-amz-target";
@@ -12,8 +12,12 @@ pub(crate) const TARGET: &str = "x-amz-target";
 /// How requests and answers are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
-    /// AWS JSON 1.0, which SDKs speak since the end of 2023.
+    /// AWS JSON 1.0, which SQS clients speak since the end of 2023.
     Json,
+    /// AWS JSON 1.1, of Kinesis and Firehose.
+    Json11,
+    /// The same in CBOR, as the Java SDK sends it.
+    Cbor,
     /// A form in the request, XML in the answer.
     Query,
 }
@@ -21,15 +25,31 @@ pub(crate) enum Protocol {
 impl Protocol {
     /// The protocol of a request with these headers, also of one that is refused.
     pub(crate) fn of(headers: &Headers) -> Protocol {
-        let content = headers.get("content-type");
-        let is_json = content.is_some_and(|content| content.starts_with(b"application/x-amz-json"));
-        if is_json || headers.has(TARGET) { Protocol::Json } else { Protocol::Query }
+        let content = headers.get("content-type").unwrap_or_default();
+        let Some(target) = headers.get(TARGET) else {
+            let is_json = content.starts_with(b"application/x-amz-json");
+            return if is_json { Protocol::Json } else { Protocol::Query };
+        };
+        match service::of_target(target) {
+            Some((service, _)) if service.protocols.contains(&Protocol::Json11) => {
+                let is_cbor = content.starts_with(b"application/x-amz-cbor");
+                if is_cbor { Protocol::Cbor } else { Protocol::Json11 }
+            }
+            _ => Protocol::Json,
+        }
+    }
+
+    /// Whether values must have exactly their type, and empty lists are written.
+    pub(crate) fn is_strict(self) -> bool {
+        matches!(self, Protocol::Json11 | Protocol::Cbor)
     }
 
     /// The media type of answers.
     pub(crate) fn content_type(self) -> &'static str {
         match self {
             Protocol::Json => "application/x-amz-json-1.0",
+            Protocol::Json11 => "application/x-amz-json-1.1",
+            Protocol::Cbor => "application/x-amz-cbor-1.1",
             Protocol::Query => "text/xml",
         }
     }

@@ -4,15 +4,21 @@ use futures_util::future::BoxFuture;
 use isthmus_aws_mapping::json::Value;
 
 use crate::answer::{Answer, XmlStyle};
+use crate::budget::SMALL_BODY_BYTES_MAX;
 use crate::call::Call;
 use crate::error::{Code, Error};
 use crate::protocol::{Protocol, TARGET, read_form, read_json, utf8};
 use crate::transport::Headers;
 use crate::value::Fields;
-use crate::{sns, sqs, sts};
+use crate::{cbor, firehose, kinesis, sns, sqs, sts};
 
 /// Every service of the endpoint. Where a form fits several, the first one gets it.
-static SERVICES: [&Service; 3] = [&sqs::SERVICE, &sns::SERVICE, &sts::SERVICE];
+static SERVICES: [&Service; 5] =
+    [&sqs::SERVICE, &sns::SERVICE, &sts::SERVICE, &kinesis::SERVICE, &firehose::SERVICE];
+
+/// The largest body, unless the operation has its own limit: an SQS batch of 1 MiB, each byte of
+/// which may be written as `\u0041`, and what is around the messages.
+const BODY_BYTES_MAX: usize = (6 << 20) + (256 << 10);
 
 /// An AWS service.
 pub(crate) struct Service {
@@ -31,7 +37,7 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    fn operation(&self, name: &str) -> Option<&'static Operation> {
+    pub(crate) fn operation(&self, name: &str) -> Option<&'static Operation> {
         self.operations.iter().find(|operation| operation.name == name)
     }
 }
@@ -48,11 +54,22 @@ pub(crate) struct Operation {
     pub(crate) can_be_public: bool,
     /// It may wait for messages, and is cancelled when its client disconnects.
     pub(crate) is_long_poll: bool,
+    /// It responds through [`Call::events`]. It is cancelled when its client disconnects or the
+    /// server closes.
+    pub(crate) is_event_stream: bool,
+    body_bytes_max: usize,
 }
 
 impl Operation {
     pub(crate) const fn new(name: &'static str, execute: Execute) -> Operation {
-        Operation { name, execute, can_be_public: false, is_long_poll: false }
+        Operation {
+            name,
+            execute,
+            can_be_public: false,
+            is_long_poll: false,
+            is_event_stream: false,
+            body_bytes_max: BODY_BYTES_MAX,
+        }
     }
 
     pub(crate) const fn public(self) -> Operation {
@@ -61,6 +78,16 @@ impl Operation {
 
     pub(crate) const fn long_poll(self) -> Operation {
         Operation { is_long_poll: true, ..self }
+    }
+
+    /// Its request is small, because it stays in memory for as long as the stream lasts.
+    pub(crate) const fn event_stream(self) -> Operation {
+        Operation { is_event_stream: true, ..self.body_limit(SMALL_BODY_BYTES_MAX) }
+    }
+
+    /// Only for services with [`Protocol::Json11`].
+    pub(crate) const fn body_limit(self, bytes: usize) -> Operation {
+        Operation { body_bytes_max: bytes, ..self }
     }
 }
 
@@ -73,7 +100,7 @@ pub(crate) struct Request<'r> {
 }
 
 impl<'r> Request<'r> {
-    /// Decodes a request: a JSON body, or the parameters of the URL and of a form.
+    /// Decodes a request: a JSON or CBOR body, or the parameters of the URL and of a form.
     ///
     /// # Errors
     /// If it is malformed, or asks for what is not served here.
@@ -84,15 +111,19 @@ impl<'r> Request<'r> {
         body: &'r [u8],
     ) -> Result<Request<'r>, Error> {
         let ((service, operation), fields) = match protocol {
-            Protocol::Json => {
+            Protocol::Json | Protocol::Json11 => {
                 let text = utf8(body)?;
-                (by_target(protocol, headers.text(TARGET).unwrap_or_default())?, read_json(text)?)
+                (by_target(headers)?, read_json(text)?)
             }
+            Protocol::Cbor => (by_target(headers)?, cbor::read(body)?),
             Protocol::Query => {
                 let fields = read_form(query, utf8(body)?)?;
                 (by_action(Fields::of(&fields, protocol))?, fields)
             }
         };
+        if protocol.is_strict() && !matches!(fields, Value::Map(_)) {
+            return Err(Error::new(Code::MalformedRequest, "The body must be an object."));
+        }
         Ok(Request { protocol, service, operation, fields })
     }
 }
@@ -103,11 +134,25 @@ fn accepting(protocol: Protocol) -> impl Iterator<Item = &'static Service> + Clo
     SERVICES.iter().copied().filter(move |service| service.protocols.contains(&protocol))
 }
 
+/// The service that an `X-Amz-Target` names, and the length of its prefix.
+pub(crate) fn of_target(target: &[u8]) -> Option<(&'static Service, usize)> {
+    SERVICES.iter().find_map(|service| {
+        let prefix = service.target_prefix?.as_bytes();
+        target.starts_with(prefix).then_some((*service, prefix.len()))
+    })
+}
+
+/// The largest body that a request with these headers may have.
+pub(crate) fn body_bytes_max(protocol: Protocol, headers: &Headers) -> usize {
+    let route = protocol.is_strict().then(|| by_target(headers).ok()).flatten();
+    route.map_or(BODY_BYTES_MAX, |(_, operation)| operation.body_bytes_max)
+}
+
 /// Routes by the header `X-Amz-Target`.
-fn by_target(protocol: Protocol, target: &str) -> Result<Route, Error> {
-    let (service, name) = accepting(protocol)
-        .find_map(|service| Some((service, target.strip_prefix(service.target_prefix?)?)))
-        .ok_or_else(|| unknown_service(target))?;
+fn by_target(headers: &Headers) -> Result<Route, Error> {
+    let target = headers.text(TARGET).unwrap_or_default();
+    let (service, prefix) = of_target(target.as_bytes()).ok_or_else(|| unknown_service(target))?;
+    let name = &target[prefix..];
     let operation = service.operation(name).ok_or_else(|| (service.unknown_operation)(name))?;
     Ok((service, operation))
 }
@@ -143,12 +188,12 @@ pub(crate) fn invalid_action(operation: &str) -> Error {
 fn unknown_service(target: &str) -> Error {
     let (service, operation) = target.split_once('.').unwrap_or((target, ""));
     let service = match service.split('_').next() {
-        Some("Kinesis") => "Kinesis",
-        Some("Firehose") => "Firehose",
+        Some("DynamoDB") => "DynamoDB",
         Some("TrentService") => "KMS",
         _ => "this service",
     };
-    let text = format!("{operation}: this broker does not serve {service}; it serves SQS and SNS");
+    let served = "SQS, SNS, Kinesis and Firehose";
+    let text = format!("{operation}: this broker does not serve {service}; it serves {served}");
     Error::new(Code::InvalidAction, text)
 }
 
@@ -171,7 +216,7 @@ mod tests {
     fn requests_name_their_operation() {
         assert_eq!(json("AmazonSQS.ListQueues", ""), Ok("ListQueues"));
         assert_eq!(json("AmazonSQS.Foo", "{}"), Err(Code::InvalidAction));
-        assert_eq!(json("Kinesis_20131202.ListStreams", "{}"), Err(Code::InvalidAction));
+        assert_eq!(json("DynamoDB_20120810.ListTables", "{}"), Err(Code::InvalidAction));
         assert_eq!(json("AmazonSQS.ListQueues", "{"), Err(Code::MalformedRequest));
         assert_eq!(form("", "Action=ListQueues&Version=2012-11-05"), Ok("ListQueues"));
         assert_eq!(form("Action=SendMessage", ""), Ok("SendMessage"));
@@ -220,7 +265,7 @@ mod tests {
 
     #[test]
     fn only_publishing_and_what_a_queue_permission_names_can_be_public() {
-        for operation in SERVICES.iter().flat_map(|service| service.operations) {
+        for operation in accepting(Protocol::Query).flat_map(|service| service.operations) {
             let action = operation.name.strip_suffix("Batch").unwrap_or(operation.name);
             let expected = action == "Publish" || crate::policy::ACTIONS.contains(&action);
             assert_eq!(operation.can_be_public, expected, "{}", operation.name);

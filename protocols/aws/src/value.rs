@@ -1,9 +1,12 @@
-//! The parameters of a request, read alike from JSON and from a form.
+//! The parameters of a request, read alike from JSON, from CBOR and from a form.
+
+mod typed;
 
 use std::borrow::Cow;
 
 use isthmus_aws_mapping::json::{Member, Value};
 
+pub(crate) use self::typed::Blob;
 use crate::error::{Code, Error};
 use crate::protocol::{Names, Protocol};
 
@@ -15,6 +18,11 @@ impl Names {
     pub(crate) const MEMBERS: Names = Names("member", "member");
     /// The items within a map of SNS.
     pub(crate) const ENTRIES: Names = Names("entry", "entry");
+
+    /// A list or a map of a service that has no forms.
+    pub(crate) const fn of(name: &'static str) -> Names {
+        Names(name, name)
+    }
 }
 
 /// The members of a request, or of a part of it.
@@ -52,7 +60,16 @@ impl<'v, 'a> Fields<'v, 'a> {
     #[inline]
     pub(crate) fn text(self, name: &str) -> Result<Option<Cow<'v, str>>, Error> {
         let Some(value) = self.get(name) else { return Ok(None) };
-        value.text().map(Some).ok_or_else(|| wrong_type(name, "a string"))
+        self.text_of(value).map(Some).ok_or_else(|| wrong_type(name, "a string"))
+    }
+
+    #[inline]
+    fn text_of(self, value: &'v Value<'a>) -> Option<Cow<'v, str>> {
+        match value {
+            Value::Text(text) => Some(Cow::Borrowed(text)),
+            _ if self.protocol.is_strict() => None,
+            other => other.text(),
+        }
     }
 
     /// The text called `name`, which must not be missing or empty.
@@ -65,7 +82,7 @@ impl<'v, 'a> Fields<'v, 'a> {
         match self.get(name) {
             None => Ok(None),
             Some(Value::Int(number)) => Ok(Some(*number)),
-            Some(Value::Text(text)) => match text.trim().parse() {
+            Some(Value::Text(text)) if !self.protocol.is_strict() => match text.trim().parse() {
                 Ok(number) => Ok(Some(number)),
                 Err(_) => Err(Error::value(text, name, "Must be an integer.")),
             },
@@ -76,7 +93,7 @@ impl<'v, 'a> Fields<'v, 'a> {
     /// The items of a list, in their order; none if it is not given.
     pub(crate) fn list(self, Names(json, query): Names) -> Result<Vec<&'v Value<'a>>, Error> {
         match self.protocol {
-            Protocol::Json => match self.get(json) {
+            Protocol::Json | Protocol::Json11 | Protocol::Cbor => match self.get(json) {
                 None => Ok(Vec::new()),
                 Some(Value::List(items)) => Ok(items.iter().collect()),
                 Some(_) => Err(wrong_type(json, "a list")),
@@ -106,14 +123,17 @@ impl<'v, 'a> Fields<'v, 'a> {
     pub(crate) fn texts(self, names: Names) -> Result<Vec<Cow<'v, str>>, Error> {
         let items = self.list(names)?.into_iter();
         items
-            .map(|item| item.text().ok_or_else(|| wrong_type(names.0, "a list of strings")))
+            .map(|item| self.text_of(item).ok_or_else(|| wrong_type(names.0, "a list of strings")))
             .collect()
     }
 
     /// The objects of a list.
     pub(crate) fn objects(self, names: Names) -> Result<Vec<Fields<'v, 'a>>, Error> {
-        let protocol = self.protocol;
-        Ok(self.list(names)?.into_iter().map(|item| Fields::of(item, protocol)).collect())
+        let (items, protocol) = (self.list(names)?, self.protocol);
+        if protocol.is_strict() && !items.iter().all(|item| matches!(item, Value::Map(_))) {
+            return Err(wrong_type(names.0, "a list of objects"));
+        }
+        Ok(items.into_iter().map(|item| Fields::of(item, protocol)).collect())
     }
 
     /// The entries of a map, which a form writes as a list of pairs with the names `key` and
@@ -124,7 +144,7 @@ impl<'v, 'a> Fields<'v, 'a> {
         (key, value): (&str, &str),
     ) -> Result<Vec<(Cow<'v, str>, &'v Value<'a>)>, Error> {
         match self.protocol {
-            Protocol::Json => match self.get(names.0) {
+            Protocol::Json | Protocol::Json11 | Protocol::Cbor => match self.get(names.0) {
                 None => Ok(Vec::new()),
                 Some(Value::Map(members)) => Ok(members
                     .iter()
@@ -148,7 +168,7 @@ impl<'v, 'a> Fields<'v, 'a> {
         let entries = self.map(names, keys)?.into_iter();
         let entry = |(name, value): (Cow<'v, str>, &'v Value<'a>)| match value {
             Value::Null => Ok((name, Cow::Borrowed(""))),
-            value => match value.text() {
+            value => match self.text_of(value) {
                 Some(text) => Ok((name, text)),
                 None => Err(wrong_type(&name, "a string")),
             },

@@ -3,19 +3,25 @@
 use std::cell::RefCell;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use hyper::StatusCode;
 
-use crate::transport::Response;
+use crate::transport::{Payload, Response};
 
 /// A response in its wire format. The values of its header fields are not escaped.
 pub(super) struct EncodedResponse {
     head: Vec<u8>,
-    body: Bytes,
+    body: Payload,
 }
 
 impl EncodedResponse {
-    pub(super) fn new(mut response: Response) -> EncodedResponse {
+    pub(super) fn new(response: Response) -> EncodedResponse {
+        let mut encoded = EncodedResponse::without_length(response);
+        encoded.add("content-length", itoa::Buffer::new().format(encoded.body.bytes.len()));
+        encoded
+    }
+
+    #[inline]
+    pub(super) fn without_length(mut response: Response) -> EncodedResponse {
         let status = response.status;
         let mut head = Vec::with_capacity(256);
         if status == 200 {
@@ -26,10 +32,8 @@ impl EncodedResponse {
             head.extend_from_slice(format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).as_bytes());
         }
         write_date(&mut head, SystemTime::now());
-        let len = response.body.len();
         let mut encoded = EncodedResponse { head, body: std::mem::take(&mut response.body) };
         encoded.add("content-type", response.content_type);
-        encoded.add("content-length", itoa::Buffer::new().format(len));
         response.headers().for_each(|(name, value)| encoded.add(name, value));
         encoded
     }
@@ -45,11 +49,11 @@ impl EncodedResponse {
 
     /// Leaves the body out, as the method HEAD asks.
     pub(super) fn omit_body(&mut self) {
-        self.body = Bytes::new();
+        self.body = Payload::default();
     }
 
     /// The head and the body.
-    pub(super) fn finish(mut self) -> (Vec<u8>, Bytes) {
+    pub(super) fn finish(mut self) -> (Vec<u8>, Payload) {
         self.head.extend_from_slice(b"\r\n");
         (self.head, self.body)
     }

@@ -18,18 +18,11 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::body::{BadChunk, Body};
 use super::request::{HEAD_BYTES_MAX, Malformed, Request};
 use super::response::EncodedResponse;
-use crate::transport::{BODY_TIMEOUT, BodyError, RequestBody};
-
-/// How long a connection may be idle between requests. Clients keep theirs for the next one.
-const IDLE_MAX: Duration = Duration::from_secs(120);
-
-/// How long the head of a request may take from its first byte on. Clients that have signed nothing
-/// yet must send a whole head within that time: the broker's connections are limited, and anybody
-/// can open one.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// How long a client may take to read more of its response, which stays in memory until then.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::budget::STEP_BYTES;
+use crate::transport::{
+    BODY_TIMEOUT, BodyError, Exchange, Gone, HEAD_TIMEOUT, IDLE_MAX, Payload, RESPONSE_TIMEOUT,
+    Response,
+};
 
 /// The most that is read at a time.
 const READ_BYTES: usize = 16 * 1024;
@@ -47,6 +40,15 @@ impl From<io::Error> for BodyError {
     }
 }
 
+/// The state of a response whose length is not known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Streaming {
+    No,
+    Open,
+    /// A part is written only partly, so nothing can follow.
+    Broken,
+}
+
 /// See the module's documentation.
 pub(super) struct Wire {
     stream: Stream,
@@ -56,6 +58,9 @@ pub(super) struct Wire {
     body: Option<Body>,
     /// The client waits for `100 Continue`.
     expects_continue: bool,
+    /// The client knows no chunks: a stream ends with the connection.
+    is_http_10: bool,
+    streaming: Streaming,
     /// One for all waits: moving a timer to a later time costs less than making one.
     timer: Pin<Box<Sleep>>,
     /// Bytes received and sent since they were last taken.
@@ -70,6 +75,8 @@ impl Wire {
             input,
             body: Some(Body::Ended),
             expects_continue: false,
+            is_http_10: false,
+            streaming: Streaming::No,
             timer,
             byte_counts: (0, 0),
         }
@@ -103,6 +110,7 @@ impl Wire {
                 return Ok(taken.inspect(|request| {
                     self.body = Some(Body::new(request.framing));
                     self.expects_continue = request.expects_continue;
+                    self.is_http_10 = request.is_http_10;
                 }));
             }
             self.fill(&mut deadline).await?;
@@ -149,7 +157,46 @@ impl Wire {
     /// Writes a response.
     pub(super) async fn respond(&mut self, response: EncodedResponse) -> io::Result<()> {
         let (head, body) = response.finish();
-        self.write(&head, &body).await
+        match body.reservation {
+            None => self.write(&head, &body.bytes).await,
+            Some(_) => Box::pin(self.write_in_steps(&head, &body)).await,
+        }
+    }
+
+    /// Writes the last part of a streamed response. Returns whether another request can follow.
+    pub(super) async fn end_stream(&mut self, last: &Payload) -> io::Result<bool> {
+        self.write_chunk(last).await?;
+        self.streaming = Streaming::No;
+        if !self.is_http_10 {
+            self.write(b"0\r\n\r\n", &[]).await?;
+        }
+        Ok(!self.is_http_10)
+    }
+
+    async fn write_chunk(&mut self, part: &Payload) -> io::Result<()> {
+        if std::mem::replace(&mut self.streaming, Streaming::Broken) == Streaming::Broken {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        if self.is_http_10 {
+            self.write_in_steps(&[], part).await?;
+        } else if !part.bytes.is_empty() {
+            self.write_in_steps(format!("{:x}\r\n", part.bytes.len()).as_bytes(), part).await?;
+            self.write(b"\r\n", &[]).await?;
+        }
+        self.streaming = Streaming::Open;
+        Ok(())
+    }
+
+    /// Gives up on a client that keeps others waiting for the memory of `body`.
+    async fn write_in_steps(&mut self, mut head: &[u8], body: &Payload) -> io::Result<()> {
+        let Some(reservation) = &body.reservation else {
+            return self.write(head, &body.bytes).await;
+        };
+        for piece in body.bytes.chunks(STEP_BYTES) {
+            let writing = reservation.step(self.write(std::mem::take(&mut head), piece));
+            writing.await.ok_or(io::ErrorKind::TimedOut)??;
+        }
+        Ok(())
     }
 
     /// Ends the connection, for TLS with an alert.
@@ -228,11 +275,12 @@ impl Wire {
     }
 }
 
-impl RequestBody for Wire {
-    fn may_exceed(&self, bytes: usize) -> bool {
-        match self.body {
-            Some(Body::Rest(left)) => left > bytes as u64,
-            body => body != Some(Body::Ended),
+impl Exchange for Wire {
+    fn remaining(&self) -> Option<u64> {
+        match self.body? {
+            Body::Rest(left) => Some(left),
+            Body::Ended => Some(0),
+            _ => None,
         }
     }
 
@@ -240,19 +288,27 @@ impl RequestBody for Wire {
         self.body.is_some_and(|body| body.announced() > bytes as u64)
     }
 
-    async fn read_body(&mut self, max: usize) -> Result<BytesMut, BodyError> {
-        if self.announces_more_than(max) {
+    async fn read_more(
+        &mut self,
+        all: &mut BytesMut,
+        enough: usize,
+        max: usize,
+    ) -> Result<bool, BodyError> {
+        if self.announces_more_than(max - all.len()) {
             return Err(BodyError::TooLarge);
         }
-        let (mut all, mut deadline) = (BytesMut::new(), Deadline::after(BODY_TIMEOUT));
+        let mut deadline = Deadline::after(BODY_TIMEOUT);
         while let Some(piece) = self.next_piece(max - all.len(), &mut deadline).await? {
             if all.len() + piece.len() > max {
                 return Err(BodyError::TooLarge);
             }
             // Most bodies come in one piece, which this does not copy.
             all.unsplit(piece);
+            if all.len() > enough {
+                return Ok(false);
+            }
         }
-        Ok(all)
+        Ok(true)
     }
 
     /// Requests that the client sends meanwhile wait for their turn.
@@ -263,6 +319,26 @@ impl RequestBody for Wire {
             }
         }
         std::future::pending().await
+    }
+
+    async fn begin_stream(&mut self, head: Response) -> Result<(), Gone> {
+        let mut head = EncodedResponse::without_length(head);
+        match self.is_http_10 {
+            true => head.add("connection", "close"),
+            false => head.add("transfer-encoding", "chunked"),
+        }
+        self.streaming = Streaming::Broken;
+        self.respond(head).await.map_err(|_| Gone)?;
+        self.streaming = Streaming::Open;
+        Ok(())
+    }
+
+    fn is_streaming(&self) -> bool {
+        self.streaming != Streaming::No
+    }
+
+    async fn send(&mut self, part: &Payload) -> Result<(), Gone> {
+        self.write_chunk(part).await.map_err(|_| Gone)
     }
 }
 
@@ -283,6 +359,13 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
+
+    impl Wire {
+        async fn read_body(&mut self, max: usize) -> Result<BytesMut, BodyError> {
+            let mut body = BytesMut::new();
+            self.read_more(&mut body, max, max).await.map(|_| body)
+        }
+    }
 
     fn connect(room: usize) -> (DuplexStream, Wire) {
         let (client, stream) = tokio::io::duplex(room);

@@ -181,6 +181,7 @@ impl Managed {
             protocol: Protocol::Json,
             service: &SERVICE,
             operation,
+            events: None,
         }
     }
 
