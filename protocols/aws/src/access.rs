@@ -147,8 +147,8 @@ impl Actor<'_> {
 
 /// Turns a refusal into an error, in AWS's words.
 fn enforce(decision: Decision, request: &Request<'_>, region: &str) -> Result<(), Error> {
-    let Request { principal, service, action, account, resource, .. } = request;
-    let action = action.strip_suffix("Batch").unwrap_or(action);
+    let Request { principal, service, account, resource, .. } = request;
+    let action = request.action_in_policies();
     let reason = match decision {
         Decision::Allowed => return Ok(()),
         _ if *principal == Principal::Anonymous => return Err(not_public()),

@@ -16,6 +16,7 @@ use crate::address::Accounts;
 use crate::budget::Budgets;
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
+use crate::kinesis::{Kinesis, KinesisOptions};
 use crate::sns::mobile::{self, MobileErrors, MobileSections};
 use crate::sns::{
     self, Changed, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions, TopicStats,
@@ -40,6 +41,8 @@ pub struct Options {
     pub deployment: Deployment,
     /// Whether SNS delivers only to queues whose policy allows it, as at AWS.
     pub requires_queue_policy: bool,
+    /// Those of Kinesis.
+    pub kinesis: KinesisOptions,
 }
 
 impl Options {
@@ -62,6 +65,7 @@ pub(crate) struct Shared {
     pub(crate) counts: Counts,
     pub(crate) moves: Moves,
     pub(crate) sns: Sns,
+    pub(crate) kinesis: Kinesis,
     pub(crate) budgets: Budgets,
     /// The first half of the ids of requests, and how many there were.
     request_ids: (u64, AtomicU64),
@@ -97,6 +101,7 @@ impl Endpoint {
         let first = u64::from_le_bytes(env.random());
         Endpoint(Arc::new(Shared {
             sns: Sns::new(&broker, sns),
+            kinesis: Kinesis::new(&broker),
             broker,
             env,
             options,

@@ -59,6 +59,7 @@ pub use endpoint::{Endpoint, Options};
 pub use isthmus_iam::{Deployment, Organization, VpcEndpoint};
 pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
+pub use kinesis::KinesisOptions;
 pub use sns::mobile::{
     Grant, MobileErrors, MobileOptions, MobileSections, preview_mobile_definitions,
 };

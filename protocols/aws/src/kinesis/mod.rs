@@ -1,16 +1,35 @@
-//! Amazon Kinesis Data Streams.
+//! Amazon Kinesis Data Streams. The stream NAME is the super stream NAME of the account's virtual host.
 
-use crate::answer::XmlStyle;
-use crate::protocol::Protocol;
-use crate::service::{Service, invalid_action};
+pub(crate) mod arn;
+pub(crate) mod attributes;
+pub(crate) mod errors;
+pub(crate) mod lookup;
+mod operations;
+pub(crate) mod permissions;
+pub(crate) mod sequence;
+pub(crate) mod shards;
+pub(crate) mod streams;
+pub(crate) mod validate;
 
-/// Kinesis's row in the table of services.
-pub(crate) static SERVICE: Service = Service {
-    signing_scope: "kinesis",
-    protocols: &[Protocol::Json11, Protocol::Cbor],
-    target_prefix: Some("Kinesis_20131202."),
-    version: None,
-    xml: XmlStyle::NONE,
-    operations: &[],
-    unknown_operation: invalid_action,
-};
+use isthmus_broker::Broker;
+
+pub(crate) use self::operations::SERVICE;
+use self::streams::Streams;
+
+/// Settings of Kinesis.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct KinesisOptions {
+    /// Whether AWS's limits on the throughput of a shard apply.
+    pub rate_limits: bool,
+}
+
+/// The state of Kinesis on this node.
+pub(crate) struct Kinesis {
+    pub(crate) streams: Streams,
+}
+
+impl Kinesis {
+    pub(crate) fn new(broker: &Broker) -> Kinesis {
+        Kinesis { streams: Streams::new(broker) }
+    }
+}

@@ -5,7 +5,7 @@ use crate::pattern::{Pattern, Syntax};
 
 /// The actions that AWS has in the services that the broker serves. A name that matches none of
 /// them is a typing mistake, and a `Deny` with it would deny nothing.
-const KNOWN: [(&str, &str); 3] = [
+const KNOWN: [(&str, &str); 5] = [
     (
         "sqs",
         "AddPermission CancelMessageMoveTask ChangeMessageVisibility CreateQueue DeleteMessage \
@@ -29,12 +29,38 @@ const KNOWN: [(&str, &str); 3] = [
          VerifySMSSandboxPhoneNumber",
     ),
     (
+        "kinesis",
+        "AcknowledgeDeadLetterQueueRecords AcknowledgeQueueRecords AddTagsToStream CreateChannel \
+         CreateQueue CreateStream DecreaseStreamRetentionPeriod DeleteChannel DeleteQueue \
+         DeleteResourcePolicy DeleteStream DeregisterStreamConsumer DescribeAccountSettings \
+         DescribeChannel DescribeLimits DescribeQueue DescribeStream DescribeStreamConsumer \
+         DescribeStreamSummary DisableEnhancedMonitoring EnableEnhancedMonitoring GetRecords \
+         GetResourcePolicy GetShardIterator IncreaseStreamRetentionPeriod InjectApiError \
+         ListChannels ListQueues ListShards ListStreamConsumers ListStreams ListTagsForResource \
+         ListTagsForStream MergeShards PutRecord PutRecords PutResourcePolicy \
+         ReceiveDeadLetterQueueRecords ReceiveQueueRecords RegisterStreamConsumer \
+         RemoveTagsFromStream RestoreDeadLetterQueueRecords SplitShard StartStreamEncryption \
+         StopStreamEncryption SubscribeToShard TagResource UntagResource UpdateAccountSettings \
+         UpdateChannel UpdateDeadLetterQueueRecordsVisibility UpdateMaxRecordSize UpdateQueue \
+         UpdateQueueRecordsVisibility UpdateShardCount UpdateStreamMode \
+         UpdateStreamRecordDistributionStrategy UpdateStreamWarmThroughput",
+    ),
+    (
+        "firehose",
+        "CreateDeliveryStream DeleteDeliveryStream DescribeDeliveryStream ListDeliveryStreams \
+         ListTagsForDeliveryStream PutRecord PutRecordBatch StartDeliveryStreamEncryption \
+         StopDeliveryStreamEncryption TagDeliveryStream UntagDeliveryStream UpdateDestination",
+    ),
+    (
         "sts",
         "AssumeRole AssumeRoleWithSAML AssumeRoleWithWebIdentity DecodeAuthorizationMessage \
          GetAccessKeyInfo GetCallerIdentity GetFederationToken GetServiceBearerToken \
          GetSessionToken SetContext SetSourceIdentity TagSession",
     ),
 ];
+
+/// The one service in which a batch is an action of its own.
+pub(crate) const HAS_BATCH_ACTIONS: &str = "firehose";
 
 const SYNTAX: Syntax = Syntax { has_wildcards: true, has_variables: false, ignores_case: true };
 
@@ -46,7 +72,7 @@ pub(crate) struct Action {
 }
 
 impl Action {
-    pub(crate) fn parse(text: &str) -> Result<Action, String> {
+    pub(crate) fn parse(text: &str, checks_spelling: bool) -> Result<Action, String> {
         let lower = text.to_ascii_lowercase();
         let parts = if text == "*" { Some(("*", "*")) } else { lower.split_once(':') };
         let is_word = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_graphic());
@@ -56,8 +82,10 @@ impl Action {
         };
         // Batches are no actions of their own, but many policies name them.
         let single = name.strip_suffix("batch").filter(|single| !single.contains(['*', '?']));
+        let single = single.filter(|_| service != HAS_BATCH_ACTIONS);
         let name = Pattern::parse(single.unwrap_or(name), SYNTAX)?;
-        if let Some((_, actions)) = KNOWN.iter().find(|(known, _)| *known == service)
+        if checks_spelling
+            && let Some((_, actions)) = KNOWN.iter().find(|(known, _)| *known == service)
             && !actions.split(' ').any(|action| name.matches_plain(action))
         {
             return Err(format!("\"{text}\" matches no action of {service}; check its spelling"));
@@ -66,7 +94,7 @@ impl Action {
     }
 
     pub(crate) fn matches(&self, request: &Request<'_>) -> bool {
-        let action = request.action.strip_suffix("Batch").unwrap_or(request.action);
+        let action = request.action_in_policies();
         self.service.matches_plain(request.service) && self.name.matches_plain(action)
     }
 }

@@ -29,7 +29,7 @@ const STATEMENT_MEMBERS: [&str; 9] = [
 pub enum Kind {
     /// A user, a role or a session. It names resources and no principals.
     Identity,
-    /// A queue or a topic. It names principals.
+    /// A queue, a topic or a stream. It names principals.
     Resource,
     /// A role, to say who may assume it. It names principals and no resources.
     Trust,
@@ -96,7 +96,7 @@ impl Statement {
         conditions: Vec::new(),
     };
 
-    fn parse(value: &Value, kind: Kind, syntax: Syntax) -> Result<Statement, String> {
+    fn parse(value: &Value, kind: Kind, syntax: Syntax, is_new: bool) -> Result<Statement, String> {
         let members = members(value, &STATEMENT_MEMBERS)?;
         let denies = match value["Effect"].as_str() {
             Some("Allow") => false,
@@ -104,7 +104,8 @@ impl Statement {
             _ => return Err("Effect must be Allow or Deny".to_owned()),
         };
         let principals = Set::parse(members, "Principal", Named::parse_all)?;
-        let actions = Set::parse(members, "Action", |value| each(value, Action::parse))?;
+        let actions =
+            Set::parse(members, "Action", |value| each(value, |text| Action::parse(text, is_new)))?;
         let resources = Set::parse(members, "Resource", |value| {
             each(value, |text| ArnPattern::parse(text, syntax))
         })?;
@@ -164,14 +165,14 @@ impl Policy {
     /// # Errors
     /// If it is malformed or too large, or has anything that would not be enforced.
     pub fn parse(text: &str, kind: Kind) -> Result<Policy, PolicyError> {
-        read_policy(text, kind).map_err(PolicyError)
+        read_policy(text, kind, true).map_err(PolicyError)
     }
 
     /// Reads a policy that was checked when it was stored. One that this release cannot read,
     /// because a later release wrote it, denies everything.
     pub fn stored(text: &str, kind: Kind) -> Policy {
         let deny_all = |_| Policy { statements: vec![Statement::DENY_ALL], needs_format_4: false };
-        Policy::parse(text, kind).unwrap_or_else(deny_all)
+        read_policy(text, kind, false).unwrap_or_else(deny_all)
     }
 
     /// Whether releases before data format 4 cannot read it. If one of them led, the policy would
@@ -198,7 +199,9 @@ impl Policy {
     }
 }
 
-fn read_policy(text: &str, kind: Kind) -> Result<Policy, String> {
+/// The spelling of actions is checked only if it `is_new`: a stored policy may name those of a service
+/// that the broker did not know then.
+fn read_policy(text: &str, kind: Kind, is_new: bool) -> Result<Policy, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("the policy has {} bytes; the limit is {BYTES_MAX}", text.len()));
     }
@@ -212,7 +215,8 @@ fn read_policy(text: &str, kind: Kind) -> Result<Policy, String> {
     };
     let syntax = Syntax { has_wildcards: true, has_variables, ignores_case: false };
     let read = |(value, number)| {
-        Statement::parse(value, kind, syntax).map_err(|why| format!("statement {number}: {why}"))
+        Statement::parse(value, kind, syntax, is_new)
+            .map_err(|why| format!("statement {number}: {why}"))
     };
     let Some(all) = members.get("Statement") else {
         // SQS itself writes such policies.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use crate::action::HAS_BATCH_ACTIONS;
 use crate::key::Selector;
 use crate::{Deployment, Key, Principal, VpcEndpoint};
 
@@ -12,9 +13,9 @@ use crate::{Deployment, Key, Principal, VpcEndpoint};
 pub struct Request<'r> {
     /// Who asks.
     pub principal: Principal<'r>,
-    /// `sqs`, `sns` or `sts`.
+    /// Like `sqs`.
     pub service: &'r str,
-    /// Like `SendMessage`. A batch counts as the action for one message.
+    /// Like `SendMessage`.
     pub action: &'r str,
     /// The account that owns the resource.
     pub account: &'r str,
@@ -73,6 +74,12 @@ pub fn session_id(role_created_ms: i64, session: &str) -> String {
 }
 
 impl<'r> Request<'r> {
+    /// The action as policies name it. A batch usually counts as the action for one message.
+    pub fn action_in_policies(&self) -> &'r str {
+        let single = self.action.strip_suffix("Batch");
+        single.filter(|_| self.service != HAS_BATCH_ACTIONS).unwrap_or(self.action)
+    }
+
     /// The service in the resource's ARN.
     pub fn resource_service(&self) -> &'r str {
         if self.service == "sts" { "iam" } else { self.service }

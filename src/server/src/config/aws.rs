@@ -4,7 +4,7 @@ pub(crate) mod cloudwatch;
 pub(super) mod mobile;
 pub(super) mod sns;
 
-use isthmus_aws::{VpcEndpoint, is_account};
+use isthmus_aws::{KinesisOptions, VpcEndpoint, is_account};
 
 use super::value::{Setting, Value};
 
@@ -21,6 +21,8 @@ pub(crate) struct Aws {
     pub(crate) vpc_endpoints: VpcEndpoints,
     /// `[aws.cloudwatch]`
     pub(crate) cloudwatch: cloudwatch::CloudWatch,
+    /// `[aws.kinesis]`
+    pub(crate) kinesis: KinesisOptions,
     /// `[aws.sns]`
     pub(crate) sns: sns::Sns,
     /// The user whose permissions bound unsigned requests; empty for that of the key `test`.

@@ -327,6 +327,7 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         plain("aws.accounts", |c| &mut c.aws.accounts),
         plain("aws.organization", |c| &mut c.aws.organization),
         plain("aws.vpc_endpoints", |c| &mut c.aws.vpc_endpoints),
+        plain("aws.kinesis.rate_limits", |c| &mut c.aws.kinesis.rate_limits),
         plain("aws.sns.require_queue_policy", |c| &mut c.aws.sns.require_queue_policy),
         checked("aws.sns.targets", |c| &mut c.aws.sns.targets, |all| sns::networks(all)),
         plain("aws.sns.ports", |c| &mut c.aws.sns.ports),

@@ -1,0 +1,179 @@
+//! Finds the stream or the consumer that a request names, and applies IAM policies to the request.
+
+use std::sync::Arc;
+
+use isthmus_iam::TagChange;
+use isthmus_model::CommandError;
+use isthmus_model::shards::Shard;
+
+use super::arn::{Address, stream_arn};
+use super::attributes::Consumer;
+use super::errors::{invalid, no_consumer, no_shard, no_stream, refusal};
+use super::permissions::Need;
+use super::shards::shard_number;
+use super::streams::Stream;
+use super::validate;
+use crate::access::Target;
+use crate::call::{Account, Call};
+use crate::error::{Code, Error};
+use crate::value::Fields;
+
+/// The stream that a request names.
+pub(crate) struct Named {
+    pub(crate) account: Account,
+    pub(crate) stream: Arc<Stream>,
+}
+
+/// The stream in `StreamName` or `StreamARN`; if both are given, they must agree.
+pub(crate) fn stream_address<'v>(fields: Fields<'v, '_>) -> Result<Address<'v>, Error> {
+    match (validate::name(fields, "StreamName")?, validate::stream_arn(fields, "StreamARN")?) {
+        (Some(name), Some(address)) if name != address.stream => Err(invalid(format!(
+            "StreamName {name} does not match the stream in StreamARN, {}.",
+            address.stream
+        ))),
+        (_, Some(address)) => Ok(address),
+        (Some(name), None) => Ok(Address::of_name(name)),
+        (None, None) => Err(invalid("Either StreamName or StreamARN should be provided.")),
+    }
+}
+
+/// The stream that a request names, from the cache. See [`find`].
+pub(crate) async fn stream(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Named, Error> {
+    find(call, stream_address(fields)?).await
+}
+
+/// The stream at `address`, from the cache, if policies allow the request's operation on it or on the
+/// consumer at `address`, which must exist. The broker's permissions are not checked here: it does
+/// that for puts and reads, and [`Named::check`] for the rest.
+pub(crate) async fn find(call: &Call<'_>, address: Address<'_>) -> Result<Named, Error> {
+    let account = account(call, address).await?;
+    let streams = &call.connection.shared.kinesis.streams;
+    let stream = match streams.cached(&account.vhost, address.stream) {
+        None => Box::pin(load(call, &account, address.stream)).await?,
+        cached => cached,
+    };
+    if !call.has_no_policies() || stream.as_ref().is_some_and(|one| !one.policies.is_empty()) {
+        let target = Subject { account: &account.id, address, stream: stream.as_deref() };
+        Box::pin(target.authorize(call, call.operation, None)).await?;
+    }
+    Named::new(account, address, stream)
+}
+
+/// The account at `address`.
+pub(crate) async fn account(call: &Call<'_>, address: Address<'_>) -> Result<Account, Error> {
+    call.account(address.account).await.map_err(|error| match error.code {
+        Code::QueueDoesNotExist => no_stream(address.account.unwrap_or_default(), address.stream),
+        _ => error,
+    })
+}
+
+/// A stream as it is now, without a look at policies.
+pub(super) async fn load(
+    call: &Call<'_>,
+    account: &Account,
+    name: &str,
+) -> Result<Option<Arc<Stream>>, Error> {
+    let streams = &call.connection.shared.kinesis.streams;
+    streams.load(&account.client, &account.vhost, name).await.map_err(refusal)
+}
+
+/// What policies are asked about. The stream or the consumer need not exist.
+#[derive(Clone, Copy)]
+pub(crate) struct Subject<'s> {
+    pub(crate) account: &'s str,
+    pub(crate) address: Address<'s>,
+    pub(crate) stream: Option<&'s Stream>,
+}
+
+impl Subject<'_> {
+    /// Calls `look` with it as a target of policies.
+    pub(crate) fn as_target<T>(self, look: impl FnOnce(Target<'_>) -> T) -> T {
+        let Subject { account, address, stream } = self;
+        let policy_of = |name| stream.and_then(|stream| stream.policies.get(name));
+        let (name, policy, tags) = match address.consumer {
+            None => {
+                let tags = stream.map(|stream| &stream.attributes.tags);
+                (format!("stream/{}", address.stream), policy_of(""), tags)
+            }
+            Some((name, since)) => {
+                let found = stream.and_then(|stream| consumer_at(stream, address));
+                let since = since.or(found.map(|one| one.created_s)).unwrap_or(0);
+                let resource = format!("stream/{}/consumer/{name}:{since}", address.stream);
+                (resource, found.and(policy_of(name)), found.map(|one| &one.tags))
+            }
+        };
+        look(Target { policy, tags, ..Target::named(account, &name) })
+    }
+
+    /// # Errors
+    /// If policies do not allow `action`.
+    pub(crate) async fn authorize(
+        self,
+        call: &Call<'_>,
+        action: &str,
+        tag_change: Option<&TagChange>,
+    ) -> Result<(), Error> {
+        let actor = call.actor().await?;
+        self.as_target(|target| {
+            actor.check("kinesis", action, call.region, &Target { tag_change, ..target })
+        })
+    }
+}
+
+/// The consumer at `address`. One that was registered again has another ARN.
+pub(crate) fn consumer_at<'s>(stream: &'s Stream, address: Address<'_>) -> Option<&'s Consumer> {
+    let (name, since) = address.consumer?;
+    let found = stream.attributes.consumers.get(name);
+    found.filter(|one| since.is_none_or(|since| since == one.created_s))
+}
+
+impl Named {
+    /// # Errors
+    /// If the stream, or the consumer at `address`, does not exist.
+    pub(super) fn new(
+        account: Account,
+        address: Address<'_>,
+        stream: Option<Arc<Stream>>,
+    ) -> Result<Named, Error> {
+        let stream = stream.ok_or_else(|| no_stream(&account.id, address.stream))?;
+        if let Some((name, _)) = address.consumer
+            && consumer_at(&stream, address).is_none()
+        {
+            return Err(no_consumer(&account.id, address.stream, name));
+        }
+        Ok(Named { account, stream })
+    }
+
+    /// Reads the stream again, past the cache.
+    pub(crate) async fn refresh(&mut self, call: &Call<'_>) -> Result<(), Error> {
+        let stream = load(call, &self.account, &self.stream.name).await?;
+        self.stream = stream.ok_or_else(|| no_stream(&self.account.id, &self.stream.name))?;
+        Ok(())
+    }
+
+    /// Checks a permission of the broker.
+    pub(crate) async fn check(&self, call: &Call<'_>, need: Need) -> Result<(), Error> {
+        let mut access = call.access(&self.account.vhost).await?;
+        let Stream { name, routes, .. } = &*self.stream;
+        need.check(&mut *access, name, &routes.map).await.map_err(refusal)
+    }
+
+    /// The shard with an id like `shardId-000000000001`.
+    pub(crate) fn shard(&self, id: &str) -> Result<&Shard, Error> {
+        let shard = shard_number(id).and_then(|number| self.stream.routes.map.get(number));
+        shard.ok_or_else(|| no_shard(&self.account.id, &self.stream.name, id))
+    }
+
+    /// The stream's ARN in the region of the request.
+    pub(crate) fn arn(&self, call: &Call<'_>) -> String {
+        stream_arn(call.region, &self.account.id, &self.stream.name)
+    }
+
+    /// What the broker has refused to do with this stream, as an error of Kinesis.
+    pub(crate) fn refusal(&self, error: CommandError) -> Error {
+        match error {
+            CommandError::NotFound(_) => no_stream(&self.account.id, &self.stream.name),
+            other => refusal(other),
+        }
+    }
+}

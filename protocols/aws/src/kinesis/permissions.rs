@@ -1,0 +1,44 @@
+//! The broker's permissions on a stream. Those of its exchange and its shards apply, as for every
+//! other protocol.
+
+use isthmus_broker::{Access, decide};
+use isthmus_model::shards::ShardMap;
+use isthmus_model::{Action, CommandError, Resource};
+
+/// What an operation needs that the broker does not check by itself.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Need {
+    /// Configure permission on the exchange.
+    Configure,
+    /// That, or read permission on a shard: consumers register themselves.
+    Consume,
+    /// Any permission on the exchange, or read permission on a shard.
+    Any,
+}
+
+impl Need {
+    /// # Errors
+    /// The refusal of the configure permission, if the user has none that will do.
+    pub(crate) async fn check(
+        self,
+        access: &mut dyn Access,
+        stream: &str,
+        shards: &ShardMap,
+    ) -> Result<(), CommandError> {
+        let exchange = Resource::Exchange(stream);
+        let configure = decide(access, |access| access.check(Action::Configure, exchange)).await;
+        let (of_exchange, shards): (&[Action], _) = match (&configure, self) {
+            (Ok(()), _) | (_, Need::Configure) => return configure,
+            (_, Need::Consume) => (&[], &shards.shards),
+            (_, Need::Any) => (&[Action::Write, Action::Read], &shards.shards),
+        };
+        let of_exchange = of_exchange.iter().map(|action| (*action, exchange));
+        let of_shards = shards.iter().map(|shard| (Action::Read, Resource::Queue(&shard.stream)));
+        for (action, resource) in of_exchange.chain(of_shards).collect::<Vec<_>>() {
+            if decide(access, |access| access.check(action, resource)).await.is_ok() {
+                return Ok(());
+            }
+        }
+        configure
+    }
+}

@@ -1,0 +1,199 @@
+//! Checks parameters against the constraints of AWS's model, in the words of its `ValidationException`.
+
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+
+use super::arn::{Address, is_name};
+use super::errors::invalid;
+use crate::error::{Code, Error};
+use crate::value::Fields;
+
+/// The most characters of a value that an error repeats.
+const SHOWN_MAX: usize = 300;
+
+const STREAM_ARN: &str = r"arn:aws.*:kinesis:.*:\d{12}:stream/\S+";
+const CONSUMER_ARN: &str =
+    r"^(arn):aws.*:kinesis:.*:\d{12}:.*stream\/[a-zA-Z0-9_.-]+\/consumer\/[a-zA-Z0-9_.-]+:[0-9]+";
+const RESOURCE_ARN: &str = r"arn:aws.*:kinesis:.*:\d{12}:.*(stream|channel|queue)/\S+";
+
+/// `member` is like `StreamName` or `records.1.member.partitionKey`, and `constraint` follows
+/// "Member must". Without a `value` the message shows none.
+#[cold]
+pub(crate) fn violation(value: Option<&dyn Display>, member: &str, constraint: &str) -> Error {
+    let shown = |value: &dyn Display| value.to_string().chars().take(SHOWN_MAX).collect::<String>();
+    let value = value.map(|value| format!(" '{}'", shown(value))).unwrap_or_default();
+    described(&value, member, constraint)
+}
+
+/// A required member that is not there.
+#[cold]
+pub(crate) fn missing(member: &str) -> Error {
+    described(" null", member, "not be null")
+}
+
+fn described(value: &str, member: &str, constraint: &str) -> Error {
+    let (first, rest) = member.split_at_checked(1).unwrap_or_default();
+    let text = format!(
+        "1 validation error detected: Value{value} at '{}{rest}' failed to satisfy constraint: \
+         Member must {constraint}",
+        first.to_ascii_lowercase()
+    );
+    Error::new(Code::ValidationError, text)
+}
+
+/// Reads a member that must be there, as in `required(name, fields, "StreamName")`.
+pub(crate) fn required<'v, 'a, T>(
+    read: impl FnOnce(Fields<'v, 'a>, &str) -> Result<Option<T>, Error>,
+    fields: Fields<'v, 'a>,
+    member: &str,
+) -> Result<T, Error> {
+    read(fields, member)?.ok_or_else(|| missing(member))
+}
+
+/// Checks the length of a text, a list or a map.
+pub(crate) fn length(
+    value: Option<&dyn Display>,
+    member: &str,
+    len: usize,
+    range: RangeInclusive<usize>,
+) -> Result<(), Error> {
+    within(value, member, "length", len, range)
+}
+
+fn within<T: PartialOrd + Display>(
+    value: Option<&dyn Display>,
+    member: &str,
+    what: &str,
+    actual: T,
+    range: RangeInclusive<T>,
+) -> Result<(), Error> {
+    let (relation, bound) = match actual {
+        _ if actual < *range.start() => ("greater", range.start()),
+        _ if actual > *range.end() => ("less", range.end()),
+        _ => return Ok(()),
+    };
+    Err(violation(value, member, &format!("have {what} {relation} than or equal to {bound}")))
+}
+
+/// A text with so many characters.
+pub(crate) fn text<'v>(
+    fields: Fields<'v, '_>,
+    member: &str,
+    chars: RangeInclusive<usize>,
+) -> Result<Option<&'v str>, Error> {
+    match fields.text(member)? {
+        None => Ok(None),
+        Some(Cow::Borrowed(text)) => {
+            length(Some(&text), member, text.chars().count(), chars).map(|()| Some(text))
+        }
+        Some(Cow::Owned(_)) => {
+            Err(Error::new(Code::MalformedRequest, format!("{member} must be a string")))
+        }
+    }
+}
+
+/// An integer in a range.
+pub(crate) fn number(
+    fields: Fields<'_, '_>,
+    member: &str,
+    range: RangeInclusive<u32>,
+) -> Result<Option<u32>, Error> {
+    let Some(number) = fields.number(member)? else { return Ok(None) };
+    let range = i64::from(*range.start())..=i64::from(*range.end());
+    within(Some(&number), member, "value", number, range).map(|()| Some(number as u32))
+}
+
+/// Checks that `value` is one of `values`.
+pub(crate) fn among(
+    value: &str,
+    member: &str,
+    values: &[&'static str],
+) -> Result<&'static str, Error> {
+    values.iter().copied().find(|known| *known == value).ok_or_else(|| {
+        violation(Some(&value), member, &format!("satisfy enum value set: [{}]", values.join(", ")))
+    })
+}
+
+/// A value of an enumeration.
+pub(crate) fn one_of(
+    fields: Fields<'_, '_>,
+    member: &str,
+    values: &[&'static str],
+) -> Result<Option<&'static str>, Error> {
+    fields.text(member)?.map(|value| among(&value, member, values)).transpose()
+}
+
+/// A text that does not match the model's pattern.
+#[cold]
+pub(crate) fn mismatch(value: &str, member: &str, pattern: &str) -> Error {
+    violation(Some(&value), member, &format!("satisfy regular expression pattern: {pattern}"))
+}
+
+/// The name of a stream or a consumer, or the id of a shard.
+pub(crate) fn name<'v>(fields: Fields<'v, '_>, member: &str) -> Result<Option<&'v str>, Error> {
+    match text(fields, member, 1..=128)? {
+        Some(name) if !is_name(name) => Err(mismatch(name, member, "[a-zA-Z0-9_.-]+")),
+        name => Ok(name),
+    }
+}
+
+/// Whether `text` is a number of up to `digits_max` digits, without leading zeros.
+pub(crate) fn is_decimal(text: &str, digits_max: usize) -> bool {
+    (1..=digits_max).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_digit())
+        && (text == "0" || !text.starts_with('0'))
+}
+
+/// Reads a hash key.
+pub(crate) fn hash_key(value: &str, member: &str) -> Result<u128, Error> {
+    if !is_decimal(value, 39) {
+        return Err(mismatch(value, member, r"^(0|([1-9]\d{0,38}))$"));
+    }
+    value.parse().map_err(|_| {
+        let name = member.rsplit('.').next().unwrap_or(member);
+        let (first, rest) = name.split_at_checked(1).unwrap_or_default();
+        let name = format!("{}{rest}", first.to_ascii_uppercase());
+        invalid(format!(
+            "Invalid {name}. {name} must be in the range: [0, 2^128-1]. Specified value was {value}"
+        ))
+    })
+}
+
+fn arn<'v>(
+    fields: Fields<'v, '_>,
+    member: &str,
+    pattern: &str,
+    fits: impl FnOnce(&Address<'_>) -> bool,
+) -> Result<Option<Address<'v>>, Error> {
+    let Some(arn) = text(fields, member, 1..=2048)? else { return Ok(None) };
+    Address::of_arn(arn).filter(fits).map(Some).ok_or_else(|| mismatch(arn, member, pattern))
+}
+
+/// The ARN of a stream.
+pub(crate) fn stream_arn<'v>(
+    fields: Fields<'v, '_>,
+    member: &str,
+) -> Result<Option<Address<'v>>, Error> {
+    arn(fields, member, STREAM_ARN, |address| address.consumer.is_none())
+}
+
+/// The ARN of a consumer.
+pub(crate) fn consumer_arn<'v>(
+    fields: Fields<'v, '_>,
+    member: &str,
+) -> Result<Option<Address<'v>>, Error> {
+    arn(fields, member, CONSUMER_ARN, |address| address.consumer.is_some())
+}
+
+/// The ARN of a stream or of a consumer.
+pub(super) fn resource_arn<'v>(
+    fields: Fields<'v, '_>,
+    member: &str,
+) -> Result<Option<Address<'v>>, Error> {
+    let is_other = |arn: &str| arn.contains(":channel/") || arn.contains(":queue/");
+    if fields.text(member)?.is_some_and(|arn| is_other(&arn)) {
+        return Err(invalid(format!("{member}: this broker has no Kinesis queues or channels.")));
+    }
+    arn(fields, member, RESOURCE_ARN, |_| true)
+}
