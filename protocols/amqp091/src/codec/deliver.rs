@@ -62,8 +62,7 @@ impl<'a> Route<'a> {
         Route::Names { exchange: exchange.of(chunk), routing_key: routing_key.of(chunk) }
     }
 
-    /// Octets on the wire. Names come from short strings and fit them again; a longer one (none
-    /// can be declared) is cut.
+    /// Octets on the wire. A name that does not fit a short string is cut.
     #[inline]
     fn wire_len(&self) -> usize {
         match self {
@@ -79,16 +78,22 @@ impl<'a> Route<'a> {
         match self {
             Route::Wire(bytes) => out.extend_from_slice(bytes),
             Route::Names { exchange, routing_key } => {
-                write_short_string(out, exchange);
-                write_short_string(out, routing_key);
+                write_short_string(out, short(exchange));
+                write_short_string(out, short(routing_key));
             }
         }
     }
 }
 
+/// Cuts a longer name, such as a partition key of Kinesis, between two characters: clients decode it
+/// as UTF-8.
 #[inline]
-fn short(bytes: &[u8]) -> &[u8] {
-    &bytes[..bytes.len().min(255)]
+fn short(name: &[u8]) -> &[u8] {
+    if name.len() <= 255 {
+        return name;
+    }
+    let starts_character = |byte: &u8| byte & 0xc0 != 0x80;
+    &name[..name[..=255].iter().rposition(starts_character).unwrap_or(0)]
 }
 
 /// A message's content: its head, and where its body lies.
