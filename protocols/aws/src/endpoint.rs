@@ -16,6 +16,7 @@ use crate::address::Accounts;
 use crate::budget::Budgets;
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
+use crate::kinesis::records::ShardStats;
 use crate::kinesis::{Kinesis, KinesisOptions};
 use crate::sns::mobile::{self, MobileErrors, MobileSections};
 use crate::sns::{
@@ -266,6 +267,12 @@ impl Endpoint {
     /// The counters since the start.
     pub fn stats(&self) -> Stats {
         self.0.counts.stats()
+    }
+
+    /// The shards that Kinesis clients have used on this node within the last hour: those of one
+    /// virtual host or all, and of one stream or all.
+    pub fn shard_stats(&self, vhost: Option<&str>, stream: Option<&str>) -> Vec<ShardStats> {
+        self.0.kinesis.records.stats(vhost, stream)
     }
 
     /// The counters of each topic of a virtual host. With many topics this takes a while.

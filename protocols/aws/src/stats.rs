@@ -1,4 +1,4 @@
-//! The counters behind the metrics of SQS and SNS.
+//! The counters behind the metrics of SQS, SNS and Kinesis.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,6 +72,18 @@ pub struct Stats {
     pub sns_captured: u64,
     /// RSA signatures made for envelopes.
     pub sns_signatures: u64,
+    /// Records that Kinesis clients have put.
+    pub kinesis_put_records: u64,
+    /// The bytes of their data and partition keys.
+    pub kinesis_put_bytes: u64,
+    /// Records that Kinesis clients have read.
+    pub kinesis_read_records: u64,
+    /// The bytes of their data and partition keys.
+    pub kinesis_read_bytes: u64,
+    /// Records that a rate limit or a shortage has refused.
+    pub kinesis_throttled_records: u64,
+    /// Calls of `GetRecords` that a rate limit or a shortage has refused.
+    pub kinesis_throttled_reads: u64,
     /// Notifications that were given up, by reason.
     pub sns_discarded: [(&'static str, u64); DISCARDS.len()],
 }
@@ -96,6 +108,12 @@ pub(crate) struct Counts {
     pub(crate) sns_push_sent: AtomicU64,
     pub(crate) sns_captured: AtomicU64,
     pub(crate) sns_signatures: Arc<AtomicU64>,
+    pub(crate) kinesis_put_records: AtomicU64,
+    pub(crate) kinesis_put_bytes: AtomicU64,
+    pub(crate) kinesis_read_records: AtomicU64,
+    pub(crate) kinesis_read_bytes: AtomicU64,
+    pub(crate) kinesis_throttled_records: AtomicU64,
+    pub(crate) kinesis_throttled_reads: AtomicU64,
     sns_discarded: [AtomicU64; DISCARDS.len()],
 }
 
@@ -129,6 +147,12 @@ impl Counts {
             sns_push_sent: now(&self.sns_push_sent),
             sns_captured: now(&self.sns_captured),
             sns_signatures: now(&self.sns_signatures),
+            kinesis_put_records: now(&self.kinesis_put_records),
+            kinesis_put_bytes: now(&self.kinesis_put_bytes),
+            kinesis_read_records: now(&self.kinesis_read_records),
+            kinesis_read_bytes: now(&self.kinesis_read_bytes),
+            kinesis_throttled_records: now(&self.kinesis_throttled_records),
+            kinesis_throttled_reads: now(&self.kinesis_throttled_reads),
             sns_discarded: std::array::from_fn(|at| (DISCARDS[at], now(&self.sns_discarded[at]))),
         }
     }

@@ -3,11 +3,11 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use isthmus_broker::Settings;
+use isthmus_broker::{Settings, User};
 use isthmus_model::Action;
 use tokio::sync::watch;
 
-use super::{Target, Who, not_public};
+use super::{Actor, Target, Who, not_public};
 use crate::call::{Account, Call, may};
 use crate::connection::unknown_key;
 use crate::endpoint::Shared;
@@ -70,8 +70,11 @@ impl Call<'_> {
         }
     }
 
-    /// Returns whether any policies apply.
-    async fn reauthorize(&self, account: &Account, queue: &str) -> Result<bool, Error> {
+    /// The caller with the current policies and permissions, for a request that lasts.
+    ///
+    /// # Errors
+    /// If the key, the user or the role is no longer valid.
+    pub(crate) async fn current_caller(&self) -> Result<(Actor<'_>, Arc<dyn User>), Error> {
         let (caller, shared) = (self.caller, &self.connection.shared);
         let (keys, denied) = (&*shared.keys, |why| Error::new(Code::AccessDenied, why));
         let mut user = if caller.is_anonymous() {
@@ -88,12 +91,17 @@ impl Call<'_> {
             *role = assumed.current(keys).ok_or_else(unknown_key)?;
             user = keys.user_named(assumed.user(role), &caller.peer).map_err(denied)?;
         }
+        Ok((actor, user))
+    }
+
+    /// Returns whether any policies apply.
+    async fn reauthorize(&self, account: &Account, queue: &str) -> Result<bool, Error> {
+        let (shared, (actor, user)) = (&self.connection.shared, self.current_caller().await?);
         let mut access = user.enter(&account.vhost).await?;
         if !may(&mut *access, Action::Read, queue).await {
             let user = user.name();
-            return Err(denied(format!(
-                "read access to queue '{queue}' refused for user '{user}'"
-            )));
+            let why = format!("read access to queue '{queue}' refused for user '{user}'");
+            return Err(Error::new(Code::AccessDenied, why));
         }
         let current = shared.queues.get(&account.client, &account.vhost, queue).await?;
         if current.policy.is_none() && self.has_no_policies() {

@@ -6,6 +6,7 @@ pub(crate) mod errors;
 pub(crate) mod lookup;
 mod operations;
 pub(crate) mod permissions;
+pub(crate) mod records;
 pub(crate) mod sequence;
 pub(crate) mod shards;
 pub(crate) mod streams;
@@ -14,6 +15,7 @@ pub(crate) mod validate;
 use isthmus_broker::Broker;
 
 pub(crate) use self::operations::SERVICE;
+use self::records::Records;
 use self::streams::Streams;
 
 /// Settings of Kinesis.
@@ -26,10 +28,11 @@ pub struct KinesisOptions {
 /// The state of Kinesis on this node.
 pub(crate) struct Kinesis {
     pub(crate) streams: Streams,
+    pub(crate) records: Records,
 }
 
 impl Kinesis {
     pub(crate) fn new(broker: &Broker) -> Kinesis {
-        Kinesis { streams: Streams::new(broker) }
+        Kinesis { streams: Streams::new(broker), records: Records::default() }
     }
 }

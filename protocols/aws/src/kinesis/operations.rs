@@ -1,5 +1,6 @@
 //! The table of operations.
 
+use super::records::{self, PUT_BODY_BYTES_MAX};
 use crate::answer::XmlStyle;
 use crate::error::{Code, Error};
 use crate::protocol::Protocol;
@@ -16,7 +17,20 @@ pub(crate) static SERVICE: Service = Service {
     unknown_operation,
 };
 
-const OPERATIONS: &[Operation] = &[];
+const OPERATIONS: &[Operation] = &[
+    Operation::new("PutRecords", |call, fields| Box::pin(records::put_records(call, fields)))
+        .body_limit(PUT_BODY_BYTES_MAX),
+    Operation::new("PutRecord", |call, fields| Box::pin(records::put_record(call, fields)))
+        .body_limit(PUT_BODY_BYTES_MAX),
+    Operation::new("GetRecords", |call, fields| Box::pin(records::get_records(call, fields))),
+    Operation::new("GetShardIterator", |call, fields| {
+        Box::pin(records::get_shard_iterator(call, fields))
+    }),
+    Operation::new("SubscribeToShard", |call, fields| {
+        Box::pin(records::subscribe_to_shard(call, fields))
+    })
+    .event_stream(),
+];
 
 /// The operations of queues on a stream.
 const OF_QUEUES: [&str; 12] = [

@@ -1,0 +1,262 @@
+//! What Kinesis clients have done with each shard on this node, and who they are.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dashmap::DashMap;
+use isthmus_model::QueueId;
+use isthmus_model::stream::Offset;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::hot_keys::{HotKey, HotKeys};
+use super::rates::Rates;
+
+/// The most producers of a shard that are listed, and the most readers.
+const CLIENTS_MAX: usize = 32;
+
+/// How long an idle producer or reader is listed.
+const CLIENT_KEPT_FOR: Duration = Duration::from_secs(15 * 60);
+
+/// How long an idle shard is listed. This also removes deleted shards.
+const SHARD_KEPT_FOR: Duration = Duration::from_secs(60 * 60);
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The traffic of one shard through the Kinesis API, since this node first served it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ShardStats {
+    /// The virtual host.
+    pub vhost: Arc<str>,
+    /// The name of the Kinesis stream.
+    pub stream: Arc<str>,
+    /// The shard's number.
+    pub shard: u32,
+    /// The id of the shard's own stream, which may have been deleted since.
+    pub id: QueueId,
+    /// Records that were put.
+    pub records_in: u64,
+    /// The bytes of their data and partition keys.
+    pub bytes_in: u64,
+    /// Records that were read, by polling or by enhanced fan-out.
+    pub records_out: u64,
+    /// The bytes of their data and partition keys.
+    pub bytes_out: u64,
+    /// Records that a rate limit or a shortage has refused.
+    pub throttled_records: u64,
+    /// Calls of `GetRecords` that a rate limit or a shortage has refused.
+    pub throttled_reads: u64,
+    /// The hottest partition keys of the last minute or two, the hottest first.
+    pub hot_keys: Vec<HotKey>,
+    /// Who has read recently.
+    pub readers: Vec<ReaderStats>,
+    /// Who has written recently.
+    pub producers: Vec<ProducerStats>,
+}
+
+/// A reader of a shard. All polling applications of one user count as one reader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReaderStats {
+    /// The name of the registered consumer, or of the user who polls.
+    pub name: Arc<str>,
+    /// Whether it uses enhanced fan-out.
+    pub is_fan_out: bool,
+    /// The offset that it reads next.
+    pub next: Offset,
+    /// Its lag in records, as of its last read.
+    pub records_behind: u64,
+    /// The `MillisBehindLatest` of its last read.
+    pub ms_behind: u64,
+    /// The time since its last read.
+    pub idle_ms: u64,
+}
+
+/// A user who writes to a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProducerStats {
+    /// The user's name.
+    pub user: Arc<str>,
+    /// Records that the user has put.
+    pub records: u64,
+    /// The bytes of their data and partition keys.
+    pub bytes: u64,
+    /// The time since the user's last put.
+    pub idle_ms: u64,
+}
+
+/// The clients that were active last.
+#[derive(Default)]
+struct Recent<T>(Vec<(Instant, T)>);
+
+impl<T: Default> Recent<T> {
+    /// The entry that `is_it` finds, or a new one in place of the oldest.
+    fn touch(&mut self, now: Instant, is_it: impl Fn(&T) -> bool) -> &mut T {
+        let at = self.0.iter().position(|(_, known)| is_it(known)).unwrap_or_else(|| {
+            let oldest = (0..self.0.len()).min_by_key(|at| self.0[*at].0);
+            if let Some(oldest) = oldest.filter(|_| self.0.len() >= CLIENTS_MAX) {
+                self.0.remove(oldest);
+            }
+            self.0.push((now, T::default()));
+            self.0.len() - 1
+        });
+        self.0[at].0 = now;
+        &mut self.0[at].1
+    }
+
+    /// The entries that have not expired, each with its idle time in milliseconds.
+    fn listed(&self, now: Instant) -> impl Iterator<Item = (u64, &T)> {
+        self.0.iter().filter_map(move |(at, client)| {
+            let idle = now.duration_since(*at);
+            (idle < CLIENT_KEPT_FOR).then_some((idle.as_millis() as u64, client))
+        })
+    }
+}
+
+/// The state of one shard.
+pub(super) struct ShardActivity {
+    /// Its lists are empty: they are filled in for each report.
+    pub(super) totals: ShardStats,
+    pub(super) hot_keys: HotKeys,
+    pub(super) rates: Rates,
+    readers: Recent<ReaderStats>,
+    producers: Recent<ProducerStats>,
+    used_at: Instant,
+}
+
+impl ShardActivity {
+    fn new(ShardKey { vhost, stream, number, id }: ShardKey<'_>, now: Instant) -> ShardActivity {
+        let totals = ShardStats {
+            vhost: Arc::clone(vhost),
+            stream: Arc::clone(stream),
+            shard: number,
+            id,
+            records_in: 0,
+            bytes_in: 0,
+            records_out: 0,
+            bytes_out: 0,
+            throttled_records: 0,
+            throttled_reads: 0,
+            hot_keys: Vec::new(),
+            readers: Vec::new(),
+            producers: Vec::new(),
+        };
+        ShardActivity {
+            totals,
+            hot_keys: HotKeys::new(now),
+            rates: Rates::new(now),
+            readers: Recent::default(),
+            producers: Recent::default(),
+            used_at: now,
+        }
+    }
+
+    pub(super) fn count_put(&mut self, user: &Arc<str>, records: u64, bytes: u64) {
+        self.totals.records_in += records;
+        self.totals.bytes_in += bytes;
+        let producer = self.producers.touch(self.used_at, |known| known.user == *user);
+        producer.user.clone_from(user);
+        producer.records += records;
+        producer.bytes += bytes;
+    }
+
+    pub(super) fn count_read(&mut self, reader: ReaderStats, records: u64, bytes: u64) {
+        self.totals.records_out += records;
+        self.totals.bytes_out += bytes;
+        let is_it = |known: &ReaderStats| {
+            known.name == reader.name && known.is_fan_out == reader.is_fan_out
+        };
+        let known = self.readers.touch(self.used_at, is_it);
+        *known = reader;
+    }
+
+    fn stats(&self, now: Instant) -> ShardStats {
+        let (readers, producers) = (self.readers.listed(now), self.producers.listed(now));
+        ShardStats {
+            hot_keys: self.hot_keys.report(now),
+            readers: readers.map(|(idle_ms, one)| ReaderStats { idle_ms, ..one.clone() }).collect(),
+            producers: producers
+                .map(|(idle_ms, one)| ProducerStats { idle_ms, ..one.clone() })
+                .collect(),
+            ..self.totals.clone()
+        }
+    }
+}
+
+/// Names a shard.
+#[derive(Clone, Copy)]
+pub(super) struct ShardKey<'k> {
+    pub(super) vhost: &'k Arc<str>,
+    pub(super) stream: &'k Arc<str>,
+    pub(super) number: u32,
+    pub(super) id: QueueId,
+}
+
+/// The state of all shards that were used recently.
+#[derive(Default)]
+pub(super) struct Activity {
+    shards: DashMap<QueueId, Box<ShardActivity>>,
+    swept_at: Mutex<Option<Instant>>,
+}
+
+impl Activity {
+    /// Calls `change` with the state of a shard, which is locked meanwhile.
+    pub(super) fn update<T>(
+        &self,
+        key: ShardKey<'_>,
+        now: Instant,
+        change: impl FnOnce(&mut ShardActivity) -> T,
+    ) -> T {
+        let mut shard = self.shards.get_mut(&key.id).unwrap_or_else(|| {
+            self.sweep(now);
+            self.shards.entry(key.id).or_insert_with(|| Box::new(ShardActivity::new(key, now)))
+        });
+        shard.used_at = now;
+        change(&mut shard)
+    }
+
+    fn sweep(&self, now: Instant) {
+        let mut swept_at = self.swept_at.lock();
+        if swept_at.is_none_or(|at| now.duration_since(at) >= SWEEP_INTERVAL) {
+            *swept_at = Some(now);
+            self.shards.retain(|_, shard| now.duration_since(shard.used_at) < SHARD_KEPT_FOR);
+        }
+    }
+
+    /// The statistics of one virtual host or all, and of one stream or all, in order.
+    pub(super) fn stats(&self, vhost: Option<&str>, stream: Option<&str>) -> Vec<ShardStats> {
+        let now = Instant::now();
+        self.sweep(now);
+        let wanted = self.shards.iter().filter(|shard| {
+            vhost.is_none_or(|vhost| *shard.totals.vhost == *vhost)
+                && stream.is_none_or(|stream| *shard.totals.stream == *stream)
+        });
+        let mut stats: Vec<_> = wanted.map(|shard| shard.stats(now)).collect();
+        stats.sort_by(|a, b| (&a.vhost, &a.stream, a.shard).cmp(&(&b.vhost, &b.stream, b.shard)));
+        stats
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn readers_are_bounded_and_idle_shards_are_forgotten() {
+        let (activity, name) = (Activity::default(), Arc::from("s"));
+        let key = ShardKey { vhost: &name, stream: &name, number: 0, id: QueueId(1) };
+        for number in (0..100).chain([99]) {
+            tokio::time::advance(Duration::from_millis(1)).await;
+            let reader = ReaderStats { name: number.to_string().into(), ..ReaderStats::default() };
+            activity.update(key, Instant::now(), |shard| shard.count_read(reader, 1, 10));
+        }
+        let [shard] = &activity.stats(Some("s"), None)[..] else { panic!("one shard") };
+        assert_eq!((shard.records_out, shard.readers.len()), (101, CLIENTS_MAX));
+        assert_eq!((&*shard.readers[0].name, shard.readers[0].idle_ms), ("68", 32));
+        assert_eq!(activity.stats(None, Some("other")), []);
+
+        tokio::time::advance(CLIENT_KEPT_FOR).await;
+        assert_eq!(activity.stats(None, None)[0].readers, []);
+        tokio::time::advance(SHARD_KEPT_FOR).await;
+        assert_eq!(activity.stats(None, None), []);
+    }
+}
