@@ -30,6 +30,9 @@ pub(crate) struct Budgets {
     pub(crate) first_requests: Budget,
     pub(crate) requests: Budget,
     pub(crate) responses: Budget,
+    /// Concurrent HTTP/2 requests, beyond one per connection, whose bodies are still arriving on
+    /// connections without a valid signature so far. Each may buffer a window.
+    pub(crate) first_streams: Arc<Semaphore>,
 }
 
 impl Default for Budgets {
@@ -38,6 +41,7 @@ impl Default for Budgets {
             first_requests: Budget::new(64 << 20),
             requests: Budget::new(128 << 20),
             responses: Budget::new(128 << 20),
+            first_streams: Arc::new(Semaphore::new(512)),
         }
     }
 }

@@ -4,12 +4,15 @@
 
 use std::borrow::Cow;
 
-use isthmus_aws_mapping::json::{VALUES_MAX, Value};
+use isthmus_aws_mapping::json::{self, Value};
 use minicbor::data::{IanaTag, Type};
 use minicbor::decode::{Decoder, Error as Malformed};
 use minicbor::encode::Encoder;
 
 use crate::error::{Code, Error};
+
+/// Values in a request; PutRecords has 2,000. A value may take one byte, and 200 in memory.
+const VALUES_MAX: usize = json::VALUES_MAX / 10;
 
 /// Levels of nesting. No request has more than ten, and the decoder is recursive.
 const DEPTH_MAX: u8 = 32;

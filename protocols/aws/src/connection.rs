@@ -164,6 +164,10 @@ impl Connection {
         (connection, caller)
     }
 
+    pub(crate) fn peer(&self) -> &Peer {
+        &self.peer
+    }
+
     /// Whether it is encrypted.
     pub(crate) fn is_tls(&self) -> bool {
         self.peer.tls.is_some()

@@ -2,7 +2,7 @@
 //!
 //! An [`Endpoint`] speaks HTTP with AWS' SDKs. A request passes these steps:
 //!
-//! 1. `http` reads it, and passes it to the `handler` in the types of `transport`.
+//! 1. `http` or `http2` reads it, and passes it to the `handler` in the types of `transport`.
 //! 2. `signature` verifies it, and `connection` knows whose it is.
 //! 3. `service` decodes its parameters (`protocol`, `value`), and looks the operation up in the
 //!    table of services.
@@ -37,6 +37,7 @@ pub mod fuzzing;
 mod handler;
 mod head;
 mod http;
+mod http2;
 mod keys;
 mod kinesis;
 mod message;

@@ -264,7 +264,8 @@ impl<'r> Claim<'r> {
     /// # Errors
     /// If something is not.
     pub(crate) fn check_signed_headers(&self, headers: &Headers) -> Result<(), Error> {
-        let is_signed = |name: &[u8]| self.signed_names().any(|each| each.as_bytes() == name);
+        let is_signed =
+            |name: &[u8]| self.signed_names().any(|each| field_of(each).as_bytes() == name);
         let of_aws = headers.names().filter(|name| name.starts_with(b"x-amz-"));
         match of_aws.chain([&b"host"[..]]).find(|name| !is_signed(name)) {
             None => Ok(()),
@@ -311,9 +312,9 @@ impl<'r> Claim<'r> {
         for name in self.signed_names() {
             text.extend_from_slice(name.as_bytes());
             text.push(b':');
-            match host {
-                Some(host) if name == "host" => text.extend_from_slice(host.as_bytes()),
-                _ => write_header(&mut text, head.headers, name),
+            match (field_of(name), host) {
+                ("host", Some(host)) => text.extend_from_slice(host.as_bytes()),
+                (field, _) => write_header(&mut text, head.headers, field),
             }
             text.push(b'\n');
         }
@@ -322,6 +323,13 @@ impl<'r> Claim<'r> {
         text.extend_from_slice(body_hash);
         text
     }
+}
+
+/// The header field that a signed name stands for. Over HTTP/2 the JavaScript SDK signs
+/// `:authority`, which arrives here as `host`, also through a proxy that speaks HTTP/1.1.
+#[inline]
+fn field_of(signed_name: &str) -> &str {
+    if signed_name == ":authority" { "host" } else { signed_name }
 }
 
 #[inline(never)]

@@ -23,6 +23,16 @@ pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a client may take to read more of its response, which stays in memory until then.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long a client has to close its side after its last response.
+pub(crate) const LINGER: Duration = Duration::from_secs(2);
+
+/// The largest head.
+pub(crate) const HEAD_BYTES_MAX: usize = 16 * 1024;
+
+/// How much is read of a body that nobody wants, and thrown away. A client that is still sending
+/// when its connection is closed may lose the response, which says what is wrong.
+pub(crate) const DISCARDED_BYTES_MAX: usize = 32 << 20;
+
 /// A request without its body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head<'r> {

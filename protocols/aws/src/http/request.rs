@@ -9,10 +9,7 @@ use std::ops::Range;
 use bytes::BytesMut;
 use hyper::Uri;
 
-use crate::transport::{Head, Headers};
-
-/// The largest head.
-pub(super) const HEAD_BYTES_MAX: usize = 16 * 1024;
+use crate::transport::{HEAD_BYTES_MAX, Head, Headers};
 
 /// Header fields at the most.
 const FIELDS_MAX: usize = 100;
@@ -132,7 +129,7 @@ fn explain(error: httparse::Error) -> Malformed {
         httparse::Error::TooManyHeaders => TOO_LARGE,
         httparse::Error::HeaderName => bad("The name of a header field is not valid."),
         httparse::Error::HeaderValue => bad("The value of a header field is not valid."),
-        httparse::Error::Version => bad("Only HTTP/1.0 and HTTP/1.1 are served."),
+        httparse::Error::Version => bad("Only HTTP/1.0, HTTP/1.1 and HTTP/2 are served."),
         _ => bad("This is no HTTP request. If the client uses TLS, connect to the listener awss."),
     }
 }

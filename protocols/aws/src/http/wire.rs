@@ -6,33 +6,26 @@
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use isthmus_broker::Stream;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::body::{BadChunk, Body};
-use super::request::{HEAD_BYTES_MAX, Malformed, Request};
+use super::request::{Framing, Malformed, Request};
 use super::response::EncodedResponse;
 use crate::budget::STEP_BYTES;
 use crate::transport::{
-    BODY_TIMEOUT, BodyError, Exchange, Gone, HEAD_TIMEOUT, IDLE_MAX, Payload, RESPONSE_TIMEOUT,
-    Response,
+    BODY_TIMEOUT, BodyError, DISCARDED_BYTES_MAX, Exchange, Gone, HEAD_BYTES_MAX, HEAD_TIMEOUT,
+    IDLE_MAX, LINGER, Payload, RESPONSE_TIMEOUT, Response,
 };
 
 /// The most that is read at a time.
 const READ_BYTES: usize = 16 * 1024;
-
-/// How much is read of a body that nobody wants, and thrown away. A client that is still sending
-/// when its connection is closed may lose the response, which says what is wrong.
-const DISCARDED_BYTES_MAX: usize = 32 << 20;
-
-/// How long a client has to close its side after its last response.
-const LINGER: Duration = Duration::from_secs(2);
 
 impl From<io::Error> for BodyError {
     fn from(error: io::Error) -> BodyError {
@@ -85,6 +78,16 @@ impl Wire {
     /// The bytes received and sent since the last call.
     pub(super) fn take_byte_counts(&mut self) -> (u64, u64) {
         std::mem::take(&mut self.byte_counts)
+    }
+
+    /// Whether the bytes that were not taken as a request begin with `prefix`.
+    pub(super) fn input_starts_with(&self, prefix: &[u8]) -> bool {
+        self.input.starts_with(prefix)
+    }
+
+    /// The stream, with those bytes.
+    pub(super) fn into_stream(self) -> Stream {
+        self.stream.preceded_by(self.input.freeze())
     }
 
     /// Reads the head of the next request. A client that `is_known` may be idle before it.
@@ -154,6 +157,33 @@ impl Wire {
         }
     }
 
+    /// Reads the rest of a body, of `left` bytes, straight into the room that `all` has for it.
+    /// Returns as [`Exchange::read_more`] does.
+    async fn read_directly(
+        &mut self,
+        all: &mut BytesMut,
+        mut left: usize,
+        enough: usize,
+    ) -> Result<bool, BodyError> {
+        // It is put back only if all goes well.
+        self.body = None;
+        let mut deadline = Deadline::after(BODY_TIMEOUT);
+        while left > 0 && all.len() <= enough {
+            let mut room = (&mut *all).limit(left);
+            let reading = self
+                .until(&mut deadline, |wire, cx| pin!(wire.stream.read_buf(&mut room)).poll(cx));
+            match reading.await? {
+                0 => return Err(BodyError::Broken),
+                read => {
+                    left -= read;
+                    self.byte_counts.0 += read as u64;
+                }
+            }
+        }
+        self.body = Some(Body::new(Framing::Length(left as u64)));
+        Ok(left == 0)
+    }
+
     /// Writes a response.
     pub(super) async fn respond(&mut self, response: EncodedResponse) -> io::Result<()> {
         let (head, body) = response.finish();
@@ -221,7 +251,7 @@ impl Wire {
 
     async fn write(&mut self, head: &[u8], body: &[u8]) -> io::Result<()> {
         self.byte_counts.1 += (head.len() + body.len()) as u64;
-        let mut rest = head.chain(body);
+        let mut rest = Buf::chain(head, body);
         while rest.has_remaining() {
             let slices = [IoSlice::new(rest.first_ref()), IoSlice::new(rest.last_ref())];
             let mut deadline = Deadline::after(RESPONSE_TIMEOUT);
@@ -297,6 +327,12 @@ impl Exchange for Wire {
         if self.announces_more_than(max - all.len()) {
             return Err(BodyError::TooLarge);
         }
+        if let Some(Body::Rest(left)) = self.body
+            && left <= (all.capacity() - all.len()) as u64
+            && self.input.is_empty()
+        {
+            return Box::pin(self.read_directly(all, left as usize, enough)).await;
+        }
         let mut deadline = Deadline::after(BODY_TIMEOUT);
         while let Some(piece) = self.next_piece(max - all.len(), &mut deadline).await? {
             if all.len() + piece.len() > max {
@@ -356,7 +392,7 @@ impl Deadline {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+    use tokio::io::{AsyncWriteExt, DuplexStream};
 
     use super::*;
 
@@ -420,6 +456,19 @@ mod tests {
                 r#"/1 Ok(b"abc") /2 Ok(b"def") /3 Err(TooLarge) /4 Err(TooLarge) /5 Ok(b"")"#;
             assert_eq!(read.join(" "), expected, "{room}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_is_read_in_steps_ends_where_the_next_request_begins() {
+        let (mut client, mut wire) = connect(1_024);
+        client.write_all(b"POST / HTTP/1.1\r\nContent-Length: 5\r\n\r\nab").await.expect("written");
+        wire.next(false).await.expect("read").expect("valid");
+        let mut body = BytesMut::new();
+        assert_eq!(wire.read_more(&mut body, 1, 9).await, Ok(false));
+        body.reserve(64);
+        client.write_all(b"cdeGET /next HTTP/1.1\r\n\r\n").await.expect("written");
+        assert_eq!((wire.read_more(&mut body, 9, 9).await, &body[..]), (Ok(true), &b"abcde"[..]));
+        assert_eq!(wire.next(true).await.expect("read").expect("valid").head().path, "/next");
     }
 
     #[tokio::test(start_paused = true)]

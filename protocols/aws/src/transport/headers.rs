@@ -75,17 +75,24 @@ impl Headers {
         self.get(name).is_some()
     }
 
+    /// Copies fields whose names are in lower case. Together they must have less than 64 KiB.
+    pub(crate) fn copy_of<'f>(fields: impl Iterator<Item = (&'f str, &'f [u8])>) -> Headers {
+        let mut head = Vec::with_capacity(1_024);
+        let mut add = |bytes: &[u8]| {
+            let start = head.len() as u16;
+            head.extend_from_slice(bytes);
+            start..head.len() as u16
+        };
+        let fields = fields.map(|(name, value)| (add(name.as_bytes()), add(value))).collect();
+        Headers::new(head.into(), fields, false)
+    }
+
     /// Headers with these names and values.
     #[cfg(test)]
     pub(crate) fn of<T: AsRef<str>>(pairs: &[(T, T)]) -> Headers {
-        let mut head = Vec::new();
-        let mut add = |text: &T| {
-            let start = head.len() as u16;
-            head.extend_from_slice(text.as_ref().as_bytes());
-            start..head.len() as u16
-        };
-        let fields = pairs.iter().map(|(name, value)| (add(name), add(value))).collect();
-        Headers::new(head.into(), fields, false)
+        Headers::copy_of(
+            pairs.iter().map(|(name, value)| (name.as_ref(), value.as_ref().as_bytes())),
+        )
     }
 }
 

@@ -228,6 +228,9 @@ pub(crate) fn recognise<'p>(
         (Ok(Some(First::Protocol(protocol))), _) => Ok(Some(First::Protocol(protocol))),
         (_, Some(default)) if !is_any => Ok(Some(First::Protocol(default))),
         (Ok(Some(First::Http)), _) => Ok(Some(First::Http)),
+        (Err(_), _) if first.starts_with(b"PRI") => {
+            Err(refused("HTTP/2 is served only at the listeners aws and awss"))
+        }
         (Err(why), _) => Err(refused(&why.to_string())),
     }
 }

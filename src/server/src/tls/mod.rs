@@ -37,6 +37,7 @@ pub(crate) use reload::{Files, at_each_change, reload, reload_at_change};
 
 use self::files::Loaded;
 use self::revocation::Revocations;
+use crate::aws::AWS;
 use crate::config::{ANY, Config};
 
 /// One signature may be made at a time for so many cores. With RSA one takes about a millisecond of
@@ -67,11 +68,13 @@ impl Current {
     fn load(config: &Config) -> Result<Current, TlsError> {
         let Loaded { configs, revocations, dates } = files::load(&config.tls, &config.listeners)?;
         let finish = |(listener, mut server): (&'static str, ServerConfig)| {
-            // Only at `anys` may the client select its protocol. It is refused if it offers only
-            // unknown ones (RFC 7301, section 3.2).
+            // Only at `anys` and `awss` may the client select its protocol. It is refused if it
+            // offers only unknown ones (RFC 7301, section 3.2).
             if listener == ANY.tls.name {
                 let names = config.protocols.alpn().chain([ALPN_HTTP]);
                 server.alpn_protocols = names.map(|name| name.as_bytes().to_vec()).collect();
+            } else if listener == AWS.tls.name {
+                server.alpn_protocols = ALPN_AWS.map(|name| name.as_bytes().to_vec()).into();
             }
             (listener, Arc::new(server))
         };
@@ -81,6 +84,10 @@ impl Current {
 
 /// The ALPN name of clients that open a WebSocket.
 pub(crate) const ALPN_HTTP: &str = "http/1.1";
+
+/// The ALPN names at `awss`, the preferred one first. HTTP/1.1 costs less CPU, and a leader that is
+/// not upgraded yet speaks nothing else.
+const ALPN_AWS: [&str; 3] = [ALPN_HTTP, "h2", "http/1.0"];
 
 impl Tls {
     /// Reads the files that the configuration names.
