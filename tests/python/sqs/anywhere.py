@@ -27,7 +27,8 @@ def wait_for_sqs(cluster: Cluster) -> None:
 class Anywhere:
     """Called with an operation and its parameters; repeats the request until a node answers it."""
 
-    def __init__(self, cluster: Cluster, first: int = 0) -> None:
+    def __init__(self, cluster: Cluster, first: int = 0, service: str = "sqs") -> None:
+        self.service = service
         self.nodes = itertools.islice(itertools.cycle(cluster.nodes.values()), first, None)
         self.client: Any = None
 
@@ -49,5 +50,6 @@ class Anywhere:
         while self.client is None:
             if port := next(self.nodes).ports.get("aws"):
                 with CONNECTING:
-                    self.client = connect(f"http://127.0.0.1:{port}", read_timeout=15)
+                    url = f"http://127.0.0.1:{port}"
+                    self.client = connect(url, service=self.service, read_timeout=15)
         return self.client
