@@ -1,0 +1,300 @@
+//! A destination as AWS's API has it: its configuration, updates, description and stored form.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde_json::{Map, Value, json};
+
+use crate::Invalid;
+use crate::settings::shapes::{self, Shape};
+use crate::settings::{Buffering, Kind, Settings, Target, enabled, text};
+
+/// Stands for a secret that is stored elsewhere.
+const MASK: &str = "********";
+
+/// How the names of the API's members begin. `S3` is the older form of `ExtendedS3`.
+const KINDS: [(&str, Kind); 7] = [
+    ("ExtendedS3", Kind::S3),
+    ("S3", Kind::S3),
+    ("Redshift", Kind::Redshift),
+    ("Elasticsearch", Kind::Elasticsearch),
+    ("Amazonopensearchservice", Kind::OpenSearch),
+    ("Splunk", Kind::Splunk),
+    ("HttpEndpoint", Kind::HttpEndpoint),
+];
+
+/// The names of nested S3 settings in a configuration, an update and a description.
+const NESTED: [[&str; 3]; 2] = [
+    ["S3Configuration", "S3Update", "S3DestinationDescription"],
+    ["S3BackupConfiguration", "S3BackupUpdate", "S3BackupDescription"],
+];
+
+impl Kind {
+    fn name(self) -> &'static str {
+        KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
+    }
+
+    fn shape(self) -> Shape {
+        match self {
+            Kind::S3 => shapes::EXTENDED_S3,
+            Kind::Redshift => shapes::REDSHIFT,
+            Kind::Elasticsearch | Kind::OpenSearch => shapes::SEARCH,
+            Kind::Splunk => shapes::SPLUNK,
+            Kind::HttpEndpoint => shapes::HTTP_ENDPOINT,
+        }
+    }
+
+    /// JSON pointers to the secret, and to the address that it is sent to.
+    fn secret(self) -> Option<(&'static str, &'static str)> {
+        Some(match self {
+            Kind::S3 => return None,
+            Kind::Redshift => ("/Password", "/ClusterJDBCURL"),
+            Kind::Elasticsearch | Kind::OpenSearch => ("/ClusterEndpoint", "/ClusterEndpoint"),
+            Kind::Splunk => ("/HECToken", "/HECEndpoint"),
+            Kind::HttpEndpoint => {
+                ("/EndpointConfiguration/AccessKey", "/EndpointConfiguration/Url")
+            }
+        })
+    }
+}
+
+/// Where and how a delivery stream delivers.
+#[derive(Clone)]
+pub struct Destination {
+    kind: Kind,
+    /// The `…DestinationConfiguration`, with defaults and the secret.
+    config: Arc<Value>,
+    pub(crate) settings: Arc<Settings>,
+}
+
+/// The configuration has a secret.
+impl fmt::Debug for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind(), self.target())
+    }
+}
+
+/// A destination for storing.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Stored {
+    /// JSON as for [`Destination::from_request`], with asterisks instead of the secret.
+    pub settings: String,
+    /// The password, token or access key, which the caller encrypts.
+    pub secrets: Option<String>,
+}
+
+impl Destination {
+    /// Reads the destination in the input of `CreateDeliveryStream`.
+    ///
+    /// # Errors
+    /// Unless there is exactly one, and all of its settings are valid and supported.
+    pub fn from_request(request: &Value) -> Result<Destination, Invalid> {
+        let (kind, path, config) = only_destination(request, "DestinationConfiguration")?;
+        let mut config = config.clone();
+        let wants_large_objects = ["DataFormatConversion", "DynamicPartitioning"]
+            .iter()
+            .any(|name| config.get(&format!("{name}Configuration")).and_then(enabled).is_some());
+        if wants_large_objects {
+            config.entry("BufferingHints").or_insert(json!({ "SizeInMBs": 128 }));
+        }
+        Destination::new(kind, path, &config.into())
+    }
+
+    fn new(kind: Kind, path: &str, config: &Value) -> Result<Destination, Invalid> {
+        let config = kind.shape().complete(config, path)?;
+        let settings = Settings::read(kind, &config).map_err(|why| Invalid::of(path, why))?;
+        Ok(Destination { kind, config: Arc::new(config), settings: Arc::new(settings) })
+    }
+
+    /// Applies the input of `UpdateDestination`. What it leaves out is kept, unless it changes the
+    /// type of the destination.
+    ///
+    /// # Errors
+    /// As [`Destination::from_request`].
+    pub fn updated(&self, request: &Value) -> Result<Destination, Invalid> {
+        let (kind, path, update) = only_destination(request, "DestinationUpdate")?;
+        let mut config = if kind == self.kind { Value::clone(&self.config) } else { json!({}) };
+        merge(&mut config, update);
+        if let Some((secret, address)) = kind.secret().filter(|_| kind == self.kind) {
+            let is_given =
+                Value::from(update.clone()).pointer(secret).is_some_and(Value::is_string);
+            let is_moved = config.pointer(address) != self.config.pointer(address);
+            // Otherwise whoever may update a destination could have its secret sent to them.
+            if is_moved && !is_given && self.stored().secrets.is_some() {
+                let name = secret.rsplit('/').next().unwrap_or_default();
+                return Err(Invalid::of(
+                    path,
+                    format!("give {name} again when the address changes"),
+                ));
+            }
+        }
+        Destination::new(kind, path, &config)
+    }
+
+    /// The members of a `DestinationDescription`, except its id. As at AWS, it has Splunk's token.
+    pub fn description(&self) -> Map<String, Value> {
+        let mut config = match self.kind {
+            Kind::Splunk => Value::clone(&self.config),
+            _ => self.masked().0,
+        };
+        if let Some(Value::Object(endpoint)) = config.get_mut("EndpointConfiguration") {
+            endpoint.remove("AccessKey");
+        }
+        let Value::Object(mut members) = config else { return Map::new() };
+        members.remove("Password");
+        for [configuration, _, description] in NESTED {
+            if let Some(nested) = members.remove(configuration) {
+                members.insert(description.to_owned(), nested);
+            }
+        }
+        let mut description = Map::new();
+        if self.kind == Kind::S3 {
+            let mut plain = members.clone();
+            plain.retain(|name, _| shapes::BUCKET.iter().any(|(known, ..)| known == name));
+            description.insert("S3DestinationDescription".to_owned(), plain.into());
+        }
+        description.insert(format!("{}DestinationDescription", self.kind.name()), members.into());
+        description
+    }
+
+    /// Its settings and its secret, apart.
+    pub fn stored(&self) -> Stored {
+        let (config, secrets) = self.masked();
+        let name = format!("{}DestinationConfiguration", self.kind.name());
+        Stored { settings: json!({ name: config }).to_string(), secrets }
+    }
+
+    /// Reads a [`Stored`]. Without its secret it can be described, but cannot deliver.
+    ///
+    /// # Errors
+    /// If `settings` are not valid.
+    pub fn from_stored(settings: &str, secrets: Option<&str>) -> Result<Destination, Invalid> {
+        let request = serde_json::from_str(settings).map_err(|why| Invalid::of("settings", why))?;
+        let (kind, path, config) = only_destination(&request, "DestinationConfiguration")?;
+        let mut config = Value::from(config.clone());
+        let place = kind.secret().and_then(|(secret, _)| config.pointer_mut(secret));
+        if let (Some(place), Some(secret)) = (place.filter(|it| text(it).contains(MASK)), secrets) {
+            *place = secret.into();
+        }
+        Destination::new(kind, path, &config)
+    }
+
+    /// The configuration without the secret, and the secret.
+    fn masked(&self) -> (Value, Option<String>) {
+        let mut config = Value::clone(&self.config);
+        let place = self.kind.secret().and_then(|(secret, _)| config.pointer_mut(secret));
+        let secret = place.filter(|place| !text(place).is_empty()).and_then(|place| {
+            let mask = match &self.settings.target {
+                Target::Search(search) => search.endpoint()?.with_masked_login(MASK)?,
+                _ => MASK.to_owned(),
+            };
+            Some(text(&std::mem::replace(place, mask.into())).to_owned())
+        });
+        (config, secret)
+    }
+
+    /// Fails if asterisks stand for the secret.
+    pub(crate) fn check_secret(&self) -> Result<(), Invalid> {
+        let Some((secret, _)) = self.kind.secret() else { return Ok(()) };
+        match self.config.pointer(secret).is_some_and(|value| text(value).contains(MASK)) {
+            true => Err(Invalid::of(
+                secret.rsplit('/').next().unwrap_or_default(),
+                "the secret is missing; update the destination with it",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Its buffering hints.
+    pub fn buffering(&self) -> Buffering {
+        self.settings.buffering
+    }
+
+    /// `s3`, `http`, `opensearch`, `elasticsearch`, `splunk`, `redshift` or `postgresql`.
+    pub fn kind(&self) -> &'static str {
+        match (&self.settings.target, self.kind) {
+            (Target::Database(database), _) if !database.is_redshift() => "postgresql",
+            (_, Kind::S3) => "s3",
+            (_, Kind::Redshift) => "redshift",
+            (_, Kind::Elasticsearch) => "elasticsearch",
+            (_, Kind::OpenSearch) => "opensearch",
+            (_, Kind::Splunk) => "splunk",
+            (_, Kind::HttpEndpoint) => "http",
+        }
+    }
+
+    /// Where the records go, for operators. It leaves out a URL's path, which may hold a key.
+    pub fn target(&self) -> String {
+        match &self.settings.target {
+            Target::S3(_) => {
+                format!("s3://{}/{}", self.settings.bucket.name, text(&self.config["Prefix"]))
+            }
+            Target::HttpEndpoint(endpoint) => endpoint.url.origin(),
+            Target::Splunk(splunk) => splunk.url.origin(),
+            Target::Search(search) => search.to_string(),
+            Target::Database(database) => database.to_string(),
+        }
+    }
+
+    /// The buckets that it writes to.
+    pub fn buckets(&self) -> Vec<&str> {
+        let all = [&self.settings.bucket].into_iter().chain(&self.settings.backup);
+        let mut names = Vec::from_iter(all.map(|bucket| bucket.name.as_str()));
+        names.dedup();
+        names
+    }
+
+    /// The ARN of the function that transforms its records.
+    pub fn function(&self) -> Option<&str> {
+        self.settings.processors.lambda.as_ref().map(|lambda| lambda.arn.as_str())
+    }
+
+    /// The name of the [`TableSchema`](crate::TableSchema) that its format conversion needs.
+    pub fn table(&self) -> Option<&str> {
+        match &self.settings.target {
+            Target::S3(Some(conversion)) => Some(&conversion.table),
+            _ => None,
+        }
+    }
+}
+
+/// The one member of `request` whose name ends in `suffix`.
+fn only_destination<'r>(
+    request: &'r Value,
+    suffix: &str,
+) -> Result<(Kind, &'r str, &'r Map<String, Value>), Invalid> {
+    let members = request.as_object().into_iter().flatten();
+    let mut given = members.filter(|(name, value)| name.ends_with(suffix) && !value.is_null());
+    let (Some((name, value)), None) = (given.next(), given.next()) else {
+        return Err(Invalid(format!(
+            "Exactly one destination is required, such as ExtendedS3{suffix}"
+        )));
+    };
+    let Some((_, kind)) = KINDS.iter().find(|(known, _)| name.strip_suffix(suffix) == Some(known))
+    else {
+        return Err(Invalid(format!(
+            "{name} is not supported; the destinations are S3, HTTP endpoints, OpenSearch, \
+             Elasticsearch, Splunk, Redshift and PostgreSQL"
+        )));
+    };
+    Ok((*kind, name, value.as_object().ok_or_else(|| Invalid::of(name, "expected an object"))?))
+}
+
+/// Members are replaced as a whole, except those that an update may give in part.
+fn merge(config: &mut Value, update: &Map<String, Value>) {
+    for (name, value) in update.iter().filter(|(_, value)| !value.is_null()) {
+        let nested = NESTED.iter().find(|[_, update, _]| update == name).map(|[name, ..]| *name);
+        let is_partial =
+            nested.is_some() || matches!(name.as_str(), "BufferingHints" | "EndpointConfiguration");
+        let place = &mut config[nested.unwrap_or(name)];
+        match value {
+            Value::Object(part) if is_partial && (place.is_object() || place.is_null()) => {
+                merge(place, part);
+            }
+            _ => *place = value.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

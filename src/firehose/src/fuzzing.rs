@@ -1,0 +1,85 @@
+//! The entry point of the fuzz target.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::Response;
+use isthmus_outbound::aws::kpl;
+use md5::{Digest, Md5};
+use serde_json::{Value, json};
+
+use crate::compression::Compression;
+use crate::jq::Query;
+use crate::parquet::Conversion;
+use crate::prefix::Prefix;
+use crate::processors::{Processors, Splitter, lambda};
+use crate::settings::Kind;
+use crate::targets::search;
+use crate::targets::sql::rows::{RowFormat, tokens};
+use crate::{Destination, Plan, Record, TableSchema};
+
+const COLUMNS: &str = r#"[
+    {"Name": "a", "Type": "array<struct<a:decimal(9,2),b:map<string,array<timestamp>>>>"},
+    {"Name": "b", "Type": "varchar(3)"}, {"Name": "c", "Type": "date"}, {"Name": "d", "Type": "int"}
+]"#;
+
+/// Feeds `bytes` to every parser of this crate: its first line as a setting, and the rest as a record
+/// or a response.
+///
+/// # Panics
+/// If a parser does, if a stored destination changes, or if a valid schema cannot be written.
+pub fn parse(bytes: &[u8]) {
+    let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
+    let setting = String::from_utf8_lossy(parts.next().unwrap_or_default());
+    let data = Bytes::copy_from_slice(parts.next().unwrap_or_default());
+
+    let request: Value = serde_json::from_str(&setting).unwrap_or_default();
+    if let Ok(destination) = Destination::from_request(&request) {
+        let stored = destination.stored();
+        let again = Destination::from_stored(&stored.settings, stored.secrets.as_deref());
+        assert_eq!(again.map(|it| it.description()), Ok(destination.description()));
+        destination.updated(&serde_json::from_slice(&data).unwrap_or_default()).ok();
+    }
+    Prefix::of_data(&setting).ok();
+    Prefix::of_errors(&setting, "").ok();
+    if let (Ok(query), Ok(record)) = (Query::parse(&setting), serde_json::from_slice(&data)) {
+        query.evaluate("a", &record).ok();
+    }
+    if let Ok(format) = tokens(&setting).and_then(|options| RowFormat::of(&options)) {
+        format.write(&data, &["a".into()], &mut Vec::new()).ok();
+    }
+    kpl::deaggregate(&[&b"\xf3\x89\x9a\xc2"[..], &data, &Md5::digest(&data)[..]].concat().into());
+    search::read_response(&Response::new(data.clone()), 1).ok();
+    process(&setting, &data);
+}
+
+fn process(setting: &str, data: &Bytes) {
+    let parameter =
+        |name: &str, value: &str| json!([{"ParameterName": name, "ParameterValue": value}]);
+    let unpacking = json!({"Enabled": true, "Processors": [
+        {"Type": "Decompression"},
+        {"Type": "CloudWatchLogProcessing", "Parameters": parameter("DataMessageExtraction", "true")},
+        {"Type": "RecordDeAggregation", "Parameters": parameter("SubRecordType", "JSON")},
+    ]});
+    let compressed = Compression::Gzip.compress("", [&data[..]].into_iter());
+    let records =
+        [data.clone(), compressed.into()].map(|data| Record { data, ..Record::default() });
+    let plan = Arc::new(Plan { records: records.into(), ..Plan::default() });
+    let take = |processors| Splitter::new(&plan, &Arc::new(processors)).take(usize::MAX).items;
+    take(Processors::read(Kind::S3, &unpacking).expect("valid"));
+    let mut items = take(Processors::default());
+    lambda::read_result(data, &items, 1).ok();
+
+    let conversion = |deserializer: Value| {
+        Conversion::read(&json!({
+            "SchemaConfiguration": {},
+            "InputFormatConfiguration": {"Deserializer": deserializer},
+            "OutputFormatConfiguration": {},
+        }))
+    };
+    let conversion = conversion(json!({"HiveJsonSerDe": {"TimestampFormats": [setting]}}))
+        .or_else(|_| conversion(json!({"OpenXJsonSerDe": {}})));
+    let schema = TableSchema::parse(&json!([{"Name": "a", "Type": setting}]).to_string());
+    let schema = schema.or_else(|_| TableSchema::parse(COLUMNS)).expect("valid");
+    assert!(!conversion.expect("valid").convert(&schema, &mut items).0.is_empty());
+}

@@ -1,0 +1,168 @@
+//! The settings of a bucket, and the objects that follow from them.
+
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use hyper::{Request, Response};
+use isthmus_outbound::aws::{PAYLOAD_HASH, Service, payload_hash};
+use jiff::tz::TimeZone;
+use md5::{Digest, Md5};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use super::{header, responded};
+use crate::compression::Compression;
+use crate::plan::{Id, timestamp};
+use crate::prefix::{Prefix, Values};
+use crate::retries::Problem;
+use crate::settings::text;
+use crate::{Invalid, Plan};
+
+const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// An upload may take this long, and longer by its size at [`UPLOAD_BYTES_PER_SECOND_MIN`].
+const TIMEOUT: Duration = Duration::from_secs(30);
+const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
+
+/// The errors of S3 and MinIO that concern the key.
+const INVALID_KEY: [&str; 2] = ["KeyTooLongError", "XMinioInvalidObjectName"];
+
+pub(crate) struct Bucket {
+    pub(crate) name: String,
+    pub(crate) prefix: Prefix,
+    pub(crate) error_prefix: Prefix,
+    pub(crate) compression: Compression,
+    /// `FileExtension`, which replaces that of the format.
+    pub(crate) extension: Option<String>,
+    zone: TimeZone,
+    kms_key: Option<HeaderValue>,
+}
+
+/// What an object's key is made of.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyParts<'k> {
+    pub(crate) prefix: &'k Prefix,
+    pub(crate) id: Id,
+    pub(crate) error_type: &'k str,
+    pub(crate) partition_keys: &'k [String],
+    pub(crate) extension: &'k str,
+}
+
+impl Bucket {
+    pub(crate) fn read(config: &Value) -> Result<Bucket, Invalid> {
+        let is_name = |name: &&str| {
+            (1..=255).contains(&name.len())
+                && name.starts_with(|char: char| char.is_ascii_alphanumeric())
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        };
+        let arn = text(&config["BucketARN"]).strip_prefix("arn:");
+        let name = arn.and_then(|arn| Some(arn.split_once(":s3:::")?.1)).filter(is_name);
+        let name = name.ok_or_else(|| Invalid::of("BucketARN", "expected arn:aws:s3:::BUCKET"))?;
+
+        let extension = Some(text(&config["FileExtension"])).filter(|it| !it.is_empty());
+        let is_allowed = |char| matches!(char, '0'..='9' | 'a'..='z') || "!-_.*'()".contains(char);
+        if extension.is_some_and(|it| !it.starts_with('.') || !it.chars().all(is_allowed)) {
+            let expected = "expected a period, followed by 0-9, a-z or !-_.*'()";
+            return Err(Invalid::of("FileExtension", expected));
+        }
+        let zone = match text(&config["CustomTimeZone"]) {
+            "" | "UTC" => TimeZone::UTC,
+            name => TimeZone::get(name).map_err(|_| {
+                Invalid::of("CustomTimeZone", format!("{name} is not in the time zone database"))
+            })?,
+        };
+        let kms_key = config["EncryptionConfiguration"]["KMSEncryptionConfig"].get("AWSKMSKeyARN");
+        let prefix = text(&config["Prefix"]);
+        Ok(Bucket {
+            name: name.to_owned(),
+            prefix: Prefix::of_data(prefix).map_err(|why| Invalid::of("Prefix", why))?,
+            error_prefix: Prefix::of_errors(text(&config["ErrorOutputPrefix"]), prefix)
+                .map_err(|why| Invalid::of("ErrorOutputPrefix", why))?,
+            compression: Compression::named(text(&config["CompressionFormat"])),
+            extension: extension.map(str::to_owned),
+            zone,
+            kms_key: kms_key.map(|arn| header("AWSKMSKeyARN", text(arn))).transpose()?,
+        })
+    }
+
+    pub(crate) fn key(&self, plan: &Plan, parts: KeyParts<'_>) -> String {
+        let KeyParts { prefix, id, error_type, partition_keys: keys, extension } = parts;
+        let (time, zone) = (timestamp(plan.time_ms), &self.zone);
+        let prefix = prefix.evaluate(Values { time, zone, id, error_type, keys });
+        let time = zone.to_datetime(time).strftime("%Y-%m-%d-%H-%M-%S");
+        format!("{prefix}{}-{}-{time}-{}{extension}", plan.name, plan.version, id.uuid())
+    }
+
+    /// Hashes `body`, so it belongs on a blocking thread.
+    pub(crate) fn object(&self, key: &str, body: Vec<u8>, compression: Compression) -> Object {
+        let path = format!("/{}/{}", self.name, utf8_percent_encode(key, ESCAPED));
+        let mut head = Request::put(path)
+            .header(CONTENT_TYPE, "application/octet-stream")
+            .header(CONTENT_LENGTH, body.len())
+            .header(PAYLOAD_HASH, payload_hash(&body))
+            // Buckets with Object Lock require it.
+            .header("content-md5", BASE64_STANDARD.encode(Md5::digest(&body)));
+        if let Some(encoding) = compression.content_encoding() {
+            head = head.header(CONTENT_ENCODING, encoding);
+        }
+        if let Some(key) = &self.kms_key {
+            head = head
+                .header("x-amz-server-side-encryption", "aws:kms")
+                .header("x-amz-server-side-encryption-aws-kms-key-id", key);
+        }
+        let request = head.body(body.into()).expect("the path is escaped");
+        Object { url: format!("s3://{}/{key}", self.name), request }
+    }
+}
+
+/// An object that is ready for uploading.
+pub(crate) struct Object {
+    pub(crate) url: String,
+    request: Request<Bytes>,
+}
+
+/// A failed upload.
+pub(crate) struct PutFailure {
+    pub(crate) problem: Problem,
+    /// Whether S3 itself has refused it. After any other failure the object may exist.
+    pub(crate) is_refusal: bool,
+}
+
+impl Object {
+    pub(crate) fn size(&self) -> usize {
+        self.request.body().len()
+    }
+
+    /// Makes one attempt.
+    pub(crate) async fn put(&self, s3: &Service) -> Result<(), PutFailure> {
+        let timeout =
+            TIMEOUT + Duration::from_secs(self.size() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
+        let problem =
+            |why: &str| Problem::new("S3.PutFailed", format!("cannot write {}: {why}", self.url));
+        match s3.send(self.request.clone(), timeout).await {
+            Ok(response) if response.status().is_success() => Ok(()),
+            Ok(response) => {
+                let code = error_code(&response);
+                let problem = problem(&responded("S3", &response, code, ""));
+                let is_refusal = matches!(response.status().as_u16(), 400 | 403);
+                Err(PutFailure {
+                    problem: problem.final_if(INVALID_KEY.contains(&code)),
+                    is_refusal,
+                })
+            }
+            Err(error) => {
+                Err(PutFailure { problem: problem(&error.to_string()), is_refusal: false })
+            }
+        }
+    }
+}
+
+/// The rest of an error is left out: it may quote the request with its session token.
+fn error_code(response: &Response<Bytes>) -> &str {
+    let body = std::str::from_utf8(response.body()).unwrap_or_default();
+    let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<'));
+    code.map_or("", |(code, _)| code)
+}

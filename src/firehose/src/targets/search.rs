@@ -1,0 +1,330 @@
+//! OpenSearch and Elasticsearch, by their bulk API. A document's id follows from its position in the
+//! stream, so a repeat creates nothing new.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Request, Response};
+use isthmus_outbound::HttpClient;
+use jiff::tz::TimeZone;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::url::Url;
+use super::{is_too_large, responded};
+use crate::delivery::{Delivery, runs};
+use crate::error_records::{ErrorRecord, Reason};
+use crate::plan::{Id, timestamp};
+use crate::processors::Item;
+use crate::retries::{Problem, quote};
+use crate::settings::{Kind, text};
+use crate::time_pattern::us_week;
+use crate::{Invalid, blocking, json};
+
+const TIMEOUT: Duration = Duration::from_secs(180);
+const DOCUMENTS_MAX: usize = 5_000;
+
+/// With the action lines it stays below 10 MiB, the limit of AWS's smaller instances.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
+
+/// Keeps the response small.
+const BULK: &str =
+    "/_bulk?filter_path=error,items.*.status,items.*.error.type,items.*.error.reason";
+
+pub(crate) enum Cluster {
+    Endpoint(Url),
+    /// The name in a `DomainARN`.
+    Domain(String),
+}
+
+pub(crate) struct Search {
+    pub(crate) cluster: Cluster,
+    index: String,
+    rotation: String,
+    /// Only Elasticsearch 6 and older have types.
+    type_name: Option<String>,
+    has_ids: bool,
+    error_type: &'static str,
+}
+
+impl fmt::Display for Search {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.cluster {
+            Cluster::Endpoint(url) => write!(f, "{}/{}", url.origin(), self.index),
+            Cluster::Domain(name) => write!(f, "{name}/{}", self.index),
+        }
+    }
+}
+
+impl Search {
+    pub(crate) fn read(kind: Kind, config: &Value) -> Result<Search, Invalid> {
+        let cluster = match (text(&config["DomainARN"]), text(&config["ClusterEndpoint"])) {
+            ("", "") => return Err(Invalid("DomainARN or ClusterEndpoint is required".into())),
+            ("", url) => Cluster::Endpoint(Url::with_login("ClusterEndpoint", url)?),
+            (arn, "") => match arn.split_once(":domain/").filter(|_| arn.starts_with("arn:")) {
+                Some((_, name)) => Cluster::Domain(name.to_owned()),
+                None => return Err(Invalid::of("DomainARN", "expected arn:aws:es:…:domain/NAME")),
+            },
+            _ => {
+                return Err(Invalid(
+                    "give either DomainARN or ClusterEndpoint; an update can set the other to \"\""
+                        .into(),
+                ));
+            }
+        };
+        let index = text(&config["IndexName"]);
+        let is_refused =
+            |c: char| c.is_uppercase() || c.is_control() || "\\/*?\"<>| ,#:".contains(c);
+        if index.starts_with(['.', '_', '-', '+']) || index.contains(is_refused) {
+            let rules = "it must be in lower case, must not begin with . _ - or +, and must not \
+                         have a space or any of \\/*?\"<>|,#:";
+            return Err(Invalid::of("IndexName", rules));
+        }
+        Ok(Search {
+            cluster,
+            index: index.to_owned(),
+            rotation: text(&config["IndexRotationPeriod"]).to_owned(),
+            type_name: Some(text(&config["TypeName"]).to_owned()).filter(|name| !name.is_empty()),
+            has_ids: config["DocumentIdOptions"]["DefaultDocumentIdFormat"] != "NO_DOCUMENT_ID",
+            error_type: match kind {
+                Kind::Elasticsearch => "elasticsearch-failed",
+                _ => "AmazonOpenSearchService-failed",
+            },
+        })
+    }
+
+    pub(crate) fn endpoint(&self) -> Option<&Url> {
+        match &self.cluster {
+            Cluster::Endpoint(url) => Some(url),
+            Cluster::Domain(_) => None,
+        }
+    }
+
+    fn index_at(&self, arrived_ms: u64) -> String {
+        let (index, time) = (&self.index, TimeZone::UTC.to_datetime(timestamp(arrived_ms)));
+        let suffix = match self.rotation.as_str() {
+            "OneHour" => "-%Y-%m-%d-%H",
+            "OneDay" => "-%Y-%m-%d",
+            "OneMonth" => "-%Y-%m",
+            "OneWeek" => {
+                let (year, week) = us_week(time.date());
+                return format!("{index}-{year}-w{week:02}");
+            }
+            _ => "",
+        };
+        format!("{index}{}", time.strftime(suffix))
+    }
+
+    /// The two lines for `item`. `stream` is the basis of its id.
+    fn lines(&self, stream: Id, item: &Item) -> Result<Vec<u8>, String> {
+        let mut objects = json::objects(&item.data);
+        let (Some(document), None) = (objects.next().transpose()?, objects.next()) else {
+            return Err("the record must be exactly one JSON object".into());
+        };
+        let mut target = json!({ "_index": self.index_at(item.origin.arrived_ms) });
+        if self.has_ids {
+            target["_id"] = format!("{:032x}", stream.derive("document", [item.origin]).0).into();
+        }
+        if let Some(name) = &self.type_name {
+            target["_type"] = name.as_str().into();
+        }
+        // Data streams accept only `create`, and Elasticsearch 6 accepts that only with an id.
+        let action = if self.type_name.is_some() && !self.has_ids { "index" } else { "create" };
+        // In valid JSON a line break is only white space. Here it would begin another action.
+        let document = document.get().replace(['\n', '\r'], " ");
+        Ok(format!("{{\"{action}\":{target}}}\n{document}\n").into_bytes())
+    }
+}
+
+/// A record, and its lines in a request.
+type Document = (Item, Vec<u8>);
+
+pub(crate) async fn deliver(
+    delivery: &mut Delivery<'_>,
+    search: &Arc<Search>,
+    items: &[Item],
+) -> Result<Vec<ErrorRecord>, Invalid> {
+    let (url, http) = delivery.sinks.cluster(&search.cluster)?;
+    let stream = Id::default().derive(&delivery.plan.stream_id, []);
+    let bytes_max = delivery.settings.buffering.bytes.min(REQUEST_BYTES_MAX);
+    let mut errors = Vec::new();
+    for items in runs(items, DOCUMENTS_MAX, bytes_max, |item| item.data.len()) {
+        let (shared, items) = (Arc::clone(search), items.to_vec());
+        let (mut pending, invalid) = blocking(move || documents(&shared, stream, items)).await;
+        errors.extend(invalid);
+        while !pending.is_empty() {
+            let problem = match post(url, http, &pending).await {
+                Ok(results) => settle(delivery, search, &mut pending, results, &mut errors),
+                Err(problem) => Some(problem),
+            };
+            match problem {
+                None => delivery.retries.succeeded(),
+                Some(problem) => {
+                    if let Err(reason) = delivery.retries.failed(search.error_type, problem).await {
+                        errors.extend(ErrorRecord::all(
+                            pending.iter().map(|(item, _)| item),
+                            &reason,
+                        ));
+                        break;
+                    }
+                }
+            }
+        }
+    }
+    Ok(errors)
+}
+
+fn documents(search: &Search, stream: Id, items: Vec<Item>) -> (Vec<Document>, Vec<ErrorRecord>) {
+    let (mut documents, mut errors) = (Vec::new(), Vec::new());
+    for item in items {
+        match search.lines(stream, &item) {
+            Ok(lines) => documents.push((item, lines)),
+            Err(why) => {
+                let reason = Reason::of_record(search.error_type, "OS.MalformedData", why);
+                errors.push(ErrorRecord::of(&item, reason));
+            }
+        }
+    }
+    (documents, errors)
+}
+
+/// Leaves in `pending` what is worth another attempt, and returns why.
+fn settle(
+    delivery: &mut Delivery<'_>,
+    search: &Search,
+    pending: &mut Vec<Document>,
+    results: Vec<Result<(), Problem>>,
+    errors: &mut Vec<ErrorRecord>,
+) -> Option<Problem> {
+    let (mut created, mut temporary) = (Vec::new(), None);
+    for (document, result) in std::mem::take(pending).into_iter().zip(results) {
+        match result {
+            Ok(()) => created.push(document.0),
+            Err(problem) if problem.is_final => {
+                let reason =
+                    problem.into_reason(search.error_type, delivery.retries.attempts() + 1);
+                errors.push(ErrorRecord::of(&document.0, reason));
+            }
+            Err(problem) => {
+                pending.push(document);
+                temporary = Some(problem);
+            }
+        }
+    }
+    if !created.is_empty() {
+        delivery.count(&created);
+    }
+    temporary
+}
+
+/// Returns a result for each document.
+async fn post(
+    url: &Url,
+    http: &HttpClient,
+    documents: &[Document],
+) -> Result<Vec<Result<(), Problem>>, Problem> {
+    const FAILED: &str = "OS.ConnectionFailed";
+    let mut head = Request::post(url.base() + BULK).header(CONTENT_TYPE, "application/x-ndjson");
+    if let Some(login) = url.authorization() {
+        head = head.header(AUTHORIZATION, login);
+    }
+    let body = Vec::from_iter(documents.iter().map(|(_, lines)| &lines[..])).concat();
+    let request = head.body(body.into()).map_err(|error| Problem::new(FAILED, error))?;
+    let response =
+        http.send(request, TIMEOUT).await.map_err(|error| Problem::new(FAILED, error))?;
+    let count = documents.len();
+    blocking(move || read_response(&response, count)).await
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Bulk {
+    error: Cause,
+    items: Vec<Action>,
+}
+
+#[derive(Deserialize)]
+struct Action {
+    #[serde(alias = "index")]
+    create: Status,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    status: u16,
+    #[serde(default)]
+    error: Cause,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Cause {
+    r#type: String,
+    reason: Option<String>,
+}
+
+impl Cause {
+    fn text(&self) -> String {
+        format!("{} {}", self.r#type, self.reason.as_deref().unwrap_or_default()).trim().to_owned()
+    }
+}
+
+pub(crate) fn read_response(
+    response: &Response<Bytes>,
+    count: usize,
+) -> Result<Vec<Result<(), Problem>>, Problem> {
+    let bulk: Bulk = serde_json::from_slice(response.body()).unwrap_or_default();
+    if !response.status().is_success() {
+        let why = responded("the cluster", response, &bulk.error.text(), "");
+        return Err(Problem::new("OS.ServiceException", why).final_if(is_too_large(response)));
+    }
+    if bulk.items.len() != count {
+        return Err(Problem::new("OS.InvalidResponse", "the response is not that of the bulk API"));
+    }
+    let result = |Action { create: Status { status, error } }| match status {
+        // A conflict means that an earlier attempt has created the document.
+        200..300 | 409 => Ok(()),
+        _ => {
+            let why = format!("a document was refused with {status}{}", quote(&error.text(), ""));
+            let is_about_document = status == 400 && error.r#type != "index_closed_exception";
+            Err(Problem::new("OS.DocumentRejected", why).final_if(is_about_document))
+        }
+    };
+    Ok(bulk.items.into_iter().map(result).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Origin;
+
+    fn search(rotation: &str) -> Search {
+        let config = json!({"ClusterEndpoint": "https://host", "IndexName": "i", "IndexRotationPeriod": rotation});
+        Search::read(Kind::OpenSearch, &config).expect("valid")
+    }
+
+    #[test]
+    fn indexes_rotate_by_arrival_time() {
+        let names = ["NoRotation", "OneHour", "OneDay", "OneWeek", "OneMonth"];
+        assert_eq!(
+            names.map(|rotation| search(rotation).index_at(1_597_064_400_000)),
+            ["i", "i-2020-08-10-13", "i-2020-08-10", "i-2020-w33", "i-2020-08"]
+        );
+    }
+
+    #[test]
+    fn a_record_cannot_add_an_action() {
+        let lines = |data: &'static str| {
+            let (origin, partition_key) = (Origin::default(), Bytes::new());
+            search("NoRotation")
+                .lines(Id(1), &Item { origin, partition_key, data: data.into(), keys: Vec::new() })
+        };
+        assert!(lines("{}\n{\"delete\":{}}").is_err() && lines("").is_err());
+        assert!(
+            lines("{\"a\":\n{}}\n").expect("valid").ends_with(b"\"_index\":\"i\"}}\n{\"a\": {}}\n")
+        );
+    }
+}

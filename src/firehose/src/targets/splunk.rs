@@ -1,0 +1,149 @@
+//! Splunk's HTTP Event Collector, with indexer acknowledgement.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::{AUTHORIZATION, COOKIE, HeaderValue, SET_COOKIE};
+use hyper::{Request, Response};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::url::Url;
+use super::{header, is_too_large, responded};
+use crate::Invalid;
+use crate::compression::Compression;
+use crate::delivery::{Delivery, runs};
+use crate::error_records::ErrorRecord;
+use crate::plan::Id;
+use crate::processors::{Item, delimited};
+use crate::retries::Problem;
+use crate::settings::{seconds, text};
+
+const COLLECTOR: &str = "/services/collector";
+const TIMEOUT: Duration = Duration::from_secs(180);
+const FIRST_POLL_PAUSE: Duration = Duration::from_millis(100);
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// The collector's codes for faults of the events: no data, an invalid format, a missing or blank
+/// event field, and invalid indexed fields.
+const INVALID_EVENTS: [u64; 5] = [5, 6, 12, 13, 15];
+
+pub(crate) struct Splunk {
+    pub(crate) url: Url,
+    /// `raw` or `event`.
+    endpoint: String,
+    token: String,
+    authorization: HeaderValue,
+    acknowledgement_timeout: Duration,
+}
+
+impl Splunk {
+    pub(crate) fn read(config: &Value) -> Result<Splunk, Invalid> {
+        let token = text(&config["HECToken"]).to_owned();
+        if token.is_empty() {
+            return Err(Invalid("HECToken is required".into()));
+        }
+        Ok(Splunk {
+            url: Url::http("HECEndpoint", text(&config["HECEndpoint"]))?,
+            endpoint: text(&config["HECEndpointType"]).to_ascii_lowercase(),
+            authorization: header("HECToken", &format!("Splunk {token}"))?,
+            acknowledgement_timeout: seconds(&config["HECAcknowledgmentTimeoutInSeconds"]),
+            token,
+        })
+    }
+}
+
+pub(crate) async fn deliver(
+    delivery: &mut Delivery<'_>,
+    splunk: &Splunk,
+    items: &[Item],
+) -> Vec<ErrorRecord> {
+    let (settings, mut errors) = (delivery.settings, Vec::new());
+    let delimiter = &settings.processors.delimiter;
+    for items in
+        runs(items, usize::MAX, settings.buffering.bytes, |item| item.data.len() + delimiter.len())
+    {
+        let body = Bytes::from(Compression::None.compress("", delimited(items, delimiter)));
+        loop {
+            let Err(problem) = index(delivery, splunk, body.clone()).await else {
+                delivery.retries.succeeded();
+                delivery.count(items);
+                break;
+            };
+            if let Err(reason) = delivery.retries.failed("splunk-failed", problem).await {
+                errors.extend(ErrorRecord::all(items, &reason));
+                break;
+            }
+        }
+    }
+    errors
+}
+
+/// Sends events, and waits until they are indexed.
+async fn index(delivery: &Delivery<'_>, splunk: &Splunk, events: Bytes) -> Result<(), Problem> {
+    let response = post(delivery, splunk, &splunk.endpoint, "", events).await?;
+    // A token without indexer acknowledgement gives no id, and nothing to wait for.
+    let Some(id) = response.body()["ackId"].as_u64() else {
+        let why = "the response is not that of an HTTP Event Collector";
+        let is_success = response.body()["code"] == 0;
+        return if is_success { Ok(()) } else { Err(Problem::new("Splunk.InvalidResponse", why)) };
+    };
+    // A load balancer must send the polls to the indexer that has the events.
+    let cookies = response.headers().get_all(SET_COOKIE).iter();
+    let cookies =
+        Vec::from_iter(cookies.filter_map(|it| it.to_str().ok()?.split(';').next())).join("; ");
+    let query = Bytes::from(json!({ "acks": [id] }).to_string());
+    let (deadline, mut pause) = (Instant::now() + splunk.acknowledgement_timeout, FIRST_POLL_PAUSE);
+    while Instant::now() < deadline {
+        sleep(pause).await;
+        pause = POLL_PAUSE_MAX.min(pause * 2);
+        match post(delivery, splunk, "ack", &cookies, query.clone()).await {
+            Ok(response) if response.body()["acks"][id.to_string()] == true => return Ok(()),
+            Ok(_) => {}
+            Err(problem) => (delivery.on_failure)(&problem.message),
+        }
+    }
+    let why = format!(
+        "Splunk did not acknowledge the events within {:?}",
+        splunk.acknowledgement_timeout
+    );
+    Err(Problem::new("Splunk.AckTimeout", why))
+}
+
+async fn post(
+    delivery: &Delivery<'_>,
+    splunk: &Splunk,
+    endpoint: &str,
+    cookies: &str,
+    body: Bytes,
+) -> Result<Response<Value>, Problem> {
+    const FAILED: &str = "Splunk.ConnectionFailed";
+    let base = splunk.url.base();
+    let base = base.split(COLLECTOR).next().unwrap_or_default();
+    let query = splunk.url.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let channel = Id::default().derive(&delivery.plan.stream_id, []).uuid();
+    let mut head = Request::post(format!("{base}{COLLECTOR}/{endpoint}{query}"))
+        .header(AUTHORIZATION, &splunk.authorization)
+        .header("x-splunk-request-channel", channel);
+    if !cookies.is_empty() {
+        head = head.header(COOKIE, cookies);
+    }
+    let request = head.body(body).map_err(|error| Problem::new(FAILED, error))?;
+    let response = delivery.sinks.http(&splunk.url).send(request, TIMEOUT).await;
+    let response = response.map_err(|error| Problem::new(FAILED, error))?.map(|body| {
+        serde_json::from_slice::<Value>(&body[..body.len().min(RESPONSE_BYTES_MAX)])
+            .unwrap_or_default()
+    });
+    if response.status().is_success() {
+        return Ok(response);
+    }
+    let why = responded("Splunk", &response, text(&response.body()["text"]), &splunk.token);
+    Err(match (response.status().as_u16(), response.body()["code"].as_u64()) {
+        (400, Some(code)) if INVALID_EVENTS.contains(&code) => {
+            Problem::new("Splunk.InvalidDataFormat", why).final_if(true)
+        }
+        (401 | 403, _) => Problem::new("Splunk.InvalidToken", why),
+        _ => Problem::new("Splunk.ServerError", why).final_if(is_too_large(&response)),
+    })
+}
