@@ -17,7 +17,7 @@ use crate::budget::Budgets;
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
 use crate::kinesis::records::ShardStats;
-use crate::kinesis::{Kinesis, KinesisOptions};
+use crate::kinesis::{self, Kinesis, KinesisOptions};
 use crate::sns::mobile::{self, MobileErrors, MobileSections};
 use crate::sns::{
     self, Changed, EnvelopeForwarder, ImportErrors, Reconciler, Sns, SnsOptions, TopicStats,
@@ -141,6 +141,26 @@ impl Endpoint {
     /// Runs SQS's message move tasks on the leader.
     pub fn start_move_tasks(&self, runner: &mut ServiceRunner) {
         runner.start(MoveTasks::new(Arc::clone(&self.0)));
+    }
+
+    /// Deletes expired shards of Kinesis streams on the leader.
+    pub fn start_shard_expiry(&self, runner: &mut ServiceRunner) {
+        runner.start(kinesis::ShardExpiry(Arc::clone(&self.0)));
+    }
+
+    /// The definitions of Kinesis's account settings and streams, of one virtual host or of all.
+    pub fn export_kinesis(&self, vhost: Option<&str>) -> [Vec<Value>; 2] {
+        kinesis::definitions::export(&self.0, vhost)
+    }
+
+    /// Imports such definitions for an administrator.
+    #[inline(never)]
+    pub fn import_kinesis<'a>(
+        &'a self,
+        author: Option<Author>,
+        sections: &'a [Vec<Value>; 2],
+    ) -> BoxFuture<'a, Result<ImportErrors, CommandError>> {
+        Box::pin(kinesis::definitions::import(&self.0, author, sections))
     }
 
     /// Sets what links in notifications begin with, unless [`Options::url`] is set.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use isthmus_contract::{Command, ManageOp};
+use isthmus_model::stream::{StreamCommand, StreamOp};
 use isthmus_model::{CommandError, Reply, SettingKey, Table, Token, TopologyChange, Value};
 
 use crate::plan::{Change, Job, Stage};
@@ -129,6 +130,7 @@ async fn other_attribute(target: &Definitions, job: &Job) -> Result<Option<LeftO
 fn vhost_of(change: &Change) -> Option<Arc<str>> {
     match change {
         Change::Topology(vhost, _) => Some(Arc::clone(vhost)),
+        Change::Shards(key, _) => Some(Arc::clone(&key.vhost)),
         Change::Manage(_) | Change::Policy(..) => None,
     }
 }
@@ -138,6 +140,10 @@ fn command(change: &Change) -> impl FnOnce(Token) -> Command {
         Change::Manage(op) => Command::Manage { token, op: op.clone() },
         Change::Policy(key, table) => Command::Manage { token, op: set(key, table) },
         Change::Topology(_, change) => Command::Topology { token, change: change.clone() },
+        Change::Shards(key, map) => {
+            let (stream, op) = (Arc::clone(&key.name), StreamOp::SetShards(Box::new(map.clone())));
+            Command::Stream(StreamCommand { token, stream, op })
+        }
     }
 }
 

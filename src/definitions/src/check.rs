@@ -19,7 +19,7 @@ use crate::objects::queue::{self, QueueBody};
 use crate::objects::user::{self, UserBody};
 use crate::objects::{behaviour, parameter, permission, policy, vhost};
 use crate::plan::{Change, Job, Plan, Stage};
-use crate::{Document, RESERVED_PREFIX, TopicSections, unsupported};
+use crate::{AwsSections, Document, RESERVED_PREFIX, unsupported};
 
 /// Sections that do not belong to a virtual host.
 const OF_BROKER: [&str; 8] = [
@@ -68,7 +68,7 @@ pub(crate) fn check(document: Document, vhost: Option<&str>, existing: Existing)
         users: HashSet::new(),
         further: Vec::new(),
         properties: Vec::new(),
-        topics: TopicSections::default(),
+        aws: AwsSections::default(),
         left_out: Vec::new(),
     };
     checker.check(document, own)
@@ -86,7 +86,7 @@ struct Checker {
     further: Stage,
     /// Changes of the properties of virtual hosts, which must exist then.
     properties: Stage,
-    topics: TopicSections,
+    aws: AwsSections,
     left_out: Vec<LeftOut>,
 }
 
@@ -168,13 +168,17 @@ impl Checker {
             self.section(&mut document, "queues", Checker::queue),
             self.section(&mut document, "bindings", Checker::binding),
         ];
-        self.section(&mut document, "topics", Checker::sns_entry::<0>);
+        self.section(&mut document, "topics", Checker::aws_entry::<0>);
         self.section(&mut document, "subscriptions", Checker::sns_subscription);
         self.section(&mut document, "platform_applications", Checker::sns_application);
-        self.section(&mut document, "platform_endpoints", Checker::sns_entry::<3>);
-        self.section(&mut document, "sms", Checker::sns_entry::<4>);
+        self.section(&mut document, "platform_endpoints", Checker::aws_entry::<3>);
+        self.section(&mut document, "sms", Checker::aws_entry::<4>);
+        self.section(&mut document, "kinesis_settings", Checker::aws_entry::<5>);
+        self.section(&mut document, "data_streams", Checker::aws_entry::<6>);
+        self.section(&mut document, "table_schemas", Checker::aws_entry::<7>);
+        self.section(&mut document, "delivery_streams", Checker::aws_entry::<8>);
         self.unknown_sections(document);
-        plan.topics = self.topics;
+        plan.aws = self.aws;
         plan.left_out = self.left_out;
         plan
     }
@@ -560,12 +564,12 @@ impl Checker {
         Ok(Some(topology(entry, TopologyChange::Bind(def))))
     }
 
-    /// Leaves an entry of the `SECTION`-th section of SNS to SNS.
-    fn sns_entry<const SECTION: usize>(
+    /// Leaves an entry of the `SECTION`-th AWS section to its service.
+    fn aws_entry<const SECTION: usize>(
         &mut self,
         entry: &Value,
     ) -> Result<Option<Change>, LeftOut> {
-        self.topics[SECTION].push(entry.clone());
+        self.aws[SECTION].push(entry.clone());
         Ok(None)
     }
 
@@ -573,7 +577,7 @@ impl Checker {
         if let Some(user) = entry["owner"]["user"].as_str() {
             self.must_exist("platform_applications", entry, user)?;
         }
-        self.sns_entry::<2>(entry)
+        self.aws_entry::<2>(entry)
     }
 
     fn sns_subscription(&mut self, entry: &Value) -> Result<Option<Change>, LeftOut> {
@@ -585,7 +589,7 @@ impl Checker {
         })?;
         self.must_exist(SECTION, entry, user)?;
         self.must_exist(SECTION, entry, subscriber["role"]["assumed_by"].as_str().unwrap_or(user))?;
-        self.topics[1].push(entry.clone());
+        self.aws[1].push(entry.clone());
         Ok(None)
     }
 

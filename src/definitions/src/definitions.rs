@@ -6,7 +6,7 @@ use isthmus_auth::{Hashing, SharedDirectory};
 use isthmus_broker::{Author, Broker, Client, Leader, Unrestricted};
 use tokio::sync::Mutex;
 
-use crate::{Error, TopicDefinitions};
+use crate::{AwsDefinitions, Error};
 
 /// The definitions of a running broker. All operations need this node to be the leader.
 #[derive(Clone)]
@@ -20,8 +20,8 @@ pub struct Definitions {
     /// Held between checking settings and changing them. Share it with everything else that reads
     /// a setting and writes it back.
     pub settings_lock: Arc<Mutex<()>>,
-    /// Handles SNS. Without it, exports have no topics, and an import of topics fails.
-    pub topics: Option<Arc<dyn TopicDefinitions>>,
+    /// Handles the sections of the AWS services. Without it, exports lack them, and their import fails.
+    pub aws: Option<Arc<dyn AwsDefinitions>>,
     /// Whom the audit log names for changes; `None` for the broker itself.
     pub author: Option<Author>,
 }

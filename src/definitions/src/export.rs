@@ -12,7 +12,7 @@ use crate::definitions::blocking;
 use crate::objects::{
     behaviour, binding, exchange, iam, parameter, permission, policy, queue, user, vhost,
 };
-use crate::{Definitions, Document, Error, RESERVED_PREFIX, sns};
+use crate::{Definitions, Document, Error, RESERVED_PREFIX, aws};
 
 /// Queues whose attributes are looked up in one turn of the broker.
 const SLICE: usize = 1_000;
@@ -30,7 +30,7 @@ impl Definitions {
             document.set("product_name", "Isthmus");
             document.set("product_version", version);
             add_settings(&mut document, &settings, &vhosts);
-            sns::export(self, None, &mut document).await?;
+            aws::export(self, None, &mut document).await?;
             Ok(document)
         })
     }
@@ -50,7 +50,7 @@ impl Definitions {
                 objects.retain(|object| object["vhost"] == *vhost);
                 document.set(section, objects);
             }
-            sns::export(self, Some(vhost.to_owned()), &mut document).await?;
+            aws::export(self, Some(vhost.to_owned()), &mut document).await?;
             Ok(document)
         })
     }

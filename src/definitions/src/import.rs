@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use crate::check::{Existing, check};
 use crate::definitions::blocking;
 use crate::plan::{Change, Job, Stage};
-use crate::{Definitions, Document, Error, LeftOut, Plan, apply, sns};
+use crate::{Definitions, Document, Error, LeftOut, Plan, apply, aws};
 
 /// The parameter that remembers which document was imported at a start.
 const IMPORTED: &str = "definitions.file";
@@ -47,7 +47,7 @@ impl Definitions {
     /// If the broker stops or no longer leads. Importing the document again completes the import.
     pub fn apply(&self, plan: Plan) -> BoxFuture<'_, Result<Vec<LeftOut>, Error>> {
         Box::pin(async move {
-            let Plan { mut settings, topology, topics, mut left_out, guard, user } = plan;
+            let Plan { mut settings, topology, aws, mut left_out, guard, user } = plan;
             let is_policy = |job: &mut Job| matches!(job.change, Change::Policy(..));
             let mut policies: Stage =
                 settings.iter_mut().flat_map(|stage| stage.extract_if(.., is_policy)).collect();
@@ -58,7 +58,7 @@ impl Definitions {
             left_out.extend(apply::apply(self, vec![policies]).await?);
             drop(guard);
             left_out.extend(apply::apply(self, topology).await?);
-            left_out.extend(sns::import(self, &topics).await?);
+            left_out.extend(aws::import(self, &aws).await?);
             Ok(left_out)
         })
     }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 pub(crate) const CORRECT: &str = "fix it in the definitions and import them again";
 
 /// The sections of a document, with the fields that identify an object in each.
-const IDENTIFIED_BY: [(&str, &[&str]); 19] = [
+const IDENTIFIED_BY: [(&str, &[&str]); 23] = [
     ("vhosts", &["name"]),
     ("users", &["name"]),
     ("access_keys", &["id"]),
@@ -29,6 +29,10 @@ const IDENTIFIED_BY: [(&str, &[&str]); 19] = [
     ("platform_applications", &["vhost", "platform", "name"]),
     ("platform_endpoints", &["vhost", "platform", "application", "id"]),
     ("sms", &["vhost"]),
+    ("kinesis_settings", &["vhost"]),
+    ("data_streams", &["vhost", "name"]),
+    ("table_schemas", &["vhost", "database", "table"]),
+    ("delivery_streams", &["vhost", "name"]),
 ];
 
 /// Something in a document of definitions that was not imported. As JSON it is part of the API: the

@@ -33,6 +33,7 @@
 //! ```
 
 mod apply;
+mod aws;
 mod check;
 mod definitions;
 mod document;
@@ -45,16 +46,15 @@ mod plan;
 mod preview;
 mod redirections;
 mod restore;
-mod sns;
 mod unsupported;
 
+pub use aws::{AwsDefinitions, AwsErrors, AwsSections};
 pub use definitions::Definitions;
 pub use document::Document;
 pub use error::Error;
 pub use left_out::{LeftOut, LeftOutCode};
 pub use plan::Plan;
 pub use preview::preview;
-pub use sns::{TopicDefinitions, TopicErrors, TopicSections};
 
 /// The prefix of names that only the broker gives.
 const RESERVED_PREFIX: &str = "amq.";

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use isthmus_broker::User;
 use isthmus_contract::ManageOp;
+use isthmus_model::shards::ShardMap;
 use isthmus_model::{SettingKey, Table, TopologyChange};
 use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::{LeftOut, TopicSections, sns};
+use crate::{AwsSections, LeftOut, aws};
 
 /// A change, with the object in the document that asks for it.
 pub(crate) struct Job {
@@ -24,6 +25,8 @@ pub(crate) enum Change {
     Policy(SettingKey, Table),
     /// In this virtual host.
     Topology(Arc<str>, TopologyChange),
+    /// Gives the super stream at this key its shards.
+    Shards(SettingKey, ShardMap),
 }
 
 /// Changes that do not depend on each other, only on earlier stages.
@@ -36,8 +39,8 @@ pub struct Plan {
     pub(crate) settings: Vec<Stage>,
     /// Exchanges, queues and bindings.
     pub(crate) topology: Vec<Stage>,
-    /// Topics and subscriptions, which SNS checks further.
-    pub(crate) topics: TopicSections,
+    /// The sections that the AWS services check further.
+    pub(crate) aws: AwsSections,
     pub(crate) left_out: Vec<LeftOut>,
     /// Settings must not change between the check and the import.
     pub(crate) guard: Option<OwnedMutexGuard<()>>,
@@ -57,9 +60,9 @@ impl Plan {
     /// entry can cause several changes, and the object may exist already.
     pub fn changes(&self) -> impl Iterator<Item = (&'static str, &Value)> {
         let jobs = self.settings.iter().chain(&self.topology).flatten();
-        let topics = sns::SECTIONS.into_iter().zip(&self.topics);
-        let topics = topics.flat_map(|(name, entries)| entries.iter().map(move |one| (name, one)));
-        jobs.map(|job| (job.section, &job.entry)).chain(topics)
+        let aws = aws::SECTIONS.into_iter().zip(&self.aws);
+        let aws = aws.flat_map(|(name, entries)| entries.iter().map(move |one| (name, one)));
+        jobs.map(|job| (job.section, &job.entry)).chain(aws)
     }
 
     /// What will not be imported. The broker may refuse more, for example a queue that exists with

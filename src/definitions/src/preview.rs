@@ -10,21 +10,21 @@ use isthmus_model::CommandError;
 use crate::apply::remove_refused;
 use crate::check::{Existing, check};
 use crate::plan::{Change, Job, Plan};
-use crate::{Document, Error, LeftOut, TopicErrors, TopicSections, sns};
+use crate::{AwsErrors, AwsSections, Document, Error, LeftOut, aws};
 
 /// The cheapest hashes: they are thrown away.
 const COST: HashCost =
     HashCost { memory_kib: 8, iterations: 1, lanes: 1, password_bytes_max: 1024, give_back: || {} };
 
 /// What a new broker that has only the virtual host `vhost` would leave out of `document`.
-/// `check_topics` checks the sections of SNS. Blocks while it compiles patterns.
+/// `check_aws` checks the sections of the AWS services. Blocks while it compiles patterns.
 ///
 /// # Errors
 /// If password hashing cannot be set up.
 pub fn preview(
     document: Document,
     vhost: &str,
-    check_topics: &dyn Fn(&TopicSections) -> TopicErrors,
+    check_aws: &dyn Fn(&AwsSections) -> AwsErrors,
 ) -> Result<Vec<LeftOut>, Error> {
     let existing = Existing {
         has_format_4: true,
@@ -35,9 +35,9 @@ pub fn preview(
         vhost_properties: Default::default(),
         hashing: Hashing::new(COST).map_err(|error| Error::Failed(error.to_string()))?,
     };
-    let Plan { settings, topics, mut left_out, .. } = check(document, None, existing);
+    let Plan { settings, aws, mut left_out, .. } = check(document, None, existing);
     settings.into_iter().flatten().for_each(|job| left_out.extend(refused_policy(job)));
-    left_out.extend(sns::left_out(&topics, &check_topics(&topics)));
+    left_out.extend(aws::left_out(&aws, &check_aws(&aws)));
     Ok(left_out)
 }
 

@@ -6,9 +6,10 @@ use futures_util::future::BoxFuture;
 use isthmus_auth::{AccessKeys, StoredAccessKey};
 use isthmus_broker::{Definition, Settings};
 use isthmus_contract::ManageOp;
+use isthmus_model::shards::ShardMap;
 use isthmus_model::{
-    Destination, QueueDef, SettingKey, SettingKind, Table, TopologyChange, VHOST_QUEUE_TYPE,
-    Value as ModelValue,
+    Destination, QueueDef, QueueId, SettingKey, SettingKind, Table, TopologyChange,
+    VHOST_QUEUE_TYPE, Value as ModelValue,
 };
 use serde_json::{Value, json};
 
@@ -43,7 +44,8 @@ async fn restore(
     let settings = target.inspect(|shard| shard.ledger().settings().clone()).await?;
     let users: Vec<(SettingKey, Arc<Table>)> = deleted.iter().filter_map(user).collect();
     let mut left_out = Vec::new();
-    let [mut first, mut exchanges, mut queues, mut bindings] = [const { Stage::new() }; 4];
+    let [mut first, mut exchanges, mut queues, mut bindings, mut last] =
+        [const { Stage::new() }; 5];
     for definition in deleted {
         let (section, entry) = named(&definition);
         let (stage, change) = match definition {
@@ -59,7 +61,15 @@ async fn restore(
                     left_out.push(LeftOut::new(section, &entry, code, reason, action));
                     continue;
                 }
-                (&mut first, Change::Manage(ManageOp::Set { key, value: Some(value) }))
+                let shards =
+                    (key.kind == SettingKind::ShardMap).then(|| unstored(&value)).flatten();
+                // These need their super stream.
+                let is_last = shards.is_some() || key.kind == SettingKind::DataStream;
+                let change = match shards {
+                    Some(map) => Change::Shards(key, map),
+                    None => Change::Manage(ManageOp::Set { key, value: Some(value) }),
+                };
+                (if is_last { &mut last } else { &mut first }, change)
             }
             Definition::Exchange { vhost, def } => {
                 let change = TopologyChange::DeclareExchange((*def).clone());
@@ -78,8 +88,15 @@ async fn restore(
         };
         stage.push(Job { section, entry, change });
     }
-    left_out.extend(apply::apply(target, vec![first, exchanges, queues, bindings]).await?);
+    left_out.extend(apply::apply(target, vec![first, exchanges, queues, bindings, last]).await?);
     Ok(left_out)
+}
+
+/// Deleted shards, for partitions that were declared again and have other ids.
+fn unstored(value: &Table) -> Option<ShardMap> {
+    let mut map = ShardMap::from_table(value)?;
+    map.shards.iter_mut().for_each(|shard| shard.id = QueueId(0));
+    Some(ShardMap { version: 0, ..map })
 }
 
 /// Says that a queue without a type is a classic one, if it would get another type by now.

@@ -29,7 +29,7 @@ fn start() -> Definitions {
         directory,
         hashing: Hashing::new(COST).unwrap(),
         settings_lock: Arc::default(),
-        topics: None,
+        aws: None,
         author: None,
     }
 }

@@ -1,5 +1,7 @@
 //! Imports the definitions file that the configuration names.
 
+mod aws;
+
 use std::fs;
 use std::path::Path;
 
@@ -68,7 +70,7 @@ impl Definitions {
         // It was read before: there is nothing wrong with the file itself.
         let Ok(document) = Document::parse(json) else { return };
         let left_out = preview(document, &config.amqp.default_vhost, &|sections| {
-            crate::sns::preview(config, sections)
+            aws::preview(config, sections)
         })
         .unwrap_or_default();
         for one in left_out.iter().take(LOGGED_MAX) {

@@ -12,9 +12,8 @@ use isthmus_admin::{Api, SnsList, SnsTotals, Subscriber, TopicMetrics, TopicSour
 use isthmus_aws::notify::outbound::Tls;
 use isthmus_aws::notify::outbound::aws::Environment as Aws;
 use isthmus_aws::notify::{Guard, Lambda, Mailer, Relay, WebHooks, parse_network};
-use isthmus_aws::{Endpoint, Listing, MobileSections, SnsOptions, TopicStats};
+use isthmus_aws::{Endpoint, Listing, SnsOptions, TopicStats};
 use isthmus_broker::{Author, Environment, LeaderService, ServiceRunner, User};
-use isthmus_definitions::{TopicDefinitions, TopicErrors, TopicSections};
 use isthmus_model::{CommandError, SettingKey};
 use serde_json::Value;
 
@@ -83,24 +82,6 @@ pub(crate) fn options(config: &Config) -> Result<SnsOptions, SnsError> {
         signs_for_queues: sns.sign_for_queues.0,
         certificate_url: Some(sns.certificate_url.0.clone()).filter(|url| !url.is_empty()),
     })
-}
-
-/// What a new broker would not import of topics and subscriptions. Wrong settings are reported elsewhere.
-pub(crate) fn preview(config: &Config, sections: &TopicSections) -> TopicErrors {
-    let Ok(sns) = options(config) else { return TopicErrors::default() };
-    let ((topics, mobile), options) = (split(sections), crate::aws::options(config));
-    let of_topics = isthmus_aws::preview_definitions(options.clone(), &sns, &topics);
-    joined(of_topics, isthmus_aws::preview_mobile_definitions(options, &sns, &mobile))
-}
-
-/// The sections of topics and subscriptions, and those of SMS and mobile push.
-fn split(sections: &TopicSections) -> ([Vec<Value>; 2], MobileSections) {
-    let [topics, subscriptions, mobile @ ..] = sections.clone();
-    ([topics, subscriptions], mobile)
-}
-
-fn joined<T>([topics, subscriptions]: [T; 2], [applications, endpoints, sms]: [T; 3]) -> [T; 5] {
-    [topics, subscriptions, applications, endpoints, sms]
 }
 
 /// Lets `api` manage topics, and starts routing them.
@@ -188,26 +169,7 @@ impl LeaderService for OwnAddresses {
     }
 }
 
-struct Managed(Endpoint);
-
-impl TopicDefinitions for Managed {
-    fn export(&self, vhost: Option<&str>) -> TopicSections {
-        joined(self.0.export_topics(vhost), self.0.export_mobile(vhost))
-    }
-
-    fn import<'a>(
-        &'a self,
-        author: Option<Author>,
-        sections: &'a TopicSections,
-    ) -> BoxFuture<'a, Result<TopicErrors, CommandError>> {
-        Box::pin(async move {
-            // Opt-outs first, so that no imported subscription reaches such a number.
-            let (topics, mobile) = split(sections);
-            let of_mobile = self.0.import_mobile(author.clone(), mobile).await?;
-            Ok(joined(self.0.import_topics(author, &topics).await?, of_mobile))
-        })
-    }
-}
+pub(crate) struct Managed(pub(crate) Endpoint);
 
 /// A list of SNS, as the management API reads it.
 struct Listed(Listing);

@@ -289,6 +289,7 @@ impl Node {
             endpoint.start_topic_routing(&mut runner);
             endpoint.enable_deliveries();
             endpoint.start_move_tasks(&mut runner);
+            endpoint.start_shard_expiry(&mut runner);
         }
         if setup.bridges && !incarnation.is_old {
             crate::bridge::start(&broker, env, &mut runner, setup.streams);

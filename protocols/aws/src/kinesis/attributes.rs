@@ -10,6 +10,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::arn::Address;
+
 /// The default of [`Attributes::record_kib_max`], and its lowest value.
 pub(super) const RECORD_KIB_MIN: u32 = 1024;
 /// Its highest value.
@@ -93,6 +95,17 @@ impl Attributes {
     /// `EncryptionType`
     pub(crate) fn encryption_type(&self) -> &'static str {
         if self.kms_key_id.is_some() { "KMS" } else { "NONE" }
+    }
+
+    /// The tags and the policy of the consumer at `address`, or else of the stream.
+    pub(super) fn tags_and_policy(
+        &mut self,
+        address: Address<'_>,
+    ) -> (&mut Tags, &mut Option<String>) {
+        match address.consumer.and_then(|(name, _)| self.consumers.get_mut(name)) {
+            Some(consumer) => (&mut consumer.tags, &mut consumer.policy),
+            None => (&mut self.tags, &mut self.policy),
+        }
     }
 
     /// The parsed resource policies, by consumer; the stream's own has an empty name.

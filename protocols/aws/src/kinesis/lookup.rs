@@ -1,5 +1,6 @@
 //! Finds the stream or the consumer that a request names, and applies IAM policies to the request.
 
+use std::fmt;
 use std::sync::Arc;
 
 use isthmus_iam::TagChange;
@@ -14,6 +15,7 @@ use super::shards::shard_number;
 use super::streams::Stream;
 use super::validate;
 use crate::access::Target;
+use crate::answer::Answer;
 use crate::call::{Account, Call};
 use crate::error::{Code, Error};
 use crate::value::Fields;
@@ -22,6 +24,13 @@ use crate::value::Fields;
 pub(crate) struct Named {
     pub(crate) account: Account,
     pub(crate) stream: Arc<Stream>,
+}
+
+/// As error messages begin.
+impl fmt::Display for Named {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Stream {} under account {}", self.stream.name, self.account.id)
+    }
 }
 
 /// The stream in `StreamName` or `StreamARN`; if both are given, they must agree.
@@ -54,9 +63,56 @@ pub(crate) async fn find(call: &Call<'_>, address: Address<'_>) -> Result<Named,
     };
     if !call.has_no_policies() || stream.as_ref().is_some_and(|one| !one.policies.is_empty()) {
         let target = Subject { account: &account.id, address, stream: stream.as_deref() };
-        Box::pin(target.authorize(call, call.operation, None)).await?;
+        Box::pin(target.authorize(call)).await?;
     }
     Named::new(account, address, stream)
+}
+
+/// The stream at `address` as it is now, for a request that shows something of it.
+pub(super) async fn shown(call: &Call<'_>, address: Address<'_>) -> Result<Named, Error> {
+    current(call, account(call, address).await?, address, Need::Any, None).await
+}
+
+/// The stream at `address` as it is now, if both policies and permissions allow the request. Only then
+/// does the caller learn whether it exists.
+pub(super) async fn current(
+    call: &Call<'_>,
+    account: Account,
+    address: Address<'_>,
+    need: Need,
+    tag_change: Option<&TagChange>,
+) -> Result<Named, Error> {
+    let stream = load(call, &account, address.stream).await?;
+    let subject = Subject { account: &account.id, address, stream: stream.as_deref() };
+    let actor = call.actor().await?;
+    subject.as_target(|target| {
+        let check = |policy| {
+            actor.check(
+                "kinesis",
+                call.operation,
+                call.region,
+                &Target { policy, tag_change, ..target },
+            )
+        };
+        let may_override = call.operation.ends_with("ResourcePolicy") && call.may_replace_policy();
+        check(target.policy).or_else(|error| if may_override { check(None) } else { Err(error) })
+    })?;
+    check_permission(call, &account, address.stream, stream.as_deref(), need).await?;
+    Named::new(account, address, stream)
+}
+
+async fn check_permission(
+    call: &Call<'_>,
+    account: &Account,
+    name: &str,
+    stream: Option<&Stream>,
+    need: Need,
+) -> Result<(), Error> {
+    // For a stream that does not exist, the first shard that it would have.
+    let first = Shard::new(name, 0, 0..=0, 0);
+    let shards = stream.map_or(std::slice::from_ref(&first), |stream| &stream.routes.map.shards);
+    let shards: Vec<&str> = shards.iter().map(|shard| &*shard.stream).collect();
+    need.check(&mut *call.access(&account.vhost).await?, name, &shards).await.map_err(refusal)
 }
 
 /// The account at `address`.
@@ -106,17 +162,10 @@ impl Subject<'_> {
     }
 
     /// # Errors
-    /// If policies do not allow `action`.
-    pub(crate) async fn authorize(
-        self,
-        call: &Call<'_>,
-        action: &str,
-        tag_change: Option<&TagChange>,
-    ) -> Result<(), Error> {
+    /// If policies do not allow the request's operation.
+    async fn authorize(self, call: &Call<'_>) -> Result<(), Error> {
         let actor = call.actor().await?;
-        self.as_target(|target| {
-            actor.check("kinesis", action, call.region, &Target { tag_change, ..target })
-        })
+        self.as_target(|target| actor.check("kinesis", call.operation, call.region, &target))
     }
 }
 
@@ -130,7 +179,7 @@ pub(crate) fn consumer_at<'s>(stream: &'s Stream, address: Address<'_>) -> Optio
 impl Named {
     /// # Errors
     /// If the stream, or the consumer at `address`, does not exist.
-    pub(super) fn new(
+    fn new(
         account: Account,
         address: Address<'_>,
         stream: Option<Arc<Stream>>,
@@ -153,9 +202,7 @@ impl Named {
 
     /// Checks a permission of the broker.
     pub(crate) async fn check(&self, call: &Call<'_>, need: Need) -> Result<(), Error> {
-        let mut access = call.access(&self.account.vhost).await?;
-        let Stream { name, routes, .. } = &*self.stream;
-        need.check(&mut *access, name, &routes.map).await.map_err(refusal)
+        check_permission(call, &self.account, &self.stream.name, Some(&self.stream), need).await
     }
 
     /// The shard with an id like `shardId-000000000001`.
@@ -167,6 +214,14 @@ impl Named {
     /// The stream's ARN in the region of the request.
     pub(crate) fn arn(&self, call: &Call<'_>) -> String {
         stream_arn(call.region, &self.account.id, &self.stream.name)
+    }
+
+    /// Begins a response with `StreamName` and `StreamARN`.
+    pub(super) fn answer(&self, call: &Call<'_>) -> Answer {
+        let mut out = call.answer(256);
+        out.text("StreamName", &self.stream.name);
+        out.text("StreamARN", &self.arn(call));
+        out
     }
 
     /// What the broker has refused to do with this stream, as an error of Kinesis.

@@ -2,7 +2,6 @@
 //! other protocol.
 
 use isthmus_broker::{Access, decide};
-use isthmus_model::shards::ShardMap;
 use isthmus_model::{Action, CommandError, Resource};
 
 /// What an operation needs that the broker does not check by itself.
@@ -23,17 +22,17 @@ impl Need {
         self,
         access: &mut dyn Access,
         stream: &str,
-        shards: &ShardMap,
+        shards: &[&str],
     ) -> Result<(), CommandError> {
         let exchange = Resource::Exchange(stream);
         let configure = decide(access, |access| access.check(Action::Configure, exchange)).await;
-        let (of_exchange, shards): (&[Action], _) = match (&configure, self) {
+        let of_exchange: &[Action] = match (&configure, self) {
             (Ok(()), _) | (_, Need::Configure) => return configure,
-            (_, Need::Consume) => (&[], &shards.shards),
-            (_, Need::Any) => (&[Action::Write, Action::Read], &shards.shards),
+            (_, Need::Consume) => &[],
+            (_, Need::Any) => &[Action::Write, Action::Read],
         };
         let of_exchange = of_exchange.iter().map(|action| (*action, exchange));
-        let of_shards = shards.iter().map(|shard| (Action::Read, Resource::Queue(&shard.stream)));
+        let of_shards = shards.iter().map(|shard| (Action::Read, Resource::Queue(shard)));
         for (action, resource) in of_exchange.chain(of_shards).collect::<Vec<_>>() {
             if decide(access, |access| access.check(action, resource)).await.is_ok() {
                 return Ok(());

@@ -7,7 +7,11 @@ use std::ops::RangeInclusive;
 use super::arn::{Address, is_name};
 use super::errors::invalid;
 use crate::error::{Code, Error};
+use crate::protocol::Names;
 use crate::value::Fields;
+
+/// The largest value of the model's integers.
+pub(super) const INT_MAX: u32 = i32::MAX as u32;
 
 /// The most characters of a value that an error repeats.
 const SHOWN_MAX: usize = 300;
@@ -44,9 +48,9 @@ fn described(value: &str, member: &str, constraint: &str) -> Error {
 
 /// Reads a member that must be there, as in `required(name, fields, "StreamName")`.
 pub(crate) fn required<'v, 'a, T>(
-    read: impl FnOnce(Fields<'v, 'a>, &str) -> Result<Option<T>, Error>,
+    read: impl FnOnce(Fields<'v, 'a>, &'static str) -> Result<Option<T>, Error>,
     fields: Fields<'v, 'a>,
-    member: &str,
+    member: &'static str,
 ) -> Result<T, Error> {
     read(fields, member)?.ok_or_else(|| missing(member))
 }
@@ -61,16 +65,16 @@ pub(crate) fn length(
     within(value, member, "length", len, range)
 }
 
-fn within<T: PartialOrd + Display>(
+fn within<T: Copy + PartialOrd + Display>(
     value: Option<&dyn Display>,
     member: &str,
     what: &str,
     actual: T,
     range: RangeInclusive<T>,
 ) -> Result<(), Error> {
-    let (relation, bound) = match actual {
-        _ if actual < *range.start() => ("greater", range.start()),
-        _ if actual > *range.end() => ("less", range.end()),
+    let (relation, bound) = match range.into_inner() {
+        (min, _) if actual < min => ("greater", min),
+        (_, max) if actual > max => ("less", max),
         _ => return Ok(()),
     };
     Err(violation(value, member, &format!("have {what} {relation} than or equal to {bound}")))
@@ -102,6 +106,24 @@ pub(crate) fn number(
     let Some(number) = fields.number(member)? else { return Ok(None) };
     let range = i64::from(*range.start())..=i64::from(*range.end());
     within(Some(&number), member, "value", number, range).map(|()| Some(number as u32))
+}
+
+/// How many items a page of a list is to have. It never has more than `page`.
+pub(super) fn page_size(fields: Fields<'_, '_>, member: &str, page: usize) -> Result<usize, Error> {
+    Ok(number(fields, member, 1..=10_000)?.map_or(page, |limit| page.min(limit as usize)))
+}
+
+/// A required list of so many texts.
+pub(super) fn texts<'v>(
+    fields: Fields<'v, '_>,
+    member: &'static str,
+    count: RangeInclusive<usize>,
+) -> Result<Vec<Cow<'v, str>>, Error> {
+    if !fields.has(member) {
+        return Err(missing(member));
+    }
+    let texts = fields.texts(Names::of(member))?;
+    length(None, member, texts.len(), count).map(|()| texts)
 }
 
 /// Checks that `value` is one of `values`.

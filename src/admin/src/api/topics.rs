@@ -10,7 +10,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use isthmus_broker::{Author, User};
-use isthmus_definitions::TopicDefinitions;
+use isthmus_definitions::AwsDefinitions;
 use isthmus_model::CommandError;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ use super::sns_lists::{self, Names, SnsList};
 use super::{Api, ApiError, ApiState, TopicMetrics, request};
 
 /// Serves SNS.
-pub trait Topics: TopicDefinitions + crate::TopicSource {
+pub trait Topics: AwsDefinitions + crate::TopicSource {
     /// Carries out `{"vhost": …, "name": …, "id": …, "request": {OPERATION: BODY}}`. The answer is
     /// null if there is nothing to tell.
     fn manage(

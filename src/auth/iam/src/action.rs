@@ -59,6 +59,9 @@ const KNOWN: [(&str, &str); 5] = [
     ),
 ];
 
+/// Stored policies may be older than the check of these services' actions.
+const ADDED_LATER: [&str; 2] = ["kinesis", "firehose"];
+
 /// The one service in which a batch is an action of its own.
 pub(crate) const HAS_BATCH_ACTIONS: &str = "firehose";
 
@@ -72,7 +75,7 @@ pub(crate) struct Action {
 }
 
 impl Action {
-    pub(crate) fn parse(text: &str, checks_spelling: bool) -> Result<Action, String> {
+    pub(crate) fn parse(text: &str, is_new: bool) -> Result<Action, String> {
         let lower = text.to_ascii_lowercase();
         let parts = if text == "*" { Some(("*", "*")) } else { lower.split_once(':') };
         let is_word = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_graphic());
@@ -84,7 +87,7 @@ impl Action {
         let single = name.strip_suffix("batch").filter(|single| !single.contains(['*', '?']));
         let single = single.filter(|_| service != HAS_BATCH_ACTIONS);
         let name = Pattern::parse(single.unwrap_or(name), SYNTAX)?;
-        if checks_spelling
+        if (is_new || !ADDED_LATER.contains(&service))
             && let Some((_, actions)) = KNOWN.iter().find(|(known, _)| *known == service)
             && !actions.split(' ').any(|action| name.matches_plain(action))
         {

@@ -199,8 +199,7 @@ impl Policy {
     }
 }
 
-/// The spelling of actions is checked only if it `is_new`: a stored policy may name those of a service
-/// that the broker did not know then.
+/// `is_new` is false for a stored policy.
 fn read_policy(text: &str, kind: Kind, is_new: bool) -> Result<Policy, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("the policy has {} bytes; the limit is {BYTES_MAX}", text.len()));

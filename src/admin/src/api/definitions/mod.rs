@@ -11,7 +11,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use isthmus_definitions::{Definitions, Document, TopicDefinitions};
+use isthmus_definitions::{AwsDefinitions, Definitions, Document};
 use serde_json::json;
 
 use super::caller::{Caller, Tag};
@@ -31,7 +31,7 @@ impl Api {
             directory: Arc::clone(&self.directory),
             hashing: self.hashing.clone(),
             settings_lock: Arc::clone(&self.changing),
-            topics: self.topics.get().map(|topics| Arc::clone(topics) as Arc<dyn TopicDefinitions>),
+            aws: self.topics.get().map(|topics| Arc::clone(topics) as Arc<dyn AwsDefinitions>),
             author: request::author(),
         })
     }

@@ -1,4 +1,4 @@
-//! The sections of SNS in definitions. Whoever serves SNS knows their fields.
+//! The sections of SNS, Kinesis and Firehose in definitions. Whoever serves them knows their fields.
 
 use futures_util::future::BoxFuture;
 use isthmus_broker::Author;
@@ -8,26 +8,37 @@ use serde_json::Value;
 use crate::definitions::blocking;
 use crate::{Definitions, Document, Error, LeftOut};
 
-pub(crate) const SECTIONS: [&str; 5] =
-    ["topics", "subscriptions", "platform_applications", "platform_endpoints", "sms"];
+pub(crate) const SECTIONS: [&str; 9] = [
+    "topics",
+    "subscriptions",
+    "platform_applications",
+    "platform_endpoints",
+    "sms",
+    "kinesis_settings",
+    "data_streams",
+    "table_schemas",
+    "delivery_streams",
+];
 
-/// The sections `topics`, `subscriptions`, `platform_applications`, `platform_endpoints` and `sms`.
-pub type TopicSections = [Vec<Value>; 5];
+/// The sections of SNS (`topics`, `subscriptions`, `platform_applications`, `platform_endpoints`,
+/// `sms`), Kinesis (`kinesis_settings`, `data_streams`) and Firehose (`table_schemas`,
+/// `delivery_streams`).
+pub type AwsSections = [Vec<Value>; SECTIONS.len()];
 
 /// For each section: the index of each entry that cannot be imported, and why.
-pub type TopicErrors = [Vec<(usize, CommandError)>; 5];
+pub type AwsErrors = [Vec<(usize, CommandError)>; SECTIONS.len()];
 
-/// Exports and imports the topics and subscriptions of SNS.
-pub trait TopicDefinitions: Send + Sync {
+/// Exports and imports the sections of the AWS services.
+pub trait AwsDefinitions: Send + Sync {
     /// The definitions of one virtual host, or of all.
-    fn export(&self, vhost: Option<&str>) -> TopicSections;
+    fn export(&self, vhost: Option<&str>) -> AwsSections;
 
     /// Imports definitions whose virtual hosts and users exist.
     fn import<'a>(
         &'a self,
         author: Option<Author>,
-        sections: &'a TopicSections,
-    ) -> BoxFuture<'a, Result<TopicErrors, CommandError>>;
+        sections: &'a AwsSections,
+    ) -> BoxFuture<'a, Result<AwsErrors, CommandError>>;
 }
 
 /// Adds the sections that are not empty. Without them the document is what tools for RabbitMQ expect.
@@ -36,8 +47,8 @@ pub(crate) async fn export(
     vhost: Option<String>,
     document: &mut Document,
 ) -> Result<(), Error> {
-    let Some(topics) = source.topics.clone() else { return Ok(()) };
-    let sections = blocking(move || topics.export(vhost.as_deref())).await?;
+    let Some(aws) = source.aws.clone() else { return Ok(()) };
+    let sections = blocking(move || aws.export(vhost.as_deref())).await?;
     for (name, entries) in SECTIONS.into_iter().zip(sections) {
         if !entries.is_empty() {
             document.set(name, entries);
@@ -49,19 +60,19 @@ pub(crate) async fn export(
 /// Imports the sections, and returns what was left out.
 pub(crate) async fn import(
     target: &Definitions,
-    sections: &TopicSections,
+    sections: &AwsSections,
 ) -> Result<Vec<LeftOut>, Error> {
     if sections.iter().all(Vec::is_empty) {
         return Ok(Vec::new());
     }
-    let topics = target.topics.as_ref().ok_or(Error::Unavailable)?;
-    match topics.import(target.author.clone(), sections).await {
+    let aws = target.aws.as_ref().ok_or(Error::Unavailable)?;
+    match aws.import(target.author.clone(), sections).await {
         Err(CommandError::NotLeader) => Err(Error::Unavailable),
         errors => Ok(left_out(sections, &errors?)),
     }
 }
 
-pub(crate) fn left_out(sections: &TopicSections, errors: &TopicErrors) -> Vec<LeftOut> {
+pub(crate) fn left_out(sections: &AwsSections, errors: &AwsErrors) -> Vec<LeftOut> {
     let mut all = Vec::new();
     for ((name, entries), errors) in SECTIONS.into_iter().zip(sections).zip(errors) {
         all.extend(errors.iter().map(|(at, error)| LeftOut::refused(name, &entries[*at], error)));

@@ -1,0 +1,76 @@
+//! Passes the AWS sections of definitions to their services.
+
+use futures_util::future::BoxFuture;
+use isthmus_broker::Author;
+use isthmus_definitions::{AwsDefinitions, AwsErrors, AwsSections};
+use isthmus_model::CommandError;
+use serde_json::Value;
+
+use crate::config::Config;
+use crate::sns::Managed;
+
+/// One `T` for each section, by the part of the endpoint that handles it.
+struct ByService<T> {
+    topics: [T; 2],
+    mobile: [T; 3],
+    kinesis: [T; 2],
+    firehose: [T; 2],
+}
+
+impl ByService<Vec<Value>> {
+    fn of(sections: &AwsSections) -> Self {
+        let [a, b, c, d, e, f, g, h, i] = sections.clone();
+        ByService { topics: [a, b], mobile: [c, d, e], kinesis: [f, g], firehose: [h, i] }
+    }
+}
+
+impl<T> ByService<T> {
+    fn joined(self) -> [T; 9] {
+        let ByService { topics: [a, b], mobile: [c, d, e], kinesis: [f, g], firehose: [h, i] } =
+            self;
+        [a, b, c, d, e, f, g, h, i]
+    }
+}
+
+/// What a new broker would not import. Wrong settings are reported elsewhere.
+pub(super) fn preview(config: &Config, sections: &AwsSections) -> AwsErrors {
+    let Ok(sns) = crate::sns::options(config) else { return AwsErrors::default() };
+    let (given, options) = (ByService::of(sections), crate::aws::options(config));
+    let errors = ByService {
+        topics: isthmus_aws::preview_definitions(options.clone(), &sns, &given.topics),
+        mobile: isthmus_aws::preview_mobile_definitions(options, &sns, &given.mobile),
+        kinesis: isthmus_aws::preview_kinesis_definitions(&given.kinesis),
+        firehose: Default::default(),
+    };
+    errors.joined()
+}
+
+impl AwsDefinitions for Managed {
+    fn export(&self, vhost: Option<&str>) -> AwsSections {
+        let sections = ByService {
+            topics: self.0.export_topics(vhost),
+            mobile: self.0.export_mobile(vhost),
+            kinesis: self.0.export_kinesis(vhost),
+            firehose: Default::default(),
+        };
+        sections.joined()
+    }
+
+    fn import<'a>(
+        &'a self,
+        author: Option<Author>,
+        sections: &'a AwsSections,
+    ) -> BoxFuture<'a, Result<AwsErrors, CommandError>> {
+        Box::pin(async move {
+            let given = ByService::of(sections);
+            // Each before what refers to it; opt-outs before subscriptions that would reach the number.
+            let errors = ByService {
+                kinesis: self.0.import_kinesis(author.clone(), &given.kinesis).await?,
+                firehose: Default::default(),
+                mobile: self.0.import_mobile(author.clone(), given.mobile).await?,
+                topics: self.0.import_topics(author, &given.topics).await?,
+            };
+            Ok(errors.joined())
+        })
+    }
+}
