@@ -212,6 +212,7 @@ bench: build $(VENV)/requirements.txt
 soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(PYTEST) -m soak --timeout=3600 -rP
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
+	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
 	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP
 	tools/build/apt-install prometheus

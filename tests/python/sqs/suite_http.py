@@ -141,10 +141,10 @@ def test_pages_of_other_sites_and_rebound_names_are_refused(broker):
 
 
 def test_other_services_are_not_served(broker):
-    headers = JSON | {"X-Amz-Target": "Kinesis_20131202.ListStreams"}
+    headers = JSON | {"X-Amz-Target": "DynamoDB_20120810.ListTables"}
     status, _, body = signed(broker.ports["aws"], "POST", "/", b"{}", headers)
     assert status == 400
-    assert "does not serve Kinesis" in json.loads(body)["message"]
+    assert "does not serve DynamoDB" in json.loads(body)["message"]
 
 
 def test_malformed_requests_end_with_an_answer(broker):
