@@ -72,13 +72,14 @@ test-clients: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	( $(PYTEST) -m serial --junitxml $(RESULTS)/serial.xml ) || status=$$?; \
 	exit $$status
 
-# SNS configures its broker differently, so it runs apart. The last run has an older botocore, which
-# speaks SQS's query protocol instead of JSON.
+# SNS and Firehose configure their brokers differently, so they run apart. The last run has an older
+# botocore, which speaks SQS's query protocol instead of JSON.
 test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
-	( $(PYTEST_SQS) -n 4 --dist=worksteal --ignore sns --ignore suite_program.py \
+	( $(PYTEST_SQS) -n 4 --dist=worksteal --ignore sns --ignore firehose --ignore suite_program.py \
 	  --junitxml $(RESULTS)/sqs.xml ) || status=$$?; \
 	( $(PYTEST_SQS) -n 4 --dist=worksteal sns --junitxml $(RESULTS)/sns.xml ) || status=$$?; \
+	( $(PYTEST_SQS) -n 4 --dist=worksteal firehose --junitxml $(RESULTS)/firehose.xml ) || status=$$?; \
 	( export PYTHONPATH=$(VENV)/query; \
 	  $(PYTEST_SQS) -n 4 --dist=worksteal suite_{queues,messages,fifo,deadletters,nodes}.py \
 	  --junit-prefix query --junitxml $(RESULTS)/sqs-query.xml ) || status=$$?; \
@@ -213,6 +214,8 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(PYTEST) -m soak --timeout=3600 -rP
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
+	tools/build/conda-install opentofu terraform-provider-aws
+	$(PYTEST_SQS) firehose/soak_tofu.py --timeout=3600
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
 	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP
 	tools/build/apt-install prometheus
