@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::address::Accounts;
 use crate::budget::Budgets;
+use crate::firehose::{self, Firehose, FirehoseOptions};
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
 use crate::kinesis::records::ShardStats;
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) counts: Counts,
     pub(crate) moves: Moves,
     pub(crate) sns: Sns,
+    pub(crate) firehose: Firehose,
     pub(crate) kinesis: Kinesis,
     pub(crate) budgets: Budgets,
     /// The first half of the ids of requests, and how many there were.
@@ -86,7 +88,7 @@ impl Shared {
 
 /// Serves SQS and SNS. Clones share it.
 #[derive(Clone)]
-pub struct Endpoint(Arc<Shared>);
+pub struct Endpoint(pub(crate) Arc<Shared>);
 
 impl Endpoint {
     /// An endpoint in front of `broker`. It serves nobody yet.
@@ -97,11 +99,13 @@ impl Endpoint {
         handles: Arc<dyn HandleKeys>,
         options: Options,
         sns: SnsOptions,
+        firehose: FirehoseOptions,
     ) -> Endpoint {
         let accounts = Accounts::new(Arc::clone(&options.default_vhost), options.accounts.clone());
         let first = u64::from_le_bytes(env.random());
         Endpoint(Arc::new(Shared {
             sns: Sns::new(&broker, sns),
+            firehose: Firehose::new(&broker, firehose),
             kinesis: Kinesis::new(&broker),
             broker,
             env,
@@ -261,10 +265,14 @@ impl Endpoint {
         Box::pin(mobile::manage(Arc::clone(&self.0), user, author, request))
     }
 
-    /// Encrypts the credentials of platform applications with the key ring's newest key.
+    /// Encrypts the secrets of platform applications and delivery streams with the ring's newest key.
     #[inline(never)]
     pub fn renew_secrets(&self) -> BoxFuture<'static, Result<(), CommandError>> {
-        Box::pin(mobile::renew_secrets(Arc::clone(&self.0)))
+        let shared = Arc::clone(&self.0);
+        Box::pin(async move {
+            firehose::renew_secrets(&shared).await?;
+            mobile::renew_secrets(shared).await
+        })
     }
 
     /// Failed SNS deliveries, for the health model. With many subscriptions this takes a while.

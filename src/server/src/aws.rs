@@ -109,6 +109,7 @@ pub(crate) fn endpoint(
     broker: &Broker,
     users: &Users,
     sns: SnsOptions,
+    firehose: isthmus_aws::FirehoseOptions,
 ) -> Endpoint {
     let anonymous_user = config.aws.anonymous_user.clone();
     let keys = Arc::new(Keys { keys: users.access_keys.clone(), anonymous_user });
@@ -119,6 +120,7 @@ pub(crate) fn endpoint(
         Arc::new(Handles(users.access_keys.ring().clone())),
         options(config),
         sns,
+        firehose,
     )
 }
 

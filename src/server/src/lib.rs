@@ -21,6 +21,7 @@ mod data_dir;
 mod default_user;
 mod definitions;
 mod descriptors;
+mod firehose;
 mod health_cli;
 mod listeners;
 mod logging;

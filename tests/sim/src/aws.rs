@@ -86,7 +86,7 @@ pub(crate) fn endpoint(broker: &Broker, env: Environment) -> Endpoint {
     };
     let options = Options { default_vhost: VHOST.into(), ..Options::default() };
     let keys = Arc::new(Keys);
-    Endpoint::new(broker.clone(), env, keys.clone(), keys, options, sns)
+    Endpoint::new(broker.clone(), env, keys.clone(), keys, options, sns, Default::default())
 }
 
 /// Whom a request is for.

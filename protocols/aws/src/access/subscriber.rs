@@ -159,7 +159,8 @@ impl Subscriber {
         Ok((Who::Role(assumed, role), user))
     }
 
-    async fn actor<'a>(&'a self, shared: &'a Shared) -> Result<Actor<'a>, Error> {
+    /// The subscriber as policies see them now.
+    pub(crate) async fn actor<'a>(&'a self, shared: &'a Shared) -> Result<Actor<'a>, Error> {
         let (who, user) = self.current(shared)?;
         let home = match &who {
             Who::Role(assumed, _) => Some(assumed.vhost.as_str().into()),

@@ -1,16 +1,109 @@
-//! Amazon Data Firehose.
+//! Amazon Data Firehose. A delivery stream is a named reader of a stream, with a destination.
+//!
+//! - **What is stored**: a `definition` is a setting, and the `catalog` has it parsed. Its source is a
+//!   Kinesis stream, or a hidden stream that `put` appends to. `schemas` describe Parquet files, and
+//!   `definitions` exports and imports both.
+//! - **Requests** are `operations`, which check `access` and make `changes`.
+//! - **The `delivery`** runs on the leader, and reports its `status`. What is sent, and how, is the job
+//!   of the crate `isthmus_firehose`.
 
-use crate::answer::XmlStyle;
-use crate::protocol::Protocol;
-use crate::service::{Service, invalid_action};
+mod access;
+mod catalog;
+mod changes;
+mod definition;
+pub(crate) mod definitions;
+mod delivery;
+mod endpoint;
+mod operations;
+mod parameters;
+mod put;
+pub(crate) mod schemas;
+mod status;
 
-/// Firehose's row in the table of services.
-pub(crate) static SERVICE: Service = Service {
-    signing_scope: "firehose",
-    protocols: &[Protocol::Json11, Protocol::Cbor],
-    target_prefix: Some("Firehose_20150804."),
-    version: None,
-    xml: XmlStyle::NONE,
-    operations: &[],
-    unknown_operation: invalid_action,
-};
+use std::sync::Arc;
+
+use isthmus_broker::{Broker, Client, Unrestricted};
+use isthmus_firehose::{Invalid, Sinks};
+use isthmus_model::CommandError;
+use tokio::sync::RwLock;
+
+use self::catalog::Catalog;
+pub(crate) use self::changes::renew_secrets;
+pub(crate) use self::definition::Arn;
+pub(crate) use self::operations::SERVICE;
+pub(crate) use self::put::{may_put, put_as};
+pub(crate) use self::status::statuses;
+pub use self::status::{DeliveryCounts, DeliveryError, DeliveryState, DeliveryStatus};
+use crate::error::{Code, Error};
+use crate::kinesis::errors::invalid;
+
+/// What the audit log and the statistics call it.
+const PROTOCOL: &str = "Firehose";
+
+/// Settings of Firehose.
+pub struct FirehoseOptions {
+    /// Where records may go.
+    pub sinks: Sinks,
+    /// The memory for running deliveries, over all delivery streams.
+    pub memory_bytes: u64,
+}
+
+/// No destination is allowed.
+impl Default for FirehoseOptions {
+    fn default() -> FirehoseOptions {
+        FirehoseOptions { sinks: Sinks::default(), memory_bytes: 512 << 20 }
+    }
+}
+
+/// The state of Firehose on this node.
+pub(crate) struct Firehose {
+    sinks: Sinks,
+    memory: delivery::Memory,
+    catalog: Catalog,
+    /// Held exclusively from reading a definition until its change is committed. Deliveries share it
+    /// while they store their progress, so that none writes for a deleted delivery stream.
+    changing: Arc<RwLock<()>>,
+}
+
+impl Firehose {
+    pub(crate) fn new(broker: &Broker, options: FirehoseOptions) -> Firehose {
+        Firehose {
+            sinks: options.sinks,
+            memory: delivery::Memory::new(options.memory_bytes),
+            catalog: Catalog::new(broker.settings()),
+            changing: Arc::default(),
+        }
+    }
+}
+
+impl From<Invalid> for Error {
+    fn from(Invalid(why): Invalid) -> Error {
+        invalid(why)
+    }
+}
+
+fn not_found(account: &str, name: &str) -> Error {
+    Error::new(
+        Code::ResourceNotFound,
+        format!("Firehose {name} under account {account} not found."),
+    )
+}
+
+/// An error of Firehose in the terms of the management API.
+fn command_error(error: Error) -> CommandError {
+    let why = error.message.into_owned();
+    match error.code {
+        Code::ResourceNotFound => CommandError::NotFound(why),
+        Code::AccessDenied => CommandError::Refused(why),
+        Code::ServiceUnavailable if why.ends_with(isthmus_model::NOT_YET) => {
+            CommandError::Precondition(why)
+        }
+        Code::ServiceUnavailable => CommandError::NotLeader,
+        _ => CommandError::Invalid(why),
+    }
+}
+
+/// A session of Firehose itself. Its users' permissions are checked before it acts for them.
+async fn service_client(broker: &Broker, vhost: &Arc<str>) -> Result<Client, CommandError> {
+    broker.client_of_protocol(Arc::clone(vhost), Box::new(Unrestricted), PROTOCOL).await
+}

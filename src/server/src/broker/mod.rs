@@ -60,6 +60,7 @@ impl Broker {
     ) -> Result<Self, BrokerError> {
         let network = config.outgoing.network()?;
         let sns = crate::sns::options(&config)?;
+        let firehose = crate::firehose::options(&config, sns.web_hooks.guard())?;
         let encodings = config.protocols.encodings();
         let protocols = config.protocols.serve(&config, encodings);
         let detection = Arc::new(Detection::new(&config));
@@ -82,7 +83,7 @@ impl Broker {
         }
         let handshake_timeout = config.limits.handshake_timeout.0;
         let data_dir = config.data_dir().to_owned();
-        let aws = crate::aws::endpoint(&config, &broker, &users, sns);
+        let aws = crate::aws::endpoint(&config, &broker, &users, sns, firehose);
         let stream = Arc::new(config.stream.clone());
         Ok(Self { broker, protocols, detection, stream, handshake_timeout, data_dir, aws })
     }

@@ -64,6 +64,9 @@ pub(crate) enum BrokerError {
     /// A setting of SNS cannot be used.
     #[error(transparent)]
     Sns(#[from] crate::sns::SnsError),
+    /// A setting of Firehose cannot be used.
+    #[error(transparent)]
+    Firehose(#[from] crate::firehose::FirehoseError),
     /// The default user cannot be created.
     #[error(transparent)]
     DefaultUser(#[from] CreateError),

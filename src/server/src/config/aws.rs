@@ -1,6 +1,7 @@
 //! `[aws]`
 
 pub(crate) mod cloudwatch;
+pub(crate) mod firehose;
 pub(super) mod mobile;
 pub(super) mod sns;
 
@@ -23,6 +24,8 @@ pub(crate) struct Aws {
     pub(crate) cloudwatch: cloudwatch::CloudWatch,
     /// `[aws.kinesis]`
     pub(crate) kinesis: KinesisOptions,
+    /// `[aws.firehose]`
+    pub(crate) firehose: firehose::Firehose,
     /// `[aws.sns]`
     pub(crate) sns: sns::Sns,
     /// The user whose permissions bound unsigned requests; empty for that of the key `test`.

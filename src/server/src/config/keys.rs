@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use super::aws::sns;
+use super::aws::{firehose, sns};
 use super::cloudwatch;
 use super::elsewhere::instead_of;
 use super::listen::{ListenAddrs, Listeners, ServerNames};
@@ -45,6 +45,7 @@ impl Keys {
         keys.extend(stomp_and_aws_keys());
         keys.extend(cloudwatch_keys());
         keys.extend(mobile_keys());
+        keys.extend(firehose_keys());
         keys.extend(openwire_keys());
         keys.extend(stream_keys());
         keys.extend(traces_keys());
@@ -345,6 +346,27 @@ fn stomp_and_aws_keys() -> Vec<Key> {
         plain("aws.sns.lambda.region", |c| &mut c.aws.sns.lambda_region),
         plain("aws.sns.lambda.credentials", |c| &mut c.aws.sns.lambda_credentials),
         plain("aws.anonymous_user", |c| &mut c.aws.anonymous_user),
+    ]
+}
+
+fn firehose_keys() -> Vec<Key> {
+    let path = |key: &str| format!("aws.firehose.{key}");
+    let memory = ByteSize::mib(16)..=ByteSize::gib(64);
+    vec![
+        plain(&path("s3_endpoint"), |c| &mut c.aws.firehose.s3_endpoint),
+        plain(&path("region"), |c| &mut c.aws.firehose.region),
+        checked(
+            &path("credentials"),
+            |c| &mut c.aws.firehose.credentials,
+            |source| firehose::credentials(source).map(drop),
+        ),
+        checked(&path("buckets"), |c| &mut c.aws.firehose.buckets, |all| firehose::names(all)),
+        checked(&path("functions"), |c| &mut c.aws.firehose.functions, |all| firehose::names(all)),
+        checked(&path("targets"), |c| &mut c.aws.firehose.targets, |all| sns::networks(all)),
+        plain(&path("ports"), |c| &mut c.aws.firehose.ports),
+        plain(&path("domains"), |c| &mut c.aws.firehose.domains),
+        ranged(&path("memory_bytes"), |c| &mut c.aws.firehose.memory_bytes, memory),
+        plain(&path("lambda.endpoint"), |c| &mut c.aws.firehose.lambda_endpoint),
     ]
 }
 

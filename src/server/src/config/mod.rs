@@ -42,6 +42,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 pub(crate) use alarms::{Alarms, MemoryLimit};
 pub(crate) use aws::Aws;
 pub(crate) use aws::cloudwatch::{self, CloudWatch};
+pub(crate) use aws::firehose;
 pub(crate) use aws::mobile::{BodyFormat, Mobile};
 pub(crate) use backends::{Backend, Backends, Ldap, OAuth2};
 pub(crate) use cluster::{Cluster, Nodes, PeerTls, StandbyClients};

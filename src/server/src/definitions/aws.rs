@@ -35,12 +35,13 @@ impl<T> ByService<T> {
 /// What a new broker would not import. Wrong settings are reported elsewhere.
 pub(super) fn preview(config: &Config, sections: &AwsSections) -> AwsErrors {
     let Ok(sns) = crate::sns::options(config) else { return AwsErrors::default() };
+    let Ok(firehose) = crate::firehose::unconnected(config) else { return AwsErrors::default() };
     let (given, options) = (ByService::of(sections), crate::aws::options(config));
     let errors = ByService {
         topics: isthmus_aws::preview_definitions(options.clone(), &sns, &given.topics),
         mobile: isthmus_aws::preview_mobile_definitions(options, &sns, &given.mobile),
         kinesis: isthmus_aws::preview_kinesis_definitions(&given.kinesis),
-        firehose: Default::default(),
+        firehose: isthmus_aws::preview_firehose_definitions(&firehose, &given.firehose),
     };
     errors.joined()
 }
@@ -51,7 +52,7 @@ impl AwsDefinitions for Managed {
             topics: self.0.export_topics(vhost),
             mobile: self.0.export_mobile(vhost),
             kinesis: self.0.export_kinesis(vhost),
-            firehose: Default::default(),
+            firehose: self.0.export_firehose(vhost),
         };
         sections.joined()
     }
@@ -66,7 +67,7 @@ impl AwsDefinitions for Managed {
             // Each before what refers to it; opt-outs before subscriptions that would reach the number.
             let errors = ByService {
                 kinesis: self.0.import_kinesis(author.clone(), &given.kinesis).await?,
-                firehose: Default::default(),
+                firehose: self.0.import_firehose(author.clone(), &given.firehose).await?,
                 mobile: self.0.import_mobile(author.clone(), given.mobile).await?,
                 topics: self.0.import_topics(author, &given.topics).await?,
             };

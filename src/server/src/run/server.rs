@@ -238,6 +238,7 @@ impl Server {
         let runner = &mut self.leader_services;
         crate::sns::start_deliveries(&self.config, &self.broker, &self.listening, runner);
         self.broker.aws().start_move_tasks(runner);
+        self.broker.aws().start_firehose(runner);
         self.broker.aws().start_shard_expiry(runner);
         let (broker, resumes) = (self.broker.inner().clone(), self.config.resume_outgoing);
         runner.start(PauseMonitor { broker, resumes });

@@ -1,0 +1,174 @@
+//! Creating, changing and deleting delivery streams.
+//!
+//! A delivery stream's [`Progress`] is stored first and removed last. So after a crash it tells the next
+//! leader which hidden stream or offsets to remove.
+
+use std::sync::Arc;
+
+use isthmus_broker::{Author, Client};
+use isthmus_contract::{Command, ManageOp};
+use isthmus_model::stream::StreamOp;
+use isthmus_model::{CommandError, QueueDef, SettingKey, Table, TopologyChange};
+use tokio::sync::OwnedRwLockWriteGuard;
+
+use super::access::no_source;
+use super::catalog::DeliveryStream;
+use super::definition::{Definition, hidden_stream, key_of, offset_name, to_table};
+use super::delivery::{Progress, look, set_offsets};
+use super::{command_error, not_found, service_client};
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+use crate::kinesis::errors::refusal;
+
+/// Delivery streams of one account, as in AWS's largest regions.
+const STREAMS_MAX: usize = 5_000;
+
+/// How long direct puts are kept.
+const RETENTION_MS: u64 = 24 * 3_600_000;
+
+/// Sets or removes a setting.
+pub(super) async fn set(
+    operator: &Client,
+    key: SettingKey,
+    value: Option<Table>,
+) -> Result<(), CommandError> {
+    let op = ManageOp::Set { key, value: value.map(Arc::new) };
+    operator.ask(|token| Command::Manage { token, op }).await.map(drop)
+}
+
+/// Runs a change in its own task: if the client disconnects, it must still complete under its lock.
+async fn detached(
+    change: impl Future<Output = Result<(), Error>> + Send + 'static,
+) -> Result<(), Error> {
+    tokio::spawn(change).await.unwrap_or_else(|_| Err(CommandError::NotLeader.into()))
+}
+
+/// The exclusive right to change delivery streams and table schemas.
+pub(super) struct Change {
+    shared: Arc<Shared>,
+    author: Option<Author>,
+    _guard: OwnedRwLockWriteGuard<()>,
+}
+
+impl Change {
+    pub(super) async fn begin(shared: &Arc<Shared>, author: Option<Author>) -> Change {
+        let _guard = Arc::clone(&shared.firehose.changing).write_owned().await;
+        Change { shared: Arc::clone(shared), author, _guard }
+    }
+
+    /// Sets or removes a setting, for the audit log.
+    pub(super) async fn write(self, key: SettingKey, value: Option<Table>) -> Result<(), Error> {
+        detached(async move { self.set(self.author.clone(), key, value).await }).await
+    }
+
+    async fn set(
+        &self,
+        author: Option<Author>,
+        key: SettingKey,
+        value: Option<Table>,
+    ) -> Result<(), Error> {
+        let operator = self.shared.broker.operator().await?;
+        author.into_iter().for_each(|author| operator.act_for(author));
+        set(&operator, key, value).await.map_err(refusal)
+    }
+
+    fn current(&self, stream: &DeliveryStream) -> Result<Arc<DeliveryStream>, Error> {
+        let missing = || not_found(&self.shared.accounts.of(&stream.key.vhost), &stream.key.name);
+        self.shared.firehose.catalog.current(stream).ok_or_else(missing)
+    }
+
+    /// Changes the current definition of `stream`.
+    pub(super) async fn edit(
+        self,
+        stream: &DeliveryStream,
+        edit: impl FnOnce(&mut Definition) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut def = self.current(stream)?.def.clone();
+        edit(&mut def)?;
+        self.write(stream.key.clone(), Some(to_table(&def))).await
+    }
+
+    pub(super) async fn create(self, key: SettingKey, def: Definition) -> Result<(), Error> {
+        let settings = self.shared.firehose.catalog.settings();
+        if settings.get(&key).is_some() {
+            let (name, account) = (&key.name, self.shared.accounts.of(&key.vhost));
+            let text = format!("Firehose {name} under accountId {account} already exists");
+            return Err(Error::new(Code::RESOURCE_IN_USE, text));
+        }
+        if settings.starting_at(key_of(&key.vhost, "")).count() >= STREAMS_MAX {
+            let text = format!("An account can have {STREAMS_MAX} delivery streams.");
+            return Err(Error::new(Code::LIMIT_EXCEEDED, text));
+        }
+        detached(async move {
+            self.clean_up(&key).await?;
+            let created = self.set_up(&key, &def).await;
+            self.clean_up(&key).await.and(created)
+        })
+        .await
+    }
+
+    async fn set_up(&self, key: &SettingKey, def: &Definition) -> Result<(), Error> {
+        let source = def.source_stream();
+        let progress = Progress { source: source.map(str::to_owned), plan: None };
+        self.set(None, Progress::key(key), Some(to_table(&progress))).await?;
+        let client = service_client(&self.shared.broker, &key.vhost).await.map_err(refusal)?;
+        if source.is_none() {
+            let name = hidden_stream(&key.name);
+            let change = TopologyChange::DeclareOwnQueue(QueueDef::stream(Arc::clone(&name)));
+            client.ask(|token| Command::Topology { token, change }).await.map_err(refusal)?;
+            let retention = StreamOp::SetMaxAge(Some(RETENTION_MS));
+            client.ask_stream(&name, retention).await.map_err(refusal)?;
+        }
+        let shards = look(&self.shared, key, source).await.map_err(refusal)?;
+        let shards = shards.ok_or_else(|| no_source(source.unwrap_or_default()))?;
+        let latest = shards.into_iter().map(|shard| (shard.stream, Some(shard.next)));
+        set_offsets(&client, &offset_name(&key.name), latest.collect()).await.map_err(refusal)?;
+        self.set(self.author.clone(), key.clone(), Some(to_table(def))).await
+    }
+
+    pub(super) async fn delete(self, stream: &DeliveryStream) -> Result<(), Error> {
+        let key = self.current(stream)?.key.clone();
+        detached(async move {
+            self.set(self.author.clone(), key.clone(), None).await?;
+            self.clean_up(&key).await
+        })
+        .await
+    }
+
+    /// Removes what is left of the delivery stream `key`, unless that exists.
+    pub(super) async fn clean_up(&self, key: &SettingKey) -> Result<(), Error> {
+        let settings = self.shared.firehose.catalog.settings();
+        let (None, Some(progress)) = (settings.get(key), Progress::of(&settings, key)) else {
+            return Ok(());
+        };
+        let client = service_client(&self.shared.broker, &key.vhost).await.map_err(refusal)?;
+        if let Some(source) = &progress.source {
+            let shards = look(&self.shared, key, Some(source)).await.map_err(refusal)?;
+            let none = shards.into_iter().flatten().map(|shard| (shard.stream, None)).collect();
+            match set_offsets(&client, &offset_name(&key.name), none).await {
+                // A client consumes under the same name, so the offset is that client's now.
+                Err(CommandError::Precondition(_)) => {}
+                removed => removed.map_err(refusal)?,
+            }
+        } else {
+            let name = hidden_stream(&key.name);
+            let change = TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
+            client.ask(|token| Command::Topology { token, change }).await.map_err(refusal)?;
+        }
+        self.set(None, Progress::key(key), None).await
+    }
+}
+
+/// Encrypts the secrets of all destinations with the ring's newest key.
+pub(crate) async fn renew_secrets(shared: &Arc<Shared>) -> Result<(), CommandError> {
+    let change = Change::begin(shared, None).await;
+    for stream in shared.firehose.catalog.all() {
+        if let Some(secrets) = stream.def.secrets(&*shared.keys) {
+            let mut def = stream.def.clone();
+            def.seal(&*shared.keys, Some(&secrets)).map_err(command_error)?;
+            let renewed = change.set(None, stream.key.clone(), Some(to_table(&def)));
+            renewed.await.map_err(command_error)?;
+        }
+    }
+    Ok(())
+}

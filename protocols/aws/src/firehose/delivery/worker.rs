@@ -1,0 +1,441 @@
+//! The task that delivers the records of one delivery stream.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_broker::{Client, RestorePause, Unrestricted};
+use isthmus_firehose::{self as sinks, Destination, Outcome, Record, TableSchema};
+use isthmus_model::stream::Offset;
+use tokio::sync::{Notify, RwLockReadGuard};
+use tokio::time::Instant;
+
+use super::backlog::{Backlog, Cursors, ShardState, look, set_offsets};
+use super::memory::{self, Reservation};
+use super::plan::{self, Plan, Progress, Range};
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+use crate::firehose::access::{no_source, owner_access};
+use crate::firehose::catalog::DeliveryStream;
+use crate::firehose::definition::{offset_name, to_table};
+use crate::firehose::status::{DeliveryError, DeliveryState};
+use crate::firehose::{changes, not_found, schemas, service_client};
+use crate::kinesis::errors::refusal;
+use crate::kinesis::sequence::Position;
+
+/// The longest sleep. Nothing wakes a worker for a reset offset, or a partition that was bound.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
+
+/// The least time between deliveries that are not full. Each plan wakes all watchers of the settings.
+const DELIVERY_GAP: Duration = Duration::from_secs(1);
+
+/// The pause after a delivery could not start or was cancelled. It doubles up to the second value.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
+
+/// How long a failing plan outlives an update of its destination that keeps the bucket.
+const OUTDATED_MS_MAX: u64 = 10 * 60_000;
+
+/// See the module's documentation.
+pub(super) struct Worker {
+    shared: Arc<Shared>,
+    stream: Arc<DeliveryStream>,
+    cursors: Cursors,
+    /// The plan that is stored.
+    plan: Option<Plan>,
+    /// When the destination first failed for that plan.
+    failing_at: Option<Instant>,
+    /// No delivery starts earlier, after a failure.
+    retry_at: Instant,
+    pause: Duration,
+    /// No delivery that is not full starts earlier.
+    next_at: Instant,
+}
+
+/// A delivery whose plan is committed.
+struct Delivery {
+    plan: Plan,
+    destination: Destination,
+    /// The version of the delivery stream when it began.
+    version: u64,
+    records: Vec<Record>,
+}
+
+impl Worker {
+    pub(super) fn new(shared: Arc<Shared>, stream: Arc<DeliveryStream>) -> Worker {
+        let progress = Progress::of(&shared.firehose.catalog.settings(), &stream.key);
+        let (plan, now) = (progress.and_then(|progress| progress.plan), Instant::now());
+        let cursors = Cursors::default();
+        Worker {
+            shared,
+            stream,
+            cursors,
+            plan,
+            failing_at: None,
+            retry_at: now,
+            pause: PAUSES.0,
+            next_at: now,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        // Until then, the guard does not know the broker's own addresses.
+        drop(self.shared.sns.is_serving.subscribe().wait_for(|is_serving| *is_serving).await);
+        while self.refresh() {
+            // Boxed, so that a worker that sleeps is small.
+            let sleep = match Box::pin(self.step()).await {
+                Ok(sleep) => sleep.min(SLEEP_MAX),
+                Err(error) => {
+                    // This node no longer leads, or the delivery stream was deleted.
+                    let is_ending = error.code == Code::ServiceUnavailable || !self.refresh();
+                    if !is_ending {
+                        report_failure(
+                            &self.shared,
+                            &self.stream,
+                            DeliveryState::Failed,
+                            &error.message,
+                        );
+                    }
+                    self.back_off()
+                }
+            };
+            if !sleep.is_zero() {
+                drop(tokio::time::timeout(sleep, self.stream.activity.wake.notified()).await);
+            }
+        }
+    }
+
+    /// Takes the current definition. Returns false if the delivery stream was deleted.
+    fn refresh(&mut self) -> bool {
+        let Some(current) = self.shared.firehose.catalog.current(&self.stream) else {
+            return false;
+        };
+        if current.def.version != self.stream.def.version {
+            (self.failing_at, self.retry_at, self.pause) = (None, Instant::now(), PAUSES.0);
+        }
+        self.stream = current;
+        true
+    }
+
+    fn back_off(&mut self) -> Duration {
+        let pause = self.pause;
+        (self.retry_at, self.pause) = (Instant::now() + pause, PAUSES.1.min(2 * pause));
+        pause
+    }
+
+    /// Makes a delivery if one is due. Returns how long to sleep.
+    async fn step(&mut self) -> Result<Duration, Error> {
+        let (mut shards, backlog) = self.look(&[]).await?;
+        if RestorePause::of(&self.shared.firehose.catalog.settings()).is_some() {
+            return Ok(SLEEP_MAX);
+        }
+        let pause = self.retry_at.saturating_duration_since(Instant::now());
+        if !pause.is_zero() {
+            return Ok(pause);
+        }
+        let pending = self.plan.clone().filter(|plan| plan.is_pending(&shards));
+        self.correct_offsets(&mut shards, backlog.overtaken).await?;
+        let wait = self.time_until_due(&backlog);
+        if pending.is_some() || wait.is_zero() {
+            return self.deliver(&shards, &backlog, pending).await;
+        }
+        // Otherwise it would look pending if an operator reset the offsets to its beginning.
+        if self.plan.is_some() {
+            self.store_plan(None).await?;
+        }
+        let mut report = self.stream.activity.report.lock();
+        if backlog.records == 0 {
+            (report.state, report.failing_since_ms) = (DeliveryState::Idle, None);
+        } else if report.failing_since_ms.is_none() {
+            report.state = DeliveryState::Buffering;
+        }
+        Ok(wait)
+    }
+
+    /// Looks at the source, and reports the backlog. See [`Cursors::update`] for `held`.
+    async fn look(&mut self, held: &[Range]) -> Result<(Vec<ShardState>, Backlog), Error> {
+        let DeliveryStream { key, def, activity, .. } = &*self.stream;
+        let found = look(&self.shared, key, def.source_stream()).await.map_err(refusal)?;
+        let shards = found.as_deref().unwrap_or_default();
+        let (backlog, arrived) = self.cursors.update(shards, held, def.created_ms);
+        *activity.watched.lock() = shards.iter().map(ShardState::watched).collect();
+        let mut report = activity.report.lock();
+        report.backlog = backlog;
+        report.counts.records_in += arrived;
+        Ok((found.ok_or_else(|| no_source(def.source_stream().unwrap_or_default()))?, backlog))
+    }
+
+    /// Gives new shards their offset, and skips the `lost` records that retention has removed.
+    async fn correct_offsets(&mut self, shards: &mut [ShardState], lost: u64) -> Result<(), Error> {
+        let mut offsets = Vec::new();
+        for shard in shards.iter_mut().filter(|shard| shard.stored != Some(shard.position())) {
+            shard.stored = Some(shard.position());
+            offsets.push((Arc::clone(&shard.stream), shard.stored));
+        }
+        if !offsets.is_empty() {
+            self.store_offsets(offsets).await?;
+        }
+        if lost > 0 {
+            let (vhost, name) = (&*self.stream.key.vhost, &*self.stream.key.name);
+            tracing::warn!(
+                vhost,
+                name,
+                records = lost,
+                "records expired before Firehose delivered them"
+            );
+            let mut report = self.stream.activity.report.lock();
+            report.counts.records_lost += std::mem::take(&mut report.backlog.overtaken);
+        }
+        Ok(())
+    }
+
+    fn time_until_due(&self, backlog: &Backlog) -> Duration {
+        let Some(oldest_ms) = backlog.oldest_ms else { return SLEEP_MAX };
+        let (buffering, memory) =
+            (self.stream.destination.buffering(), &self.shared.firehose.memory);
+        if backlog.bytes >= buffering.bytes as u64
+            || memory::needed(backlog.records, backlog.bytes) >= memory.bytes_max()
+        {
+            return Duration::ZERO;
+        }
+        let age = Duration::from_millis(self.shared.env.now_ms().saturating_sub(oldest_ms));
+        let gap = self.next_at.saturating_duration_since(Instant::now());
+        buffering.interval.saturating_sub(age).max(gap)
+    }
+
+    /// Repeats `pending`, or makes a new delivery. Returns how long to sleep.
+    async fn deliver(
+        &mut self,
+        shards: &[ShardState],
+        backlog: &Backlog,
+        pending: Option<Plan>,
+    ) -> Result<Duration, Error> {
+        let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
+        let (mut plan, destination) = self.prepare(shards, pending.clone())?;
+        let is_new = pending.is_none_or(|pending| pending.id != plan.id);
+        if plan.ranges.is_empty() {
+            // The children have records, and the last ones of their parent are not committed yet.
+            return Ok(PAUSES.0);
+        }
+        let bytes_max = destination.buffering().bytes as u64;
+        let (records, bytes) = match is_new {
+            false => plan.size(),
+            true if backlog.bytes <= bytes_max => (backlog.records, backlog.bytes),
+            true => (backlog.records / (backlog.bytes / bytes_max), bytes_max),
+        };
+        let has_failed = {
+            let mut report = stream.activity.report.lock();
+            if report.failing_since_ms.is_none() {
+                report.state = DeliveryState::Delivering;
+            }
+            report.state == DeliveryState::Retrying
+        };
+        let reserving = shared.firehose.memory.reserve(memory::needed(records, bytes), has_failed);
+        let mut reservation = self.while_watching(&[], reserving).await;
+        let has_room = |records, bytes| {
+            !is_new || (bytes < bytes_max && reservation.covers(memory::needed(records, bytes)))
+        };
+        let reader = self.reader().await?;
+        let read = plan::read(&reader, shards, &plan.ranges, has_room).await.map_err(refusal)?;
+        drop(reader);
+        let Some((records, ranges)) = read else { return Ok(PAUSES.0) };
+        plan.ranges = ranges;
+        self.cursors.note_read(&plan.ranges);
+        self.next_at = Instant::now() + DELIVERY_GAP;
+        if is_new {
+            self.store_plan(Some(plan.clone())).await?;
+        }
+        let (ranges, version) = (plan.ranges.clone(), stream.def.version);
+        let sending = self.send(Delivery { plan, destination, version, records }, reservation);
+        match sending.await? {
+            Some(outcome) => self.complete(&ranges, outcome).await.map(|()| Duration::ZERO),
+            None if self.stream.def.version != version => Ok(Duration::ZERO),
+            None => Ok(self.back_off()),
+        }
+    }
+
+    /// The plan to carry out, and its destination. A new plan has all that could be delivered.
+    fn prepare(
+        &self,
+        shards: &[ShardState],
+        pending: Option<Plan>,
+    ) -> Result<(Plan, Destination), Error> {
+        let (shared, DeliveryStream { key, def, .. }) = (&*self.shared, &*self.stream);
+        let earlier = pending.as_ref().and_then(|plan| plan.s3.as_deref());
+        let earlier = earlier.and_then(|settings| Destination::from_stored(settings, None).ok());
+        if let (Some(plan), Some(earlier)) = (&pending, earlier)
+            && shared.firehose.sinks.check(&earlier).is_ok()
+            && !self.gives_way(plan, &earlier)
+        {
+            return Ok((plan.clone(), earlier));
+        }
+        let destination = def.open_destination(&*shared.keys)?;
+        shared.firehose.sinks.check(&destination)?;
+        let is_s3 = destination.kind() == "s3";
+        // Other destinations recognise a repeat by the plan's id or by the offsets.
+        if let Some(plan) = pending.filter(|plan| plan.s3.is_none() && !is_s3) {
+            return Ok((plan, destination));
+        }
+        let plan = Plan {
+            id: shared.env.random(),
+            version: def.version,
+            s3: is_s3.then(|| def.destination.clone()),
+            schema: schemas::of_destination(shared, &key.vhost, &destination)?,
+            ranges: self.cursors.ranges(shards),
+        };
+        Ok((plan, destination))
+    }
+
+    /// Whether a plan for S3 is dropped because it fails, and the destination has been updated. In the
+    /// same bucket a new plan could duplicate records, so there the old one is tried for a while.
+    fn gives_way(&self, plan: &Plan, earlier: &Destination) -> bool {
+        let DeliveryStream { def, destination, activity, .. } = &*self.stream;
+        let Some(failing_ms) = activity.report.lock().failing_since_ms else { return false };
+        let outdated_ms = failing_ms.max(def.updated_ms.unwrap_or(0));
+        def.version != plan.version
+            && (destination.buckets() != earlier.buckets()
+                || destination.kind() != earlier.kind()
+                || self.shared.env.now_ms() > outdated_ms + OUTDATED_MS_MAX)
+    }
+
+    /// A session that reads the source, with its owner's current rights if it is a Kinesis stream.
+    async fn reader(&self) -> Result<Client, Error> {
+        let (shared, vhost) = (&*self.shared, &self.stream.key.vhost);
+        let access = match &self.stream.def.source {
+            None => Box::new(Unrestricted),
+            Some(source) => owner_access(shared, vhost, source).await.map_err(|error| {
+                let (user, why) = (source.owner.user(), error.message);
+                Error::new(error.code, format!("the source cannot be read as '{user}': {why}"))
+            })?,
+        };
+        shared.broker.client(Arc::clone(vhost), access).await.map_err(refusal)
+    }
+
+    /// Waits for `work`, and keeps reporting the backlog.
+    async fn while_watching<T>(&mut self, held: &[Range], work: impl Future<Output = T>) -> T {
+        let (mut work, activity) = (std::pin::pin!(work), Arc::clone(&self.stream.activity));
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return done,
+                () = activity.wake.notified() => drop(self.look(held).await),
+            }
+        }
+    }
+
+    /// Sends the records, with retries. `None` if that was cancelled, to free its memory or because the
+    /// destination was updated.
+    async fn send(
+        &mut self,
+        Delivery { plan, destination, version, records }: Delivery,
+        mut reservation: Reservation<'_>,
+    ) -> Result<Option<Outcome>, Error> {
+        let (shared, stream) = (Arc::clone(&self.shared), Arc::clone(&self.stream));
+        let schema = plan.schema.as_ref().map(|schema| TableSchema::parse(&schema.to_string()));
+        let sequence_number = Arc::new(|shard, offset| Position::of(shard, offset).to_string());
+        let job = sinks::Plan {
+            name: stream.key.name.to_string(),
+            arn: stream.arn(&shared),
+            stream_id: stream.def.id.clone(),
+            version: plan.version,
+            id: u128::from_be_bytes(plan.id),
+            time_ms: plan.time_ms(),
+            failing_for: self.failing_at.map(|at| at.elapsed()).unwrap_or_default(),
+            source: stream.source_arn(&shared).map(|arn| sinks::Source { arn, sequence_number }),
+            schema: schema.transpose()?.map(Arc::new),
+            records,
+        };
+        let (failed, mut has_failed) = (Notify::new(), false);
+        let on_failure = |why: &str| {
+            report_failure(&shared, &stream, DeliveryState::Retrying, why);
+            failed.notify_one();
+        };
+        let mut sending = shared.firehose.sinks.deliver(&destination, job, &on_failure);
+        loop {
+            tokio::select! {
+                biased;
+                outcome = &mut sending => return Ok(Some(outcome?)),
+                () = failed.notified() => {
+                    has_failed = true;
+                    self.failing_at.get_or_insert_with(Instant::now);
+                    if !reservation.may_keep() {
+                        return Ok(None);
+                    }
+                }
+                () = stream.activity.wake.notified() => drop(self.look(&plan.ranges).await),
+            }
+            self.refresh();
+            let is_outdated = match plan.s3 {
+                Some(_) => self.gives_way(&plan, &destination),
+                None => self.stream.def.version != version,
+            };
+            if has_failed && is_outdated {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Commits the offsets of a delivery.
+    async fn complete(&mut self, ranges: &[Range], outcome: Outcome) -> Result<(), Error> {
+        // The source may have been created again meanwhile, with the same names.
+        let (shards, _) = self.look(ranges).await?;
+        let end = |shard: &ShardState| ranges.iter().find(|r| r.id() == shard.id).map(|r| r.end);
+        let ends = shards.iter().filter_map(|s| Some((Arc::clone(&s.stream), Some(end(s)?))));
+        self.store_offsets(ends.collect()).await?;
+        self.cursors.advance(ranges);
+        self.pause = PAUSES.0;
+        let (now_ms, key) = (self.shared.env.now_ms(), &self.stream.key);
+        let mut report = self.stream.activity.report.lock();
+        if report.failing_since_ms.take().is_some() && outcome.records_delivered > 0 {
+            tracing::info!(vhost = &*key.vhost, name = &*key.name, "Firehose delivery resumed");
+        }
+        (report.state, report.last_delivery_ms) = (DeliveryState::Delivering, Some(now_ms));
+        report.counts.records_delivered += outcome.records_delivered;
+        report.counts.bytes_delivered += outcome.bytes_delivered;
+        report.counts.deliveries += outcome.requests;
+        report.counts.records_dropped += outcome.records_dropped;
+        report.counts.error_records += outcome.error_records;
+        if let Some(message) = outcome.last_error {
+            report.last_error = Some(DeliveryError { at_ms: now_ms, message });
+        }
+        Ok(())
+    }
+
+    /// Keeps the delivery stream from being deleted, if it still exists.
+    async fn lock(&self) -> Result<RwLockReadGuard<'_, ()>, Error> {
+        let (firehose, key) = (&self.shared.firehose, &self.stream.key);
+        let guard = firehose.changing.read().await;
+        let missing = || not_found(&self.shared.accounts.of(&key.vhost), &key.name);
+        firehose.catalog.current(&self.stream).map(|_| guard).ok_or_else(missing)
+    }
+
+    async fn store_offsets(&self, offsets: Vec<(Arc<str>, Option<Offset>)>) -> Result<(), Error> {
+        let key = &self.stream.key;
+        let client = service_client(&self.shared.broker, &key.vhost).await.map_err(refusal)?;
+        let _guard = self.lock().await?;
+        set_offsets(&client, &offset_name(&key.name), offsets).await.map_err(refusal)
+    }
+
+    async fn store_plan(&mut self, plan: Option<Plan>) -> Result<(), Error> {
+        let progress =
+            Progress { source: self.stream.def.source_stream().map(str::to_owned), plan };
+        let (key, operator) =
+            (Progress::key(&self.stream.key), self.shared.broker.operator().await?);
+        let guard = self.lock().await?;
+        changes::set(&operator, key, Some(to_table(&progress))).await.map_err(refusal)?;
+        drop(guard);
+        (self.plan, self.failing_at) = (progress.plan, None);
+        Ok(())
+    }
+}
+
+/// Counts a failure. Only the first of a series is logged.
+fn report_failure(shared: &Shared, stream: &DeliveryStream, state: DeliveryState, reason: &str) {
+    let (at_ms, mut report) = (shared.env.now_ms(), stream.activity.report.lock());
+    if report.failing_since_ms.is_none() {
+        let (vhost, name) = (&*stream.key.vhost, &*stream.key.name);
+        tracing::warn!(vhost, name, reason, "Firehose delivery failed; retrying");
+        report.failing_since_ms = Some(at_ms);
+    }
+    report.state = state;
+    report.counts.failed_attempts += 1;
+    report.last_error = Some(DeliveryError { at_ms, message: reason.to_owned() });
+}

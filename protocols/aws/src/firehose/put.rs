@@ -1,0 +1,187 @@
+//! Direct puts, by SDKs and by SNS subscriptions. They are appended to the hidden stream.
+
+use std::sync::Arc;
+
+use isthmus_broker::Client;
+use isthmus_model::stream::{Offset, StreamOp};
+use isthmus_model::{
+    Action, Batch, BatchBuilder, CommandError, EncodingId, RecordAddress, RecordFlags, Reply,
+};
+
+use super::access::{Requester, check, resource};
+use super::catalog::DeliveryStream;
+use super::definition::{Arn, hidden_stream, key_of};
+use super::parameters::stream_name;
+use super::{invalid, not_found, service_client};
+use crate::access::{Subscriber, Target};
+use crate::answer::Answer;
+use crate::call::Call;
+use crate::endpoint::Shared;
+use crate::error::{Code, Error};
+use crate::kinesis::validate::{length, missing};
+use crate::protocol::Names;
+use crate::value::Fields;
+
+const RECORD_BYTES_MAX: usize = 1_000 << 10;
+const BATCH_RECORDS_MAX: usize = 500;
+const BATCH_BYTES_MAX: usize = 4 << 20;
+
+fn add(batch: &mut BatchBuilder, data: &[u8]) {
+    batch.add(RecordAddress::default(), b"", data, RecordFlags::DURABLE.into());
+}
+
+/// `member` is the path of a record's data, for errors.
+fn batch_of(records: &[Fields<'_, '_>], member: fn(usize) -> String) -> Result<Batch, Error> {
+    let (mut blobs, mut bytes) = (Vec::with_capacity(records.len()), 0);
+    for (at, record) in records.iter().enumerate() {
+        let blob = record.blob("Data")?.ok_or_else(|| missing(&member(at)))?;
+        if blob.len() > RECORD_BYTES_MAX {
+            length(None, &member(at), blob.len(), 0..=RECORD_BYTES_MAX)?;
+        }
+        bytes += blob.len();
+        blobs.push(blob);
+    }
+    if bytes > BATCH_BYTES_MAX {
+        return Err(invalid("Records size exceeds 4 MB limit"));
+    }
+    let mut batch = BatchBuilder::with_capacity(EncodingId::KINESIS, blobs.len(), bytes);
+    let mut data = Vec::new();
+    for blob in blobs {
+        data.clear();
+        blob.append_to(&mut data)?;
+        add(&mut batch, &data);
+    }
+    Ok(batch.finish())
+}
+
+/// The session that appends to the hidden stream of `stream`.
+async fn writer(shared: &Shared, stream: &DeliveryStream) -> Result<Client, Error> {
+    if stream.def.source.is_some() {
+        return Err(invalid(
+            "This operation is not permitted on KinesisStreamAsSource delivery stream type.",
+        ));
+    }
+    let open = stream.activity.writer.lock().clone().filter(|client| !client.is_closed());
+    if let Some(client) = open {
+        return Ok(client);
+    }
+    let client = service_client(&shared.broker, &stream.key.vhost).await?;
+    Ok(stream.activity.writer.lock().insert(client).clone())
+}
+
+/// Returns the offset of the first record.
+async fn append(writer: &Client, account: &str, name: &str, batch: Batch) -> Result<Offset, Error> {
+    let op = StreamOp::Append { batch: Arc::new(batch), publisher: None };
+    match writer.ask_stream(&hidden_stream(name), op).await {
+        Ok(Reply::Number(Some(first))) => Ok(first),
+        Ok(_) | Err(CommandError::NotFound(_)) => Err(not_found(account, name)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Stores the records of a request, and returns what gives the id of each.
+async fn put(
+    call: &Call<'_>,
+    name: &str,
+    batch: Batch,
+) -> Result<impl Fn(usize) -> String + use<>, Error> {
+    let mut requester = Requester::of(call).await?;
+    let stream = requester.find(name, Some(Action::Write), None).await?;
+    let Requester { shared, account, .. } = requester;
+    let writer = writer(shared, &stream).await?;
+    // The broker appends, but the user's rate limits apply.
+    account.client.admit(&batch)?;
+    let first = append(&writer, &account.id, name, batch).await?;
+    Ok(move |at| format!("{}{:016x}", stream.def.id, first + at as u64))
+}
+
+/// Begins an answer. Whatever was requested, the broker does not encrypt records.
+fn answer(call: &Call<'_>, records: usize) -> Answer {
+    let mut answer = call.answer(64 * records);
+    answer.flag("Encrypted", false);
+    answer
+}
+
+pub(super) async fn put_record(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
+    let name = stream_name(fields)?;
+    let record = fields.structure("Record")?.ok_or_else(|| missing("Record"))?;
+    let id = put(call, name, batch_of(&[record], |_| "record.data".to_owned())?).await?;
+    let mut answer = answer(call, 1);
+    answer.text("RecordId", &id(0));
+    Ok(answer)
+}
+
+pub(super) async fn put_record_batch(
+    call: &Call<'_>,
+    fields: Fields<'_, '_>,
+) -> Result<Answer, Error> {
+    let name = stream_name(fields)?;
+    let records = fields.structures("Records")?.ok_or_else(|| missing("Records"))?;
+    length(None, "Records", records.len(), 1..=BATCH_RECORDS_MAX)?;
+    let batch = batch_of(&records, |at| format!("records.{}.member.data", at + 1))?;
+    let id = put(call, name, batch).await?;
+    let mut answer = answer(call, records.len());
+    answer.number("FailedPutCount", 0);
+    answer.objects(Names::of("RequestResponses"), 0..records.len(), |answer, at| {
+        answer.text("RecordId", &id(at));
+    });
+    Ok(answer)
+}
+
+/// The delivery stream at `arn`, if it exists and `subscriber` may put records into it.
+async fn find_for(
+    shared: &Shared,
+    subscriber: &Subscriber,
+    arn: Arn<'_>,
+) -> Result<Option<Arc<DeliveryStream>>, Error> {
+    let vhost = shared.accounts.vhost(&shared.broker, arn.account).await.map_err(|error| {
+        let text = format!("User {} may not write to {arn}.", subscriber.user());
+        if error.is_of_sender() { Error::new(Code::AccessDenied, text) } else { error }
+    })?;
+    let (stream, name) =
+        (shared.firehose.catalog.get(&key_of(&vhost, arn.name)), resource(arn.name));
+    let tags = stream.as_ref().map(|stream| &stream.def.tags);
+    let target = Target { tags, ..Target::named(arn.account, &name) };
+    subscriber.actor(shared).await?.check("firehose", "PutRecordBatch", arn.region, &target)?;
+    let mut access = subscriber.access(shared, &vhost).await?;
+    check(&mut *access, Action::Write, arn.name).await.map(|()| stream)
+}
+
+fn parse(arn: &str) -> Result<Arn<'_>, Error> {
+    Arn::parse(arn).ok_or_else(|| invalid(format!("{arn} is not the ARN of a delivery stream.")))
+}
+
+/// Checks that a subscriber may put records into a delivery stream, which need not exist.
+pub(crate) async fn may_put(
+    shared: &Shared,
+    subscriber: &Subscriber,
+    arn: &str,
+) -> Result<(), Error> {
+    find_for(shared, subscriber, parse(arn)?).await.map(drop)
+}
+
+/// Puts records with the rights of a subscriber.
+///
+/// # Errors
+/// A [sender's error](Error::is_of_sender) if trying again does not help.
+pub(crate) async fn put_as(
+    shared: &Shared,
+    subscriber: &Subscriber,
+    arn: &str,
+    records: &[&[u8]],
+) -> Result<(), Error> {
+    let arn = parse(arn)?;
+    let stream = find_for(shared, subscriber, arn).await?;
+    let stream = stream.ok_or_else(|| not_found(arn.account, arn.name))?;
+    let mut batch = BatchBuilder::new(EncodingId::KINESIS);
+    for data in records {
+        length(None, "record.data", data.len(), 0..=RECORD_BYTES_MAX)?;
+        add(&mut batch, data);
+    }
+    let (writer, batch) = (writer(shared, &stream).await?, batch.finish());
+    if !batch.records.is_empty() {
+        writer.admit(&batch)?;
+        append(&writer, arn.account, arn.name, batch).await?;
+    }
+    Ok(())
+}
