@@ -83,3 +83,17 @@ fn process(setting: &str, data: &Bytes) {
     let schema = schema.or_else(|_| TableSchema::parse(COLUMNS)).expect("valid");
     assert!(!conversion.expect("valid").convert(&schema, &mut items).0.is_empty());
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn valid_input_passes() {
+        for input in [
+            "map<date,array<binary>>\n{\"a\":{\"2020-01-01\":[\"AA==\"]}}",
+            "{a: .a[1:]}\n{\"a\":\"xyz\",\"b\":\"long text\",\"c\":0}",
+            r#"{"S3DestinationConfiguration":{"RoleARN":"r","BucketARN":"arn:aws:s3:::b"}}"#,
+        ] {
+            super::parse(input.as_bytes());
+        }
+    }
+}

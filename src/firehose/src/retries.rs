@@ -55,7 +55,8 @@ pub(crate) struct Retries<'a> {
     /// `None` for no limit.
     duration: Option<Duration>,
     pause_max: Duration,
-    /// The retry time that earlier deliveries of the plan have used.
+    /// The retry time that earlier deliveries of the plan have used. A success does not clear it,
+    /// because each repeat begins with the requests that have succeeded before.
     used: Duration,
     failing_since: Option<Instant>,
     /// The failed attempts of the current request.
@@ -77,7 +78,7 @@ impl<'a> Retries<'a> {
     }
 
     pub(crate) fn succeeded(&mut self) {
-        (self.used, self.failing_since, self.attempts) = (Duration::ZERO, None, 0);
+        (self.failing_since, self.attempts) = (None, 0);
     }
 
     /// Reports a failed attempt, and waits until the next is due.
@@ -92,7 +93,7 @@ impl<'a> Retries<'a> {
         let used = self.used + self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let left = self.duration.map_or(Duration::MAX, |duration| duration.saturating_sub(used));
         if problem.is_final || left.is_zero() {
-            (self.on_failure)(&problem.message);
+            // It is not reported: the caller may cancel at each report, and would never get past it.
             return Err(problem.into_reason(error_type, std::mem::take(&mut self.attempts) + 1));
         }
         self.pause(&problem.message, left).await;
@@ -105,5 +106,36 @@ impl<'a> Retries<'a> {
         let pause = FIRST_PAUSE * (1 << self.attempts.min(10));
         self.attempts = self.attempts.saturating_add(1);
         sleep(pause.min(self.pause_max).min(limit)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds and the attempts until it gives up.
+    async fn until_given_up(retries: &mut Retries<'_>) -> (u64, u32) {
+        let start = Instant::now();
+        loop {
+            if let Err(reason) = retries.failed("", Problem::new("", "down")).await {
+                return (start.elapsed().as_secs(), reason.attempts);
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_share_the_retry_time_until_one_succeeds() {
+        let (duration, used) = (Duration::from_secs(60), Duration::from_secs(20));
+        let mut retries = Retries::new(&|_| (), Some(duration), used, PAUSE_MAX);
+        // The pauses are 1, 2, 4, 8, 15 and the remaining 10 seconds.
+        assert_eq!(until_given_up(&mut retries).await, (40, 7));
+        assert_eq!(until_given_up(&mut retries).await, (0, 1));
+        retries.succeeded();
+        assert_eq!(until_given_up(&mut retries).await, (40, 7));
+    }
+
+    #[test]
+    fn a_quote_is_one_line_without_the_secret() {
+        assert_eq!(quote("bad key s3cret\nnext", "s3cret"), ": bad key **** next");
     }
 }

@@ -171,7 +171,7 @@ impl Sinks {
     }
 
     /// Processes and delivers the records of `plan`. It retries for as long as the destination's
-    /// settings say, and S3 without a limit; `on_failure` is told about each failed attempt. The
+    /// settings say, and S3 without a limit; `on_failure` is told before each retry. The
     /// future can be dropped at any time, and the plan be repeated.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use super::{Batch, Item, Parameters};
 use crate::delivery::{Delivery, runs};
 use crate::error_records::{ErrorRecord, PROCESSING_FAILED, Reason};
 use crate::plan::Origin;
-use crate::retries::{Problem, quote};
+use crate::retries::{PAUSE_MAX, Problem, Retries, quote};
 use crate::settings::{Kind, text};
 use crate::{Invalid, Plan, blocking};
 
@@ -93,7 +93,11 @@ async fn invoke(
     let id = delivery.id("invocation", items.iter().map(|item| item.origin)).uuid();
     let (plan, given) = (Arc::clone(&delivery.plan), Arc::clone(&items));
     let event = blocking(move || event(&plan, &id, &given)).await;
-    let mut retries = delivery.endless_retries();
+    // A repeat counts attempts from the start. If it were cancelled at a report too, it would never
+    // reach the last one.
+    let on_failure =
+        if delivery.plan.failing_for.is_zero() { delivery.on_failure } else { &|_: &str| () };
+    let mut retries = Retries::new(on_failure, None, Duration::ZERO, PAUSE_MAX);
     loop {
         let attempts = retries.attempts() + 1;
         let result = match call(lambda, &function.arn, event.clone()).await {

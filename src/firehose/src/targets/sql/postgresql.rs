@@ -166,7 +166,8 @@ impl Load<'_> {
             return Ok(command.columns.clone());
         }
         let query = "SELECT attname::text FROM pg_attribute WHERE attrelid = $1::regclass \
-            AND attnum > 0 AND NOT attisdropped AND attgenerated = '' ORDER BY attnum";
+            AND attnum > 0 AND NOT attisdropped AND attgenerated = '' AND attidentity <> 'a' \
+            ORDER BY attnum";
         let table = identifiers(&command.table, ".");
         let rows = self.client.query_typed(query, &[(&table, Type::TEXT)]).await?;
         rows.iter().map(|row| row.try_get(0)).collect()
