@@ -67,9 +67,9 @@ pub struct AwsGrant {
     vhosts: Vec<String>,
     /// Which credentials; `default` if not set.
     credentials: Option<String>,
-    /// Queue URLs, ARNs of topics and functions, and `s3://BUCKET`. Each may end in `*`.
+    /// Queue URLs, ARNs of topics, streams and functions, and `s3://BUCKET`. Each may end in `*`.
     resources: Vec<String>,
-    /// Whether bridges may also receive from these queues, and so empty them.
+    /// Whether bridges may also read these streams, and receive from these queues and so empty them.
     #[serde(default)]
     receive: bool,
     /// Endpoints that such a bridge may set.
@@ -143,7 +143,7 @@ fn flatten(table: &Table, prefix: &str, out: &mut Table) {
             ("" | "src-" | "dest-", "aws", Value::Map(aws)) => {
                 flatten(aws, &format!("{prefix}aws-"), out)
             }
-            ("src-" | "dest-", "amqp" | "amqp10" | "mqtt" | "sqs" | "sns" | "lambda", _) => {
+            ("src-" | "dest-", "amqp" | "amqp10" | "mqtt" | "sqs" | "sns" | "kinesis" | "lambda", _) => {
                 add(
                     "protocol",
                     Value::String(if key == "amqp" { "amqp091" } else { key }.to_owned()),

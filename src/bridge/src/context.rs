@@ -108,6 +108,10 @@ impl Context {
         })
     }
 
+    pub(crate) fn key(&self) -> Key {
+        Key { vhost: Arc::clone(&self.vhost), name: Arc::clone(&self.name) }
+    }
+
     /// The clock and random numbers.
     pub(crate) fn env(&self) -> &Environment {
         &self.shared.env

@@ -190,6 +190,11 @@ pub trait Source: Send {
         None
     }
 
+    /// For a source with shards: how far the bridge is behind the newest record.
+    fn lag(&self) -> Option<Duration> {
+        None
+    }
+
     /// Sends outstanding settlements and gives the other messages back.
     fn close(self: Box<Self>) -> Work<'static>;
 }

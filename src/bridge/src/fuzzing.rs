@@ -7,6 +7,7 @@ use isthmus_model::{Table, Value};
 use crate::amqp091::decode::{Decoder, Event};
 use crate::aws::errors::Error;
 use crate::aws::inbound::Inbound;
+use crate::aws::kinesis::shapes::RecordsResponse;
 use crate::aws::lambda::response;
 use crate::aws::shapes::{BatchResult, QueueResponse};
 use crate::config::Config;
@@ -28,6 +29,9 @@ pub fn parse(bytes: &[u8]) {
         let mut inbound = Inbound::new(received, "queue", true, 0);
         inbound.pointer();
         inbound.decode();
+    }
+    if let Ok(RecordsResponse { records, .. }) = serde_json::from_slice(bytes) {
+        records.into_iter().flat_map(|record| record.unpack(true)).for_each(drop);
     }
     definition(&String::from_utf8_lossy(bytes)).ok();
 }
@@ -68,6 +72,8 @@ mod tests {
         b"src-queue=q\ndest-protocol=sns\ndest-uri=arn:aws:sns:eu-west-1:1:t\naws-bucket=b",
         br#"{"Messages":[{"MessageId":"1","ReceiptHandle":"h","Body":"aGk=","MessageAttributes":{"a":{"DataType":"Binary","BinaryValue":"aGk="}}}]}"#,
         b"src-queue=q\ndest-protocol=lambda\ndest-uri=arn:aws:lambda:eu-west-1:1:function:f:1",
+        b"src-protocol=kinesis\nsrc-uri=arn:aws:kinesis:eu-west-1:1:stream/s\nsrc-start=1h\ndest-super-stream=s",
+        br#"{"Records":[{"SequenceNumber":"1","Data":"84mawg==","ApproximateArrivalTimestamp":1.5E9}]}"#,
         br#"{"batchItemFailures":[{"itemIdentifier":"1"}]}"#,
         b"<R><PublishBatchResult><Failed><member><Id>1</Id></member></Failed></PublishBatchResult></R>",
     ];

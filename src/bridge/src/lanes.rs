@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::definition::Order;
 use crate::message::Message;
 
-/// A message's group, if groups are kept apart.
+/// A message's group or partition key, if those are kept apart.
 type Key = Option<String>;
 
 /// One lane for each group. A lane with messages in a batch is closed until the batch is answered,
@@ -37,7 +37,7 @@ impl Lanes {
 
     /// The lane of `message`, which is made if it is not there.
     fn lane(&mut self, message: &Message) -> &mut VecDeque<Message> {
-        let group = message.properties.group_id.as_ref().filter(|_| self.order != Order::None);
+        let group = message.order_key().filter(|_| self.order != Order::None);
         match self.lanes.entry(group.cloned()) {
             Entry::Occupied(lane) => lane.into_mut(),
             Entry::Vacant(lane) => {
@@ -151,7 +151,7 @@ impl Lanes {
     /// Closes the lanes of messages that will come back to them.
     pub(crate) fn close(&mut self, messages: &[Message]) -> Closed {
         let ordered = messages.iter().filter(|_| self.order != Order::None);
-        let keys: BTreeSet<Key> = ordered.map(|each| each.properties.group_id.clone()).collect();
+        let keys: BTreeSet<Key> = ordered.map(|each| each.order_key().cloned()).collect();
         self.open.retain(|key| !keys.contains(key));
         for key in &keys {
             self.lanes.entry(key.clone()).or_default();

@@ -1,11 +1,11 @@
-//! Bridges: they move messages between this broker, other brokers, SQS and SNS.
+//! Bridges: they move messages between this broker, other brokers, SQS, SNS and Kinesis.
 //!
 //! [`Bridges`] keeps one `worker` for each `definition` while this node leads. A worker's `pump` takes
 //! messages from a source, sorts them into `lanes`, and sends them to a destination in batches. It
 //! settles a message at the source only after the destination has accepted that message.
 //!
 //! Each kind of end implements [`Source`] and [`Destination`]. Built in are `local` (this broker),
-//! `amqp091`, `amqp10`, `mqtt` and `aws`.
+//! `amqp091`, `amqp10`, `mqtt` and `aws`. Sources with shards share `sharded`.
 //!
 //! Another crate adds a kind by implementing [`EndKind`] and registering it in [`Config::kinds`].
 //! Definitions then name it as `src-protocol` or `dest-protocol`, and its bridges get what all have:
@@ -33,6 +33,7 @@ mod mqtt;
 mod open;
 mod outline;
 mod pump;
+mod sharded;
 mod status;
 mod stored;
 mod stream;

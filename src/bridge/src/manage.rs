@@ -200,6 +200,10 @@ impl Bridges {
             );
             ends.push(("source", place, needed));
         }
+        if let Input::SuperStream(place, _) = &cx.definition.input {
+            // Its shards come and go, so the bridge checks them while it runs.
+            ends.push(("source", place, Vec::new()));
+        }
         if let Output::Local(place, _) = &cx.definition.output {
             let exchange = cx.definition.changes.fixed_exchange();
             ends.push((
@@ -282,6 +286,9 @@ async fn sample(cx: &Context, user: &dyn User) -> Option<Json> {
         return Some(
             entry.map_or_else(|reason| json!({ "not_sent": reason }), |entry| entry.show()),
         );
+    }
+    if let Output::Kinesis(..) = &cx.definition.output {
+        return Some(aws::kinesis::destination::entry(&message));
     }
     if let Output::Lambda(service, how) = &cx.definition.output {
         let origin = aws::lambda::event::Origin::of(cx, service);

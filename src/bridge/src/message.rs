@@ -47,6 +47,8 @@ pub struct Message {
     pub exchange: String,
     /// The second part of the address.
     pub routing_key: String,
+    /// Only on its way to a destination with shards.
+    pub(crate) partition_key: Option<String>,
     /// Properties and headers.
     pub properties: Properties,
     /// The properties as the publisher encoded them, which may be more exact.
@@ -108,6 +110,11 @@ impl Message {
     /// Its head, if an SQS or SNS client sent it, here or at AWS.
     pub(crate) fn aws_head(&self) -> Option<Head<'_>> {
         Head::read(&self.head.as_ref().filter(|(id, _)| *id == EncodingId::AWS)?.1)
+    }
+
+    /// What it stays in order with.
+    pub(crate) fn order_key(&self) -> Option<&String> {
+        self.partition_key.as_ref().or(self.properties.group_id.as_ref())
     }
 
     /// Adds a header, or replaces it.

@@ -107,11 +107,13 @@ pub(crate) struct Figures {
     /// Messages that wait at the source.
     pub(crate) backlog: Option<u64>,
     pub(crate) in_flight: u64,
-    /// The bytes that may be in flight to or from SQS and SNS.
+    /// The bytes that may be in flight to or from SQS, SNS and Kinesis.
     pub(crate) window_bytes: Option<usize>,
     /// The age of the oldest message in flight.
     pub(crate) oldest: Option<Duration>,
-    /// Messages a second.
+    /// How far it is behind a source with shards.
+    pub(crate) lag: Option<Duration>,
+    /// Messages per second.
     pub(crate) rate: f64,
     /// When a message was last settled.
     pub(crate) progress_at: Option<Instant>,
@@ -209,5 +211,6 @@ impl Meter {
         let mut figures = self.lock();
         (figures.failures[Part::DeadLetters as usize], figures.window_bytes) = (None, None);
         (figures.in_flight, figures.oldest, figures.backlog, figures.rate) = (0, None, None, 0.0);
+        figures.lag = None;
     }
 }

@@ -16,6 +16,8 @@ pub(crate) async fn open_source(cx: &Arc<Context>) -> Result<Box<dyn Source>, Fa
         Input::Amqp10(uris, address) => Box::pin(amqp10::source::open(cx, uris, address)),
         Input::Mqtt(server, topics) => Box::pin(mqtt::source::open(cx, server, topics)),
         Input::Sqs(service, how) => Box::pin(aws::source::open(cx, service, how)),
+        Input::Kinesis(service, how) => Box::pin(aws::kinesis::source::open(cx, service, how)),
+        Input::SuperStream(place, from) => Box::pin(local::super_stream::open(cx, place, from)),
         Input::Registered(factory) => factory.open(EndContext(cx)),
     })
     .await
@@ -33,6 +35,7 @@ pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destin
         Output::Amqp10(uris, address) => Box::pin(amqp10::destination::open(cx, uris, address)),
         Output::Mqtt(server) => Box::pin(mqtt::destination::open(cx, server)),
         Output::Aws(service, how) => Box::pin(aws::destination::open(cx, service, how)),
+        Output::Kinesis(service, bytes_max) => Box::pin(aws::kinesis::destination::open(cx, service, *bytes_max)),
         Output::Lambda(service, how) => Box::pin(aws::lambda::open(cx, service, how)),
         Output::Registered(factory) => factory.open(EndContext(cx)),
     })

@@ -56,6 +56,9 @@ impl Bridges {
             Input::Local(place, from) => {
                 Some((place.vhost.clone(), Destination::Queue(from.queue.name.as_str().into())))
             }
+            Input::SuperStream(place, from) => {
+                Some((place.vhost.clone(), Destination::Exchange(from.name.as_str().into())))
+            }
             _ => None,
         };
         let destination = match &definition.output {

@@ -36,10 +36,13 @@ fn in_words(status: &Json, end: &str) -> String {
     if field("protocol") == Some("lambda") {
         return format!("Lambda {}", uri.split_once(":function:").map_or(uri, |(_, name)| name));
     }
-    let kinds = ["queue", "exchange", "address", "topic", "topics"];
+    if field("protocol") == Some("kinesis") {
+        return format!("Kinesis {}", uri.rsplit('/').next().unwrap_or(uri));
+    }
+    let kinds = ["super_stream", "queue", "exchange", "address", "topic", "topics"];
     let mut words = kinds
         .iter()
-        .find_map(|kind| Some(format!("{kind} {}", field(kind)?)))
+        .find_map(|kind| Some(format!("{} {}", kind.replace('_', " "), field(kind)?)))
         .unwrap_or_else(|| "same address".to_owned());
     words.extend(field("exchange_key").map(|key| format!(" ({key})")));
     match uri.split_once("://").map_or("", |(_, place)| place) {
@@ -81,6 +84,10 @@ impl Bridges {
                     let mut figures = meter.lock().clone();
                     if let Some(source) = local_source(&plan, &definition) {
                         self.measure_lag(source, &mut figures).await;
+                    } else if let (Ok(Definition { input, .. }), None) = (&definition, figures.backlog)
+                        && plan.owner != Owner::Nobody
+                    {
+                        figures.backlog = local::super_stream::backlog(&self.shared, &key, input).await;
                     }
                     all.push(Self::status(&key, &plan, &meter, &definition, &figures));
                 }
@@ -134,6 +141,7 @@ impl Bridges {
             "in_flight": figures.in_flight,
             "window_bytes": figures.window_bytes,
             "oldest_seconds": figures.oldest.map(seconds),
+            "lag_seconds": figures.lag.map(seconds),
             "rate": figures.rate.round() as u64,
             "last_progress_seconds": seconds(without_progress),
             "remaining": figures.remaining,

@@ -157,7 +157,7 @@ impl Key {
     }
 }
 
-async fn set(operator: &Client, key: SettingKey, value: Option<Table>) -> Result<(), CommandError> {
+pub(crate) async fn set(operator: &Client, key: SettingKey, value: Option<Table>) -> Result<(), CommandError> {
     let op = ManageOp::Set { key, value: value.map(Arc::new) };
     operator.ask(|token| Command::Manage { token, op }).await.map(drop)
 }
@@ -173,7 +173,7 @@ pub(crate) async fn store(
 }
 
 impl Shared {
-    fn setting(&self, key: &SettingKey) -> Option<Arc<Table>> {
+    pub(crate) fn setting(&self, key: &SettingKey) -> Option<Arc<Table>> {
         self.broker.settings().borrow().get(key).cloned()
     }
 

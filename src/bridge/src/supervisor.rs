@@ -16,6 +16,7 @@ use tracing::Instrument;
 use crate::config::Config;
 use crate::context::Trust;
 use crate::meter::{Meter, State};
+use crate::sharded::checkpoint;
 use crate::stored::{Key, Mode, Owner, Plan};
 use crate::worker::Worker;
 
@@ -76,6 +77,8 @@ impl LeaderService for Supervisor {
     fn lead<'a>(&'a mut self, _: &'a Environment) -> BoxFuture<'a, ()> {
         Box::pin(async {
             let mut settings = self.0.shared.broker.settings();
+            // If this fails, the next leader tries again.
+            checkpoint::remove_orphans(&self.0.shared).await.ok();
             loop {
                 self.0.reconcile(None);
                 // The directory of users may follow the settings a moment later.

@@ -2,6 +2,7 @@
 //! address, and changes to headers and properties.
 
 mod loops;
+mod partition;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -43,14 +44,18 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     if !matches!(output, Output::Local(..) | Output::Amqp10(..)) {
         add_shape(message);
     }
+    let rendered_key = partition::by_template(&cx.definition, message);
+    let source_key = input.is_sharded().then(|| message.routing_key.clone());
     let fate = loops::around(cx, message, |message| change(changes, message));
     if fate != Fate::Forward {
         cx.meter.lock().counts.looped += 1;
         return fate;
     }
     crate::aws::outbound::adopt_group(message, output);
+    partition::assign(cx, message, rendered_key.as_deref(), source_key);
     // A destination drops whatever repeats this id, and publishers may repeat a message id on purpose.
     let is_unique = matches!(input, Input::Local(..) | Input::Sqs(..))
+        || input.is_sharded()
         || message.properties.headers.get(DEDUPLICATION).is_some();
     message.retry_id = message
         .receipt
@@ -62,7 +67,7 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     if message.redelivered && !(is_local && message.properties.durable) {
         message.mark_possible_duplicate();
     }
-    if !matches!(output, Output::Local(..) | Output::Aws(..) | Output::Lambda(..)) {
+    if !matches!(output, Output::Local(..)) && output.service().is_none() {
         // An earlier bridge's id is replaced: an application may have copied it to a new message.
         let given = message.properties.headers.get(DEDUPLICATION);
         if given.is_none_or(|id| id.as_str().is_some_and(|id| id.starts_with(OWN_ID))) {

@@ -150,6 +150,9 @@ impl Worker {
         // An invalid import must not cost the messages in the bridge's own queue.
         let Ok(next) = next.transpose() else { return };
         let cleaning = async {
+            if next.as_ref().is_none_or(|next| !next.input.is_sharded()) {
+                crate::sharded::checkpoint::remove(&self.shared, &self.key).await?;
+            }
             let cx = self.context(old).await?;
             if let Output::Local(place, _) = &cx.definition.output
                 && !matches!(&next, Some(Definition { output: Output::Local(same, _), .. }) if same.vhost == place.vhost)

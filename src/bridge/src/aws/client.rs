@@ -1,4 +1,4 @@
-//! Signed requests to SQS, SNS, S3 and Lambda. Retries are left to the callers.
+//! Signed requests to SQS, SNS, Kinesis, S3 and Lambda. Retries are left to the callers.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -107,6 +107,18 @@ impl Client {
             head = head.header(TRACE_ID, trace);
         }
         self.call("sns", head, form.body.into(), Duration::ZERO).await
+    }
+
+    pub(super) async fn kinesis<T: DeserializeOwned>(
+        &self,
+        action: &str,
+        request: String,
+    ) -> Result<T, Error> {
+        let head = Request::post(&self.url)
+            .header(CONTENT_TYPE, "application/x-amz-json-1.1")
+            .header("x-amz-target", format!("Kinesis_20131202.{action}"));
+        serde_json::from_slice(&self.call("kinesis", head, request.into(), Duration::ZERO).await?)
+            .map_err(|_| Error::unreadable())
     }
 
     pub(super) async fn s3(

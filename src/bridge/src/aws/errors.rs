@@ -9,11 +9,11 @@ use crate::end::{Cause, Failure, Verdict};
 use crate::meter::State;
 
 /// Codes that ask for fewer requests, beside all with `Throttl` in them.
-const SLOW_DOWN: [&str; 4] =
-    ["OverLimit", "SlowDown", "RequestLimitExceeded", "TooManyRequestsException"];
+const SLOW_DOWN: [&str; 6] =
+    ["OverLimit", "SlowDown", "RequestLimitExceeded", "TooManyRequestsException", "ProvisionedThroughputExceededException", "LimitExceededException"];
 
 /// Codes that pass by themselves, although they blame the sender.
-const PASSING: [&str; 3] = ["RequestTimeout", "RequestTimeoutException", "PriorRequestNotComplete"];
+const PASSING: [&str; 4] = ["RequestTimeout", "RequestTimeoutException", "PriorRequestNotComplete", "ResourceInUseException"];
 
 /// Codes that blame a message.
 const BAD_MESSAGE: [&str; 5] = [
@@ -40,7 +40,10 @@ const OUTAGE: [&str; 11] = [
 ];
 
 /// The parameters that are the same in every request.
-const DESTINATION: [&str; 4] = ["TopicArn", "TargetArn", "Topic Name", "QueueUrl"];
+const DESTINATION: [&str; 5] = ["TopicArn", "TargetArn", "Topic Name", "QueueUrl", "StreamARN"];
+
+/// How Kinesis says that a record is too large; in lower case.
+const BAD_RECORD: [&str; 2] = [".member.data", "record size"];
 
 /// Why a request, or an entry of a batch, has failed.
 #[derive(Debug)]
@@ -137,7 +140,7 @@ impl Error {
     pub(super) fn unreadable() -> Error {
         Error {
             is_in_doubt: true,
-            ..Error::new("the response is not one of SQS or SNS", "", false)
+            ..Error::new("the response is not one of this AWS service", "", false)
         }
     }
 
@@ -161,8 +164,13 @@ impl Error {
 
     /// Whether a request was refused because of one of its messages.
     pub(super) fn blames_message(&self) -> bool {
-        let names_message = self.code.starts_with("InvalidParameter")
-            && self.failure.text.to_ascii_lowercase().contains("message");
+        let text = self.failure.text.to_ascii_lowercase();
+        let names_message = match self.code.as_str() {
+            "ValidationException" | "InvalidArgumentException" => {
+                BAD_RECORD.iter().any(|part| text.contains(part))
+            }
+            code => code.starts_with("InvalidParameter") && text.contains("message"),
+        };
         (names_message || BAD_MESSAGE.contains(&self.code.as_str())) && !self.failure.is_outage()
     }
 
@@ -199,6 +207,8 @@ mod tests {
             (400, json("ThrottlingException"), State::Throttled, false),
             (403, json("OverLimit"), State::Throttled, false),
             (400, xml("KMSThrottling"), State::Throttled, false),
+            (400, json("ProvisionedThroughputExceededException"), State::Throttled, false),
+            (400, json("ValidationException"), State::Refused, false),
             (429, String::new(), State::Throttled, false),
             (503, "<Error><Code>SlowDown</Code></Error>".to_owned(), State::Throttled, false),
             (502, "<html>".to_owned(), State::Retrying, false),

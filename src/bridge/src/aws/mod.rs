@@ -1,10 +1,11 @@
-//! Ends at SQS, SNS and Lambda. Bodies that are too large for SQS and SNS go through S3.
+//! Ends at SQS, SNS, Kinesis and Lambda. Bodies that are too large for SQS and SNS go through S3.
 
 mod client;
 pub(crate) mod destination;
 pub(crate) mod errors;
 mod exchange;
 pub(crate) mod inbound;
+pub(crate) mod kinesis;
 pub(crate) mod lambda;
 pub(crate) mod outbound;
 mod payloads;

@@ -1,4 +1,4 @@
-//! The keys of ends at SQS, SNS and Lambda.
+//! The keys of ends at SQS, SNS, Kinesis and Lambda.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use isthmus_outbound::aws::{CredentialSource, FunctionArn, is_region, standard_e
 
 use super::keys::Keys;
 use super::uri::{HTTP, is_plain};
-use super::{Password, Template, Uri};
+use super::{Input, Password, Template, Uri};
 
-/// A queue, a topic or a function, and how it is reached.
+/// A queue, a topic, a stream or a function, and how it is reached.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) is_sns: bool,
@@ -97,6 +97,7 @@ impl Service {
         let given = keys.texts(&uri_key)?.pop().unwrap_or_default();
         let parsed = match name {
             "sns" => topic(&given),
+            "kinesis" => stream(&given),
             "lambda" => function(&given),
             _ => queue(&given),
         };
@@ -131,6 +132,15 @@ impl Service {
         Ok(service)
     }
 
+    /// For a destination that cannot use a bucket. `aws-bucket` may be meant for the `input`.
+    pub(super) fn refuse_bucket(&mut self, keys: &Keys<'_>, input: &Input, why: &str) -> Result<(), String> {
+        let is_for_source = matches!(input, Input::Sqs(..)) && keys.get("dest-aws-bucket").is_none();
+        match self.bucket.take() {
+            Some(_) if !is_for_source => Err(keys.error("aws-bucket", why)),
+            _ => Ok(()),
+        }
+    }
+
     /// The servers that get signed requests.
     pub(crate) fn servers(&self) -> impl Iterator<Item = &Uri> {
         std::iter::once(&self.endpoint).chain(self.bucket.as_ref().map(|bucket| &bucket.url))
@@ -159,7 +169,7 @@ fn is_segment(part: &str) -> bool {
 fn may_serve_s3(host: &str) -> bool {
     let has = |labels: &[&str]| host.split('.').any(|label| labels.contains(&label));
     let is_of_aws = has(&["amazonaws", "amazonwebservices", "vpce"]) || host.ends_with(".api.aws");
-    !(is_of_aws && has(&["sqs", "sqs-fips", "sns", "sns-fips"]))
+    !(is_of_aws && has(&["sqs", "sqs-fips", "sns", "sns-fips", "kinesis", "kinesis-fips"]))
 }
 
 /// A queue's URL, and the region in it.
@@ -182,6 +192,18 @@ fn topic(arn: &str) -> Result<(Uri, Option<String>), String> {
             Ok((Uri::parse(&url, HTTP)?, Some(region.to_owned())))
         }
         _ => Err("must be a topic ARN, such as arn:aws:sns:REGION:ACCOUNT:NAME".to_owned()),
+    }
+}
+
+/// The endpoint and the region of a stream's ARN.
+fn stream(arn: &str) -> Result<(Uri, Option<String>), String> {
+    match arn.split(':').collect::<Vec<_>>()[..] {
+        ["arn", _, "kinesis", region, _, name]
+            if is_region(region) && name.strip_prefix("stream/").is_some_and(is_plain) =>
+        {
+            Ok((Uri::parse(&standard_endpoint("kinesis", region), HTTP)?, Some(region.to_owned())))
+        }
+        _ => Err("must be a stream ARN, such as arn:aws:kinesis:REGION:ACCOUNT:stream/NAME".to_owned()),
     }
 }
 

@@ -9,10 +9,10 @@ use super::{Bucket, Credentials, Definition, Input, Output, Service};
 impl Definition {
     /// Replaces AWS's standard endpoints. Those that the definition names stay.
     pub(crate) fn follow_environment(&mut self, network: &Network) -> Result<(), String> {
-        if let Input::Sqs(service, _) = &mut self.input {
+        if let Input::Sqs(service, _) | Input::Kinesis(service, _) = &mut self.input {
             service.follow_environment(network)?;
         }
-        if let Output::Aws(service, _) | Output::Lambda(service, _) = &mut self.output {
+        if let Output::Aws(service, _) | Output::Kinesis(service, _) | Output::Lambda(service, _) = &mut self.output {
             service.follow_environment(network)?;
         }
         Ok(())
@@ -31,7 +31,7 @@ impl Service {
         };
         let origin = self.endpoint.origin();
         let is_set = self.set_endpoints.iter().any(|uri| uri.origin() == origin);
-        let mut names = ["sqs", "sns", "lambda"].into_iter();
+        let mut names = ["sqs", "sns", "kinesis", "lambda"].into_iter();
         if let Some(name) = names.find(|name| !is_set && origin == standard_endpoint(name, region))
         {
             self.endpoint = parse(&environment.endpoint(name, region))?;

@@ -74,6 +74,11 @@ impl Default for EndKinds {
                 |reader, _, _| reader.aws_destination(true),
             ),
             Kind::new(
+                "kinesis",
+                |reader| reader.kinesis_source(),
+                |reader, input, changes| reader.kinesis_destination(input, changes),
+            ),
+            Kind::new(
                 "lambda",
                 |reader| Err(reader.keys.error("src-protocol", "Lambda cannot be a source")),
                 |reader, input, _| reader.lambda_destination(input),

@@ -30,13 +30,7 @@ impl Invoking {
     pub(super) fn read(
         keys: &Keys<'_>,
         service: &Service,
-        input: &Input,
     ) -> Result<Invoking, String> {
-        let is_for_source =
-            matches!(input, Input::Sqs(..)) && keys.get("dest-aws-bucket").is_none();
-        if service.bucket.is_some() && !is_for_source {
-            return Err(keys.error("aws-bucket", "a function gets its messages in the event"));
-        }
         let seconds = |key, range| keys.number(key, range).map(|s| s.map(Duration::from_secs));
         let function_timeout = seconds("dest-function-timeout", 1..=FUNCTION_TIMEOUT_MAX_S)?;
         Ok(Invoking {
@@ -56,6 +50,7 @@ impl Invoking {
     pub(super) fn usual_order(input: &Input) -> Order {
         match input.queue_name() {
             Some(name) if name.ends_with(".fifo") => Order::Batch,
+            _ if input.is_sharded() => Order::Batch,
             _ => Order::None,
         }
     }

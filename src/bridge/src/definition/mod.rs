@@ -7,6 +7,7 @@ mod keys;
 mod kinds;
 mod lambda;
 mod read;
+mod sharded;
 mod stream;
 mod template;
 #[cfg(test)]
@@ -24,6 +25,7 @@ pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
 pub(crate) use self::lambda::Invoking;
+pub(crate) use self::sharded::{Partitioning, Polling, SuperStream};
 pub(crate) use self::stream::{FilterValues, stream_argument};
 pub(crate) use self::template::Template;
 pub(crate) use self::uri::{Password, Uri};
@@ -67,6 +69,8 @@ pub(crate) enum Input {
     /// With topic filters.
     Mqtt(MqttServer, Vec<String>),
     Sqs(Box<Service>, Receiving),
+    Kinesis(Box<Service>, Polling),
+    SuperStream(Place, SuperStream),
     /// Of a kind that another crate has added.
     Registered(Box<dyn SourceFactory>),
 }
@@ -79,6 +83,8 @@ pub(crate) enum Output {
     Amqp10(Vec<Uri>, String),
     Mqtt(MqttServer),
     Aws(Box<Service>, Sending),
+    /// With the size limit of a record, if the definition sets one.
+    Kinesis(Box<Service>, Option<u64>),
     Lambda(Box<Service>, Invoking),
     /// Of a kind that another crate has added.
     Registered(Box<dyn DestinationFactory>),
@@ -145,6 +151,8 @@ pub(crate) struct Changes {
     pub(crate) exchange: Option<Template>,
     pub(crate) routing_key: Option<Template>,
     pub(crate) group: Option<Template>,
+    /// Set if the destination has shards.
+    pub(crate) partitioning: Option<Partitioning>,
     pub(crate) removed_headers: Vec<String>,
     pub(crate) text_headers: Vec<(String, Template)>,
     pub(crate) other_headers: Table,
@@ -163,7 +171,7 @@ impl Changes {
 impl Output {
     pub(crate) fn service(&self) -> Option<&Service> {
         match self {
-            Output::Aws(service, _) | Output::Lambda(service, _) => Some(service),
+            Output::Aws(service, _) | Output::Kinesis(service, _) | Output::Lambda(service, _) => Some(service),
             _ => None,
         }
     }
@@ -171,7 +179,10 @@ impl Output {
 
 impl Input {
     pub(crate) fn service(&self) -> Option<&Service> {
-        if let Input::Sqs(service, _) = self { Some(service) } else { None }
+        match self {
+            Input::Sqs(service, _) | Input::Kinesis(service, _) => Some(service),
+            _ => None,
+        }
     }
 
     /// The name of the queue, if it is one.
@@ -179,7 +190,8 @@ impl Input {
         match self {
             Input::Local(_, from) | Input::Amqp091(_, from) => Some(&from.queue.name),
             Input::Amqp10(_, address) => address.rsplit('/').next(),
-            Input::Sqs(service, _) => service.resource.rsplit('/').next(),
+            Input::Sqs(service, _) | Input::Kinesis(service, _) => service.resource.rsplit('/').next(),
+            Input::SuperStream(_, from) => Some(&from.name),
             Input::Mqtt(..) | Input::Registered(_) => None,
         }
     }
@@ -227,25 +239,29 @@ impl Definition {
             || !(changes.other_headers.is_empty() && changes.properties.is_empty())
     }
 
-    /// The queues between which it moves messages, each as its place and its name.
+    /// The queues or streams between which it moves messages, each as its place and its name.
     pub(crate) fn queues(&self) -> Option<[(String, String); 2]> {
         let remote = |uris: &[Uri]| {
             let uri = uris.first()?;
             let named = uri.option("hostname").and_then(|name| name.strip_prefix("vhost:"));
             Some(format!("{}/{}", uri.origin(), named.unwrap_or(uri.vhost())))
         };
+        // Exchanges have names of their own.
+        let exchange = |place: &Place, name: &str| (format!("{}\n", place.vhost), name.to_owned());
         let from = match &self.input {
+            Input::SuperStream(place, from) => exchange(place, &from.name),
             Input::Local(place, from) => (place.vhost.clone(), from.queue.name.clone()),
             Input::Amqp091(uris, from) => (remote(uris)?, from.queue.name.clone()),
             Input::Amqp10(uris, address) => (remote(uris)?, address.clone()),
-            Input::Sqs(service, _) => (service.endpoint.origin(), service.resource.clone()),
+            Input::Sqs(service, _) | Input::Kinesis(service, _) => (service.endpoint.origin(), service.resource.clone()),
             _ => return None,
         };
         let to = match &self.output {
             Output::Local(place, Some(queue)) => (place.vhost.clone(), queue.name.clone()),
             Output::Amqp091(uris, Some(queue)) => (remote(uris)?, queue.name.clone()),
             Output::Amqp10(uris, address) => (remote(uris)?, address.clone()),
-            Output::Aws(service, _) => (service.endpoint.origin(), service.resource.clone()),
+            Output::Local(place, None) => exchange(place, self.changes.fixed_exchange()?),
+            Output::Aws(service, _) | Output::Kinesis(service, _) => (service.endpoint.origin(), service.resource.clone()),
             _ => return None,
         };
         Some([from, to])
@@ -275,13 +291,13 @@ impl Definition {
             Input::Amqp091(uris, _)
             | Input::Amqp10(uris, _)
             | Input::Mqtt(MqttServer { uris, .. }, _) => uris.as_slice(),
-            Input::Local(..) | Input::Sqs(..) | Input::Registered(_) => &[],
+            _ => &[],
         };
         let to = match &self.output {
             Output::Amqp091(uris, _)
             | Output::Amqp10(uris, _)
             | Output::Mqtt(MqttServer { uris, .. }) => uris.as_slice(),
-            Output::Local(..) | Output::Aws(..) | Output::Lambda(..) | Output::Registered(_) => &[],
+            _ => &[],
         };
         from.iter().chain(to)
     }

@@ -12,10 +12,11 @@ use isthmus_selector::Selector;
 use super::declares_stream;
 use super::keys::{Keys, Spelling};
 use super::kinds::{EndKinds, Kind};
+use super::sharded::kinesis_output;
 use super::stream::{consumer_arguments, link_arguments, stream_argument};
 use super::uri::{AMQP, MQTT, Scheme};
 use super::{
-    Changes, Consuming, Definition, Input, Invoking, MqttServer, Order, Output, Place, Queue,
+    Changes, Consuming, Definition, Input, Invoking, MqttServer, Order, Output, Partitioning, Place, Polling, Queue, SuperStream,
     Receiving, Sending, Service, Template, Unroutable, Uri,
 };
 use crate::message::hash;
@@ -35,7 +36,7 @@ const OWN_QUEUE_BYTES_MAX: i64 = 1 << 30;
 const IGNORED: [&str; 2] = ["internal", "internal_owner"];
 
 /// Keys that the status shows, for each end.
-const SHOWN: [&str; 6] = ["queue", "exchange", "exchange-key", "address", "topic", "topics"];
+const SHOWN: [&str; 7] = ["super-stream", "queue", "exchange", "exchange-key", "address", "topic", "topics"];
 
 /// The kind of an end that names none.
 const DEFAULT_KIND: &str = "amqp091";
@@ -76,6 +77,9 @@ impl Definition {
         if definition.queues().is_some_and(|[from, to]| from == to) {
             return Err("source and destination are the same queue".to_owned());
         }
+        if matches!(definition.output, Output::Kinesis(..)) && definition.changes_content() {
+            return Err("Kinesis records have no headers or properties: remove the keys that set or change them, and hops".to_owned());
+        }
         if let Input::Local(place, from) = &definition.input
             && place.vhost == vhost
             && from.queue.name == definition.dead_letter_queue
@@ -110,7 +114,7 @@ impl Reader<'_> {
             {
                 0
             }
-            (_, Output::Lambda(..)) => 0,
+            (_, Output::Kinesis(..) | Output::Lambda(..)) => 0,
             _ => 16,
         };
         let policies = [
@@ -170,11 +174,12 @@ impl Reader<'_> {
         if let Output::Lambda(_, how) = output {
             return Ok((order.unwrap_or(Invoking::usual_order(input)), how.batching_window));
         }
-        let Output::Aws(service, _) = output else {
+        let Some(service) = output.service() else {
             let strict = order.filter(|order| *order == Order::Strict);
             return Ok((strict.unwrap_or(Order::None), Duration::ZERO));
         };
-        let usual = if service.is_fifo() { Order::Strict } else { Order::None };
+        let is_ordered = service.is_fifo() || matches!(output, Output::Kinesis(..));
+        let usual = if is_ordered { Order::Strict } else { Order::None };
         let linger_ms = self.keys.number("dest-linger-ms", 0..=10_000)?.unwrap_or(5);
         Ok((order.unwrap_or(usual), Duration::from_millis(linger_ms)))
     }
@@ -185,6 +190,8 @@ impl Reader<'_> {
         match self.keys.word(KEY, &[("keep", true), ("drop", false)])? {
             Some(false) => Ok(false),
             _ if can_keep => Ok(true),
+            // A stream keeps its messages anyway.
+            _ if input.is_sharded() => Ok(false),
             None if input.subscribes() => Ok(false),
             _ => Err(self.keys.error(KEY, "only a queue of this broker can keep what the filter does not select; set it to \"drop\" to discard those messages")),
         }
@@ -219,6 +226,9 @@ impl Reader<'_> {
     pub(super) fn amqp091_source(&mut self, is_local: bool) -> Result<Input, String> {
         Ok(match self.broker("src", is_local)? {
             Broker::This(place) => {
+                if let Some(from) = SuperStream::read(&self.keys)? {
+                    return Ok(Input::SuperStream(place, from));
+                }
                 let mut from = self.consuming(true)?;
                 // Bridges of several virtual hosts may have one name.
                 if place.vhost != self.vhost {
@@ -241,7 +251,14 @@ impl Reader<'_> {
         changes: &mut Changes,
     ) -> Result<Output, String> {
         Ok(match self.broker("dest", is_local)? {
-            Broker::This(place) => Output::Local(place, self.address(input, changes, true)?),
+            Broker::This(place) => match self.keys.name("dest-super-stream")? {
+                Some(name) => {
+                    changes.exchange = Some(Template::literal(name));
+                    changes.partitioning = Some(Partitioning::read(&self.keys)?);
+                    Output::Local(place, None)
+                }
+                None => Output::Local(place, self.address(input, changes, true)?),
+            },
             Broker::Other(uris) => Output::Amqp091(uris, self.address(input, changes, false)?),
         })
     }
@@ -267,9 +284,26 @@ impl Reader<'_> {
 
     pub(super) fn lambda_destination(&mut self, input: &Input) -> Result<Output, String> {
         let mut service = self.service("dest", "lambda")?;
-        let invoking = Invoking::read(&self.keys, &service, input)?;
-        service.bucket = None;
+        service.refuse_bucket(&self.keys, input, "a function gets its messages in the event")?;
+        let invoking = Invoking::read(&self.keys, &service)?;
         Ok(Output::Lambda(service, invoking))
+    }
+
+    pub(super) fn kinesis_source(&mut self) -> Result<Input, String> {
+        let mut service = self.service("src", "kinesis")?;
+        // `aws-bucket` may be meant for the destination.
+        if service.bucket.take().is_some()
+            && (self.keys.get("src-aws-bucket").is_some()
+                || !matches!(self.keys.text("dest-protocol")?, Some("sqs" | "sns")))
+        {
+            return Err(self.keys.error("aws-bucket", "Kinesis records do not point to S3"));
+        }
+        Ok(Input::Kinesis(service, Polling::read(&self.keys)?))
+    }
+
+    pub(super) fn kinesis_destination(&mut self, input: &Input, changes: &mut Changes) -> Result<Output, String> {
+        let service = self.service("dest", "kinesis")?;
+        kinesis_output(&self.keys, service, input, changes)
     }
 
     fn uris(&mut self, end: &str, scheme: Scheme) -> Result<Vec<Uri>, String> {
@@ -372,7 +406,7 @@ impl Reader<'_> {
             (template("dest-exchange")?, template("dest-exchange-key")?);
         let name = keys.name("dest-queue")?;
         let queue = self.queue("dest", name.unwrap_or_default(), is_local)?;
-        let needs_one = matches!(input, Input::Sqs(..) | Input::Amqp10(..));
+        let needs_one = matches!(input, Input::Sqs(..) | Input::Kinesis(..) | Input::Amqp10(..));
         match (name, keys.name("dest-exchange")?) {
             (Some(name), None) => {
                 (changes.exchange, changes.routing_key) =

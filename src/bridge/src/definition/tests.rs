@@ -11,6 +11,9 @@ const SQS: &str = "src-queue=q dest-protocol=sqs dest-uri=https://sqs.eu-west-1.
 const LAMBDA: &str =
     "src-queue=q dest-protocol=lambda dest-uri=arn:aws:lambda:eu-west-1:1:function:";
 
+const KINESIS: &str =
+    "src-queue=q dest-protocol=kinesis dest-uri=arn:aws:kinesis:eu-west-1:1:stream/";
+
 /// Reads `key=value` pairs that are separated by spaces.
 fn read(pairs: &str) -> Result<Definition, String> {
     crate::fuzzing::definition(&pairs.replace(' ', "\n"))
@@ -36,6 +39,12 @@ fn errors_name_the_key_and_never_the_password() {
         (&format!("{LAMBDA}f aws-bucket=b"), "aws-bucket: a function"),
         (&format!("{LAMBDA}f dest-delay=5"), "dest-delay: unknown key"),
         (&format!("{LAMBDA}f src-prefetch-count=5"), "at least the batch size"),
+        (&format!("{KINESIS}s/consumer/c"), "must be a stream ARN"),
+        (&format!("{KINESIS}s aws-bucket=b"), "aws-bucket: Kinesis"),
+        (&format!("{KINESIS}s hops=1"), "no headers or properties"),
+        ("src-super-stream=s src-start=42 dest-queue=q", "src-start: must be first, next"),
+        ("src-super-stream=s src-queue=a dest-queue=q", "src-queue: unknown key"),
+        ("src-super-stream=s dest-super-stream=s", "the same queue"),
         (&format!("{SQS}q.fifo dest-delay=5"), "dest-delay"),
         (&format!("{SQS}q/../../2/other"), "must be a queue URL"),
         (&format!("{SQS}q aws-region=a.example/"), "aws-region"),

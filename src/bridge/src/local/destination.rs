@@ -18,7 +18,7 @@ use isthmus_model::{
 };
 use tokio::time::Instant;
 
-use super::{change, ensure_queue};
+use super::{change, ensure_queue, super_stream};
 use crate::amqp091::head;
 use crate::context::Context;
 use crate::definition::{Place, Queue};
@@ -41,7 +41,7 @@ struct LocalDestination {
     user: Arc<str>,
     /// Whether the bridge declares its destination queue.
     has_queue: bool,
-    /// Whether that is a stream, which stores transient messages too.
+    /// Whether messages go to a stream or a super stream, which store transient messages too.
     is_stream: bool,
     /// Whether all messages go to one exchange.
     has_exchange: bool,
@@ -64,10 +64,12 @@ pub(crate) async fn open(
     let client = cx.client(place).await?;
     let is_stream = match queue {
         Some(queue) => ensure_queue(cx, &client, &place.vhost, queue).await?.is_some(),
-        None => false,
+        None => cx.definition.changes.partitioning.is_some(),
     };
-    if let Some(name) = cx.definition.changes.fixed_exchange().filter(|name| !name.is_empty()) {
-        change(&client, TopologyChange::LookUpExchange { name: name.into() }).await?;
+    match cx.definition.changes.fixed_exchange().filter(|name| !name.is_empty()) {
+        Some(name) if is_stream => super_stream::prepare(cx, &client, name).await?,
+        Some(name) => change(&client, TopologyChange::LookUpExchange { name: name.into() }).await?,
+        None => {}
     }
     let mut notes = Vec::new();
     if !cx.is_test {

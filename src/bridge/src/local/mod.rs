@@ -3,6 +3,7 @@
 pub(crate) mod dead_letters;
 pub(crate) mod destination;
 pub(crate) mod source;
+pub(crate) mod super_stream;
 
 use isthmus_broker::Client;
 use isthmus_contract::{Command, ManageOp, declare};

@@ -139,7 +139,7 @@ fn binding(from: &Consuming) -> Option<BindingDef> {
 }
 
 /// The message as a consumer would see it.
-fn convert(delivery: &Delivery, encodings: Encodings, now_ms: u64) -> Message {
+pub(super) fn convert(delivery: &Delivery, encodings: Encodings, now_ms: u64) -> Message {
     let (batch, record) = (&*delivery.batch, &delivery.batch.records[delivery.record as usize]);
     let slice = |span: Span| batch.chunk.slice(span.start as usize..span.end() as usize);
     let annotations = delivery.annotations.as_deref();

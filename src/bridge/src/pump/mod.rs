@@ -445,7 +445,7 @@ impl<'g> Pump<'g> {
         }
         let mut figures = self.cx.meter.lock();
         figures.window_bytes = match (&self.cx.definition.input, &self.cx.definition.output) {
-            (_, Output::Aws(..)) => Some(self.cx.uplink.window()),
+            (_, Output::Aws(..) | Output::Kinesis(..)) => Some(self.cx.uplink.window()),
             (Input::Sqs(..), _) => Some(self.cx.downlink.window()),
             _ => None,
         };
@@ -457,6 +457,7 @@ impl<'g> Pump<'g> {
             () => State::Running,
         };
         (figures.backlog, figures.remaining) = (backlog, self.goals[0].remaining());
+        figures.lag = self.source.lag();
         figures.oldest = (self.held.values().next())
             .map(|held| now - held.received_at + Duration::from_millis(held.waited_ms));
         let forwarded = figures.counts.forwarded;

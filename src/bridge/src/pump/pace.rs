@@ -19,6 +19,10 @@ const AWS_BATCH_MAX: usize = 10;
 /// Requests to SQS or SNS that may be in flight.
 const AWS_REQUESTS_MAX: usize = 64;
 
+/// The same for Kinesis.
+const KINESIS_BATCH_MAX: usize = 500;
+const KINESIS_REQUESTS_MAX: usize = 16;
+
 /// Roughly what a request to AWS, and each of its entries, adds to the messages.
 const REQUEST_BYTES: usize = 700;
 const ENTRY_BYTES: usize = 200;
@@ -29,7 +33,7 @@ const BROKER_BATCH_MAX: usize = 2_000;
 /// See the module's documentation.
 pub(super) struct Pace {
     is_aws: bool,
-    /// Only for SQS and SNS: the duration of a function says nothing about the link.
+    /// Not for Lambda: the duration of a function says nothing about the link.
     link: Option<Link>,
     /// How long a function may run.
     function_timeout: Duration,
@@ -53,12 +57,13 @@ impl Pace {
         let output = &cx.definition.output;
         let (batch, requests, function_timeout) = match output {
             Output::Aws(..) => (AWS_BATCH_MAX, AWS_REQUESTS_MAX, Duration::ZERO),
+            Output::Kinesis(..) => (KINESIS_BATCH_MAX, KINESIS_REQUESTS_MAX, Duration::ZERO),
             Output::Lambda(_, how) => (how.batch_size, how.concurrency, how.function_timeout),
             _ => (BROKER_BATCH_MAX, 1, Duration::ZERO),
         };
         Pace {
             is_aws: output.service().is_some(),
-            link: matches!(output, Output::Aws(..)).then(|| cx.uplink.clone()),
+            link: matches!(output, Output::Aws(..) | Output::Kinesis(..)).then(|| cx.uplink.clone()),
             function_timeout,
             backoff: Backoff::default(),
             resume_at: Instant::now(),

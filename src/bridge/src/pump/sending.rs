@@ -50,7 +50,8 @@ pub(super) async fn send(
         transfer.finish(pace::request_bytes(&batch), Instant::now());
     }
     // Requests to AWS are counted one by one, because they are billed. Local batches are no requests.
-    if !matches!(cx.definition.output, Output::Aws(..) | Output::Lambda(..) | Output::Local(..)) {
+    let output = &cx.definition.output;
+    if output.service().is_none() && !matches!(output, Output::Local(..)) {
         cx.meter.count_request(began, result.is_ok());
     }
     Done::Sent(Sent { began, destination, batch, closed, verdicts, result })

@@ -1,0 +1,309 @@
+//! Polls the shards of a Kinesis stream, within AWS's limits for each shard.
+
+use std::collections::BTreeSet;
+use std::iter::Peekable;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use isthmus_model::{Properties, Table, Value};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep_until};
+
+use super::shapes::{IteratorResponse, RecordsResponse, ShardsResponse, UserRecord, millis};
+use crate::aws::client::Client;
+use crate::aws::errors::Error;
+use crate::backoff::Backoff;
+use crate::context::Context;
+use crate::definition::{Polling, Service};
+use crate::end::{Failure, Source, Work};
+use crate::message::{Message, Receipt, hash};
+use crate::meter::{Part, State};
+use crate::sharded::{self, Cursor, Feed, Fetched, Listed, Listing, Position, ShardReader};
+
+/// The header that keeps the partition key where the routing key is replaced.
+const PARTITION_KEY: &str = "x-kinesis-partition-key";
+
+/// A shard allows five requests and 2 MiB per second.
+const REQUEST_PAUSE: Duration = Duration::from_millis(200);
+const BYTES_PER_S: f64 = 2.0 * 1024.0 * 1024.0;
+
+/// Records of one response. With five requests per second, that is ten times what a shard accepts.
+const RECORDS_MAX: usize = 2_000;
+
+/// Responses that are being received or handed over. Each may have 10 MiB.
+const RESPONSES_MAX: usize = 16;
+
+/// Messages that are made of a response at a time. An aggregate can have a great many.
+const CHUNK: usize = 500;
+
+/// Only a stream that was created again needs this: the end of a shard asks for a listing itself.
+const LIST_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Far more than a stream has, so that a faulty server cannot make the list endless.
+const SHARDS_MAX: usize = 200_000;
+const PAGES_MAX: usize = 2_000;
+
+struct KinesisFeed {
+    client: Arc<Client>,
+    how: Polling,
+    /// That of the first listing; 0 before it.
+    generation: AtomicU64,
+    responses: Arc<Semaphore>,
+    /// The shards whose last request has failed.
+    failing: Mutex<BTreeSet<Arc<str>>>,
+}
+
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    service: &Service,
+    how: &Polling,
+) -> Result<Box<dyn Source>, Failure> {
+    let feed = Arc::new(KinesisFeed {
+        client: Client::new(cx, service)?,
+        how: *how,
+        generation: AtomicU64::new(0),
+        responses: Arc::new(Semaphore::new(RESPONSES_MAX)),
+        failing: Mutex::default(),
+    });
+    if cx.is_test {
+        feed.check_permissions().await.map_err(|error| error.failure)?;
+    }
+    sharded::open(cx, feed).await
+}
+
+impl KinesisFeed {
+    async fn shards(&self) -> Result<Vec<Listed>, Error> {
+        let (mut shards, mut request) = (Vec::new(), self.client.stream());
+        for _ in 0..PAGES_MAX {
+            let page: ShardsResponse = self.client.kinesis("ListShards", request.to_string()).await?;
+            shards.extend(page.shards.into_iter().map(|shard| {
+                let parents = shard.parent_shard_id.into_iter().chain(shard.adjacent_parent_shard_id);
+                let parents = parents.map(Arc::from).collect();
+                Listed { id: shard.shard_id.into(), parents, offsets: None }
+            }));
+            match page.next_token {
+                None => return Ok(shards),
+                Some(_) if shards.len() > SHARDS_MAX => break,
+                // A token must come without the name.
+                Some(token) => {
+                    let arn = &self.client.service.resource;
+                    request = json!({ "StreamARN": arn, "NextToken": token });
+                }
+            }
+        }
+        Err(Error::new("the stream has too many shards", "", true))
+    }
+
+    async fn iterator(&self, shard: &str, from: &Cursor) -> Result<Option<String>, Error> {
+        let mut request = self.client.stream();
+        request["ShardId"] = shard.into();
+        let kind = match from {
+            Cursor::Oldest => "TRIM_HORIZON",
+            Cursor::Since(ms) => {
+                request["Timestamp"] = (*ms as f64 / 1000.0).into();
+                "AT_TIMESTAMP"
+            }
+            Cursor::After(Position { sequence, part }) => {
+                request["StartingSequenceNumber"] = sequence.as_str().into();
+                if part.is_some() { "AT_SEQUENCE_NUMBER" } else { "AFTER_SEQUENCE_NUMBER" }
+            }
+        };
+        request["ShardIteratorType"] = kind.into();
+        let response: IteratorResponse =
+            self.client.kinesis("GetShardIterator", request.to_string()).await?;
+        Ok(response.shard_iterator)
+    }
+
+    async fn records(&self, iterator: &str, max: usize) -> Result<RecordsResponse, Error> {
+        let arn = &self.client.service.resource;
+        let request = json!({ "StreamARN": arn, "ShardIterator": iterator, "Limit": max });
+        self.client.kinesis("GetRecords", request.to_string()).await
+    }
+
+    /// Reads one record, which changes nothing.
+    async fn check_permissions(&self) -> Result<(), Error> {
+        if let Some(shard) = self.shards().await?.pop()
+            && let Some(iterator) = self.iterator(&shard.id, &Cursor::Oldest).await?
+        {
+            self.records(&iterator, 1).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Feed for KinesisFeed {
+    fn list(&self) -> Work<'_, Listing> {
+        Box::pin(async {
+            let summary = self.client.describe_stream().await.map_err(|error| error.failure)?;
+            let shards = self.shards().await.map_err(|error| error.failure)?;
+            let generation = millis(summary.stream_creation_timestamp);
+            let order = Ordering::Relaxed;
+            self.generation.compare_exchange(0, generation, order, order).ok();
+            Ok(Listing { generation, shards })
+        })
+    }
+
+    fn list_interval(&self) -> Duration {
+        LIST_INTERVAL
+    }
+
+    fn reader(self: Arc<Self>, shard: Arc<str>, cursor: Cursor) -> Box<dyn ShardReader> {
+        Box::new(Reader {
+            feed: self,
+            shard,
+            cursor,
+            iterator: None,
+            response: None,
+            poll_at: Instant::now(),
+            backoff: Backoff::default(),
+        })
+    }
+}
+
+/// A response that is being handed over.
+struct Response {
+    records: Peekable<Box<dyn Iterator<Item = UserRecord> + Send + Sync>>,
+    behind_ms: Option<u64>,
+    is_end: bool,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+struct Reader {
+    feed: Arc<KinesisFeed>,
+    shard: Arc<str>,
+    /// Where a new iterator would begin.
+    cursor: Cursor,
+    iterator: Option<String>,
+    response: Option<Response>,
+    poll_at: Instant,
+    backoff: Backoff,
+}
+
+impl Reader {
+    async fn request(&mut self) -> Result<RecordsResponse, Error> {
+        if self.iterator.is_none() {
+            self.iterator = self.feed.iterator(&self.shard, &self.cursor).await?;
+        }
+        match &self.iterator {
+            Some(iterator) => self.feed.records(iterator, RECORDS_MAX).await,
+            None => Ok(RecordsResponse {
+                records: Vec::new(),
+                next_shard_iterator: None,
+                millis_behind_latest: None,
+            }),
+        }
+    }
+
+    /// Repeats the request until it succeeds, or somebody must act.
+    async fn poll(&mut self) -> Result<Response, Failure> {
+        loop {
+            sleep_until(self.poll_at).await;
+            let permit = Arc::clone(&self.feed.responses).acquire_owned().await.ok();
+            let had_iterator = self.iterator.is_some();
+            let error = match self.request().await {
+                Ok(response) => return Ok(self.accept(response, permit)),
+                Err(error) => error,
+            };
+            if had_iterator && error.code == "ExpiredIteratorException" {
+                self.iterator = None;
+                continue;
+            }
+            // A new source reads its secrets again, and finds out what became of the stream.
+            if error.failure.state == State::Refused {
+                return Err(error.failure);
+            }
+            let cx = &self.feed.client.cx;
+            let pause = self.backoff.pause(cx.env(), &error.failure, Some(2 * REQUEST_PAUSE));
+            self.poll_at = Instant::now() + pause;
+            self.feed.failing.lock().insert(Arc::clone(&self.shard));
+            cx.meter.fail(Part::Source, &error.failure.at(&self.shard), pause);
+        }
+    }
+
+    fn accept(&mut self, response: RecordsResponse, permit: Option<OwnedSemaphorePermit>) -> Response {
+        let RecordsResponse { records, next_shard_iterator, millis_behind_latest } = response;
+        let mut failing = self.feed.failing.lock();
+        if failing.remove(&self.shard) && failing.is_empty() {
+            self.feed.client.cx.meter.recover(Part::Source);
+        }
+        let is_full = records.len() >= RECORDS_MAX;
+        let behind_ms = millis_behind_latest.map(|ms| (ms as u64).max(is_full.into()));
+        let pause = if behind_ms == Some(0) { self.feed.how.interval } else { REQUEST_PAUSE };
+        let bytes: usize = records.iter().map(|record| record.data.len()).sum();
+        let pause = pause.max(Duration::from_secs_f64(bytes as f64 / BYTES_PER_S));
+        (self.poll_at, self.backoff.failures) = (Instant::now() + pause, 0);
+        self.iterator = next_shard_iterator;
+        // The checkpoint may lie within the first aggregate.
+        let resumed = match &self.cursor {
+            Cursor::After(position) if position.part.is_some() => Some(position.clone()),
+            _ => None,
+        };
+        if let Some(last) = records.last() {
+            let sequence = last.sequence_number.clone();
+            self.cursor = Cursor::After(Position { sequence, part: None });
+        }
+        let is_settled = move |UserRecord { position, .. }: &UserRecord| {
+            resumed.as_ref().is_some_and(|last| {
+                position.sequence == last.sequence
+                    && position.part.is_some()
+                    && position.part <= last.part
+            })
+        };
+        let deaggregates = self.feed.how.deaggregates;
+        let records = records.into_iter().flat_map(move |record| record.unpack(deaggregates));
+        let records: Box<dyn Iterator<Item = _> + Send + Sync> =
+            Box::new(records.skip_while(is_settled));
+        let is_end = self.iterator.is_none();
+        Response { records: records.peekable(), behind_ms, is_end, _permit: permit }
+    }
+
+    fn message(&self, record: UserRecord) -> (Position, Message) {
+        let UserRecord { position, partition_key, data, arrived_ms } = record;
+        let Client { cx, service, .. } = &*self.feed.client;
+        let part = position.part.map(|part| format!(":{part}")).unwrap_or_default();
+        let name = format!("{}:{}{part}", self.shard, position.sequence);
+        let generation = self.feed.generation.load(Ordering::Relaxed).to_be_bytes();
+        let id = hash(&[service.resource.as_bytes(), &generation, name.as_bytes()]);
+        // Records without a key keep the order of their shard.
+        let key = partition_key
+            .map_or_else(|| self.shard.to_string(), |key| String::from_utf8_lossy(&key).into_owned());
+        let mut message = Message {
+            property_bytes: name.len() + PARTITION_KEY.len() + key.len(),
+            properties: Properties {
+                message_id: Some(Value::String(name)),
+                durable: true,
+                timestamp_ms: arrived_ms.map(u64::cast_signed),
+                headers: Table(vec![(PARTITION_KEY.to_owned(), Value::String(key.clone()))]),
+                ..Properties::default()
+            },
+            routing_key: key,
+            waited_ms: arrived_ms.map_or(0, |ms| cx.env().now_ms().saturating_sub(ms)),
+            ..Message::new(Receipt { tag: 0, id: Some(id) }, data)
+        };
+        message.check_size(cx.shared.message_bytes_max);
+        (position, message)
+    }
+}
+
+impl ShardReader for Reader {
+    fn read(&mut self) -> Work<'_, Fetched> {
+        Box::pin(async {
+            // An exhausted response is dropped only now, when its last messages were taken.
+            self.response.take_if(|response| response.records.peek().is_none());
+            let mut response = match self.response.take() {
+                Some(response) => response,
+                None => self.poll().await?,
+            };
+            let chunk = response.records.by_ref().take(CHUNK);
+            let records = chunk.map(|record| self.message(record)).collect();
+            let is_last = response.records.peek().is_none();
+            let behind_ms = response.behind_ms.filter(|ms| is_last || *ms > 0);
+            let fetched = Fetched { records, behind_ms, is_end: is_last && response.is_end };
+            self.response = Some(response);
+            Ok(fetched)
+        })
+    }
+}

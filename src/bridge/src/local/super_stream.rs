@@ -1,0 +1,226 @@
+//! A super stream of this broker, as a source and as a destination.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_broker::{Client, Consume, Consumer, Message as Delivered, Unrestricted, User};
+use isthmus_contract::Command;
+use isthmus_model::shards::Shard;
+use isthmus_model::stream::{Offset, Start, StreamCommand, StreamDescription, StreamOp, offset_of};
+use isthmus_model::{Action, CommandError, Outcome, Reply, Resource, Settlement, Table};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::source::convert;
+use crate::context::{Context, check_access};
+use crate::definition::{Input, Place, SuperStream};
+use crate::end::{Failure, Source, Work};
+use crate::message::{Message, Receipt, hash};
+use crate::sharded::checkpoint::Checkpoint;
+use crate::sharded::{
+    self, Cursor, Feed, Fetched, Listed, Listing, Position, ShardReader, Tracker,
+};
+use crate::stored::Key;
+use crate::supervisor::Shared;
+
+/// Shards that are described in one turn.
+const SLICE: usize = 256;
+
+/// Messages that all shards together may read ahead, and the bounds for one shard.
+const READ_AHEAD: usize = 4_096;
+const CHUNK_MIN: usize = 4;
+const CHUNK_MAX: usize = 256;
+
+/// How often the shards are listed, and an idle reader looks whether its shard has ended.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The name and the contents of each shard's stream, by the shard's id.
+type Streams = BTreeMap<Arc<str>, (Arc<str>, StreamDescription)>;
+
+struct SuperStreamFeed {
+    cx: Arc<Context>,
+    user: Arc<dyn User>,
+    vhost: String,
+    name: String,
+    client: Client,
+    /// As of the last listing.
+    streams: Mutex<Streams>,
+}
+
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    place: &Place,
+    from: &SuperStream,
+) -> Result<Box<dyn Source>, Failure> {
+    let feed = SuperStreamFeed {
+        cx: Arc::clone(cx),
+        user: cx.user(place)?,
+        vhost: place.vhost.clone(),
+        name: from.name.clone(),
+        client: cx.client(place).await?,
+        streams: Mutex::default(),
+    };
+    sharded::open(cx, Arc::new(feed)).await
+}
+
+/// The messages after the checkpoint of the bridge `key`, if its source is a super stream.
+pub(crate) async fn backlog(shared: &Shared, key: &Key, input: &Input) -> Option<u64> {
+    let Input::SuperStream(place, from) = input else { return None };
+    let client = shared.broker.client(place.vhost.as_str().into(), Box::new(Unrestricted)).await;
+    let (listing, _) = list(&client.ok()?, &from.name).await.ok()?;
+    Tracker::new(Checkpoint::load(shared, key, input, &listing), listing.shards).backlog()
+}
+
+/// Makes sure that the super stream `name` routes by partition keys. One that was created through
+/// RabbitMQ's protocols does so only once its shards are stored.
+pub(super) async fn prepare(cx: &Context, client: &Client, name: &str) -> Result<(), CommandError> {
+    let routes = client.shards(name).await?;
+    if routes.map.version == 0 && !cx.is_test {
+        client.ask_stream(name, StreamOp::SetShards(Box::new(routes.map.clone()))).await?;
+    }
+    Ok(())
+}
+
+/// The id of its stream tells a shard from that of an earlier super stream.
+fn id_of(shard: &Shard) -> Arc<str> {
+    format!("{}@{}", shard.stream, shard.id.0).into()
+}
+
+async fn list(client: &Client, name: &str) -> Result<(Listing, Streams), CommandError> {
+    let routes = client.shards(name).await?;
+    let (mut shards, mut streams) = (Vec::new(), Streams::new());
+    for slice in routes.map.shards.chunks(SLICE) {
+        let names: Vec<_> = slice.iter().map(|shard| Arc::clone(&shard.stream)).collect();
+        let describe = |stream: Arc<str>| {
+            |token| Command::Stream(StreamCommand { token, stream, op: StreamOp::Describe })
+        };
+        let requests: Vec<_> = names.into_iter().map(describe).collect();
+        for (shard, reply) in slice.iter().zip(client.ask_all(requests).await?) {
+            let Reply::Stream(stream) = reply? else { continue };
+            let parents = shard.parents.iter().filter_map(|number| routes.map.get(*number));
+            let (id, parents) = (id_of(shard), parents.map(id_of).collect());
+            let offsets = Some(stream.first..stream.next);
+            streams.insert(Arc::clone(&id), (Arc::clone(&shard.stream), *stream));
+            shards.push(Listed { id, parents, offsets });
+        }
+    }
+    Ok((Listing { generation: 0, shards }, streams))
+}
+
+impl Feed for SuperStreamFeed {
+    fn list(&self) -> Work<'_, Listing> {
+        Box::pin(async {
+            let (listing, streams) = list(&self.client, &self.name).await?;
+            // The broker checks a consumer only when it attaches, and a bridge stays for ever.
+            let needed: Vec<_> =
+                streams.values().map(|(name, _)| (Action::Read, Resource::Queue(name))).collect();
+            check_access(&*self.user, &self.vhost, &needed).await?;
+            *self.streams.lock() = streams;
+            Ok(listing)
+        })
+    }
+
+    fn list_interval(&self) -> Duration {
+        INTERVAL
+    }
+
+    fn reader(self: Arc<Self>, shard: Arc<str>, from: Cursor) -> Box<dyn ShardReader> {
+        let chunk = (READ_AHEAD / self.streams.lock().len().max(1)).clamp(CHUNK_MIN, CHUNK_MAX);
+        let (next, since_ms) = match from {
+            Cursor::Oldest => (0, None),
+            Cursor::Since(ms) => (0, Some(ms)),
+            Cursor::After(position) => (position.next_offset(), None),
+        };
+        let (consumer, taken, is_idle) = (None, Vec::new(), false);
+        Box::new(Reader { feed: self, shard, chunk, next, since_ms, consumer, taken, is_idle })
+    }
+}
+
+struct Reader {
+    feed: Arc<SuperStreamFeed>,
+    shard: Arc<str>,
+    /// Messages of one read, at most.
+    chunk: usize,
+    next: Offset,
+    /// The time at which it starts, until the first message.
+    since_ms: Option<u64>,
+    consumer: Option<Consumer>,
+    /// The messages of the last read. Settling them returns their credit.
+    taken: Vec<Settlement>,
+    /// Whether it has reported that there is no backlog.
+    is_idle: bool,
+}
+
+impl Reader {
+    async fn attach(&self) -> Result<Consumer, CommandError> {
+        let name = self.feed.streams.lock().get(&self.shard).map(|(name, _)| Arc::clone(name));
+        let name = name.ok_or_else(|| CommandError::NotFound("it was deleted".to_owned()))?;
+        let start = self.since_ms.map(|ms| Start::Time(ms.cast_signed()));
+        let how = Consume {
+            credit: 2 * self.chunk as u32,
+            // Replaces the consumer timeout: waiting for the destination is no failure.
+            lease: Some(Duration::MAX),
+            tag: format!("bridge.{}", self.feed.cx.name).into(),
+            arguments: Table(vec![start.unwrap_or(Start::Offset(self.next)).to_argument()]),
+            ..Consume::default()
+        };
+        self.feed.client.consume(&name, how).await
+    }
+
+    /// Whether a stream has no message that this has yet to read.
+    fn has_read(&self, stream: &StreamDescription) -> bool {
+        let is_older = |since_ms| stream.times_ms.is_none_or(|(_, newest_ms)| newest_ms < since_ms);
+        self.next.max(stream.first) >= stream.next || self.since_ms.is_some_and(is_older)
+    }
+
+    fn take(&mut self, delivered: &Delivered) -> (Position, Message) {
+        let (cx, delivery) = (&self.feed.cx, delivered.delivery());
+        let mut message = convert(delivery, cx.shared.broker.encodings(), cx.env().now_ms());
+        let place = [delivery.salt.0, delivery.queue.0, delivery.first].map(u64::to_be_bytes);
+        message.receipt = Receipt { tag: 0, id: Some(hash(&[place.as_flattened()])) };
+        let offset = offset_of(delivery.first);
+        (self.next, self.since_ms, self.is_idle) = (offset + 1, None, false);
+        self.taken.push(delivered.settled(Outcome::Accept));
+        (Position::at_offset(offset), message)
+    }
+
+    async fn fetch(&mut self, consumer: &mut Consumer) -> Result<Fetched, Failure> {
+        loop {
+            let stream = self.feed.streams.lock().get(&self.shard).map(|(_, stream)| *stream);
+            let has_read = stream.is_some_and(|stream| self.has_read(&stream));
+            if has_read && stream.is_some_and(|stream| stream.end == Some(stream.next)) {
+                return Ok(Fetched { is_end: true, ..Fetched::default() });
+            }
+            if has_read && !std::mem::replace(&mut self.is_idle, true) {
+                return Ok(Fetched { behind_ms: Some(0), ..Fetched::default() });
+            }
+            tokio::select! {
+                biased;
+                delivered = consumer.next_up_to(self.chunk) => {
+                    let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
+                    let records = delivered.iter().map(|one| self.take(one)).collect();
+                    return Ok(Fetched { records, ..Fetched::default() });
+                }
+                () = sleep(INTERVAL) => {}
+            }
+        }
+    }
+}
+
+impl ShardReader for Reader {
+    fn read(&mut self) -> Work<'_, Fetched> {
+        Box::pin(async {
+            if !self.taken.is_empty() {
+                drop(self.feed.client.settle(std::mem::take(&mut self.taken)));
+            }
+            let mut consumer = match self.consumer.take() {
+                Some(consumer) => consumer,
+                None => self.attach().await?,
+            };
+            let fetched = self.fetch(&mut consumer).await;
+            self.consumer = Some(consumer);
+            fetched
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads a stream that has shards, in order for each partition key.
+//!
+//! A [`Feed`] lists the shards and reads single ones. The `tracker` lets a shard start once its parents
+//! are finished, and knows how far each is settled. That is stored as a `checkpoint`.
+
+pub(crate) mod checkpoint;
+mod source;
+mod tracker;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::source::open;
+pub(crate) use self::tracker::Tracker;
+use crate::end::Work;
+use crate::message::Message;
+
+/// A record of a shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// A sequence number or an offset, in decimal.
+    pub(crate) sequence: String,
+    /// Its index in an aggregate, unless it is the last there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) part: Option<usize>,
+}
+
+impl Position {
+    pub(crate) fn at_offset(offset: u64) -> Position {
+        Position { sequence: offset.to_string(), part: None }
+    }
+
+    /// The offset of the next record, in a shard that has offsets.
+    pub(crate) fn next_offset(&self) -> u64 {
+        self.sequence.parse::<u64>().map_or(0, |offset| offset.saturating_add(1))
+    }
+}
+
+/// Where a reader begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cursor {
+    Oldest,
+    /// At this Unix time, in milliseconds.
+    Since(u64),
+    After(Position),
+}
+
+/// A shard as a feed lists it.
+#[derive(Clone, Debug)]
+pub(crate) struct Listed {
+    pub(crate) id: Arc<str>,
+    /// Those that have expired are not listed themselves.
+    pub(crate) parents: Vec<Arc<str>>,
+    /// The offsets of its records, if the feed knows them.
+    pub(crate) offsets: Option<Range<u64>>,
+}
+
+/// All shards of a stream.
+pub(crate) struct Listing {
+    /// Differs if the stream was created again, and reuses the ids of its shards.
+    pub(crate) generation: u64,
+    pub(crate) shards: Vec<Listed>,
+}
+
+/// The result of one read. It may have no records.
+#[derive(Default)]
+pub(crate) struct Fetched {
+    /// Each message has an id, and no tag yet.
+    pub(crate) records: VecDeque<(Position, Message)>,
+    /// How far these are behind the newest record, if that is known.
+    pub(crate) behind_ms: Option<u64>,
+    /// Whether the shard is closed, and has no further records.
+    pub(crate) is_end: bool,
+}
+
+/// A stream with shards.
+pub(crate) trait Feed: Send + Sync {
+    fn list(&self) -> Work<'_, Listing>;
+
+    /// How long a listing is used, unless the children of a shard are missing in it.
+    fn list_interval(&self) -> Duration;
+
+    /// A reader of a listed shard.
+    fn reader(self: Arc<Self>, shard: Arc<str>, from: Cursor) -> Box<dyn ShardReader>;
+}
+
+/// Reads one shard.
+pub(crate) trait ShardReader: Send {
+    /// Waits for the next records. A failure ends the source.
+    fn read(&mut self) -> Work<'_, Fetched>;
+}
