@@ -143,7 +143,11 @@ fn flatten(table: &Table, prefix: &str, out: &mut Table) {
             ("" | "src-" | "dest-", "aws", Value::Map(aws)) => {
                 flatten(aws, &format!("{prefix}aws-"), out)
             }
-            ("src-" | "dest-", "amqp" | "amqp10" | "mqtt" | "sqs" | "sns" | "kinesis" | "lambda", _) => {
+            (
+                "src-" | "dest-",
+                "amqp" | "amqp10" | "mqtt" | "sqs" | "sns" | "kinesis" | "lambda",
+                _,
+            ) => {
                 add(
                     "protocol",
                     Value::String(if key == "amqp" { "amqp091" } else { key }.to_owned()),

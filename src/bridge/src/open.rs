@@ -35,7 +35,9 @@ pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destin
         Output::Amqp10(uris, address) => Box::pin(amqp10::destination::open(cx, uris, address)),
         Output::Mqtt(server) => Box::pin(mqtt::destination::open(cx, server)),
         Output::Aws(service, how) => Box::pin(aws::destination::open(cx, service, how)),
-        Output::Kinesis(service, bytes_max) => Box::pin(aws::kinesis::destination::open(cx, service, *bytes_max)),
+        Output::Kinesis(service, bytes_max) => {
+            Box::pin(aws::kinesis::destination::open(cx, service, *bytes_max))
+        }
         Output::Lambda(service, how) => Box::pin(aws::lambda::open(cx, service, how)),
         Output::Registered(factory) => factory.open(EndContext(cx)),
     })

@@ -84,10 +84,12 @@ impl Bridges {
                     let mut figures = meter.lock().clone();
                     if let Some(source) = local_source(&plan, &definition) {
                         self.measure_lag(source, &mut figures).await;
-                    } else if let (Ok(Definition { input, .. }), None) = (&definition, figures.backlog)
+                    } else if let (Ok(Definition { input, .. }), None) =
+                        (&definition, figures.backlog)
                         && plan.owner != Owner::Nobody
                     {
-                        figures.backlog = local::super_stream::backlog(&self.shared, &key, input).await;
+                        figures.backlog =
+                            local::super_stream::backlog(&self.shared, &key, input).await;
                     }
                     all.push(Self::status(&key, &plan, &meter, &definition, &figures));
                 }

@@ -157,7 +157,11 @@ impl Key {
     }
 }
 
-pub(crate) async fn set(operator: &Client, key: SettingKey, value: Option<Table>) -> Result<(), CommandError> {
+pub(crate) async fn set(
+    operator: &Client,
+    key: SettingKey,
+    value: Option<Table>,
+) -> Result<(), CommandError> {
     let op = ManageOp::Set { key, value: value.map(Arc::new) };
     operator.ask(|token| Command::Manage { token, op }).await.map(drop)
 }

@@ -32,6 +32,8 @@ pub enum Confirmation {
 pub struct Envelope<'e> {
     fields: Vec<(&'static str, Cow<'e, str>)>,
     attributes: Vec<EnvelopeAttribute<'e>>,
+    /// Whether the message comes from the topic's archive.
+    pub is_replayed: bool,
 }
 
 /// The fields that a signature covers where they are present, in the order in which it does.
@@ -46,7 +48,7 @@ impl<'e> Envelope<'e> {
             ("MessageId", id.into()),
             ("TopicArn", topic_arn.into()),
         ]);
-        Envelope { fields, attributes: Vec::new() }
+        Envelope { fields, attributes: Vec::new(), is_replayed: false }
     }
 
     /// A published message. `sent_ms` counts from 1970.
@@ -134,7 +136,26 @@ impl<'e> Envelope<'e> {
         self.write(None)
     }
 
-    /// The same with `placeholder` for the message. No control character but a line feed occurs
+    /// The same on one line, with a line feed after it: the record that Firehose gets.
+    pub fn to_line(&self) -> String {
+        let mut line = String::from("{");
+        for (name, value) in &self.fields {
+            line.extend(["\"", name, "\":"]);
+            quote(&mut line, value);
+            line.push(',');
+        }
+        let attributes = self.attributes.iter().map(|EnvelopeAttribute { name, kind, value }| {
+            (*name, json!({ "Type": kind, "Value": value }))
+        });
+        if self.attributes.is_empty() {
+            line.pop();
+        } else {
+            line.extend(["\"MessageAttributes\":", &Value::from_iter(attributes).to_string()]);
+        }
+        line + "}\n"
+    }
+
+    /// The document with `placeholder` for the message. No control character but a line feed occurs
     /// elsewhere in it.
     pub fn to_template(&self, placeholder: char) -> String {
         self.write(Some(placeholder))
@@ -149,6 +170,9 @@ impl<'e> Envelope<'e> {
                 Some(placeholder) if *name == "Message" => out.push(placeholder),
                 _ => quote(&mut out, value),
             }
+        }
+        if self.is_replayed {
+            out.push_str(",\n  \"Replayed\" : true");
         }
         for (at, attribute) in self.attributes.iter().enumerate() {
             out.push_str(if at == 0 { ",\n  \"MessageAttributes\" : {\n    " } else { ",\n    " });
@@ -211,7 +235,8 @@ fn quote(out: &mut String, mut text: &str) {
     out.extend([text, "\""]);
 }
 
-fn timestamp(unix_ms: u64) -> String {
+/// A time as SNS writes it.
+pub fn timestamp(unix_ms: u64) -> String {
     let since = Duration::milliseconds(i64::try_from(unix_ms).unwrap_or(i64::MAX));
     let at = OffsetDateTime::UNIX_EPOCH.saturating_add(since);
     let (hour, minute, second, ms) = at.to_hms_milli();

@@ -21,7 +21,7 @@ mod web_hook;
 use std::time::Duration;
 
 pub use delivery_policy::{DeliveryPolicy, RetryPolicy};
-pub use envelope::{Confirmation, Envelope, EnvelopeAttribute};
+pub use envelope::{Confirmation, Envelope, EnvelopeAttribute, timestamp};
 pub use guard::{Guard, parse_network};
 pub use isthmus_outbound as outbound;
 pub use lambda::Lambda;

@@ -15,9 +15,10 @@ use super::attributes::{Attributes, among_attributes, are_same};
 use super::catalog::{self, Scan, Selection};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
-use super::{Changed, SnsOptions, delivery, ended, invalid, mobile, routing};
+use super::{Changed, SnsOptions, archive, delivery, ended, invalid, mobile, replay, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::firehose;
 use crate::policy::check_format;
 use crate::sqs::settings::{KMS_KEY, POLICY, is_fifo, warn_not_encrypted};
 
@@ -58,13 +59,11 @@ impl<'c> Change<'c> {
             check_format(&self.shared.broker, &policy)?;
         }
         mobile::check_format(self.shared, &settings)?;
-        // Older nodes would deliver without the login, and drop what the endpoint then refuses.
-        let stores_login = |(key, table): &(SettingKey, Option<Table>)| {
-            let endpoint = table.as_ref().and_then(|table| table.get("endpoint")?.as_str());
-            key.kind == SettingKind::Subscription && endpoint.is_some_and(has_login)
-        };
-        if self.shared.broker.format().in_use < FORMAT_4 && settings.iter().any(stores_login) {
-            let why = format!("a web hook with a login cannot be used yet: {NOT_YET}");
+        if self.shared.broker.format().in_use < FORMAT_4
+            && let Some(what) =
+                settings.iter().find_map(|(key, table)| of_format_4(key, table.as_ref()?))
+        {
+            let why = format!("{what} cannot be used yet: {NOT_YET}");
             return Err(CommandError::Precondition(why).into());
         }
         let operator = self.shared.broker.operator().await?;
@@ -104,7 +103,9 @@ impl<'c> Change<'c> {
         if topic.get(KMS_KEY).is_some() {
             warn_not_encrypted(&topic.arn);
         }
-        self.commit(vec![(topic.key.clone(), Some(topic.table()))]).await
+        let old = self.shared.sns.catalog().topics.get(&topic.key).cloned();
+        let table = topic.clone().dated(old.as_deref(), self.shared.env.now_s()).table();
+        self.commit(vec![(topic.key.clone(), Some(table))]).await
     }
 
     /// Stores a subscription. Unless it is active, its endpoint is sent a link that makes it so.
@@ -115,6 +116,22 @@ impl<'c> Change<'c> {
             return Ok(());
         }
         delivery::send_confirmation(shared, subscription).await
+    }
+}
+
+/// What a setting has that older nodes would ignore, and so lose messages.
+fn of_format_4(key: &SettingKey, table: &Table) -> Option<&'static str> {
+    let text = |name| table.get(name)?.as_str();
+    match key.kind {
+        SettingKind::Topic => text(archive::SINCE).map(|_| "an archive"),
+        SettingKind::Subscription if text("endpoint").is_some_and(has_login) => {
+            Some("a web hook with a login")
+        }
+        SettingKind::Subscription if text("protocol") == Some(Protocol::Firehose.name()) => {
+            Some("the protocol firehose")
+        }
+        SettingKind::Subscription => text(replay::ID).map(|_| "a replay"),
+        _ => None,
     }
 }
 
@@ -143,6 +160,7 @@ async fn delete_in_slices(
         let change = Change::begin(&shared, author.clone()).await;
         let current = shared.sns.catalog().topics.get(&topic.key).cloned();
         let Some(topic) = current.filter(|current| current.id == topic.id) else { return Ok(()) };
+        topic.check_deletable()?;
         let mut scan = Scan::new(Selection::Topic(topic.key.clone()));
         let slice = scan.next(&shared.sns.catalog(), catalog::SLICE);
         change.keep_outboxes(&topic, &slice).await?;
@@ -220,6 +238,10 @@ pub(super) fn validate_endpoint(
         }
         Protocol::Sms | Protocol::Application => {
             mobile::validate(&options.mobile, topic, protocol, endpoint)
+        }
+        Protocol::Firehose => {
+            let arn = firehose::Arn::parse(endpoint);
+            arn.map(drop).ok_or_else(|| invalid("Firehose endpoint ARN"))
         }
         Protocol::Lambda => {
             options.lambda.as_ref().ok_or_else(|| missing("aws.sns.lambda.endpoint"))?;
@@ -339,7 +361,8 @@ impl Actor<'_> {
             self.subscriber().await?.text(),
         );
         let existing = self.shared.sns.catalog().of_endpoint(&topic, protocol, endpoint);
-        let subscription = match existing {
+        let is_new = existing.as_ref().is_none_or(|old| old.state == State::Unsubscribed);
+        let mut subscription = match existing {
             Some(old) if old.state != State::Unsubscribed => {
                 let asked = old.with(attributes).map_err(among_attributes)?;
                 if !are_same(&old.attributes, &asked.attributes) {
@@ -367,6 +390,10 @@ impl Actor<'_> {
                 new.with(attributes).map_err(among_attributes)?
             }
         };
+        // Programs subscribe again at each start, which must not repeat a replay.
+        if is_new {
+            subscription = subscription.begin_replay(env, &topic).map_err(among_attributes)?;
+        }
         self.check_attributes(&topic, &subscription, attributes).await?;
         change.store_and_tell(&subscription).await?;
         Ok(subscription)
@@ -405,6 +432,9 @@ impl Actor<'_> {
                 super::functions::resolve(self.shared, &mut *access, vhost, endpoint, is_stored)
                     .await
                     .map(drop)
+            }
+            Protocol::Firehose => {
+                firehose::may_put(self.shared, &self.subscriber().await?, endpoint).await
             }
             Protocol::Sms | Protocol::Application => {
                 mobile::check_subscription(self, protocol, endpoint)
@@ -484,7 +514,14 @@ impl Actor<'_> {
     ) -> Result<(), Error> {
         let change = self.begin().await;
         let (topic, subscription) = self.own_subscription(name, id).await?;
-        let subscription = subscription.with(attributes)?;
+        let mut subscription = subscription.with(attributes)?;
+        if attributes.contains_key(replay::POLICY) {
+            // Somebody who may only configure the topic must not have its archive sent anywhere.
+            if subscription.replay().is_some() {
+                self.may(Need::Read, name).await?;
+            }
+            subscription = subscription.begin_replay(&self.shared.env, &topic)?;
+        }
         self.check_attributes(&topic, &subscription, attributes).await?;
         change.commit(vec![(subscription.key.clone(), Some(subscription.table()))]).await
     }

@@ -25,6 +25,7 @@ use crate::access::{Subscriber, SubscriberDefinition};
 use crate::address::{Accounts, arn};
 use crate::endpoint::{Options, Shared};
 use crate::error::Error;
+use crate::firehose;
 use crate::head::parse_uuid;
 use crate::keys::AccessKeys;
 
@@ -51,7 +52,8 @@ struct SubscriptionEntry {
     id: Option<String>,
     protocol: String,
     endpoint: String,
-    /// The account that it was exported from. Queues of that account follow the topic into another.
+    /// The account that it was exported from. Queues and delivery streams of that account follow
+    /// the topic into another.
     account: Option<String>,
     state: Option<String>,
     /// Null if the user or the role was deleted.
@@ -233,10 +235,11 @@ impl<'p> Planner<'p> {
         let region = region.as_deref().unwrap_or(DEFAULT_REGION);
         let mut topic =
             Topic::new(self.env, Topic::key(&vhost, &name), region, &self.accounts.of(&vhost))?;
-        if let Some(old) = self.find_topic(&topic.key) {
+        let old = self.find_topic(&topic.key);
+        if let Some(old) = &old {
             (topic.id, topic.arn) = (old.id.clone(), old.arn.clone());
         }
-        tagged(&topic.with(&texts(attributes))?, tags)
+        tagged(&topic.with(&texts(attributes))?.dated(old.as_deref(), self.env.now_s()), tags)
     }
 
     fn add_topic(&mut self, topic: &Topic) -> Result<(), CommandError> {
@@ -272,6 +275,11 @@ impl<'p> Planner<'p> {
             let from = entry.account.as_deref().unwrap_or_default();
             let moved = mobile::relocated(&entry.endpoint, from, &account);
             moved.unwrap_or_else(|| mobile::normalized(protocol, &entry.endpoint))
+        } else if let Some(to) = firehose::Arn::parse(&entry.endpoint)
+            && Some(to.account) == entry.account.as_deref()
+            && to.account != account
+        {
+            firehose::Arn { account: &account, ..to }.to_string()
         } else {
             relocated(&entry.endpoint).unwrap_or(entry.endpoint)
         };
@@ -279,7 +287,11 @@ impl<'p> Planner<'p> {
         let id = self.subscription_id(entry.id, &topic, &endpoint)?;
         let subscriber = self.subscriber(entry.subscriber)?;
         let mut new = Subscription::new(self.env, &topic, &id, protocol, &endpoint, subscriber)
-            .with(&texts(entry.attributes))?;
+            .with(&texts(entry.attributes))?
+            .replaying_anew(self.env);
+        if new.replay().is_some() && !topic.is_fifo() {
+            return Err(invalid("ReplayPolicy: only FIFO topics have an archive"));
+        }
         if let Some(target) = new.dead_letter_queue() {
             validate_dead_letter_queue(&topic, &target)?;
             let policy = relocated(&target).map(|arn| json!({ "deadLetterTargetArn": arn }));
@@ -299,8 +311,10 @@ impl<'p> Planner<'p> {
             return Ok(new);
         };
         let state = if old.state == State::Pending { new.state } else { old.state };
+        let is_same_replay = old.replay() == new.replay();
         Ok(Subscription {
             state,
+            replay_id: if is_same_replay { old.replay_id.clone() } else { new.replay_id },
             subscriber: new.subscriber,
             attributes: new.attributes,
             ..(*old).clone()

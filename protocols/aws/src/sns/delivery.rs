@@ -4,7 +4,9 @@
 //! retry is the end of a lease. Leases and delivery counts are in the log, so the next leader goes on
 //! with the retry policy where this one stopped.
 
+mod firehose;
 mod queue;
+pub(super) mod replay;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::mobile::{self, Miss, Pace};
 use super::notification::{Addressing, Notification};
+use super::replay::is_running as is_replaying;
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
 use super::{links, routing, service_client};
@@ -110,14 +113,20 @@ async fn empty_outbox(
     let is_crowded = || slots.available_permits() == 0;
     let client = service_client(&shared.broker, &key.vhost).await?;
     let current = || shared.sns.catalog().of_outbox(key);
-    if current().is_none_or(|(_, subscription)| subscription.protocol != Protocol::Sqs) {
+    if current().is_none_or(|(_, subscription)| !subscription.protocol.is_local()) {
         wait_until_resumed(shared).await?;
     }
     let (mut attempts, pace) = (JoinSet::new(), Arc::<Pace>::default());
+    let mut settings = shared.broker.settings();
     while let Some((topic, subscription)) = current() {
+        // New messages follow the replayed ones.
+        if is_replaying(shared, &subscription) {
+            settings.changed().await.map_err(|_| CommandError::NotLeader)?;
+            continue;
+        }
         let window: usize = match subscription.protocol {
             Protocol::Sqs if topic.is_fifo() => 4,
-            Protocol::Sqs => 64,
+            Protocol::Sqs | Protocol::Firehose => 64,
             _ if subscription.ended_s.is_some() && !is_in_grace(shared, &subscription, &topic) => {
                 64
             }
@@ -144,6 +153,11 @@ async fn empty_outbox(
         };
         // Either may have changed during the wait.
         let Some((topic, subscription)) = current() else { break };
+        if is_replaying(shared, &subscription) {
+            let back = entries.iter().map(|entry| entry.change(LeaseEnd::NotDelivered)).collect();
+            client.change_leases(&subscription.outbox(), back).await?;
+            continue;
+        }
         let (policy, is_sms) =
             (subscription.delivery(&topic), subscription.protocol == Protocol::Sms);
         let (client, own_pace) = (client.clone(), Arc::clone(&pace));
@@ -154,6 +168,7 @@ async fn empty_outbox(
             subscription,
             policy,
             pace: own_pace,
+            is_replay: false,
         });
         let count = entries.len() as u64;
         if !courier.topic.is_fifo() {
@@ -244,6 +259,8 @@ struct Courier {
     /// Only web hooks have one.
     policy: Option<DeliveryPolicy>,
     pace: Arc<Pace>,
+    /// Whether the messages come from the archive, and not from the outbox.
+    is_replay: bool,
 }
 
 impl Courier {
@@ -253,7 +270,7 @@ impl Courier {
         let change = entry.change(self.attempt(&entry).await);
         self.settle(vec![change]).await;
         if matches!(change.to, LeaseEnd::VisibleAfter(1_000..))
-            && *protocol != Protocol::Sqs
+            && !protocol.is_local()
             && ended_s.is_none()
         {
             let retries = &mut status.lock().retries;
@@ -265,28 +282,31 @@ impl Courier {
         }
     }
 
-    /// Delivers messages of a FIFO topic: together if that works, and else one by one until one must wait.
     async fn handle_in_order(self: Arc<Self>, entries: Vec<Entry>) {
+        let ends = self.deliver_in_order(&entries).await;
+        self.settle(entries.iter().zip(ends).map(|(entry, end)| entry.change(end)).collect()).await;
+    }
+
+    /// Delivers messages of a FIFO topic: together if that works, and else one by one until one must
+    /// wait. Returns what becomes of each.
+    async fn deliver_in_order(&self, entries: &[Entry]) -> Vec<LeaseEnd> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         if entries.len() > 1
             && entries.iter().all(|entry| entry.is_from(&self.topic))
             && routing::check_topic(&self.shared, &self.subscription).await.is_ok()
-            && self.enqueue(&entries, &self.subscription.endpoint).await.is_ok()
+            && self.enqueue(entries, &self.subscription.endpoint).await.is_ok()
         {
             self.count_delivered(entries.len() as u64);
-            return self
-                .settle(entries.iter().map(|entry| entry.change(LeaseEnd::Delete)).collect())
-                .await;
+            return vec![LeaseEnd::Delete; entries.len()];
         }
-        let mut changes: Vec<_> =
-            entries.iter().map(|entry| entry.change(LeaseEnd::NotDelivered)).collect();
-        for (entry, change) in entries.iter().zip(&mut changes) {
-            change.to = self.attempt(entry).await;
-            if change.to != LeaseEnd::Delete || Instant::now() > deadline {
+        let mut ends = vec![LeaseEnd::NotDelivered; entries.len()];
+        for (entry, end) in entries.iter().zip(&mut ends) {
+            *end = self.attempt(entry).await;
+            if *end != LeaseEnd::Delete || Instant::now() > deadline {
                 break;
             }
         }
-        self.settle(changes).await;
+        ends
     }
 
     async fn settle(&self, changes: Vec<LeaseChange>) {
@@ -317,7 +337,7 @@ impl Courier {
             Ok(()) => {}
         }
         let is_wanted = !has_ended
-            || subscription.protocol == Protocol::Sqs
+            || subscription.protocol.is_local()
             || (entry.0.delivery_count == 0
                 && is_in_grace(&self.shared, subscription, &self.topic));
         if !is_notification || (is_wanted && subscription.state.is_active()) {
@@ -342,6 +362,8 @@ impl Courier {
         let mut rejection = Discard::Rejected;
         let result = if subscription.protocol == Protocol::Sqs {
             self.enqueue(std::slice::from_ref(entry), &subscription.endpoint).await
+        } else if subscription.protocol == Protocol::Firehose {
+            Box::pin(self.put_record(&message)).await
         } else if subscription.protocol.is_mobile() {
             let sending =
                 mobile::notify(&self.shared, &self.topic, subscription, &entry.0, &self.pace);
@@ -370,7 +392,7 @@ impl Courier {
         let reason = match (&failure, self.retries().delay(entry.0.delivery_count)) {
             (Failure::Permanent(_), _) => rejection,
             (_, None) => Discard::RetriesExhausted,
-            _ if subscription.ended_s.is_some() && subscription.protocol != Protocol::Sqs => {
+            _ if subscription.ended_s.is_some() && !subscription.protocol.is_local() => {
                 Discard::Unsubscribed
             }
             (_, Some(delay)) => {
@@ -449,6 +471,7 @@ impl Courier {
             signer,
             version: self.topic.signature_version(),
             token: has_token.then(|| links::token(&self.subscription)),
+            is_replay: self.is_replay,
         }
     }
 

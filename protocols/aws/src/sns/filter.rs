@@ -31,7 +31,7 @@ pub fn compile_filter_policy(arguments: &Table) -> Result<Arc<dyn BindingFilter>
 }
 
 #[derive(Debug)]
-struct PolicyFilter(FilterPolicy);
+pub(super) struct PolicyFilter(pub(super) FilterPolicy);
 
 // A message caches what is parsed of it by type.
 struct ParsedBody(Document);

@@ -19,9 +19,10 @@ use super::listing::{Item, with_backlogs};
 use super::rows::{SubscriptionRow, TopicRow, may_see_subscriptions, visit};
 use super::subscription::{FILTER_POLICY, Protocol, State, Subscription, no_subscription};
 use super::topic::{DEFAULT_REGION, Topic};
-use super::{INVALID, invalid, publish, routing};
+use super::{INVALID, archive, invalid, publish, routing};
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::firehose;
 
 /// Subscriptions that a topic or a test shows.
 const SHOWN_MAX: usize = 1_000;
@@ -157,6 +158,10 @@ async fn execute(
             let protocol = Protocol::parse(&protocol)?;
             if protocol == Protocol::Sqs && !endpoint.starts_with("arn:") {
                 endpoint = queue_arn_prefix(actor, &*existing?) + &endpoint;
+            } else if protocol == Protocol::Firehose && !endpoint.starts_with("arn:") {
+                let (topic, account) = (existing?, &actor.account);
+                endpoint =
+                    firehose::Arn { region: topic.region(), account, name: &endpoint }.to_string();
             }
             let created = actor.subscribe(name, protocol, &endpoint, &texts(attributes)).await?;
             // The catalog's copy has the delivery status.
@@ -271,6 +276,7 @@ async fn get(
     may_see_subscriptions(actor, &topic.key.name).await?;
     let mut shown = TopicRow::of(actor.shared, topic).await.show(actor.shared);
     shown["attributes"] = json!(topic.attributes);
+    shown["archive"] = archive::show(actor.shared, topic).await?;
     shown["tags"] = json!(topic.tags);
     shown["queue_arn_prefix"] = queue_arn_prefix(actor, topic).into();
     shown["dead_lettered"] = topic.counts.dead_lettered.load(Ordering::Relaxed).into();
@@ -313,6 +319,7 @@ async fn test(actor: &Actor<'_>, topic: &Topic, test: Test) -> Result<Value, Err
     let verdict = |row: SubscriptionRow| {
         let one = &row.subscription;
         let reason = match one.state.is_active() {
+            true if one.is_paused() => Some("a replay with an end has paused it".to_owned()),
             true => one.filter()?.and_then(mismatch),
             false => Some("the subscription is not confirmed".to_owned()),
         };

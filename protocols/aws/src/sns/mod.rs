@@ -9,10 +9,12 @@
 //!   `filter`. The binding leads straight to the subscribed queue where that is possible, and
 //!   otherwise to an outbox that `delivery` empties. `fifo` topics have a queue before the exchange.
 //!   An outbox outlives a subscription that has `ended` until it is empty.
+//! - A FIFO topic can have an `archive`, from which a subscription gets a `replay`.
 //! - **Receiving**: each copy has a `mark`, by which the `reader` makes a `notification` of it.
 //! - **SMS and mobile push** are in `mobile`.
 
 mod actor;
+mod archive;
 mod attributes;
 mod catalog;
 mod changes;
@@ -34,6 +36,7 @@ mod operations;
 mod publish;
 mod reader;
 mod reconciler;
+mod replay;
 mod routing;
 mod rows;
 mod signing;

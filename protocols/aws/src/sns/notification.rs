@@ -96,6 +96,14 @@ impl<'n> Notification<'n> {
         (text.map_or_else(|| STANDARD.encode(self.body).into(), Cow::Borrowed), attributes)
     }
 
+    /// The message for a protocol that takes any bytes.
+    pub(super) fn bytes(&self, protocol: Protocol) -> &[u8] {
+        match &self.source {
+            Source::Aws(head) => head.variant(protocol.name()).map_or(self.body, str::as_bytes),
+            Source::Other(_) => self.body,
+        }
+    }
+
     /// The signature that was stored when it was published.
     fn signature(&self) -> Option<&'n [u8]> {
         match &self.source {
@@ -136,6 +144,7 @@ impl<'n> Notification<'n> {
             envelope.sign(signer, to.version, to.sns.certificate_url(), self.signature())?;
         }
         envelope.add("UnsubscribeURL", links::unsubscribe_url(to));
+        envelope.is_replayed = to.is_replay;
         Ok(envelope)
     }
 
@@ -220,4 +229,6 @@ pub(super) struct Addressing<'a> {
     /// Makes the link work without a signature. Never in a queue: its reader could confirm in the
     /// endpoint's name.
     pub(super) token: Option<String>,
+    /// Whether the message comes from the archive.
+    pub(super) is_replay: bool,
 }

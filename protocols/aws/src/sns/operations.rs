@@ -16,7 +16,8 @@ use super::actor::{Actor, Need, stored_subscriber};
 use super::attributes::{Attributes, among_attributes, flag};
 use super::catalog::after;
 use super::changes::{check_tags, tagged};
-use super::subscription::{Protocol, State, Subscription};
+use super::replay::Progress;
+use super::subscription::{State, Subscription};
 use super::topic::{ACTIONS, Arn, Topic};
 use super::{invalid, links, mobile, publish, wording};
 use crate::address::is_account;
@@ -181,6 +182,9 @@ async fn manage(
             {
                 shown.insert("SubscriptionPrincipal".to_owned(), arn);
             }
+            if let Some(progress) = Progress::of(actor.shared, &subscription) {
+                shown.insert("ReplayStatus".to_owned(), progress.status.name().to_owned());
+            }
             write_attributes(out, shown);
         }
         "SetSubscriptionAttributes" => {
@@ -271,6 +275,9 @@ async fn topic_attributes(actor: &Actor<'_>, name: &str) -> Result<Attributes, E
     for (kind, count) in ["Confirmed", "Pending", "Deleted"].into_iter().zip(counts) {
         shown.insert(format!("Subscriptions{kind}"), count.to_string());
     }
+    if let Some(ms) = topic.archive_beginning_ms(actor.shared.env.now_s()) {
+        shown.insert("BeginningArchiveTime".to_owned(), isthmus_notify::timestamp(ms));
+    }
     Ok(shown)
 }
 
@@ -302,8 +309,7 @@ fn remove_permission(topic: &Topic, fields: Fields<'_, '_>) -> Result<Topic, Err
 
 async fn subscribe(actor: &Actor<'_>, name: &str, fields: Fields<'_, '_>) -> Result<String, Error> {
     let (protocol, attributes) = (fields.required("Protocol")?, attributes(fields)?);
-    wording::check_protocol(&protocol)?;
-    let protocol = Protocol::parse(&protocol)?;
+    let protocol = wording::protocol(&protocol, &attributes)?;
     for (name, value) in &attributes {
         wording::check_attribute(name, value).map_err(among_attributes)?;
     }

@@ -91,7 +91,15 @@ impl Reader<'_> {
             }
         };
         let (sns, signer) = (&self.shared.sns, self.signer);
-        Some(Addressing { sns, topic_arn, subscription_id, signer, version, token: None })
+        Some(Addressing {
+            sns,
+            topic_arn,
+            subscription_id,
+            signer,
+            version,
+            token: None,
+            is_replay: false,
+        })
     }
 
     fn look_up(&self, topic_arn: &str, queue: &str) -> Option<(String, SignatureVersion)> {

@@ -1,5 +1,6 @@
 //! Whether a subscription may get messages, and by which binding.
 
+use isthmus_broker::topology::is_service_queue;
 use isthmus_broker::{Access, Client};
 use isthmus_model::{BindingDef, CommandError, Destination, Table, Value, binding};
 use isthmus_notify::outbound::aws::FunctionArn;
@@ -13,6 +14,7 @@ use super::{EXCHANGE, QUEUE_PREFIX, functions, invalid};
 use crate::access::Route;
 use crate::endpoint::Shared;
 use crate::error::Error;
+use crate::firehose;
 use crate::head::parse_uuid;
 use crate::sqs::queue::Queue;
 
@@ -25,7 +27,7 @@ pub(super) fn route<'r>(
     topic: &'r str,
     arn: &'r str,
 ) -> Result<Route<'r>, Error> {
-    let queue = queue_of(arn).filter(|(_, name)| !name.starts_with(QUEUE_PREFIX));
+    let queue = queue_of(arn).filter(|(_, name)| !is_service_queue(name));
     let (queue_account, queue) = queue.ok_or_else(|| invalid("SQS endpoint ARN"))?;
     let region = arn.split(':').nth(3).unwrap_or_default();
     Ok(Route { topic_account: account, topic, queue_account, queue, region })
@@ -45,6 +47,9 @@ pub(super) async fn check_endpoint(shared: &Shared, to: &Subscription) -> Result
     match to.protocol {
         Protocol::Sqs => check_queue(shared, to, &to.endpoint).await,
         Protocol::Lambda => function(shared, to).await.map(drop),
+        Protocol::Firehose => {
+            firehose::may_put(shared, &stored_subscriber(&to.subscriber)?, &to.endpoint).await
+        }
         Protocol::Sms | Protocol::Application => super::mobile::check_subscriber(shared, to),
         // These endpoints have agreed themselves.
         Protocol::Http | Protocol::Https | Protocol::Email | Protocol::EmailJson => Ok(()),

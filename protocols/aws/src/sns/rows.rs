@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::actor::{Actor, Need, stored_subscriber};
 use super::catalog::{SLICE, Scan, Selection, after};
 use super::listing::{Item, Items};
+use super::replay::Progress;
 use super::routing;
 use super::subscription::{Protocol, State, Subscription};
 use super::topic::Topic;
@@ -132,6 +133,7 @@ impl Item for SubscriptionRow {
         let subscription = &self.subscription;
         let subscriber = stored_subscriber(&subscription.subscriber).ok();
         let queue = routing::local_queue(shared, subscription);
+        let replay = Progress::of(shared, subscription);
         let status = subscription.status.lock();
         json!({
             "id": subscription.id(),
@@ -147,6 +149,8 @@ impl Item for SubscriptionRow {
             "user": subscriber.as_ref().map(|subscriber| subscriber.user()),
             "attributes": subscription.attributes,
             "direct": status.direct,
+            "replay_status": replay.map(|progress| progress.status.name()),
+            "paused": subscription.is_paused(),
             "waiting": null,
             "delivered": status.delivered,
             "failed_attempts": status.failed_attempts,

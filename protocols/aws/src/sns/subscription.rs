@@ -10,6 +10,7 @@ use isthmus_notify::DeliveryPolicy;
 use parking_lot::Mutex;
 
 use super::attributes::{self, Attributes, flag};
+use super::replay::{self, Period};
 use super::topic::Topic;
 use super::{QUEUE_PREFIX, invalid, new_id};
 use crate::address::Address;
@@ -18,6 +19,7 @@ use crate::error::{Code, Error};
 pub(super) const FILTER_POLICY: &str = "FilterPolicy";
 pub(super) const FILTER_SCOPE: &str = "FilterPolicyScope";
 pub(super) const REDRIVE: &str = "RedrivePolicy";
+pub(super) const ROLE: &str = "SubscriptionRoleArn";
 const RAW: &str = "RawMessageDelivery";
 
 /// How long a subscription waits for its confirmation: two days.
@@ -31,18 +33,20 @@ pub(super) enum Protocol {
     Email,
     EmailJson,
     Lambda,
+    Firehose,
     Sms,
     Application,
 }
 
 impl Protocol {
-    pub(super) const ALL: [Protocol; 8] = [
+    pub(super) const ALL: [Protocol; 9] = [
         Self::Sqs,
         Self::Http,
         Self::Https,
         Self::Email,
         Self::EmailJson,
         Self::Lambda,
+        Self::Firehose,
         Self::Sms,
         Self::Application,
     ];
@@ -55,6 +59,7 @@ impl Protocol {
             Protocol::Email => "email",
             Protocol::EmailJson => "email-json",
             Protocol::Lambda => "lambda",
+            Protocol::Firehose => "firehose",
             Protocol::Sms => "sms",
             Protocol::Application => "application",
         }
@@ -68,6 +73,11 @@ impl Protocol {
                 "Protocol Reason: this broker does not support {name}; use one of {all}"
             ))
         })
+    }
+
+    /// Whether the endpoint is in this broker.
+    pub(super) fn is_local(self) -> bool {
+        matches!(self, Protocol::Sqs | Protocol::Firehose)
     }
 
     pub(super) fn is_web_hook(self) -> bool {
@@ -167,6 +177,8 @@ pub(super) struct Subscription {
     /// What proves in links that somebody gets the endpoint's messages.
     pub(super) secret: String,
     pub(super) attributes: Attributes,
+    /// Tells the replay of its `ReplayPolicy` from earlier ones; empty without a policy.
+    pub(super) replay_id: String,
     /// When it was deleted, in seconds since 1970, if only [its outbox is left](super::ended).
     pub(super) ended_s: Option<i64>,
     pub(super) status: Arc<Mutex<Status>>,
@@ -200,6 +212,7 @@ impl Subscription {
             since_s: env.now_s(),
             secret: new_id(env),
             attributes: Attributes::new(),
+            replay_id: String::new(),
             ended_s: None,
             status: Arc::default(),
         }
@@ -217,21 +230,24 @@ impl Subscription {
             since_s: text("since_s")?.parse().ok()?,
             secret: text("secret")?.to_owned(),
             attributes: attributes::from_table(table, "attributes")?,
+            replay_id: text(replay::ID).unwrap_or_default().to_owned(),
             ended_s: None,
             status: Arc::default(),
         })
     }
 
     pub(super) fn table(&self) -> Table {
-        let texts = [
+        let since_s = self.since_s.to_string();
+        let mut texts = vec![
             ("arn", &*self.arn),
             ("protocol", self.protocol.name()),
             ("endpoint", &self.endpoint),
             ("subscriber", &self.subscriber),
             ("state", self.state.name()),
-            ("since_s", &self.since_s.to_string()),
+            ("since_s", &since_s),
             ("secret", &self.secret),
         ];
+        texts.extend((!self.replay_id.is_empty()).then_some((replay::ID, &*self.replay_id)));
         attributes::to_table(&texts, &[("attributes", &self.attributes)])
     }
 
@@ -307,8 +323,7 @@ impl Subscription {
         let checked = match name {
             RAW => {
                 let flag = flag(name, value)?;
-                if flag.is_empty() || self.protocol == Protocol::Sqs || self.protocol.is_web_hook()
-                {
+                if flag.is_empty() || self.protocol.is_local() || self.protocol.is_web_hook() {
                     return Ok(flag);
                 }
                 let protocol = self.protocol.name();
@@ -317,7 +332,7 @@ impl Subscription {
                 ))
             }
             FILTER_SCOPE if value == Scope::default().name() => return Ok(String::new()),
-            FILTER_SCOPE | REDRIVE | "DeliveryPolicy" | "ReplayPolicy" | "SubscriptionRoleArn"
+            FILTER_SCOPE | REDRIVE | "DeliveryPolicy" | replay::POLICY | ROLE
                 if matches!(value, "" | "{}") =>
             {
                 return Ok(String::new());
@@ -330,7 +345,12 @@ impl Subscription {
             }),
             REDRIVE => dead_letter_target(value).map(drop),
             "DeliveryPolicy" => DeliveryPolicy::of_subscription(value).map(drop),
-            "ReplayPolicy" | "SubscriptionRoleArn" => Err("this broker does not support it".into()),
+            replay::POLICY => Period::parse(value).map(drop),
+            ROLE if self.protocol != Protocol::Firehose => {
+                Err("only the protocol firehose has one".into())
+            }
+            ROLE if is_role(value) => Ok(()),
+            ROLE => Err("must be the ARN of an IAM role".into()),
             _ => return Err(invalid(format!("Unknown attribute {name}"))),
         };
         checked.map(|()| value.to_owned()).map_err(|why| invalid(format!("{name}: {why}")))
@@ -364,6 +384,13 @@ impl Subscription {
 pub(super) fn queue_of(arn: &str) -> Option<(&str, &str)> {
     Address::of_arn(arn).filter(|address| address.name.len() <= 255 && arn.len() <= 512)?;
     arn.splitn(5, ':').last()?.split_once(':')
+}
+
+fn is_role(arn: &str) -> bool {
+    let parts: Vec<&str> = arn.splitn(6, ':').collect();
+    matches!(parts[..], ["arn", _, "iam", "", _, name] if name.starts_with("role/"))
+        && arn.len() <= 2_048
+        && arn.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 fn dead_letter_target(policy: &str) -> Result<String, String> {

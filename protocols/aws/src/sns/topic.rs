@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::attributes::{self, Attributes, flag};
 use super::fifo::Intake;
 use super::metrics::TopicCounts;
-use super::{invalid, new_id};
+use super::{archive, invalid, new_id};
 use crate::address::is_account;
 use crate::error::{Code, Error};
 use crate::head::parse_uuid;
@@ -85,6 +85,8 @@ pub(super) struct Topic {
     pub(super) tags: Attributes,
     pub(super) policy: Option<Arc<Policy>>,
     pub(super) delivery: DeliveryPolicy,
+    /// Since when its archive is complete, apart from its retention.
+    pub(super) archived_since_s: Option<i64>,
     /// The way into a FIFO topic while this node leads.
     pub(super) intake: Arc<Intake>,
     pub(super) counts: Arc<TopicCounts>,
@@ -139,6 +141,7 @@ impl Topic {
             tags,
             policy,
             delivery,
+            archived_since_s: None,
             intake,
             counts: Arc::default(),
         }
@@ -147,20 +150,22 @@ impl Topic {
     pub(super) fn read(key: &SettingKey, table: &Table) -> Option<Topic> {
         let text = |name| table.get(name)?.as_str().map(str::to_owned);
         let map = |name| attributes::from_table(table, name);
-        Some(Topic::assemble(
+        let topic = Topic::assemble(
             key.clone(),
             text("id")?,
             text("arn")?,
             map("attributes")?,
             map("tags")?,
-        ))
+        );
+        let archived_since_s = text(archive::SINCE).and_then(|text| text.parse().ok());
+        Some(Topic { archived_since_s, ..topic })
     }
 
     pub(super) fn table(&self) -> Table {
-        attributes::to_table(
-            &[("id", &self.id), ("arn", &self.arn)],
-            &[("attributes", &self.attributes), ("tags", &self.tags)],
-        )
+        let since = self.archived_since_s.map(|since_s| since_s.to_string());
+        let mut texts = vec![("id", &*self.id), ("arn", &*self.arn)];
+        texts.extend(since.as_deref().map(|since| (archive::SINCE, since)));
+        attributes::to_table(&texts, &[("attributes", &self.attributes), ("tags", &self.tags)])
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -237,10 +242,12 @@ impl Topic {
                 Ok(_) => Ok(value.to_owned()),
                 Err(why) => must(false, &why),
             },
-            // Terraform sends an empty one before it deletes a topic.
-            ("ArchivePolicy", _) => {
-                must(value == "{}", "this broker does not archive topics").map(|_| String::new())
-            }
+            (archive::POLICY, _) => match archive::days(value) {
+                // Terraform sends an empty one before it deletes a topic.
+                Ok(None) => Ok(String::new()),
+                Ok(Some(_)) => must(self.is_fifo(), "only FIFO topics have an archive"),
+                Err(why) => must(false, &why),
+            },
             ("KmsMasterKeyId", _)
             | (_, Some("SuccessFeedbackRoleArn" | "FailureFeedbackRoleArn")) => {
                 must(is_line(2_048), "must be one line of up to 2048 characters")

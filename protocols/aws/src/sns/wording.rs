@@ -4,12 +4,9 @@
 //! Applications get SNS's own terse words, which some of them compare.
 
 use super::attributes::Attributes;
+use super::subscription::{Protocol, ROLE};
 use super::{INVALID, invalid};
 use crate::error::{Code, Error};
-
-/// The protocols that SNS has, whether or not this broker does.
-const PROTOCOLS: [&str; 9] =
-    ["application", "email", "email-json", "firehose", "http", "https", "lambda", "sms", "sqs"];
 
 /// How SQS's error for a group id or a deduplication id ends.
 const ID_RULE: &str =
@@ -46,11 +43,15 @@ pub(super) fn in_entry(number: usize, error: Error) -> Error {
     Error::new(error.code, error.message.replacen(" at '", &path, 1))
 }
 
-pub(super) fn check_protocol(name: &str) -> Result<(), Error> {
-    if PROTOCOLS.iter().any(|known| known.eq_ignore_ascii_case(name)) {
-        return Ok(());
+/// The protocol of a new subscription with these attributes.
+pub(super) fn protocol(name: &str, given: &Attributes) -> Result<Protocol, Error> {
+    match Protocol::parse(name) {
+        Ok(Protocol::Firehose) if given.get(ROLE).is_none_or(String::is_empty) => Err(invalid(
+            format!("Attributes Reason: Delivery protocol [firehose] requires a {ROLE}"),
+        )),
+        Ok(protocol) => Ok(protocol),
+        Err(_) => Err(invalid(format!("Amazon SNS does not support this protocol string: {name}"))),
     }
-    Err(invalid(format!("Amazon SNS does not support this protocol string: {name}")))
 }
 
 /// Checks that the name of a new topic agrees with its attribute `FifoTopic`.

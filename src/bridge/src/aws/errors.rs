@@ -9,11 +9,22 @@ use crate::end::{Cause, Failure, Verdict};
 use crate::meter::State;
 
 /// Codes that ask for fewer requests, beside all with `Throttl` in them.
-const SLOW_DOWN: [&str; 6] =
-    ["OverLimit", "SlowDown", "RequestLimitExceeded", "TooManyRequestsException", "ProvisionedThroughputExceededException", "LimitExceededException"];
+const SLOW_DOWN: [&str; 6] = [
+    "OverLimit",
+    "SlowDown",
+    "RequestLimitExceeded",
+    "TooManyRequestsException",
+    "ProvisionedThroughputExceededException",
+    "LimitExceededException",
+];
 
 /// Codes that pass by themselves, although they blame the sender.
-const PASSING: [&str; 4] = ["RequestTimeout", "RequestTimeoutException", "PriorRequestNotComplete", "ResourceInUseException"];
+const PASSING: [&str; 4] = [
+    "RequestTimeout",
+    "RequestTimeoutException",
+    "PriorRequestNotComplete",
+    "ResourceInUseException",
+];
 
 /// Codes that blame a message.
 const BAD_MESSAGE: [&str; 5] = [

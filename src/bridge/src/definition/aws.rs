@@ -133,8 +133,14 @@ impl Service {
     }
 
     /// For a destination that cannot use a bucket. `aws-bucket` may be meant for the `input`.
-    pub(super) fn refuse_bucket(&mut self, keys: &Keys<'_>, input: &Input, why: &str) -> Result<(), String> {
-        let is_for_source = matches!(input, Input::Sqs(..)) && keys.get("dest-aws-bucket").is_none();
+    pub(super) fn refuse_bucket(
+        &mut self,
+        keys: &Keys<'_>,
+        input: &Input,
+        why: &str,
+    ) -> Result<(), String> {
+        let is_for_source =
+            matches!(input, Input::Sqs(..)) && keys.get("dest-aws-bucket").is_none();
         match self.bucket.take() {
             Some(_) if !is_for_source => Err(keys.error("aws-bucket", why)),
             _ => Ok(()),
@@ -203,7 +209,10 @@ fn stream(arn: &str) -> Result<(Uri, Option<String>), String> {
         {
             Ok((Uri::parse(&standard_endpoint("kinesis", region), HTTP)?, Some(region.to_owned())))
         }
-        _ => Err("must be a stream ARN, such as arn:aws:kinesis:REGION:ACCOUNT:stream/NAME".to_owned()),
+        _ => {
+            Err("must be a stream ARN, such as arn:aws:kinesis:REGION:ACCOUNT:stream/NAME"
+                .to_owned())
+        }
     }
 }
 

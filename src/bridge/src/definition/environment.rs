@@ -12,7 +12,9 @@ impl Definition {
         if let Input::Sqs(service, _) | Input::Kinesis(service, _) = &mut self.input {
             service.follow_environment(network)?;
         }
-        if let Output::Aws(service, _) | Output::Kinesis(service, _) | Output::Lambda(service, _) = &mut self.output {
+        if let Output::Aws(service, _) | Output::Kinesis(service, _) | Output::Lambda(service, _) =
+            &mut self.output
+        {
             service.follow_environment(network)?;
         }
         Ok(())

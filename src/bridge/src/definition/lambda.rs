@@ -27,10 +27,7 @@ pub(crate) struct Invoking {
 }
 
 impl Invoking {
-    pub(super) fn read(
-        keys: &Keys<'_>,
-        service: &Service,
-    ) -> Result<Invoking, String> {
+    pub(super) fn read(keys: &Keys<'_>, service: &Service) -> Result<Invoking, String> {
         let seconds = |key, range| keys.number(key, range).map(|s| s.map(Duration::from_secs));
         let function_timeout = seconds("dest-function-timeout", 1..=FUNCTION_TIMEOUT_MAX_S)?;
         Ok(Invoking {

@@ -171,7 +171,9 @@ impl Changes {
 impl Output {
     pub(crate) fn service(&self) -> Option<&Service> {
         match self {
-            Output::Aws(service, _) | Output::Kinesis(service, _) | Output::Lambda(service, _) => Some(service),
+            Output::Aws(service, _) | Output::Kinesis(service, _) | Output::Lambda(service, _) => {
+                Some(service)
+            }
             _ => None,
         }
     }
@@ -190,7 +192,9 @@ impl Input {
         match self {
             Input::Local(_, from) | Input::Amqp091(_, from) => Some(&from.queue.name),
             Input::Amqp10(_, address) => address.rsplit('/').next(),
-            Input::Sqs(service, _) | Input::Kinesis(service, _) => service.resource.rsplit('/').next(),
+            Input::Sqs(service, _) | Input::Kinesis(service, _) => {
+                service.resource.rsplit('/').next()
+            }
             Input::SuperStream(_, from) => Some(&from.name),
             Input::Mqtt(..) | Input::Registered(_) => None,
         }
@@ -253,7 +257,9 @@ impl Definition {
             Input::Local(place, from) => (place.vhost.clone(), from.queue.name.clone()),
             Input::Amqp091(uris, from) => (remote(uris)?, from.queue.name.clone()),
             Input::Amqp10(uris, address) => (remote(uris)?, address.clone()),
-            Input::Sqs(service, _) | Input::Kinesis(service, _) => (service.endpoint.origin(), service.resource.clone()),
+            Input::Sqs(service, _) | Input::Kinesis(service, _) => {
+                (service.endpoint.origin(), service.resource.clone())
+            }
             _ => return None,
         };
         let to = match &self.output {
@@ -261,7 +267,9 @@ impl Definition {
             Output::Amqp091(uris, Some(queue)) => (remote(uris)?, queue.name.clone()),
             Output::Amqp10(uris, address) => (remote(uris)?, address.clone()),
             Output::Local(place, None) => exchange(place, self.changes.fixed_exchange()?),
-            Output::Aws(service, _) | Output::Kinesis(service, _) => (service.endpoint.origin(), service.resource.clone()),
+            Output::Aws(service, _) | Output::Kinesis(service, _) => {
+                (service.endpoint.origin(), service.resource.clone())
+            }
             _ => return None,
         };
         Some([from, to])

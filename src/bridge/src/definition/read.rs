@@ -16,8 +16,8 @@ use super::sharded::kinesis_output;
 use super::stream::{consumer_arguments, link_arguments, stream_argument};
 use super::uri::{AMQP, MQTT, Scheme};
 use super::{
-    Changes, Consuming, Definition, Input, Invoking, MqttServer, Order, Output, Partitioning, Place, Polling, Queue, SuperStream,
-    Receiving, Sending, Service, Template, Unroutable, Uri,
+    Changes, Consuming, Definition, Input, Invoking, MqttServer, Order, Output, Partitioning,
+    Place, Polling, Queue, Receiving, Sending, Service, SuperStream, Template, Unroutable, Uri,
 };
 use crate::message::hash;
 use crate::pump::Goal;
@@ -36,7 +36,8 @@ const OWN_QUEUE_BYTES_MAX: i64 = 1 << 30;
 const IGNORED: [&str; 2] = ["internal", "internal_owner"];
 
 /// Keys that the status shows, for each end.
-const SHOWN: [&str; 7] = ["super-stream", "queue", "exchange", "exchange-key", "address", "topic", "topics"];
+const SHOWN: [&str; 7] =
+    ["super-stream", "queue", "exchange", "exchange-key", "address", "topic", "topics"];
 
 /// The kind of an end that names none.
 const DEFAULT_KIND: &str = "amqp091";
@@ -301,7 +302,11 @@ impl Reader<'_> {
         Ok(Input::Kinesis(service, Polling::read(&self.keys)?))
     }
 
-    pub(super) fn kinesis_destination(&mut self, input: &Input, changes: &mut Changes) -> Result<Output, String> {
+    pub(super) fn kinesis_destination(
+        &mut self,
+        input: &Input,
+        changes: &mut Changes,
+    ) -> Result<Output, String> {
         let service = self.service("dest", "kinesis")?;
         kinesis_output(&self.keys, service, input, changes)
     }

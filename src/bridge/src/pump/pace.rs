@@ -63,7 +63,8 @@ impl Pace {
         };
         Pace {
             is_aws: output.service().is_some(),
-            link: matches!(output, Output::Aws(..) | Output::Kinesis(..)).then(|| cx.uplink.clone()),
+            link: matches!(output, Output::Aws(..) | Output::Kinesis(..))
+                .then(|| cx.uplink.clone()),
             function_timeout,
             backoff: Backoff::default(),
             resume_at: Instant::now(),

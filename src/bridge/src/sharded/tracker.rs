@@ -240,7 +240,10 @@ impl Tracker {
             true => Some((id.to_string(), Progress::Finished)),
             false => Some((id.to_string(), Progress::At(shard.position.clone()?))),
         };
-        Checkpoint { shards: self.shards.iter().filter_map(progress).collect(), ..self.base.clone() }
+        Checkpoint {
+            shards: self.shards.iter().filter_map(progress).collect(),
+            ..self.base.clone()
+        }
     }
 
     /// A checkpoint is stored. Returns the ids of the records that will not come again.

@@ -75,9 +75,16 @@ impl Courier {
     }
 
     fn options(&self, notification: &Notification<'_>, queue: &Queue) -> EnqueueOptions {
-        // The topic has dropped duplicates. This key drops only a repetition of this delivery.
+        let subscription = &self.subscription;
+        // The topic has dropped duplicates. This key drops only a repetition of this delivery, and a
+        // new replay is none.
         let identity = (self.topic.is_fifo() || queue.is_fifo).then(|| Identity {
-            key: [self.subscription.id().as_bytes(), &notification.id].concat(),
+            key: [
+                subscription.id().as_bytes(),
+                &notification.id,
+                subscription.replay_id.as_bytes(),
+            ]
+            .concat(),
             remembered_ms: REMEMBERED_MS,
             message_id: notification.id,
         });

@@ -1,4 +1,5 @@
-//! Creates and removes the binding and the outbox of one subscription, or the intake of one FIFO topic.
+//! Creates and removes the binding and the outbox of one subscription, or the intake and the archive
+//! of one FIFO topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,9 @@ use crate::error::Error;
 use crate::sns::routing::{self, Plan, SUBSCRIPTION};
 use crate::sns::subscription::Subscription;
 use crate::sns::topic::Topic;
-use crate::sns::{EXCHANGE, QUEUE_PREFIX, apply, delivery, fifo, mobile, own_queue};
+use crate::sns::{
+    EXCHANGE, QUEUE_PREFIX, apply, archive, delivery, fifo, mobile, own_queue, replay,
+};
 use crate::sqs::settings::is_fifo;
 use crate::stats::Discard;
 
@@ -27,13 +30,20 @@ pub(super) struct Wiring {
     queue: Option<String>,
     /// Empties an intake.
     task: Option<Task>,
+    /// The stream of a topic's archive.
+    archive: Option<String>,
+    /// The task of a subscription's replay, with the replay's id.
+    replay: Option<(String, Task)>,
     /// Whether the bindings and the queue are known to exist.
     pub(super) is_intact: bool,
 }
 
 impl Wiring {
     pub(super) fn is_empty(&self) -> bool {
-        self.queue.is_none() && self.bindings.is_empty()
+        self.queue.is_none()
+            && self.bindings.is_empty()
+            && self.archive.is_none()
+            && self.replay.is_none()
     }
 
     /// Replaces its bindings by `wanted`.
@@ -62,6 +72,11 @@ pub(super) fn existing(
         Some(((Arc::clone(&key.vhost), name), key.clone()))
     };
     let intakes: BTreeMap<_, _> = fifo_topics.iter().filter_map(intake).collect();
+    let archive = |key: &SettingKey| {
+        let name = shared.sns.catalog().topics.get(key)?.archive()?;
+        Some(((Arc::clone(&key.vhost), name), key.clone()))
+    };
+    let archives: BTreeMap<_, _> = fifo_topics.iter().filter_map(archive).collect();
     let mut wirings: BTreeMap<SettingKey, Wiring> = BTreeMap::new();
     for vhost in topology.vhosts() {
         for found in topology.bindings_from(vhost, EXCHANGE).into_iter().flatten() {
@@ -75,6 +90,11 @@ pub(super) fn existing(
             }
         }
         for name in topology.unsorted_queues(vhost).into_iter().flatten().map(|q| &*q.def.name) {
+            if archive::is_archive(name) {
+                let owner = archives.get(&(Arc::clone(vhost), name.into())).cloned();
+                let key = owner.unwrap_or_else(|| Subscription::key(vhost, "", name));
+                wirings.entry(key).or_default().archive = Some(name.to_owned());
+            }
             let id = name.strip_prefix(QUEUE_PREFIX);
             let Some(id) = id.filter(|_| !name.starts_with(mobile::QUEUE_PREFIX)) else { continue };
             let owner = shared.sns.catalog().of_id(vhost, id).map(|owner| owner.key.clone());
@@ -104,15 +124,20 @@ impl Wirer<'_> {
     pub(super) async fn wire(&self, key: &SettingKey, wiring: &mut Wiring) -> Result<(), Error> {
         let subscription = self.shared.sns.catalog().of_outbox(key);
         if let Some((topic, subscription)) = subscription {
+            wiring
+                .replay
+                .take_if(|(id, _)| *id != subscription.replay_id || subscription.ended_s.is_some());
             if subscription.ended_s.is_some() {
                 return self.drain(&topic, &subscription, wiring).await;
             }
-            let wired = self.wire_subscription(&topic, &subscription, wiring).await;
-            return wired.inspect_err(|error| {
+            self.wire_subscription(&topic, &subscription, wiring).await.inspect_err(|error| {
                 subscription.status.lock().blocked = Some(error.message.to_string());
-            });
+            })?;
+            return self.start_replay(&subscription, wiring).await;
         }
         let topic = self.shared.sns.catalog().topics.get(key).filter(|t| t.is_fifo()).cloned();
+        // Before the intake is opened, so that no message misses the archive.
+        self.wire_archive(topic.as_deref(), wiring).await?;
         let Some(topic) = topic else { return self.remove(key, wiring).await };
         let queue = fifo::queue_name(&topic);
         if wiring.queue.as_ref() != Some(&queue) {
@@ -126,8 +151,35 @@ impl Wirer<'_> {
         Ok(())
     }
 
+    async fn wire_archive(&self, topic: Option<&Topic>, wiring: &mut Wiring) -> Result<(), Error> {
+        let wanted = topic.and_then(Topic::archive);
+        if let Some(name) = wiring.archive.as_deref().filter(|_| wiring.archive != wanted) {
+            let name = name.into();
+            let delete = TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
+            apply(self.client, vec![delete]).await?;
+        }
+        wiring.archive = wanted;
+        if let Some((topic, name)) = topic.zip(wiring.archive.as_deref()) {
+            archive::create(self.client, topic, name).await?;
+        }
+        Ok(())
+    }
+
+    /// Call it once the subscription is wired: what the replay does not cover must reach the outbox.
+    async fn start_replay(&self, of: &Subscription, wiring: &mut Wiring) -> Result<(), Error> {
+        if of.replay_id.is_empty() {
+            replay::forget(self.shared, &of.key).await?;
+        } else if wiring.replay.is_none() && replay::is_running(self.shared, of) {
+            let (shared, id) = (Arc::clone(self.shared), of.replay_id.clone());
+            let task = tokio::spawn(delivery::replay::run(shared, of.key.clone(), id.clone()));
+            wiring.replay = Some((id, Task(task)));
+        }
+        Ok(())
+    }
+
     async fn remove(&self, key: &SettingKey, wiring: &mut Wiring) -> Result<(), Error> {
-        wiring.task = None;
+        (wiring.task, wiring.replay) = (None, None);
+        replay::forget(self.shared, key).await?;
         wiring.bind(self.client, None).await?;
         if let Some(name) = wiring.queue.as_deref().map(Arc::<str>::from) {
             let left = self.backlog(&key.vhost, &name).await?;
@@ -183,8 +235,12 @@ impl Wirer<'_> {
         let (outbox, has_outbox) = (subscription.outbox(), wiring.queue.is_some());
         let plan = routing::plan(self.shared, self.client, topic, subscription).await?;
         let (queue, blocked) = match plan {
-            // New messages of a FIFO topic must not overtake those in the outbox.
-            Plan::Direct if topic.is_fifo() && has_outbox => (Some(&*outbox), None),
+            // New messages of a FIFO topic must not overtake those in the outbox, or a replay.
+            Plan::Direct
+                if topic.is_fifo() && (has_outbox || !subscription.replay_id.is_empty()) =>
+            {
+                (Some(&*outbox), None)
+            }
             Plan::Direct => (local, None),
             Plan::Outbox(why) => (Some(&*outbox), why),
             Plan::Nowhere(why) => (None, Some(why)),
@@ -195,6 +251,7 @@ impl Wirer<'_> {
         }
         // Also without an outbox: a binding that is not allowed any more must go.
         let wanted = queue
+            .filter(|_| !subscription.is_paused())
             .map(|queue| routing::binding(topic, subscription, queue, self.format >= FORMAT_4));
         opened.and(wiring.bind(self.client, wanted).await)?;
         let mut status = subscription.status.lock();

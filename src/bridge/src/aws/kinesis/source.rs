@@ -78,9 +78,11 @@ impl KinesisFeed {
     async fn shards(&self) -> Result<Vec<Listed>, Error> {
         let (mut shards, mut request) = (Vec::new(), self.client.stream());
         for _ in 0..PAGES_MAX {
-            let page: ShardsResponse = self.client.kinesis("ListShards", request.to_string()).await?;
+            let page: ShardsResponse =
+                self.client.kinesis("ListShards", request.to_string()).await?;
             shards.extend(page.shards.into_iter().map(|shard| {
-                let parents = shard.parent_shard_id.into_iter().chain(shard.adjacent_parent_shard_id);
+                let parents =
+                    shard.parent_shard_id.into_iter().chain(shard.adjacent_parent_shard_id);
                 let parents = parents.map(Arc::from).collect();
                 Listed { id: shard.shard_id.into(), parents, offsets: None }
             }));
@@ -223,7 +225,11 @@ impl Reader {
         }
     }
 
-    fn accept(&mut self, response: RecordsResponse, permit: Option<OwnedSemaphorePermit>) -> Response {
+    fn accept(
+        &mut self,
+        response: RecordsResponse,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Response {
         let RecordsResponse { records, next_shard_iterator, millis_behind_latest } = response;
         let mut failing = self.feed.failing.lock();
         if failing.remove(&self.shard) && failing.is_empty() {
@@ -268,8 +274,10 @@ impl Reader {
         let generation = self.feed.generation.load(Ordering::Relaxed).to_be_bytes();
         let id = hash(&[service.resource.as_bytes(), &generation, name.as_bytes()]);
         // Records without a key keep the order of their shard.
-        let key = partition_key
-            .map_or_else(|| self.shard.to_string(), |key| String::from_utf8_lossy(&key).into_owned());
+        let key = partition_key.map_or_else(
+            || self.shard.to_string(),
+            |key| String::from_utf8_lossy(&key).into_owned(),
+        );
         let mut message = Message {
             property_bytes: name.len() + PARTITION_KEY.len() + key.len(),
             properties: Properties {
