@@ -124,6 +124,18 @@ ERRORS = {
 }
 
 
+def forward(port: int, target: str, request: Json) -> tuple[int, Json]:
+    """Signs a JSON request for SQS or Kinesis, and sends it to an Isthmus."""
+    service, version = ("kinesis", "1.1") if target.startswith("Kinesis") else ("sqs", "1.0")
+    headers = {"X-Amz-Target": target, "Content-Type": f"application/x-amz-json-{version}"}
+    signed = AWSRequest("POST", f"http://127.0.0.1:{port}/", headers, json.dumps(request))
+    SigV4Auth(Credentials("test", "test"), service, REGION).add_auth(signed)
+    with closing(http.client.HTTPConnection("127.0.0.1", port)) as connection:
+        connection.request("POST", "/", signed.body, dict(signed.headers))
+        response = connection.getresponse()
+        return response.status, json.load(response)
+
+
 class FaultySqs(Server):
     """Passes requests on to an SQS endpoint. `faults` has, by action, what happens to the next ones."""
 
@@ -136,13 +148,7 @@ class FaultySqs(Server):
         super().__init__(SqsHandler)
 
     def forward(self, target: str, request: Json) -> tuple[int, Json]:
-        headers = {"X-Amz-Target": target, "Content-Type": "application/x-amz-json-1.0"}
-        signed = AWSRequest("POST", f"http://127.0.0.1:{self.port}/", headers, json.dumps(request))
-        SigV4Auth(Credentials("test", "test"), "sqs", REGION).add_auth(signed)
-        with closing(http.client.HTTPConnection("127.0.0.1", self.port)) as connection:
-            connection.request("POST", "/", signed.body, dict(signed.headers))
-            response = connection.getresponse()
-            return response.status, json.load(response)
+        return forward(self.port, target, request)
 
 
 class SqsHandler(Handler):

@@ -123,6 +123,9 @@ impl ShardedSource {
         let Some((shard, fetched)) = &mut self.current else { return Vec::new() };
         let messages = self.tracker.hand_over(shard, fetched, room, self.cx.env().now_ms());
         if fetched.records.is_empty() {
+            if fetched.is_end && self.tracker.lacks_children() {
+                self.list_now.notify_one();
+            }
             self.current = None;
         }
         messages

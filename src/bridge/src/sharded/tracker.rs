@@ -84,6 +84,8 @@ pub(crate) struct Tracker {
     passed: Vec<Id>,
     /// Records that no stored checkpoint covers.
     ahead: usize,
+    /// Whether a shard was completed since the last checkpoint.
+    has_completed: bool,
 }
 
 impl Tracker {
@@ -97,6 +99,7 @@ impl Tracker {
             last_tag: 0,
             passed: Vec::new(),
             ahead: 0,
+            has_completed: false,
         };
         tracker.update(listed);
         for (id, shard) in &mut tracker.shards {
@@ -190,6 +193,7 @@ impl Tracker {
         if shard.phase == Phase::Ended || shard.behind_ms == Some(0) {
             shard.in_doubt = 0;
         }
+        self.has_completed |= shard.is_complete();
         messages
     }
 
@@ -201,24 +205,25 @@ impl Tracker {
                 shard.pending[at].is_settled = true;
             }
             pass_settled(shard, &mut self.passed);
+            self.has_completed |= shard.is_complete();
         }
     }
 
     /// Whether a new checkpoint would differ from the last.
     pub(super) fn has_advanced(&self) -> bool {
-        let has_completed = |shard: &Shard| shard.phase == Phase::Ended && shard.is_complete();
-        !self.passed.is_empty() || self.shards.values().any(has_completed)
+        !self.passed.is_empty() || self.has_completed
     }
 
-    /// Whether reading will soon have to wait for a checkpoint.
+    /// Whether children wait for a checkpoint, or all reading soon will.
     pub(super) fn needs_checkpoint(&self) -> bool {
-        self.passed.len() >= AHEAD_MAX / 2
+        self.has_completed || self.passed.len() >= AHEAD_MAX / 2
     }
 
     /// The checkpoint of a bridge that keeps running.
     pub(super) fn checkpoint(&mut self) -> (Checkpoint, Covered) {
         let complete = self.shards.iter().filter(|(_, shard)| shard.is_complete());
         let finished = complete.map(|(id, _)| Arc::clone(id)).collect();
+        self.has_completed = false;
         let covered = Covered { ids: std::mem::take(&mut self.passed), finished };
         (Checkpoint { in_doubt: AHEAD_MAX, ..self.positions() }, covered)
     }

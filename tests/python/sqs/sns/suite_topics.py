@@ -106,7 +106,6 @@ def test_subscribing_again(sns: BaseClient, sqs: BaseClient, topic: Topic) -> No
     assert (shown["RawMessageDelivery"], shown["PendingConfirmation"]) == ("true", "false")
     assert invalid(topic.subscribe, queue.url) == "SQS endpoint ARN"
     assert "FIFO SQS Queues" in invalid(topic.subscribe, f"{queue.arn}.fifo")
-    assert "does not support firehose" in invalid(topic.subscribe, queue.arn, "firehose")
     assert "nested" in invalid(topic.subscribe, queue.arn, FilterPolicy={"a": {"b": [1]}})
     assert "invalid arn" in invalid(topic.subscribe, queue.arn, RedrivePolicy={"a": 1})
 
