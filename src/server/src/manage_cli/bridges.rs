@@ -135,7 +135,12 @@ fn show(broker: &Broker, mut bridge: Value) {
         return say(&format!("{bridge:#}"));
     }
     add_words(&mut bridge);
-    let more = [("owner", "owner"), ("in flight", "in_flight"), ("window bytes", "window_bytes")];
+    let more = [
+        ("owner", "owner"),
+        ("in flight", "in_flight"),
+        ("window bytes", "window_bytes"),
+        ("lag seconds", "lag_seconds"),
+    ];
     let columns = COLUMNS.iter().chain(&more);
     let fields = columns.filter_map(|(label, field)| Some((*label, bridge.get(field)?)));
     let counts = bridge["counts"].as_object().into_iter().flatten();

@@ -131,7 +131,7 @@ enum TopicsCommand {
     Subscribe {
         #[command(flatten)]
         of: Topic,
-        /// sqs, http, https, email, email-json, lambda, sms or application
+        /// sqs, http, https, email, email-json, lambda, firehose, sms or application
         protocol: String,
         /// A queue's name or ARN, a URL, an e-mail address, a phone number, or the ARN of a function
         /// or a platform endpoint

@@ -2,7 +2,7 @@
 
 import { change, get, path } from '../../api.js'
 import { el, link, patch } from '../../dom.js'
-import { ago, bytes, count, counted, date, rate } from '../../format.js'
+import { ago, bytes, count, counted, date, duration, rate } from '../../format.js'
 import { History } from '../../history.js'
 import { refreshNow } from '../../poll.js'
 import { badge, badges } from '../../ui/badge.js'
@@ -73,7 +73,8 @@ export function bridge({ names: [vhost, name] }) {
     numbers.update([
       { label: 'Backlog', value: backlog(now) },
       { label: 'In flight', value: count(now.in_flight) },
-      { label: 'Oldest message', value: oldest(now) },
+      typeof now.lag_seconds === 'number' ? { label: 'Lag', value: duration(now.lag_seconds) }
+        : { label: 'Oldest message', value: oldest(now) },
       { label: 'Rate', value: rate(now.rate), unit: '/s', note: 'In the last second' },
       { label: 'Forwarded', value: count(now.counts.forwarded), note: bytes(now.counts.bytes) },
     ])

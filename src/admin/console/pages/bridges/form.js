@@ -17,6 +17,7 @@ import { connectionTest } from './test.js'
  * @property {string} label
  * @property {string[]} protocols that have it
  * @property {'src' | 'dest'} [end] if only one has it
+ * @property {string} [needs] the key that must have a value for this one to apply
  * @property {string} [example]
  * @property {string} [hint]
  * @property {'list' | 'flag' | 'number' | 'secret'} [type] text by default
@@ -25,13 +26,18 @@ import { connectionTest } from './test.js'
 
 /** @type {[string, string][]} */
 const PROTOCOLS = [['local', 'This broker'], ['amqp091', 'AMQP 0-9-1 broker'], ['amqp10', 'AMQP 1.0 broker'],
-  ['mqtt', 'MQTT broker'], ['sqs', 'Amazon SQS'], ['sns', 'Amazon SNS'], ['lambda', 'AWS Lambda']]
+  ['mqtt', 'MQTT broker'], ['sqs', 'Amazon SQS'], ['sns', 'Amazon SNS'], ['kinesis', 'Amazon Kinesis'],
+  ['lambda', 'AWS Lambda']]
 const ONLY_DESTINATIONS = ['sns', 'lambda']
-const [AWS, LAMBDA] = [['sqs', 'sns', 'lambda'], ['lambda']]
+const [AWS, KINESIS, LAMBDA] = [['sqs', 'sns', 'kinesis', 'lambda'], ['kinesis'], ['lambda']]
 const INSTEAD = 'Instead of a queue.'
 const READS_STREAM = /** @type {const} */ ({ key: 'consumer-args', end: 'src' })
 const STARTS = 'first, last, next, an offset, an age such as 1h, or a time such as 2026-01-31T12:00:00Z. ' +
   'Changing it discards the stored offset.'
+const SHARDS_START = /** @type {const} */ ({ key: 'start', end: 'src', example: 'first',
+  hint: 'first, next, an age such as 1h, or a time such as 2026-01-31T12:00:00Z. Changing it discards the checkpoint.' })
+const PARTITION_KEY = /** @type {const} */ ({ key: 'partition-key', label: 'Partition key', end: 'dest',
+  example: '${header.customer}', hint: 'By default the message group, or else the routing key.' })
 const AMQP = ['local', 'amqp091', 'amqp10']
 
 /** @type {Input[]} */
@@ -41,6 +47,9 @@ const INPUTS = [
   { key: 'uri', label: 'URI', protocols: ['mqtt'], type: 'list', example: 'mqtts://user:${secret.NAME}@host' },
   { key: 'uri', label: 'Queue URL', protocols: ['sqs'], example: 'https://sqs.REGION.amazonaws.com/ACCOUNT/NAME' },
   { key: 'uri', label: 'Topic ARN', protocols: ['sns'], example: 'arn:aws:sns:REGION:ACCOUNT:NAME' },
+  { key: 'uri', label: 'Stream ARN', protocols: KINESIS, example: 'arn:aws:kinesis:REGION:ACCOUNT:stream/NAME' },
+  { ...SHARDS_START, label: 'Start position', protocols: KINESIS },
+  { ...PARTITION_KEY, protocols: KINESIS },
   { key: 'uri', label: 'Function ARN', protocols: LAMBDA, example: 'arn:aws:lambda:REGION:ACCOUNT:function:NAME' },
   { key: 'batch-size', label: 'Batch size', protocols: LAMBDA, end: 'dest', type: 'number', example: '10' },
   { key: 'batching-window', label: 'Batching window (seconds)', protocols: LAMBDA, end: 'dest', type: 'number',
@@ -54,11 +63,16 @@ const INPUTS = [
   { key: 'exchange', label: 'Exchange', protocols: ['local'], suggests: 'exchanges', hint: INSTEAD },
   { key: 'exchange', label: 'Exchange', protocols: ['amqp091'], hint: INSTEAD },
   { key: 'exchange-key', label: 'Routing key', protocols: ['local', 'amqp091'] },
+  { key: 'super-stream', label: 'Super stream', protocols: ['local'],
+    hint: 'Instead of a queue or an exchange. Each Kinesis stream of this broker is one.' },
+  { ...SHARDS_START, label: 'Start position', protocols: ['local'], needs: 'super-stream' },
+  { ...PARTITION_KEY, protocols: ['local'], needs: 'super-stream' },
   { key: 'address', label: 'Address', protocols: ['amqp10'], example: 'orders, or topic://prices' },
   { key: 'topics', label: 'Topic filters', protocols: ['mqtt'], end: 'src', type: 'list',
     example: 'plant/#, alarms/+' },
   { key: 'topic', label: 'Topic', protocols: ['mqtt'], end: 'dest', example: '${topic}' },
-  { key: 'group', label: 'Message group ID', protocols: AWS, end: 'dest', example: '${header.customer}' },
+  { key: 'group', label: 'Message group ID', protocols: ['sqs', 'sns', 'lambda'], end: 'dest',
+    example: '${header.customer}' },
   { key: 'aws-region', label: 'Region', protocols: AWS, example: 'From the URL or ARN' },
   { key: 'aws-endpoint', label: 'Endpoint', protocols: AWS, example: 'The endpoint of AWS' },
   { key: 'aws-access-key-id', label: 'Access key ID', protocols: AWS, example: 'The machine’s credentials' },
@@ -121,7 +135,10 @@ function endFields(end, rest, vhost) {
     ...ofStreams.map((input) => input.node))
 
   function show() {
-    for (const { node, protocols } of inputs) node.hidden = !protocols.includes(protocol.value)
+    const has = (/** @type {string} */ key) => inputs.some((input) => input.key === key && input.value() !== undefined)
+    for (const { node, protocols, needs } of inputs) {
+      node.hidden = !protocols.includes(protocol.value) || (needs !== undefined && !has(needs))
+    }
     streams.hidden = ofStreams.every(({ node }) => node.hidden)
   }
 
@@ -136,6 +153,7 @@ function endFields(end, rest, vhost) {
     }
     return keys
   }
+  for (const { node } of inputs) node.addEventListener('input', show)
   show()
   const title = end === 'src' ? 'Source' : 'Destination'
   const usual = inputs.filter((input) => !input.argument).map((input) => input.node)

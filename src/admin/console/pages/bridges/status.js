@@ -26,6 +26,7 @@ import { protocolBadge, status } from '../../ui/badge.js'
  * @property {number} in_flight
  * @property {number | null} window_bytes
  * @property {number | null} oldest_seconds
+ * @property {number | null} [lag_seconds] if the source has shards
  * @property {number} rate
  * @property {Record<string, number>} counts
  */
@@ -54,7 +55,7 @@ export function stateOf({ state }) {
 }
 
 /** @type {Record<string, string>} */
-const NAMES = { local: 'This broker', lambda: 'Lambda' }
+const NAMES = { local: 'This broker', kinesis: 'Kinesis', lambda: 'Lambda' }
 
 /** @param {Bridge} bridge @param {'src' | 'dest'} end */
 export function endOf(bridge, end) {
@@ -64,7 +65,7 @@ export function endOf(bridge, end) {
   return {
     badge: protocol ? protocolBadge(protocol, NAMES[protocol]) : null,
     // The badge names the service.
-    text: words.replace(/^(SQS|SNS|Lambda) /, ''),
+    text: words.replace(/^(SQS|SNS|Kinesis|Lambda) /, ''),
   }
 }
 

@@ -19,6 +19,8 @@ export const PROTOCOLS = {
   email: { label: 'Email', field: 'Email address', example: 'ops@example.com', hint: CONFIRMS },
   'email-json': { label: 'Email (JSON)', field: 'Email address', example: 'ops@example.com', hint: CONFIRMS },
   lambda: { label: 'Lambda', field: 'Function ARN', example: 'arn:aws:lambda:us-east-1:000000000000:function:resize' },
+  firehose: { label: 'Firehose', field: 'Delivery stream',
+    hint: 'The name of a delivery stream with direct puts in this virtual host, or the ARN of any.' },
   sms: { label: 'SMS', field: 'Phone number', example: '+15555550123' },
   application: { label: 'Mobile push', field: 'Platform endpoint ARN' },
 }
@@ -27,7 +29,8 @@ export const PROTOCOLS = {
 export const protocolName = (protocol) => PROTOCOLS[protocol]?.label ?? protocol
 
 /** @param {Subscription} subscription */
-export const endpointOf = ({ queue, endpoint }) => queue ?? endpoint.replace(/^arn:.*?:(endpoint\/|function:)/, '')
+export const endpointOf = ({ queue, endpoint }) =>
+  queue ?? endpoint.replace(/^arn:.*?:(endpoint\/|function:|deliverystream\/)/, '')
 
 /**
  * The name of the dead-letter queue, or its ARN if it is in another account. Regions are not compared.
@@ -65,7 +68,7 @@ function settings(old, initial) {
   /** @param {string} protocol */
   function setProtocol(protocol) {
     retries.hidden = !protocol.startsWith('http')
-    raw.node.hidden = retries.hidden && protocol !== 'sqs'
+    raw.node.hidden = retries.hidden && !['sqs', 'firehose'].includes(protocol)
   }
   setProtocol(initial)
   const attributes = changesOf(() => {
@@ -122,6 +125,31 @@ export function editSubscription(subscription) {
   })
 }
 
+/** @param {Subscription} subscription of a FIFO topic */
+export function startReplay(subscription) {
+  const [start, end] = [el('input', { type: 'datetime-local', step: 1, required: true }),
+    el('input', { type: 'datetime-local', step: 1 })]
+  const point = (/** @type {HTMLInputElement} */ { value }) => value ? new Date(value).toISOString() : undefined
+  const policy = () => ({ PointType: 'Timestamp', StartingPoint: point(start), EndingPoint: point(end) })
+  ask({
+    title: `Replay to ${endpointOf(subscription)}`, action: 'Start replay', done: 'Replay started.',
+    content: [field('Start', start, 'In your time zone. It must lie within the topic’s archive.'),
+      field('End', end, 'Optional. With an end, the subscription is paused: it receives no new messages.')],
+    requests: () => [{ method: 'PUT', path: pathOf(subscription), body: { attributes: { ReplayPolicy: policy() } } }],
+  })
+}
+
+/** @param {Subscription} subscription */
+export function stopReplay(subscription) {
+  const [title, action] = subscription.paused ? ['Resume the subscription?', 'Resume'] : ['Stop the replay?', 'Stop']
+  ask({
+    title, action, done: 'The subscription receives new messages.',
+    content: [el('p', {}, 'It will receive new messages, and no more archived ones. ',
+      subscription.paused && 'To also get what it has missed, start a replay without an end instead.')],
+    requests: () => [{ method: 'PUT', path: pathOf(subscription), body: { attributes: { ReplayPolicy: '' } } }],
+  })
+}
+
 /** @param {Subscription} subscription */
 export function requestConfirmation(subscription) {
   ask({
@@ -137,7 +165,7 @@ export function deleteSubscription(subscription, next) {
   ask({
     title: `Delete the subscription of ${endpointOf(subscription)}?`, action: 'Delete', isDangerous: true,
     content: [el('p', {}, `It will receive no new messages from ${subscription.topic}. `,
-      subscription.protocol === 'sqs' ? 'The queue still receives what was already published.'
+      ['sqs', 'firehose'].includes(subscription.protocol) ? 'It still receives what was already published.'
         : 'Its backlog is dead-lettered, or dropped if there is no dead-letter queue.')],
     requests: () => [{ method: 'DELETE', path: pathOf(subscription) }],
     done: 'Subscription deleted.', then: () => { location.hash = next },

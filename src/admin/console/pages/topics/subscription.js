@@ -9,8 +9,8 @@ import { card, emptyState, notice, properties, slot, stats } from '../../ui/card
 import { codeBlock, copyable } from '../../ui/copy.js'
 import { objectPage } from '../../ui/object-page.js'
 import { sentence } from './filter-test.js'
-import { deadLetterQueue, deleteSubscription, editSubscription, endpointOf, protocolName, requestConfirmation }
-  from './subscription-form.js'
+import { deadLetterQueue, deleteSubscription, editSubscription, endpointOf, protocolName, requestConfirmation,
+  startReplay, stopReplay } from './subscription-form.js'
 import { subscriptionStatus } from './subscriptions.js'
 import { indented } from './topic-form.js'
 
@@ -52,6 +52,7 @@ export function subscription({ names: [vhost, topic, id] }) {
       badges: (/** @type {Subscription} */ now) => [badge(protocolName(now.protocol)), subscriptionStatus(now)],
       actions: (current) => [
         button('Delete', () => deleteSubscription(current(), back), { kind: 'danger', icon: 'trash' }),
+        ...topic.endsWith('.fifo') ? [button('Replay', () => startReplay(current()), { icon: 'refresh' })] : [],
         button('Edit', () => editSubscription(current()), { kind: 'primary', icon: 'edit' }),
       ],
     }),
@@ -71,12 +72,25 @@ function problems(now) {
       actions(button('Resend confirmation request', () => requestConfirmation(now)))),
     state === 'unsubscribed' && notice('info', el('b', {}, 'The endpoint has unsubscribed'),
       el('p', {}, `It can restore the subscription with its link until ${end}.`)),
+    replayNotice(now),
     blocked !== null && notice('danger', el('b', {}, 'Deliveries are blocked'), el('p', {}, sentence(blocked)),
       el('p', { class: 'muted' }, 'The endpoint receives no messages until the cause is fixed.')),
     blocked === null && error !== null && notice('danger', el('b', {}, 'The last delivery attempt failed'),
       el('p', {}, sentence(error.replace(' (dead-letter queue: none is set)', ''))),
       state === 'confirmed' && el('p', { class: 'muted' }, fate)),
   ]
+}
+
+/** @param {Subscription} now */
+function replayNotice(now) {
+  const stop = (/** @type {string} */ label) => actions(button(label, () => stopReplay(now)))
+  if (now.replay_status === 'Pending' || now.replay_status === 'In progress') {
+    return notice('info', el('b', {}, 'Replaying archived messages'),
+      el('p', {}, now.paused ? 'The subscription stays paused afterwards.' : 'New messages follow them.'),
+      stop('Stop replay'))
+  }
+  return Boolean(now.paused) && notice('warning', el('b', {}, 'The subscription is paused'),
+    el('p', {}, 'Its replay has an end, so it receives no new messages.'), stop('Resume'))
 }
 
 /** @param {Subscription} now @returns {import('../../ui/card.js').Stat[]} */
@@ -103,6 +117,9 @@ function detailsOf(now) {
     ['Dead-letter queue', dead && !dead.startsWith('arn:') ? queueLink(dead) : dead],
     Boolean(attributes.FilterPolicy) &&
       ['Filter policy scope', attributes.FilterPolicyScope ? 'Message body' : 'Message attributes'],
+    Boolean(now.replay_status) && ['Replay status', now.replay_status],
+    Boolean(attributes.ReplayPolicy) && ['Replay policy', el('code', {}, attributes.ReplayPolicy)],
+    Boolean(attributes.SubscriptionRoleArn) && ['Subscription role', attributes.SubscriptionRoleArn],
     ['Subscribed by', now.user],
   ]
 }

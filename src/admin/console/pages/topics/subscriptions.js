@@ -25,6 +25,8 @@ import { endpointOf, protocolName } from './subscription-form.js'
  * @property {string | null} user
  * @property {Record<string, string>} attributes
  * @property {boolean} direct messages go straight to the queue, and are counted there
+ * @property {'Pending' | 'In progress' | 'Completed' | 'Failed' | null} [replay_status]
+ * @property {boolean} [paused] by a replay with an end
  * @property {number | null} waiting
  * @property {number} delivered
  * @property {number} failed_attempts
@@ -37,10 +39,12 @@ import { endpointOf, protocolName } from './subscription-form.js'
  */
 
 /** @param {Subscription} subscription */
-export function subscriptionStatus({ state, blocked, last_error: error }) {
+export function subscriptionStatus({ state, blocked, last_error: error, replay_status: replay, paused }) {
   if (state === 'unsubscribed') return status('Unsubscribed', 'neutral')
   if (state === 'pending') return status('Pending confirmation', 'warning')
-  return blocked ? status('Blocked', 'danger') : error ? status('Failing', 'danger') : status('Confirmed', 'ok')
+  if (blocked || error) return status(blocked ? 'Blocked' : 'Failing', 'danger')
+  if (replay === 'Pending' || replay === 'In progress') return status('Replaying', 'info')
+  return paused ? status('Paused', 'warning') : status('Confirmed', 'ok')
 }
 
 /** @param {Subscription} subscription */

@@ -4,8 +4,9 @@ import { path } from '../../api.js'
 import { el, field, link, select } from '../../dom.js'
 import { counted } from '../../format.js'
 import { accessPolicyField } from '../../ui/access-policy.js'
-import { ask } from '../../ui/dialog.js'
-import { bytesField, checkbox, choice, jsonField, optional, pairsField, row, vhostField } from '../../ui/form.js'
+import { ask, inform } from '../../ui/dialog.js'
+import { bytesField, checkbox, choice, jsonField, numberField, optional, pairsField, row, vhostField }
+  from '../../ui/form.js'
 
 /** @typedef {import('./topics.js').Topic} Topic */
 
@@ -62,7 +63,9 @@ function settings(topic, opened, region) {
     min: 2 ** 10, max: 2 ** 20, hint: '1 KiB to 1 MiB.' })
   const signature = select({}, [['1', '1 (SHA-1)'], ['2', '2 (SHA-256)']], set.SignatureVersion)
   const scope = select({}, [['Topic', 'Topic'], ['MessageGroup', 'Message group']], set.FifoThroughputScope)
-  const ofFifo = [byContent.node, field('Deduplication scope', scope)]
+  const archive = numberField('Archive retention (days)', { value: topic?.archive?.retention_days, min: 1, max: 365,
+    placeholder: 'No archive', hint: 'Subscriptions can replay archived messages. Clearing this deletes the archive.' })
+  const ofFifo = [byContent.node, field('Deduplication scope', scope), archive.node]
   const ofStandard = [optional('Delivery retries', opened === 'delivery', delivery.node),
     field('Signature version', signature)]
   let isFifo = false
@@ -78,6 +81,7 @@ function settings(topic, opened, region) {
     DisplayName: display.value, Policy: access.value(), MaximumMessageSize: String(size.value() ?? ''),
     ContentBasedDeduplication: String(isFifo && byContent.value()), FifoThroughputScope: isFifo ? scope.value : 'Topic',
     DeliveryPolicy: isFifo ? '' : delivery.value(), SignatureVersion: isFifo ? '1' : signature.value,
+    ArchivePolicy: isFifo && archive.value() ? JSON.stringify({ MessageRetentionPeriod: archive.value() }) : '',
   }))
 
   function body() {
@@ -86,7 +90,7 @@ function settings(topic, opened, region) {
     return { attributes: attributes(), tags: Object.fromEntries([...removed, ...kept]) }
   }
   return { setType, body, content: [
-    field('Display name', display, 'Optional. The sender’s name in emails and SMS.'), ofFifo[0],
+    field('Display name', display, 'Optional. The sender’s name in emails and SMS.'), ofFifo[0], ofFifo[2],
     optional('Access policy', opened === 'access', access.node), ofStandard[0],
     optional('Tags', !opened && Object.keys(oldTags).length > 0, tags.node),
     optional('Advanced settings', false, row(size.node, ofStandard[1], ofFifo[1]), region)] }
@@ -130,7 +134,12 @@ export function editTopic(topic, opened) {
 }
 
 /** @param {Topic} topic */
-export function deleteTopic({ vhost, name, subscriptions_confirmed: confirmed, subscriptions_pending: pending }) {
+export function deleteTopic(topic) {
+  const { vhost, name, subscriptions_confirmed: confirmed, subscriptions_pending: pending } = topic
+  if (topic.archive) {
+    return void inform({ title: `${name} has an archive`,
+      content: [el('p', {}, 'To delete the topic, first edit it and clear its archive retention.')] })
+  }
   ask({
     title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name,
     content: [el('p', {}, `The topic and ${counted(confirmed + pending, 'subscription')} will be deleted. `,

@@ -2,7 +2,7 @@
 
 import { path } from '../../api.js'
 import { el, link } from '../../dom.js'
-import { bytes, count, rate } from '../../format.js'
+import { bytes, count, counted, date, rate } from '../../format.js'
 import { History } from '../../history.js'
 import { refreshNow } from '../../poll.js'
 import { badge, badges } from '../../ui/badge.js'
@@ -24,7 +24,7 @@ import { topicStatus, typeBadge } from './topics.js'
 
 /** Attributes that have a label, or a card, of their own. */
 const LABELLED = ['DisplayName', 'ContentBasedDeduplication', 'FifoThroughputScope', 'MaximumMessageSize',
-  'SignatureVersion', 'Policy', 'DeliveryPolicy']
+  'SignatureVersion', 'Policy', 'DeliveryPolicy', 'ArchivePolicy']
 
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function topic({ names: [vhost, name] }) {
@@ -118,7 +118,7 @@ function overview(current, history) {
 }
 
 /** @param {Topic} topic @returns {import('../../ui/card.js').Property[]} */
-function detailsOf({ arn, fifo, attributes, tags }) {
+function detailsOf({ arn, fifo, attributes, tags, archive }) {
   const others = Object.entries(attributes).filter(([name]) => !LABELLED.includes(name))
   const pairs = Object.entries(tags).map(([key, value]) => badge(value ? `${key}: ${value}` : key))
   return [
@@ -127,6 +127,9 @@ function detailsOf({ arn, fifo, attributes, tags }) {
     ['Maximum message size', bytes(Number(attributes.MaximumMessageSize ?? MESSAGE_BYTES))],
     fifo && ['Content-based deduplication', attributes.ContentBasedDeduplication ? 'Enabled' : 'Disabled'],
     fifo && ['Deduplication scope', attributes.FifoThroughputScope === 'MessageGroup' ? 'Message group' : 'Topic'],
+    fifo && ['Archive retention', archive ? counted(archive.retention_days, 'day') : 'No archive'],
+    archive ? ['Archived', `${counted(archive.messages, 'message')} (${bytes(archive.bytes)})`] : null,
+    archive ? ['Archive begins', date(archive.beginning)] : null,
     !fifo && ['Signature version', attributes.SignatureVersion === '2' ? '2 (SHA-256)' : '1 (SHA-1)'],
     ['Tags', pairs.length > 0 && badges(...pairs)],
     ...others,

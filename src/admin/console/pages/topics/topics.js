@@ -25,6 +25,7 @@ import { createTopic } from './topic-form.js'
  * @property {Record<string, string>} attributes
  * @property {Record<string, string>} tags
  * @property {string} queue_arn_prefix
+ * @property {{ retention_days: number, beginning: number, messages: number, bytes: number } | null} [archive]
  * @property {number} [dead_lettered]
  * @property {number} [dropped]
  */

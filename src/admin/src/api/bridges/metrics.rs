@@ -6,11 +6,12 @@ use super::super::Api;
 use crate::metrics::{Page, Type};
 
 /// Gauges: the field of the status, which is also the end of the metric's name, and its help.
-const GAUGES: [(&str, &str); 5] = [
+const GAUGES: [(&str, &str); 6] = [
     ("backlog", "Messages waiting at the source"),
     ("in_flight", "Messages taken from the source and not yet settled"),
-    ("window_bytes", "Bytes that may be in flight to or from SQS and SNS"),
+    ("window_bytes", "Bytes that may be in flight to or from SQS, SNS and Kinesis"),
     ("oldest_seconds", "Age of the oldest waiting message"),
+    ("lag_seconds", "How far the bridge is behind a Kinesis stream or a super stream"),
     ("last_progress_seconds", "Time since the bridge last settled a message"),
 ];
 

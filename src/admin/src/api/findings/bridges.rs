@@ -9,7 +9,7 @@ use super::super::bridges::{is_failing, is_paused, source_queue};
 use super::finding::{About, Finding, GRACE, Kind, Name, Severity};
 use super::queues::Roles;
 use super::trend::Growth;
-use super::words::{growing, messages, quoted};
+use super::words::{duration, growing, messages, quoted};
 
 /// A failure that outlasts this is unlikely to pass by itself.
 const URGENT_AFTER: Duration = Duration::from_secs(300);
@@ -19,6 +19,9 @@ const GROUPS: [&str; 3] = ["running", "paused", "failing"];
 
 #[derive(Debug, Default)]
 pub(super) struct Checks(HashMap<Name, Track>);
+
+/// A bridge that is further behind a stream with shards is reported.
+const LAG_MAX: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Debug, Default)]
 struct Track {
@@ -80,13 +83,21 @@ impl Track {
             return (backlog > 0).then_some(finding.after(GRACE));
         }
         // An idle bridge has a backlog only of messages that its filter leaves to others.
-        let rate = growth.filter(|_| bridge["state"] != "idle")?;
+        let reason = match growth.filter(|_| bridge["state"] != "idle") {
+            Some(rate) => growing(rate, backlog),
+            // Kinesis reports no backlog.
+            None => {
+                let lag = Duration::try_from_secs_f64(bridge["lag_seconds"].as_f64()?).ok();
+                let lag = lag.filter(|lag| *lag >= LAG_MAX && bridge["state"] != "idle")?;
+                format!("It is {} behind its source stream.", duration(lag))
+            }
+        };
         let advice = match text(bridge, "state") {
             "throttled" => "AWS is throttling its requests. Raise the quota of the destination.",
             _ => "Check the destination and the network, or raise src-prefetch-count.",
         };
         let title = format!("Bridge {name} is falling behind");
-        Some(Finding::new(Kind::BridgeFallsBehind, about, title, growing(rate, backlog), advice))
+        Some(Finding::new(Kind::BridgeFallsBehind, about, title, reason, advice))
     }
 }
 
