@@ -93,8 +93,14 @@ impl<'c> ShardReader<'c> {
         let how =
             Consume { credit: 1, mode, tag: Arc::clone(tag), arguments, ..Consume::default() };
         let consumer = self.named.account.client.consume(&self.shard.stream, how).await;
-        let message = consumer.map_err(|error| self.refusal(error))?.next().await;
-        message.map(drop).map_err(|end| self.refusal(end))
+        let mut consumer = consumer.map_err(|error| self.refusal(error))?;
+        consumer.next().await.map_err(|end| self.refusal(end))?;
+        self.discard(consumer).await
+    }
+
+    /// Ends a consumer, and frees the room that its unread records take in the session's outbox.
+    async fn discard(&self, consumer: Consumer) -> Result<(), Error> {
+        consumer.cancel().await.map(drop).map_err(|error| self.refusal(error))
     }
 
     /// Reads the records from `from` on that are there now.
@@ -148,7 +154,7 @@ impl<'c> ShardReader<'c> {
             for message in messages {
                 let size = size_of_record(&message);
                 if page.bytes + size > limits.bytes && page.messages.len() >= records_min {
-                    return Ok(false);
+                    return self.discard(consumer).await.map(|()| false);
                 }
                 page.push(message, size);
             }
