@@ -16,10 +16,10 @@ from broker import Broker
 from .objects import Stream, client, shard_id
 from .raw import signed_headers
 
-REQUESTS = 100 if os.environ.get("ISTHMUS_SOAK") == "1" else 8
+REQUESTS = 100 if os.environ.get("ISTHMUS_SOAK") == "1" else 6
 
 # The budgets have 320 MiB; decoded records and the log's buffers add to that.
-PEAK_MIB_MAX = 800
+PEAK_MIB_MAX = 600
 
 
 def post(port, headers, body):

@@ -127,7 +127,7 @@ def test_errors_have_the_form_of_their_request(broker, http2, stream):
     assert http2.call("ListStreams", {}).status == 200
 
     port = broker.ports["aws"]
-    headers = signed_headers(port, "PutRecords", b"") | {"content-length": str(15 << 20)}
+    headers = signed_headers(port, "PutRecords", b"") | {"content-length": str(16 << 20)}
     assert send(port, "POST", "/", b"", headers)[0] == 413
 
 
