@@ -106,7 +106,9 @@ pub(in crate::firehose) async fn look(
                 ..Shard::new("", 0, 0..=u128::MAX, 0)
             })?]);
         };
-        Some(routes.map.shards.iter().filter_map(state).collect())
+        let shards: Vec<_> = routes.map.shards.iter().filter_map(state).collect();
+        // The routes may be from the cache, and the stream deleted since.
+        (!shards.is_empty()).then_some(shards)
     });
     shards.await.ok_or(CommandError::NotLeader)
 }
@@ -189,9 +191,7 @@ impl Cursors {
                 let since_ms = *cursor.since_ms.get_or_insert(shard.times_ms.1);
                 backlog.oldest_ms = Some(backlog.oldest_ms.map_or(since_ms, |ms| ms.min(since_ms)));
             }
-            // Shards that appear later are new, and so are all their records.
-            let seen = old.map_or(if before.is_empty() { next } else { position }, |old| old.next);
-            arrived += next.saturating_sub(seen);
+            arrived += next.saturating_sub(old.map_or(position, |old| old.next));
             backlog.records += lag;
             backlog.bytes += total.saturating_sub(cursor.bytes_before);
             backlog.retention_ms = backlog.retention_ms.into_iter().chain(shard.retention_ms).min();

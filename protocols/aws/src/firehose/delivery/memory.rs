@@ -94,13 +94,14 @@ impl Reservation<'_> {
     }
 
     /// Whether a delivery that has just failed may keep its records for the next attempt. Failing
-    /// deliveries take turns when their share is used up.
-    pub(super) fn may_keep(&mut self) -> bool {
+    /// deliveries take turns when their share is used up; one that `has_had_its_turn` gives way.
+    pub(super) fn may_keep(&mut self, has_had_its_turn: bool) -> bool {
         if self.failing.is_none() {
             self.failing =
                 self.memory.failing.try_acquire_many(self.held.num_permits() as u32).ok();
         }
-        self.failing.is_some() && self.memory.waiting.load(Ordering::Relaxed) == 0
+        let is_wanted = self.memory.waiting.load(Ordering::Relaxed) > 0;
+        self.failing.is_some() && !(is_wanted && has_had_its_turn)
     }
 }
 
@@ -118,14 +119,14 @@ mod tests {
     fn failing_deliveries_leave_half_of_the_memory_to_the_others() {
         let memory = Memory::new(8 * UNIT);
         let mut dead = now(&memory, 4, false).expect("free");
-        assert!(dead.may_keep());
-        assert!(!now(&memory, 1, false).expect("free").may_keep());
+        assert!(dead.may_keep(true));
+        assert!(!now(&memory, 1, false).expect("free").may_keep(true));
         let mut retry = Box::pin(memory.reserve(UNIT, true));
         assert!(retry.as_mut().now_or_never().is_none());
         assert!(now(&memory, 100, false).is_some(), "the largest delivery still fits");
-        assert!(!dead.may_keep(), "it is the other one's turn");
+        assert!(dead.may_keep(false) && !dead.may_keep(true), "it is the other one's turn");
         drop(dead);
-        assert!(retry.now_or_never().expect("its turn").may_keep());
+        assert!(retry.now_or_never().expect("its turn").may_keep(true));
     }
 
     #[test]

@@ -34,6 +34,9 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from
 /// How long a failing plan outlives an update of its destination that keeps the bucket.
 const OUTDATED_MS_MAX: u64 = 10 * 60_000;
 
+/// The limit of [`Worker::patience`].
+const PATIENCE_MAX: u32 = 63;
+
 /// See the module's documentation.
 pub(super) struct Worker {
     shared: Arc<Shared>,
@@ -43,6 +46,8 @@ pub(super) struct Worker {
     plan: Option<Plan>,
     /// When the destination first failed for that plan.
     failing_at: Option<Instant>,
+    /// How many failures that plan may have before it gives its memory to another failing one.
+    patience: u32,
     /// No delivery starts earlier, after a failure.
     retry_at: Instant,
     pause: Duration,
@@ -70,6 +75,7 @@ impl Worker {
             cursors,
             plan,
             failing_at: None,
+            patience: 0,
             retry_at: now,
             pause: PAUSES.0,
             next_at: now,
@@ -343,7 +349,7 @@ impl Worker {
             schema: schema.transpose()?.map(Arc::new),
             records,
         };
-        let (failed, mut has_failed) = (Notify::new(), false);
+        let (failed, mut failures) = (Notify::new(), 0);
         let on_failure = |why: &str| {
             report_failure(&shared, &stream, DeliveryState::Retrying, why);
             failed.notify_one();
@@ -354,9 +360,13 @@ impl Worker {
                 biased;
                 outcome = &mut sending => return Ok(Some(outcome?)),
                 () = failed.notified() => {
-                    has_failed = true;
+                    failures += 1;
                     self.failing_at.get_or_insert_with(Instant::now);
-                    if !reservation.may_keep() {
+                    if !reservation.may_keep(failures > self.patience) {
+                        // A function's retries start over, so they need a longer turn to run out.
+                        if destination.function().is_some() {
+                            self.patience = PATIENCE_MAX.min(2 * self.patience + 1);
+                        }
                         return Ok(None);
                     }
                 }
@@ -367,7 +377,7 @@ impl Worker {
                 Some(_) => self.gives_way(&plan, &destination),
                 None => self.stream.def.version != version,
             };
-            if has_failed && is_outdated {
+            if failures > 0 && is_outdated {
                 return Ok(None);
             }
         }
@@ -422,7 +432,7 @@ impl Worker {
         let guard = self.lock().await?;
         changes::set(&operator, key, Some(to_table(&progress))).await.map_err(refusal)?;
         drop(guard);
-        (self.plan, self.failing_at) = (progress.plan, None);
+        (self.plan, self.failing_at, self.patience) = (progress.plan, None, 0);
         Ok(())
     }
 }
