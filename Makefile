@@ -216,6 +216,8 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
 	tools/build/conda-install opentofu terraform-provider-aws
 	$(PYTEST_SQS) firehose/soak_tofu.py --timeout=3600
+	tools/build/conda-install minio-server
+	$(PYTEST_SQS) firehose/soak_kills.py --timeout=3600 -rP
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
 	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP
 	tools/build/apt-install prometheus

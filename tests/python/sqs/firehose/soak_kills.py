@@ -1,0 +1,201 @@
+"""For `make soak`: real MinIO, 20 kills of the broker that delivers, and an outage of MinIO."""
+
+import contextlib
+import itertools
+import os
+import random
+import select
+import shutil
+import socket
+import socketserver
+import subprocess
+import threading
+import time
+import urllib.request
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from botocore.exceptions import BotoCoreError, ClientError
+
+from anywhere import SHARED_SECRET, wait_for_sqs
+from broker import Broker
+from cluster import Cluster
+from helpers import eventually
+from kinesis.objects import Stream
+from ports import Ports
+from sns.servers import Server
+from wire import REGION, connect
+
+from .objects import PATIENCE_S, Bucket, settings
+from .streams import DeliveryStream, client, from_kinesis
+
+KILLS = 20
+KEY = "firehose-test"
+INSTALL = Path(__file__).resolve().parents[4] / "tools/build/conda-install"
+
+
+class Minio:
+    def __init__(self, directory, port):
+        self.directory, self.port, self.url = directory, port, f"http://127.0.0.1:{port}"
+        self.program = os.environ.get("ISTHMUS_TEST_MINIO") or shutil.which("minio")
+        if not self.program:
+            prefix = subprocess.check_output([INSTALL, "minio-server"], text=True)
+            self.program = f"{prefix.strip()}/bin/minio"
+
+    def start(self):
+        environment = {"MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": KEY, "MINIO_REGION": REGION,
+                       "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "MINIO_CI_CD": "on",
+                       "HOME": str(self.directory)}
+        address = f"127.0.0.1:{self.port}"
+        command = [self.program, "server", "--quiet", "--address", address, self.directory / "objects"]
+        self.process = subprocess.Popen(command, env=environment)
+        eventually(self.is_ready, PATIENCE_S)
+
+    def is_ready(self):
+        with contextlib.suppress(OSError), urllib.request.urlopen(f"{self.url}/minio/health/cluster"):
+            return True
+        return False
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+
+class RelayHandler(socketserver.BaseRequestHandler):
+    def handle(self):
+        relay = self.server
+        with contextlib.suppress(OSError), socket.create_connection(relay.upstream) as minio:
+            while True:
+                for source in select.select([self.request, minio], [], [])[0]:
+                    if not (data := source.recv(1 << 16)):
+                        return
+                    if source is minio and relay.holds.is_set() and data.startswith(b"HTTP/1.1 200"):
+                        relay.received.put(data)
+                    else:
+                        (self.request if source is minio else minio).sendall(data)
+
+
+class Relay(Server):
+    """Passes connections to MinIO. While it `holds`, the broker does not learn of stored objects."""
+
+    def __init__(self, port):
+        super().__init__(RelayHandler)
+        self.upstream, self.holds = ("127.0.0.1", port), threading.Event()
+
+
+@pytest.fixture
+def minio(tmp_path):
+    with Ports() as ports:
+        server = Minio(tmp_path, ports.take(1)[0])
+        server.start()
+        yield server
+        server.kill()
+
+
+class Producer:
+    """Never repeats a record, so that each duplicate in a bucket is Firehose's."""
+
+    def __init__(self, put):
+        self.put = put
+        self.confirmed, self.unknown = set(), set()
+
+    def run(self, stop):
+        for round_ in itertools.takewhile(lambda _: not stop.wait(0.05), itertools.count()):
+            lines = [b"%d-%d" % (round_, number) for number in range(20)]
+            try:
+                self.put([line + b"\n" for line in lines])
+                self.confirmed.update(lines)
+            except (BotoCoreError, ClientError):
+                self.unknown.update(lines)
+
+    def duplicates_in(self, bucket):
+        counts = Counter(bucket.lines())
+        assert self.confirmed <= set(counts) <= self.confirmed | self.unknown
+        print(f"{len(self.confirmed)} confirmed, {len(counts)} delivered, {counts.total()} with repeats")
+        return counts.total() - len(counts)
+
+
+def drop_nothing(event):
+    return {"records": [record | {"result": "Ok"} for record in event["records"]]}
+
+
+def disturb(kill, leader, relay, minio, stream, source):
+    """Kills the leader and starts it again: every other time between an object and its commit."""
+    stream.wait_until(leader, lambda status: status["deliveries"] > 0)
+    if kill == 5:
+        source.update_shard_count(TargetShardCount=4, ScalingType="UNIFORM_SCALING")
+    if is_outage := kill == 11:
+        minio.kill()
+        stream.wait_until(leader, lambda status: status["failed_attempts"] > 1)
+    if kill % 2:
+        time.sleep(random.random())
+    else:
+        relay.holds.set()
+        relay.next()
+        if kill % 4:
+            stream.update(Prefix=f"update-{kill}/")
+    leader.kill()
+    relay.holds.clear()
+    relay.received.queue.clear()
+    leader.start()
+    if is_outage:
+        minio.start()
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_every_record_is_in_the_bucket_once(nodes, minio, functions, tmp_path):
+    s3 = connect(minio.url, KEY, KEY, "s3")
+    buckets = direct_bucket, source_bucket, lambda_bucket = [Bucket(s3) for _ in range(3)]
+    with contextlib.ExitStack() as stack:
+        relay, ports = stack.enter_context(Relay(minio.port).running()), stack.enter_context(Ports())
+        own = settings(f"http://127.0.0.1:{relay.port}", functions.url)
+        if nodes == 1:
+            own["listeners.aws"] = f"127.0.0.1:{ports.take(1)[0]}"
+            first = stack.enter_context(Broker(tmp_path / "data", own))
+            cluster = None
+        else:
+            fixed = {n: {"listeners.aws": f"127.0.0.1:{p}"} for n, p in enumerate(ports.take(3), 1)}
+            cluster = stack.enter_context(Cluster(tmp_path, own | SHARED_SECRET, own_settings=fixed))
+            wait_for_sqs(cluster)
+            first = cluster.leader()
+
+        def leader():
+            return cluster.leader(PATIENCE_S) if cluster else first
+
+        # A node that does not lead passes its clients on.
+        firehose, source = client(first), Stream(client(first, "kinesis"), 2)
+        processing = {"Enabled": True, "Processors": [functions.add(drop_nothing)]}
+        streams = [
+            DeliveryStream(firehose, direct_bucket.destination()),
+            DeliveryStream(firehose, source_bucket.destination(), **from_kinesis(source.arn)),
+            DeliveryStream(firehose, lambda_bucket.destination(ProcessingConfiguration=processing),
+                           **from_kinesis(source.arn)),
+        ]
+
+        def put_to_source(lines):
+            records = [{"Data": line, "PartitionKey": line.decode()} for line in lines]
+            if source.put_records(Records=records)["FailedRecordCount"]:
+                raise ClientError({}, "PutRecords")
+
+        direct, keyed = Producer(lambda lines: streams[0].put(*lines)), Producer(put_to_source)
+        stop = threading.Event()
+        with ThreadPoolExecutor() as pool:
+            producing = [pool.submit(producer.run, stop) for producer in (direct, keyed)]
+            try:
+                for kill in range(KILLS):
+                    disturb(kill, leader(), relay, minio, streams[0], source)
+                    if cluster:
+                        cluster.wait_whole(PATIENCE_S)
+            finally:
+                stop.set()
+            for producer in producing:
+                producer.result()
+        for bucket, producer in zip(buckets, (direct, keyed, keyed), strict=True):
+            bucket.lines(len(producer.confirmed))
+        for stream in streams:
+            stream.wait_for(leader(), state="idle", lag_records=0)
+    assert direct.duplicates_in(direct_bucket) == keyed.duplicates_in(source_bucket) == 0
+    keyed.duplicates_in(lambda_bucket)
+    assert all(len(bucket.objects()) >= KILLS // 2 for bucket in buckets)
