@@ -53,7 +53,7 @@ pub(crate) async fn stream(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Na
 
 /// The stream at `address`, from the cache, if policies allow the request's operation on it or on the
 /// consumer at `address`, which must exist. The broker's permissions are not checked here: it does
-/// that for puts and reads, and [`Named::check`] for the rest.
+/// that itself for puts and reads.
 pub(crate) async fn find(call: &Call<'_>, address: Address<'_>) -> Result<Named, Error> {
     let account = account(call, address).await?;
     let streams = &call.connection.shared.kinesis.streams;
@@ -198,11 +198,6 @@ impl Named {
         let stream = load(call, &self.account, &self.stream.name).await?;
         self.stream = stream.ok_or_else(|| no_stream(&self.account.id, &self.stream.name))?;
         Ok(())
-    }
-
-    /// Checks a permission of the broker.
-    pub(crate) async fn check(&self, call: &Call<'_>, need: Need) -> Result<(), Error> {
-        check_permission(call, &self.account, &self.stream.name, Some(&self.stream), need).await
     }
 
     /// The shard with an id like `shardId-000000000001`.

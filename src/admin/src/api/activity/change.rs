@@ -1,11 +1,14 @@
 //! Changes of definitions, as operators see them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use isthmus_broker::{Author, Definition};
-use isthmus_model::{Destination, SettingKind, Value as Stored};
+use isthmus_model::{Destination, SettingKind, Table, Value as Stored};
 use serde_json::{Value, json};
 
 const QUEUE_POLICY: &str = "queue_access_policy";
 const TOPIC_POLICY: &str = "topic_access_policy";
+const STREAM_POLICY: &str = "data_stream_access_policy";
 
 /// What has happened to a definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +36,7 @@ pub(super) struct Changed {
     /// Empty for what belongs to none.
     vhost: Box<str>,
     name: Box<str>,
-    /// The new access policy of a queue or topic, until it is logged.
+    /// The new access policy, until it is logged.
     policy: Option<Box<str>>,
 }
 
@@ -51,34 +54,55 @@ pub(super) fn compare(added: &[Definition], removed: &[Definition]) -> Vec<Chang
         let old = removed.iter().find(|old| is_same(old, definition));
         let action = if old.is_some() { Action::Changed } else { Action::Created };
         let own = (old != Some(definition)).then(|| changed(action, definition));
-        own.into_iter().chain(changed_policy(old, definition))
+        own.into_iter().chain(changed_policies(old, definition))
     });
     deleted.chain(new).collect()
 }
 
-/// The change of the access policy of a queue or topic, if there is one.
-fn changed_policy(old: Option<&Definition>, new: &Definition) -> Option<Changed> {
-    let policy = policy_of(new);
-    let action = match (old.and_then(policy_of), policy) {
-        (before, after) if before == after => return None,
-        (None, _) => Action::Created,
-        (_, None) => Action::Deleted,
-        _ => Action::Changed,
+/// The changes of the access policies in a definition.
+fn changed_policies(old: Option<&Definition>, new: &Definition) -> Vec<Changed> {
+    let Some((kind, after)) = policies_of(new) else { return Vec::new() };
+    let before = old.and_then(policies_of).unwrap_or_default().1;
+    let change = |consumer: &Option<&str>| {
+        let policy = after.get(consumer).copied();
+        let action = match (before.get(consumer).copied(), policy) {
+            (before, after) if before == after => return None,
+            (None, _) => Action::Created,
+            (_, None) => Action::Deleted,
+            _ => Action::Changed,
+        };
+        let own = changed(action, new);
+        let name = consumer.map(|consumer| format!("{}/consumer/{consumer}", own.name).into());
+        let name = name.unwrap_or(own.name);
+        Some(Changed { kind, name, policy: policy.map(Into::into), ..own })
     };
-    let kind = if matches!(new, Definition::Queue { .. }) { QUEUE_POLICY } else { TOPIC_POLICY };
-    Some(Changed { kind, policy: policy.map(Into::into), ..changed(action, new) })
+    BTreeSet::from_iter(before.keys().chain(after.keys())).into_iter().filter_map(change).collect()
 }
 
-fn policy_of(definition: &Definition) -> Option<&str> {
-    let attributes = match definition {
-        Definition::Queue { attributes, .. } => attributes.as_deref()?,
+/// Access policies by the Kinesis consumer that they belong to; `None` for the definition's own.
+type Policies<'d> = BTreeMap<Option<&'d str>, &'d str>;
+
+/// The kind of a definition's access policies, and those that it has.
+fn policies_of(definition: &Definition) -> Option<(&'static str, Policies<'_>)> {
+    fn table(value: &Stored) -> Option<&Table> {
+        if let Stored::Map(table) = value { Some(table) } else { None }
+    }
+    let (kind, own, field, consumers) = match definition {
+        Definition::Queue { attributes, .. } => {
+            (QUEUE_POLICY, attributes.as_deref(), "Policy", None)
+        }
         Definition::Setting { key, value } if key.kind == SettingKind::Topic => {
-            let Stored::Map(attributes) = value.get("attributes")? else { return None };
-            attributes
+            (TOPIC_POLICY, value.get("attributes").and_then(table), "Policy", None)
+        }
+        Definition::Setting { key, value } if key.kind == SettingKind::DataStream => {
+            (STREAM_POLICY, Some(&**value), "policy", value.get("consumers").and_then(table))
         }
         _ => return None,
     };
-    attributes.get("Policy")?.as_str().filter(|policy| !policy.is_empty())
+    let consumers = consumers.into_iter().flat_map(|all| &all.0);
+    let all = consumers.map(|(name, one)| (Some(name.as_str()), table(one))).chain([(None, own)]);
+    let policies = all.filter_map(|(name, table)| Some((name, table?.get(field)?.as_str()?)));
+    Some((kind, policies.filter(|(_, policy)| !policy.is_empty()).collect()))
 }
 
 /// Whether two definitions of one change are of the same setting or queue.
@@ -127,7 +151,8 @@ fn changed(action: Action, definition: &Definition) -> Changed {
                 SettingKind::PlatformApplication => "platform_application",
                 SettingKind::PlatformEndpoint => "platform_endpoint",
                 SettingKind::Sms => "sms_setting",
-                SettingKind::ShardMap | SettingKind::DataStream => "data_stream",
+                SettingKind::ShardMap => "data_stream_shards",
+                SettingKind::DataStream => "data_stream",
                 SettingKind::KinesisAccount => "kinesis_setting",
                 SettingKind::DeliveryStream => "delivery_stream",
                 SettingKind::TableSchema => "table_schema",
@@ -167,7 +192,10 @@ impl Changed {
     }
 
     pub(super) fn is_access_policy(&self) -> bool {
-        matches!(self.kind, QUEUE_POLICY | TOPIC_POLICY | "identity_policy" | "role")
+        matches!(
+            self.kind,
+            QUEUE_POLICY | TOPIC_POLICY | STREAM_POLICY | "identity_policy" | "role"
+        )
     }
 
     pub(super) fn log(&mut self, author: &Author) {
