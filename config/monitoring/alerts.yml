@@ -164,6 +164,46 @@ groups:
         annotations:
           summary: "Large streams without retention: {{ $value }}"
           description: *details
+      - alert: IsthmusDeliveryStreamLosesRecords
+        expr: isthmus_findings{kind="delivery_stream_overtaken", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Delivery streams whose source removes, or is about to remove, undelivered records: {{ $value }}"
+          description: *details
+      - alert: IsthmusDeliveryStreamFailing
+        expr: isthmus_findings{kind="delivery_stream_failing", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Delivery streams that cannot deliver: {{ $value }}"
+          description: *details
+      - alert: IsthmusDeliveryStreamBehind
+        expr: isthmus_findings{kind="delivery_stream_behind", severity!="note"} > 0
+        for: 10m
+        labels: *by_severity
+        annotations:
+          summary: "Delivery streams that are behind their buffer interval: {{ $value }}"
+          description: *details
+      - alert: IsthmusDeliveryStreamErrorRecords
+        expr: isthmus_findings{kind="delivery_stream_errors", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "Delivery streams that write error records: {{ $value }}"
+          description: *details
+      - alert: IsthmusKinesisThrottled
+        expr: isthmus_findings{kind="kinesis_throttled", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Data streams that throttle producers: {{ $value }}"
+          description: *details
+      - alert: IsthmusKinesisConsumerBehind
+        expr: isthmus_findings{kind="kinesis_consumer_behind", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Data streams with a consumer that is falling behind: {{ $value }}"
+          description: *details
       - alert: IsthmusDeadLetters
         expr: isthmus_findings{kind="dead_letters", severity!="note"} > 0
         for: 5m
@@ -217,3 +257,9 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "Rejected, expired or excess messages were dropped, because their queues have no dead-letter exchange"
+      - alert: IsthmusHotShard
+        expr: isthmus_findings{kind="hot_shard"} > 0
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: "Data streams in which one shard takes most of the records: {{ $value }}"

@@ -40,6 +40,7 @@ mod http;
 mod http2;
 mod keys;
 mod kinesis;
+mod managed_stream;
 mod message;
 mod policy;
 mod protocol;
@@ -66,6 +67,7 @@ pub use keys::{AccessKey, AccessKeys, HandleKeys};
 pub use kinesis::KinesisOptions;
 pub use kinesis::definitions::preview_kinesis_definitions;
 pub use kinesis::records::{HotKey, ProducerStats, ReaderStats, ShardStats};
+pub use managed_stream::StreamRequest;
 pub use sns::mobile::{
     Grant, MobileErrors, MobileOptions, MobileSections, preview_mobile_definitions,
 };

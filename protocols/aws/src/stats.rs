@@ -84,6 +84,12 @@ pub struct Stats {
     pub kinesis_throttled_records: u64,
     /// Calls of `GetRecords` that a rate limit or a shortage has refused.
     pub kinesis_throttled_reads: u64,
+    /// Records put by Firehose clients.
+    pub firehose_put_records: u64,
+    /// Records that delivery streams have delivered.
+    pub firehose_delivered_records: u64,
+    /// Records that they have written to the error output.
+    pub firehose_error_records: u64,
     /// Notifications that were given up, by reason.
     pub sns_discarded: [(&'static str, u64); DISCARDS.len()],
 }
@@ -114,6 +120,9 @@ pub(crate) struct Counts {
     pub(crate) kinesis_read_bytes: AtomicU64,
     pub(crate) kinesis_throttled_records: AtomicU64,
     pub(crate) kinesis_throttled_reads: AtomicU64,
+    pub(crate) firehose_put_records: AtomicU64,
+    pub(crate) firehose_delivered_records: AtomicU64,
+    pub(crate) firehose_error_records: AtomicU64,
     sns_discarded: [AtomicU64; DISCARDS.len()],
 }
 
@@ -153,6 +162,9 @@ impl Counts {
             kinesis_read_bytes: now(&self.kinesis_read_bytes),
             kinesis_throttled_records: now(&self.kinesis_throttled_records),
             kinesis_throttled_reads: now(&self.kinesis_throttled_reads),
+            firehose_put_records: now(&self.firehose_put_records),
+            firehose_delivered_records: now(&self.firehose_delivered_records),
+            firehose_error_records: now(&self.firehose_error_records),
             sns_discarded: std::array::from_fn(|at| (DISCARDS[at], now(&self.sns_discarded[at]))),
         }
     }

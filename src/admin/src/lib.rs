@@ -19,8 +19,8 @@ mod process;
 mod traffic;
 
 pub use api::{
-    Api, ApiError, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, MqttMapping, OtherNodes, SnsList,
-    Sqs, SqsCaller, TopicMetrics, Topics,
+    Api, ApiError, AwsStreams, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, MqttMapping,
+    OtherNodes, SnsList, Sqs, SqsCaller, StreamService, TopicMetrics, Topics,
 };
 pub use axum::Router;
 pub use health::{Role, Status};
@@ -28,5 +28,8 @@ pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connec
 pub use metrics::{
     Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, Snapshot, Traces,
 };
-pub use mirror::{BridgeEnd, BridgeReading, BridgeSource, Subscriber, TopicSource};
-pub use traffic::{ProtocolTraffic, SnsTotals};
+pub use mirror::{
+    BridgeEnd, BridgeReading, BridgeSource, DeliveryCounts, DeliveryReading, ShardReader,
+    ShardUsage, StreamSource, Subscriber, TopicSource,
+};
+pub use traffic::{ProtocolTraffic, SnsTotals, StreamTotals};

@@ -3,14 +3,16 @@
 use isthmus_broker::ProtocolCounters;
 
 /// The protocols as the API and the metrics name them.
-pub(crate) const PROTOCOLS: [&str; 10] =
-    ["amqp091", "amqp10", "mqtt", "stomp", "openwire", "stream", "sqs", "sns", "bridge", "http"];
+pub(crate) const PROTOCOLS: [&str; 12] = [
+    "amqp091", "amqp10", "mqtt", "stomp", "openwire", "stream", "sqs", "sns", "kinesis",
+    "firehose", "bridge", "http",
+];
 
 /// The protocol of the management API's sessions.
 pub(crate) const HTTP: &str = "HTTP";
 
-/// Which of [`PROTOCOLS`] a session speaks; `None` for the broker's own services. SNS clients use
-/// the same sessions as SQS clients.
+/// Which of [`PROTOCOLS`] a session speaks; `None` for the broker's own services. The clients of
+/// all AWS services use the same sessions as SQS clients.
 pub(crate) fn family(protocol: &str) -> Option<&'static str> {
     const BY_PREFIX: [(&str, &str); 10] = [
         ("AMQP 1", "amqp10"),
@@ -36,6 +38,15 @@ pub struct SnsTotals {
     pub delivered: u64,
 }
 
+/// What Kinesis and Firehose have counted themselves: the records received and delivered.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StreamTotals {
+    /// Put and read by Kinesis clients.
+    pub kinesis: (u64, u64),
+    /// Put into delivery streams, and delivered to their destinations.
+    pub firehose: (u64, u64),
+}
+
 /// The traffic of one protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProtocolTraffic {
@@ -52,18 +63,25 @@ pub struct ProtocolTraffic {
 impl ProtocolTraffic {
     /// The traffic of every protocol, in a fixed order. `notified` are the notifications that SNS
     /// topics have routed straight to queues.
-    pub fn all(counters: &[ProtocolCounters], notified: u64, sns: SnsTotals) -> Vec<Self> {
+    pub fn all(
+        counters: &[ProtocolCounters],
+        notified: u64,
+        sns: SnsTotals,
+        streams: StreamTotals,
+    ) -> Vec<Self> {
         let traffic = |protocol: &'static str| {
             let own = || counters.iter().filter(move |one| family(one.protocol) == Some(protocol));
             let sum = |count: fn(&ProtocolCounters) -> u64| own().map(count).sum::<u64>();
             let (received, delivered) = match protocol {
                 "sns" => (sns.published, sns.delivered + notified),
-                // What these sessions publish to an exchange comes from SNS.
+                "kinesis" => streams.kinesis,
+                "firehose" => streams.firehose,
+                // What these sessions publish to an exchange comes from SNS or Kinesis.
                 "sqs" => (sum(|one| one.enqueued), sum(|one| one.delivered)),
                 _ => (sum(|one| one.published + one.enqueued), sum(|one| one.delivered)),
             };
-            let connections =
-                (!matches!(protocol, "sns" | "http")).then(|| sum(|one| one.sessions));
+            let connections = (!matches!(protocol, "sns" | "kinesis" | "firehose" | "http"))
+                .then(|| sum(|one| one.sessions));
             ProtocolTraffic { protocol, connections, received, delivered }
         };
         PROTOCOLS.map(traffic).into()

@@ -201,5 +201,5 @@ pub(crate) fn counts(stats: &Stats) -> Vec<Count> {
         total,
     });
     let counts = counts.map(|(name, help, total)| Count { name, help, reason: None, total });
-    counts.into_iter().chain(by_reason).collect()
+    counts.into_iter().chain(by_reason).chain(crate::aws_streams::counts(stats)).collect()
 }

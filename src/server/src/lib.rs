@@ -7,6 +7,7 @@ mod alarms;
 mod any;
 mod api_client;
 mod aws;
+mod aws_streams;
 mod bridges;
 mod broker;
 mod certs_cli;

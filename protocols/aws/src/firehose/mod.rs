@@ -14,6 +14,7 @@ mod definition;
 pub(crate) mod definitions;
 mod delivery;
 mod endpoint;
+pub(crate) mod management;
 mod operations;
 mod parameters;
 mod put;

@@ -20,6 +20,7 @@ use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::kinesis::validate::{length, missing};
 use crate::protocol::Names;
+use crate::stats;
 use crate::value::Fields;
 
 const RECORD_BYTES_MAX: usize = 1_000 << 10;
@@ -91,7 +92,9 @@ async fn put(
     let writer = writer(shared, &stream).await?;
     // The broker appends, but the user's rate limits apply.
     account.client.admit(&batch)?;
+    let records = batch.records.len() as u64;
     let first = append(&writer, &account.id, name, batch).await?;
+    stats::add(&shared.counts.firehose_put_records, records);
     Ok(move |at| format!("{}{:016x}", stream.def.id, first + at as u64))
 }
 

@@ -19,6 +19,7 @@ mod expiry;
 mod lifecycle;
 mod listing;
 pub(crate) mod lookup;
+pub(crate) mod management;
 mod operations;
 mod paging;
 pub(crate) mod permissions;

@@ -11,8 +11,8 @@ use super::caller::Caller;
 use super::exchanges::name_in_path;
 use super::{ApiError, ApiState};
 use crate::mirror::{
-    BRIDGE_SERIES, EXCHANGE_SERIES, KEPT_MS, Point, QUEUE_SERIES, STEP_MS, TOPIC_SERIES,
-    TOTAL_SERIES, Track, now_ms,
+    BRIDGE_SERIES, DATA_STREAM_SERIES, DELIVERY_STREAM_SERIES, EXCHANGE_SERIES, KEPT_MS, Point,
+    QUEUE_SERIES, STEP_MS, TOPIC_SERIES, TOTAL_SERIES, Track, now_ms,
 };
 use crate::traffic::PROTOCOLS;
 
@@ -122,6 +122,33 @@ pub(super) async fn of_topic(
     api.settings().await?.get(&key).ok_or(ApiError::NotFound)?;
     let history = api.mirror.routing().await.topics.get(&(key.vhost, key.name));
     wanted.answer(&TOPIC_SERIES, &history.points(wanted.start_ms()), STEP_MS)
+}
+
+pub(super) async fn of_data_stream(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    Query(wanted): Query<Wanted>,
+) -> Answer {
+    caller.must_see(&api, &vhost).await?;
+    let exists =
+        api.view().await?.topology.exchange(&vhost, &name).is_ok_and(|e| e.is_super_stream());
+    exists.then_some(()).ok_or(ApiError::NotFound)?;
+    let history = api.mirror.routing().await.streams.data_streams.get(&(vhost.into(), name.into()));
+    wanted.answer(&DATA_STREAM_SERIES, &history.points(wanted.start_ms()), STEP_MS)
+}
+
+pub(super) async fn of_delivery_stream(
+    State(api): ApiState,
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    Query(wanted): Query<Wanted>,
+) -> Answer {
+    caller.must_see(&api, &vhost).await?;
+    let key = SettingKey::of_vhost(SettingKind::DeliveryStream, &vhost, &name);
+    api.settings().await?.get(&key).ok_or(ApiError::NotFound)?;
+    let history = api.mirror.routing().await.streams.delivery_streams.get(&(key.vhost, key.name));
+    wanted.answer(&DELIVERY_STREAM_SERIES, &history.points(wanted.start_ms()), STEP_MS)
 }
 
 pub(super) async fn of_bridge(

@@ -7,6 +7,7 @@
 mod access_keys;
 mod act;
 mod activity;
+mod aws_streams;
 mod backup;
 mod behaviours;
 mod bindings;
@@ -20,7 +21,9 @@ mod columns;
 mod connection_groups;
 mod connections;
 mod consumers;
+mod data_streams;
 mod definitions;
+mod delivery_streams;
 mod error;
 mod exchanges;
 mod fetch;
@@ -89,6 +92,7 @@ use isthmus_model::{SettingKey, Table};
 use tokio::sync::Mutex;
 
 use self::activity::Activities;
+pub use self::aws_streams::{AwsStreams, StreamService};
 pub use self::bridges::{BridgeAction, Bridges};
 use self::caller::Logins;
 pub use self::definitions::BYTES_MAX as DEFINITIONS_BYTES_MAX;
@@ -123,6 +127,7 @@ pub struct Api {
     others: OnceLock<Arc<dyn OtherNodes>>,
     topics: OnceLock<Arc<dyn Topics>>,
     sqs: OnceLock<Arc<dyn Sqs>>,
+    aws_streams: OnceLock<Arc<dyn AwsStreams>>,
     queue_index: queue_index::Cache,
     mqtt: OnceLock<MqttMapping>,
     /// Held during a search.
@@ -168,6 +173,7 @@ impl Api {
             others: OnceLock::new(),
             topics: OnceLock::new(),
             sqs: OnceLock::new(),
+            aws_streams: OnceLock::new(),
             queue_index: queue_index::Cache::default(),
             mqtt: OnceLock::new(),
             searching: Arc::default(),

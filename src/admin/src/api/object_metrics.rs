@@ -1,10 +1,12 @@
 //! `/metrics/per-object` and `/metrics/detailed`: the metrics of single queues under RabbitMQ's paths,
-//! names and groups, and our own groups for backlogs, streams, SNS topics and bridges.
+//! names and groups, and our own groups for backlogs, streams, SNS, Kinesis, Firehose
+//! and bridges.
 //!
 //! Unlike `/metrics` they need a login, because they show names. The figures come from the mirror, and
 //! the page is written while it is sent, so that 100,000 queues cost neither the core's time nor much
 //! memory.
 
+mod aws_streams;
 mod backlog;
 mod streams;
 mod topics;
@@ -21,9 +23,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::stream;
 use isthmus_broker::QueueFigures;
-use isthmus_model::QueueId;
+use isthmus_model::{IdSet, QueueId};
 
 pub use self::topics::TopicMetrics;
+use super::aws_streams::Usage;
 use super::caller::{Caller, Tag};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, bridges, vhosts};
@@ -200,6 +203,15 @@ async fn page(
     }
     if is_wanted(streams::GROUP) {
         own.push(streams::pieces(api, format, &rows).await?);
+    }
+    let wants = [aws_streams::KINESIS_GROUP, aws_streams::FIREHOSE_GROUP].map(&is_wanted);
+    if wants.contains(&true) {
+        let Usage { mut shards, mut deliveries } = api.stream_usage(None).await?;
+        let ids: IdSet<_> = rows.iter().filter(|row| row.is_stream).map(|row| row.id).collect();
+        shards.retain(|shard| wants[0] && ids.contains(&shard.id));
+        deliveries.retain(|one| wants[1] && shown.iter().any(|vhost| **vhost == one.vhost));
+        own.push(aws_streams::of_shards(format, shards));
+        own.push(aws_streams::of_delivery_streams(format, deliveries));
     }
     if is_wanted(topics::GROUP) {
         own.push(topics::pieces(api, format, shown).await?);

@@ -398,6 +398,8 @@ pub(super) struct PutCondition {
     if_absent: bool,
 }
 
+const NAME_BYTES_MAX: usize = 255;
+
 pub(super) async fn put(
     State(api): ApiState,
     caller: Caller,
@@ -419,6 +421,12 @@ pub(super) async fn put(
         .await?;
     if condition.if_absent && !is_new {
         return Err(ApiError::Precondition(format!("A queue named '{name}' already exists")));
+    }
+    // AMQP 0-9-1 could not name it. One that exists stays usable.
+    if is_new && name.len() > NAME_BYTES_MAX {
+        let why =
+            format!("a queue's name may have at most {NAME_BYTES_MAX} bytes, not {}", name.len());
+        return Err(ApiError::Invalid(why));
     }
     // An existing queue keeps its type, whatever its name.
     let is_fifo = is_new && name.ends_with(".fifo") && !def.is_stream();

@@ -16,11 +16,11 @@ use axum::routing::MethodRouter;
 use super::caller::{Caller, Tag};
 use super::{
     Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, channels,
-    checks, cluster_name, columns, connection_groups, connections, consumers, definitions,
-    exchanges, fetch, findings, fixed, flow, global_search, history, iam, jms, jobs, keys, limits,
-    login, matches, may, messages, mobile, mqtt, nodes, openapi, overview, parameters, permissions,
-    policies, publish, queues, retained, route, scheduled, sessions, sqs, streams, topics, trace,
-    transactions, users, vhosts,
+    checks, cluster_name, columns, connection_groups, connections, consumers, data_streams,
+    definitions, delivery_streams, exchanges, fetch, findings, fixed, flow, global_search, history,
+    iam, jms, jobs, keys, limits, login, matches, may, messages, mobile, mqtt, nodes, openapi,
+    overview, parameters, permissions, policies, publish, queues, retained, route, scheduled,
+    sessions, sqs, streams, topics, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -207,6 +207,39 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/stream/super-streams/{vhost}/{name}" management streams::super_streams::get "A super stream";
     put    "/api/stream/super-streams/{vhost}/{name}" management streams::super_streams::put "Create a super stream";
     delete "/api/stream/super-streams/{vhost}/{name}" management streams::super_streams::delete "Delete a super stream with its partitions";
+
+    // Data streams of Kinesis. Every super stream is one.
+    get    "/api/data-streams" management data_streams::list "All data streams, with their size, rates and lag";
+    get    "/api/data-streams/{vhost}" management data_streams::list "The data streams of a virtual host";
+    get    "/api/data-streams/{vhost}/{name}" management data_streams::get "A data stream, with its attributes, hash key ranges and hot keys";
+    put    "/api/data-streams/{vhost}/{name}" management data_streams::create "Create a data stream";
+    delete "/api/data-streams/{vhost}/{name}" management data_streams::delete "Delete a data stream with its shards and registered consumers";
+    put    "/api/data-streams/{vhost}/{name}/settings" management data_streams::update "Set the retention, capacity mode, record size, tags or resource policy";
+    get    "/api/data-streams/{vhost}/{name}/history" management history::of_data_stream "The last 10 minutes of Kinesis traffic of a data stream";
+    get    "/api/data-streams/{vhost}/{name}/shards" management data_streams::list_shards "The shards of a data stream, open and closed";
+    post   "/api/data-streams/{vhost}/{name}/split" management data_streams::split "Split a shard";
+    post   "/api/data-streams/{vhost}/{name}/merge" management data_streams::merge "Merge two adjacent shards";
+    post   "/api/data-streams/{vhost}/{name}/scale" management data_streams::scale "Change the number of open shards";
+    post   "/api/data-streams/{vhost}/{name}/records" management data_streams::put "Put a record";
+    get    "/api/data-streams/{vhost}/{name}/consumers" management data_streams::list_consumers "The consumers of a data stream in all protocols, with their lag";
+    delete "/api/data-streams/{vhost}/{name}/consumers/{consumer}" management data_streams::deregister "Deregister an enhanced fan-out consumer";
+
+    // Delivery streams of Firehose.
+    get    "/api/delivery-streams" management delivery_streams::list "All delivery streams, with their state, lag and last error";
+    get    "/api/delivery-streams/{vhost}" management delivery_streams::list "The delivery streams of a virtual host";
+    get    "/api/delivery-streams/{vhost}/{name}" management delivery_streams::get "A delivery stream";
+    put    "/api/delivery-streams/{vhost}/{name}" management delivery_streams::create "Create a delivery stream";
+    delete "/api/delivery-streams/{vhost}/{name}" management delivery_streams::delete "Delete a delivery stream";
+    get    "/api/delivery-streams/{vhost}/{name}/configuration" management delivery_streams::describe "The configuration and tags of a delivery stream, without secrets";
+    put    "/api/delivery-streams/{vhost}/{name}/destination" management delivery_streams::update "Update the destination of a delivery stream";
+    put    "/api/delivery-streams/{vhost}/{name}/tags" management delivery_streams::tag "Set or remove tags of a delivery stream";
+    get    "/api/delivery-streams/{vhost}/{name}/history" management history::of_delivery_stream "The last 10 minutes of a delivery stream";
+    post   "/api/delivery-streams/{vhost}/{name}/records" management delivery_streams::put "Put a record into a delivery stream";
+    get    "/api/table-schemas" management delivery_streams::list_schemas "All table schemas, for Parquet files";
+    get    "/api/table-schemas/{vhost}" management delivery_streams::list_schemas "The table schemas of a virtual host";
+    get    "/api/table-schemas/{vhost}/{name}" management delivery_streams::get_schema "The table schema named DATABASE.TABLE";
+    put    "/api/table-schemas/{vhost}/{name}" policymaker delivery_streams::put_schema "Store a table schema";
+    delete "/api/table-schemas/{vhost}/{name}" policymaker delivery_streams::delete_schema "Delete a table schema";
 
     // Clients of the stream protocol.
     get    "/api/stream/connections" management connections::list_of_streams "The connections of the stream protocol";

@@ -120,8 +120,8 @@ struct Reader {
 
 impl Reader {
     async fn may_read_queue(&mut self, queue: &str) -> bool {
-        // No permission opens the queues of SNS, which hold SMS and captured messages.
-        (self.sees_all || !queue.starts_with("amq.sns."))
+        // No permission opens the queues and streams of services, which hold SMS, for example.
+        (self.sees_all || !isthmus_broker::topology::is_service_queue(queue))
             && self.may_read(Resource::Queue(queue), None).await
     }
 

@@ -1,14 +1,15 @@
 //! The management API's copy of the broker's statistics, so that no request walks over the core.
 //!
 //! - **Totals** and **traffic by protocol**: read once a second, and kept for a day.
-//! - **Queues, exchanges, topics, bridges and links**: those that have changed are read once a second,
-//!   so few at a time that no message waits. Each keeps 10 minutes of history
+//! - **Queues, exchanges, topics, bridges, shards and links**: those that have changed are read once a
+//!   second, so few at a time that no message waits. Each keeps 10 minutes of history
 //!   (`docs/internals/adr/0027-history-and-flow-map.md`).
 //! - **Connections**: what does not change about them, read on request.
 //!
 //! What exists, and how it was declared, is not kept here: a copy of the
 //! [`Topology`](isthmus_broker::Topology) costs the core nothing and is always of now.
 
+mod aws_streams;
 mod histories;
 mod links;
 mod order;
@@ -26,6 +27,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use isthmus_broker::{Broker, Leader, QueueCounters, QueueFigures};
 use isthmus_model::{QueueId, SessionId};
 
+pub(crate) use self::aws_streams::{
+    ACTIVE_MS, DATA_STREAM_SERIES, DELIVERY_STREAM_SERIES, StreamHistories,
+};
+pub use self::aws_streams::{
+    DeliveryCounts, DeliveryReading, ShardReader, ShardUsage, StreamSource,
+};
 pub(crate) use self::histories::History;
 pub(crate) use self::links::Used;
 pub(crate) use self::order::{Marks, Placed, Wanted};
@@ -154,6 +161,7 @@ pub(crate) struct Mirror {
     readings: Mutex<HashMap<SessionId, [Reading; 2]>>,
     pub(crate) topics: OnceLock<Arc<dyn TopicSource>>,
     pub(crate) bridges: OnceLock<Arc<dyn BridgeSource>>,
+    pub(crate) streams: OnceLock<Arc<dyn StreamSource>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
@@ -197,12 +205,14 @@ impl Mirror {
     /// The current traffic by protocol. `None` if this node does not lead.
     pub(crate) async fn traffic(&self, broker: &Broker) -> Option<Vec<ProtocolTraffic>> {
         let sns = self.topics.get().map(|topics| topics.totals()).unwrap_or_default();
+        let streams = self.streams.get().map(|streams| streams.totals()).unwrap_or_default();
         let look = move |leader: &Leader<'_>| {
             let dispatcher = leader.dispatcher();
             ProtocolTraffic::all(
                 dispatcher.protocol_counters(),
                 dispatcher.counters().notified,
                 sns,
+                streams,
             )
         };
         broker.inspect(look).await
@@ -294,6 +304,13 @@ impl Mirror {
         let mut routing = Routing::read(self.routing().await, broker, sns).await?;
         if let Some(bridges) = self.bridges.get() {
             routing.read_bridges(broker, &**bridges).await?;
+        }
+        if let Some(streams) = self.streams.get().cloned() {
+            let read = move || {
+                routing.streams.read(&*streams, sweeps);
+                routing
+            };
+            routing = paced(read).await?;
         }
         if sweeps { Routing::sweep(routing, broker).await } else { Some(()) }
     }

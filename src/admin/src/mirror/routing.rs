@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isthmus_broker::{Broker, Leader, Links, Named, Stop};
 use isthmus_model::{Destination, SettingKey, SettingKind};
 
+use super::aws_streams::StreamHistories;
 use super::histories::{Histories, Name};
 use super::links::RecentLinks;
 use super::sources::{BridgeEnd, BridgeReading, BridgeSource, TopicSource};
@@ -38,6 +39,7 @@ pub(crate) struct Routing {
     pub(crate) bridge_histories: Histories<{ BRIDGE_SERIES.len() }>,
     pub(crate) bridges: BTreeMap<Name, Bridge>,
     pub(crate) links: RecentLinks,
+    pub(crate) streams: StreamHistories,
     /// The version of the settings for which the ends of bridges were read.
     settings_version: u64,
     /// The table that the core counts in next.
@@ -74,6 +76,7 @@ impl Routing {
             exchanges: Histories::since(now),
             topics: Histories::since(now),
             bridge_histories: Histories::since(now),
+            streams: StreamHistories::since(now),
             ..Routing::default()
         }
     }

@@ -75,6 +75,7 @@ impl Broker {
                 &figures.protocols,
                 counters.notified,
                 crate::sns::totals(&self.aws),
+                crate::aws_streams::totals(&self.aws.stats()),
             ),
             counts: crate::aws::counts(&self.aws.stats()),
             ..Snapshot::default()

@@ -105,6 +105,7 @@ impl Server {
         bridges.set_endpoint(broker.aws().clone());
         let mut leader_services = ServiceRunner::new(broker.inner().leads(), Environment::system());
         crate::sqs::prepare(broker.aws(), &management.api);
+        crate::aws_streams::prepare(broker.aws(), &management.api);
         crate::sns::prepare(&broker, &management.api, &mut leader_services);
         management.set_broker(&broker);
         if let Some(peers) = &peers {

@@ -21,6 +21,7 @@ use crate::firehose::status::{DeliveryError, DeliveryState};
 use crate::firehose::{changes, not_found, schemas, service_client};
 use crate::kinesis::errors::refusal;
 use crate::kinesis::sequence::Position;
+use crate::stats::add;
 
 /// The longest sleep. Nothing wakes a worker for a reset offset, or a partition that was bound.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
@@ -392,6 +393,8 @@ impl Worker {
         self.store_offsets(ends.collect()).await?;
         self.cursors.advance(ranges);
         self.pause = PAUSES.0;
+        add(&self.shared.counts.firehose_delivered_records, outcome.records_delivered);
+        add(&self.shared.counts.firehose_error_records, outcome.error_records);
         let (now_ms, key) = (self.shared.env.now_ms(), &self.stream.key);
         let mut report = self.stream.activity.report.lock();
         if report.failing_since_ms.take().is_some() && outcome.records_delivered > 0 {

@@ -48,6 +48,8 @@ fn parts(about: &About) -> (&'static str, Option<&str>, Option<&str>) {
         About::Provider(_) => return ("provider", None, None),
         About::Queue(name) => ("queue", name),
         About::Stream(name) => ("stream", name),
+        About::DataStream(name) => ("data_stream", name),
+        About::DeliveryStream(name) => ("delivery_stream", name),
         About::Exchange(name) => ("exchange", name),
         About::Bridge(name) => ("bridge", name),
         About::Topic(name) | About::Subscription(name, _) => ("topic", name),
@@ -69,6 +71,8 @@ impl Viewer {
             About::User(_) | About::KeyRing | About::Provider(_) => self.is_administrator,
             About::Queue(name)
             | About::Stream(name)
+            | About::DataStream(name)
+            | About::DeliveryStream(name)
             | About::Exchange(name)
             | About::Bridge(name)
             | About::Topic(name)

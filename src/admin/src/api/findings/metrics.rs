@@ -30,5 +30,14 @@ impl Api {
         page.gauge("isthmus_bridges_backlog_messages", help, bridges.backlog);
         let help = "Messages per second that all bridges forward";
         page.gauge("isthmus_bridges_forward_rate", help, bridges.rate);
+
+        let (name, deliveries) = ("isthmus_delivery_streams", &report.deliveries);
+        page.family(name, Type::Gauge, "Delivery streams that are running or failing");
+        page.sample(name, &[("state", "running")], deliveries.running);
+        page.sample(name, &[("state", "failing")], deliveries.failing);
+        let help = "Records that all delivery streams have yet to deliver";
+        page.gauge("isthmus_delivery_streams_lag_records", help, deliveries.lag);
+        let help = "Age of the oldest undelivered record of any delivery stream";
+        page.gauge("isthmus_delivery_streams_oldest_seconds", help, deliveries.oldest_seconds);
     }
 }

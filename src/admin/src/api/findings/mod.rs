@@ -8,6 +8,8 @@ mod bridges;
 mod cluster;
 mod dead_letters;
 mod finding;
+mod firehose;
+mod kinesis;
 mod list;
 mod metrics;
 mod node;
@@ -28,6 +30,7 @@ use futures_util::future::BoxFuture;
 
 use self::finding::{About, Finding, Kind};
 pub(super) use self::list::list;
+use super::aws_streams::Usage;
 use super::view::apart;
 use super::{Api, ApiError, nodes};
 use crate::mirror::now_ms;
@@ -60,6 +63,8 @@ struct State {
     queues: queues::Checks,
     bridges: bridges::Checks,
     sns: sns::Checks,
+    kinesis: kinesis::Checks,
+    firehose: firehose::Checks,
     streams: streams::Checks,
     traffic: traffic::Checks,
 }
@@ -70,6 +75,7 @@ struct Report {
     /// The most severe first, each with its onset in milliseconds since 1970.
     findings: Vec<(Finding, u64)>,
     bridges: bridges::Totals,
+    deliveries: firehose::Totals,
 }
 
 /// Since when each condition has held without interruption.
@@ -167,6 +173,7 @@ impl Api {
         })
         .await?;
         let all_bridges = super::bridges::summaries(self).await?;
+        let Usage { shards, deliveries: delivery_streams } = self.stream_usage(None).await?;
         let members = nodes::members(self).await;
         let now = Instant::now();
 
@@ -175,6 +182,9 @@ impl Api {
         found.extend(security::check(self, &snapshot));
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
         found.extend(state.sns.check(&deliveries, now));
+        let is_paused = snapshot.is_paused_after_restore;
+        found.extend(state.firehose.check(&delivery_streams, is_paused, (now, now_ms())));
+        found.extend(state.kinesis.check_apart(shards, view.topology.clone(), now).await?);
         found.extend(state.traffic.check(self, &view, &snapshot, now).await?);
         found.extend(state.streams.check(self, view.clone(), now).await?);
         let mut roles = bridges::queue_roles(&all_bridges);
@@ -182,7 +192,9 @@ impl Api {
         found.extend(state.queues.check(self, view, roles, now).await?);
 
         let findings = state.onsets.confirm(found, now);
-        Ok(Report { findings, bridges: bridges::Totals::of(&all_bridges) })
+        let (bridges, deliveries) =
+            (bridges::Totals::of(&all_bridges), firehose::Totals::of(&delivery_streams));
+        Ok(Report { findings, bridges, deliveries })
     }
 }
 

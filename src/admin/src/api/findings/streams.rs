@@ -5,10 +5,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use isthmus_broker::Settings;
 use isthmus_model::stream::{Offset, StreamDescription};
-use isthmus_model::{ConsumerId, IdMap, QueueId, SessionId};
+use isthmus_model::{ConsumerId, IdMap, QueueId, SessionId, SettingKey, SettingKind};
 
+use super::super::aws_streams::FIREHOSE_OFFSET_PREFIX;
 use super::super::streams::reading::{self, Reading, lag};
+use super::super::streams::super_streams;
 use super::super::view::{View, apart};
 use super::super::{Api, ApiError};
 use super::finding::{About, Finding, GRACE, Kind, Name, Severity};
@@ -84,7 +87,9 @@ impl Checks {
         let mut known = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
         let (view, streams) = apart(move || {
             known.sort(&view.topology);
-            let all = known.select(|_| true, Wanted::with(Marks::STREAM), now_ms()).0;
+            // The services report on their own streams.
+            let wanted = Wanted { hidden: Marks::INTERNAL, ..Wanted::with(Marks::STREAM) };
+            let all = known.select(|_| true, wanted, now_ms()).0;
             let mut used: Vec<_> = all
                 .filter_map(|(placed, known)| Some((known?.figures.ready_bytes, placed)))
                 .collect();
@@ -101,17 +106,25 @@ impl Checks {
             let (mut tracks, mut found) = (IdMap::default(), Vec::new());
             for (vhost, entry) in pace::each(streams) {
                 let Some(reading) = readings.get(&entry.id) else { continue };
-                let options = view.policies.of_queue(&vhost, &entry.def).stream_options(&entry.def);
+                let mut readers = readers(reading);
+                readers.retain(|reader| !reader.is_delivery_stream(&view.settings, &vhost));
                 let stream = Stream {
                     name: &(vhost, Arc::clone(&entry.def.name)),
-                    held: StreamDescription { options, ..reading.status.description },
+                    held: reading.status.description,
                     missed: reading.status.missed,
-                    readers: readers(reading),
+                    readers,
                     now_ms: now_ms(),
                 };
                 let mut track = before.remove(&entry.id).unwrap_or_default();
-                found.extend(track.check(&stream, now));
-                found.extend(stream.without_retention());
+                for finding in
+                    track.check(&stream, now).into_iter().chain(stream.without_retention())
+                {
+                    let (vhost, name) = stream.name;
+                    let parent = super_streams::of_partition(&view.topology, vhost, name);
+                    let parent =
+                        parent.map(|parent| About::DataStream((Arc::clone(vhost), parent.into())));
+                    found.push(Finding { related: parent.into_iter().collect(), ..finding });
+                }
                 tracks.insert(entry.id, track);
             }
             (tracks, found)
@@ -144,6 +157,13 @@ fn readers(reading: &Reading) -> Vec<Reader> {
 }
 
 impl Reader {
+    /// A delivery stream lags by design while it buffers, and has findings of its own.
+    fn is_delivery_stream(&self, settings: &Settings, vhost: &str) -> bool {
+        self.label.strip_prefix(FIREHOSE_OFFSET_PREFIX).is_some_and(|name| {
+            settings.get(&SettingKey::of_vhost(SettingKind::DeliveryStream, vhost, name)).is_some()
+        })
+    }
+
     fn subject(&self) -> String {
         match (self.is_connected, &*self.label) {
             (true, "") => "A consumer".to_owned(),

@@ -1,5 +1,7 @@
 //! Builds the graph of a virtual host. Internal queues are folded into what they stand for.
 
+mod aws_streams;
+
 use std::sync::Arc;
 
 use isthmus_broker::Stop;
@@ -11,8 +13,10 @@ use isthmus_model::{
 
 use super::clients::{Clients, Role, anonymous};
 use super::graph::{CONSUMERS, Focus, Graph, Node, PRODUCERS, QUEUES, ROUTERS, Selection};
+use crate::api::aws_streams::Usage;
 use crate::api::view::View;
 use crate::mirror::{Bridge, Routing, TopicSource, Used};
+use crate::traffic::family;
 use crate::{internal, pace};
 
 /// The argument of a binding that belongs to an SNS subscription. Its routing key is the topic.
@@ -39,6 +43,7 @@ pub(super) struct Facts {
     /// A bridge of another virtual host is shown only to those who see that one.
     pub(super) visible_vhosts: Vec<Arc<str>>,
     pub(super) sns: Option<Arc<dyn TopicSource>>,
+    pub(super) usage: Usage,
 }
 
 impl Facts {
@@ -94,7 +99,10 @@ impl<'a> Builder<'a> {
 
     fn exchange(&mut self, name: &str) -> Option<usize> {
         let def = self.facts.view.topology.exchange(&self.facts.vhost, name).ok()?;
-        let new = || Node::new("exchange", ROUTERS, name).with("type", def.kind.name());
+        let new = || {
+            let node = Node::new("exchange", ROUTERS, name).with("type", def.kind.name());
+            if def.is_super_stream() { node.with("super_stream", true) } else { node }
+        };
         (!name.is_empty()).then(|| self.graph.node(format!("exchange:{name}"), new))
     }
 
@@ -112,6 +120,7 @@ impl<'a> Builder<'a> {
         let (def, messages) = facts.queues.get(&id)?;
         let at = match internal::purpose(def) {
             Some("sns") => self.subscription(&def.name),
+            Some("service-stream") => None,
             None | Some("bridge") => Some(self.plain_queue(id, &def.name)),
             Some(purpose) => {
                 self.owner(id, purpose).or_else(|| Some(self.plain_queue(id, &def.name)))
@@ -181,13 +190,14 @@ impl<'a> Builder<'a> {
         Some(at)
     }
 
-    /// Adds the bridges, and the links that were used recently.
+    /// Adds the bridges, Kinesis and Firehose, and the links that were used recently.
     pub(super) fn add_traffic(&mut self, routing: &mut Routing) {
         for (name, bridge) in pace::each(&routing.bridges) {
             if self.facts.visible_vhosts.contains(&name.0) {
                 self.add_bridge(bridge, routing.bridge_histories.get(name).rate(0));
             }
         }
+        self.add_aws_streams(&routing.streams);
         let (window, links) = (routing.links.window(), &mut routing.links);
         for (&(from, to), used) in pace::each(&mut links.used) {
             if let (Stop::Session(session), _) | (_, Stop::Session(session)) = (from, to) {
@@ -228,7 +238,14 @@ impl<'a> Builder<'a> {
             }
             (Stop::Session(session), Stop::Queue(queue)) => {
                 let to = self.queue(queue)?;
-                (client(self, session, Role::Sender)?, to)
+                let is_aws = family(used.protocol) == Some("sqs");
+                match is_aws.then(|| self.data_stream_of(queue)).flatten() {
+                    Some(stream) => {
+                        self.graph.add_flow(stream, to, Some(rate));
+                        (client(self, session, Role::KinesisProducer)?, stream)
+                    }
+                    None => (client(self, session, Role::Sender)?, to),
+                }
             }
             (Stop::Exchange(_), Stop::Queue(queue)) => {
                 let to = self.queue(queue)?;
@@ -373,15 +390,18 @@ impl<'a> Builder<'a> {
         }
     }
 
+    fn select_named(&mut self, kind: &str, name: &str) {
+        let nodes = self.graph.nodes.iter_mut().filter(|node| node.kind == kind);
+        nodes.for_each(|node| node.is_selected = node.name == name);
+    }
+
     fn select(&mut self, focus: &Focus) {
         let at = match focus {
             Focus::Queue(name) => self.facts.queue_id(name).and_then(|id| self.queue(id)),
             Focus::Exchange(name) => self.exchange(name),
             Focus::Topic(name) => self.topic(name),
-            Focus::Bridge(name) => {
-                let bridges = self.graph.nodes.iter_mut().filter(|node| node.kind == "bridge");
-                return bridges.for_each(|node| node.is_selected = node.name == *name);
-            }
+            Focus::Bridge(name) => return self.select_named("bridge", name),
+            Focus::DeliveryStream(name) => return self.select_named("delivery_stream", name),
         };
         if let Some(at) = at {
             self.graph.nodes[at].is_selected = true;

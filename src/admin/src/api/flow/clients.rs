@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isthmus_model::{IdMap, SessionId};
 
 use super::graph::{CONSUMERS, Graph, Node, PRODUCERS};
-use crate::mirror::{Member, Used};
+use crate::mirror::{Member, ShardReader, Used};
 use crate::pace;
 use crate::traffic::family;
 
@@ -52,6 +52,7 @@ pub(super) enum Role {
     Publisher,
     /// It sends straight to a queue.
     Sender,
+    KinesisProducer,
     Consumer,
 }
 
@@ -63,8 +64,8 @@ pub(super) struct Clients<'a> {
     singles: HashMap<&'static str, usize>,
     /// The only user whose connections may be named; `None` for all.
     viewer: Option<Arc<str>>,
-    /// The node of each session, by whether it consumes and whether it uses SNS.
-    nodes: IdMap<(SessionId, bool, bool), usize>,
+    /// The node of each session, by whether it consumes and by the protocol that it is shown with.
+    nodes: HashMap<(SessionId, bool, &'static str), usize>,
 }
 
 impl<'a> Clients<'a> {
@@ -80,7 +81,7 @@ impl<'a> Clients<'a> {
         for ((protocol, _), _) in pace::each(&sizes).filter(|(_, size)| **size == 1) {
             *singles.entry(*protocol).or_default() += 1;
         }
-        Clients { members, sizes, singles, viewer, nodes: IdMap::default() }
+        Clients { members, sizes, singles, viewer, nodes: HashMap::new() }
     }
 
     /// Keeps the application's name in a link, for when its connection has ended.
@@ -105,8 +106,12 @@ impl<'a> Clients<'a> {
             (None, None) => return None,
         };
         let protocol = family(protocol).filter(|protocol| *protocol != "bridge")?;
-        let is_sns = protocol == "sqs" && role == Role::Publisher;
-        let key = (session, role == Role::Consumer, is_sns);
+        let shown = match (protocol, role) {
+            ("sqs", Role::Publisher) => "sns",
+            (_, Role::KinesisProducer) => "kinesis",
+            _ => protocol,
+        };
+        let key = (session, role == Role::Consumer, shown);
         if let Some(known) = self.nodes.get(&key) {
             return Some(*known);
         }
@@ -115,7 +120,7 @@ impl<'a> Clients<'a> {
         if is_hidden || self.is_one_of_many(protocol, label) {
             label = Label::None;
         }
-        let at = group(graph, role, if is_sns { "sns" } else { protocol }, label);
+        let at = group(graph, role, shown, label);
         let node = &mut graph.nodes[at];
         if let (Label::Application(stem), Some(name)) = (label, application) {
             let is_same = node.name.is_empty() || node.name == name;
@@ -131,6 +136,20 @@ impl<'a> Clients<'a> {
         }
         self.nodes.insert(key, at);
         Some(at)
+    }
+
+    /// The node of a fan-out consumer, or of a user who polls.
+    pub(super) fn kinesis_reader(&self, graph: &mut Graph, reader: &ShardReader) -> usize {
+        let label = match &self.viewer {
+            _ if reader.is_fan_out => Label::Application(&reader.name),
+            Some(viewer) if *viewer != reader.name => Label::None,
+            _ => Label::User(&reader.name),
+        };
+        let at = group(graph, Role::Consumer, "kinesis", label);
+        if reader.is_fan_out {
+            graph.nodes[at].name = reader.name.to_string();
+        }
+        at
     }
 
     fn is_one_of_many(&self, protocol: &'static str, label: Label<'_>) -> bool {
@@ -149,7 +168,7 @@ pub(super) fn anonymous(graph: &mut Graph, role: Role, protocol: &'static str) -
 fn group(graph: &mut Graph, role: Role, protocol: &'static str, label: Label<'_>) -> usize {
     let (kind, column) = match role {
         Role::Consumer => ("consumer", CONSUMERS),
-        Role::Publisher | Role::Sender => ("producer", PRODUCERS),
+        Role::Publisher | Role::Sender | Role::KinesisProducer => ("producer", PRODUCERS),
     };
     let (by, text) = match label {
         Label::Application(stem) => ("application", stem),

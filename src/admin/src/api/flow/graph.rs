@@ -21,6 +21,7 @@ pub(super) enum Focus {
     Exchange(String),
     Topic(String),
     Bridge(String),
+    DeliveryStream(String),
 }
 
 impl Focus {
@@ -30,10 +31,10 @@ impl Focus {
             Some(("exchange", name)) => Ok(Focus::Exchange(name.into())),
             Some(("topic", name)) => Ok(Focus::Topic(name.into())),
             Some(("bridge", name)) => Ok(Focus::Bridge(name.into())),
-            _ => {
-                Err("focus must be KIND:NAME, where KIND is queue, exchange, topic or bridge"
-                    .into())
-            }
+            Some(("delivery_stream", name)) => Ok(Focus::DeliveryStream(name.into())),
+            _ => Err("focus must be KIND:NAME, where KIND is queue, exchange, topic, bridge or \
+                      delivery_stream"
+                .into()),
         }
     }
 }

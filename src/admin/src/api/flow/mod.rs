@@ -96,6 +96,7 @@ async fn gather(api: &Api, caller: &Caller, vhost: Arc<str>) -> Result<Facts, Ap
     Ok(Facts {
         consumers: consumers(api, &vhost).await?,
         visible_vhosts: vhosts::seen_by(caller, api).await?,
+        usage: api.stream_usage(Some(&vhost)).await?,
         sns: api.mirror.topics.get().cloned(),
         vhost,
         view,

@@ -98,7 +98,9 @@ pub(super) async fn search(
         let _turn = turn;
         let mut groups = vec![
             sources.queues("queue"),
+            sources.data_streams(),
             sources.queues("stream"),
+            sources.delivery_streams(),
             sources.exchanges(),
             sns::topics(&sources),
             mqtt_clients,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use isthmus_auth::Directory;
 use isthmus_broker::clients::Clients;
 use isthmus_broker::retained::Retained;
-use isthmus_model::{QueueDef, SettingKey, SettingKind, Table};
+use isthmus_model::{ExchangeDef, QueueDef, SettingKey, SettingKind, Table};
 use serde_json::{Value, json};
 
 use super::ranking::{Group, Rank, Wanted};
@@ -76,14 +76,46 @@ impl Sources {
         )
     }
 
-    pub(super) fn exchanges(&self) -> Group {
-        let all = self.vhosts.iter().flat_map(|vhost| {
+    /// By its name, or by an ARN of `service` that ends in it.
+    fn rank_stream(&self, service: &str, name: &str) -> Option<Rank> {
+        let arn = self.wanted.text.strip_prefix("arn:aws:").filter(|arn| arn.starts_with(service));
+        match arn.and_then(|arn| arn.split('/').nth(1)) {
+            Some(addressed) => name.eq_ignore_ascii_case(addressed).then_some(Rank::Exact),
+            None => self.wanted.rank(name),
+        }
+    }
+
+    fn all_exchanges(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ExchangeDef>)> {
+        self.vhosts.iter().flat_map(|vhost| {
             let exchanges = self.view.topology.exchanges(vhost).into_iter().flatten();
             exchanges.map(move |exchange| (vhost, exchange))
-        });
+        })
+    }
+
+    pub(super) fn data_streams(&self) -> Group {
+        self.wanted.group(
+            "data_stream",
+            self.all_exchanges().filter(|(_, exchange)| exchange.is_super_stream()),
+            |(_, exchange)| &exchange.name,
+            |(_, exchange)| self.rank_stream("kinesis:", &exchange.name),
+            |(vhost, _)| json!({ "vhost": &***vhost, "detail": "" }),
+        )
+    }
+
+    pub(super) fn delivery_streams(&self) -> Group {
+        self.wanted.group(
+            "delivery_stream",
+            self.settings(SettingKind::DeliveryStream),
+            |(key, _)| &key.name,
+            |(key, _)| self.rank_stream("firehose:", &key.name),
+            |(key, _)| json!({ "vhost": &*key.vhost, "detail": "" }),
+        )
+    }
+
+    pub(super) fn exchanges(&self) -> Group {
         self.wanted.group(
             "exchange",
-            all,
+            self.all_exchanges(),
             |(_, exchange)| &exchange.name,
             |(_, exchange)| self.wanted.rank(&exchange.name),
             |(vhost, exchange)| json!({ "vhost": &***vhost, "detail": exchange.kind.name() }),

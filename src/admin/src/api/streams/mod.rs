@@ -21,6 +21,7 @@ use super::caller::Caller;
 use super::pages::{Completed, Key, Part, Row};
 use super::view::{View, apart};
 use super::{Api, ApiError, ApiState};
+use crate::internal;
 use crate::mirror::{Known, Marks, Placed, QUEUE_SERIES, Wanted, now_ms};
 
 /// A stream in a list.
@@ -68,12 +69,16 @@ impl Row for Listed {
     fn show(&self) -> Value {
         let (def, figures) = (&self.entry.def, self.figures());
         let policies = self.view.policies.of_queue(&self.vhost, def);
-        let ((policy, operator_policy), options) = (policies.names(), policies.stream_options(def));
+        let (policy, operator_policy) = policies.names();
+        // Only the core knows the retention that Kinesis or a service has set.
+        let held = self.reading.as_ref().map(|reading| reading.status.description);
+        let options = held.map_or_else(|| policies.stream_options(def), |held| held.options);
         let super_stream = super_streams::of_partition(&self.view.topology, &self.vhost, &def.name);
         let mut shown = json!({
             "name": &*def.name,
             "vhost": &*self.vhost,
             "super_stream": super_stream,
+            "internal": internal::purpose(def),
             "arguments": convert::object(&def.arguments),
             "policy": policy.as_deref(),
             "operator_policy": operator_policy.as_deref(),
@@ -92,6 +97,7 @@ impl Row for Listed {
             shown["next_offset"] = held.next.into();
             shown["first_timestamp"] = held.times_ms.map(|(first, _)| first).into();
             shown["last_timestamp"] = held.times_ms.map(|(_, last)| last).into();
+            shown["closed"] = held.end.is_some().into();
             shown["segments"] = held.segments.into();
             shown["max_lag"] = reading.max_lag().into();
             shown["publishers"] = status.publishers.into();
@@ -110,6 +116,8 @@ impl Completed for Listed {
         "next_offset",
         "first_timestamp",
         "last_timestamp",
+        "closed",
+        "max_age_seconds",
         "segments",
         "max_lag",
         "publishers",
@@ -141,7 +149,8 @@ pub(super) async fn list(
     let rows = apart(move || {
         queues.sort(&view.topology);
         let sees = |vhost: &str| seen.iter().any(|seen| &**seen == vhost);
-        let (streams, _) = queues.select(sees, Wanted::with(Marks::STREAM), now_ms());
+        let wanted = Wanted { hidden: Marks::INTERNAL, ..Wanted::with(Marks::STREAM) };
+        let (streams, _) = queues.select(sees, wanted, now_ms());
         let rows = streams.map(|(Placed { vhost, entry }, known)| Listed {
             view: Arc::clone(&view),
             vhost: Arc::clone(vhost),
@@ -171,7 +180,7 @@ pub(super) async fn get(
     apart(move || Json(row.show())).await
 }
 
-fn missing(what: &str, vhost: &str, name: &str) -> ApiError {
+pub(super) fn missing(what: &str, vhost: &str, name: &str) -> ApiError {
     CommandError::NotFound(format!("no {what} '{name}' in vhost '{vhost}'")).into()
 }
 

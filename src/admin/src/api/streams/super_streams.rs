@@ -29,7 +29,11 @@ fn exists(topology: &Topology, vhost: &str, name: &str) -> bool {
 }
 
 /// The super stream that a stream is a partition of.
-pub(super) fn of_partition(topology: &Topology, vhost: &str, stream: &Arc<str>) -> Option<String> {
+pub(in crate::api) fn of_partition(
+    topology: &Topology,
+    vhost: &str,
+    stream: &Arc<str>,
+) -> Option<String> {
     let bindings = topology.bindings_to(vhost, &Destination::Queue(Arc::clone(stream))).ok()?;
     let mut ordered = pace::each(bindings).filter(|b| b.arguments.get(PARTITION_ORDER).is_some());
     ordered.find(|b| exists(topology, vhost, &b.source)).map(|b| b.source.to_string())

@@ -1,0 +1,205 @@
+//! A data stream at one moment: its shard map, joined with the statistics of the core and of Kinesis.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use isthmus_broker::Leader;
+use isthmus_model::IdMap;
+use isthmus_model::shards::{Shard, shard_id};
+use serde_json::{Map, Value, json};
+
+use super::consumers;
+use crate::api::streams::reading::{self, Reading};
+use crate::api::view::apart;
+use crate::api::{Api, ApiError};
+use crate::mirror::{QUEUE_SERIES, ShardUsage, now_ms};
+use crate::pace;
+
+/// The fields of [`DataStream::summary`] beside the name and the virtual host.
+pub(super) const SUMMARY_FIELDS: &[&str] = &[
+    "arn",
+    "mode",
+    "open_shards",
+    "closed_shards",
+    "retention_seconds",
+    "messages",
+    "bytes",
+    "publish_rate",
+    "deliver_rate",
+    "throttled_records",
+    "throttled_reads",
+    "consumers",
+    "max_lag",
+];
+
+pub(super) struct DataStream {
+    pub(super) vhost: Arc<str>,
+    name: Arc<str>,
+    /// See [`AwsStreams::describe_data_stream`](crate::AwsStreams::describe_data_stream).
+    pub(super) attributes: Map<String, Value>,
+    /// In the order of their numbers.
+    pub(super) shards: Vec<ShardState>,
+}
+
+pub(super) struct ShardState {
+    shard: Shard,
+    pub(super) reading: Reading,
+    pub(super) usage: Option<ShardUsage>,
+    /// Per second, for all protocols.
+    publish_rate: f64,
+    deliver_rate: f64,
+}
+
+/// A hash key as a fraction of all.
+fn fraction(hash_key: u128) -> f64 {
+    hash_key as f64 / u128::MAX as f64
+}
+
+impl ShardState {
+    fn count(&self, of: fn(&ShardUsage) -> u64) -> u64 {
+        self.usage.as_ref().map_or(0, of)
+    }
+
+    /// The fields that place it among the hash keys.
+    fn range(&self) -> Value {
+        let (first, last) = (*self.shard.range.start(), *self.shard.range.end());
+        json!({
+            "name": shard_id(self.shard.number),
+            "number": self.shard.number,
+            "start": fraction(first),
+            "share": fraction(last - first),
+            "publish_rate": self.publish_rate,
+        })
+    }
+}
+
+impl DataStream {
+    /// `None` if there is no such data stream.
+    pub(super) async fn read(
+        api: &Api,
+        vhost: &Arc<str>,
+        name: &Arc<str>,
+    ) -> Result<Option<DataStream>, ApiError> {
+        let (vhost, name) = (Arc::clone(vhost), Arc::clone(name));
+        let names = (Arc::clone(&vhost), Arc::clone(&name));
+        let look = move |leader: &Leader<'_>| leader.dispatcher().shards(&names.0, &names.1).ok();
+        let Some(routes) = api.inspect(look).await? else { return Ok(None) };
+        let ids: Vec<_> = routes.map.shards.iter().map(|shard| shard.id).collect();
+        let mut readings = reading::read(api, &ids, reading::CONSUMERS_MAX).await?;
+        let known: IdMap<_, _> = {
+            let queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
+            ids.iter().filter_map(|id| Some((*id, Arc::clone(queues.get(*id)?)))).collect()
+        };
+        let (service, routing) = (api.aws_streams()?, api.mirror.shared_routing());
+        apart(move || {
+            let used = service.shards(Some(&vhost), Some(&name)).into_iter();
+            let mut used: IdMap<_, _> = used.map(|one| (one.id, one)).collect();
+            let attributes = service.describe_data_stream(&vhost, &name);
+            let (routing, now_ms) = (routing.blocking_lock(), now_ms());
+            let state = |shard: &Shard| {
+                let rate = |series: &str| {
+                    let series = QUEUE_SERIES.iter().position(|name| *name == series);
+                    let found = known.get(&shard.id).zip(series);
+                    found.map_or(0.0, |(known, series)| known.rate(series, now_ms))
+                };
+                let usage = used.remove(&shard.id);
+                let read_rate = usage.as_ref().map_or(0.0, |one| routing.streams.read_rate(one));
+                Some(ShardState {
+                    shard: shard.clone(),
+                    reading: readings.remove(&shard.id)?,
+                    usage,
+                    publish_rate: rate("publish"),
+                    deliver_rate: rate("deliver_get") + read_rate,
+                })
+            };
+            let shards = pace::each(&routes.map.shards).filter_map(state).collect();
+            Some(DataStream { vhost, name, attributes, shards })
+        })
+        .await
+    }
+
+    fn open(&self) -> impl Iterator<Item = &ShardState> {
+        self.shards.iter().filter(|one| one.shard.is_open())
+    }
+
+    pub(super) fn summary(&self) -> Value {
+        let total = |of: &dyn Fn(&ShardState) -> u64| self.shards.iter().map(of).sum::<u64>();
+        let rate = |of: fn(&ShardState) -> f64| self.shards.iter().map(of).fold(0.0, |a, b| a + b);
+        let ages = self.open().filter_map(|one| one.reading.status.description.options.age_ms_max);
+        let consumers = consumers::of(self);
+        json!({
+            "name": &*self.name,
+            "vhost": &*self.vhost,
+            "arn": self.attributes.get("arn"),
+            "mode": self.attributes.get("mode"),
+            "open_shards": self.open().count(),
+            "closed_shards": self.shards.len() - self.open().count(),
+            "retention_seconds": ages.min().map(|ms| ms / 1000),
+            "messages": total(&|one| one.reading.figures.ready),
+            "bytes": total(&|one| one.reading.figures.ready_bytes),
+            "publish_rate": rate(|one| one.publish_rate),
+            "deliver_rate": rate(|one| one.deliver_rate),
+            "throttled_records": total(&|one| one.count(|usage| usage.throttled_records)),
+            "throttled_reads": total(&|one| one.count(|usage| usage.throttled_reads)),
+            "consumers": consumers.len(),
+            "max_lag": consumers.values().filter_map(|progress| progress.lag).max(),
+        })
+    }
+
+    /// The summary with all attributes, and the open shards in the order of their hash keys.
+    pub(super) fn details(&self) -> Value {
+        let mut shown = self.summary();
+        for (name, value) in &self.attributes {
+            shown[name] = value.clone();
+        }
+        let mut open: Vec<_> = self.open().collect();
+        open.sort_unstable_by_key(|one| *one.shard.range.start());
+        shown["ranges"] = open.into_iter().map(ShardState::range).collect();
+        shown
+    }
+
+    /// The busiest partition keys, each with the stream of its shard.
+    pub(super) fn hot_keys(&self, max: usize) -> Vec<(Arc<str>, Value)> {
+        let mut all = Vec::new();
+        for one in self.open() {
+            let keys = one.usage.iter().flat_map(|usage| &usage.hot_keys);
+            all.extend(
+                keys.map(|(key, share)| (share * one.publish_rate, *share, key, &one.shard)),
+            );
+        }
+        all.sort_by(|a, b| b.0.total_cmp(&a.0).then(b.1.total_cmp(&a.1)));
+        let shown = all.into_iter().take(max).map(|(rate, share, key, shard)| {
+            let id = shard_id(shard.number);
+            let shown = json!({ "key": key, "shard": id, "share": share, "rate": rate });
+            (Arc::clone(&shard.stream), shown)
+        });
+        shown.collect()
+    }
+
+    pub(super) fn shard_rows(&self) -> Vec<Value> {
+        let mut children: HashMap<u32, Vec<String>> = HashMap::new();
+        for ShardState { shard, .. } in &self.shards {
+            for parent in &shard.parents {
+                children.entry(*parent).or_default().push(shard_id(shard.number));
+            }
+        }
+        let row = |one: &ShardState| {
+            let (shard, mut row) = (&one.shard, one.range());
+            row["stream"] = (&*shard.stream).into();
+            row["open"] = shard.is_open().into();
+            row["first_hash_key"] = shard.range.start().to_string().into();
+            row["last_hash_key"] = shard.range.end().to_string().into();
+            row["parents"] = shard.parents.iter().copied().map(shard_id).collect();
+            row["children"] = children.remove(&shard.number).unwrap_or_default().into();
+            row["opened_at"] = Some(shard.opened_ms).filter(|ms| *ms > 0).into();
+            row["closed_at"] = shard.closed_ms.into();
+            row["messages"] = one.reading.figures.ready.into();
+            row["bytes"] = one.reading.figures.ready_bytes.into();
+            row["deliver_rate"] = one.deliver_rate.into();
+            row["throttled_records"] = one.count(|usage| usage.throttled_records).into();
+            row["throttled_reads"] = one.count(|usage| usage.throttled_reads).into();
+            row
+        };
+        pace::each(&self.shards).map(row).collect()
+    }
+}
