@@ -88,6 +88,9 @@ impl ApiError {
             match *status {
                 401 => reason.push_str("; check the password, and --user, which defaults to guest"),
                 404 if reason == "Not Found" => *reason = format!("Not Found: {path}"),
+                405 if path.ends_with('/') || path.contains("//") => {
+                    "a name must not be empty".clone_into(reason);
+                }
                 _ => {}
             }
         }

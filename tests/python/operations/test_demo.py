@@ -85,6 +85,7 @@ def test_every_protocol_has_traffic_and_everything_can_be_removed(own_isthmus):
         assert protocols["web-shop-1"] == "AMQP 0-9-1" and protocols["warehouse"] == "AMQP 1.0"
         assert protocols["sensor-12"].startswith("MQTT") and protocols["erp"].startswith("STOMP")
         assert api(broker, "retained/demo/amq.topic")["messages"] == 12
+        eventually(lambda: api(broker, "data-streams/demo/truck-positions/consumers"), 20)
         findings = api(broker, "findings")["findings"]
         assert [one for one in findings if one["about"].get("vhost") != "/"] == []
         code, output = demo(broker)

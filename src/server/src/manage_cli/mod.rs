@@ -6,9 +6,12 @@ mod address;
 mod backup;
 mod behaviours;
 mod bridges;
+mod data_streams;
 mod definitions;
+mod delivery_streams;
 mod demo;
 mod iam;
+mod json_file;
 mod keys;
 mod messages;
 mod mobile;
@@ -81,6 +84,14 @@ pub(crate) enum ManageCommand {
     Queues(queues::QueuesArgs),
     /// List, create, browse and delete streams, and reset their stored offsets
     Streams(streams::StreamsArgs),
+    /// List, create, reshard and delete Kinesis data streams, and put records
+    #[command(alias = "kinesis")]
+    DataStreams(data_streams::DataStreamsArgs),
+    /// List, create, update and delete Firehose delivery streams, and put test records
+    #[command(alias = "firehose")]
+    DeliveryStreams(delivery_streams::FirehoseArgs<delivery_streams::StreamsCommand>),
+    /// List, store and delete the table schemas of Firehose's Parquet files
+    TableSchemas(delivery_streams::FirehoseArgs<delivery_streams::SchemasCommand>),
     /// List, declare and delete exchanges
     Exchanges(routing::ExchangesArgs),
     /// List, create and delete bindings
@@ -184,6 +195,9 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Status(args) => status::status(&to(&args.target)?, args),
         ManageCommand::Queues(args) => queues::run(&to(&args.target)?, args),
         ManageCommand::Streams(args) => streams::run(&to(&args.target)?, args),
+        ManageCommand::DataStreams(args) => data_streams::run(&to(&args.target)?, args),
+        ManageCommand::DeliveryStreams(args) => delivery_streams::streams(&to(&args.target)?, args),
+        ManageCommand::TableSchemas(args) => delivery_streams::schemas(&to(&args.target)?, args),
         ManageCommand::Exchanges(args) => routing::exchanges(&to(&args.target)?, args),
         ManageCommand::Bindings(args) => routing::bindings(&to(&args.target)?, args),
         ManageCommand::Vhosts(args) => vhosts::run(&to(&args.target)?, args),

@@ -237,7 +237,7 @@ fn list_super(broker: &Broker, vhost: Option<&str>) -> Result<(), ManageError> {
 }
 
 /// A time in milliseconds since 1970, in the form that `--from` and `--to` accept.
-fn time_text(ms: &Value) -> Value {
+pub(super) fn time_text(ms: &Value) -> Value {
     let text = |ms| {
         let at = time::OffsetDateTime::UNIX_EPOCH + Duration::from_millis(ms);
         let (hour, minute, second, ms) = at.to_hms_milli();
@@ -262,6 +262,7 @@ fn show(broker: &Broker, vhost: &str, mut stream: Value) -> Result<(), ManageErr
         ("name", "name"),
         ("virtual host", "vhost"),
         ("super stream", "super_stream"),
+        ("closed shard", "closed"),
         ("messages", "messages"),
         ("size", "size"),
         ("segments", "segments"),
@@ -276,7 +277,7 @@ fn show(broker: &Broker, vhost: &str, mut stream: Value) -> Result<(), ManageErr
         ("named publishers", "named_publishers"),
         ("consumers", "consumers"),
     ] {
-        if !stream[field].is_null() {
+        if !stream[field].is_null() && stream[field] != false {
             say(&format!("{label:<17} {}", cell(&stream[field])));
         }
     }

@@ -25,6 +25,9 @@ pub(super) const QUEUES: [(&str, Option<(&str, &str)>); 8] = [
 /// The stream that keeps all order events.
 pub(super) const STREAM: &str = "order-history";
 
+/// The Kinesis stream with the positions of delivery trucks.
+pub(super) const DATA_STREAM: &str = "truck-positions";
+
 const ZONES: [&str; 3] = ["freezer", "cold-store", "loading-dock"];
 const SENSORS_PER_ZONE: usize = 4;
 
@@ -36,11 +39,12 @@ pub(super) enum Protocol {
     Stomp,
     Sqs,
     Sns,
+    Kinesis,
 }
 
 impl Protocol {
-    pub(super) const ALL: [Protocol; 6] =
-        [Self::Amqp091, Self::Amqp10, Self::Mqtt, Self::Stomp, Self::Sqs, Self::Sns];
+    pub(super) const ALL: [Protocol; 7] =
+        [Self::Amqp091, Self::Amqp10, Self::Mqtt, Self::Stomp, Self::Sqs, Self::Sns, Self::Kinesis];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -50,6 +54,7 @@ impl Protocol {
             Self::Stomp => "STOMP",
             Self::Sqs => "SQS",
             Self::Sns => "SNS",
+            Self::Kinesis => "Kinesis",
         }
     }
 
@@ -59,7 +64,7 @@ impl Protocol {
             Self::Amqp091 | Self::Amqp10 => "amqp",
             Self::Mqtt => "mqtt",
             Self::Stomp => "stomp",
-            Self::Sqs | Self::Sns => "aws",
+            Self::Sqs | Self::Sns | Self::Kinesis => "aws",
         }
     }
 
@@ -68,7 +73,7 @@ impl Protocol {
         match self {
             Self::Amqp091 | Self::Amqp10 | Self::Stomp => apps,
             Self::Mqtt => devices,
-            Self::Sqs | Self::Sns => aws,
+            Self::Sqs | Self::Sns | Self::Kinesis => aws,
         }
     }
 }
@@ -106,14 +111,14 @@ impl App {
 pub(super) struct Message {
     /// Its type; in AMQP 0-9-1 also the routing key.
     pub(super) kind: &'static str,
-    /// A header or attribute. In a FIFO queue its value is the message group.
+    /// A header or attribute. Its value is also the message group or the partition key.
     pub(super) header: (&'static str, String),
     pub(super) body: Value,
 }
 
 /// The applications, with the instances of each next to one another.
 pub(super) fn apps(has_faults: bool) -> Vec<App> {
-    use Protocol::{Amqp10, Amqp091, Mqtt, Sns, Sqs, Stomp};
+    use Protocol::{Amqp10, Amqp091, Kinesis, Mqtt, Sns, Sqs, Stomp};
     let app = |service: &'static str, protocol, address: &str, role| App {
         service,
         name: service.to_owned(),
@@ -147,6 +152,8 @@ pub(super) fn apps(has_faults: bool) -> Vec<App> {
         app("thumbnailer", Sqs, "thumbnails", fails_on(".heic")),
         app("virus-scanner", Sqs, "virus-scans", works(80)),
         app("mailer", Sqs, "emails", works(50)),
+        app("fleet-gateway", Kinesis, DATA_STREAM, sends(5.0, position)),
+        app("route-planner", Kinesis, DATA_STREAM, works(1)),
         app("analytics", Sqs, "analytics-orders", works(5)).instance(1),
         app("analytics", Sqs, "analytics-orders", works(5)).instance(2),
         app("analytics", Sqs, "analytics-orders", works(5)).instance(3),
@@ -213,6 +220,14 @@ fn upload(_: &App, id: u64) -> Message {
     let bytes = random_range(40_000..9_000_000_u32);
     let body = json!({ "key": format!("uploads/{id}.{extension}"), "bytes": bytes });
     Message { kind: "upload.completed", header: ("media", media.to_owned()), body }
+}
+
+fn position(_: &App, id: u64) -> Message {
+    // One truck reports much more often, which makes it a hot key.
+    let number = if id.is_multiple_of(4) { 7 } else { random_range(1..=30_u32) };
+    let (lat, lon) = (random_range(52_300..52_700_u32), random_range(13_100..13_700_u32));
+    let body = json!({ "truck": number, "lat": f64::from(lat) / 1e3, "lon": f64::from(lon) / 1e3 });
+    Message { kind: "position", header: ("truck", format!("truck-{number:02}")), body }
 }
 
 fn reading(sensor: &App, _: u64) -> Message {

@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 
 use super::Outcome;
 use super::clients::Aws;
-use super::company::{Protocol, QUEUES, STREAM, USERS, VHOST};
+use super::company::{DATA_STREAM, Protocol, QUEUES, STREAM, USERS, VHOST};
 use crate::api_client::{ApiError, segment};
 use crate::manage_cli::{Broker, ManageError, say};
 
@@ -183,8 +183,8 @@ fn create_queues(broker: &Broker, has_aws: bool) -> Outcome {
     Ok(())
 }
 
-/// Creates the SQS queues and the SNS topic as an AWS application would, and a bridge for which this
-/// broker stands in for AWS.
+/// Creates the SQS queues, the SNS topic and the Kinesis stream as an AWS application would, and a
+/// bridge for which this broker stands in for AWS.
 fn create_aws_objects(broker: &Broker, site: &Site, runtime: &Runtime) -> Outcome {
     let (Some(key), Some(address)) = (&site.access_key, site.listeners.own_address(Protocol::Sqs))
     else {
@@ -202,6 +202,7 @@ fn create_aws_objects(broker: &Broker, site: &Site, runtime: &Runtime) -> Outcom
         let topic = aws.create_topic("uploads").await?;
         aws.subscribe(&topic, &thumbnails, ("FilterPolicy", r#"{"media": ["image"]}"#)).await?;
         aws.subscribe(&topic, &scans, ("RawMessageDelivery", "true")).await?;
+        aws.create_stream(DATA_STREAM, 3).await?;
         aws.create_queue("analytics-orders", json!({})).await.map(|(url, _)| url)
     })?;
     let bridge = json!({

@@ -12,7 +12,7 @@ use tokio::sync::{Barrier, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Outcome;
-use super::clients::{Amqp10, Amqp091, AwsClient, Client, Mqtt, Stomp};
+use super::clients::{Amqp10, Amqp091, AwsClient, Client, Kinesis, Mqtt, Stomp};
 use super::company::{App, Message, Protocol, Role};
 use super::setup::Site;
 use crate::cli::complain;
@@ -69,6 +69,7 @@ pub(super) async fn run(apps: &[App], site: &Site, duration: Option<Duration>) -
         Protocol::Mqtt => run.app::<Mqtt>(app).boxed_local(),
         Protocol::Stomp => run.app::<Stomp>(app).boxed_local(),
         Protocol::Sqs | Protocol::Sns => run.app::<AwsClient>(app).boxed_local(),
+        Protocol::Kinesis => run.app::<Kinesis>(app).boxed_local(),
     });
     try_join_all(tasks.chain([director.boxed_local()])).await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! A client of the broker's own SQS and SNS endpoint.
+//! A client of the broker's own AWS endpoint.
 
 use std::time::Duration;
 
@@ -63,6 +63,14 @@ impl Aws {
         Ok(serde_json::from_str(&response).unwrap_or_default())
     }
 
+    pub(super) async fn kinesis(&self, action: &str, request: Value) -> Outcome<Value> {
+        let head = Request::post(&self.url)
+            .header(CONTENT_TYPE, "application/x-amz-json-1.1")
+            .header("x-amz-target", format!("Kinesis_20131202.{action}"));
+        let response = self.call("kinesis", head, request.to_string()).await?;
+        Ok(serde_json::from_str(&response).unwrap_or_default())
+    }
+
     /// Returns the response, which is XML.
     async fn sns(&self, action: &str, parameters: &[(&str, &str)]) -> Outcome<String> {
         let head =
@@ -84,6 +92,15 @@ impl Aws {
         let request = json!({ "QueueUrl": url, "AttributeNames": ["QueueArn"] });
         let arn = text(&self.sqs("GetQueueAttributes", request).await?["Attributes"]["QueueArn"]);
         Ok((url, arn))
+    }
+
+    /// Creates a Kinesis stream, unless it exists.
+    pub(crate) async fn create_stream(&self, name: &str, shards: u32) -> Outcome {
+        let request = json!({ "StreamName": name, "ShardCount": shards });
+        match self.kinesis("CreateStream", request).await {
+            Err(error) if !error.to_string().contains("ResourceInUseException") => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the topic's ARN, also if it exists.

@@ -3,6 +3,7 @@
 mod amqp091;
 mod amqp10;
 mod aws;
+mod kinesis;
 mod mqtt;
 mod stomp;
 mod wire;
@@ -10,6 +11,7 @@ mod wire;
 pub(super) use self::amqp10::Amqp10;
 pub(super) use self::amqp091::Amqp091;
 pub(super) use self::aws::{Aws, AwsClient};
+pub(super) use self::kinesis::Kinesis;
 pub(super) use self::mqtt::Mqtt;
 pub(super) use self::stomp::Stomp;
 use super::Outcome;

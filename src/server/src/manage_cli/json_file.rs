@@ -1,0 +1,43 @@
+//! JSON documents in files, as editors and shells save them.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::ManageError;
+
+/// Larger files are refused unread: the management API would not take them.
+const BYTES_MAX: u64 = 16 << 20;
+
+/// Reads a file, or standard input if its name is `-`.
+pub(super) fn read(file: &Path) -> Result<Value, ManageError> {
+    let failed = |what: String| ManageError::File { path: file.display().to_string(), what };
+    let bytes = bytes_of(file).map_err(|error| failed(error.to_string()))?;
+    let text = decoded(&bytes).ok_or_else(|| failed("neither UTF-8 nor UTF-16".to_owned()))?;
+    serde_json::from_str(&text).map_err(|error| failed(format!("not valid JSON: {error}")))
+}
+
+fn bytes_of(file: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match file.as_os_str() == "-" {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(std::fs::File::open(file)?),
+    };
+    let mut bytes = Vec::new();
+    if source.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
+        return Err(io::Error::other(format!("larger than {} MiB", BYTES_MAX >> 20)));
+    }
+    Ok(bytes)
+}
+
+/// Windows editors add a byte order mark, and PowerShell's `>` writes UTF-16.
+fn decoded(bytes: &[u8]) -> Option<String> {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16(&Vec::from_iter(rest.as_chunks().0.iter().copied().map(unit))).ok()
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    }
+}
