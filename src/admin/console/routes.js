@@ -11,7 +11,11 @@ import { connections } from './pages/connections/connections.js'
 import { definitions } from './pages/definitions.js'
 import { exchange } from './pages/exchanges/exchange.js'
 import { exchanges } from './pages/exchanges/exchanges.js'
+import { deliveryStream } from './pages/firehose/delivery-stream.js'
+import { deliveryStreams } from './pages/firehose/delivery-streams.js'
 import { flow } from './pages/flow/flow.js'
+import { dataStream } from './pages/kinesis/data-stream.js'
+import { dataStreams } from './pages/kinesis/data-streams.js'
 import { application } from './pages/mobile/application.js'
 import { mobile } from './pages/mobile/mobile.js'
 import { device } from './pages/mqtt/device.js'
@@ -65,6 +69,9 @@ export const PAGES = [
     open: (r) => r.names.length > 1 ? exchange(r) : exchanges() },
   { page: 'topics', label: 'SNS topics', icon: 'topic',
     open: (r) => r.names.length > 2 ? subscription(r) : r.names.length > 1 ? topic(r) : topics() },
+  { page: 'data-streams', label: 'Kinesis', icon: 'shards', open: (r) => r.names.length > 1 ? dataStream(r) : dataStreams() },
+  { page: 'delivery-streams', label: 'Firehose', icon: 'cloud',
+    open: (r) => r.names.length > 1 ? deliveryStream(r) : deliveryStreams() },
   { page: 'bridges', label: 'Bridges', icon: 'bridge', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },
   { page: 'scheduled', label: 'Scheduled', icon: 'clock', open: scheduled },
   { page: 'transactions', label: 'Transactions', icon: 'transaction', open: transactions },

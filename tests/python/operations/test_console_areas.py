@@ -11,13 +11,22 @@ from broker import Broker
 
 NODE_TESTS = Path(__file__).resolve().parents[2] / "clients" / "node"
 AREAS = sorted((NODE_TESTS / "browser" / "areas").glob("*.test.js"))
+# Delivery streams can be created; the tests give them no records.
+FIREHOSE = {
+    "aws.firehose.s3_endpoint": "http://127.0.0.1:1",
+    "aws.firehose.region": "us-east-1",
+    "aws.firehose.credentials": "environment",
+    "aws.firehose.buckets": "fleet",
+}
 
 
 @pytest.mark.browser
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("area", AREAS, ids=lambda path: path.name.split(".")[0])
-def test_area(tmp_path, area):
-    with Broker(tmp_path / "data") as broker:
+def test_area(tmp_path, area, monkeypatch):
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
+    with Broker(tmp_path / "data", FIREHOSE) as broker:
         environment = {
             "ISTHMUS_TEST_CONSOLE": f"http://127.0.0.1:{broker.ports['http']}/",
             "ISTHMUS_TEST_URL": "amqp://guest:guest@{}:{}".format(*broker.amqp),

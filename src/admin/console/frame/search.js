@@ -25,6 +25,8 @@ const filtered = (page, query) => `${link(page)}?${new URLSearchParams(query)}`
 const KINDS = {
   queue: ['Queues', 'queue', (m) => link('queues', m.vhost, m.name)],
   stream: ['Streams', 'stream', (m) => link('streams', m.vhost, m.name)],
+  data_stream: ['Data streams', 'shards', (m) => link('data-streams', m.vhost, m.name)],
+  delivery_stream: ['Delivery streams', 'cloud', (m) => link('delivery-streams', m.vhost, m.name)],
   exchange: ['Exchanges', 'exchange', (m) => link('exchanges', m.vhost, m.name)],
   topic: ['SNS topics', 'topic', (m) => link('topics', m.vhost, m.name)],
   subscription: ['SNS subscriptions', 'link', (m) => link('topics', m.vhost, m.topic, m.id)],

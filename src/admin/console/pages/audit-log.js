@@ -35,6 +35,7 @@ const KINDS = {
   vhost: 'Virtual host', vhost_limits: 'Virtual host limits', vhost_properties: 'Virtual host settings',
   topic: 'SNS topic', subscription: 'SNS subscription', identity_policy: 'IAM policy', role: 'IAM role',
   behaviour: 'Behaviour flag', sms_setting: 'SMS setting', sms_opt_out: 'SMS opt-out',
+  data_stream: 'Kinesis data stream', kinesis_setting: 'Kinesis account settings', delivery_stream: 'Firehose delivery stream',
 }
 
 /** Bridges are stored as RabbitMQ's shovel parameters. */

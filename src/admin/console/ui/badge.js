@@ -23,6 +23,8 @@ const PROTOCOLS = [
   [/^stream/i, 'stream', 'Stream'],
   [/^sqs/i, 'sqs', 'SQS'],
   [/^sns/i, 'sns', 'SNS'],
+  [/^kinesis/i, 'kinesis', 'Kinesis'],
+  [/^firehose/i, 'firehose', 'Firehose'],
   [/^aws/i, 'sqs', 'AWS'],
   [/^bridge/i, 'bridge', 'Bridge'],
 ]

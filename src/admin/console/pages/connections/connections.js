@@ -43,7 +43,7 @@ import { jmsSubscriptions } from './jms.js'
  */
 
 const PROTOCOLS = [['amqp091', 'AMQP 0-9-1'], ['amqp10', 'AMQP 1.0'], ['mqtt', 'MQTT'], ['stomp', 'STOMP'],
-  ['openwire', 'OpenWire'], ['stream', 'Stream'], ['sqs', 'SQS/SNS'], ['bridge', 'Bridges']]
+  ['openwire', 'OpenWire'], ['stream', 'Stream'], ['sqs', 'AWS'], ['bridge', 'Bridges']]
 
 /** @param {number} ms a time in the past */
 export const since = (ms) => duration(Math.max(0, (Date.now() - ms) / 1_000))

@@ -44,7 +44,9 @@ export function exchange({ names: [vhost, asked] }) {
       const [findings] = await Promise.all([getFindings(about), history.refresh()])
       if (name) bound = await Promise.all([countBindings('source'), countBindings('destination')])
       const found = findingNotices(findings, about)
-      notices.update(...found, found.length === 0 && name !== '' && bound[0] === 0 && unbound(current()))
+      notices.update(...found, current().arguments['x-super-stream'] === true && notice('info', 'This exchange belongs to the ',
+        el('a', { href: link('data-streams', vhost, name) }, `super stream ${name}`), ', which is also a Kinesis data stream.'),
+      found.length === 0 && name !== '' && bound[0] === 0 && unbound(current()))
       totals.update(headlines(current(), history, name ? bound[0] : null))
       sections.setCount('bindings', bound[0])
       sections.setCount('incoming', bound[1])

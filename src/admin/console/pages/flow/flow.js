@@ -109,7 +109,7 @@ function toolbar() {
     focus.hidden = true
     change({ focus: '' })
   }
-  const focused = initial.get('focus')?.replace(':', ' ')
+  const focused = initial.get('focus')?.replace(/^\w+:/, (kind) => kind.replace(/[_:]/g, ' '))
   const focus = button(`Only ${focused}`, unfocus, { icon: 'close', name: `Only ${focused}: show all` })
   focus.classList.add('flow-chip')
   focus.hidden = !focused

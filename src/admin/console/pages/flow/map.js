@@ -14,7 +14,7 @@ import { lookOf } from './nodes.js'
 
 const HEADINGS = ['Producers', 'Exchanges and topics', 'Queues', 'Consumers']
 const QUEUES = 2
-const FOCUSABLE = ['queue', 'exchange', 'topic', 'bridge']
+const FOCUSABLE = ['queue', 'exchange', 'topic', 'bridge', 'delivery_stream']
 const LABEL = { height: 18, widthPerCharacter: 6.2, padding: 12 }
 /** With more moving edges than this, animation costs too much CPU. */
 const ANIMATED_MAX = 80
@@ -161,7 +161,7 @@ function nodeItem({ id, kind }, onMore, highlight) {
     setText(detail, look.detail)
     if (focus) {
       focus.href = focusLink(`${kind}:${node.name}`)
-      focus.setAttribute('aria-label', `Show only the flows of ${kind} ${node.name}`)
+      focus.setAttribute('aria-label', `Show only the flows of ${kind.replace('_', ' ')} ${node.name}`)
     }
     patch(targets, ...out.map(({ edge, to }) => el('li', {}, icon('arrow'),
       el('span', {}, el('span', { class: isDeadLetter(node, to) ? 'muted' : 'hidden' },

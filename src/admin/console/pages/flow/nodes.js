@@ -4,11 +4,12 @@ import { link } from '../../dom.js'
 import { count, counted } from '../../format.js'
 import { protocolOf } from '../../ui/badge.js'
 import { stateOf } from '../bridges/status.js'
+import { deliveryState, destinationName } from '../firehose/model.js'
 
 /**
  * @typedef {object} FlowNode
  * @property {string} id
- * @property {'producer' | 'consumer' | 'exchange' | 'topic' | 'queue' | 'bridge' | 'subscription' | 'offline' | 'more'} kind
+ * @property {'producer' | 'consumer' | 'exchange' | 'topic' | 'queue' | 'bridge' | 'delivery_stream' | 'subscription' | 'offline' | 'more'} kind
  * @property {number} column
  * @property {string} name
  * @property {number | null} rate
@@ -21,8 +22,10 @@ import { stateOf } from '../bridges/status.js'
  * @property {string} [connection] if there is exactly one
  * @property {number} [stream_messages] what a queue keeps that is a stream
  * @property {string} [type] of an exchange
+ * @property {boolean} [super_stream] of an exchange
  * @property {string} [vhost] of a bridge
- * @property {string} [state] of a bridge
+ * @property {string} [state] of a bridge or delivery stream
+ * @property {string} [destination] of a delivery stream
  * @property {string | null} [remote] the protocol of a bridge's other end
  * @property {string} [endpoint] the protocol of a subscription
  * @property {string} [subscription] its id, if there is exactly one
@@ -42,7 +45,7 @@ import { stateOf } from '../bridges/status.js'
 const ENDPOINTS = {
   http: ['HTTP webhook', 'globe'], https: ['HTTPS webhook', 'globe'], email: ['Email', 'message'],
   'email-json': ['Email (JSON)', 'message'], sms: ['SMS', 'phone'], application: ['Mobile push', 'phone'],
-  lambda: ['Lambda', 'cloud'], sqs: ['SQS queue', 'queue'],
+  lambda: ['Lambda', 'cloud'], firehose: ['Firehose', 'cloud'], sqs: ['SQS queue', 'queue'],
 }
 
 /** @type {Record<string, string>} */
@@ -57,6 +60,7 @@ export function lookOf(node, vhost) {
   const backlog = messages > 0 ? counted(messages, 'message') : ''
   switch (node.kind) {
     case 'exchange':
+      if (node.super_stream) return { title: name, detail: 'Data stream', icon: 'shards', href: link('data-streams', vhost, name) }
       return { title: name, detail: `Exchange · ${node.type}`, icon: 'exchange', href: link('exchanges', vhost, name) }
     case 'topic':
       return { title: name, detail: 'SNS topic', icon: 'topic', href: link('topics', vhost, name) }
@@ -71,6 +75,11 @@ export function lookOf(node, vhost) {
       const way = node.remote ? `${node.column ? 'To' : 'From'} ${protocolName(node.remote)}` : 'Local bridge'
       return { title: name, detail: tone === 'ok' ? backlog || way : label, icon: 'bridge',
         href: link('bridges', node.vhost ?? vhost, name), tone: tone === 'ok' ? undefined : tone }
+    }
+    case 'delivery_stream': {
+      const { label, tone } = deliveryState(node.state ?? '')
+      return { title: name, detail: tone === 'ok' ? `To ${destinationName(node.destination ?? '')}` : label, icon: 'cloud',
+        href: link('delivery-streams', vhost, name), tone: tone === 'ok' ? undefined : tone }
     }
     case 'subscription': {
       const [title, icon] = ENDPOINTS[node.endpoint ?? ''] ?? [node.endpoint ?? '', 'globe']
@@ -90,7 +99,8 @@ export function lookOf(node, vhost) {
 /** @param {FlowNode} node @param {string} vhost @returns {Look} */
 function client({ name, protocol = '', grouped_by: by, connection, count: times, messages }, vhost) {
   const speaks = protocolName(protocol)
-  const filter = new URLSearchParams({ vhost, name: name.replace(/\*$/, '') })
+  // A fan-out consumer’s name is not that of a connection.
+  const filter = new URLSearchParams({ vhost, name: protocol === 'kinesis' && by !== 'user' ? '' : name.replace(/\*$/, '') })
   return {
     title: name || `${speaks} clients`, times,
     detail: messages > 0 ? `${speaks} · ${counted(messages, 'message')}` : by === 'user' ? `${speaks} user` : speaks,

@@ -65,7 +65,7 @@ export function findingsCard() {
   const foot = el('div', { class: 'finding-more' }, more)
   const problems = card({ title: 'Health', isFlush: true }, list, foot)
   const allClear = notice('ok', el('b', {}, 'No problems found. '),
-    el('span', { class: 'muted' }, 'Nodes, queues, streams, bridges and SNS deliveries are checked continuously.'))
+    el('span', { class: 'muted' }, 'Nodes, queues, streams, bridges, SNS, Kinesis and Firehose are checked continuously.'))
   const node = el('div', { class: 'slot' })
   let isExpanded = false
   /** @type {Finding[]} */
@@ -132,6 +132,8 @@ function target(finding, about) {
       return finding === 'dead_letters' ? ['View messages', link('queues', vhost, name ?? '', 'messages')]
         : ['View queue', link('queues', vhost, name ?? '')]
     case 'stream': return ['View stream', link('streams', vhost, name ?? '')]
+    case 'data_stream': return ['View data stream', link('data-streams', vhost, name ?? '')]
+    case 'delivery_stream': return ['View delivery stream', link('delivery-streams', vhost, name ?? '')]
     case 'exchange':
       return name === undefined ? ['View exchanges', link('exchanges')]
         : ['View exchange', link('exchanges', vhost, name || 'amq.default')]

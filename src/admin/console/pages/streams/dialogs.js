@@ -71,8 +71,7 @@ export async function createStream() {
     title: 'Create stream', action: 'Create stream', isWide: true, done: 'Stream created.', requests,
     content: [type.node, row(field('Name', name), vhost.node), partitions.node, ...retention.content],
     then: () => {
-      location.hash = type.value() === 'super' ? `${link('streams')}?${new URLSearchParams(target())}`
-        : link('streams', target().vhost, target().name)
+      location.hash = link(type.value() === 'super' ? 'data-streams' : 'streams', target().vhost, target().name)
     },
   })
 }
@@ -92,16 +91,6 @@ export function deleteStream(stream) {
         'Messages and offsets cannot be restored.')],
     requests: () => [{ method: 'DELETE', path: pathOf(stream) }],
     then: () => { location.hash = link('streams') },
-  })
-}
-
-/** @param {import('./model.js').SuperStream} stream */
-export function deleteSuperStream(stream) {
-  ask({
-    title: `Delete ${stream.name}?`, action: 'Delete', isDangerous: true, typed: stream.name, done: 'Super stream deleted.',
-    content: [notice('warning', `The exchange and its ${counted(stream.partitions.length, 'partition')} will be deleted. `,
-      'Their messages and stored offsets cannot be restored.')],
-    requests: () => [{ method: 'DELETE', path: superStreamPath(stream) }],
   })
 }
 

@@ -9,6 +9,8 @@ import { milliseconds } from '../policies/keys.js'
  * @property {string} name
  * @property {string} vhost
  * @property {string | null} super_stream
+ * @property {boolean} closed a shard that was split or merged
+ * @property {string | null} internal its purpose, if it belongs to a service of the broker
  * @property {string | null} policy
  * @property {string | null} operator_policy
  * @property {number | null} max_age_seconds
@@ -38,8 +40,6 @@ import { milliseconds } from '../policies/keys.js'
  * @property {() => Stream} latest
  * @property {number} changes counts what this page has done to the messages
  */
-
-/** @typedef {{ name: string, vhost: string, partitions: { name: string, binding_key: string }[] }} SuperStream */
 
 /** @param {{ vhost: string, name: string }} stream */
 export const streamPath = ({ vhost, name }) => path`streams/${vhost}/${name}`

@@ -6,11 +6,12 @@ import { History } from '../../history.js'
 import { refreshNow } from '../../poll.js'
 import { badge } from '../../ui/badge.js'
 import { button, linkButton } from '../../ui/button.js'
-import { card, grid, properties, slot, stats } from '../../ui/card.js'
+import { card, grid, notice, properties, slot, stats } from '../../ui/card.js'
 import { chart } from '../../ui/chart.js'
 import { objectPage } from '../../ui/object-page.js'
 import { tabs } from '../../ui/tabs.js'
 import { bindingsOfQueue } from '../exchanges/binding.js'
+import { dataStreamLink } from '../kinesis/model.js'
 import { findingNotices, getFindings } from '../overview/findings.js'
 import { pathOf } from '../queues/model.js'
 import { messagesTab } from './browse.js'
@@ -18,7 +19,6 @@ import { consumersTab, offsetsTab } from './consumers.js'
 import { deleteStream, publishToStream } from './dialogs.js'
 import { retentionOf, streamPath } from './model.js'
 import { publishersTab } from './publishers.js'
-import { partitionsLink } from './streams.js'
 
 /** @typedef {import('./model.js').Stream} Stream */
 /** @typedef {import('./model.js').Context} Context */
@@ -32,7 +32,8 @@ export function stream({ names: [vhost, name, tab] }) {
   }
   const page = objectPage({
     what: 'Stream', path: streamPath(shared), back: ['All streams', link('streams')],
-    badges: (/** @type {Stream} */ now) => [badge(now.super_stream ? 'Partition' : 'Stream', 'info')],
+    badges: (/** @type {Stream} */ now) => [badge(now.super_stream ? 'Partition' : 'Stream', 'info'),
+      now.closed && badge('Closed shard'), now.internal !== null && badge('Internal')],
     actions: (latest) => [
       button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete stream' }),
       button('Publish message', () => publishToStream(latest(), published), { kind: 'primary', icon: 'send' }),
@@ -48,7 +49,7 @@ function content(context, tab) {
   const [notices, numbers] = [slot(), stats()]
   const views = tabs([
     { name: 'overview', label: 'Overview', open: () => overviewTab(context) },
-    { name: 'messages', label: 'Messages', open: () => messagesTab(context) },
+    context.latest().internal === null && { name: 'messages', label: 'Messages', open: () => messagesTab(context) },
     { name: 'consumers', label: 'Consumers', open: () => consumersTab(context) },
     { name: 'offsets', label: 'Stored offsets', open: () => offsetsTab(context) },
     { name: 'publishers', label: 'Publishers', open: () => publishersTab(context) },
@@ -62,9 +63,16 @@ function content(context, tab) {
     views.setCount('offsets', now.stored_offsets || null)
     const about = { kind: 'stream', vhost, name }
     const [findings] = await Promise.all([getFindings(about).catch(() => []), views.refresh()])
-    notices.update(...findingNotices(findings, about))
+    notices.update(...findingNotices(findings, about), restriction(now))
   }
   return { content: [notices.node, numbers.node, views.node], refresh }
+}
+
+/** Why it refuses messages, if it does. @param {Stream} stream */
+function restriction({ vhost, internal, closed, super_stream: parent }) {
+  if (internal) return notice('info', 'This stream belongs to Firehose or to an SNS archive. Only the broker can use it.')
+  return closed && notice('info', 'This shard was split or merged, and takes no more messages. Its own stay readable until ',
+    'retention removes them. ', parent !== null && el('a', { href: dataStreamLink(vhost, parent) }, `View the shards of ${parent}`))
 }
 
 /** @param {Stream} stream @returns {import('../../ui/card.js').Stat[]} */
@@ -114,6 +122,6 @@ function details(stream) {
     ['Segments', count(stream.segments)],
     stream.max_segment_bytes !== null && ['Maximum segment size', bytes(stream.max_segment_bytes)],
     ['Virtual host', vhost],
-    parent !== null && ['Super stream', el('a', { href: partitionsLink(vhost, parent) }, parent)],
+    parent !== null && ['Super stream', el('a', { href: dataStreamLink(vhost, parent) }, parent)],
   ]
 }

@@ -8,20 +8,17 @@ import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
 import { tabs } from '../../ui/tabs.js'
-import { createStream, deleteSuperStream } from './dialogs.js'
+import { dataStreamList } from '../kinesis/data-streams.js'
+import { createStream } from './dialogs.js'
 import { retentionOf } from './model.js'
 
 /** @typedef {import('./model.js').Stream} Stream */
-/** @typedef {import('./model.js').SuperStream} SuperStream */
 
 /** @param {{ vhost: string, name: string }} stream */
 const keyOf = ({ vhost, name }) => JSON.stringify([vhost, name])
 
 /** @param {{ vhost: string }} stream */
 const placeOf = ({ vhost }) => vhost === '/' ? '' : `in ${vhost}`
-
-/** The list of a super stream's partitions. @param {string} vhost @param {string} name */
-export const partitionsLink = (vhost, name) => `${link('streams')}?${new URLSearchParams({ vhost, name })}`
 
 /** @returns {import('../../routes.js').Page} */
 export function streams() {
@@ -40,8 +37,8 @@ function streamList() {
     key: (/** @type {Stream} */ stream) => keyOf(stream),
     columns: [
       { label: 'Name', text: (s) => s.name, href: (s) => link('streams', s.vhost, s.name), sort: 'name',
-        note: (s) => [placeOf(s), s.super_stream && `partition of ${s.super_stream}`, s.policy && `policy ${s.policy}`]
-          .filter(Boolean).join(' · ') },
+        note: (s) => [placeOf(s), s.super_stream && `${s.closed ? 'closed shard' : 'partition'} of ${s.super_stream}`,
+          s.policy && `policy ${s.policy}`].filter(Boolean).join(' · ') },
       { label: 'Retention', text: retentionOf, isWide: true },
       { label: 'Messages', text: (s) => count(s.messages), isNumber: true, sort: 'messages' },
       { label: 'Size', text: (s) => bytes(s.bytes), isNumber: true, isWide: true, sort: 'bytes' },
@@ -56,24 +53,6 @@ function streamList() {
 }
 
 function superStreamList() {
-  return serverList({
-    path: (vhost) => vhost ? path`stream/super-streams/${vhost}` : 'stream/super-streams', hasVhosts: true,
-    what: 'super streams', sort: 'name', key: (/** @type {SuperStream} */ stream) => keyOf(stream),
-    columns: [
-      { label: 'Name', text: (s) => s.name, href: (s) => partitionsLink(s.vhost, s.name), note: placeOf, sort: 'name' },
-      { label: 'Exchange', text: (s) => s.name, href: (s) => link('exchanges', s.vhost, s.name), isWide: true },
-      { label: 'Binding keys', text: bindingKeys, isWide: true },
-      { label: 'Partitions', text: (s) => count(s.partitions.length), isNumber: true },
-      { label: '', control: ({ name }, latest) => button('Delete', () => deleteSuperStream(latest()),
-        { kind: 'quiet danger', name: `Delete ${name}` }) },
-    ],
-    empty: emptyState({ icon: 'stream', title: 'No super streams',
-      text: 'A super stream spreads its messages over several streams, so that consumers can work in parallel.' }),
-  })
-}
-
-/** @param {SuperStream} stream */
-function bindingKeys({ partitions }) {
-  const keys = partitions.map(({ binding_key: key }) => key)
-  return (keys.length > 6 ? [...keys.slice(0, 4), '…', keys.at(-1)] : keys).join(', ') || '–'
+  return dataStreamList('Partitions', emptyState({ icon: 'shards', title: 'No super streams',
+    text: 'A super stream spreads its messages over several streams, so that consumers can work in parallel.' }))
 }

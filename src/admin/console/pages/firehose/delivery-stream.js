@@ -1,0 +1,159 @@
+// One delivery stream: its state, lag and last error, and its configuration.
+
+import { get } from '../../api.js'
+import { el, link } from '../../dom.js'
+import { ago, bytes, count, date, duration, rate } from '../../format.js'
+import { History } from '../../history.js'
+import { button, linkButton } from '../../ui/button.js'
+import { card, grid, notice, properties, slot, stats } from '../../ui/card.js'
+import { chart } from '../../ui/chart.js'
+import { codeBlock, copyable } from '../../ui/copy.js'
+import { ask } from '../../ui/dialog.js'
+import { explained, objectPage } from '../../ui/object-page.js'
+import { tabs } from '../../ui/tabs.js'
+import { tagBadges, tagsField } from '../../ui/tags.js'
+import { dataField } from '../kinesis/dialogs.js'
+import { dataStreamLink } from '../kinesis/model.js'
+import { findingNotices, getFindings } from '../overview/findings.js'
+import { editDeliveryStream } from './form.js'
+import { DESTINATIONS, bufferOf, deliveryPath, deliveryState, destinationName, oldestOf } from './model.js'
+
+/** @typedef {import('./model.js').DeliveryStream} DeliveryStream */
+
+/** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
+export function deliveryStream({ names: [vhost, name] }) {
+  return { title: name, description: `Delivery stream in virtual host ${vhost}`, ...objectPage({
+    what: 'Delivery stream', path: deliveryPath({ vhost, name }), back: ['All delivery streams', link('delivery-streams')],
+    badges: (/** @type {DeliveryStream} */ now) => [deliveryState(now.state).badge], build: content,
+    actions: (latest) => [
+      button('Delete', () => deleteStream(latest()), { kind: 'danger', icon: 'trash', name: 'Delete delivery stream' }),
+      button('Edit', () => editDeliveryStream(latest()), { icon: 'edit' }),
+      button('Put test record', () => putRecord(latest()), { kind: 'primary', icon: 'send' }),
+    ],
+  }) }
+}
+
+/** @param {() => DeliveryStream} latest */
+function content(latest) {
+  const { vhost, name } = latest()
+  const [notices, numbers] = [slot(), stats()]
+  const views = tabs([
+    { name: 'overview', label: 'Overview', open: () => overviewTab(latest) },
+    { name: 'configuration', label: 'Configuration', open: () => explained(configurationTab(latest)) },
+  ])
+
+  async function refresh() {
+    const now = latest()
+    numbers.update(statistics(now))
+    const about = { kind: 'delivery_stream', vhost, name }
+    const [findings] = await Promise.all([getFindings(about).catch(() => []), views.refresh()])
+    const found = findingNotices(findings, about)
+    // A finding waits for its grace period, but whoever has just saved a wrong address should see it now.
+    notices.update(...found, found.length === 0 && now.failing_since !== null &&
+      notice('warning', el('b', {}, 'Deliveries are failing'), el('p', {}, now.last_error)))
+  }
+  return { content: [notices.node, numbers.node, views.node], refresh }
+}
+
+/** @param {DeliveryStream} stream @returns {(import('../../ui/card.js').Stat | false)[]} */
+function statistics(stream) {
+  const { delivered, delivered_bytes: size, error_records: errors, lost } = stream.counts
+  return [
+    { label: 'Incoming', value: rate(stream.receive_rate), unit: '/s' },
+    { label: 'Lag', value: count(stream.lag), note: bytes(stream.lag_bytes) },
+    { label: 'Oldest record', value: oldestOf(stream), note: `Buffered for ${duration(stream.buffer_seconds)}` },
+    { label: 'Delivered', value: count(delivered), note: bytes(size) },
+    { label: 'Error records', value: count(errors), tone: errors > 0 && 'warning' },
+    lost > 0 && { label: 'Lost to retention', value: count(lost), tone: 'danger' },
+  ]
+}
+
+/** @param {() => DeliveryStream} latest */
+function overviewTab(latest) {
+  const { vhost, name } = latest()
+  const history = new History(`${deliveryPath(latest())}/history`, ['received', 'delivered', 'errors'], ['lag'])
+  const charts = [
+    chart({ title: 'Record rates', lines: ['Received', 'Delivered', 'Errors'], format: rate, unit: '/s', series: history.rates }),
+    chart({ title: 'Lag', lines: ['Undelivered records'], format: count, series: history.amounts }),
+  ]
+  const list = properties()
+  const focus = new URLSearchParams({ vhost, focus: `delivery_stream:${name}` })
+  const flow = linkButton('Show in flow map', `${link('flow')}?${focus}`, { kind: 'quiet', icon: 'flow' })
+
+  async function refresh() {
+    list.update(details(latest()))
+    await history.refresh()
+    charts.forEach((one) => one.update())
+  }
+  return { refresh, content: [grid(...charts.map(({ node }) => node)), card({ title: 'Details', actions: [flow],
+    description: 'Counts start again when another node becomes the leader.' }, list.node)] }
+}
+
+/** @param {DeliveryStream} stream @returns {import('../../ui/card.js').Property[]} */
+function details(stream) {
+  const { vhost, source, counts, retention_seconds: kept, last_delivery_at: last, last_error_at: failed } = stream
+  return [
+    ['ARN', copyable(stream.arn, 'ARN')],
+    ['Source', source === null ? 'Direct PUT' : el('a', { href: dataStreamLink(vhost, source) }, source)],
+    ['Destination', `${destinationName(stream.destination)}: ${stream.target}`],
+    ['Buffer', bufferOf(stream)],
+    ['Retention of the source', kept === null ? 'No age limit' : duration(kept)],
+    ['Last delivery', last !== null && ago(last)],
+    [stream.destination === 's3' ? 'Objects written' : 'Requests sent', count(counts.deliveries)],
+    ['Failed attempts', count(counts.failed_attempts)],
+    counts.dropped > 0 && ['Dropped by a processor', count(counts.dropped)],
+    failed !== null && [`Last error, ${date(failed)}`, stream.last_error],
+  ]
+}
+
+/** @param {() => DeliveryStream} latest */
+function configurationTab(latest) {
+  const [destination, tagList] = [slot(), slot()]
+  /** @type {Record<string, string>} */
+  let tags = {}
+
+  async function refresh() {
+    const { Destinations: [described], Tags: pairs } = await get(`${deliveryPath(latest())}/configuration`)
+    const own = described[`${DESTINATIONS[latest().destination]?.member}DestinationDescription`] ?? described
+    destination.update(codeBlock(JSON.stringify(own, null, 2), 'destination settings'))
+    tags = Object.fromEntries(pairs.map((/** @type {{ Key: string, Value?: string }} */ { Key, Value }) => [Key, Value ?? '']))
+    tagList.update(tagBadges(tags) || el('p', { class: 'muted' }, 'No tags.'))
+  }
+  return { refresh, content: [
+    card({ title: 'Destination', description: 'As DescribeDeliveryStream returns it, without secrets.' }, destination.node),
+    card({ title: 'Tags', actions: [button('Edit tags', () => editTags(latest(), tags))] }, tagList.node)] }
+}
+
+/** @param {DeliveryStream} stream @param {Record<string, string>} initial */
+function editTags(stream, initial) {
+  const tags = tagsField(initial)
+  ask({
+    title: `Tags of ${stream.name}`, action: 'Save', done: 'Tags saved.', content: [tags.node],
+    requests: () => [{ method: 'PUT', path: `${deliveryPath(stream)}/tags`, body: { tags: tags.value() } }],
+  })
+}
+
+/** @param {DeliveryStream} stream */
+function putRecord(stream) {
+  if (stream.source !== null) throw new Error(`This delivery stream reads the data stream ${stream.source}. Put the record there.`)
+  const data = dataField()
+  data.input.autofocus = true
+  ask({
+    title: `Put a record into ${stream.name}`, action: 'Put record', done: 'Record put.',
+    content: [data.node, el('p', { class: 'muted' }, `It is delivered when the buffer reaches ${bufferOf(stream)}.`)],
+    requests: () => [{ method: 'POST', path: `${deliveryPath(stream)}/records`, body: { data: data.input.value } }],
+  })
+}
+
+/** @param {DeliveryStream} stream */
+function deleteStream(stream) {
+  const { name, lag, source } = stream
+  ask({
+    title: `Delete ${name}?`, action: 'Delete', isDangerous: true, typed: name, done: 'Delivery stream deleted.',
+    content: [lag > 0 && notice('warning', `Undelivered records: ${count(lag)}. `,
+      source === null ? 'They will be lost.' : `They stay in the data stream ${source}.`),
+    el('p', {}, 'What was delivered stays at the destination.')],
+    requests: () => [{ method: 'DELETE', path: deliveryPath(stream) }],
+    then: () => { location.hash = link('delivery-streams') },
+  })
+}
