@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import random
+import re
 import select
 import shutil
 import socket
@@ -26,13 +27,15 @@ from helpers import eventually
 from kinesis.objects import Stream
 from ports import Ports
 from sns.servers import Server
+from test_mqtt import api
 from wire import REGION, connect
 
 from .objects import PATIENCE_S, Bucket, settings
-from .streams import DeliveryStream, client, from_kinesis
+from .streams import DeliveryStream, client, from_kinesis, to_bucket
 
 KILLS = 20
 KEY = "firehose-test"
+HIDDEN = "amq.stream.firehose."
 INSTALL = Path(__file__).resolve().parents[4] / "tools/build/conda-install"
 
 
@@ -199,3 +202,29 @@ def test_every_record_is_in_the_bucket_once(nodes, minio, functions, tmp_path):
     assert direct.duplicates_in(direct_bucket) == keyed.duplicates_in(source_bucket) == 0
     keyed.duplicates_in(lambda_bucket)
     assert all(len(bucket.objects()) >= KILLS // 2 for bucket in buckets)
+
+
+def test_interrupted_creations_and_deletions_leave_nothing_behind(s3_url, tmp_path):
+    def churn(firehose, source_arn):
+        with contextlib.suppress(BotoCoreError):
+            for source in itertools.cycle([{}, from_kinesis(source_arn)]):
+                DeliveryStream(firehose, to_bucket("unused"), **source).delete_delivery_stream()
+
+    def is_tidy():
+        queues = [queue["name"] for queue in api(broker, "GET", "queues")[1]]
+        hidden = {name.removeprefix(HIDDEN) for name in queues if name.startswith(HIDDEN)}
+        offsets = str(api(broker, "GET", f"streams/%2F/{source.name}-0/offsets")[1])
+        listed = client(broker).list_delivery_streams(Limit=1000)["DeliveryStreamNames"]
+        return hidden | set(re.findall(r"firehose:([\w-]+)", offsets)) == set(listed)
+
+    with Broker(tmp_path / "data", settings(s3_url)) as broker:
+        source = Stream(client(broker, "kinesis"))
+        for _ in range(KILLS):
+            with ThreadPoolExecutor() as pool:
+                churning = [pool.submit(churn, client(broker), source.arn) for _ in range(4)]
+                time.sleep(0.2 + random.random() / 5)
+                broker.kill()
+            for one in churning:
+                one.result()
+            broker.start()
+            eventually(is_tidy, PATIENCE_S)

@@ -130,3 +130,12 @@ def test_records_that_retention_takes_are_counted(broker, firehose, kinesis, buc
     source.put_record(Data=b"kept\n", PartitionKey="k")
     assert bucket.lines(1) == [b"kept"]
     stream.wait_for(broker, records_lost=3, records_delivered=1)
+
+
+def test_a_reset_offset_delivers_records_again(broker, firehose, kinesis, bucket):
+    source = Stream(kinesis)
+    source.put_record(Data=b"earlier\n", PartitionKey="k")
+    stream = DeliveryStream(firehose, bucket.destination(), **from_kinesis(source.arn))
+    api(broker, "PUT", f"streams/%2F/{source.name}-0/offsets/firehose:{stream.name}", {"to": 0})
+    source.put_record(Data=b"later\n", PartitionKey="k")
+    assert bucket.lines(2) == [b"earlier", b"later"]

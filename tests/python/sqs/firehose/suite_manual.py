@@ -1,6 +1,7 @@
 """The example of the manual."""
 
 import re
+import runpy
 import tomllib
 from pathlib import Path
 
@@ -18,7 +19,9 @@ def test_the_example_delivers_an_object(tmp_path):
         section["buckets"] = ",".join(section["buckets"])
         settings = {f"aws.firehose.{key}": value for key, value in section.items()}
         with Broker(tmp_path / "data", settings) as broker:
-            exec(blocks["python"].replace(":4566", f":{broker.ports['aws']}"), {})
+            example = tmp_path / "example.py"
+            example.write_text(blocks["python"].replace(":4566", f":{broker.ports['aws']}"))
+            runpy.run_path(str(example))
             [(key, body)] = store.wait("events")
     assert re.fullmatch(r"clicks/\d{4}(/\d\d){3}/clicks-1-[0-9a-f-]+", key)
     assert body == b'{"page": "/"}\n'

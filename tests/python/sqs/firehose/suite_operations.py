@@ -9,8 +9,7 @@ from test_mqtt import api, permit
 from wire import REGION, refused
 
 from .objects import ACCOUNT, ROLE
-from .streams import (DESTINATION_ID, LONG_BUFFERING, DeliveryStream, client, from_kinesis,
-                      to_bucket)
+from .streams import DESTINATION_ID, LONG_BUFFERING, DeliveryStream, client, from_kinesis, to_bucket
 
 INVALID, VALIDATION, DENIED = "InvalidArgumentException", "ValidationException", "AccessDeniedException"
 NOT_FOUND = "ResourceNotFoundException"
