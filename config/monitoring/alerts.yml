@@ -87,7 +87,7 @@ groups:
         for: 15m
         labels: *by_severity
         annotations:
-          summary: "Bridges and SNS deliveries are paused after a restore; run `isthmus resume-outgoing`"
+          summary: "Bridges and outgoing deliveries are paused after a restore; run `isthmus resume-outgoing`"
           description: *details
       - alert: IsthmusBridgeFailing
         expr: isthmus_findings{kind=~"bridge_refused|bridge_failing", severity!="note"} > 0

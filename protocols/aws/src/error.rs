@@ -96,7 +96,6 @@ impl Code {
     pub(crate) const EXPIRED_ITERATOR: Code = Code::Exception("ExpiredIteratorException", 400);
     pub(crate) const EXPIRED_NEXT_TOKEN: Code = Code::Exception("ExpiredNextTokenException", 400);
     pub(crate) const INVALID_ARGUMENT: Code = Code::Exception("InvalidArgumentException", 400);
-    pub(crate) const INVALID_SOURCE: Code = Code::Exception("InvalidSourceException", 400);
     pub(crate) const LIMIT_EXCEEDED: Code = Code::Exception("LimitExceededException", 400);
     pub(crate) const PROVISIONED_THROUGHPUT_EXCEEDED: Code =
         Code::Exception("ProvisionedThroughputExceededException", 400);

@@ -33,7 +33,7 @@ struct Cli {
 
 #[derive(Debug, Default, Args)]
 struct ServeArgs {
-    /// After a restore from a backup: resume bridges and outgoing SNS deliveries
+    /// After a restore from a backup: resume bridges and outgoing deliveries
     #[arg(long)]
     resume_outgoing: bool,
 }

@@ -444,7 +444,7 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/keys/rotate" administrator keys::rotate "Rotate the key ring; the previous key still decrypts";
     get    "/api/trace/{vhost}" monitoring trace::follow "Trace messages: one line of JSON per event";
     post   "/api/backup" administrator backup::post "Write a consistent copy of the data to a directory of the node";
-    post   "/api/restore/resume" administrator backup::resume "Resume the bridges and outgoing SNS deliveries that a restore has paused";
+    post   "/api/restore/resume" administrator backup::resume "Resume the bridges and outgoing deliveries that a restore has paused";
     get    "/api/behaviours" management behaviours::list "Behaviour flags: new defaults that are disabled after an upgrade";
     put    "/api/behaviours/{name}" administrator behaviours::put "Enable or disable a behaviour flag";
 };

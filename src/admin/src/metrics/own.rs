@@ -101,7 +101,7 @@ fn messages(page: &mut Page, now: &Snapshot) {
     page.gauge("isthmus_retained_messages", "Retained messages", now.retained_messages);
     let help = "Approximate memory used by retained messages";
     page.measure("isthmus_retained_bytes", help, now.retained_bytes as f64);
-    let help = "1 while bridges and outgoing SNS deliveries are paused after a restore";
+    let help = "1 while bridges and outgoing deliveries are paused after a restore";
     page.gauge("isthmus_paused_after_restore", help, u64::from(now.is_paused_after_restore));
 }
 

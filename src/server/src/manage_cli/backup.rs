@@ -46,7 +46,7 @@ pub(super) fn resume(broker: &Broker) -> Result<(), ManageError> {
     if broker.json {
         say(&format!("{answer:#}"));
     } else if answer["resumed"] == true {
-        say("resumed bridges and outgoing SNS deliveries");
+        say("resumed bridges and outgoing deliveries");
     } else {
         say("nothing is paused by a restore");
     }

@@ -137,7 +137,7 @@ pub(crate) enum ManageCommand {
     Keys(keys::KeysArgs),
     /// Back up the data of a running broker
     Backup(backup::BackupArgs),
-    /// Resume the bridges and outgoing SNS deliveries that a restore has paused
+    /// Resume the bridges and outgoing deliveries that a restore has paused
     ResumeOutgoing(Target),
     /// List, enable and disable behaviour flags: new defaults that are off after an upgrade
     #[command(alias = "behaviors")]

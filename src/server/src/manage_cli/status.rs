@@ -60,7 +60,7 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
         show_bridges(rows(&bridges));
         show_findings(&report);
         if overview["paused_after_restore"] == true {
-            say("\nRESTORED FROM A BACKUP: bridges and outgoing SNS deliveries are paused.");
+            say("\nRESTORED FROM A BACKUP: bridges and outgoing deliveries are paused.");
             say("Once the original broker is stopped, run `isthmus resume-outgoing`.");
         }
     }

@@ -109,7 +109,7 @@ fn restore(snapshot: &Snapshot) -> Option<Finding> {
         Finding::new(
             Kind::PausedAfterRestore,
             About::Broker,
-            "Bridges and outgoing SNS deliveries are paused",
+            "Bridges and outgoing deliveries are paused",
             "This broker was restored from a backup. Messages are waiting in their queues.",
             "Make sure that the original broker is stopped, then resume them.",
         )
