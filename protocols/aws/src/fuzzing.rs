@@ -10,6 +10,9 @@ use tokio::sync::Semaphore;
 use crate::address::Address;
 use crate::answer::{Answer, XmlStyle};
 use crate::budget::Budget;
+use crate::keys::HandleKeys;
+use crate::kinesis::records::ShardIterator;
+use crate::kinesis::sequence::Position;
 use crate::protocol::{Names, Protocol};
 use crate::signature::{Claim, signing_key};
 use crate::sqs::settings::Given;
@@ -69,11 +72,27 @@ pub fn read_cbor(input: &[u8]) {
             assert_eq!(data.len(), blob.len());
         }
     }
+    if let Ok(Some(text)) = fields.text("ShardIterator") {
+        assert!(ShardIterator::open(&FixedKeys, &text, 0).is_err(), "nobody has signed it");
+        assert!(Position::parse(&text).is_none_or(|position| position.to_string() == text));
+    }
     let mut answer = Answer::new(Protocol::Cbor, XmlStyle::NONE, "", 0);
     answer.members(&fields.to_json());
     let answer = answer.finish("");
     let mut decoder = minicbor::Decoder::new(&answer);
     assert!(decoder.skip().is_ok() && decoder.position() == answer.len());
+}
+
+struct FixedKeys;
+
+impl HandleKeys for FixedKeys {
+    fn newest(&self) -> (u8, [u8; 32]) {
+        (1, [1; 32])
+    }
+
+    fn get(&self, number: u8) -> Option<[u8; 32]> {
+        Some([number; 32])
+    }
 }
 
 /// Serves an HTTP/2 connection, and answers each request with its body.

@@ -23,7 +23,7 @@ const VALID_FOR_MS: u64 = 300_000;
 
 /// What an iterator stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ShardIterator {
+pub(crate) struct ShardIterator {
     pub(super) account: String,
     pub(super) stream: String,
     pub(super) shard: u32,
@@ -54,7 +54,7 @@ impl ShardIterator {
 
     /// # Errors
     /// If the broker has not issued `text`, or it has expired.
-    pub(super) fn open(keys: &dyn HandleKeys, text: &str, now_ms: u64) -> Result<Self, Error> {
+    pub(crate) fn open(keys: &dyn HandleKeys, text: &str, now_ms: u64) -> Result<Self, Error> {
         let malformed = || invalid("Invalid ShardIterator.");
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| malformed())?;
         let (signed, given) = bytes.split_last_chunk::<MAC_BYTES>().ok_or_else(malformed)?;

@@ -24,6 +24,7 @@ use self::activity::{Activity, ShardKey};
 pub use self::activity::{ProducerStats, ReaderStats, ShardStats};
 use self::claims::Claims;
 pub use self::hot_keys::HotKey;
+pub(crate) use self::iterator::ShardIterator;
 pub(crate) use self::poll::{get_records, get_shard_iterator};
 pub(crate) use self::put::{put_record, put_records};
 pub(crate) use self::subscribe::subscribe_to_shard;
