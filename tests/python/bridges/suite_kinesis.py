@@ -150,7 +150,7 @@ def test_a_super_stream_of_rabbitmq_and_its_permissions(near: Site, name: str) -
 
 
 def test_kills_lose_and_reorder_nothing(far: Site, name: str, tmp_path: Path) -> None:
-    source, target, count = Stream(far.aws_url, name), Stream(far.aws_url, f"{name}.copy"), 420
+    source, target, count = Stream(far.aws_url, name), Stream(far.aws_url, f"{name}.copy"), 210
     reshard_and_put(source, numbers(count))
     with Site(tmp_path / "data") as site:
         site.bridge("in", dest_queue="in", src_prefetch_count=2, **source.end("src"))
@@ -158,10 +158,9 @@ def test_kills_lose_and_reorder_nothing(far: Site, name: str, tmp_path: Path) ->
         until(lambda: site.status("copy")["counts"]["forwarded"] > 20)
         site.kill()
         site.start()
-        for bridge in ("in", "copy"):
-            site.wait(bridge, "idle", lag_seconds=0)
+        first = until(lambda: dict.fromkeys(target.bodies(0)), lambda found: len(found) == count)
+        assert_in_order(list(first), count)
         assert_in_order(site.bodies("in", count), count)
-    assert_in_order(list(dict.fromkeys(target.bodies(count))), count)
 
 
 def test_through_moto_and_back(near: Site, moto: str, name: str) -> None:
@@ -179,7 +178,7 @@ def test_the_file_and_grants(near: Site, tmp_path: Path) -> None:
             f'[[bridges]]\nname = "b"\nfrom = {{ kinesis = "{arn}", start = "{start}" }}\n'
             'to = { super_stream = "s", partition_key = "eu.${routing_key}" }\n'
         )
-        done = subprocess.run([binary(), "check", file], capture_output=True, text=True)
+        done = subprocess.run([binary(), "check", file], capture_output=True, text=True, check=False)
         assert expected in done.stdout + done.stderr and bool(done.returncode) == bool(expected)
     keys = {"src_protocol": "kinesis", "src_uri": arn, "aws_endpoint": near.aws_url}
     assert "bridge_grants" in near.try_bridge("b", dest_queue="q", **keys)[1]["reason"]

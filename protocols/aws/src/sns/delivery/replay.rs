@@ -120,7 +120,7 @@ impl Replay<'_> {
                 browser.next_up_to(ORDERED_MAX as usize).await.map_err(CommandError::from)?;
             let messages = &read[..read.iter().take_while(|one| is_before_end(one)).count()];
             let Some(courier) = self.courier() else { return Ok(false) };
-            if !self.deliver(courier.selected(messages, period)?).await {
+            if !self.deliver(courier.selected(messages, period)?).await? {
                 return Ok(false);
             }
             let Some(last) = messages.last().filter(|_| messages.len() == read.len()) else {
@@ -136,9 +136,12 @@ impl Replay<'_> {
     }
 
     /// Delivers or gives up each entry, as an outbox would. Returns false if the replay was stopped.
-    async fn deliver(&self, mut entries: Vec<Entry>) -> bool {
+    async fn deliver(&self, mut entries: Vec<Entry>) -> Result<bool, CommandError> {
         while !entries.is_empty() {
-            let Some(courier) = self.courier() else { return false };
+            let Some(courier) = self.courier() else { return Ok(false) };
+            if courier.topic.archive().is_none() {
+                return Err(CommandError::NotFound("the archive was deleted".to_owned()));
+            }
             // A missing queue or permission must not turn the whole archive into dead letters.
             if courier.subscription.status.lock().blocked.is_some() {
                 sleep(INTERVAL).await;
@@ -152,7 +155,7 @@ impl Replay<'_> {
                 sleep(Duration::from_millis(delay_ms)).await;
             }
         }
-        true
+        Ok(true)
     }
 }
 
