@@ -67,7 +67,14 @@ def test_the_partition_key(near: Site, far: Site, name: str) -> None:
 def test_parents_are_read_before_their_children(near: Site, far: Site, name: str) -> None:
     stream, bodies = Stream(far.aws_url, name), numbers(180)
     reshard_and_put(stream, bodies[:150])
-    faults = ["", "", "ExpiredIteratorException", THROTTLED, "cut-after", "ExpiredIteratorException"]
+    faults = [
+        "",
+        "",
+        "ExpiredIteratorException",
+        THROTTLED,
+        "cut-after",
+        "ExpiredIteratorException",
+    ]
     with FaultyKinesis(far.ports["aws"], GetRecords=faults) as proxy:
         near.bridge(name, dest_queue=name, **stream.end("src", proxy.url))
         near.wait(name, forwarded=150)
@@ -178,7 +185,9 @@ def test_the_file_and_grants(near: Site, tmp_path: Path) -> None:
             f'[[bridges]]\nname = "b"\nfrom = {{ kinesis = "{arn}", start = "{start}" }}\n'
             'to = { super_stream = "s", partition_key = "eu.${routing_key}" }\n'
         )
-        done = subprocess.run([binary(), "check", file], capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            [binary(), "check", file], capture_output=True, text=True, check=False
+        )
         assert expected in done.stdout + done.stderr and bool(done.returncode) == bool(expected)
     keys = {"src_protocol": "kinesis", "src_uri": arn, "aws_endpoint": near.aws_url}
     assert "bridge_grants" in near.try_bridge("b", dest_queue="q", **keys)[1]["reason"]

@@ -1,11 +1,14 @@
 """The archives of FIFO topics, and replays from them."""
 
 import json
+import os
 import time
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pika
+import pytest
 from botocore.client import BaseClient
 
 from broker import Broker
@@ -133,7 +136,9 @@ def test_policies_are_checked(broker: Broker, sns: BaseClient, sqs: BaseClient, 
     assert refused(sns.delete_topic, TopicArn=topic.arn)[0] == "InvalidState"
     # This replay waits for its queue, until the archive is gone.
     publish(topic, ["a"])
-    waiting = topic.subscribe(f"arn:aws:sqs:eu-west-1:000000000000:{name}", ReplayPolicy=since(topic))
+    waiting = topic.subscribe(
+        f"arn:aws:sqs:eu-west-1:000000000000:{name}", ReplayPolicy=since(topic)
+    )
     wait(sns, waiting, "In progress")
     topic.set("ArchivePolicy", {})
     wait(sns, waiting, "Failed")
@@ -159,22 +164,40 @@ def test_an_import_keeps_the_archive(broker: Broker, sns: BaseClient, sqs: BaseC
     assert queue.messages(2) == ["a", "b"] and since(topic) == policy
 
 
-def test_new_messages_follow_a_replay_through_a_failover(tmp_path: Path) -> None:
-    with Cluster(tmp_path, {"cluster.election_timeout": "1s"}) as cluster:
-        sns, sqs = clients(cluster.standby())
-        topic, bodies, leader = archived(sns), [str(n) for n in range(60)], cluster.leader()
-        # A full queue holds the replay up halfway.
-        limit = {"pattern": "^slow", "definition": {"max-length": 20, "overflow": "reject-publish"}}
-        assert api(leader, "PUT", "policies/%2F/slow", limit)[0] < 300
-        queue = Queue(sqs, "slow.fifo", FifoQueue=True)
-        publish(topic, bodies[:40])
-        arn = topic.subscribe(queue.arn, ReplayPolicy=since(topic))
-        eventually(lambda: topic.status(leader)["delivered"] == 20, PATIENCE_S)
-        publish(topic, bodies[40:50])
-        cluster.kill(leader.number)
-        publish(topic, bodies[50:])
-        wait(sns, arn, "In progress")
-        assert api(cluster.leader(), "DELETE", "policies/%2F/slow")[0] < 300
-        envelopes = queue.envelopes(60)
-        assert [envelope["Message"] for envelope in envelopes] == bodies
-        assert ["Replayed" in envelope for envelope in envelopes] == [True] * 40 + [False] * 20
+@pytest.fixture
+def mortal(tmp_path: Path) -> Iterator[tuple[Broker, Callable[[], None]]]:
+    """A node to talk to, and what kills the leader. Only the soak test has a cluster."""
+    if os.environ.get("ISTHMUS_SOAK"):
+        with Cluster(tmp_path, {"cluster.election_timeout": "1s"}) as cluster:
+            yield cluster.standby(), lambda: cluster.kill(cluster.leader().number)
+        return
+    with Broker(tmp_path / "data") as broker:
+        broker.settings["listeners.aws"] = f"127.0.0.1:{broker.ports['aws']}"
+
+        def kill() -> None:
+            broker.kill()
+            broker.start()
+
+        yield broker, kill
+
+
+def test_new_messages_follow_a_replay_through_a_kill(mortal: tuple[Broker, Callable]) -> None:
+    node, kill = mortal
+    sns, sqs = clients(node)
+    topic, bodies = archived(sns), [str(n) for n in range(60)]
+    # A full queue holds the replay up halfway.
+    limit = {"pattern": "^slow", "definition": {"max-length": 20, "overflow": "reject-publish"}}
+    assert api(node, "PUT", "policies/%2F/slow", limit)[0] < 300
+    queue = Queue(sqs, "slow.fifo", FifoQueue=True)
+    publish(topic, bodies[:40])
+    arn = topic.subscribe(queue.arn, ReplayPolicy=since(topic))
+    eventually(lambda: topic.status(node)["delivered"] == 20, PATIENCE_S)
+    publish(topic, bodies[40:50])
+    kill()
+    publish(topic, bodies[50:])
+    wait(sns, arn, "In progress")
+    assert api(node, "DELETE", "policies/%2F/slow")[0] < 300
+    wait(sns, arn, "Completed")
+    envelopes = queue.envelopes(60)
+    assert [envelope["Message"] for envelope in envelopes] == bodies
+    assert ["Replayed" in envelope for envelope in envelopes] == [True] * 40 + [False] * 20

@@ -195,3 +195,29 @@ test('the policy form keeps empty names, lists, fractions and false', async () =
   await submit('Save')
   assert.deepEqual((await ui.api('GET', 'policies/%2F/moved')).definition, { ...definition, 'max-length': 10 })
 })
+
+test('task: archive a FIFO topic, and replay it', async () => {
+  const topic = 'topics/%2F/ledger.fifo'
+  await ui.api('PUT', topic, {})
+  await ui.api('PUT', 'queues/%2F/ledger-copy', { durable: true })
+  const { id } = await ui.api('POST', `${topic}/subscriptions`, { protocol: 'sqs', endpoint: 'ledger-copy' })
+  await open(ui.page, topic)
+  await press('Edit')
+  await input('Archive retention (days)').fill('7')
+  await submit('Save')
+  await sees('7 days')
+  const { archive } = await ui.api('GET', topic)
+
+  await open(ui.page, `${topic}/${id}`)
+  await press('Replay')
+  // The field takes local time, and drops seconds that are zero.
+  const beginning = await ui.page.evaluate((ms) =>
+    new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19), archive.beginning)
+  for (const label of ['Start', 'End']) await input(label).fill(beginning.replace(/:00$/, ''))
+  await submit('Start replay')
+  await sees('The subscription is paused')
+  await checkPage(ui.page)
+  await press('Resume')
+  await submit('Resume')
+  await ui.page.locator('.page-title .badge', { hasText: 'Confirmed' }).waitFor()
+})
