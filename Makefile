@@ -220,6 +220,7 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	tools/build/conda-install minio-server
 	$(PYTEST_SQS) firehose/soak_kills.py --timeout=3600 -rP
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
+	$(PYTEST_SQS) sns/suite_replay.py
 	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP
 	tools/build/apt-install prometheus
 	$(PYTEST_BRIDGES) suite_prometheus.py suite_alerts.py suite_minio.py
