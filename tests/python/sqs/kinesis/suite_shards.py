@@ -153,6 +153,27 @@ def test_closed_shards_are_deleted_after_their_retention(broker, kinesis, name):
     assert listed() == [3, 4, 5]
 
 
+def test_a_closed_shard_stays_until_it_is_empty(broker, kinesis, name):
+    def listed():
+        return numbers(kinesis.list_shards(StreamName=name)["Shards"])
+
+    api(broker, "PUT", f"stream/super-streams/%2F/{name}", {"partitions": 2})
+    kinesis.put_record(StreamName=name, PartitionKey="k", ExplicitHashKey="0", Data=b"a")
+    shards = [
+        {"number": number, "stream": f"{name}-{number}", "first_hash_key": str(low),
+         "last_hash_key": str(high), "parents": parents, "closed_ms": None if parents else 1}
+        for number, (low, high, parents) in enumerate([(0, 9, []), (10, LAST, []), (0, LAST, [0, 1])])]
+    entry = {"vhost": "/", "name": name, "shards": shards, "retention_hours": 48}
+    assert api(broker, "POST", "definitions", {"data_streams": [entry]})[0] == 204
+    eventually(lambda: listed() == [0, 2], 60)
+    limit = {"pattern": f"^{name}-0$", "apply-to": "streams", "definition": {"max-age": "1s"}}
+    api(broker, "PUT", f"policies/%2F/{name}", limit)
+    eventually(lambda: api(broker, "GET", f"streams/%2F/{name}-0")[1]["messages"] == 0, 60)
+    # A change of the shards makes the broker look at once, instead of within a minute.
+    kinesis.decrease_stream_retention_period(StreamName=name, RetentionPeriodHours=24)
+    eventually(lambda: listed() == [2], 60)
+
+
 def test_pages_of_shards(kinesis, stream):
     scale(stream, 4)
     first = stream.list_shards(MaxResults=3, ShardFilter={"Type": "AT_LATEST"})
