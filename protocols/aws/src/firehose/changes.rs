@@ -108,22 +108,32 @@ impl Change {
     }
 
     async fn set_up(&self, key: &SettingKey, def: &Definition) -> Result<(), Error> {
-        let source = def.source_stream();
+        self.provide(key, def.source_stream()).await?;
+        self.set(self.author.clone(), key.clone(), Some(to_table(def))).await
+    }
+
+    /// Creates the progress, and the hidden stream or the offsets at the end of `source`.
+    async fn provide(&self, key: &SettingKey, source: Option<&str>) -> Result<(), Error> {
         let progress = Progress { source: source.map(str::to_owned), plan: None };
         self.set(None, Progress::key(key), Some(to_table(&progress))).await?;
         let client = service_client(&self.shared.broker, &key.vhost).await.map_err(refusal)?;
-        if source.is_none() {
-            let name = hidden_stream(&key.name);
-            let change = TopologyChange::DeclareOwnQueue(QueueDef::stream(Arc::clone(&name)));
+        let Some(source) = source else {
+            let stream = hidden_stream(&key.name);
+            let change = TopologyChange::DeclareOwnQueue(QueueDef::stream(Arc::clone(&stream)));
             client.ask(|token| Command::Topology { token, change }).await.map_err(refusal)?;
             let retention = StreamOp::SetMaxAge(Some(RETENTION_MS));
-            client.ask_stream(&name, retention).await.map_err(refusal)?;
-        }
-        let shards = look(&self.shared, key, source).await.map_err(refusal)?;
-        let shards = shards.ok_or_else(|| no_source(source.unwrap_or_default()))?;
+            return client.ask_stream(&stream, retention).await.map(drop).map_err(refusal);
+        };
+        let shards = look(&self.shared, key, Some(source)).await.map_err(refusal)?;
+        let shards = shards.ok_or_else(|| no_source(source))?;
         let latest = shards.into_iter().map(|shard| (shard.stream, Some(shard.next)));
-        set_offsets(&client, &offset_name(&key.name), latest.collect()).await.map_err(refusal)?;
-        self.set(self.author.clone(), key.clone(), Some(to_table(def))).await
+        set_offsets(&client, &offset_name(&key.name), latest.collect()).await.map_err(refusal)
+    }
+
+    /// Completes a delivery stream whose deletion was undone, which brings back only its definition.
+    pub(super) async fn repair(self, stream: &DeliveryStream) -> Result<(), Error> {
+        let stream = self.current(stream)?;
+        detached(async move { self.provide(&stream.key, stream.def.source_stream()).await }).await
     }
 
     pub(super) async fn delete(self, stream: &DeliveryStream) -> Result<(), Error> {

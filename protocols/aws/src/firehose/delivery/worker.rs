@@ -16,6 +16,7 @@ use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::firehose::access::{no_source, owner_access};
 use crate::firehose::catalog::DeliveryStream;
+use crate::firehose::changes::Change;
 use crate::firehose::definition::{offset_name, to_table};
 use crate::firehose::status::{DeliveryError, DeliveryState};
 use crate::firehose::{changes, not_found, schemas, service_client};
@@ -94,12 +95,8 @@ impl Worker {
                     // This node no longer leads, or the delivery stream was deleted.
                     let is_ending = error.code == Code::ServiceUnavailable || !self.refresh();
                     if !is_ending {
-                        report_failure(
-                            &self.shared,
-                            &self.stream,
-                            DeliveryState::Failed,
-                            &error.message,
-                        );
+                        let state = DeliveryState::Failed;
+                        report_failure(&self.shared, &self.stream, state, &error.message);
                     }
                     self.back_off()
                 }
@@ -130,8 +127,18 @@ impl Worker {
 
     /// Makes a delivery if one is due. Returns how long to sleep.
     async fn step(&mut self) -> Result<Duration, Error> {
-        let (mut shards, backlog) = self.look(&[]).await?;
-        if RestorePause::of(&self.shared.firehose.catalog.settings()).is_some() {
+        let looked = self.look(&[]).await;
+        let settings = self.shared.firehose.catalog.settings();
+        let lacks_buffer = self.stream.def.source.is_none()
+            && looked.as_ref().is_err_and(|error| error.code == Code::INVALID_ARGUMENT);
+        if lacks_buffer || settings.get(&Progress::key(&self.stream.key)).is_none() {
+            Change::begin(&self.shared, None).await.repair(&self.stream).await?;
+            self.plan = None;
+            return Ok(PAUSES.0);
+        }
+        let ((mut shards, backlog), is_paused) = (looked?, RestorePause::of(&settings).is_some());
+        drop(settings);
+        if is_paused {
             return Ok(SLEEP_MAX);
         }
         let pause = self.retry_at.saturating_duration_since(Instant::now());
