@@ -198,7 +198,7 @@ def test_every_record_is_in_the_bucket_once(nodes, minio, functions, tmp_path):
         for bucket, producer in zip(buckets, (direct, keyed, keyed), strict=True):
             bucket.lines(len(producer.confirmed))
         for stream in streams:
-            stream.wait_for(leader(), state="idle", lag_records=0)
+            stream.wait_for(leader(), state="idle", lag=0)
     assert direct.duplicates_in(direct_bucket) == keyed.duplicates_in(source_bucket) == 0
     keyed.duplicates_in(lambda_bucket)
     assert all(len(bucket.objects()) >= KILLS // 2 for bucket in buckets)

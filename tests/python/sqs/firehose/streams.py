@@ -69,10 +69,15 @@ class DeliveryStream:
         self.update_destination(CurrentDeliveryStreamVersionId=version, DestinationId=DESTINATION_ID,
                                 ExtendedS3DestinationUpdate=s3)
 
+    def status(self, broker: Broker) -> dict[str, Any]:
+        """What the management API shows, with the counts among the other fields."""
+        shown = api(broker, "GET", f"delivery-streams/%2F/{self.name}")[1]
+        return shown | shown["counts"]
+
     def wait_until(self, broker: Broker, condition: Callable[[dict], bool]) -> dict[str, Any]:
-        """Its status in the management API, once that meets the condition."""
+        """Its status, once that meets the condition."""
         deadline = time.monotonic() + PATIENCE_S
-        while not condition(status := api(broker, "GET", f"delivery-streams/%2F/{self.name}")[1]):
+        while not condition(status := self.status(broker)):
             assert time.monotonic() < deadline, status
             time.sleep(0.05)
         return status

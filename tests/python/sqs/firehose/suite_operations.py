@@ -111,11 +111,11 @@ def test_limits_of_puts(broker, firehose, kinesis):
     stream, largest = DeliveryStream(firehose, to_bucket("quiet")), bytes(1000 * 1024)
     stream.update(BufferingHints={"SizeInMBs": 128, "IntervalInSeconds": 900})
     for records, code in [([], VALIDATION), ([b""] * 501, VALIDATION),
-                          ([largest + b"x"], VALIDATION), ([largest] * 5, INVALID)]:
+                          ([largest + b"x"], VALIDATION), ([largest[:900_000]] * 5, INVALID)]:
         assert refused(stream.put, *records)[0] == code
     answer = stream.put_record_batch(Records=[{"Data": largest}] + [{"Data": b""}] * 499)
     assert len({one["RecordId"] for one in answer["RequestResponses"]}) == 500
-    stream.wait_for(broker, state="buffering", lag_records=500, lag_bytes=len(largest))
+    stream.wait_for(broker, state="buffering", lag=500, lag_bytes=len(largest))
     reader = DeliveryStream(firehose, QUIET, **from_kinesis(Stream(kinesis).arn))
     assert refused(reader.put, b"a")[0] == INVALID
     assert refused(reader.start_delivery_stream_encryption)[0] == INVALID

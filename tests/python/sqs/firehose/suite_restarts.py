@@ -50,7 +50,7 @@ def test_a_delivery_is_repeated_as_it_was_planned(broker, store):
     broker.kill()
     store.down.clear()
     broker.start()
-    stream.wait_for(broker, state="idle", records_delivered=3)
+    stream.wait_for(broker, state="idle", delivered=3)
     *repeated, (key, body) = store.wait("one")
     assert len(repeated) > 1 and set(repeated) == {first} and first[1] == b"ab"
     assert key.startswith("new/") and f"{stream.name}-2-" in key and body == b"c"
@@ -68,7 +68,7 @@ def test_dead_destinations_do_not_stall_the_others(broker, store):
     DeliveryStream(firehose, to_bucket("one")).put(record)
     assert store.wait("one")[0][1] == record
     store.down.remove("dead-6")
-    dead[6].wait_for(broker, state="idle", records_delivered=1)
+    dead[6].wait_for(broker, state="idle", delivered=1)
     assert len(set(store.wait("dead-6"))) == 1
 
 
@@ -89,7 +89,7 @@ def test_only_what_the_operator_allows_can_be_reached(broker, store):
     broker.settings["aws.firehose.buckets"] = "one"
     stream.firehose = client(broker.restart())
     stream.put(b"a")
-    assert "aws.firehose.buckets" in stream.wait_for(broker, state="failed")["last_error"]["message"]
+    assert "aws.firehose.buckets" in stream.wait_for(broker, state="failed")["last_error"]
     assert not store.puts
 
 
@@ -122,9 +122,9 @@ def test_a_restored_broker_delivers_only_once_it_is_resumed(broker, store, tmp_p
     stream.firehose = client(broker.start())
     stream.update(BufferingHints=NO_BUFFERING)
     stream.put(b"b")
-    stream.wait_for(broker, state="paused", lag_records=2)
+    stream.wait_for(broker, state="paused", lag=2)
     stream.put(b"c")
-    stream.wait_for(broker, state="paused", lag_records=3)
+    stream.wait_for(broker, state="paused", lag=3)
     api(broker, "POST", "restore/resume", {})
     assert [body for _, body in store.wait("one")] == [b"abc"]
 
