@@ -5,9 +5,10 @@
 use bytes::{BufMut, Bytes};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::answer::{Answer, refusal};
+use crate::answer::{Answer, XmlStyle, refusal};
 use crate::budget::Reservation;
 use crate::call::Call;
+use crate::connection::Connection;
 use crate::error::{Code, Error};
 use crate::protocol::Protocol;
 use crate::transport::{Exchange, Gone, Payload, Response};
@@ -70,6 +71,7 @@ impl Events<'_> {
 pub(crate) async fn forward(
     mut frames: mpsc::Receiver<Option<Frame>>,
     exchange: &mut impl Exchange,
+    connection: &Connection,
     request_id: &str,
 ) -> Result<(), Gone> {
     loop {
@@ -85,6 +87,7 @@ pub(crate) async fn forward(
             exchange.begin_stream(head).await?;
         }
         exchange.send(&frame.payload).await?;
+        connection.count_bytes(exchange.take_byte_counts());
     }
 }
 
@@ -111,7 +114,7 @@ pub(crate) fn exception(protocol: Protocol, error: &Error) -> Payload {
         (":exception-type", name),
         (":content-type", protocol.content_type()),
     ];
-    frame(&headers, &refusal(protocol, crate::answer::XmlStyle::NONE, error, ""), None)
+    frame(&headers, &refusal(protocol, XmlStyle::NONE, error, ""), None)
 }
 
 fn frame(headers: &[(&str, &str)], body: &[u8], reservation: Option<Reservation>) -> Payload {

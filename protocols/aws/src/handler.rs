@@ -195,7 +195,8 @@ async fn stream_events(
         };
         sender.send(None).await.map(|()| result).map_err(|_| Gone)
     };
-    match tokio::try_join!(producing, events::forward(frames, exchange, request_id)) {
+    let forwarding = events::forward(frames, exchange, call.connection, request_id);
+    match tokio::try_join!(producing, forwarding) {
         Ok((result, ())) => result,
         Err(Gone) => Ok(call.answer(0)),
     }

@@ -64,6 +64,9 @@ pub(crate) trait Exchange: Send {
     /// Completes when the client has disconnected or cancelled the request.
     fn closed(&mut self) -> impl Future<Output = ()> + Send;
 
+    /// The bytes received and sent since the last call.
+    fn take_byte_counts(&mut self) -> (u64, u64);
+
     /// Sends the head of a response whose length is not known. Of the [`Response`] that the handler
     /// returns later, only the body is sent, as the last part.
     fn begin_stream(&mut self, head: Response) -> impl Future<Output = Result<(), Gone>> + Send;

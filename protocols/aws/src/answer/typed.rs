@@ -36,12 +36,6 @@ impl Answer {
         self.out.extend_from_slice(&[b'.', digit(100), digit(10), digit(1)]);
     }
 
-    /// `null`
-    pub(crate) fn null(&mut self, name: &'static str) {
-        self.plain_member(name);
-        self.value(&Value::Null);
-    }
-
     /// The members of a JSON object, except those that are `null`. As in AWS's models, an integer
     /// whose name ends in `Timestamp` or `At` is a time; here it is given in milliseconds.
     pub(crate) fn members(&mut self, object: &Value) {

@@ -75,11 +75,6 @@ impl Wire {
         }
     }
 
-    /// The bytes received and sent since the last call.
-    pub(super) fn take_byte_counts(&mut self) -> (u64, u64) {
-        std::mem::take(&mut self.byte_counts)
-    }
-
     /// Whether the bytes that were not taken as a request begin with `prefix`.
     pub(super) fn input_starts_with(&self, prefix: &[u8]) -> bool {
         self.input.starts_with(prefix)
@@ -355,6 +350,10 @@ impl Exchange for Wire {
             }
         }
         std::future::pending().await
+    }
+
+    fn take_byte_counts(&mut self) -> (u64, u64) {
+        std::mem::take(&mut self.byte_counts)
     }
 
     async fn begin_stream(&mut self, head: Response) -> Result<(), Gone> {

@@ -195,6 +195,10 @@ impl Exchange for RequestStream {
         .await;
     }
 
+    fn take_byte_counts(&mut self) -> (u64, u64) {
+        std::mem::take(&mut self.counts)
+    }
+
     async fn begin_stream(&mut self, head: Response) -> Result<(), Gone> {
         self.send_head(&head, None)
     }
