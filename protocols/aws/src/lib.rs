@@ -1,4 +1,5 @@
-//! Amazon SQS in front of the broker's queues, and SNS (`sns`) in front of its topics.
+//! Amazon SQS in front of the broker's queues, SNS in front of its topics, and Kinesis and Firehose
+//! in front of its streams.
 //!
 //! An [`Endpoint`] speaks HTTP with AWS' SDKs. A request passes these steps:
 //!
@@ -6,8 +7,8 @@
 //! 2. `signature` verifies it, and `connection` knows whose it is.
 //! 3. `service` decodes its parameters (`protocol`, `value`), and looks the operation up in the
 //!    table of services.
-//! 4. `sqs`, `sns` or `sts` executes it as a client within the process, which has the user's
-//!    permissions. `access` applies IAM policies first.
+//! 4. `sqs`, `sns`, `sts`, `kinesis` or `firehose` executes it as a client within the process, which
+//!    has the user's permissions. `access` applies IAM policies first.
 //! 5. `answer` writes JSON, CBOR or XML, and `events` an event stream.
 //!
 //! Large requests and responses share a `budget` of memory.

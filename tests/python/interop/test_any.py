@@ -55,6 +55,7 @@ def test_first_bytes_that_come_one_by_one(port, said):
 @pytest.mark.parametrize("said, why", [
     (b"\x16\x03\x01\x02\0", "TLS at a plain-text listener"), (b"SEND\n\n\0", "unrecognised protocol"),
     (b"AMQX", "unrecognised protocol"), (bytes(8), "unrecognised protocol"),
+    (b"PRI * HTTP/2.0\r\n", "HTTP/2 is served only at the listeners aws and awss"),
     (b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n", "listeners.proxy_protocol_from"),
 ])
 def test_what_is_of_no_protocol_is_hung_up_on(tmp_path, said, why):
