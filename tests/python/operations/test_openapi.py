@@ -27,6 +27,14 @@ NAMES = {
     "/vhost-limits/{name}/{limit}": {"name": "staging"},
     "/stream/super-streams/{vhost}/{name}": {"name": "events"},
     "/streams/{vhost}/{name}/offsets/{consumer}": {"name": "events-0", "consumer": "billing"},
+    "/data-streams/{vhost}/{name}": {"name": "trucks"},
+    "/data-streams/{vhost}/{name}/settings": {"name": "trucks"},
+    "/data-streams/{vhost}/{name}/merge": {"name": "trucks"},
+    "/data-streams/{vhost}/{name}/split": {"name": "events"},
+    "/data-streams/{vhost}/{name}/scale": {"name": "events"},
+    "/data-streams/{vhost}/{name}/records": {"name": "trucks"},
+    "/delivery-streams/{vhost}/{name}": {},
+    "/table-schemas/{vhost}/{name}": {"name": "shop.orders"},
     "/behaviours/{name}": {"name": "typed-selectors"},
 }
 USUAL = {
@@ -41,10 +49,19 @@ USUAL = {
     "platform": "GCM",
     "policy": "send",
 }
+SETTINGS = {
+    "aws.sns.capture": "true",
+    "aws.firehose.s3_endpoint": "http://127.0.0.1:1",
+    "aws.firehose.region": "us-east-1",
+    "aws.firehose.credentials": "environment",
+    "aws.firehose.buckets": "events",
+}
 
 
-def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path):
-    with Broker(tmp_path / "data", {"aws.sns.capture": "true"}) as broker:
+def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monkeypatch):
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "test")
+    with Broker(tmp_path / "data", SETTINGS) as broker:
         document = ask(broker, "GET", "openapi.json").json
         paths, sent, last_id, last = document["paths"], set(), None, None
         for path in [*NAMES, *(path for path in paths if path not in NAMES)]:
