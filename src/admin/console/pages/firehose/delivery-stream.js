@@ -61,7 +61,7 @@ function statistics(stream) {
   return [
     { label: 'Incoming', value: rate(stream.receive_rate), unit: '/s' },
     { label: 'Lag', value: count(stream.lag), note: bytes(stream.lag_bytes) },
-    { label: 'Oldest record', value: oldestOf(stream), note: `Buffered for ${duration(stream.buffer_seconds)}` },
+    { label: 'Oldest record', value: oldestOf(stream), note: `Buffer interval ${duration(stream.buffer_seconds)}` },
     { label: 'Delivered', value: count(delivered), note: bytes(size) },
     { label: 'Error records', value: count(errors), tone: errors > 0 && 'warning' },
     lost > 0 && { label: 'Lost to retention', value: count(lost), tone: 'danger' },
@@ -76,22 +76,24 @@ function overviewTab(latest) {
     chart({ title: 'Record rates', lines: ['Received', 'Delivered', 'Errors'], format: rate, unit: '/s', series: history.rates }),
     chart({ title: 'Lag', lines: ['Undelivered records'], format: count, series: history.amounts }),
   ]
-  const list = properties()
+  const [list, error] = [properties(), slot()]
   const focus = new URLSearchParams({ vhost, focus: `delivery_stream:${name}` })
   const flow = linkButton('Show in flow map', `${link('flow')}?${focus}`, { kind: 'quiet', icon: 'flow' })
 
   async function refresh() {
+    const { last_error: message, last_error_at: at } = latest()
     list.update(details(latest()))
+    error.update(at !== null && card({ title: 'Last error', description: date(at) }, el('p', {}, message)))
     await history.refresh()
     charts.forEach((one) => one.update())
   }
   return { refresh, content: [grid(...charts.map(({ node }) => node)), card({ title: 'Details', actions: [flow],
-    description: 'Counts start again when another node becomes the leader.' }, list.node)] }
+    description: 'Counts start again when another node becomes the leader.' }, list.node), error.node] }
 }
 
 /** @param {DeliveryStream} stream @returns {import('../../ui/card.js').Property[]} */
 function details(stream) {
-  const { vhost, source, counts, retention_seconds: kept, last_delivery_at: last, last_error_at: failed } = stream
+  const { vhost, source, counts, retention_seconds: kept, last_delivery_at: last } = stream
   return [
     ['ARN', copyable(stream.arn, 'ARN')],
     ['Source', source === null ? 'Direct PUT' : el('a', { href: dataStreamLink(vhost, source) }, source)],
@@ -102,7 +104,6 @@ function details(stream) {
     [stream.destination === 's3' ? 'Objects written' : 'Requests sent', count(counts.deliveries)],
     ['Failed attempts', count(counts.failed_attempts)],
     counts.dropped > 0 && ['Dropped by a processor', count(counts.dropped)],
-    failed !== null && [`Last error, ${date(failed)}`, stream.last_error],
   ]
 }
 

@@ -24,7 +24,7 @@ function s3Fields(vhost) {
   const errors = text('Error prefix', { placeholder: 'errors/' }, 'Required if the prefix has expressions.')
   const compression = select({}, [['UNCOMPRESSED', 'None'], 'GZIP', 'ZIP', 'Snappy', ['HADOOP_SNAPPY', 'Hadoop Snappy']])
   const schema = picker('Convert to Parquet', () => path`table-schemas/${vhost()}`, { placeholder: 'database.table',
-    hint: 'Optional: a table schema. It needs a buffer of 64 MiB or more.' })
+    hint: 'A table schema. Needs a buffer of 64 MiB or more.' })
   const newline = checkbox('Append a newline to each record', { value: true })
 
   function value() {
@@ -122,7 +122,7 @@ function destinationFields(kind, vhost) {
 
 export async function createDeliveryStream() {
   const [vhost, name] = [await vhostField(), streamNameField(64)]
-  const stream = picker('Data stream', () => path`data-streams/${vhost.value()}`, { hint: 'It is read from its end on.' })
+  const stream = picker('Data stream', () => path`data-streams/${vhost.value()}`, { hint: 'Only records that arrive from now on are delivered.' })
   const source = choice('Source', [
     { name: 'DirectPut', label: 'Direct PUT', hint: 'Firehose clients and SNS put records.' },
     { name: 'KinesisStreamAsSource', label: 'Data stream', hint: 'It reads a data stream or super stream.' },

@@ -1,5 +1,6 @@
 // The shards of a data stream: their hash key ranges as a bar, their lineage, and resharding.
 
+import { get } from '../../api.js'
 import { el, field, link, patch, select, svg } from '../../dom.js'
 import { bytes, count, counted, rate } from '../../format.js'
 import { status } from '../../ui/badge.js'
@@ -95,9 +96,11 @@ function split(stream, shard) {
 }
 
 /** @param {DataStream} stream @param {Shard} shard */
-function merge(stream, shard) {
-  const at = stream.ranges.findIndex(({ name }) => name === shard.name)
-  const neighbours = at < 0 ? [] : [stream.ranges[at + 1], stream.ranges[at - 1]].filter(Boolean)
+async function merge(stream, shard) {
+  // The table may be newer than the page’s copy of the ranges.
+  const { ranges } = /** @type {DataStream} */ (await get(dataStreamPath(stream)))
+  const at = ranges.findIndex(({ name }) => name === shard.name)
+  const neighbours = at < 0 ? [] : [ranges[at + 1], ranges[at - 1]].filter(Boolean)
   if (neighbours.length === 0) throw new Error('This shard has no open neighbour to merge with.')
   const other = select({}, neighbours.map(({ name, share }) =>
     /** @type {[string, string]} */ ([name, `${shardName(name)} (${percent(share)} of the hash keys)`])))
