@@ -124,21 +124,24 @@ def drop_nothing(event):
     return {"records": [record | {"result": "Ok"} for record in event["records"]]}
 
 
-def disturb(kill, leader, relay, minio, stream, source):
-    """Kills the leader and starts it again: every other time between an object and its commit."""
-    stream.wait_until(leader, lambda status: status["deliveries"] > 0)
+def disturb(kill, leader, relay, minio, streams, source):
+    """Kills the leader and starts it again: every other time between objects and their commits."""
+    for stream in streams:
+        stream.wait_until(leader, lambda status: status["deliveries"] > 0)
     if kill == 5:
         source.update_shard_count(TargetShardCount=4, ScalingType="UNIFORM_SCALING")
     if is_outage := kill == 11:
         minio.kill()
-        stream.wait_until(leader, lambda status: status["failed_attempts"] > 1)
+        streams[0].wait_until(leader, lambda status: status["failed_attempts"] > 1)
     if kill % 2:
         time.sleep(random.random())
     else:
         relay.holds.set()
-        relay.next()
+        for _ in streams:
+            relay.next()
         if kill % 4:
-            stream.update(Prefix=f"update-{kill}/")
+            for stream in streams:
+                stream.update(Prefix=f"update-{kill}/")
     leader.kill()
     relay.holds.clear()
     relay.received.queue.clear()
@@ -188,7 +191,7 @@ def test_every_record_is_in_the_bucket_once(nodes, minio, functions, tmp_path):
             producing = [pool.submit(producer.run, stop) for producer in (direct, keyed)]
             try:
                 for kill in range(KILLS):
-                    disturb(kill, leader(), relay, minio, streams[0], source)
+                    disturb(kill, leader(), relay, minio, streams, source)
                     if cluster:
                         cluster.wait_whole(PATIENCE_S)
             finally:

@@ -90,12 +90,14 @@ class StoreHandler(BaseHTTPRequestHandler):
     server: "Store"
 
     def do_PUT(self) -> None:
-        body = self.rfile.read(int(self.headers["content-length"]))
+        length = int(self.headers.get("content-length", -1))
+        # The broker may be killed at any time.
+        if length < 0 or len(body := self.rfile.read(length)) < length:
+            return
         bucket, key = unquote(self.path).removeprefix("/").split("/", 1)
         status = 503 if bucket in self.server.down else 200
         with self.server.lock:
             self.server.puts.append((bucket, key, body))
-        # The broker may have been killed.
         with contextlib.suppress(OSError):
             self.send_response(status)
             self.send_header("content-length", "0")
