@@ -67,7 +67,7 @@ pub use isthmus_notify as notify;
 pub use keys::{AccessKey, AccessKeys, HandleKeys};
 pub use kinesis::KinesisOptions;
 pub use kinesis::definitions::preview_kinesis_definitions;
-pub use kinesis::records::{HotKey, ProducerStats, ReaderStats, ShardStats};
+pub use kinesis::records::{HotKey, ReaderStats, ShardStats};
 pub use managed_stream::StreamRequest;
 pub use sns::mobile::{
     Grant, MobileErrors, MobileOptions, MobileSections, preview_mobile_definitions,

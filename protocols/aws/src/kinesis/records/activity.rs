@@ -1,4 +1,4 @@
-//! What Kinesis clients have done with each shard on this node, and who they are.
+//! What Kinesis clients have done with each shard on this node, and where its readers are.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use super::hot_keys::{HotKey, HotKeys};
 use super::rates::Rates;
 
-/// The most producers of a shard that are listed, and the most readers.
-const CLIENTS_MAX: usize = 32;
+/// The most readers of a shard that are listed.
+const READERS_MAX: usize = 32;
 
-/// How long an idle producer or reader is listed.
-const CLIENT_KEPT_FOR: Duration = Duration::from_secs(15 * 60);
+/// How long an idle reader is listed.
+const READER_KEPT_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// How long an idle shard is listed. This also removes deleted shards.
 const SHARD_KEPT_FOR: Duration = Duration::from_secs(60 * 60);
@@ -50,8 +50,6 @@ pub struct ShardStats {
     pub hot_keys: Vec<HotKey>,
     /// Who has read recently.
     pub readers: Vec<ReaderStats>,
-    /// Who has written recently.
-    pub producers: Vec<ProducerStats>,
 }
 
 /// A reader of a shard. All polling applications of one user count as one reader.
@@ -63,53 +61,10 @@ pub struct ReaderStats {
     pub is_fan_out: bool,
     /// The offset that it reads next.
     pub next: Offset,
-    /// Its lag in records, as of its last read.
-    pub records_behind: u64,
     /// The `MillisBehindLatest` of its last read.
     pub ms_behind: u64,
     /// The time since its last read.
     pub idle_ms: u64,
-}
-
-/// A user who writes to a shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProducerStats {
-    /// The user's name.
-    pub user: Arc<str>,
-    /// Records that the user has put.
-    pub records: u64,
-    /// The bytes of their data and partition keys.
-    pub bytes: u64,
-    /// The time since the user's last put.
-    pub idle_ms: u64,
-}
-
-/// The clients that were active last.
-#[derive(Default)]
-struct Recent<T>(Vec<(Instant, T)>);
-
-impl<T: Default> Recent<T> {
-    /// The entry that `is_it` finds, or a new one in place of the oldest.
-    fn touch(&mut self, now: Instant, is_it: impl Fn(&T) -> bool) -> &mut T {
-        let at = self.0.iter().position(|(_, known)| is_it(known)).unwrap_or_else(|| {
-            let oldest = (0..self.0.len()).min_by_key(|at| self.0[*at].0);
-            if let Some(oldest) = oldest.filter(|_| self.0.len() >= CLIENTS_MAX) {
-                self.0.remove(oldest);
-            }
-            self.0.push((now, T::default()));
-            self.0.len() - 1
-        });
-        self.0[at].0 = now;
-        &mut self.0[at].1
-    }
-
-    /// The entries that have not expired, each with its idle time in milliseconds.
-    fn listed(&self, now: Instant) -> impl Iterator<Item = (u64, &T)> {
-        self.0.iter().filter_map(move |(at, client)| {
-            let idle = now.duration_since(*at);
-            (idle < CLIENT_KEPT_FOR).then_some((idle.as_millis() as u64, client))
-        })
-    }
 }
 
 /// The state of one shard.
@@ -118,8 +73,8 @@ pub(super) struct ShardActivity {
     pub(super) totals: ShardStats,
     pub(super) hot_keys: HotKeys,
     pub(super) rates: Rates,
-    readers: Recent<ReaderStats>,
-    producers: Recent<ProducerStats>,
+    /// Each with the time of its last read, the idlest first.
+    readers: Vec<(Instant, ReaderStats)>,
     used_at: Instant,
 }
 
@@ -138,47 +93,37 @@ impl ShardActivity {
             throttled_reads: 0,
             hot_keys: Vec::new(),
             readers: Vec::new(),
-            producers: Vec::new(),
         };
         ShardActivity {
             totals,
             hot_keys: HotKeys::new(now),
             rates: Rates::new(now),
-            readers: Recent::default(),
-            producers: Recent::default(),
+            readers: Vec::new(),
             used_at: now,
         }
     }
 
-    pub(super) fn count_put(&mut self, user: &Arc<str>, records: u64, bytes: u64) {
-        self.totals.records_in += records;
-        self.totals.bytes_in += bytes;
-        let producer = self.producers.touch(self.used_at, |known| known.user == *user);
-        producer.user.clone_from(user);
-        producer.records += records;
-        producer.bytes += bytes;
-    }
-
+    /// Counts a read, and notes where its reader is. A new reader replaces the idlest one.
     pub(super) fn count_read(&mut self, reader: ReaderStats, records: u64, bytes: u64) {
         self.totals.records_out += records;
         self.totals.bytes_out += bytes;
-        let is_it = |known: &ReaderStats| {
-            known.name == reader.name && known.is_fan_out == reader.is_fan_out
-        };
-        let known = self.readers.touch(self.used_at, is_it);
-        *known = reader;
+        self.readers.retain(|(_, known)| {
+            known.name != reader.name || known.is_fan_out != reader.is_fan_out
+        });
+        if self.readers.len() >= READERS_MAX {
+            self.readers.remove(0);
+        }
+        self.readers.push((self.used_at, reader));
     }
 
     fn stats(&self, now: Instant) -> ShardStats {
-        let (readers, producers) = (self.readers.listed(now), self.producers.listed(now));
-        ShardStats {
-            hot_keys: self.hot_keys.report(now),
-            readers: readers.map(|(idle_ms, one)| ReaderStats { idle_ms, ..one.clone() }).collect(),
-            producers: producers
-                .map(|(idle_ms, one)| ProducerStats { idle_ms, ..one.clone() })
-                .collect(),
-            ..self.totals.clone()
-        }
+        let readers = self.readers.iter().filter_map(|(read_at, reader)| {
+            let idle = now.duration_since(*read_at);
+            let idle_ms = idle.as_millis() as u64;
+            (idle < READER_KEPT_FOR).then(|| ReaderStats { idle_ms, ..reader.clone() })
+        });
+        let (hot_keys, readers) = (self.hot_keys.report(now), readers.collect());
+        ShardStats { hot_keys, readers, ..self.totals.clone() }
     }
 }
 
@@ -250,11 +195,11 @@ mod tests {
             activity.update(key, Instant::now(), |shard| shard.count_read(reader, 1, 10));
         }
         let [shard] = &activity.stats(Some("s"), None)[..] else { panic!("one shard") };
-        assert_eq!((shard.records_out, shard.readers.len()), (101, CLIENTS_MAX));
+        assert_eq!((shard.records_out, shard.readers.len()), (101, READERS_MAX));
         assert_eq!((&*shard.readers[0].name, shard.readers[0].idle_ms), ("68", 32));
         assert_eq!(activity.stats(None, Some("other")), []);
 
-        tokio::time::advance(CLIENT_KEPT_FOR).await;
+        tokio::time::advance(READER_KEPT_FOR).await;
         assert_eq!(activity.stats(None, None)[0].readers, []);
         tokio::time::advance(SHARD_KEPT_FOR).await;
         assert_eq!(activity.stats(None, None), []);

@@ -21,7 +21,7 @@ use isthmus_model::shards::shard_id;
 use isthmus_model::{Action, QueueId, Resource};
 
 use self::activity::{Activity, ShardKey};
-pub use self::activity::{ProducerStats, ReaderStats, ShardStats};
+pub use self::activity::{ReaderStats, ShardStats};
 use self::claims::Claims;
 pub use self::hot_keys::HotKey;
 pub(crate) use self::iterator::ShardIterator;

@@ -23,7 +23,7 @@ pub(super) struct Page {
     pub(super) bytes: usize,
     pub(super) room: Option<Reservation>,
     pub(super) next: Offset,
-    pub(super) records_behind: u64,
+    /// 0 only if it reaches the newest record.
     pub(super) ms_behind: u64,
     /// Whether it reaches the end of a closed shard.
     pub(super) is_last: bool,
@@ -55,7 +55,7 @@ fn partition_key<'m>(message: &'m Message, fallback: &'m str) -> Option<&'m str>
 impl Page {
     pub(super) fn empty(next: Offset) -> Page {
         let (messages, room) = (Vec::new(), None);
-        Page { messages, bytes: 0, room, next, records_behind: 0, ms_behind: 0, is_last: false }
+        Page { messages, bytes: 0, room, next, ms_behind: 0, is_last: false }
     }
 
     #[inline]
@@ -68,9 +68,7 @@ impl Page {
     /// Sets the lag, and whether the shard ends here.
     pub(super) fn compare_with(&mut self, held: &StreamDescription, now_ms: u64) {
         self.is_last = held.end.is_some_and(|end| self.next >= end);
-        self.records_behind = held.next.saturating_sub(self.next);
-        if self.records_behind > 0 {
-            // Consumers take 0 for the end of the shard.
+        if self.next < held.next {
             let read_ms = self.messages.last().map_or(now_ms, arrival_ms);
             self.ms_behind = now_ms.saturating_sub(read_ms).max(1);
         }

@@ -301,7 +301,8 @@ impl<'p> Put<'p> {
         add(&shared.counts.kinesis_put_bytes, bytes);
         let key = key_of(&self.named, placed.shard, placed.id);
         shared.kinesis.records.activity.update(key, now, |shard| {
-            shard.count_put(self.call.caller.user.name(), records, bytes);
+            shard.totals.records_in += records;
+            shard.totals.bytes_in += bytes;
             if !self.named.stream.attributes.auto_distribution {
                 shard.hot_keys.add(run.len(), |at| &self.entries[run[at].at].key, now);
             }

@@ -167,9 +167,9 @@ impl<'c> ShardReader<'c> {
         let counts = &self.call.connection.shared.counts;
         add(&counts.kinesis_read_records, records);
         add(&counts.kinesis_read_bytes, bytes);
-        let Page { next, records_behind, ms_behind, .. } = *page;
+        let Page { next, ms_behind, .. } = *page;
         let name = Arc::clone(name);
-        let reader = ReaderStats { name, is_fan_out, next, records_behind, ms_behind, idle_ms: 0 };
+        let reader = ReaderStats { name, is_fan_out, next, ms_behind, idle_ms: 0 };
         self.activity(|shard| shard.count_read(reader, records, bytes));
     }
 }

@@ -87,7 +87,7 @@ impl Subscription<'_> {
             // After the read, so that nothing is sent that was put after a permission was withdrawn.
             self.check_if_changed().await?;
             self.reader.count(&page, &self.consumer, true);
-            let (is_last, is_behind) = (page.is_last, page.records_behind > 0);
+            let (is_last, is_behind) = (page.is_last, page.ms_behind > 0);
             let resume_at = Instant::now() + pause_after(page.bytes);
             next = page.next;
             let mut event = page.into_answer(&self.reader);
