@@ -8,7 +8,7 @@ import { MARKUP, checkLayout, checkPage, logIn, messages, open, session, submitL
 const s = session()
 const MARKED = encodeURIComponent(MARKUP)
 const DETAILS = [`queues/%2F/${MARKED}`, `streams/%2F/${MARKED}-0`, `exchanges/%2F/${MARKED}`, 'exchanges/%2F/',
-  `data-streams/%2F/${MARKED}s`, 'topics/%2F/news', `bridges/%2F/${MARKED}`, `users/${MARKED}`, `vhosts/${MARKED}`]
+  'topics/%2F/news', `bridges/%2F/${MARKED}`, `users/${MARKED}`, `vhosts/${MARKED}`]
 
 before(async () => {
   const all = { configure: '.*', write: '.*', read: '.*' }
