@@ -115,17 +115,21 @@ impl Destination {
         let (kind, path, update) = only_destination(request, "DestinationUpdate")?;
         let mut config = if kind == self.kind { Value::clone(&self.config) } else { json!({}) };
         merge(&mut config, update);
-        if let Some((secret, address)) = kind.secret().filter(|_| kind == self.kind) {
-            let is_given =
-                Value::from(update.clone()).pointer(secret).is_some_and(Value::is_string);
-            let is_moved = config.pointer(address) != self.config.pointer(address);
+        if let (Some((secret, address)), (masked, Some(old))) = (kind.secret(), self.masked())
+            && kind == self.kind
+        {
+            // Tools send back the asterisks that a description has shown them.
+            let update = Value::from(update.clone());
+            let given = update.pointer(secret).filter(|given| given.is_string());
+            let is_kept = given.is_none() || given == masked.pointer(secret);
+            if let Some(place) = config.pointer_mut(secret).filter(|_| is_kept) {
+                *place = old.into();
+            }
             // Otherwise whoever may update a destination could have its secret sent to them.
-            if is_moved && !is_given && self.stored().secrets.is_some() {
+            if is_kept && config.pointer(address) != self.config.pointer(address) {
                 let name = secret.rsplit('/').next().unwrap_or_default();
-                return Err(Invalid::of(
-                    path,
-                    format!("give {name} again when the address changes"),
-                ));
+                let fix = format!("give {name} again when the address changes");
+                return Err(Invalid::of(path, fix));
             }
         }
         Destination::new(kind, path, &config)

@@ -86,6 +86,9 @@ fn an_update_keeps_what_it_leaves_out_but_sends_no_secret_elsewhere() {
     assert_eq!((new.buckets(), new.buffering().bytes), (vec!["events"], 2 << 20));
     assert_eq!(new.stored().secrets.as_deref(), Some("s3cret"));
 
+    let echoed = update(json!({"EndpointConfiguration": {"AccessKey": MASK}}));
+    assert_eq!(echoed.expect("valid").stored().secrets.as_deref(), Some("s3cret"));
+
     let moved = update(json!({"EndpointConfiguration": {"Url": "https://b.test"}}));
     assert!(moved.expect_err("no key").0.contains("give AccessKey again"));
     let moved =
