@@ -219,6 +219,8 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(PYTEST_SQS) firehose/soak_tofu.py --timeout=3600
 	tools/build/conda-install minio-server
 	$(PYTEST_SQS) firehose/soak_kills.py --timeout=3600 -rP
+	tools/build/conda-install opensearch=3.5.0 postgresql
+	$(PYTEST_SQS) firehose/soak_opensearch.py firehose/soak_postgresql.py
 	$(PYTEST_SQS) suite_kills.py --timeout=3600 -rP
 	$(PYTEST_SQS) sns/suite_replay.py
 	$(PYTEST_BRIDGES) suite_kills.py suite_differential.py suite_old_release.py --timeout=3600 -rP

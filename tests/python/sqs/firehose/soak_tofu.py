@@ -1,8 +1,11 @@
 """OpenTofu's AWS provider manages Kinesis and Firehose. `make soak` installs both, and runs this."""
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
+
+from test_mqtt import api
 
 from .objects import ROLE
 
@@ -100,7 +103,7 @@ resource "aws_kinesis_firehose_delivery_stream" "hook" {
 """
 
 
-def test_apply_plan_update_and_destroy(url, kinesis, firehose, bucket, tmp_path):
+def test_apply_plan_update_and_destroy(broker, url, kinesis, firehose, bucket, tmp_path):
     def tofu(*arguments):
         ran = subprocess.run([PACKAGES / "opentofu" / "bin" / "tofu", *arguments, "-no-color"],
                              cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
@@ -114,8 +117,10 @@ def test_apply_plan_update_and_destroy(url, kinesis, firehose, bucket, tmp_path)
     source = f'aws = {{ source = "{provider.relative_to(PLUGINS)}" }}'
     (tmp_path / "providers.tf").write_text(f"terraform {{\nrequired_providers {{\n{source}\n}}\n}}\n")
     (tmp_path / "main.tf").write_text(CONFIGURATION)
+    shutil.copy(Path(__file__).with_name("destinations.tf"), tmp_path)
+    api(broker, "PUT", "table-schemas/%2F/shop.orders", {"Columns": [{"Name": "id", "Type": "int"}]})
     tofu("init", f"-plugin-dir={PLUGINS}")
-    for updated, result, shards in [("false", "6 added, 0 changed", 2), ("true", "0 added, 6 changed", 3)]:
+    for updated, result, shards in [("false", "11 added, 0 changed", 2), ("true", "0 added, 11 changed", 3)]:
         assert result in tofu("apply", "-auto-approve", f"-var=updated={updated}")
         tofu("plan", "-detailed-exitcode", f"-var=updated={updated}")
         summary = kinesis.describe_stream_summary(StreamName="trucks")["StreamDescriptionSummary"]
