@@ -331,7 +331,5 @@ async fn import_stream(
             None => Ok(()),
         }
     };
-    let stored = lock.commit(storing).await;
-    shared.kinesis.listings.forget(&entry.vhost);
-    stored
+    lock.commit(storing).await
 }

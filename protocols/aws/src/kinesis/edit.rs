@@ -134,9 +134,7 @@ impl<'c> Edit<'c> {
         let Edit { call, named, lock } = self;
         let (client, name) = (named.account.client.clone(), Arc::clone(&named.stream.name));
         let deleted = lock.commit(async move { client.delete_super_stream(&name).await }).await;
-        let (kinesis, vhost) = (&call.connection.shared.kinesis, &named.account.vhost);
-        kinesis.streams.forget(vhost, &named.stream.name);
-        kinesis.listings.forget(vhost);
+        call.connection.shared.kinesis.streams.forget(&named.account.vhost, &named.stream.name);
         deleted.map(|()| call.answer(0)).map_err(|error| named.refusal(error))
     }
 }

@@ -117,9 +117,7 @@ async fn store_new(
         client.ask_stream(&stream, StreamOp::CreateSuperStream(Box::new(new))).await?;
         storing.await
     };
-    let created = shared.kinesis.locks.lock(&account.vhost, name).await.commit(creating).await;
-    shared.kinesis.listings.forget(&account.vhost);
-    created
+    shared.kinesis.locks.lock(&account.vhost, name).await.commit(creating).await
 }
 
 /// DeleteStream

@@ -69,34 +69,41 @@ impl Listed {
     }
 }
 
-/// Streams, and when they were collected.
-type Collected = (Instant, Arc<Vec<Listed>>);
-
-/// The sorted streams of the virtual hosts in which a list is being paged through. Only the first
-/// page collects them, so that all pages together cost no more than one pass.
-#[derive(Default)]
-pub(super) struct Listings(Mutex<HashMap<Arc<str>, Collected>>);
-
-impl Listings {
-    fn recent(&self, vhost: &str) -> Option<Collected> {
-        self.0.lock().get(vhost).filter(|(since, _)| since.elapsed() < REUSED_FOR).cloned()
-    }
-
-    /// Makes the next page collect the streams again.
-    pub(super) fn forget(&self, vhost: &str) {
-        self.0.lock().remove(vhost);
-    }
+/// The streams of a virtual host, in order.
+struct Listing {
+    streams: Vec<Listed>,
+    /// That of the topology that they were collected from.
+    revision: u64,
+    since: Instant,
 }
 
-/// The streams of a virtual host, in order.
-async fn collect(shared: &Shared, vhost: &Arc<str>) -> Result<Arc<Vec<Listed>>, CommandError> {
+/// The listings of the virtual hosts in which a client is paging, so that all pages together cost
+/// about one pass.
+#[derive(Default)]
+pub(super) struct Listings(Mutex<HashMap<Arc<str>, Arc<Listing>>>);
+
+/// The streams as they are now. A request with a token may get them as an earlier page did.
+async fn listing(
+    shared: &Shared,
+    vhost: &Arc<str>,
+    has_token: bool,
+) -> Result<Arc<Listing>, CommandError> {
     let topology = shared.broker.inspect(|leader| leader.dispatcher().topology().clone()).await;
     let (topology, vhost) = (topology.ok_or(CommandError::NotLeader)?, Arc::clone(vhost));
+    let (revision, known) =
+        (topology.revision(), shared.kinesis.listings.0.lock().get(&vhost).cloned());
+    if let Some(known) = known
+        && known.since.elapsed() < REUSED_FOR
+        && (has_token || known.revision == revision)
+    {
+        return Ok(known);
+    }
     let collecting = shared.broker.blocking("kinesis", move || {
         let exchanges = topology.exchanges(&vhost).unwrap_or_default().into_iter();
-        Arc::new(exchanges.filter_map(|one| Listed::of(&topology, &vhost, one)).collect())
+        exchanges.filter_map(|one| Listed::of(&topology, &vhost, one)).collect()
     });
-    collecting.await.ok_or(CommandError::NotLeader)
+    let streams = collecting.await.ok_or(CommandError::NotLeader)?;
+    Ok(Arc::new(Listing { streams, revision, since: Instant::now() }))
 }
 
 /// ListStreams
@@ -106,11 +113,8 @@ pub(super) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answ
     let next: Option<String> = paging::read(call, fields, &[])?;
     let after = next.as_deref().or(start);
     let (shared, account) = (&call.connection.shared, account::own(call).await?);
-    let listings = &shared.kinesis.listings;
-    let (since, all) = match after.and_then(|_| listings.recent(&account.vhost)) {
-        Some(known) => known,
-        None => (Instant::now(), collect(shared, &account.vhost).await?),
-    };
+    let listing = listing(shared, &account.vhost, next.is_some()).await?;
+    let (all, listings) = (&listing.streams, &shared.kinesis.listings.0);
     let (mut access, mut names) = (call.access(&account.vhost).await?, Vec::new());
     for one in &all[all.partition_point(|one| Some(&*one.name) <= after)..] {
         if one.is_visible(&mut *access).await {
@@ -123,10 +127,10 @@ pub(super) async fn list(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answ
     let (has_more, mut out) = (names.len() > limit, call.answer(256 * names.len()));
     names.truncate(limit);
     if has_more {
-        listings.0.lock().insert(Arc::clone(&account.vhost), (since, Arc::clone(&all)));
+        listings.lock().insert(Arc::clone(&account.vhost), Arc::clone(&listing));
         paging::write(&mut out, call, &names[limit - 1])?;
     } else {
-        listings.forget(&account.vhost);
+        listings.lock().remove(&account.vhost);
     }
     out.flag("HasMoreStreams", has_more);
     out.texts(Names::of("StreamNames"), &names);
@@ -145,7 +149,7 @@ pub(super) async fn describe_limits(call: &Call<'_>) -> Result<Answer, Error> {
     let settings = shared.broker.settings().borrow().clone();
     let mut access = call.access(&account.vhost).await?;
     let (mut open_shards, mut on_demand) = (0, 0);
-    for one in collect(shared, &account.vhost).await?.iter() {
+    for one in &listing(shared, &account.vhost, false).await?.streams {
         if !one.is_visible(&mut *access).await {
             continue;
         }

@@ -168,7 +168,9 @@ def test_a_closed_shard_stays_until_it_is_empty(broker, kinesis, name):
     eventually(lambda: listed() == [0, 2], 60)
     limit = {"pattern": f"^{name}-0$", "apply-to": "streams", "definition": {"max-age": "1s"}}
     api(broker, "PUT", f"policies/%2F/{name}", limit)
-    eventually(lambda: api(broker, "GET", f"streams/%2F/{name}-0")[1]["messages"] == 0, 60)
+    oldest = kinesis.get_shard_iterator(StreamName=name, ShardId=shard_id(0),
+                                        ShardIteratorType="TRIM_HORIZON")["ShardIterator"]
+    eventually(lambda: not kinesis.get_records(ShardIterator=oldest)["Records"], 60)
     # A change of the shards makes the broker look at once, instead of within a minute.
     kinesis.decrease_stream_retention_period(StreamName=name, RetentionPeriodHours=24)
     eventually(lambda: listed() == [2], 60)
