@@ -118,6 +118,8 @@ pub struct StreamTally {
     pub resumed: u64,
     /// Messages that retention removed.
     pub trimmed: u64,
+    /// Splits and merges of shards.
+    pub resharded: u64,
     /// Segments that were written from the tail alone.
     pub written: u64,
     /// Segments that were merged from smaller ones.
@@ -433,6 +435,7 @@ impl StreamTally {
             filtered: self.filtered + other.filtered,
             resumed: self.resumed + other.resumed,
             trimmed: self.trimmed + other.trimmed,
+            resharded: self.resharded + other.resharded,
             written: self.written + other.written,
             merged: self.merged + other.merged,
             moved: self.moved + other.moved,

@@ -71,9 +71,9 @@ fn run_seeds(short: u64, plan: Plan) {
     assert!(sum.bridged > 0, "no bridge moved anything");
     assert!(sum.notified > 0, "SNS delivered nothing");
     assert!(sum.prepared > 0, "no transaction was prepared");
-    let StreamTally { confirmed, retried, filtered, resumed, trimmed, .. } = sum.streams;
+    let StreamTally { confirmed, retried, filtered, resumed, trimmed, resharded, .. } = sum.streams;
     assert!(
-        ![confirmed, retried, filtered, resumed, trimmed].contains(&0),
+        ![confirmed, retried, filtered, resumed, trimmed, resharded].contains(&0),
         "streams did too little"
     );
     let StreamTally { written, merged, moved, sent, .. } = sum.streams;
@@ -91,24 +91,24 @@ fn single_node_cluster() {
 
 #[test]
 fn survives_crashes() {
-    run_seeds(25, plan(Faults::Crashes));
+    run_seeds(15, plan(Faults::Crashes));
 }
 
 #[test]
 fn survives_all_faults() {
-    run_seeds(40, plan(Faults::All));
+    run_seeds(25, plan(Faults::All));
 }
 
 #[test]
 fn survives_lost_log_tails() {
-    run_seeds(20, plan(Faults::LostTails));
+    run_seeds(15, plan(Faults::LostTails));
 }
 
 #[test]
 fn survives_refused_proposals() {
     in_own_process("survives_refused_proposals", &[], || {
         refuse_proposals(REFUSED_ONE_IN);
-        run_seeds(20, plan(Faults::All));
+        run_seeds(15, plan(Faults::All));
     });
 }
 

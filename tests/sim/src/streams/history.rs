@@ -30,7 +30,7 @@ pub(super) fn filter_value(id: u64) -> Option<&'static str> {
 /// A message in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Record {
-    id: u64,
+    pub(super) id: u64,
     /// When it was appended.
     pub(super) ms: u64,
     /// Of its head and body.

@@ -113,7 +113,7 @@ pub(super) async fn contents(
     node.look(read).await.ok_or("it has ended")?
 }
 
-fn records(queue: &QueueLedger, disk: &SimStorage) -> Result<Records, Violation> {
+pub(super) fn records(queue: &QueueLedger, disk: &SimStorage) -> Result<Records, Violation> {
     let first = queue.stream.as_deref().ok_or("it is an ordinary queue")?.first.sequence;
     let mut records = Records::new();
     let mut add = |run: &MessageRun, from: u64| {

@@ -4,11 +4,13 @@ mod consumers;
 mod history;
 mod ledgers;
 mod publishers;
+mod shards;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use isthmus_broker::Shard;
 use isthmus_contract::{Command, Reply, TopologyChange, declare};
 use isthmus_model::stream::{self, StreamCommand, StreamOp};
 use isthmus_model::{BindingDef, Destination, Lifetime, Table, Value};
@@ -17,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use self::history::History;
+use self::shards::ShardHistory;
 use crate::client::{Client, Disconnected};
 use crate::cluster::Cluster;
 use crate::oracle::{Oracle, Violation};
@@ -44,6 +47,7 @@ const CONSUMER: &str = "billing";
 #[derive(Clone)]
 pub(crate) struct Streams {
     history: Arc<Mutex<History>>,
+    shards: Arc<Mutex<ShardHistory>>,
     oracle: Oracle,
 }
 
@@ -54,7 +58,11 @@ impl Streams {
         mut rng: Rng,
         tasks: &mut Vec<JoinHandle<()>>,
     ) -> Streams {
-        let this = Streams { history: Arc::default(), oracle: context.oracle.clone() };
+        let this = Streams {
+            history: Arc::default(),
+            shards: Arc::default(),
+            oracle: context.oracle.clone(),
+        };
         let mut user = || User {
             streams: this.clone(),
             context: context.clone(),
@@ -65,6 +73,7 @@ impl Streams {
             tokio::spawn(user().repeat(User::publish)),
             tokio::spawn(user().repeat(User::replay)),
             tokio::spawn(user().repeat(User::consume)),
+            tokio::spawn(user().repeat(User::put)),
             tokio::spawn(ledgers::watch(this.clone(), context.clone())),
         ]);
         this
@@ -93,8 +102,14 @@ impl Streams {
             let contents = ledgers::contents(&node, cluster.disk(number)).await;
             let checked = contents.and_then(|contents| self.history.lock().check(&contents));
             checked.map_err(|what| format!("node {number}: {what}"))?;
+            let (shards, disk) = (self.shards.lock().clone(), cluster.disk(number));
+            let checked =
+                node.look(move |shard: &mut Shard| shards.check(shard.ledger(), &disk.fork()));
+            let checked = checked.await.unwrap_or(Err("it has ended".to_owned()));
+            checked.map_err(|what| format!("node {number}: {what}"))?;
         }
-        let history = self.history.lock();
+        let mut history = self.history.lock();
+        history.tally.resharded = self.shards.lock().version.saturating_sub(1);
         self.oracle.streamed(history.tally, history.digest());
         Ok(())
     }

@@ -65,7 +65,7 @@ impl User {
 }
 
 /// The messages with these numbers. Every third is transient.
-fn batch(exchange: &str, key: &str, ids: &[u64]) -> Arc<Batch> {
+pub(super) fn batch(exchange: &str, key: &str, ids: &[u64]) -> Arc<Batch> {
     let encoding = EncodingId::AMQP_0_9_1;
     let mut batch = BatchBuilder::new(encoding);
     let address = batch.address(exchange, key);

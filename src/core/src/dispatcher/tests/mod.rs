@@ -36,6 +36,7 @@ mod retained;
 mod rig;
 mod scheduler;
 mod settle;
+mod shards;
 mod single_active;
 mod stats;
 mod streams;
