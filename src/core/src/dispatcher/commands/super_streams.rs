@@ -66,6 +66,7 @@ impl Dispatcher {
             }
             other => unreachable!("{other:?} changes no super stream"),
         };
+        self.catalog.note_super_stream_settings(&self.turn, ledger, facts);
         self.catalog.end_change(&mut self.turn, facts);
         self.clean_up_deleted_queues();
         self.sessions.follow_facts_since(&self.turn, mark, session);

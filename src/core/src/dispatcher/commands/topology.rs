@@ -68,6 +68,7 @@ impl Dispatcher {
         {
             self.topology_editor().bind_virtual_topic(queue, by_name);
         }
+        self.catalog.note_super_stream_settings(&self.turn, ledger, facts);
         self.catalog.end_change(&mut self.turn, facts);
         // The consumers of a deleted queue hear of it first.
         self.clean_up_deleted_queues();

@@ -244,3 +244,20 @@ fn the_stream_of_a_service_has_its_own_retention_and_no_default_binding() {
     let stream = rig.described("amq.stream.x");
     assert_eq!((stream.next, stream.options.age_ms_max), (0, Some(5000)));
 }
+
+#[test]
+fn changes_report_the_settings_that_they_replace() {
+    let mut rig = with_shards();
+    rig.set("p", SettingKind::DataStream, "s", Some(Table::default()));
+    rig.run();
+    rig.dispatcher.take_changes();
+    rig.op("s", split(rig.map())).unwrap();
+    rig.topology("p", TopologyChange::DeleteExchange { name: "s".into(), if_unused: false });
+    rig.run();
+    let removed = rig.dispatcher.take_changes().into_iter().flat_map(|change| change.removed);
+    let kinds = removed.filter_map(|definition| match definition {
+        crate::Definition::Setting { key, .. } => Some(key.kind),
+        _ => None,
+    });
+    assert!(kinds.eq([SettingKind::ShardMap, SettingKind::ShardMap, SettingKind::DataStream]));
+}

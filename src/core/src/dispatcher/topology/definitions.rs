@@ -7,14 +7,15 @@
 use std::sync::Arc;
 
 use isthmus_model::{
-    BindingDef, ExchangeDef, Lifetime, QueueDef, SessionId, SettingKey, Table, TopologyChange,
+    BindingDef, ExchangeDef, Lifetime, QueueDef, SessionId, SettingKey, SettingKind, Table,
+    TopologyChange,
 };
 
 use super::Catalog;
-use crate::Fact;
 use crate::dispatcher::queues::Queues;
 use crate::dispatcher::turn::Turn;
 use crate::topology::Removed;
+use crate::{Fact, Ledger};
 
 /// The most deleted bindings that a change keeps. A queue can have a hundred thousand.
 const BINDINGS_MAX: usize = 1000;
@@ -176,6 +177,24 @@ impl Catalog {
         if let Some(change) = &mut self.changing {
             change.add_removed(vhost, removed, attributes);
         }
+    }
+
+    /// Notes the settings of super streams that the facts from number `from` on replace or remove.
+    pub(crate) fn note_super_stream_settings(&mut self, turn: &Turn, ledger: &Ledger, from: usize) {
+        let Some(change) = &mut self.changing else { return };
+        let keys = turn.proposals.facts_since(from).iter().flat_map(|fact| match fact {
+            Fact::Setting { key, .. } => vec![key.clone()],
+            Fact::DeleteExchange { vhost, name } => {
+                [SettingKind::ShardMap, SettingKind::DataStream]
+                    .map(|kind| SettingKey::of_vhost(kind, vhost, name))
+                    .into()
+            }
+            _ => Vec::new(),
+        });
+        change.removed.extend(keys.filter_map(|key| {
+            let value = Arc::clone(ledger.settings().get(&key)?);
+            Some(Definition::Setting { key, value })
+        }));
     }
 
     /// The change that has begun is over; the next entry has its facts from number `from` on. It is
