@@ -168,6 +168,18 @@ async fn consumer_that_is_not_read_holds_no_more_than_an_outbox() {
 }
 
 #[tokio::test]
+async fn dropped_consumer_frees_the_outbox_that_it_has_filled() {
+    let setup = Setup { outbox_bytes_max: 16 << 10, ..connections::roomy() };
+    let node = setup.start(Arc::new(SimStorage::new(1))).unwrap();
+    let client = connect(&node.broker).await;
+    declare(&client, "q").await;
+    client.publish(batch("", "q", &vec![vec![7; 20_000]; 3])).await.unwrap();
+    drop(client.consume("q", window(10)).await.unwrap());
+    let mut next = client.consume("q", window(10)).await.unwrap();
+    patiently(next.next()).await.unwrap();
+}
+
+#[tokio::test]
 async fn receive_takes_what_is_there_up_to_its_limit() {
     let node = start();
     let client = connect(&node.broker).await;

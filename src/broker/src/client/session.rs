@@ -190,7 +190,12 @@ impl ClientSession {
                 break;
             }
         }
+        // What came for a dropped consumer may have filled the outbox, and nobody will read it.
+        let read_bytes = inbox.take_read_bytes(self.common.report_bytes);
         drop(inbox);
+        if let Some(bytes) = read_bytes {
+            self.common.driver.submit_elsewhere(Input::Written { session: self.id, bytes });
+        }
         after.wake.into_iter().for_each(Waker::wake);
         if !after.give_back.is_empty() {
             let settlements = after.give_back;
@@ -418,7 +423,7 @@ impl ClientSession {
 
     /// Nobody reads any more what comes for a consumer: what it has not read goes back.
     pub(super) fn drop_consumer(&self, id: ConsumerId) {
-        let (settlements, token) = self.inbox.lock().drop_consumer(id);
+        let (settlements, token) = self.read(|inbox| inbox.drop_consumer(id));
         let mut commands = Vec::new();
         if let Some(token) = token {
             commands.push(Command::Detach { token, consumer: id });
