@@ -94,13 +94,7 @@ impl<'c> ShardReader<'c> {
             Consume { credit: 1, mode, tag: Arc::clone(tag), arguments, ..Consume::default() };
         let consumer = self.named.account.client.consume(&self.shard.stream, how).await;
         let mut consumer = consumer.map_err(|error| self.refusal(error))?;
-        consumer.next().await.map_err(|end| self.refusal(end))?;
-        self.discard(consumer).await
-    }
-
-    /// Ends a consumer, and frees the room that its unread records take in the session's outbox.
-    async fn discard(&self, consumer: Consumer) -> Result<(), Error> {
-        consumer.cancel().await.map(drop).map_err(|error| self.refusal(error))
+        consumer.next().await.map(drop).map_err(|end| self.refusal(end))
     }
 
     /// Reads the records from `from` on that are there now.
@@ -154,7 +148,7 @@ impl<'c> ShardReader<'c> {
             for message in messages {
                 let size = size_of_record(&message);
                 if page.bytes + size > limits.bytes && page.messages.len() >= records_min {
-                    return self.discard(consumer).await.map(|()| false);
+                    return Ok(false);
                 }
                 page.push(message, size);
             }
