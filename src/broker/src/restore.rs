@@ -34,7 +34,7 @@ impl RestorePause {
     pub async fn end(self, operator: &Client) -> Result<(), CommandError> {
         let op = ManageOp::Set { key: key(), value: None };
         operator.ask(|token| Command::Manage { token, op }).await?;
-        tracing::info!("resumed bridges and outgoing SNS deliveries after the restore");
+        tracing::info!("resumed bridges and outgoing deliveries after the restore");
         Ok(())
     }
 }

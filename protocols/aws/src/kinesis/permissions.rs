@@ -17,7 +17,7 @@ pub(crate) enum Need {
 
 impl Need {
     /// # Errors
-    /// The refusal of the configure permission, if the user has none that will do.
+    /// If the user has no permission that will do.
     pub(crate) async fn check(
         self,
         access: &mut dyn Access,
@@ -38,6 +38,11 @@ impl Need {
                 return Ok(());
             }
         }
-        configure
+        configure.map_err(|error| match error {
+            CommandError::Refused(why) => {
+                CommandError::Refused(format!("{why}; read access to a shard would be enough"))
+            }
+            other => other,
+        })
     }
 }

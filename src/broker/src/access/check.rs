@@ -10,7 +10,7 @@ use isthmus_model::{
 };
 
 use super::needs::{
-    check_change, check_later, check_read, check_recall, check_record, check_stream,
+    check_attach, check_change, check_later, check_read, check_recall, check_record, check_stream,
     check_transfer, check_write,
 };
 use super::virtual_topics::note_refused_topic;
@@ -169,7 +169,7 @@ fn look_at(
             }
         }
         Command::Topology { token, change } => (*token, check_change(access, owned, change)),
-        Command::Attach(attach) => (attach.token, check_read(access, owned, &attach.queue)),
+        Command::Attach(attach) => (attach.token, check_attach(access, owned, attach)),
         Command::Enqueue(enqueue) => (enqueue.token, check_write(access, owned, &enqueue.queue)),
         Command::Stream(command) => (command.token, check_stream(access, command)),
         Command::Take(take) => (take.token, check_read(access, owned, &take.queue)),

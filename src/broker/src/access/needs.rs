@@ -11,14 +11,18 @@
 use isthmus_contract::Recall;
 use isthmus_core::topology::{SERVICE_QUEUE_PREFIX, is_service_queue};
 use isthmus_model::binding::MARK;
-use isthmus_model::stream::{StreamCommand, StreamOp};
+use isthmus_model::stream::{CONSUMER_NAME, StreamCommand, StreamOp};
 use isthmus_model::{
-    Action, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef, REPLY_QUEUE_PREFIX,
-    RecordFlags, Resource, Table, TopologyChange, Transfer, Use, Value, attributes,
+    Action, Attach, Batch, BindingDef, CommandError, Destination, Encodings, QueueDef,
+    REPLY_QUEUE_PREFIX, RecordFlags, Resource, Table, TopologyChange, Transfer, Use, Value,
+    attributes,
 };
 
 use super::{Access, Denied};
 use crate::owned::Owned;
+
+/// What the names of the stored offsets of delivery streams begin with.
+const FIREHOSE_OFFSET_PREFIX: &str = "firehose:";
 
 pub(super) fn check_record(
     access: &mut dyn Access,
@@ -92,12 +96,34 @@ pub(super) fn check_stream(access: &mut dyn Access, command: &StreamCommand) -> 
             Err(Denied::Refused(_)) => Action::Read,
             checked => return checked,
         },
-        StreamOp::QueryOffset(_) | StreamOp::StoreOffset(..) | StreamOp::ResetOffset(..) => {
+        StreamOp::QueryOffset(_) => Action::Read,
+        StreamOp::StoreOffset(name, _) | StreamOp::ResetOffset(name, _) => {
+            check_offset(access, &command.stream, name)?;
             Action::Read
         }
         StreamOp::ForgetPublisher(_) | StreamOp::SetMaxAge(_) => Action::Configure,
     };
     check_named(access, action, &command.stream)
+}
+
+/// A named consumer moves the stored offset of its name.
+pub(super) fn check_attach(
+    access: &mut dyn Access,
+    owned: &mut Owned,
+    attach: &Attach,
+) -> Result<(), Denied> {
+    if let Some(name) = attach.arguments.get(CONSUMER_NAME).and_then(Value::as_str) {
+        check_offset(access, &attach.queue, name)?;
+    }
+    check_read(access, owned, &attach.queue)
+}
+
+/// A user who may only read a stream must not make a delivery stream skip or repeat its records.
+fn check_offset(access: &mut dyn Access, stream: &str, name: &str) -> Result<(), Denied> {
+    if !name.starts_with(FIREHOSE_OFFSET_PREFIX) {
+        return Ok(());
+    }
+    check_named(access, Action::Configure, stream)
 }
 
 /// Whether `action` may be done to a queue that is not the session's own.

@@ -46,7 +46,7 @@ impl Setting for Url {
         if text.is_empty() || host.is_some_and(is_host) {
             return Ok(Self(text));
         }
-        Err(format!("`{text}`: write a scheme and a host, like \"https://queues.example\""))
+        Err(format!("`{text}`: write a scheme and a host, like \"https://host.example\""))
     }
 }
 

@@ -102,6 +102,7 @@ fn report(left_out: &[Value]) {
     }
     say(&match left_out.len() {
         0 => "all definitions are imported".to_owned(),
+        1 => "the other definitions are imported; 1 was left out".to_owned(),
         count => format!("the other definitions are imported; {count} were left out"),
     });
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::data_streams::{show_fields, span, tag_changes};
 use super::objects::list_path;
 use super::streams::time_text;
+use super::table::cell;
 use super::{Broker, ManageError, Target, json_file, say};
 use crate::api_client::segment;
 use crate::config::ByteSize;
@@ -146,7 +147,8 @@ pub(super) fn streams(
 
 fn add_texts(stream: &mut Value) {
     let size = stream["buffer_bytes"].as_u64().map(ByteSize::rounded);
-    stream["buffer"] = json!([size, span(&stream["buffer_seconds"])]);
+    stream["buffer"] =
+        format!("{} or {}", cell(&json!(size)), cell(&span(&stream["buffer_seconds"]))).into();
     stream["oldest"] = span(&stream["oldest_seconds"]);
     if stream["source"].is_null() {
         stream["source"] = "(direct put)".into();

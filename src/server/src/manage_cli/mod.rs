@@ -128,7 +128,7 @@ pub(crate) enum ManageCommand {
     Permissions(access::PermissionsArgs),
     /// List, set and delete policies
     Policies(access::PoliciesArgs),
-    /// List, define, test, pause and drain bridges to other brokers, SQS and SNS
+    /// List, define, test, pause and drain bridges to other brokers and AWS
     #[command(alias = "bridge")]
     Bridges(bridges::BridgesArgs),
     /// Export and import definitions

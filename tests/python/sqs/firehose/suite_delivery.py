@@ -141,6 +141,20 @@ def test_a_reset_offset_delivers_records_again(broker, firehose, kinesis, bucket
     assert bucket.lines(2) == [b"earlier", b"later"]
 
 
+def test_a_reader_cannot_move_the_offset(broker, firehose, kinesis, bucket, name):
+    source = Stream(kinesis)
+    stream = DeliveryStream(firehose, bucket.destination(), **from_kinesis(source.arn))
+    permit(broker, name, configure="^$", write="^$")
+    login = pika.PlainCredentials(name, "secret")
+    with pika.BlockingConnection(pika.ConnectionParameters(*broker.amqp, credentials=login)) as reader:
+        channel = reader.channel()
+        channel.basic_qos(prefetch_count=1)
+        channel.basic_consume(f"{source.name}-0", print, arguments={"x-stream-consumer-name": "own"})
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="configure access"):
+            channel.basic_consume(f"{source.name}-0", print,
+                                  arguments={"x-stream-consumer-name": f"firehose:{stream.name}"})
+
+
 def test_a_deletion_can_be_undone(broker, firehose, bucket):
     stream = DeliveryStream(firehose, bucket.destination())
     api(broker, "DELETE", f"delivery-streams/%2F/{stream.name}")

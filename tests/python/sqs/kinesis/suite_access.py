@@ -162,6 +162,7 @@ def test_changes_are_in_the_audit_log(broker, name, of_consumer):
     stream.delete_stream(EnforceConsumerDeletion=True)
     created, changed, deleted = [(name, action) for action in ("created", "changed", "deleted")]
     eventually(lambda: recorded(broker, "stream", f"{name}-2") == [created, deleted])
+    assert all('protocol="Kinesis"' in line for line in logged(broker, "stream", f"{name}-2"))
     assert recorded(broker, "data_stream_access_policy", shown) == [created, changed, deleted]
     assert recorded(broker, "data_stream", name)[:6] == [created] + [changed] * 5
     eventually(lambda: logged(broker, "data_stream_access_policy", name))

@@ -131,6 +131,9 @@ impl Dispatcher {
                     (*token, name, "setting attributes")
                 }
                 TopologyChange::HoldQueue { name } => (*token, name, "use as a subscription"),
+                TopologyChange::DeleteExchange { name, .. } => {
+                    return Some((*token, self.refuse_to_orphan_shards(session, name)?));
+                }
                 TopologyChange::DeleteQueue { name, .. } => {
                     return Some((*token, self.refuse_to_delete_shard(session, name)?));
                 }
@@ -143,6 +146,14 @@ impl Dispatcher {
             let text = format!("{what} not supported by stream queue '{name}' in vhost '{vhost}'");
             (token, CommandError::NotImplemented(text))
         })
+    }
+
+    /// Shards without their exchange would be lost to Kinesis, and block the name of its stream.
+    fn refuse_to_orphan_shards(&self, session: SessionId, name: &str) -> Option<CommandError> {
+        self.catalog.topology().shard_routes(&self.sessions.get(session)?.vhost, name)?;
+        Some(CommandError::Precondition(format!(
+            "exchange '{name}' is a Kinesis stream: delete it as a super stream, with its shards"
+        )))
     }
 
     /// Without an open shard, the records of its hash keys would have nowhere to go.

@@ -162,6 +162,8 @@ fn only_closed_shards_can_be_deleted_singly() {
     rig.take_over();
     rig.delete("p", "s-2");
     assert!(matches!(rig.answer(), Err(CommandError::Precondition(_))));
+    rig.topology("p", TopologyChange::DeleteExchange { name: "s".into(), if_unused: false });
+    assert!(matches!(rig.answer(), Err(CommandError::Precondition(_))));
     rig.delete("p", "s-0");
     rig.answer().unwrap();
     // A new stream of that name is not the shard.
@@ -252,8 +254,8 @@ fn changes_report_the_settings_that_they_replace() {
     rig.run();
     rig.dispatcher.take_changes();
     rig.op("s", split(rig.map())).unwrap();
-    rig.topology("p", TopologyChange::DeleteExchange { name: "s".into(), if_unused: false });
-    rig.run();
+    let shards = rig.map().shards.into_iter().map(|shard| shard.stream).collect();
+    rig.op("s", StreamOp::DeleteSuperStream(shards)).unwrap();
     let removed = rig.dispatcher.take_changes().into_iter().flat_map(|change| change.removed);
     let kinds = removed.filter_map(|definition| match definition {
         crate::Definition::Setting { key, .. } => Some(key.kind),
