@@ -154,6 +154,8 @@ def test_what_is_retained_comes_to_who_subscribes_later(port, name, version, qos
         assert live.payload == b"live" and not live.retain
         for topic in came:
             client.publish(topic, b"", qos, retain=True)
+        # At QoS 0 nothing is acknowledged, so the next connection could overtake these.
+        assert [client.receive().payload for _ in came] == [b"", b""]
     with Client(port, version) as client:
         client.subscribe(f"{name}/#", qos)
         assert client.receives_nothing(), "an empty one removes it"
