@@ -156,6 +156,25 @@ def test_a_super_stream_of_rabbitmq_and_its_permissions(near: Site, name: str) -
     assert_in_order(near.bodies(f"out.{name}", 35), 35)
 
 
+def test_messages_that_expire_during_a_pause_are_logged(near: Site, name: str) -> None:
+    stream = Stream(near.aws_url, name, 1)
+    stream.put([b"0"])
+    near.bridge(name, src_super_stream=name, dest_queue=f"out.{name}")
+    near.wait(name, forwarded=1)
+    near.act(name, "pause")
+    near.wait(name, "paused")
+    stream.put([b"1", b"2", b"3"])
+    policy = {"pattern": f"^{name}-0$", "definition": {"max-age": "1s"}}
+    near.api("PUT", f"policies/%2F/{name}", policy)
+    until(lambda: near.count(f"{name}-0") == 0)
+    near.api("DELETE", f"policies/%2F/{name}")
+    near.act(name, "resume")
+    stream.put([b"4"])
+    assert near.bodies(f"out.{name}", 2) == [b"0", b"4"]
+    [line] = until(lambda: [one for one in near.output if "expired before" in one and name in one])
+    assert "messages=3" in line
+
+
 def test_kills_lose_and_reorder_nothing(far: Site, name: str, tmp_path: Path) -> None:
     source, target, count = Stream(far.aws_url, name), Stream(far.aws_url, f"{name}.copy"), 210
     reshard_and_put(source, numbers(count))

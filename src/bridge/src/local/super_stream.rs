@@ -174,12 +174,25 @@ impl Reader {
         self.next.max(stream.first) >= stream.next || self.since_ms.is_some_and(is_older)
     }
 
+    /// Logs the messages before `offset` that retention has removed since the last one that was read.
+    fn report_skipped(&self, offset: Offset) {
+        if self.next > 0 && offset > self.next {
+            let (stream, messages) = (&*self.shard, offset - self.next);
+            tracing::warn!(
+                stream,
+                messages,
+                "messages expired before the bridge read them; increase the stream's retention"
+            );
+        }
+    }
+
     fn take(&mut self, delivered: &Delivered) -> (Position, Message) {
         let (cx, delivery) = (&self.feed.cx, delivered.delivery());
         let mut message = convert(delivery, cx.shared.broker.encodings(), cx.env().now_ms());
         let place = [delivery.salt.0, delivery.queue.0, delivery.first].map(u64::to_be_bytes);
         message.receipt = Receipt { tag: 0, id: Some(hash(&[place.as_flattened()])) };
         let offset = offset_of(delivery.first);
+        self.report_skipped(offset);
         (self.next, self.since_ms, self.is_idle) = (offset + 1, None, false);
         self.taken.push(delivered.settled(Outcome::Accept));
         (Position::at_offset(offset), message)
@@ -189,7 +202,9 @@ impl Reader {
         loop {
             let stream = self.feed.streams.lock().get(&self.shard).map(|(_, stream)| *stream);
             let has_read = stream.is_some_and(|stream| self.has_read(&stream));
-            if has_read && stream.is_some_and(|stream| stream.end == Some(stream.next)) {
+            if let Some(ended) = stream.filter(|stream| has_read && stream.end == Some(stream.next))
+            {
+                self.report_skipped(ended.next);
                 return Ok(Fetched { is_end: true, ..Fetched::default() });
             }
             if has_read && !std::mem::replace(&mut self.is_idle, true) {

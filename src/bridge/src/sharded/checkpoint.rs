@@ -72,7 +72,9 @@ impl Checkpoint {
         match stored.filter(|stored| stored.source == new.source) {
             Some(stored) if stored.generation == generation => stored,
             Some(stored) => {
-                tracing::warn!("the source stream was created again; reading the new one");
+                tracing::warn!(
+                    "the source stream was deleted and re-created; reading the new stream"
+                );
                 Checkpoint { since_ms: stored.since_ms, ..new }
             }
             None => new.starting(input.sharded_start(), listing, shared.env.now_ms()),
