@@ -16,18 +16,21 @@ from rawstomp import Stomp
 from test_mqtt import api
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
-# The allocator takes a while until it has what it keeps.
-WARM_UP_S = 120 if SOAK else 10
-CHURN_S = 30 * 60 if SOAK else 10
-SAMPLE_S = 60 if SOAK else 2
+# The flow map remembers up to 100,000 links of closed connections, in a table that doubles as it
+# fills. Memory is level only after that, so only the long form can measure a slope.
+WARM_UP_S = 120
+CHURN_S = 30 * 60
+SAMPLE_S = 60
+# Of each thread in the short form.
+ROUNDS = 600
 BODY = b"x" * 200
 # By how much resident memory may grow in the long form.
 KIB_A_MINUTE_MAX = 1024
-# In the short one a slope says nothing: the allocator takes 4 MiB at a time, for each of two workers.
-SLACK_KIB = 8 * 1024
+# In the short one the flow map takes under 10 MiB; a buffer leaked per connection exceeds this.
+GROWN_KIB_MAX = 24 * 1024
 
-pytestmark = [pytest.mark.serial, pytest.mark.soak,
-              pytest.mark.timeout(CHURN_S + WARM_UP_S + 120)]
+pytestmark = [pytest.mark.heavy, pytest.mark.soak,
+              pytest.mark.timeout(CHURN_S + WARM_UP_S + 120 if SOAK else 180)]
 
 
 def amqp(broker, number):
@@ -99,7 +102,7 @@ CHURNERS = [amqp, amqp, mqtt, mqtt, stomp]
 
 
 class Churn:
-    """Threads that come and go for as long as it is open."""
+    """Threads that come and go for as long as it is open, or for ROUNDS in the short form."""
 
     def __init__(self, broker):
         self.broker = broker
@@ -110,7 +113,7 @@ class Churn:
 
     def _run(self, come_and_go):
         try:
-            for number in itertools.count():
+            for number in itertools.count() if SOAK else range(ROUNDS):
                 if self.ended.is_set():
                     return
                 come_and_go(self.broker, number)
@@ -124,7 +127,8 @@ class Churn:
         return self
 
     def __exit__(self, *_):
-        self.ended.set()
+        if SOAK:
+            self.ended.set()
         for thread in self.threads:
             thread.join()
 
@@ -150,45 +154,52 @@ def descriptors(broker):
     return sockets, len(targets) - sockets - segments
 
 
-def settled(read, within_s=5, still_s=0.5):
+def settled(read, within_s=5, still_s=0.5, tolerance=None):
     """A value of the process once it has stood still for a moment: freeing takes its time."""
     deadline_s = time.monotonic() + within_s
     value, since_s = read(), time.monotonic()
     while time.monotonic() < min(deadline_s, since_s + still_s):
         time.sleep(0.05)
-        if (now := read()) != value:
+        now = read()
+        if now != value and (tolerance is None or abs(now - value) > tolerance):
             value, since_s = now, time.monotonic()
     return value
+
+
+def growth_per_minute_kib(broker, churn):
+    """The slope of resident memory after the warm-up."""
+    time.sleep(WARM_UP_S)
+    samples, began_s = [], time.monotonic()
+    while (now_s := time.monotonic() - began_s) < CHURN_S:
+        assert churn.failures == []
+        samples.append((now_s, broker.anonymous_kib()))
+        time.sleep(SAMPLE_S)
+    slope = statistics.linear_regression(*zip(*samples)).slope * 60
+    print(f"resident {[kib for _, kib in samples]} KiB, {slope:.0f} KiB per minute")
+    return slope
 
 
 def test_coming_and_going_leaves_nothing_behind(own_isthmus):
     before = settled(lambda: descriptors(own_isthmus))
     threads_before = len(os.listdir(f"/proc/{own_isthmus.pid}/task"))
-    samples = []
+    before_kib = own_isthmus.anonymous_kib()
     with Churn(own_isthmus) as churn:
-        time.sleep(WARM_UP_S)
-        began_s = time.monotonic()
-        while (now_s := time.monotonic() - began_s) < CHURN_S and not churn.failures:
-            samples.append((now_s, own_isthmus.rss_kib()))
-            time.sleep(SAMPLE_S)
+        if SOAK:
+            assert growth_per_minute_kib(own_isthmus, churn) < KIB_A_MINUTE_MAX
     assert churn.failures == []
     # The last ones may still be ending.
     for what in ("connections", "queues", "sessions"):
         eventually(lambda: api(own_isthmus, "GET", what)[1] == [])
-    eventually(lambda: descriptors(own_isthmus)[0] == before[0])
-    after = settled(lambda: descriptors(own_isthmus))
-    slope = statistics.linear_regression(*zip(*samples)).slope * 60
-    print(f"{churn}; descriptors {before} and {after}; resident "
-          f"{[kib for _, kib in samples]} KiB, {slope:.0f} KiB a minute")
+    print(f"{churn}; descriptors {before} and {descriptors(own_isthmus)}; "
+          f"{own_isthmus.anonymous_kib() - before_kib} KiB grown")
     assert min(churn.counts.values()) > 20, "too little came and went to show anything"
+    eventually(lambda: descriptors(own_isthmus)[0] <= before[0])
     # The log may be making a spare segment or a checkpoint.
-    assert after[1] <= before[1] + 2
+    eventually(lambda: descriptors(own_isthmus)[1] <= before[1] + 2)
     # The runtime's threads for what blocks come and go, within their bounds.
-    assert len(os.listdir(f"/proc/{own_isthmus.pid}/task")) <= threads_before + 8
+    eventually(lambda: len(os.listdir(f"/proc/{own_isthmus.pid}/task")) <= threads_before + 8)
     with Mqtt(own_isthmus.ports["mqtt"]) as client:
         assert client.subscribe("churn/#", 1) == 1
         assert client.receives_nothing(), "something is still retained"
-    if SOAK:
-        assert slope < KIB_A_MINUTE_MAX
-    else:
-        assert settled(own_isthmus.rss_kib) <= samples[0][1] + SLACK_KIB
+    if not SOAK:
+        eventually(lambda: own_isthmus.anonymous_kib() - before_kib < GROWN_KIB_MAX)

@@ -162,9 +162,17 @@ class Broker:
         return json.loads(self.get(path)[1])
 
     def rss_kib(self):
-        """Resident memory of the process."""
+        """Resident memory of the process, including the pages of its executable."""
+        return self._status_kib("VmRSS")
+
+    def anonymous_kib(self):
+        """Resident heap and stacks. Use it to measure growth: the kernel maps and drops many
+        megabytes of the executable at any time."""
+        return self._status_kib("RssAnon")
+
+    def _status_kib(self, field):
         status = Path(f"/proc/{self.pid}/status").read_text()
-        return int(re.search(r"^VmRSS:\s+(\d+) kB", status, re.MULTILINE).group(1))
+        return int(re.search(rf"^{field}:\s+(\d+) kB", status, re.MULTILINE).group(1))
 
     def __enter__(self):
         return self.start()
