@@ -104,7 +104,7 @@ class Measured:
         self.broker = broker
         self.trips = RoundTrips(broker.amqp)
         self.allowed_s, self.why = allowed_p99_s(self.trips)
-        self.fresh_kib = broker.rss_kib()
+        self.fresh_kib = broker.anonymous_kib()
 
     def is_allowed(self, p99_s):
         """Whether the machine explains this delay, which may be busier than it was."""
@@ -162,7 +162,7 @@ def test_500_subscribers_that_never_read_cost_little_and_delay_nobody(measured, 
                 assert reader.receive(20).payload == BODY, "a client that reads lacks a message"
             assert none_is_closed(sockets), "the broker has closed the connection of a subscriber"
             waiting = measured.waiting()
-        grown_kib = rss.peak_kib - measured.fresh_kib
+        grown_kib = rss.anonymous_peak_kib - measured.fresh_kib
         print(f"{kind}: {grown_kib / COUNT:.1f} KiB each, {grown_kib // KIB} MiB in all; "
               f"{measured.why}, {flooded_s * 1e3:.2f} ms flooded; {len(waiting)} queues with "
               f"{max(waiting, default=0)} messages at most")
@@ -172,4 +172,5 @@ def test_500_subscribers_that_never_read_cost_little_and_delay_nobody(measured, 
         assert measured.is_allowed(flooded_s)
     # Their messages go with them, and so does the memory.
     eventually(lambda: not measured.waiting())
-    eventually(lambda: measured.broker.rss_kib() - measured.fresh_kib < grown_kib * LEFT_SHARE_MAX)
+    left_kib_max = measured.fresh_kib + grown_kib * LEFT_SHARE_MAX
+    eventually(lambda: measured.broker.anonymous_kib() < left_kib_max)

@@ -139,7 +139,7 @@ def test_many_take_one_session_over_and_the_last_one_has_it(own_isthmus, name):
         for _ in range(ROUNDS):
             for part in await asyncio.gather(*(each.fight() for each in rivalries)):
                 tasks += part
-            kib.append(own_isthmus.rss_kib())
+            kib.append(own_isthmus.anonymous_kib())
         took_s = time.monotonic() - begun_s
         is_over.set()
         sent = await publishing
@@ -166,7 +166,7 @@ def test_many_take_one_session_over_and_the_last_one_has_it(own_isthmus, name):
     print(f"{count} connections took {CLIENTS} sessions over in {took_s:.1f} s, while {sent} messages "
           f"went to each; {kib[0]} KiB after the first round, {kib[-1]} KiB after the last")
     assert sent > ROUNDS
-    assert kib[-1] - kib[0] < LEFT_KIB_MAX, kib
+    eventually(lambda: own_isthmus.anonymous_kib() - kib[0] < LEFT_KIB_MAX)
     eventually(lambda: api(own_isthmus, "GET", "connections")[1] == [])
     eventually(lambda: descriptors(own_isthmus) <= open_before + 2)
     assert len([each for each in queues(own_isthmus) if each.startswith("mqtt-subscr")]) == CLIENTS
@@ -276,7 +276,7 @@ def test_thousands_of_sessions_are_resumed_at_once(tmp_path, name, many_descript
         async with asyncio.timeout(BACK_WITHIN_S):
             await asyncio.gather(*(each.come_back(port) for each in clients))
         took_s = time.monotonic() - begun_s
-        kib = broker.rss_kib()
+        kib = broker.anonymous_kib()
         await each_in_turn(Returning.hears_nothing_more, clients)
         await each_in_turn(lambda each: each.finds_nothing(port), clients)
         return took_s, kib
@@ -287,7 +287,7 @@ def test_thousands_of_sessions_are_resumed_at_once(tmp_path, name, many_descript
         asyncio.run(leave(broker.ports["mqtt"]))
         broker.kill()
         broker.start()
-        before_kib = broker.rss_kib()
+        before_kib = broker.anonymous_kib()
         took_s, after_kib = asyncio.run(come_back(broker))
     print(f"{SESSIONS} sessions were back, each with its message, {took_s:.1f} s after the first "
           f"connected; the restart took {broker.ready_after_s:.2f} s; {before_kib} KiB before, "

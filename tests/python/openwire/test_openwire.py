@@ -209,11 +209,11 @@ def test_a_bad_command_ends_its_connection(broker: Broker, case: str, logs_in: b
     with OpenWire(broker.ports["any"]) as client:
         if logs_in:
             client.login()
-        before_kib = broker.rss_kib()
+        before_kib = broker.anonymous_kib()
         client.socket.sendall(FATAL[case])
         with pytest.raises(Refused, match="malformed|over the limit|not supported|needs a login"):
             client.receive()
-        assert broker.rss_kib() - before_kib < 8 * 1024
+        assert broker.anonymous_kib() - before_kib < 8 * 1024
         client.socket.sendall(command(wire.FLUSH, b""))
         client.socket.shutdown(socket.SHUT_WR)
         with pytest.raises((EOFError, ConnectionError)):

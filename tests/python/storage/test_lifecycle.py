@@ -13,8 +13,10 @@ from broker import DEFAULT_PASSWORDS, Broker, DidNotStart, binary
 from conftest import Endpoint
 from helpers import eventually, exchange_exists, get_all, message_count, queue_exists
 
-START_MS_MAX = 200
-IDLE_RSS_KIB_MAX = 30 * 1024
+# Only the long form measures speed.
+START_MS_MAX = 200 if os.environ.get("ISTHMUS_SOAK") == "1" else 1000
+# Twice what was measured, and less than a password hash takes.
+IDLE_ANONYMOUS_KIB_MAX = 10 * 1024
 HALF_OPEN_KIB_MAX = 64
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
@@ -219,6 +221,7 @@ def test_health_and_metrics(isthmus):
 
 
 @pytest.mark.serial
+@pytest.mark.soak
 def test_a_start_on_an_empty_directory_takes_little_time(tmp_path):
     """From the spawn of the process to its line in the log: the best of five, for whatever else the
     machine does only adds to it."""
@@ -234,7 +237,7 @@ def test_an_idle_broker_takes_little_memory(tmp_path):
     with Broker(tmp_path / "data", DEFAULT_PASSWORDS) as broker:
         connect(broker).close()
         # The broker keeps the memory in which it verified the password for a second.
-        eventually(lambda: broker.rss_kib() <= IDLE_RSS_KIB_MAX)
+        eventually(lambda: broker.anonymous_kib() <= IDLE_ANONYMOUS_KIB_MAX)
 
 
 @pytest.mark.serial
@@ -242,7 +245,7 @@ def test_connections_before_login_take_little_memory(own_isthmus):
     """Two hundred of them, each with most of a start-ok of the largest size allowed."""
     count = 200
     connect(own_isthmus).close()
-    before_kib = own_isthmus.rss_kib()
+    before_kib = own_isthmus.anonymous_kib()
     half_open = []
     try:
         for _ in range(count):
@@ -252,7 +255,7 @@ def test_connections_before_login_take_little_memory(own_isthmus):
             payload = bytes(rawamqp.FRAME_MIN_SIZE - rawamqp.FRAME_OVERHEAD)
             raw.send(rawamqp.frame(rawamqp.METHOD, 0, payload)[:-100])
         connect(own_isthmus).close()
-        grown_kib = own_isthmus.rss_kib() - before_kib
+        grown_kib = own_isthmus.anonymous_kib() - before_kib
     finally:
         for raw in half_open:
             raw.socket.close()
