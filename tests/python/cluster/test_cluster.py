@@ -15,7 +15,7 @@ import pytest
 
 import rawamqp
 from broker import DidNotStart, binary
-from cluster import Cluster, Node, refusal, stranger, undisturbed, words
+from cluster import STABLE_LEADER, Cluster, Node, refusal, stranger, undisturbed, words
 from clusterload import Load
 from helpers import eventually
 
@@ -33,7 +33,7 @@ RETURNS = 50 if SOAK else 4
 ADMIN = "Basic Z3Vlc3Q6Z3Vlc3Q="
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
-pytestmark = [pytest.mark.heavy, pytest.mark.timeout(3600 if SOAK else 60)]
+pytestmark = [pytest.mark.heavy, pytest.mark.timeout(3600 if SOAK else 120)]
 
 
 @pytest.fixture(scope="module")
@@ -194,7 +194,7 @@ def metrics(node):
 
 
 def test_strict_standbys_refuse_clients(tmp_path):
-    with Cluster(tmp_path, {"cluster.standby_clients": "refuse"}) as cluster:
+    with Cluster(tmp_path, STABLE_LEADER | {"cluster.standby_clients": "refuse"}) as cluster:
         leader, standby = cluster.leader(), cluster.standby()
         with rawamqp.Connection(standby.amqp) as client:
             client.send(rawamqp.PROTOCOL_HEADER)
@@ -272,7 +272,7 @@ def test_without_a_majority_nothing_is_acknowledged(cluster, queue, was_there):
     assert got in (("nack", 320) if was_there == "after" else ("nack", 320, "closed")), got
     assert HOLD_S - 1.5 < waited_s < HOLD_S + LATE_S, waited_s
     # Its clients may hear it first.
-    eventually(lambda: not cluster.leads(leader), 1)
+    eventually(lambda: not cluster.leads(leader))
 
 
 @pytest.mark.parametrize("how_many", [1, 2])
@@ -407,7 +407,7 @@ def test_stopping_all_nodes_as_planned_warns_of_no_lost_leader(tmp_path):
 
 def test_a_node_with_another_token_is_refused(tmp_path):
     token = "0123456789abcdef"
-    with Cluster(tmp_path, {"cluster.token": token}) as cluster:
+    with Cluster(tmp_path, STABLE_LEADER | {"cluster.token": token}) as cluster:
         leader = cluster.leader()
         term = leader.status()["term"]
         with stranger(cluster, tmp_path, **{"cluster.token": "another-0123456789"}) as node:

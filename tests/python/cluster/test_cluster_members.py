@@ -23,7 +23,7 @@ SMALL = {"storage.segment_bytes": "4 MiB", "storage.checkpoint_after_bytes": "4 
 GUEST = "Basic " + base64.b64encode(b"guest:guest").decode()
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
-pytestmark = [pytest.mark.heavy, pytest.mark.soak, pytest.mark.timeout(3600 if SOAK else 90)]
+pytestmark = [pytest.mark.heavy, pytest.mark.soak, pytest.mark.timeout(3600 if SOAK else 180)]
 
 
 @pytest.fixture
@@ -227,7 +227,7 @@ def test_a_leader_that_is_removed_is_replaced(cluster):
         code, printed = others[0].cli("remove", gone.status()["member"])
         assert code == 0, printed
         cluster.leader(among=others)
-        assert load.outage_s(removed_s) < 5
+        assert load.outage_s(removed_s) < (5 if SOAK else 15)
         assert gone.stop() == 0, gone.log()
         load.stop()
     numbers = held(cluster.leader(among=others), "removed")

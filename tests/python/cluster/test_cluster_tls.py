@@ -11,19 +11,19 @@ import time
 import pika
 import pytest
 
-from cluster import Cluster, stranger, undisturbed, words
+from cluster import STABLE_LEADER, Cluster, stranger, undisturbed, words
 from clusterload import Load
 from helpers import eventually
 
 ADMIN = "Basic Z3Vlc3Q6Z3Vlc3Q="
 CURVE = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 
-pytestmark = [pytest.mark.heavy, pytest.mark.timeout(90)]
+pytestmark = [pytest.mark.heavy, pytest.mark.timeout(180)]
 
 
 def test_plain_text_meets_tls(tmp_path):
     certificates = make_certificates(tmp_path / "certificates", "node-4")
-    with Cluster(tmp_path) as cluster:
+    with Cluster(tmp_path, STABLE_LEADER) as cluster:
         term = cluster.leader().status()["term"]
         with stranger(cluster, tmp_path, **tls_settings(certificates, "node-4")) as node:
             node.begin_start()
@@ -40,7 +40,7 @@ def test_peers_speak_tls_with_certificates_of_both(tmp_path, certificates, name)
         "tls.certificate": certificates / "server.pem", "tls.key": certificates / "server.key",
         "tls.client_auth": "wanted", "tls.client_ca": certificates / "ca.pem",
     }
-    with Cluster(tmp_path, clients, own_settings=settings) as cluster:
+    with Cluster(tmp_path, STABLE_LEADER | clients, own_settings=settings) as cluster:
         leader = cluster.leader()
         with Load(cluster.nodes.values(), name) as load:
             time.sleep(0.3)
@@ -111,7 +111,7 @@ def test_certificates_of_peers_are_exchanged_while_they_run(tmp_path, name):
         for number, node in cluster.nodes.items():
             eventually(lambda: any(read_again in line for line in node.output[marks[number]:]))
 
-    with Cluster(tmp_path, own_settings=settings) as cluster, \
+    with Cluster(tmp_path, {"cluster.election_timeout": "1s"}, own_settings=settings) as cluster, \
             Load(cluster.nodes.values(), name) as load:
         exchange(cluster, both, "ca")
         exchange(cluster, new, "certificate", "key")

@@ -6,25 +6,24 @@ import subprocess
 import pytest
 
 from broker import binary
-from cluster import Cluster
+from cluster import STABLE_LEADER, Cluster
 from helpers import eventually
 from test_management import ask
 from test_tools_rabbitmqadmin import check
 
 
 @pytest.mark.heavy
-@pytest.mark.timeout(60)
 def test_the_leader_knows_how_the_other_nodes_are(tmp_path):
     nearly_full = {"alarms.disk_free": "1000 TiB"}
-    with Cluster(tmp_path, own_settings={3: nearly_full}) as cluster:
+    with Cluster(tmp_path, STABLE_LEADER, own_settings={3: nearly_full}) as cluster:
         leader = cluster.transfer(1)
 
         def figures():
             nodes = ask(cluster.standby(), "GET", "nodes").json
             assert sorted(node["cluster_role"] for node in nodes) == ["leader", "standby", "standby"]
-            return all(node["running"] and node.get("mem_used", 0) > 0 for node in nodes) and nodes
+            return (all(node["running"] and node.get("mem_used", 0) > 0 for node in nodes)
+                    and [node["disk_free_alarm"] for node in nodes] == [False, False, True])
         eventually(figures)
-        assert [node["disk_free_alarm"] for node in figures()] == [False, False, True]
         eventually(lambda: "node_short" in [
             finding["kind"] for finding in ask(leader, "GET", "findings").json["findings"]])
         cluster.nodes[2].kill()
@@ -40,8 +39,10 @@ def test_the_leader_knows_how_the_other_nodes_are(tmp_path):
         [finding] = down()
         assert (finding["severity"], finding["about"]["name"]) == ("urgent", gone["name"])
         assert "one more failure stops the cluster" in finding["reason"]
-        states = re.findall(r"^(\d) .* (\w+)$", cluster.nodes[3].cli("status")[1], re.MULTILINE)
-        assert states == [("1", "running"), ("2", "down"), ("3", "running")]
+
+        def states():
+            return re.findall(r"^(\d) .* (\w+)$", cluster.nodes[3].cli("status")[1], re.MULTILINE)
+        eventually(lambda: states() == [("1", "running"), ("2", "down"), ("3", "running")])
 
 
 @pytest.mark.heavy

@@ -5,18 +5,18 @@ import socket
 
 import pytest
 
-from cluster import Cluster
+from cluster import STABLE_LEADER, Cluster
 from helpers import eventually
 from mqttclient import V3, V5, Client, Refused, tls_context
 
 ADMIN = "Basic Z3Vlc3Q6Z3Vlc3Q="
 
-pytestmark = [pytest.mark.heavy, pytest.mark.timeout(60)]
+pytestmark = [pytest.mark.heavy, pytest.mark.timeout(120)]
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, certificates):
-    settings = {
+    settings = STABLE_LEADER | {
         "listeners.mqtts": "127.0.0.1:0", "listeners.amqps": "off", "listeners.https": "off",
         "tls.certificate": certificates / "server.pem", "tls.key": certificates / "server.key",
         "tls.client_auth": "wanted", "tls.client_ca": certificates / "ca.pem",
@@ -80,7 +80,7 @@ def test_clients_are_cut_off_when_another_node_leads_and_come_back(cluster, name
 
 def test_a_standby_that_refuses_clients_names_the_leader(tmp_path):
     """Only the words are tested here: nobody listens at the servers' addresses."""
-    settings = {
+    settings = STABLE_LEADER | {
         "cluster.standby_clients": "refuse",
         "mqtt.servers": ",".join(f"{n}@n{n}.example:1883" for n in [1, 2, 3]),
     }

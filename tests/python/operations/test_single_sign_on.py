@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from broker import Broker, binary
-from cluster import Cluster
+from cluster import STABLE_LEADER, Cluster
 
 NODE_TESTS = Path(__file__).resolve().parents[2] / "clients" / "node"
 # It has characters that the Authorization header must encode.
@@ -26,7 +26,8 @@ def oidc(**settings):
 def test_in_the_browser(tmp_path):
     secret_file = tmp_path / "secret"
     secret_file.write_bytes(f"\ufeff{SECRET}\r\n".encode())
-    cluster = Cluster(tmp_path / "cluster", {"cluster.token": "a-secret-that-all-nodes-share"})
+    token = {"cluster.token": "a-secret-that-all-nodes-share"}
+    cluster = Cluster(tmp_path / "cluster", STABLE_LEADER | token)
     issuer = f"http://127.0.0.1:{cluster.ports.take(1)[0]}"
     cluster.settings |= oidc(
         issuer=issuer, client_id="confidential", client_secret_file=secret_file, groups=GROUPS

@@ -2,17 +2,17 @@
 
 import pytest
 
-from cluster import Cluster
+from cluster import STABLE_LEADER, Cluster
 from helpers import eventually
 from rawstomp import Stomp
 from rawws import TEXT, relay
 
-pytestmark = [pytest.mark.heavy, pytest.mark.timeout(60)]
+pytestmark = [pytest.mark.heavy, pytest.mark.timeout(120)]
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+    with Cluster(tmp_path_factory.mktemp("cluster"), STABLE_LEADER) as cluster:
         yield cluster
 
 

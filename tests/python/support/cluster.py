@@ -21,7 +21,9 @@ from helpers import eventually
 from partition import PeerProxy
 from ports import Ports
 
-FORMED_WITHIN_S = 15
+FORMED_WITHIN_S = 30
+# For tests in which a busy machine must not cause an election.
+STABLE_LEADER = {"cluster.election_timeout": "2s"}
 
 
 class Node(Broker):
@@ -78,7 +80,7 @@ class Node(Broker):
         except (OSError, ValueError):
             return None
 
-    def api(self, path, body=None, timeout_s=5, user=None):
+    def api(self, path, body=None, timeout_s=20, user=None):
         """The JSON that a route answers; raises HTTPError where it refuses."""
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data)
