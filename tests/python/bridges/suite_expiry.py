@@ -53,7 +53,7 @@ def test_an_expired_message_of_a_remote_queue_is_dead_lettered(near, far, name, 
     keys = end("src", far.uri(), name) if is_amqp10 else {"src_uri": far.uri(), "src_queue": name}
     near.bridge(name, dest_exchange="amq.direct", **keys)
     near.wait_open(name)
-    far.publish(name, [b"short"], expiration="1000")
+    far.publish(name, [b"short"], expiration="3000")
     [dead] = near.take(f"bridge.{name}.dead-letters", 1)
     assert "TTL expired" in dead.headers["x-isthmus-error"]
     assert dead.properties.expiration is None

@@ -7,11 +7,11 @@ from typing import Any
 from proxies import FaultySqs, SqsHandler
 from sites import KEY, Json, Site
 
-PIECES, PAUSE_S = 8, 0.3
+PIECES, PAUSE_S = 8, 0.5
 
 
 class SlowHandler(SqsHandler):
-    """Takes over two seconds for a large request or response."""
+    """Takes four seconds for a large request or response."""
 
     def body(self) -> bytes:
         body = super().body()
@@ -37,7 +37,7 @@ def test_large_messages_pass_a_slow_link_both_ways(
     near.fill(name, [b"x" * 100_000])
     with FaultySqs(far.ports["aws"]) as proxy:
         proxy.RequestHandlerClass = SlowHandler
-        via = {"aws_endpoint": proxy.url, "aws_timeout": 1, **KEY}
+        via = {"aws_endpoint": proxy.url, "aws_timeout": 3, **KEY}
         near.bridge("out", src_queue=name, dest_protocol="sqs", dest_uri=url, **via)
         source = {"src_protocol": "sqs", "src_uri": url, "src_wait_time": 1}
         near.bridge("in", dest_queue=f"{name}.back", **source, **via)

@@ -42,10 +42,11 @@ def test_groups_keep_their_order_while_leaders_are_killed(cluster):
     def consume(number):
         call = Anywhere(cluster, number)
         while not is_over.is_set():
+            asked = time.monotonic()
             answer = call("receive_message", QueueUrl=queue, MaxNumberOfMessages=3, WaitTimeSeconds=1)
             now = time.monotonic()
             with lock:
-                received.extend((now, int(message["Body"]), message["MessageId"])
+                received.extend((now, asked, int(message["Body"]), message["MessageId"])
                                 for message in answer.get("Messages", []))
             for message in answer.get("Messages", []):
                 try:
@@ -88,16 +89,16 @@ def test_groups_keep_their_order_while_leaders_are_killed(cluster):
 
     last = {}
     ids = {}
-    for at, number, message_id in sorted(received):
+    for at, asked, number, message_id in sorted(received):
         assert ids.setdefault(number, message_id) == message_id, "it was stored twice"
         group = number % GROUPS
         before_at, before = last.get(group, (0, -1))
         if number <= before:
-            # The clocks of two clients and a thread's way to its note take a while.
-            assert at - before_at > VISIBILITY_S - 1, f"{number} came again too early"
+            # The timeout began after the earlier request, however late its response was.
+            assert at - before_at > VISIBILITY_S - 0.1, f"{number} came again too early"
         else:
             assert number == before + GROUPS or before == -1, f"{number} came before its turn"
-        last[group] = (at, number)
+        last[group] = (asked, number)
 
 
 def test_the_time_of_the_first_receive_outlives_the_leader(cluster):

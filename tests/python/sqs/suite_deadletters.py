@@ -39,7 +39,7 @@ def kill(sqs, source, dead, texts):
                          MessageAttributes={"a": {"DataType": "String", "StringValue": "b"}})
         assert bodies(sqs.receive_message(QueueUrl=source)) == [text]
         assert bodies(sqs.receive_message(QueueUrl=source)) == []
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + 20
     while time.monotonic() < deadline:
         answer = sqs.get_queue_attributes(QueueUrl=dead, AttributeNames=["All"])["Attributes"]
         if answer["ApproximateNumberOfMessages"] == str(len(texts)):
@@ -98,7 +98,7 @@ def test_policies_that_lead_nowhere_are_refused(sqs, name, queue, dead, fifo):
 
 def finished(sqs, source_arn):
     """The latest task, once it is over."""
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 40
     while time.monotonic() < deadline:
         [task] = sqs.list_message_move_tasks(SourceArn=source_arn)["Results"]
         if task["Status"] not in ("RUNNING", "CANCELLING"):

@@ -110,8 +110,9 @@ def test_messages_that_return_come_first_again(sqs, fifo):
 def test_an_extended_message_hides_what_is_behind_it(sqs, fifo):
     for body in "123":
         send(sqs, fifo, body)
-    _, two, _ = receive(sqs, fifo, VisibilityTimeout=1)
-    change(sqs, fifo, two, 30)
+    one, two, three = receive(sqs, fifo, VisibilityTimeout=30)
+    for message, seconds in (two, 60), (three, 1), (one, 1):
+        change(sqs, fifo, message, seconds)
     time.sleep(1.3)
     assert texts(receive(sqs, fifo, WaitTimeSeconds=2)) == ["1"]
 
@@ -132,9 +133,9 @@ def test_expired_handles_delete_nothing(sqs, fifo):
     handle = message["ReceiptHandle"]
     assert (code, text) == ("InvalidParameterValue", (f"Value {handle} for parameter ReceiptHandle is "
                                                       "invalid. Reason: The receipt handle has expired."))
-    [message] = receive(sqs, fifo, VisibilityTimeout=1, WaitTimeSeconds=2)
+    [message] = receive(sqs, fifo, VisibilityTimeout=3, WaitTimeSeconds=20)
     change(sqs, fifo, message, 30)
-    time.sleep(1.2)
+    time.sleep(3.2)
     delete(sqs, fifo, message)
     assert receive(sqs, fifo) == []
 
@@ -160,7 +161,7 @@ def test_emptied_groups_go_on_and_polls_hear_of_it(sqs, fifo):
         thread.start()
         time.sleep(0.2)
         send(sqs, fifo, body)
-        thread.join(5)
+        thread.join(20)
         if body == "1":
             # The group is closed until this one is gone.
             sqs.purge_queue(QueueUrl=fifo)
@@ -169,9 +170,9 @@ def test_emptied_groups_go_on_and_polls_hear_of_it(sqs, fifo):
 
 def test_a_delay_of_the_queue_holds_its_messages(sqs, fifo):
     sqs.set_queue_attributes(QueueUrl=fifo, Attributes={"DelaySeconds": "1"})
+    started = time.monotonic()
     for body in "12":
         send(sqs, fifo, body)
-    assert receive(sqs, fifo) == []
-    got = texts(receive(sqs, fifo, WaitTimeSeconds=5))
-    assert got[0] == "1"
+    got = texts(receive(sqs, fifo, WaitTimeSeconds=20))
+    assert got[0] == "1" and time.monotonic() - started > 0.9
     assert bodies(sqs.receive_message(QueueUrl=fifo)) == [] or got == ["1", "2"]

@@ -138,7 +138,7 @@ def test_session_tokens(broker: Broker, user: Signer, name: str, queue: str) -> 
     with urllib.request.urlopen(session.sts.generate_presigned_url(
             "get_caller_identity", HttpMethod="GET"), timeout=20) as answer:
         assert name in answer.read().decode()
-    for token in (None, short.token, str(session.token)[:-4]):
+    for token in (None, user.session().token, str(session.token)[:-4]):
         other = Signer(broker, session.key, session.secret, token)
         assert sends(other, queue) == "InvalidClientTokenId"
     other = Signer(broker, session.key, user.secret, session.token)

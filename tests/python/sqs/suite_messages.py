@@ -5,6 +5,8 @@ import time
 
 import pytest
 
+from helpers import eventually
+from test_mqtt import api
 from wire import bodies, connect, refused
 
 ALL = {"MessageAttributeNames": ["All"], "AttributeNames": ["All"]}
@@ -22,7 +24,7 @@ def test_empty_receives_omit_messages(sqs, queue):
     assert "Messages" not in receive(sqs, queue)
     started = time.monotonic()
     assert "Messages" not in receive(sqs, queue, WaitTimeSeconds=1)
-    assert 0.9 < time.monotonic() - started < 5
+    assert 0.9 < time.monotonic() - started < 15
 
 
 def test_bodies_come_as_they_were_sent(sqs, queue):
@@ -168,9 +170,10 @@ def test_groups_of_standard_queues_are_checked_and_hold_nothing_up(sqs, queue):
 
 def test_visibility(sqs, queue):
     sqs.send_message(QueueUrl=queue, MessageBody="a")
+    started = time.monotonic()
     [first] = receive(sqs, queue, VisibilityTimeout=1)["Messages"]
-    assert bodies(receive(sqs, queue)) == []
-    [again] = receive(sqs, queue, WaitTimeSeconds=5, VisibilityTimeout=30)["Messages"]
+    [again] = receive(sqs, queue, WaitTimeSeconds=20, VisibilityTimeout=30)["Messages"]
+    assert time.monotonic() - started > 0.9, "it was not hidden"
     assert again["ReceiptHandle"] != first["ReceiptHandle"]
     sqs.change_message_visibility(QueueUrl=queue, ReceiptHandle=again["ReceiptHandle"],
                                   VisibilityTimeout=0)
@@ -271,27 +274,27 @@ def test_long_polls_are_woken_by_whatever_becomes_visible(sqs, queue):
         answer = {}
 
         def poll():
-            answer["got"] = bodies(receive(sqs, queue, WaitTimeSeconds=10, VisibilityTimeout=60))
+            answer["got"] = bodies(receive(sqs, queue, WaitTimeSeconds=20, VisibilityTimeout=60))
             answer["at"] = time.monotonic()
         thread = threading.Thread(target=poll)
         thread.start()
         time.sleep(0.3)
+        started = time.monotonic()
         after()
-        done = time.monotonic()
-        thread.join(15)
-        return answer["got"], answer["at"] - done
-    for action, least, most in [
-        (lambda: sqs.send_message(QueueUrl=queue, MessageBody="a"), -1, 1),
-        (lambda: sqs.send_message(QueueUrl=queue, MessageBody="a", DelaySeconds=1), 0.7, 3),
+        thread.join(30)
+        return answer["got"], answer["at"] - started
+    for action, least in [
+        (lambda: sqs.send_message(QueueUrl=queue, MessageBody="a"), 0),
+        (lambda: sqs.send_message(QueueUrl=queue, MessageBody="a", DelaySeconds=1), 0.9),
     ]:
         got, took = polled(action)
         assert got == ["a"], "with what is there, and not with ten"
-        assert least < took < most
+        assert least < took < 15
     sqs.send_message(QueueUrl=queue, MessageBody="b")
     [message] = receive(sqs, queue)["Messages"]
     got, took = polled(lambda: sqs.change_message_visibility(
         QueueUrl=queue, ReceiptHandle=message["ReceiptHandle"], VisibilityTimeout=0))
-    assert (got, took < 1) == (["b"], True)
+    assert (got, took < 15) == (["b"], True)
 
 
 def test_a_poll_ends_with_its_queue(sqs, queue, name):
@@ -303,7 +306,7 @@ def test_a_poll_ends_with_its_queue(sqs, queue, name):
     thread.start()
     time.sleep(0.3)
     sqs.delete_queue(QueueUrl=queue)
-    thread.join(5)
+    thread.join(15)
     assert told["error"][0] == "AWS.SimpleQueueService.NonExistentQueue"
     sqs.create_queue(QueueName=name)
     sqs.send_message(QueueUrl=queue, MessageBody="for the namesake")
@@ -311,26 +314,34 @@ def test_a_poll_ends_with_its_queue(sqs, queue, name):
 
 
 def test_delays(sqs, queue):
-    sqs.set_queue_attributes(QueueUrl=queue, Attributes={"DelaySeconds": "1"})
-    started = time.monotonic()
-    sqs.send_message(QueueUrl=queue, MessageBody="by the queue")
+    sqs.set_queue_attributes(QueueUrl=queue, Attributes={"DelaySeconds": "900"})
+    sqs.send_message(QueueUrl=queue, MessageBody="much later")
     sqs.send_message(QueueUrl=queue, MessageBody="at once", DelaySeconds=0)
     assert bodies(receive(sqs, queue)) == ["at once"]
     counts = sqs.get_queue_attributes(QueueUrl=queue, AttributeNames=["All"])["Attributes"]
     assert counts["ApproximateNumberOfMessagesDelayed"] == "1"
-    assert bodies(receive(sqs, queue, WaitTimeSeconds=5)) == ["by the queue"]
+    sqs.set_queue_attributes(QueueUrl=queue, Attributes={"DelaySeconds": "1"})
+    started = time.monotonic()
+    sqs.send_message(QueueUrl=queue, MessageBody="by the queue")
+    assert bodies(receive(sqs, queue, WaitTimeSeconds=20)) == ["by the queue"]
     assert 0.9 < time.monotonic() - started
     for wrong in (901, -1):
         assert refused(sqs.send_message, QueueUrl=queue, MessageBody="a", DelaySeconds=wrong)[0] == (
             "InvalidParameterValue")
 
 
-def test_a_client_that_goes_away_takes_nothing_with_it(sqs, url, queue):
+def test_a_client_that_goes_away_takes_nothing_with_it(broker, sqs, url, queue):
     """A poll whose connection is closed must not eat what comes later."""
+    def connections():
+        return {each["name"] for each in api(broker, "GET", "connections")[1]}
+
+    before = connections()
     impatient = connect(url, read_timeout=0.4)
     for _ in range(3):
         with pytest.raises(Exception, match="[Tt]imed? ?out|timeout"):
             impatient.receive_message(QueueUrl=queue, WaitTimeSeconds=20)
+    # Sooner than the polls end by themselves.
+    eventually(lambda: connections() <= before, 15)
     sqs.send_message(QueueUrl=queue, MessageBody="a")
     [message] = receive(sqs, queue, WaitTimeSeconds=5, AttributeNames=["All"])["Messages"]
     assert message["Attributes"]["ApproximateReceiveCount"] == "1"

@@ -36,7 +36,8 @@ def test_no_confirmed_record_is_lost_and_iterators_continue(tmp_path):
                 ]
                 placed = producer("put_records", StreamName="s", Records=records)["Records"]
                 for record, place in zip(records, placed, strict=True):
-                    confirmed[place["SequenceNumber"]] = record["Data"]
+                    if "ErrorCode" not in place:
+                        confirmed[place["SequenceNumber"]] = record["Data"]
 
         def poll_until(count):
             def poll():
