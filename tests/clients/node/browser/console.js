@@ -33,6 +33,9 @@ export async function api(base, method, path, body) {
 /** What browsers had to say since this was last emptied. */
 export const messages = []
 
+/** Whether a page has deleted something in this test. */
+let hasDeleted = false
+
 /** With ISTHMUS_CONSOLE_SOURCES, the console's files come from that directory: an edit needs no build. */
 async function useSources(context) {
   const sources = process.env.ISTHMUS_CONSOLE_SOURCES
@@ -43,15 +46,17 @@ async function useSources(context) {
 export async function visit(browser, address, { width = 1280, colorScheme = 'light' } = {}) {
   const context = await browser.newContext({ colorScheme, viewport: { width, height: 800 } })
   const page = await context.newPage()
-  page.setDefaultTimeout(10_000)
+  // After a slow response, the console waits up to 30 s before it refreshes.
+  page.setDefaultTimeout(40_000)
   page.on('console', (message) => messages.push(message.text()))
+  page.on('request', (request) => { hasDeleted ||= request.method() === 'DELETE' })
   page.on('pageerror', (error) => messages.push(error.message))
   page.on('dialog', (dialog) => {
     messages.push(`a dialog: ${dialog.message()}`)
     dialog.dismiss()
   })
   await useSources(context)
-  await page.goto(address, { timeout: 30_000 })
+  await page.goto(address, { timeout: 60_000 })
   return page
 }
 
@@ -118,6 +123,11 @@ export function session() {
     await logIn(shared.page)
   })
   after(() => shared.browser?.close())
-  afterEach(() => assert.deepEqual(messages.splice(0), []))
+  afterEach(() => {
+    // A refresh may ask for an object between its deletion and the next page.
+    const unexpected = messages.splice(0).filter((text) => !(hasDeleted && text.includes('status of 404')))
+    hasDeleted = false
+    assert.deepEqual(unexpected, [])
+  })
   return shared
 }

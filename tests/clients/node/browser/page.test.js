@@ -40,7 +40,7 @@ async function open(address, ws, key) {
   await page.goto(`${address}/page.html?${query}`)
   const shows = (name, text) => page.waitForFunction(
     ([id, expected]) => document.getElementById(id).textContent === expected, [name, text],
-    { timeout: 10_000 })
+    { timeout: 40_000 })
   return { page, shows }
 }
 

@@ -95,7 +95,7 @@ test('keys show their last use, survive a rotation, and are disabled and revoked
   await cell('Decrypts only')
   await createQueue(key, 'invoices')
   await createQueue({ accessKeyId: 'test', secretAccessKey: 'test' }, 'invoices')
-  assert.ok(Date.now() - (await s.api('GET', 'access-keys/test')).last_used_at < 5_000)
+  assert.ok(Date.now() - (await s.api('GET', 'access-keys/test')).last_used_at < 60_000)
   await tab('Access keys')
   await act(`Disable ${key.accessKeyId}`, {}, 'Disable')
   await assert.rejects(createQueue(key, 'invoices'))

@@ -74,8 +74,6 @@ test('a device is disconnected, and its session is deleted', async () => {
   await press('Delete session', dialog)
   await page.getByRole('heading', { name: 'MQTT', exact: true }).waitFor()
   assert.deepEqual((await s.api('GET', 'mqtt/clients')).map((client) => client.client_id), ['sensor-30'])
-  // A refresh may have asked for the session just after it was deleted.
-  assert.deepEqual(messages.splice(0).filter((message) => !message.includes('404')), [])
 })
 
 test('search leads to every kind', async (context) => {

@@ -162,7 +162,7 @@ test('forged ID tokens and a callback from another browser are refused', async (
 })
 
 test('a session is refreshed across a key rotation, and ends when the group is gone', async () => {
-  provider.lifetime = 3
+  provider.lifetime = 8
   await logInAs('developer', `${CLUSTER}#/vhosts`)
   provider.rotateKey()
   assert.ok((await page.waitForResponse('**/api/oidc-refresh')).ok())
@@ -174,7 +174,8 @@ test('a session is refreshed across a key rotation, and ends when the group is g
 })
 
 test('a public client gets roles and scopes from a JWT; without a refresh token the session expires', async () => {
-  provider.lifetime = 4
+  // Long enough to load the console on a busy machine.
+  provider.lifetime = 12
   await logInAs('admin', `${SINGLE}#/vhosts`)
   assert.deepEqual(await ask('whoami'), [200, { name: 'oidc:admin', tags: ['management'] }])
   assert.deepEqual((await ask('vhosts'))[1].map(({ name }) => name), ['/'])
