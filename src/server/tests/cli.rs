@@ -209,7 +209,8 @@ fn version_and_unknown_options() {
 
 #[test]
 fn running_out_of_descriptors_pauses_accepting() {
-    let program = Program::start(&[], &[]);
+    // Filling large spare segments would count as CPU time, too.
+    let program = Program::start(&["--set", "storage.segment_bytes=1 MiB"], &[]);
     // Clients alone cannot use up the reserve.
     program.limit_descriptors(3);
     let http = ("127.0.0.1", program.port("http"));

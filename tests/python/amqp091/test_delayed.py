@@ -30,7 +30,7 @@ def publish(channel, exchange, body, delay_ms=None, **properties):
 def test_messages_come_when_they_are_due(channel, name, queue):
     declare(channel, name, queue, auto_delete=True)
     started = time.monotonic()
-    for body, delay_ms in [(b"second", 600), (b"first", 300), (b"now", None), (b"none", 0)]:
+    for body, delay_ms in [(b"second", 2500), (b"now", None), (b"none", 0), (b"first", 300)]:
         publish(channel, name, body, delay_ms)
     came = []
 
@@ -39,7 +39,7 @@ def test_messages_come_when_they_are_due(channel, name, queue):
         return len(came) == 4
     eventually(take)
     assert [body for body, _ in came] == [b"now", b"none", b"first", b"second"]
-    assert came[2][1] >= 0.3 and came[3][1] >= 0.6, came
+    assert came[2][1] >= 0.3 and came[3][1] >= 2.5, came
 
 
 def test_the_delay_is_negative_once_it_is_over(channel, name, queue):

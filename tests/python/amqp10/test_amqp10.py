@@ -10,6 +10,7 @@ import pytest
 from proton import Described, Message, symbol
 
 from broker import Broker
+from helpers import eventually
 from rawamqp10 import AMQP, SASL, Client, Refused, connect, encode, frame, make, section
 from test_mqtt import api, permit
 
@@ -363,6 +364,8 @@ def test_senders_get_no_credit_during_an_alarm(own_isthmus: Broker) -> None:
     with connect(own_isthmus.ports["amqp"]) as client:
         client.put("q", Message("stored", durable=True))
     own_isthmus.settings["alarms.disk_free"] = "1000000 GiB"
-    with connect(own_isthmus.restart().ports["amqp"]) as client:
+    own_isthmus.restart()
+    eventually(lambda: own_isthmus.get_json("/health/ready").get("alarms"))
+    with connect(own_isthmus.ports["amqp"]) as client:
         client.read("flow", handle=client.sender("q"), link_credit=0)
         assert client.bodies(client.receiver("q")) == ["stored"]

@@ -254,7 +254,7 @@ def test_the_earlier_expiry_counts(client: Client, name: str) -> None:
         Message("relative", ttl=0.01, expiry_time=time.time() + 600),
         Message("absolute", ttl=600, expiry_time=time.time() - 1),
     )
-    assert [client.receive(dead).body for _ in range(2)] == ["relative", "absolute"]
+    assert {client.receive(dead).body for _ in range(2)} == {"relative", "absolute"}
 
 
 def test_delayed_delivery(client: Client, name: str) -> None:

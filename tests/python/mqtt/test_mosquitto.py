@@ -220,10 +220,12 @@ def test_a_bridge_brings_messages_both_ways_once(at, home, name, version):
             publishes(*here, *topic, "-m", "two")
             assert [each["payload"] for each in own.messages()] == ["one", "two"]
             assert [each["payload"] for each in other.messages()] == ["one", "two"]
-        publishes(*here, "-q", "1", "-r", "-t", f"{name}/kept", "-m", "kept")
-        with Subscriber(*there, "-q", "1", "-t", f"{name}/kept", "-C", "1") as other:
+        # One for each direction: the bridge may still be passing on the other's removal.
+        kept = f"{name}/kept-{here is near}"
+        publishes(*here, "-q", "1", "-r", "-t", kept, "-m", "kept")
+        with Subscriber(*there, "-q", "1", "-t", kept, "-C", "1") as other:
             assert [each["payload"] for each in other.messages()] == ["kept"]
-        publishes(*here, "-q", "1", "-r", "-t", f"{name}/kept", "-n")
+        publishes(*here, "-q", "1", "-r", "-t", kept, "-n")
 
 
 def test_control_characters_do_not_block_a_session(isthmus, at):

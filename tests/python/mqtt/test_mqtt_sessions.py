@@ -189,12 +189,12 @@ def test_a_delivery_that_was_begun_does_not_expire(port, name):
         await subscriber.log_in(name, clean=True)
         await subscriber.subscribe(name, 2)
         await publisher.log_in(f"p-{name}", clean=True)
-        expires = rawmqtt.text(name) + b"\0\1" + b"\5\2\0\0\0\1" + b"m"
+        expires = rawmqtt.text(name) + b"\0\1" + b"\5\2\0\0\0\3" + b"m"
         publisher.send(rawmqtt.packet(rawmqtt.PUBLISH, expires, flags=4))
         await publisher.expect(rawmqtt.PUBREC)
         body = await subscriber.expect(rawmqtt.PUBLISH)
         packet_id = int.from_bytes(body[2 + len(name):4 + len(name)], "big")
-        await asyncio.sleep(1.5)
+        await asyncio.sleep(3.5)
         subscriber.send(rawmqtt.answer(rawmqtt.PUBREC, packet_id))
         released = await subscriber.expect(rawmqtt.PUBREL)
         assert released == packet_id.to_bytes(2, "big"), "it is known"
@@ -212,12 +212,12 @@ def test_a_delivery_that_was_begun_is_sent_again_after_its_time(port, name):
         with Mqtt(port, client_id=name, lasts_s=60, receive_maximum=1) as subscriber:
             assert subscriber.subscribe(name, 2) == 2
             for packet_id, body in [(1, b"begun"), (2, b"waits")]:
-                expires = rawmqtt.text(name) + bytes([0, packet_id]) + b"\5\2\0\0\0\1" + body
+                expires = rawmqtt.text(name) + bytes([0, packet_id]) + b"\5\2\0\0\0\3" + body
                 publisher.send(rawmqtt.packet(rawmqtt.PUBLISH, expires, flags=4))
                 await publisher.expect(rawmqtt.PUBREC)
             begun = subscriber.receive(5)
             assert (begun.payload, begun.dup) == (b"begun", False)
-        await asyncio.sleep(2.5)
+        await asyncio.sleep(4.5)
         with Mqtt(port, client_id=name, lasts_s=60, receive_maximum=1) as subscriber:
             assert subscriber.connack[0] & 1, "the session is there"
             again = subscriber.receive(5)
@@ -267,9 +267,10 @@ def test_a_delayed_will_waits_for_its_client(port, name):
         client().reset()
         back = client()
         assert heir.receives_nothing(2.5), "it was back in time"
-        back.reset()
+        back.fall_silent()
         begun_s = time.monotonic()
-        assert heir.receive(5).payload == b"gone"
+        back.reset()
+        assert heir.receive().payload == b"gone"
         assert time.monotonic() - begun_s > 1.5
     Client(port, client_id=f"w-{name}").connect().close()
 

@@ -175,7 +175,7 @@ def test_grafana_dashboard(own_isthmus, name):
             time.sleep(0.2)
         assert counted() == expected
     eventually(lambda: metrics(own_isthmus)["channels_closed_total"] == 1)
-    assert metrics(own_isthmus)["global_publishers"] == 0
+    eventually(lambda: metrics(own_isthmus)["global_publishers"] == 0)
 
 
 # Those of Debian's nagios-plugins-rabbitmq 1.2.0, with what they are told. Where they are not told

@@ -7,7 +7,6 @@ import json
 import os
 import subprocess
 import threading
-import time
 import urllib.request
 
 import mqttclient
@@ -258,19 +257,20 @@ def test_a_monitoring_user_sees_what_he_may_read(isthmus, name):
     assert {event["payload"] for event in published} == {seen}
     assert answers[0][-1]["reason"] == "time"
 
-    answers.clear()
-    reader = threading.Thread(target=read)
-    reader.start()
-    time.sleep(0.5)
-    assert ask(isthmus, "DELETE", f"users/{name}").status == 204
-    reader.join(20)
-    assert answers[0][-1]["reason"] == "not_allowed"
+    with open_lines(isthmus, "trace/%2F?seconds=60", user) as trace:
+        assert ask(isthmus, "DELETE", f"users/{name}").status == 204
+        assert json.loads(trace.read().strip().splitlines()[-1])["reason"] == "not_allowed"
+
+
+def open_lines(broker, path, user):
+    """The response, once its headers have come."""
+    login = base64.b64encode(user.encode()).decode()
+    request = urllib.request.Request(f"http://127.0.0.1:{broker.ports['http']}/api/{path}",
+                                     headers={"authorization": f"Basic {login}"})
+    return urllib.request.urlopen(request, timeout=20)
 
 
 def ask_lines(broker, path, user):
     """The events of an answer."""
-    login = base64.b64encode(user.encode()).decode()
-    request = urllib.request.Request(f"http://127.0.0.1:{broker.ports['http']}/api/{path}",
-                                     headers={"authorization": f"Basic {login}"})
-    with urllib.request.urlopen(request, timeout=20) as response:
+    with open_lines(broker, path, user) as response:
         return [json.loads(line) for line in response if line.strip()]

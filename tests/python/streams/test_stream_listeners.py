@@ -13,6 +13,7 @@ from rstream.recovery import BackOffRecoveryStrategy
 
 from broker import Broker, DidNotStart
 from cluster import Cluster
+from helpers import eventually
 from rawstream import Code, Key, RawStream, sized, string, sub_entry
 from test_stream_clients import Inbox, read, send
 
@@ -94,6 +95,7 @@ def test_an_alarm_blocks_publishers_only_and_the_address_can_be_configured(tmp_p
         broker.settings |= {"stream.advertised_host": "mq.example", "stream.advertised_port": 443}
         broker.settings["alarms.disk_free"] = "1000000 GiB"
         port = broker.restart().ports["stream"]
+        eventually(lambda: broker.get_json("/health/ready").get("alarms"))
         with RawStream(port).login() as publisher, RawStream(port).login() as reader:
             assert reader.advertised == {"advertised_host": "mq.example", "advertised_port": "443"}
             assert publisher.declare_publisher("s") == Code.OK

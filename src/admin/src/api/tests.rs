@@ -291,7 +291,10 @@ async fn deleting_a_user_completes_if_the_client_disconnects() {
     let mut deletion = Box::pin(world.ask(Method::DELETE, "users/anna", &Value::Null));
     // Looked after only as long as the user is there.
     while world.api.directory.load().user("anna").is_some() {
-        assert!(poll_fn(|cx| Poll::Ready(deletion.as_mut().poll(cx))).await.is_pending());
+        // The commit may come between the check and this poll.
+        if poll_fn(|cx| Poll::Ready(deletion.as_mut().poll(cx))).await.is_ready() {
+            break;
+        }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     drop(deletion);
