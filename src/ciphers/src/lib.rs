@@ -1,7 +1,9 @@
-//! The cryptography of TLS, chosen for the processor.
+//! The cryptography of TLS and of data at rest, chosen for the processor.
 //!
 //! AWS-LC signs, verifies and exchanges keys everywhere. Which library is faster at AES-GCM depends
 //! on the processor. Peers see the same cipher suites in the same order either way.
+
+pub mod aead;
 
 use std::sync::{Arc, LazyLock};
 

@@ -19,6 +19,10 @@
 //! ```
 //!
 //! Checksums are CRC32C, those of blocks seeded with the header's.
+//!
+//! In an encrypted checkpoint (version 2) a stamp follows the header, and a tag follows the content
+//! of each block. The nonce is the number of the block plus 1, and the associated data is bytes
+//! 4..32 of its header. The checksum covers ciphertext and tag.
 
 use std::{
     io::{self, Read, Write},
@@ -26,12 +30,17 @@ use std::{
 };
 
 use crate::{
+    encryption::{
+        ActiveKey, FileKey, FileKind, KeyId, Protection, STAMP_BYTES, Stamp, TAG_BYTES, position,
+        tampered,
+    },
     error::{Error, Result},
     fs::{self, File, Storage},
 };
 
 const MAGIC: [u8; 8] = *b"ISTHCKP\0";
-const VERSION: u32 = 1;
+const VERSION_PLAIN: u32 = 1;
+const VERSION_ENCRYPTED: u32 = 2;
 const HEADER_BYTES: usize = 40;
 const BLOCK_HEADER_BYTES: usize = 32;
 /// Content of a block in bytes, except the last.
@@ -88,8 +97,9 @@ pub fn write(
     let temporary = format!("{name}.tmp");
     let file = fs::create_temporary(storage, &temporary)?;
     let written = write_file(storage, &*file, &temporary, index, term, content);
-    let bytes = match written {
-        Ok(bytes) => bytes,
+    // The data key must count as in use until the file has its name.
+    let (bytes, _key) = match written {
+        Ok(written) => written,
         Err(e) => {
             // Frees the space; if that fails too, the next checkpoint removes the file.
             drop(storage.remove(&temporary));
@@ -114,22 +124,27 @@ fn write_file(
     index: u64,
     term: u64,
     content: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> Result<u64> {
+) -> Result<(u64, Option<FileKey>)> {
+    let key = ActiveKey::of(storage);
+    let version = if key.is_some() { VERSION_ENCRYPTED } else { VERSION_PLAIN };
     let mut header = [0; HEADER_BYTES];
     header[..8].copy_from_slice(&MAGIC);
-    header[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    header[8..12].copy_from_slice(&version.to_le_bytes());
     header[16..24].copy_from_slice(&index.to_le_bytes());
     header[24..32].copy_from_slice(&term.to_le_bytes());
     header[32..40].copy_from_slice(&storage.entropy().to_le_bytes());
     let seed = header_crc(&header);
     header[12..16].copy_from_slice(&seed.to_le_bytes());
-    fs::write_all_at(file, name, &header, 0)?;
+    let (stamp, key) = key.map(|key| key.stamp(FileKind::Checkpoint, &header)).unzip();
+    let head = [&header[..], &stamp.map(|stamp| stamp.encode()).unwrap_or_default()].concat();
+    fs::write_all_at(file, name, &head, 0)?;
     let mut writer = BlockWriter {
         file,
         name,
         seed,
         index,
-        offset: HEADER_BYTES as u64,
+        key,
+        offset: head.len() as u64,
         number: 0,
         bytes: 0,
         buffer: vec![0; BLOCK_HEADER_BYTES],
@@ -146,7 +161,7 @@ fn write_file(
     }
     writer.block()?;
     file.sync_data().map_err(|e| Error::io("sync", name, e))?;
-    Ok(writer.bytes)
+    Ok((writer.bytes, writer.key))
 }
 
 fn header_crc(header: &[u8; HEADER_BYTES]) -> u32 {
@@ -158,6 +173,7 @@ struct BlockWriter<'a> {
     name: &'a str,
     seed: u32,
     index: u64,
+    key: Option<FileKey>,
     offset: u64,
     number: u64,
     bytes: u64,
@@ -175,6 +191,11 @@ impl BlockWriter<'_> {
         self.buffer[8..16].copy_from_slice(&self.number.to_le_bytes());
         self.buffer[16..24].copy_from_slice(&self.bytes.to_le_bytes());
         self.buffer[24..32].copy_from_slice(&self.index.to_le_bytes());
+        if let Some(key) = &self.key {
+            let (header, content) = self.buffer.split_at_mut(BLOCK_HEADER_BYTES);
+            let tag = key.encrypt(position(self.number + 1), &header[4..], content);
+            self.buffer.extend(tag);
+        }
         let crc = crc32c::crc32c_append(self.seed, &self.buffer[4..]);
         self.buffer[..4].copy_from_slice(&crc.to_le_bytes());
         fs::write_all_at(self.file, self.name, &self.buffer, self.offset)?;
@@ -220,11 +241,48 @@ pub fn open_latest(storage: &dyn Storage) -> Result<Option<CheckpointReader>> {
     fs::sync_dir(storage)?;
     let Some((index, name)) = checkpoints(storage)?.pop() else { return Ok(None) };
     let mut reader = CheckpointReader::open(storage, name, index)?;
+    reader.protection.check_unlocked(&reader.name)?;
     while reader.next_block()? {}
     let bytes = reader.bytes;
     reader.rewind();
     reader.meta.bytes = bytes;
     Ok(Some(reader))
+}
+
+/// The verified header of a checkpoint, and its stamp if it is encrypted.
+fn read_header(file: &dyn File, name: &str) -> Result<([u8; HEADER_BYTES], Option<Stamp>)> {
+    let mut header = [0; HEADER_BYTES];
+    let read = fs::read_full_at(file, name, &mut header, 0)?;
+    let damaged = |offset| Error::corrupt(name, offset, "the header does not match its checksum");
+    let word = number(&header, 8);
+    if read < HEADER_BYTES || header[..8] != MAGIC || (word >> 32) as u32 != header_crc(&header) {
+        return Err(damaged(0));
+    }
+    match word as u32 {
+        VERSION_PLAIN => Ok((header, None)),
+        VERSION_ENCRYPTED => {
+            let mut stamp = [0; STAMP_BYTES];
+            let read = fs::read_full_at(file, name, &mut stamp, HEADER_BYTES as u64)?;
+            let stamp =
+                Stamp::decode(&stamp[..read]).ok_or_else(|| damaged(HEADER_BYTES as u64))?;
+            Ok((header, Some(stamp)))
+        }
+        found => {
+            let (file, found) = (name.to_owned(), found.to_string());
+            Err(Error::UnknownVersion { file, found, supported: VERSION_ENCRYPTED })
+        }
+    }
+}
+
+fn number(header: &[u8; HEADER_BYTES], at: usize) -> u64 {
+    let mut out = [0; 8];
+    out.copy_from_slice(&header[at..at + 8]);
+    u64::from_le_bytes(out)
+}
+
+/// The data key of a checkpoint; `None` if it is plain.
+pub(crate) fn key_of(file: &dyn File, name: &str) -> Result<Option<KeyId>> {
+    Ok(read_header(file, name)?.1.map(|stamp| stamp.key))
 }
 
 /// Reads the content of a checkpoint and verifies each block again.
@@ -233,6 +291,7 @@ pub struct CheckpointReader {
     file: Arc<dyn File>,
     name: String,
     meta: CheckpointMeta,
+    protection: Protection,
     seed: u32,
     offset: u64,
     number: u64,
@@ -253,35 +312,23 @@ impl CheckpointReader {
     /// Opens a checkpoint and verifies only its header.
     pub(crate) fn open(storage: &dyn Storage, name: String, index: u64) -> Result<Self> {
         let file = storage.open(&name).map_err(|e| Error::io("open", &name, e))?;
-        let mut header = [0; HEADER_BYTES];
-        let read = fs::read_full_at(&*file, &name, &mut header, 0)?;
-        let number = |at: usize| {
-            let mut out = [0; 8];
-            out.copy_from_slice(&header[at..at + 8]);
-            u64::from_le_bytes(out)
-        };
-        let seed = header_crc(&header);
-        let word = number(8);
-        if read < HEADER_BYTES || header[..8] != MAGIC || (word >> 32) as u32 != seed {
-            return Err(Error::corrupt(&name, 0, "the header does not match its checksum"));
-        }
-        if word as u32 != VERSION {
-            let found = (word as u32).to_string();
-            return Err(Error::UnknownVersion { file: name, found, supported: VERSION });
-        }
-        if number(16) != index {
+        let (header, stamp) = read_header(&*file, &name)?;
+        if number(&header, 16) != index {
             return Err(Error::corrupt(
                 &name,
                 16,
                 "the index differs from the one in the file name",
             ));
         }
-        let meta = CheckpointMeta { index, term: number(24), bytes: 0 };
+        let meta = CheckpointMeta { index, term: number(&header, 24), bytes: 0 };
+        let protection =
+            Protection::open(storage, FileKind::Checkpoint, &name, &header, stamp.as_ref())?;
         let mut reader = Self {
             file,
             name,
             meta,
-            seed,
+            protection,
+            seed: header_crc(&header),
             offset: 0,
             number: 0,
             bytes: 0,
@@ -293,8 +340,13 @@ impl CheckpointReader {
         Ok(reader)
     }
 
+    /// `bytes` if the checkpoint is encrypted, otherwise 0.
+    fn if_encrypted(&self, bytes: usize) -> usize {
+        self.protection.key_id().map_or(0, |_| bytes)
+    }
+
     fn rewind(&mut self) {
-        self.offset = HEADER_BYTES as u64;
+        self.offset = (HEADER_BYTES + self.if_encrypted(STAMP_BYTES)) as u64;
         self.number = 0;
         self.bytes = 0;
         self.buffer.clear();
@@ -305,7 +357,7 @@ impl CheckpointReader {
     /// Skips a damaged block; false if none can follow. All blocks but the last have the same size.
     pub(crate) fn skip_block(&mut self) -> Result<bool> {
         let size = self.file.size().map_err(|e| Error::io("measure", &self.name, e))?;
-        self.offset += (BLOCK_HEADER_BYTES + BLOCK_BYTES) as u64;
+        self.offset += (BLOCK_HEADER_BYTES + BLOCK_BYTES + self.if_encrypted(TAG_BYTES)) as u64;
         self.number += 1;
         self.bytes += BLOCK_BYTES as u64;
         Ok(self.offset < size)
@@ -328,19 +380,26 @@ impl CheckpointReader {
         if len > BLOCK_BYTES {
             return Err(damaged("a block states a length above the maximum"));
         }
-        self.buffer.resize(len, 0);
+        let stored_len = len + self.if_encrypted(TAG_BYTES);
+        self.buffer.resize(stored_len, 0);
         let body = self.offset + BLOCK_HEADER_BYTES as u64;
         let read = fs::read_full_at(&*self.file, &self.name, &mut self.buffer, body)?;
         let computed = crc32c::crc32c_append(self.seed, &header[4..]);
         let damaged = |reason: &str| Error::corrupt(&self.name, self.offset, reason);
-        if read < len || crc32c::crc32c_append(computed, &self.buffer) != crc {
+        if read < stored_len || crc32c::crc32c_append(computed, &self.buffer) != crc {
             return Err(damaged("a block does not match its checksum"));
         }
         let expected = [self.number.to_le_bytes(), self.bytes.to_le_bytes()].concat();
         if header[8..24] != expected || header[24..] != self.meta.index.to_le_bytes() {
             return Err(damaged("a block of another position or checkpoint is stored here"));
         }
-        self.offset = body + len as u64;
+        if let Some(key) = self.protection.key()
+            && key.decrypt(position(self.number + 1), &header[4..], &mut self.buffer).is_none()
+        {
+            return Err(tampered(&self.name, self.offset, "a block"));
+        }
+        self.buffer.truncate(len);
+        self.offset = body + stored_len as u64;
         self.number += 1;
         self.bytes += len as u64;
         self.taken = 0;

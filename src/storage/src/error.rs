@@ -2,6 +2,8 @@
 
 use std::{fmt, io, sync::Arc};
 
+use crate::encryption::{KeyError, KeyId};
+
 /// The result of a storage operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -49,6 +51,30 @@ pub enum Error {
         /// The version this build reads and writes.
         supported: u32,
     },
+    /// The data is encrypted, and the directory was opened without a master key.
+    #[error(
+        "the data is encrypted (see {file}), but no master key is configured. Nothing was changed. \
+         Set the key in the section [encryption] of the configuration"
+    )]
+    Encrypted {
+        /// Name of a file that shows it.
+        file: String,
+    },
+    /// A file needs a data key that the directory does not have.
+    #[error(
+        "{file} is encrypted with data key {key}, which is not in KEYS: one of the two files is from \
+         another directory or an earlier backup, or was tampered with. Nothing was changed. Restore \
+         the whole data directory from one backup"
+    )]
+    UnknownKey {
+        /// Name of the file within the data directory.
+        file: String,
+        /// The key that it names.
+        key: KeyId,
+    },
+    /// The master key is wrong or unavailable; nothing was written.
+    #[error(transparent)]
+    Key(#[from] KeyError),
     /// Another process has the data directory open.
     #[error("data directory {dir} is in use by another process: stop it first")]
     Locked {

@@ -26,7 +26,10 @@ pub use real::{RealStorage, create_directory};
 pub use recording::{Op, Recording, RecordingStorage};
 pub use sim::{CountedOp, Fault, OpKind, Rng, SECTOR_BYTES, SimStorage, SyncSite};
 
-use crate::error::{Error, Result};
+use crate::{
+    encryption::Keyring,
+    error::{Error, Result},
+};
 
 /// A storage shared by log, checkpoints and pages.
 pub type SharedStorage = Arc<dyn Storage>;
@@ -55,6 +58,10 @@ pub trait Storage: Send + Sync + 'static {
     fn entropy(&self) -> u64;
     /// The path, for messages.
     fn location(&self) -> String;
+    /// The keys of a directory that [`crate::encryption::unlock`] has opened.
+    fn keyring(&self) -> Option<&Keyring> {
+        None
+    }
 }
 
 /// An open file.
@@ -104,6 +111,17 @@ impl<S: Storage + ?Sized> Storage for Arc<S> {
     fn location(&self) -> String {
         (**self).location()
     }
+    fn keyring(&self) -> Option<&Keyring> {
+        (**self).keyring()
+    }
+}
+
+/// Locks the directory.
+pub(crate) fn lock(storage: &dyn Storage) -> Result<Box<dyn Lock>> {
+    storage.lock().map_err(|e| match e.kind() {
+        io::ErrorKind::WouldBlock => Error::Locked { dir: storage.location() },
+        _ => Error::io("lock", &storage.location(), e),
+    })
 }
 
 /// Writes all of `buf`. A short write is continued; if there was an error, the next call reports
@@ -180,7 +198,7 @@ pub(crate) fn put_in_place(storage: &dyn Storage, name: &str) -> Result<()> {
     sync_dir(storage)
 }
 
-fn temporary_name(name: &str) -> String {
+pub(crate) fn temporary_name(name: &str) -> String {
     format!("{name}.tmp")
 }
 

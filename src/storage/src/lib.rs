@@ -5,6 +5,7 @@
 //!   commit.
 //! - [`pages`] hold messages after the log has been purged; a [`checkpoint`] says which pages are
 //!   in use.
+//! - [`encryption`] has the keys of a directory whose files are encrypted.
 //! - [`fs`] is the file system below all of these and [`threads`] runs them. Both are real in
 //!   production and simulated in tests.
 //!
@@ -17,6 +18,7 @@
 
 pub mod checkpoint;
 pub mod damage;
+pub mod encryption;
 mod error;
 mod format;
 pub mod fs;

@@ -75,6 +75,7 @@ mod index;
 mod read;
 mod record;
 mod recovery;
+mod rollover;
 mod scan;
 mod segment;
 mod spare;
@@ -86,8 +87,8 @@ use parking_lot::RwLock;
 
 use self::{
     index::{Index, Placed},
-    record::{HEADER_BYTES, HeaderBytes, RecordHeader, checksum, record_bytes},
-    segment::{SEGMENT_HEADER_BYTES, SegmentHeader, segment_name},
+    record::{ENCRYPTION_BYTES, HEADER_BYTES, HeaderBytes, RecordHeader, checksum, record_bytes},
+    segment::SEGMENT_HEADER_BYTES,
     state::StateFile,
 };
 use crate::{
@@ -107,7 +108,7 @@ pub(crate) use self::{
     examine::examine,
     record::RecordKind,
     scan::scan_segment,
-    segment::{Segment, parse_segment_name},
+    segment::{Segment, SegmentHeader, parse_segment_name},
     spare::is_spare_name,
     state::{STATE_NAME, Saved},
 };
@@ -118,10 +119,6 @@ const WRITE_BYTES: usize = 1 << 20;
 const BLOCK_BYTES: u64 = 4096;
 /// A buffer that grew beyond this for a large entry is freed afterwards, in bytes.
 const BUFFER_KEPT_BYTES: usize = 8 << 20;
-/// A growing segment is left for a spare after this many syncs, so that an idle log takes none.
-const GROWING_SYNCS_MIN: u64 = 64;
-/// Beside syncs of this many bytes, updating the metadata of a growing segment costs little.
-const LARGE_SYNC_BYTES: u64 = 64 << 10;
 
 /// The log of one node, open for writing. It holds the lock of the data directory.
 ///
@@ -211,23 +208,6 @@ impl Log {
 
     pub(crate) fn spares_wanted(&self) -> bool {
         self.spares.ready() < self.options.spares
-    }
-
-    /// Continues in a spare if the current segment grows by many small syncs, each of which also
-    /// has to write metadata. The first segment of a new log grows, and at a low rate it would last
-    /// for days.
-    ///
-    /// # Errors
-    /// A write or sync failed, which ends the log.
-    pub fn leave_growing_segment(&mut self) -> Result<()> {
-        self.alive()?;
-        let is_slow = |syncs| syncs >= GROWING_SYNCS_MIN && self.written / syncs < LARGE_SYNC_BYTES;
-        if !self.growing_syncs.is_some_and(is_slow) || self.spares.ready() == 0 {
-            return Ok(());
-        }
-        self.discard_unfinished();
-        let result = self.sync_all().and_then(|()| self.open_segment(self.last));
-        self.guard(result)
     }
 
     /// The last entry, even if it is still in the buffer.
@@ -444,8 +424,10 @@ impl Log {
         record: RecordKind,
         meta: EntryMeta,
     ) -> Result<()> {
-        let payload_len = self.buffer.len() - start - HEADER_BYTES;
-        let end = self.written + (start + record_bytes(payload_len)) as u64;
+        let text_len = self.buffer.len() - start - HEADER_BYTES;
+        let stored_len =
+            |segment: &Segment| text_len + segment.header.stamp.map_or(0, |_| ENCRYPTION_BYTES);
+        let end = self.written + (start + record_bytes(stored_len(&self.current))) as u64;
         let is_first = self.written + start as u64 == SEGMENT_HEADER_BYTES as u64;
         if end > self.options.segment_bytes && !is_first {
             let record_so_far = self.buffer.split_off(start);
@@ -454,15 +436,17 @@ impl Log {
             self.buffer = record_so_far;
             start = 0;
         }
+        let payload_len = stored_len(&self.current);
+        self.buffer.resize(start + HEADER_BYTES + payload_len, 0);
         let payload_len = u32::try_from(payload_len).expect("ENTRY_BYTES_MAX is below 4 GiB");
         let (header, payload) = self.buffer[start..].split_at_mut(HEADER_BYTES);
         let header: &mut HeaderBytes =
             header.try_into().expect("the slice was split at the size of a header");
-        let fields = RecordHeader {
+        let mut fields = RecordHeader {
             record,
             kind: meta.kind,
             payload_len,
-            payload_crc: checksum(self.current.seed, payload),
+            payload_crc: 0,
             previous_crc: self.crc,
             group: meta.group,
             sequence: self.sequence + 1,
@@ -472,6 +456,10 @@ impl Log {
             committed: self.hard.committed.min(self.durable_index),
         };
         assert!(fields.durable < fields.sequence, "an unwritten record counts as durable");
+        if let Some(key) = self.current.protection.key() {
+            fields.encrypt(key, payload);
+        }
+        fields.payload_crc = checksum(self.current.seed, payload);
         self.crc = fields.encode(self.current.seed, header);
         self.sequence = fields.sequence;
         self.buffer.resize(start + record_bytes(payload_len as usize), 0);
@@ -590,20 +578,6 @@ impl Log {
         self.recycle()
     }
 
-    /// Turns segments without live entries into spares.
-    fn recycle(&mut self) -> Result<()> {
-        let taken = self.index.write().take_purged();
-        if taken.is_empty() {
-            return Ok(());
-        }
-        let retired = taken.into_iter().map(|segment| match Arc::try_unwrap(segment) {
-            Ok(segment) => (segment.name, segment.file, false),
-            // A reader still uses the segment, so its file must not be written again.
-            Err(held) => (held.name.clone(), Arc::clone(&held.file), true),
-        });
-        self.spares.recycle(retired.collect())
-    }
-
     fn save_state(&mut self, purged: LogId) -> Result<()> {
         let saved = self.state_with(purged);
         self.state.save(saved)
@@ -616,44 +590,4 @@ impl Log {
         let hard = HardState { committed, ..self.hard };
         Saved { hard, purged, durable: self.durable }
     }
-
-    /// Opens a new segment after the current one, which must be synced. `previous` is the last
-    /// entry before it.
-    fn open_segment(&mut self, previous: LogId) -> Result<()> {
-        assert!(!self.dirty && self.durable == self.sequence, "the full segment is not synced");
-        assert!(self.buffer.is_empty(), "records of the full segment are not written");
-        let header = SegmentHeader {
-            incarnation: self.current.header.incarnation + 1,
-            salt: self.storage.entropy(),
-            first_sequence: self.sequence + 1,
-            previous_crc: self.crc,
-            previous_index: previous.index,
-            previous_term: previous.term,
-        };
-        let segment = Arc::new(activate(&self.storage, &self.spares, header)?);
-        self.growing_syncs = grows(&segment, &self.options)?.then_some(0);
-        self.index.write().segments.push_back(Arc::clone(&segment));
-        self.current = segment;
-        self.written = SEGMENT_HEADER_BYTES as u64;
-        self.sealed = false;
-        Ok(())
-    }
-}
-
-/// Whether the file of a segment was not filled in advance.
-fn grows(segment: &Segment, options: &LogOptions) -> Result<bool> {
-    let size = segment.file.size().map_err(|e| Error::io("measure", &segment.name, e))?;
-    Ok(size < options.segment_bytes)
-}
-
-/// Turns a spare into the live segment that `header` describes. The header is durable before the
-/// file is renamed, and the new name is durable before the first record is written.
-fn activate(storage: &SharedStorage, spares: &Spares, header: SegmentHeader) -> Result<Segment> {
-    let spare = spares.take()?;
-    fs::write_all_at(&*spare.file, &spare.name, &header.encode(), 0)?;
-    spare.file.sync_data().map_err(|e| Error::io("sync", &spare.name, e))?;
-    let name = segment_name(header.incarnation);
-    storage.rename(&spare.name, &name).map_err(|e| Error::io("rename", &spare.name, e))?;
-    fs::sync_dir(&**storage)?;
-    Ok(Segment::new(name, spare.file, header))
 }

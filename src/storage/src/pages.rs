@@ -26,19 +26,25 @@
 //! an end record is complete, in whatever order the disk writes, and a page in it that does not
 //! read back was damaged by the disk. A file without an end record was never finished or was
 //! truncated.
+//!
+//! An encrypted file (version 2) has every page at the same address, so it can be converted without
+//! changing what refers to it. In its page headers, the count of pages is at 16 and the tag at 24.
+//! The nonce is the page's offset; there is no associated data. A stamp follows the end record.
 
 mod copy;
 mod file;
+mod receive;
 mod record;
 mod walk;
 mod writer;
 
 use std::io;
 
-pub(crate) use self::file::examine;
+pub(crate) use self::file::{examine, key_and_size};
 pub use self::{
-    copy::PageReceiver,
+    copy::Replacement,
     file::{PageFile, Throttle},
+    receive::PageReceiver,
     record::FILE_HEADER_BYTES,
     writer::PageWriter,
 };

@@ -4,6 +4,8 @@
 //! the same rules. A torn write is harmless, because recovery removes it. Damage is what recovery
 //! refuses, or what fails later when it is read.
 //!
+//! Without the keys of an encrypted directory, only checksums are verified.
+//!
 //! The caller must hold the lock of the directory. In a log that is being written, incomplete
 //! records would look like torn writes.
 
@@ -17,6 +19,7 @@ pub use self::report::{
     StateReport,
 };
 use crate::{
+    encryption,
     error::{Error, Result},
     format::{self, Stated},
     fs::Storage,
@@ -104,6 +107,7 @@ fn read(
         }
         Err(error) => return Err(error),
     };
+    encryption::examine(storage, &mut findings);
     let log = log::examine(storage, &mut findings)?;
     let checkpoints = parts::checkpoints(storage, content, &mut findings)?;
     let purged = log.state.map_or(0, |state| state.purged.index);
@@ -169,6 +173,11 @@ impl Findings<'_> {
                 let advice = "check the permissions of the file and the system log for disk errors; \
                               copy the directory to a healthy disk and verify the copy";
                 self.push(Severity::Damage, file, *offset, what, advice);
+            }
+            Error::UnknownKey { file, key } => {
+                let what =
+                    format!("the file is encrypted with data key {key}, which is not in KEYS");
+                self.damage(file, 0, what);
             }
             other => {
                 self.push(Severity::Damage, "", None, other.to_string(), "see the error message");

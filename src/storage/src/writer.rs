@@ -31,6 +31,9 @@ use crate::{
 /// How long to wait before the next attempt to make a spare after one failed, as on a full disk.
 const SPARE_RETRY: Duration = Duration::from_secs(1);
 
+/// How often an idle log checks whether its data key was rotated.
+const KEY_CHECK: Duration = Duration::from_secs(1);
+
 /// From this many jobs on, the writer does not wait for busy submitters. If it waited for all
 /// clients, the processors would have nothing to do during the sync.
 const JOBS_ENOUGH: usize = 8;
@@ -395,7 +398,11 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
     fn work(&mut self) -> Result<()> {
         let mut sealed = false;
         loop {
-            let (taken, committed) = self.take(!sealed);
+            let idle_after = match sealed {
+                false => Some(self.options.idle_before_seal),
+                true => self.log.has_keyring().then_some(KEY_CHECK),
+            };
+            let (taken, committed) = self.take(idle_after);
             match taken {
                 Taken::Jobs(jobs) => {
                     self.write(jobs)?;
@@ -408,6 +415,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
                 Taken::Idle => {
                     self.log.note_committed(committed);
                     self.log.seal()?;
+                    self.log.follow_key()?;
                     sealed = true;
                 }
                 Taken::Stop => {
@@ -418,9 +426,9 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
         }
     }
 
-    /// Takes all queued jobs; waits if there are none. With `tell_idle` it returns when none came
-    /// for a while. Also returns the committed index that was noted by then.
-    fn take(&self, tell_idle: bool) -> (Taken<P>, u64) {
+    /// Takes all queued jobs; waits if there are none. It returns when none came for
+    /// `idle_after`. Also returns the committed index that was noted by then.
+    fn take(&self, idle_after: Option<Duration>) -> (Taken<P>, u64) {
         let mut queue = self.shared.queue.lock();
         loop {
             if !queue.jobs.is_empty() {
@@ -431,9 +439,12 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
                 return (Taken::Stop, queue.committed);
             }
             queue.wake_at = Some(1);
-            if !tell_idle {
+            let Some(idle_after) = idle_after else {
                 self.shared.wake.wait(&mut queue);
-            } else if self.shared.wake.wait_for(&mut queue, self.options.idle_before_seal)
+                queue.wake_at = None;
+                continue;
+            };
+            if self.shared.wake.wait_for(&mut queue, idle_after)
                 && queue.jobs.is_empty()
                 && !queue.stopping
             {
@@ -529,6 +540,7 @@ impl<P: EncodeEntry, F: FnMut(WriterEvent)> Worker<P, F> {
         for done in self.pending.drain(..) {
             done(Ok(durable));
         }
+        self.log.follow_key()?;
         self.log.leave_growing_segment()?;
         if self.log.spares_wanted() {
             self.shared.spares.ask();

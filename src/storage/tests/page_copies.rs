@@ -1,7 +1,7 @@
 //! Page files sent to another node: a file is accepted only if it arrived complete and unchanged,
 //! and a failed transfer leaves nothing behind.
 
-use std::sync::Arc;
+use std::{io::Write, sync::Arc};
 
 use crate::common::{payload, shared};
 use isthmus_storage::{
@@ -29,18 +29,9 @@ fn sent(lens: &[usize]) -> (Written, Vec<u8>) {
         written.push((writer.append(&content).unwrap(), content));
     }
     let file = writer.finish().unwrap();
-    let mut bytes = vec![0; file.bytes() as usize + 10];
-    let mut offset = 0;
-    // In pieces; the last is shorter than requested.
-    loop {
-        let most = bytes.len().min(offset + 333);
-        match file.read_raw(&mut bytes[offset..most], offset as u64).unwrap() {
-            0 => break,
-            read => offset += read,
-        }
-    }
-    assert_eq!(offset as u64, file.bytes());
-    bytes.truncate(offset);
+    let mut bytes = Vec::new();
+    file.send(&mut |piece| bytes.write_all(piece)).unwrap();
+    assert_eq!(bytes.len() as u64, file.sent_bytes());
     (written, bytes)
 }
 

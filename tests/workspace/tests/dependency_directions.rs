@@ -20,7 +20,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("isthmus-pattern", &[]),
     ("isthmus-iam", &[]),
     ("isthmus-core", &["isthmus-model", "isthmus-pattern"]),
-    ("isthmus-storage", &[]),
+    ("isthmus-storage", &["isthmus-ciphers"]),
     ("isthmus-auth-http", &["isthmus-outbound"]),
     ("isthmus-oauth2", &["isthmus-outbound"]),
     ("isthmus-ldap", &["isthmus-ciphers", "isthmus-pattern"]),

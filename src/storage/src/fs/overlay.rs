@@ -7,6 +7,7 @@ use std::{
 };
 
 use super::{File, Lock, SharedStorage, Storage};
+use crate::encryption::Keyring;
 
 /// Written data is kept in blocks of this size, in bytes.
 const BLOCK_BYTES: usize = 4096;
@@ -113,6 +114,10 @@ impl Storage for OverlayStorage {
 
     fn location(&self) -> String {
         self.below.storage.location()
+    }
+
+    fn keyring(&self) -> Option<&Keyring> {
+        self.below.storage.keyring()
     }
 }
 

@@ -26,8 +26,8 @@ const REMOVED_PREFIX: &str = "removed-";
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const RETRIES_MAX: u32 = 6000;
 
-/// A storage that keeps a limited number of files open. Callers must not open, rename or remove
-/// the same name concurrently.
+/// A storage that keeps a limited number of files open. Callers must not create, rename or remove
+/// the same name concurrently. A file that is opened meanwhile may be the earlier one.
 pub struct PooledStorage {
     pool: Arc<Pool>,
     handles: Mutex<HashMap<String, Weak<Handle>>>,
@@ -67,7 +67,13 @@ impl PooledStorage {
         self.handles.lock().get(name)?.upgrade()
     }
 
-    fn register(&self, name: &str, file: Arc<dyn File>) -> Arc<dyn File> {
+    /// Makes the handle of a file that was just opened, or `is_created`.
+    fn register(&self, name: &str, file: Arc<dyn File>, is_created: bool) -> Arc<dyn File> {
+        let mut handles = self.handles.lock();
+        // Only the registered handle follows a rename, so a concurrent open must not displace it.
+        if let Some(known) = handles.get(name).filter(|_| !is_created).and_then(Weak::upgrade) {
+            return known;
+        }
         let state =
             State { name: name.to_owned(), file: Some(file), is_dirty: false, is_unlinked: false };
         let handle = Arc::new_cyclic(|this| Handle {
@@ -75,7 +81,8 @@ impl PooledStorage {
             this: Weak::clone(this),
             state: Mutex::new(state),
         });
-        self.handles.lock().insert(name.to_owned(), Arc::downgrade(&handle));
+        handles.insert(name.to_owned(), Arc::downgrade(&handle));
+        drop(handles);
         self.pool.add(&handle.this);
         handle
     }
@@ -216,14 +223,14 @@ impl File for Handle {
 
 impl Storage for PooledStorage {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(self.register(name, self.pool.with_descriptor(|storage| storage.create(name))?))
+        Ok(self.register(name, self.pool.with_descriptor(|storage| storage.create(name))?, true))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         if let Some(handle) = self.handle(name) {
             return Ok(handle);
         }
-        Ok(self.register(name, self.pool.with_descriptor(|storage| storage.open(name))?))
+        Ok(self.register(name, self.pool.with_descriptor(|storage| storage.open(name))?, false))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -63,6 +63,7 @@ pub(crate) fn examine(storage: &dyn Storage, findings: &mut Findings<'_>) -> Res
         saved: known,
         last: segments.get(first).map(|segment| segment.header.previous_index),
         committed: known.hard.committed.max(known.purged.index),
+        is_tampered: false,
     };
     for (at, segment) in segments.iter().enumerate() {
         let report = if at < first {
@@ -149,6 +150,8 @@ struct Examiner<'a, 'f> {
     /// The last entry so far; `None` after damage.
     last: Option<u64>,
     committed: u64,
+    /// Whether a record of the current segment was not authentic.
+    is_tampered: bool,
 }
 
 impl Examiner<'_, '_> {
@@ -210,7 +213,8 @@ impl Examiner<'_, '_> {
             // The unreadable part may have contained entries.
             self.last = None;
         }
-        if !damaged {
+        let is_tampered = std::mem::take(&mut self.is_tampered);
+        if !damaged && !is_tampered {
             report.condition = match next {
                 Next::Nothing => self.tail(segment, &end, seal),
                 Next::Segment(_) | Next::Unreadable => Condition::Full,
@@ -240,6 +244,10 @@ impl Examiner<'_, '_> {
         seal: &mut Option<RecordKind>,
     ) {
         let header = &whole.header;
+        if let Err(error) = whole.authenticate(segment) {
+            self.findings.error(&error);
+            self.is_tampered = true;
+        }
         self.committed = self.committed.max(header.committed);
         if let Some(reason) = self.last.and_then(|last| wrong_record(header, last)) {
             self.findings.damage(&segment.name, whole.offset, reason);

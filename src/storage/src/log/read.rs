@@ -10,6 +10,7 @@ use super::{
     record::{HEADER_BYTES, RecordHeader, RecordKind, checksum, record_bytes},
 };
 use crate::{
+    encryption::tampered,
     error::{Error, Result},
     fs,
 };
@@ -111,11 +112,17 @@ fn visit_run(
         let len = header.payload_len as usize;
         if header.record == RecordKind::Entry && header.index >= from {
             let bytes = buffer.fill(&*segment.file, &segment.name, at, HEADER_BYTES + len)?;
-            let payload = bytes.get(HEADER_BYTES..HEADER_BYTES + len);
+            let payload = bytes.get_mut(HEADER_BYTES..HEADER_BYTES + len);
             let Some(payload) = payload.filter(|p| checksum(segment.seed, p) == header.payload_crc)
             else {
                 return Err(damaged("an entry's payload does not match its checksum"));
             };
+            // In place: no record is read twice from the buffer.
+            let payload = match segment.protection.key() {
+                Some(key) => header.decrypt(key, payload),
+                None => Some(&*payload),
+            };
+            let payload = payload.ok_or_else(|| tampered(&segment.name, at, "a record"))?;
             let meta = EntryMeta {
                 group: header.group,
                 term: header.term,
@@ -146,7 +153,7 @@ impl Buffer {
     }
 
     /// The bytes from `at` on: at least `need`, fewer only at the end of the file.
-    fn fill(&mut self, file: &dyn fs::File, name: &str, at: u64, need: usize) -> Result<&[u8]> {
+    fn fill(&mut self, file: &dyn fs::File, name: &str, at: u64, need: usize) -> Result<&mut [u8]> {
         let have = at
             .checked_sub(self.offset)
             .and_then(|skip| usize::try_from(skip).ok())
@@ -161,6 +168,6 @@ impl Buffer {
                 0
             }
         };
-        Ok(&self.bytes[skip..])
+        Ok(&mut self.bytes[skip..])
     }
 }

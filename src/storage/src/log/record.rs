@@ -21,11 +21,19 @@
 //! for each use of a segment file, so old records that a recycled file still contains do not pass.
 //! The header has its own checksum for two reasons: it proves what was durable even if the payload
 //! is damaged, and its length field is verified before it is used.
+//!
+//! In an encrypted segment, the payload of every record is a ciphertext, its tag and a random nonce.
+//! The associated data is the header without its own checksum and that of the payload.
+
+use crate::encryption::{FileKey, NONCE_BYTES, TAG_BYTES};
 
 /// Size of a record header in bytes.
 pub(crate) const HEADER_BYTES: usize = 64;
 /// Records begin at multiples of this, in bytes.
 pub(crate) const ALIGN_BYTES: usize = 8;
+
+/// What encryption adds to a payload, in bytes.
+pub(crate) const ENCRYPTION_BYTES: usize = TAG_BYTES + NONCE_BYTES;
 
 const MAGIC: u16 = 0x5249;
 
@@ -102,6 +110,33 @@ fn field<const N: usize>(bytes: &HeaderBytes, at: usize) -> [u8; N] {
 impl RecordHeader {
     /// Encodes the header; returns its checksum, which the next record repeats.
     pub(crate) fn encode(&self, seed: u32, out: &mut HeaderBytes) -> u32 {
+        *out = self.fields();
+        let crc = checksum(seed, &out[4..]);
+        out[..4].copy_from_slice(&crc.to_le_bytes());
+        crc
+    }
+
+    /// Encrypts `payload` in place. It ends with [`ENCRYPTION_BYTES`] of space.
+    pub(crate) fn encrypt(&self, key: &FileKey, payload: &mut [u8]) {
+        let (text, added) = payload.split_at_mut(payload.len() - ENCRYPTION_BYTES);
+        let nonce = key.random_nonce();
+        added[..TAG_BYTES].copy_from_slice(&key.encrypt(nonce, &self.associated(), text));
+        added[TAG_BYTES..].copy_from_slice(&nonce);
+    }
+
+    /// Decrypts `payload` in place; `None` if the record is not authentic.
+    pub(crate) fn decrypt<'p>(&self, key: &FileKey, payload: &'p mut [u8]) -> Option<&'p [u8]> {
+        let (sealed, nonce) = payload.split_last_chunk_mut()?;
+        key.decrypt(*nonce, &self.associated(), sealed)
+    }
+
+    fn associated(&self) -> HeaderBytes {
+        Self { payload_crc: 0, ..*self }.fields()
+    }
+
+    /// The header with zeros in place of its checksum.
+    fn fields(&self) -> HeaderBytes {
+        let mut out = [0; HEADER_BYTES];
         out[4..6].copy_from_slice(&MAGIC.to_le_bytes());
         out[6] = self.record.to_byte();
         out[7] = self.kind;
@@ -114,9 +149,7 @@ impl RecordHeader {
         out[40..48].copy_from_slice(&self.index.to_le_bytes());
         out[48..56].copy_from_slice(&self.term.to_le_bytes());
         out[56..64].copy_from_slice(&self.committed.to_le_bytes());
-        let crc = checksum(seed, &out[4..]);
-        out[..4].copy_from_slice(&crc.to_le_bytes());
-        crc
+        out
     }
 
     /// Decodes a header if its checksum matches with this seed; returns the checksum too.

@@ -1,20 +1,22 @@
 //! Opens the log: reads and verifies the segments, then prepares the place for the next record. The
 //! documentation of [`super`] explains the rules.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use parking_lot::RwLock;
 
 use super::{
-    ENTRY_BYTES_MAX, Log, LogId, LogOptions, activate, grows,
+    ENTRY_BYTES_MAX, Log, LogId, LogOptions,
     index::{Index, Placed},
     record::{RecordHeader, RecordKind, record_bytes},
+    rollover::{activate, grows},
     scan::{ScanEnd, Whole, scan_segment},
     segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader, parse_segment_name},
-    spare::{Spares, is_spare_name},
+    spare::{Spare, Spares, is_spare_name},
     state::{HardState, STATE_NAME, Saved, StateFile},
 };
 use crate::{
+    encryption::KEYS_NAMES,
     error::{Error, Result},
     format::{self, FORMAT_VERSION_OPENED},
     fs::{self, SharedStorage, Storage},
@@ -65,6 +67,7 @@ pub(super) struct Listing {
     pub(super) segments: Vec<(String, u64)>,
     pub(super) spares: Vec<String>,
     pub(super) has_state: bool,
+    has_keys: bool,
 }
 
 pub(super) fn list(storage: &dyn Storage) -> Result<Listing> {
@@ -77,6 +80,8 @@ pub(super) fn list(storage: &dyn Storage) -> Result<Listing> {
             listing.spares.push(name);
         } else if name == STATE_NAME {
             listing.has_state = true;
+        } else if KEYS_NAMES.contains(&name.as_str()) {
+            listing.has_keys = true;
         }
     }
     listing.segments.sort_by_key(|&(_, incarnation)| incarnation);
@@ -88,14 +93,14 @@ pub(super) fn open(storage: SharedStorage, mut options: LogOptions) -> Result<(L
         return Err(Error::misuse("segments must have at least 8 KiB"));
     }
     options.entry_bytes_max = options.entry_bytes_max.min(ENTRY_BYTES_MAX);
-    let lock = storage.lock().map_err(|e| match e.kind() {
-        io::ErrorKind::WouldBlock => Error::Locked { dir: storage.location() },
-        _ => Error::io("lock", &storage.location(), e),
-    })?;
+    let lock = fs::lock(&*storage)?;
     // Renames of an earlier process may be in the page cache only. From here on they must be
     // durable.
     fs::sync_dir(&*storage)?;
     let listing = list(&*storage)?;
+    if listing.has_keys && storage.keyring().is_none() {
+        return Err(Error::Encrypted { file: KEYS_NAMES[0].to_owned() });
+    }
     let has_data = listing.has_state || !listing.segments.is_empty();
     let stated = format::check(&*storage, has_data)?;
     let spares = Spares::new(
@@ -144,6 +149,7 @@ fn initialise(storage: &SharedStorage, listing: &Listing, spares: &Spares) -> Re
                 previous_crc: 0,
                 previous_index: 0,
                 previous_term: 0,
+                stamp: None,
             };
             activate(storage, spares, header)?
         }
@@ -154,6 +160,7 @@ fn initialise(storage: &SharedStorage, listing: &Listing, spares: &Spares) -> Re
             return Err(Error::corrupt(STATE_NAME, 0, reason));
         }
     };
+    segment.protection.check_unlocked(&segment.name)?;
     let segment = Arc::new(segment);
     let bytes = fs::read_whole(&*segment.file, &segment.name)?;
     let scanned = scan_segment(&bytes, None, |_| -> Result<()> {
@@ -168,14 +175,12 @@ fn initialise(storage: &SharedStorage, listing: &Listing, spares: &Spares) -> Re
 
 pub(super) fn open_segment(storage: &dyn Storage, name: &str, incarnation: u64) -> Result<Segment> {
     let file = storage.open(name).map_err(|e| Error::io("open", name, e))?;
-    let mut bytes = vec![0; SEGMENT_HEADER_BYTES];
-    let read = fs::read_full_at(&*file, name, &mut bytes, 0)?;
-    let header = SegmentHeader::decode(&bytes[..read]).map_err(|e| e.at(name))?;
+    let header = SegmentHeader::read(&*file, name)?;
     if header.incarnation != incarnation {
         let reason = format!("the header belongs to segment {:x}", header.incarnation);
         return Err(Error::corrupt(name, 0, reason));
     }
-    Ok(Segment::new(name.to_owned(), file, header))
+    Ok(Segment::new(name.to_owned(), file, header, header.protection(storage, name)?))
 }
 
 /// Reads all segments that are needed.
@@ -183,7 +188,9 @@ fn replay(storage: &SharedStorage, listing: &Listing, state: StateFile) -> Resul
     let purged = state.saved.purged;
     let mut segments = Vec::new();
     for (name, incarnation) in &listing.segments {
-        segments.push(Arc::new(open_segment(&**storage, name, *incarnation)?));
+        let segment = open_segment(&**storage, name, *incarnation)?;
+        segment.protection.check_unlocked(name)?;
+        segments.push(Arc::new(segment));
     }
     let first = first_needed(&segments, purged.index)?;
     let unneeded: Vec<_> = segments.drain(..first).collect();
@@ -322,6 +329,7 @@ impl Replay {
     }
 
     fn record(&mut self, segment: &Arc<Segment>, whole: &Whole<'_>) -> Result<()> {
+        whole.authenticate(segment)?;
         let header = &whole.header;
         self.last_record = Some(header.record);
         self.committed = self.committed.max(header.committed);
@@ -421,9 +429,10 @@ fn go_on(
             // The new header says the same. Without this every restart would leave an empty
             // segment.
             log.index.write().segments.retain(|segment| !Arc::ptr_eq(segment, &current));
-            log.spares.recycle(vec![(current.name.clone(), Arc::clone(&current.file), false)])?;
+            log.spares.recycle(vec![(Spare::of(&current), false)])?;
         }
     }
+    log.follow_key()?;
     log.recycle()?;
     let extents = log.extents()?;
     let recovered = Recovered { hard_state: hard, last, purged, clean, cut, extents };

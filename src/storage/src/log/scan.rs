@@ -2,8 +2,9 @@
 
 use super::{
     record::{ALIGN_BYTES, HEADER_BYTES, RecordHeader, checksum, record_bytes},
-    segment::{HeaderError, SEGMENT_HEADER_BYTES, SegmentHeader},
+    segment::{HeaderError, SEGMENT_HEADER_BYTES, Segment, SegmentHeader},
 };
+use crate::encryption::tampered;
 
 /// Where the chain of whole records ends, and what is known to have been durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +28,15 @@ pub(crate) struct Whole<'a> {
     pub(crate) header: RecordHeader,
     pub(crate) offset: u64,
     pub(crate) payload: &'a [u8],
+}
+
+impl Whole<'_> {
+    /// Fails if the record is not authentic, as far as the segment's key is known.
+    pub(crate) fn authenticate(&self, segment: &Segment) -> crate::Result<()> {
+        let Some(key) = segment.protection.key() else { return Ok(()) };
+        let is_authentic = self.header.decrypt(key, &mut self.payload.to_vec()).is_some();
+        if is_authentic { Ok(()) } else { Err(tampered(&segment.name, self.offset, "a record")) }
+    }
 }
 
 /// What is at an offset.

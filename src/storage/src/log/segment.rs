@@ -3,7 +3,7 @@
 //! ```text
 //! offset size
 //!      0    8  magic "ISTHLOG\0"
-//!      8    4  format version
+//!      8    4  format version: 1, or 2 if the segment is encrypted
 //!     12    4  consensus group (0: one group)
 //!     16    8  incarnation: the number of the segment, which counts up and is never reused
 //!     24    8  salt: a random number for each incarnation
@@ -12,6 +12,7 @@
 //!     48    8  previous index: last index of the log when this segment was opened
 //!     56    8  previous term
 //!     64   16  reserved for the cluster's id (zeros)
+//!     80   68  if it is encrypted, the stamp, with bytes 0..80 as the header
 //!   4092    4  checksum of bytes 0..4092
 //! ```
 //!
@@ -24,15 +25,17 @@ use std::sync::Arc;
 
 use super::record::checksum;
 use crate::{
+    encryption::{ActiveKey, FileKind, KeyId, Protection, STAMP_BYTES, Stamp},
     error::{Error, Result},
-    fs::File,
+    fs::{self, File, Storage},
 };
 
 /// Size of a segment header in bytes; records begin here.
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 4096;
-/// The version of the format of segments.
-pub(crate) const SEGMENT_VERSION: u32 = 1;
 
+const VERSION_PLAIN: u32 = 1;
+const VERSION_ENCRYPTED: u32 = 2;
+const STAMP_AT: usize = 80;
 const MAGIC: [u8; 8] = *b"ISTHLOG\0";
 const CRC_AT: usize = SEGMENT_HEADER_BYTES - 4;
 
@@ -45,6 +48,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) previous_crc: u32,
     pub(crate) previous_index: u64,
     pub(crate) previous_term: u64,
+    pub(crate) stamp: Option<Stamp>,
 }
 
 /// Why a segment header was not accepted.
@@ -71,19 +75,56 @@ fn field<const N: usize>(bytes: &[u8; SEGMENT_HEADER_BYTES], at: usize) -> [u8; 
 }
 
 impl SegmentHeader {
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = vec![0; SEGMENT_HEADER_BYTES];
+    /// The bytes before the stamp.
+    fn fields(&self, version: u32) -> [u8; STAMP_AT] {
+        let mut out = [0; STAMP_AT];
         out[..8].copy_from_slice(&MAGIC);
-        out[8..12].copy_from_slice(&SEGMENT_VERSION.to_le_bytes());
+        out[8..12].copy_from_slice(&version.to_le_bytes());
         out[16..24].copy_from_slice(&self.incarnation.to_le_bytes());
         out[24..32].copy_from_slice(&self.salt.to_le_bytes());
         out[32..40].copy_from_slice(&self.first_sequence.to_le_bytes());
         out[40..44].copy_from_slice(&self.previous_crc.to_le_bytes());
         out[48..56].copy_from_slice(&self.previous_index.to_le_bytes());
         out[56..64].copy_from_slice(&self.previous_term.to_le_bytes());
+        out
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = vec![0; SEGMENT_HEADER_BYTES];
+        let version = if self.stamp.is_some() { VERSION_ENCRYPTED } else { VERSION_PLAIN };
+        out[..STAMP_AT].copy_from_slice(&self.fields(version));
+        if let Some(stamp) = &self.stamp {
+            out[STAMP_AT..][..STAMP_BYTES].copy_from_slice(&stamp.encode());
+        }
         let crc = checksum(0, &out[..CRC_AT]);
         out[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
         out
+    }
+
+    /// Adds the stamp of a new segment, if there is a key.
+    pub(crate) fn protect(&mut self, key: Option<ActiveKey>) -> Protection {
+        let Some(key) = key else { return Protection::Plain };
+        let (stamp, key) = key.stamp(FileKind::Segment, &self.fields(VERSION_ENCRYPTED));
+        self.stamp = Some(stamp);
+        Protection::Encrypted(key)
+    }
+
+    /// Finds the key of the existing segment `name`.
+    pub(crate) fn protection(&self, storage: &dyn Storage, name: &str) -> Result<Protection> {
+        let fields = self.fields(VERSION_ENCRYPTED);
+        Protection::open(storage, FileKind::Segment, name, &fields, self.stamp.as_ref())
+    }
+
+    /// The data key; `None` if the segment is plain.
+    pub(crate) fn key(&self) -> Option<KeyId> {
+        self.stamp.map(|stamp| stamp.key)
+    }
+
+    /// Reads the header of the segment `name`.
+    pub(crate) fn read(file: &dyn File, name: &str) -> Result<Self> {
+        let mut bytes = vec![0; SEGMENT_HEADER_BYTES];
+        let read = fs::read_full_at(file, name, &mut bytes, 0)?;
+        Self::decode(&bytes[..read]).map_err(|e| e.at(name))
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
@@ -96,10 +137,13 @@ impl SegmentHeader {
         if checksum(0, &bytes[..CRC_AT]) != u32::from_le_bytes(field(bytes, CRC_AT)) {
             return Err(HeaderError::Checksum);
         }
-        let version = u32::from_le_bytes(field(bytes, 8));
-        if version != SEGMENT_VERSION {
-            return Err(HeaderError::Version(version));
-        }
+        let stamp = match u32::from_le_bytes(field(bytes, 8)) {
+            VERSION_PLAIN => None,
+            VERSION_ENCRYPTED => {
+                Some(Stamp::decode(&bytes[STAMP_AT..]).ok_or(HeaderError::Checksum)?)
+            }
+            version => return Err(HeaderError::Version(version)),
+        };
         Ok(Self {
             incarnation: u64::from_le_bytes(field(bytes, 16)),
             salt: u64::from_le_bytes(field(bytes, 24)),
@@ -107,6 +151,7 @@ impl SegmentHeader {
             previous_crc: u32::from_le_bytes(field(bytes, 40)),
             previous_index: u64::from_le_bytes(field(bytes, 48)),
             previous_term: u64::from_le_bytes(field(bytes, 56)),
+            stamp,
         })
     }
 
@@ -126,7 +171,7 @@ impl HeaderError {
             Self::Version(found) => Error::UnknownVersion {
                 file: file.to_owned(),
                 found: found.to_string(),
-                supported: SEGMENT_VERSION,
+                supported: VERSION_ENCRYPTED,
             },
             other => Error::corrupt(file, 0, other.to_string()),
         }
@@ -140,11 +185,17 @@ pub(crate) struct Segment {
     pub(crate) file: Arc<dyn File>,
     pub(crate) header: SegmentHeader,
     pub(crate) seed: u32,
+    pub(crate) protection: Protection,
 }
 
 impl Segment {
-    pub(crate) fn new(name: String, file: Arc<dyn File>, header: SegmentHeader) -> Self {
-        Self { name, file, header, seed: header.seed() }
+    pub(crate) fn new(
+        name: String,
+        file: Arc<dyn File>,
+        header: SegmentHeader,
+        protection: Protection,
+    ) -> Self {
+        Self { name, file, header, seed: header.seed(), protection }
     }
 }
 

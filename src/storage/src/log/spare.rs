@@ -3,14 +3,19 @@
 //! A sync of a file whose blocks are already written needs no update of metadata; if the file
 //! grows, it takes more than twice as long. So a background thread makes spares in advance, and the
 //! append path only renames one.
+//!
+//! A recycled file keeps old records behind the new ones. So it is reused only with the key that it
+//! had, and removed otherwise.
 
 use std::{collections::VecDeque, sync::Arc};
 
 use parking_lot::Mutex;
 
+use super::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
 use crate::{
+    encryption::{KeyId, active_key},
     error::{Error, Result},
-    fs::{File, SharedStorage, create_temporary},
+    fs::{self, File, SharedStorage, create_temporary},
     threads::{Stopwatch, rest},
 };
 
@@ -36,6 +41,28 @@ const LACKING_PARTS: u64 = 16;
 pub(crate) struct Spare {
     pub(crate) name: String,
     pub(crate) file: Arc<dyn File>,
+    remains: Remains,
+}
+
+/// What is left in a spare from its last use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Remains {
+    Nothing,
+    /// Records with this key, or plain ones.
+    Records(Option<KeyId>),
+    Unknown,
+}
+
+impl Spare {
+    /// The file of a segment that is no longer needed.
+    pub(crate) fn of(segment: &Segment) -> Spare {
+        let remains = Remains::Records(segment.header.key());
+        Spare { name: segment.name.clone(), file: Arc::clone(&segment.file), remains }
+    }
+
+    fn suits(&self, key: Option<KeyId>) -> bool {
+        [Remains::Nothing, Remains::Records(key)].contains(&self.remains)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -111,7 +138,7 @@ impl Spares {
         let mut pool = self.pool.lock();
         pool.coming -= 1;
         let Some(file) = made? else { return Ok(false) };
-        pool.ready.push_back(Spare { name, file });
+        pool.ready.push_back(Spare { name, file, remains: Remains::Nothing });
         Ok(true)
     }
 
@@ -160,8 +187,16 @@ impl Spares {
         }
     }
 
-    /// Takes a spare for use, or creates an empty file if there is none.
-    pub(crate) fn take(&self) -> Result<Spare> {
+    /// Takes a spare for a segment with `key`, or creates an empty file if there is none. Removes
+    /// the spares that had another key.
+    pub(crate) fn take(&self, key: Option<KeyId>) -> Result<Spare> {
+        let outdated: VecDeque<Spare>;
+        {
+            let ready = &mut self.pool.lock().ready;
+            (*ready, outdated) =
+                std::mem::take(ready).into_iter().partition(|spare| spare.suits(key));
+        }
+        outdated.into_iter().try_for_each(|spare| self.remove(&spare.name))?;
         let number = {
             let mut pool = self.pool.lock();
             if let Some(spare) = pool.ready.pop_front() {
@@ -172,7 +207,7 @@ impl Spares {
         };
         let name = spare_name(number);
         let file = self.storage.create(&name).map_err(|e| Error::io("create", &name, e))?;
-        Ok(Spare { name, file })
+        Ok(Spare { name, file, remains: Remains::Nothing })
     }
 
     /// Takes over a spare that an earlier process left.
@@ -188,22 +223,41 @@ impl Spares {
         }
         let file = self.storage.open(name).map_err(|e| Error::io("open", name, e))?;
         if self.is_full(&*file, name)? && self.keep_one_more() {
-            self.pool.lock().ready.push_back(Spare { name: name.to_owned(), file });
-            return Ok(());
+            let spare = Spare { name: name.to_owned(), remains: self.remains(&*file, name)?, file };
+            if spare.suits(active_key(&*self.storage)) {
+                self.pool.lock().ready.push_back(spare);
+                return Ok(());
+            }
         }
         self.remove(name)
     }
 
-    /// Turns segments without live entries into spares. Removes those that have another size, are
-    /// still being read, or exceed the limit.
+    fn remains(&self, file: &dyn File, name: &str) -> Result<Remains> {
+        if self.storage.keyring().is_none() {
+            return Ok(Remains::Records(None));
+        }
+        let mut header = vec![0; SEGMENT_HEADER_BYTES];
+        fs::read_full_at(file, name, &mut header, 0)?;
+        Ok(match SegmentHeader::decode(&header) {
+            Ok(header) => Remains::Records(header.key()),
+            Err(_) if header.iter().all(|byte| *byte == 0) => Remains::Nothing,
+            Err(_) => Remains::Unknown,
+        })
+    }
+
+    /// Turns segments without live entries into spares. Removes those that have another size or key,
+    /// are still being read, or exceed the limit.
     ///
     /// The new names are durable before a spare can be used. Otherwise a power cut could bring back
     /// the old name while the file already has the header of its next use.
-    pub(crate) fn recycle(&self, retired: Vec<(String, Arc<dyn File>, bool)>) -> Result<()> {
+    pub(crate) fn recycle(&self, retired: Vec<(Spare, bool)>) -> Result<()> {
         let mut renamed = Vec::new();
-        for (name, file, still_read) in retired {
+        let key = active_key(&*self.storage);
+        for (spare, still_read) in retired {
+            let is_reusable = !still_read && spare.suits(key);
+            let Spare { name, file, remains } = spare;
             let room = self.pool.lock().ready.len() + renamed.len() < self.kept_max;
-            if still_read || !room || !self.fill_up(&*file, &name)? {
+            if !is_reusable || !room || !self.fill_up(&*file, &name)? {
                 self.remove(&name)?;
                 continue;
             }
@@ -214,9 +268,9 @@ impl Spares {
             };
             let spare = spare_name(number);
             self.storage.rename(&name, &spare).map_err(|e| Error::io("rename", &name, e))?;
-            renamed.push(Spare { name: spare, file });
+            renamed.push(Spare { name: spare, file, remains });
         }
-        crate::fs::sync_dir(&*self.storage)?;
+        fs::sync_dir(&*self.storage)?;
         self.pool.lock().ready.extend(renamed);
         Ok(())
     }

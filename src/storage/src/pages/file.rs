@@ -12,15 +12,13 @@ use std::{
 use super::{
     PageAddress, PageFileReport, file_name,
     record::{FILE_HEADER_BYTES, FileHeader, RECORD_BYTES, Record, RecordKind},
-    walk::walk,
+    walk::{read_content, walk},
 };
 use crate::{
+    encryption::{FileKind, KeyId, Protection, STAMP_BYTES, Stamp},
     error::{Error, Result},
-    fs::{self, File, Pace, PacedWriter, Storage},
+    fs::{self, File, Storage},
 };
-
-/// How much is copied at once, in bytes.
-const COPY_BYTES: usize = 1 << 20;
 
 /// An open page file, which any thread can read. It can be read even after it was removed.
 #[derive(Debug)]
@@ -28,24 +26,14 @@ pub struct PageFile {
     pub(super) file: Arc<dyn File>,
     pub(super) name: String,
     pub(super) header: FileHeader,
+    pub(super) protection: Protection,
     /// Offset of the end record, which follows the last page.
     pub(super) end: u64,
     /// Pages in the file.
-    pages: u64,
+    pub(super) pages: u64,
 }
 
 impl PageFile {
-    /// A file that was just written.
-    pub(super) fn written(
-        file: Arc<dyn File>,
-        name: String,
-        header: FileHeader,
-        end: u64,
-        pages: u64,
-    ) -> Self {
-        Self { file, name, header, end, pages }
-    }
-
     /// Opens the page file `file` and verifies its header and end record. Each page is verified
     /// when it is read.
     ///
@@ -53,7 +41,7 @@ impl PageFile {
     /// [`Error::Corrupt`] with file and offset, [`Error::UnknownVersion`], and errors of the
     /// operating system.
     pub fn open(storage: &dyn Storage, file: u64) -> Result<Arc<Self>> {
-        open_header(storage, file)?.finished().map(Arc::new)
+        open_header(storage, file)?.finished(storage).map(Arc::new)
     }
 
     /// The number of the file.
@@ -71,7 +59,13 @@ impl PageFile {
     /// Size of the file in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.end + RECORD_BYTES as u64
+        self.end + trailer_bytes(&self.header)
+    }
+
+    /// Its data key; `None` if it is plain.
+    #[must_use]
+    pub fn key(&self) -> Option<KeyId> {
+        self.protection.key_id()
     }
 
     /// Size of the content of its pages in bytes.
@@ -103,14 +97,14 @@ impl PageFile {
             let reason = format!("the page belongs to page file {}, not to {}", at.file, self.name);
             return Err(Error::misuse(reason));
         }
+        self.protection.check_unlocked(&self.name)?;
         let damaged = |reason: &str| Err(Error::corrupt(&self.name, at.offset, reason));
         // The address was stored and may be damaged: check it before allocating memory for it.
         let content = at.offset.checked_add(RECORD_BYTES as u64);
         let behind = content.and_then(|content| content.checked_add(u64::from(at.len)));
-        let (Some(content), true) = (content, behind.is_some_and(|behind| behind <= self.end))
-        else {
+        if behind.is_none_or(|behind| behind > self.end) {
             return damaged("the expected page would reach beyond the end of the file");
-        };
+        }
         let record = read_record(&*self.file, &self.name, &self.header, at.offset)?;
         let Some(record) = record.filter(|record| record.kind == RecordKind::Page) else {
             return damaged("the header of a page does not match its checksum or offset");
@@ -119,36 +113,14 @@ impl PageFile {
             let reason = format!("the page has {} bytes instead of {}", record.len, at.len);
             return damaged(&reason);
         }
-        let mut bytes = vec![0; at.len as usize];
-        let read = fs::read_full_at(&*self.file, &self.name, &mut bytes, content)?;
-        let crc = crc32c::crc32c_append(self.header.seed(at.offset), &bytes);
-        if read < bytes.len() || crc != record.content_crc {
-            return damaged("a page does not match its checksum");
-        }
-        Ok(bytes)
-    }
-
-    /// Copies the file into another directory under the same number. The content is durable when
-    /// this returns, the name once that directory is synced. Pages are not verified now, but when
-    /// they are read.
-    ///
-    /// # Errors
-    /// Errors of the operating system; the caller removes the partial copy.
-    pub fn copy_to(&self, target: &dyn Storage, pace: Pace) -> Result<()> {
-        let created = target.create(&self.name).map_err(|e| Error::io("create", &self.name, e))?;
-        let mut writer = PacedWriter::new(created, self.name.clone(), pace);
-        let mut piece = vec![0; COPY_BYTES];
-        while writer.offset() < self.bytes() {
-            let left = usize::try_from(self.bytes() - writer.offset()).unwrap_or(COPY_BYTES);
-            let piece = &mut piece[..left.min(COPY_BYTES)];
-            let read = fs::read_full_at(&*self.file, &self.name, piece, writer.offset())?;
-            if read < piece.len() {
-                let reason = "the file became shorter while it was copied";
-                return Err(Error::corrupt(&self.name, writer.offset() + read as u64, reason));
-            }
-            writer.append(piece)?;
-        }
-        writer.sync()
+        read_content(
+            &*self.file,
+            &self.name,
+            &self.header,
+            self.protection.key(),
+            at.offset,
+            &record,
+        )
     }
 
     /// Reads and verifies every page in order.
@@ -195,10 +167,11 @@ impl PageFile {
         mut on_damage: impl FnMut(Error) -> ControlFlow<()>,
     ) -> PageFileReport {
         let mut clean = true;
-        let (report, seen) = walk(file, &self.name, &self.header, self.end, &mut |error| {
-            clean = false;
-            on_damage(error)
-        });
+        let (report, seen) =
+            walk(file, &self.name, &self.header, self.protection.key(), self.end, &mut |error| {
+                clean = false;
+                on_damage(error)
+            });
         // With damaged pages the counts may differ anyway.
         if clean && seen != self.pages {
             let reason = format!("the file has {seen} pages, but its end states {}", self.pages);
@@ -275,26 +248,52 @@ fn open_header(storage: &dyn Storage, number: u64) -> Result<Opened> {
     Ok(Opened { file, name, header, size })
 }
 
+/// The size of what follows the last page.
+fn trailer_bytes(header: &FileHeader) -> u64 {
+    (RECORD_BYTES + if header.is_encrypted { STAMP_BYTES } else { 0 }) as u64
+}
+
 impl Opened {
-    /// Reads the end record.
-    fn finished(self) -> Result<PageFile> {
+    /// Reads the end record and the stamp. Returns the offset of the former, and the count of pages.
+    fn trailer(&self) -> Result<(u64, u64, Option<Stamp>)> {
         let Self { file, name, header, size } = self;
-        let least = (FILE_HEADER_BYTES + RECORD_BYTES) as u64;
-        let Some(end) = size.checked_sub(RECORD_BYTES as u64).filter(|_| size >= least) else {
-            return Err(Error::corrupt(&name, size, "the file ends after its header"));
+        let end = size.checked_sub(trailer_bytes(header));
+        let Some(end) = end.filter(|end| *end >= FILE_HEADER_BYTES as u64) else {
+            return Err(Error::corrupt(name, *size, "the file ends after its header"));
         };
-        match read_record(&*file, &name, &header, end)? {
-            Some(record) if record.kind == RecordKind::End && record.len == 0 => {
-                Ok(PageFile { file, name, header, end, pages: record.pages })
-            }
-            _ => Err(Error::corrupt(
-                &name,
+        let record = read_record(&**file, name, header, end)?;
+        let Some(record) = record.filter(|r| r.kind == RecordKind::End && r.len == 0) else {
+            return Err(Error::corrupt(
+                name,
                 end,
                 "the file does not end with an end record: it was truncated or never finished, or \
                  other data follows its end",
-            )),
+            ));
+        };
+        if !header.is_encrypted {
+            return Ok((end, record.pages, None));
         }
+        let mut stamp = [0; STAMP_BYTES];
+        fs::read_full_at(&**file, name, &mut stamp, end + RECORD_BYTES as u64)?;
+        let damaged =
+            || Error::corrupt(name, end, "the end of the file does not match its checksum");
+        Ok((end, record.pages, Some(Stamp::decode(&stamp).ok_or_else(damaged)?)))
     }
+
+    fn finished(self, storage: &dyn Storage) -> Result<PageFile> {
+        let (end, pages, stamp) = self.trailer()?;
+        let Self { file, name, header, .. } = self;
+        let protection =
+            Protection::open(storage, FileKind::Pages, &name, &header.encode(), stamp.as_ref())?;
+        Ok(PageFile { file, name, header, protection, end, pages })
+    }
+}
+
+/// The data key of a finished page file, unless it is plain, and the size of the file.
+pub(crate) fn key_and_size(storage: &dyn Storage, number: u64) -> Result<(Option<KeyId>, u64)> {
+    let opened = open_header(storage, number)?;
+    let (_, _, stamp) = opened.trailer()?;
+    Ok((stamp.map(|stamp| stamp.key), opened.size))
 }
 
 /// Reads a page file, finished or not, and calls `on_damage` for each error. With `content` it
@@ -314,7 +313,7 @@ pub(crate) fn examine(
         }
     };
     let opened = Opened { file: Arc::clone(&file), name: name.clone(), header, size };
-    match opened.finished() {
+    match opened.finished(storage) {
         Ok(file) if content => file.check(|error| {
             on_damage(error);
             ControlFlow::Continue(())
@@ -326,14 +325,14 @@ pub(crate) fn examine(
                 return PageFileReport { bytes: size, ..nothing };
             }
             // The missing end record has been reported already.
-            let end = size.saturating_sub(RECORD_BYTES as u64);
+            let end = size.saturating_sub(trailer_bytes(&header));
             let mut tell = |error: Error| {
                 if !matches!(error, Error::Corrupt { offset, .. } if offset == end) {
                     on_damage(error);
                 }
                 ControlFlow::Continue(())
             };
-            let (report, _) = walk(&*file, &name, &header, size, &mut tell);
+            let (report, _) = walk(&*file, &name, &header, None, size, &mut tell);
             PageFileReport { bytes: size, ..report }
         }
     }

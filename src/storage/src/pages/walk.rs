@@ -8,6 +8,7 @@ use super::{
     record::{FILE_HEADER_BYTES, FileHeader, RECORD_BYTES, Record, RecordKind},
 };
 use crate::{
+    encryption::{FileKey, TAG_BYTES, position, tampered},
     error::{Error, Result},
     fs::{self, File},
 };
@@ -17,11 +18,12 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 /// Verifies the pages between the file header and `end`. The report counts the whole pages; the
 /// second value is the number of all pages. After damaged content it continues with the next page,
-/// after a damaged page header with the next valid one.
+/// after a damaged page header with the next valid one. With `key` it authenticates them too.
 pub(super) fn walk(
     file: &dyn File,
     name: &str,
     header: &FileHeader,
+    key: Option<&FileKey>,
     end: u64,
     on_damage: &mut dyn FnMut(Error) -> ControlFlow<()>,
 ) -> (PageFileReport, u64) {
@@ -39,7 +41,10 @@ pub(super) fn walk(
         let (damage, next) = match place {
             Ok(Some((page, behind))) => {
                 let checked = if page.pages == seen {
-                    check_content(file, name, header, at, &page)
+                    match key {
+                        Some(_) => read_content(file, name, header, key, at, &page).map(drop),
+                        None => check_content(file, name, header, at, &page),
+                    }
                 } else {
                     let reason = format!("found page {} instead of page {seen}", page.pages);
                     Err(Error::corrupt(name, at, reason))
@@ -82,6 +87,32 @@ pub(super) fn walk(
     (report, seen)
 }
 
+/// Reads and verifies the content of the page at `at`, which must end within the file.
+pub(super) fn read_content(
+    file: &dyn File,
+    name: &str,
+    header: &FileHeader,
+    key: Option<&FileKey>,
+    at: u64,
+    page: &Record,
+) -> Result<Vec<u8>> {
+    let len = page.len as usize;
+    let mut bytes = vec![0; len + key.map_or(0, |_| TAG_BYTES)];
+    let read = fs::read_full_at(file, name, &mut bytes[..len], at + RECORD_BYTES as u64)?;
+    let Some(key) = key else {
+        let is_whole = read == len && header.checksum(at, &bytes) == page.content_crc;
+        return is_whole.then_some(bytes).ok_or_else(|| mismatch(name, at));
+    };
+    bytes[len..].copy_from_slice(&page.tag);
+    if read < len || key.decrypt(position(at), &[], &mut bytes).is_none() {
+        // The tag finds all that the checksum does, which only tells damage from tampering.
+        check_content(file, name, header, at, page)?;
+        return Err(tampered(name, at, "a page"));
+    }
+    bytes.truncate(len);
+    Ok(bytes)
+}
+
 fn check_content(
     file: &dyn File,
     name: &str,
@@ -103,9 +134,13 @@ fn check_content(
         left -= piece.len();
     }
     if crc != page.content_crc {
-        return Err(Error::corrupt(name, at, "a page does not match its checksum"));
+        return Err(mismatch(name, at));
     }
     Ok(())
+}
+
+pub(super) fn mismatch(name: &str, at: u64) -> Error {
+    Error::corrupt(name, at, "a page does not match its checksum")
 }
 
 /// The offset of the first page header at `from` or later.

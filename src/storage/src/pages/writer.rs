@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use super::{
     PageAddress, PageFile, PageOptions, file_name,
-    record::{FileHeader, RECORD_BYTES, Record, RecordKind},
+    record::{FileHeader, Record},
 };
 use crate::{
+    encryption::{ActiveKey, FileKey, FileKind, Protection, Stamp, position},
     error::{Error, Result},
-    fs::{self, PacedWriter, SharedStorage},
+    fs::{self, Pace, PacedWriter, SharedStorage},
 };
 
 /// Writes one page file. Dropping an unfinished one removes the file.
@@ -16,6 +17,9 @@ pub struct PageWriter {
     storage: SharedStorage,
     writer: PacedWriter,
     header: FileHeader,
+    key: Option<(Stamp, FileKey)>,
+    /// Where pages are encrypted.
+    buffer: Vec<u8>,
     pages: u64,
     /// The first error; every later call returns it.
     failed: Option<Error>,
@@ -39,13 +43,26 @@ impl PageWriter {
     /// # Errors
     /// Errors of the operating system, also if the file exists already.
     pub fn create(storage: &SharedStorage, file: u64, options: PageOptions) -> Result<Self> {
-        let name = file_name(file);
+        Self::create_as(storage, file_name(file), file, None, options.pace)
+    }
+
+    /// Creates the page file `number` under `name`. A copy has the `salt` of its original.
+    pub(super) fn create_as(
+        storage: &SharedStorage,
+        name: String,
+        number: u64,
+        salt: Option<u64>,
+        pace: Pace,
+    ) -> Result<Self> {
         let created = storage.create(&name).map_err(|e| Error::io("create", &name, e))?;
-        let header = FileHeader { number: file, salt: storage.entropy() };
+        let (salt, key) = (salt.unwrap_or_else(|| storage.entropy()), ActiveKey::of(&**storage));
+        let header = FileHeader { number, salt, is_encrypted: key.is_some() };
         let mut writer = Self {
             storage: Arc::clone(storage),
-            writer: PacedWriter::new(created, name, options.pace),
+            writer: PacedWriter::new(created, name, pace),
             header,
+            key: key.map(|key| key.stamp(FileKind::Pages, &header.encode())),
+            buffer: Vec::new(),
             pages: 0,
             failed: None,
             finished: false,
@@ -65,13 +82,24 @@ impl PageWriter {
             Error::misuse(format!("a page has {} bytes; the limit is 4 GiB", content.len()))
         })?;
         let offset = self.writer.offset();
-        let content_crc = crc32c::crc32c_append(self.header.seed(offset), content);
-        let record = Record { kind: RecordKind::Page, len, content_crc, pages: self.pages };
+        // After a failure the offset, which is the nonce, may not have moved.
+        self.attempt(|_| Ok(()))?;
+        let mut buffer = std::mem::take(&mut self.buffer);
+        let (stored, tag) = match &self.key {
+            Some((_, key)) => {
+                content.clone_into(&mut buffer);
+                let tag = key.encrypt(position(offset), &[], &mut buffer);
+                (&buffer[..], tag)
+            }
+            None => (content, Default::default()),
+        };
+        let record = Record { tag, ..Record::page(&self.header, offset, self.pages, stored) };
         let head = record.encode(&self.header, offset);
         self.attempt(|writer| {
             writer.append(&head)?;
-            writer.append(content)
+            writer.append(stored)
         })?;
+        self.buffer = buffer;
         self.pages += 1;
         Ok(PageAddress { file: self.header.number, offset, len })
     }
@@ -87,23 +115,39 @@ impl PageWriter {
     /// # Errors
     /// As [`PageWriter::append`]; the file is removed.
     pub fn finish(mut self) -> Result<Arc<PageFile>> {
-        // All pages are durable before the end record is written, so it proves that they are.
-        self.attempt(PacedWriter::sync)?;
-        let end = Record { kind: RecordKind::End, len: 0, content_crc: 0, pages: self.pages };
-        let end = end.encode(&self.header, self.writer.offset());
-        self.attempt(|writer| {
-            writer.append(&end)?;
-            writer.sync()
-        })?;
+        let file = self.complete()?;
         fs::sync_dir(&*self.storage)?;
         self.finished = true;
-        Ok(Arc::new(PageFile::written(
-            Arc::clone(self.writer.file()),
-            self.writer.name().to_owned(),
-            self.header,
-            self.writer.offset() - RECORD_BYTES as u64,
-            self.pages,
-        )))
+        Ok(file)
+    }
+
+    /// Makes the content durable. Dropping the writer still removes the file.
+    pub(super) fn complete(&mut self) -> Result<Arc<PageFile>> {
+        // All pages are durable before the end record is written, so it proves that they are.
+        self.attempt(PacedWriter::sync)?;
+        let end = self.writer.offset();
+        let mut trailer = Record::end(self.pages).encode(&self.header, end).to_vec();
+        let (stamp, key) = self.key.take().unzip();
+        trailer.extend(stamp.iter().flat_map(Stamp::encode));
+        self.attempt(|writer| {
+            writer.append(&trailer)?;
+            writer.sync()
+        })?;
+        Ok(Arc::new(PageFile {
+            file: Arc::clone(self.writer.file()),
+            name: file_name(self.header.number),
+            header: self.header,
+            protection: key.map_or(Protection::Plain, Protection::Encrypted),
+            end,
+            pages: self.pages,
+        }))
+    }
+
+    /// Gives a completed temporary file the name of the page file, durably.
+    pub(super) fn put_in_place(mut self) -> Result<()> {
+        fs::put_in_place(&*self.storage, &file_name(self.header.number))?;
+        self.finished = true;
+        Ok(())
     }
 
     /// Removes the unfinished file, as dropping the writer does.

@@ -1,0 +1,124 @@
+//! When the log continues in a new segment, and what happens to the old ones.
+
+use std::sync::Arc;
+
+use super::{
+    Log, LogId, LogOptions,
+    segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader, segment_name},
+    spare::{Spare, Spares},
+};
+use crate::{
+    encryption::{ActiveKey, active_key},
+    error::{Error, Result},
+    fs::{self, SharedStorage},
+};
+
+/// A growing segment is left for a spare after this many syncs, so that an idle log takes none.
+const GROWING_SYNCS_MIN: u64 = 64;
+/// Beside syncs of this many bytes, updating the metadata of a growing segment costs little.
+const LARGE_SYNC_BYTES: u64 = 64 << 10;
+
+impl Log {
+    /// Continues in a spare if the current segment grows by many small syncs, each of which also
+    /// has to write metadata. The first segment of a new log grows, and at a low rate it would last
+    /// for days.
+    ///
+    /// # Errors
+    /// A write or sync failed, which ends the log.
+    pub fn leave_growing_segment(&mut self) -> Result<()> {
+        self.alive()?;
+        let is_slow = |syncs| syncs >= GROWING_SYNCS_MIN && self.written / syncs < LARGE_SYNC_BYTES;
+        if !self.growing_syncs.is_some_and(is_slow) || self.spares.ready() == 0 {
+            return Ok(());
+        }
+        self.discard_unfinished();
+        let result = self.sync_all().and_then(|()| self.open_segment(self.last));
+        self.guard(result)
+    }
+
+    /// Continues in a new segment if the current one does not use the active data key.
+    ///
+    /// # Errors
+    /// A write or sync failed, which ends the log.
+    pub fn follow_key(&mut self) -> Result<()> {
+        self.alive()?;
+        if !self.has_keyring() {
+            return Ok(());
+        }
+        let active = active_key(&*self.storage);
+        let is_outdated = |segment: &Arc<Segment>| segment.header.key() != active;
+        // Earlier segments go when the log is purged up to the entry before a later one. After a
+        // truncation, an idle log would never get there.
+        let is_stuck = self.last.index < self.current.header.previous_index
+            && self.index.read().segments.iter().any(is_outdated);
+        if !is_outdated(&self.current) && !is_stuck {
+            return Ok(());
+        }
+        self.discard_unfinished();
+        let result = self.sync_all().and_then(|()| self.open_segment(self.last));
+        let result = result.and_then(|()| self.recycle());
+        self.guard(result)
+    }
+
+    pub(crate) fn has_keyring(&self) -> bool {
+        self.storage.keyring().is_some()
+    }
+
+    /// Opens a new segment after the current one, which must be synced. `previous` is the last
+    /// entry before it.
+    pub(super) fn open_segment(&mut self, previous: LogId) -> Result<()> {
+        assert!(!self.dirty && self.durable == self.sequence, "the full segment is not synced");
+        assert!(self.buffer.is_empty(), "records of the full segment are not written");
+        let header = SegmentHeader {
+            incarnation: self.current.header.incarnation + 1,
+            salt: self.storage.entropy(),
+            first_sequence: self.sequence + 1,
+            previous_crc: self.crc,
+            previous_index: previous.index,
+            previous_term: previous.term,
+            stamp: None,
+        };
+        let segment = Arc::new(activate(&self.storage, &self.spares, header)?);
+        self.growing_syncs = grows(&segment, &self.options)?.then_some(0);
+        self.index.write().segments.push_back(Arc::clone(&segment));
+        self.current = segment;
+        self.written = SEGMENT_HEADER_BYTES as u64;
+        self.sealed = false;
+        Ok(())
+    }
+
+    /// Turns segments without live entries into spares.
+    pub(super) fn recycle(&mut self) -> Result<()> {
+        let taken = self.index.write().take_purged();
+        if taken.is_empty() {
+            return Ok(());
+        }
+        // The file of a segment that a reader still uses must not be written again.
+        let retired =
+            taken.into_iter().map(|old| (Spare::of(&old), Arc::into_inner(old).is_none()));
+        self.spares.recycle(retired.collect())
+    }
+}
+
+/// Whether the file of a segment was not filled in advance.
+pub(super) fn grows(segment: &Segment, options: &LogOptions) -> Result<bool> {
+    let size = segment.file.size().map_err(|e| Error::io("measure", &segment.name, e))?;
+    Ok(size < options.segment_bytes)
+}
+
+/// Turns a spare into the live segment that `header` describes. The header is durable before the
+/// file is renamed, and the new name is durable before the first record is written.
+pub(super) fn activate(
+    storage: &SharedStorage,
+    spares: &Spares,
+    mut header: SegmentHeader,
+) -> Result<Segment> {
+    let protection = header.protect(ActiveKey::of(&**storage));
+    let spare = spares.take(header.key())?;
+    fs::write_all_at(&*spare.file, &spare.name, &header.encode(), 0)?;
+    spare.file.sync_data().map_err(|e| Error::io("sync", &spare.name, e))?;
+    let name = segment_name(header.incarnation);
+    storage.rename(&spare.name, &name).map_err(|e| Error::io("rename", &spare.name, e))?;
+    fs::sync_dir(&**storage)?;
+    Ok(Segment::new(name, spare.file, header, protection))
+}
