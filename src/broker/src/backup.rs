@@ -8,6 +8,8 @@
 //!
 //! A broker that starts on the copy finds what was committed up to that index. Who belonged to its
 //! cluster is left out: the copy is of a node that is alone, and may begin another one.
+//!
+//! The copy of an encrypted node is all under the active data key, and has its own `KEYS`.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -45,6 +47,8 @@ pub struct Backup {
     pub page_files: u64,
     /// Bytes of page files and of the checkpoint.
     pub bytes: u64,
+    /// Whether it needs the master key.
+    pub is_encrypted: bool,
 }
 
 /// Why there is no backup.
@@ -63,6 +67,7 @@ pub enum BackupError {
 
 /// Makes backups, one at a time.
 pub(crate) struct Backups {
+    storage: SharedStorage,
     pager: Arc<Pager>,
     stop: watch::Receiver<bool>,
     is_busy: Arc<AtomicBool>,
@@ -86,8 +91,13 @@ impl Drop for Busy {
 }
 
 impl Backups {
-    pub(crate) fn new(pager: Arc<Pager>, stop: watch::Receiver<bool>, threads: Threads) -> Backups {
-        Backups { pager, stop, is_busy: Arc::default(), threads }
+    pub(crate) fn new(
+        storage: SharedStorage,
+        pager: Arc<Pager>,
+        stop: watch::Receiver<bool>,
+        threads: Threads,
+    ) -> Backups {
+        Backups { storage, pager, stop, is_busy: Arc::default(), threads }
     }
 
     /// Makes a copy in `target`, an empty directory.
@@ -101,10 +111,14 @@ impl Backups {
         }
         let busy = Busy(Arc::clone(&self.is_busy));
         let source = hold(driver, &self.pager).await.ok_or(BackupError::Unavailable)?;
-        let stop = self.stop.clone();
+        let (storage, stop) = (SharedStorage::clone(&self.storage), self.stop.clone());
         let write = move || {
             // Also if whoever asked has gone: two never write at once.
             let _busy = busy;
+            let target = match storage.keyring() {
+                Some(keyring) => keyring.share_with(target)?,
+                None => target,
+            };
             source.write(&target, &stop)
         };
         let written = blocking(&self.threads, "backup", write).await;
@@ -149,7 +163,7 @@ impl Source {
             if *stop.borrow() {
                 return Err(BackupError::Unavailable);
             }
-            file.copy_to(&**target, Pace::default())?;
+            file.copy_to(target, Pace::default())?;
             bytes += file.bytes();
         }
         // Syncs the directory, and so the names of the page files as well.
@@ -170,6 +184,7 @@ impl Source {
         })?;
         log.close()?;
         bytes += meta.bytes;
-        Ok(Backup { index: *index, page_files: self.files.len() as u64, bytes })
+        let is_encrypted = target.keyring().is_some();
+        Ok(Backup { index: *index, page_files: self.files.len() as u64, bytes, is_encrypted })
     }
 }

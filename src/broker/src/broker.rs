@@ -17,6 +17,7 @@ use isthmus_core::{
     Settings, Watch,
 };
 use isthmus_model::{Batch, BindingFilters, CommandError, Encodings, SessionId, Time};
+use isthmus_storage::encryption::KeyId;
 use isthmus_storage::threads::{Receiver, Threads};
 use isthmus_storage::{
     Error as StorageError, FORMAT_VERSION, SharedStorage, WriterEvent, state_format,
@@ -34,6 +35,7 @@ use crate::client::{Client, Opening, Visitor};
 use crate::closing::Requested;
 use crate::connection::{Common, Connection};
 use crate::driver::Driver;
+use crate::encryption::{Encryption, EncryptionStatus};
 use crate::formats::FormatStatus;
 use crate::logins::LoginCounts;
 use crate::member::Membership;
@@ -183,6 +185,7 @@ pub(crate) struct Inner {
     pressure: Arc<Pressure>,
     stop: watch::Sender<bool>,
     backups: Backups,
+    encryption: Arc<Encryption>,
     /// Disconnected once no checkpoint is written any more.
     checkpoints_end: Mutex<Receiver<()>>,
     leads: watch::Receiver<bool>,
@@ -535,6 +538,36 @@ impl Broker {
     /// Why there is no backup.
     pub async fn back_up(&self, target: SharedStorage) -> Result<Backup, BackupError> {
         self.0.backups.make(&*self.0.driver, target).await
+    }
+
+    /// Whether this node encrypts what it stores from now on.
+    pub fn is_encrypted(&self) -> bool {
+        self.0.encryption.active().is_some()
+    }
+
+    /// Which keys cover the files of this node. It lists the data directory.
+    ///
+    /// # Errors
+    /// If that cannot be read.
+    pub async fn encryption_status(&self) -> Result<EncryptionStatus, StorageError> {
+        self.0.encryption.status().await
+    }
+
+    /// Gives this node a new data key. Existing files are re-encrypted in the background.
+    ///
+    /// # Errors
+    /// [`StorageError::Key`] if the node is not encrypted or the master key fails, and errors of the
+    /// disk. The current key stays in use then.
+    pub async fn rotate_data_key(&self) -> Result<KeyId, StorageError> {
+        self.0.encryption.rotate_data_key().await
+    }
+
+    /// Wraps the data keys of this node with the current master key, and returns its name.
+    ///
+    /// # Errors
+    /// As [`Broker::rotate_data_key`].
+    pub async fn rotate_master_key(&self) -> Result<String, StorageError> {
+        self.0.encryption.rotate_master_key().await
     }
 
     /// Says what the node is short of. While that is anything, connections are read no further

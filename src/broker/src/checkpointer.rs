@@ -37,6 +37,7 @@ use crate::blocking::blocking;
 use crate::broker::OnFailure;
 use crate::driver::Driver;
 use crate::durable::Durable;
+use crate::encryption::Encryption;
 use crate::numbers::PageNumbers;
 use crate::pager::Pager;
 use crate::pressure::Pressure;
@@ -88,6 +89,7 @@ pub(crate) struct Checkpointer {
     pub(crate) driver: Weak<dyn Driver>,
     pub(crate) storage: SharedStorage,
     pub(crate) pager: Arc<Pager>,
+    pub(crate) encryption: Arc<Encryption>,
     pub(crate) pressure: Arc<Pressure>,
     pub(crate) encodings: Encodings,
     pub(crate) options: PagingOptions,
@@ -154,6 +156,7 @@ impl Checkpointer {
         let mut cost_bytes = self.last_bytes;
         let mut last = Instant::now();
         let mut paged_len = 0;
+        let mut purge_wanted = None;
         let mut failures = Failures::default();
         loop {
             tokio::select! {
@@ -174,7 +177,11 @@ impl Checkpointer {
             let is_tidy = self.pager.is_empty() || due.log_bytes == 0 || last.elapsed() < after;
             // The round states the format, and the sooner the clearer is what an old release says.
             let is_tidy = is_tidy && sparse.is_empty() && due.format == self.format;
+            purge_wanted = self.encryption.take_purge().or(purge_wanted);
+            let purge = purge_wanted.filter(|upto| *upto <= due.applied);
+            let is_tidy = is_tidy && purge.is_none();
             let Some(logged_upto) = self.upto(due, is_tidy) else { continue };
+            let logged_upto = logged_upto.max(purge.unwrap_or(0));
             let is_urgent = due.unpaged_bytes >= self.options.unpaged_bytes_max;
             let with_checkpoint = !is_tidy
                 || failures.are_any()
@@ -190,6 +197,7 @@ impl Checkpointer {
                 options: self.options,
                 numbers: Arc::clone(&self.numbers),
                 sparse: std::mem::take(&mut sparse),
+                purge_upto: purge.unwrap_or(0),
                 pace: if is_urgent {
                     Pace { rest_percent: 0, ..Pace::default() }
                 } else {
@@ -220,6 +228,7 @@ impl Checkpointer {
                 Ok(None) => {}
                 Ok(Some(outcome)) => {
                     self.format = due.format;
+                    purge_wanted = purge_wanted.filter(|_| purge.is_none());
                     if failures.are_any() {
                         failures.end();
                         self.tell_paging_fails(false);
@@ -278,7 +287,7 @@ impl Checkpointer {
 /// Whether nothing can be relied on after `error`: what a failed sync was to make durable may be
 /// lost and count as clean, and the directory is the log's as well; a page that is damaged holds
 /// messages. A full disk loses nothing but the checkpoint.
-fn is_final(error: &Error) -> bool {
+pub(crate) fn is_final(error: &Error) -> bool {
     match error {
         Error::Io { action: "sync" | "sync directory", .. } => !error.is_disk_full(),
         Error::Corrupt { .. } => true,

@@ -61,7 +61,7 @@ use std::time::Duration;
 use isthmus_contract::{Command, Description, ManageOp, Publish};
 use isthmus_model::{
     Attach, AttachMode, Batch, CommandError, Credit, PublishException, Reply, SessionId,
-    Settlement, SharedFilter, Shortage, Table, Time, Token, Transfer,
+    SettingKey, Settlement, SharedFilter, Shortage, Table, Time, Token, Transfer,
 };
 
 pub use self::consumer::{Consumer, ConsumerEnd};
@@ -69,6 +69,7 @@ pub use self::inbox::Answer;
 pub use self::message::Message;
 use self::session::ClientSession;
 pub(crate) use self::session::{Opening, Visitor};
+pub use self::streams::FIREHOSE_OFFSET_PREFIX;
 use crate::changes::Author;
 use crate::clock::monotonic;
 use crate::connection::Common;
@@ -173,6 +174,15 @@ impl Client {
     /// request was carried out.
     pub async fn ask(&self, command: impl FnOnce(Token) -> Command) -> Result<Reply, CommandError> {
         self.0.request(0, command).await
+    }
+
+    /// Stores a setting, or removes it. Only [`Broker::operator`] may.
+    ///
+    /// # Errors
+    /// As [`Client::ask`].
+    pub async fn set(&self, key: SettingKey, value: Option<Table>) -> Result<(), CommandError> {
+        let op = ManageOp::Set { key, value: value.map(Arc::new) };
+        self.ask(|token| Command::Manage { token, op }).await.map(drop)
     }
 
     /// Asks for many things at once, which take effect in this order, and waits for all answers. That

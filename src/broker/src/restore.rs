@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use isthmus_core::{Fact, LogEntry, Settings};
-use isthmus_model::{Command, CommandError, ManageOp, SettingKey, SettingKind, Table, Time, Value};
+use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Time, Value};
 
 use crate::Client;
 
@@ -32,8 +32,7 @@ impl RestorePause {
     /// # Errors
     /// If this node does not lead.
     pub async fn end(self, operator: &Client) -> Result<(), CommandError> {
-        let op = ManageOp::Set { key: key(), value: None };
-        operator.ask(|token| Command::Manage { token, op }).await?;
+        operator.set(key(), None).await?;
         tracing::info!("resumed bridges and outgoing deliveries after the restore");
         Ok(())
     }

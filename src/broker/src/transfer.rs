@@ -4,13 +4,14 @@
 //!
 //! ```text
 //! if it got an inventory   u8 3, a plan: the messages and page files that the receiver has
-//! for each other file      u8 1, u64 its number, u64 its length, its bytes as they are
+//! for each other file      u8 1, u64 its number, u64 its length, its bytes in plain form
 //! then                     u8 2, and the entries of a checkpoint that needs no log, each behind
 //!                          its length, four bytes
 //! ```
 //!
 //! Numbers are little-endian. Numbers of page files are given out by the member that wrote them, so
-//! no two of a cluster are the same and a file keeps its own.
+//! no two of a cluster are the same and a file keeps its own. An encrypted node decrypts what it
+//! sends and encrypts what it receives, so nodes share no keys.
 //!
 //! The receiver writes page files beside its own. Complete ones survive an interruption or a
 //! restart, and are in its next inventory. It installs the snapshot in this order, each step durable
@@ -120,7 +121,6 @@ impl Source {
             skipped_files = all_files - self.files.len(),
             "sending a snapshot"
         );
-        let mut piece = vec![0; CHUNK_BYTES];
         for file in &self.files {
             // It is read again below, from memory.
             if let Err(error) = file.verify() {
@@ -129,21 +129,13 @@ impl Source {
             }
             out.write_all(&[PAGE_FILE])?;
             out.write_all(&file.number().to_le_bytes())?;
-            out.write_all(&file.bytes().to_le_bytes())?;
-            let mut offset = 0;
-            while offset < file.bytes() {
+            out.write_all(&file.sent_bytes().to_le_bytes())?;
+            file.send(&mut |piece| {
                 if *stop.borrow() {
                     return Err(io::Error::other("the broker stops"));
                 }
-                let left = usize::try_from(file.bytes() - offset).unwrap_or(CHUNK_BYTES);
-                let piece = &mut piece[..left.min(CHUNK_BYTES)];
-                let read = file.read_raw(piece, offset).map_err(io::Error::other)?;
-                if read < piece.len() {
-                    return Err(io::Error::other(format!("{} has become shorter", file.name())));
-                }
-                out.write_all(piece)?;
-                offset += read as u64;
-            }
+                out.write_all(piece)
+            })?;
         }
         out.write_all(&[ENTRIES])?;
         write_entries(self.snapshot.ledger.entries_without_log(ENTRY_BYTES), out, stop)?;
@@ -245,8 +237,8 @@ fn receive_page_file(
         invalid(format!("a snapshot with a page file of {len} bytes, which is too short"))
     })?;
     if let Ok(file) = PageFile::open(&**storage, number)
-        && file.bytes() == len
-        && has_header(&file, &header)
+        && file.sent_bytes() == len
+        && file.sent_header() == header
         && file.verify().is_ok()
     {
         // Earlier releases also send files that this node has, and may be using.
@@ -267,12 +259,6 @@ fn receive_page_file(
         left -= read as u64;
     }
     receiver.finish().map_err(io::Error::other)
-}
-
-/// Whether a file is the one that begins with `header`, which has a salt of its own.
-fn has_header(file: &PageFile, header: &[u8; pages::FILE_HEADER_BYTES]) -> bool {
-    let mut own = [0; pages::FILE_HEADER_BYTES];
-    file.read_raw(&mut own, 0).is_ok_and(|len| own[..len] == header[..])
 }
 
 impl Received {

@@ -19,10 +19,8 @@ use isthmus_model::{
 };
 
 use super::{Access, Denied};
+use crate::client::FIREHOSE_OFFSET_PREFIX;
 use crate::owned::Owned;
-
-/// What the names of the stored offsets of delivery streams begin with.
-const FIREHOSE_OFFSET_PREFIX: &str = "firehose:";
 
 pub(super) fn check_record(
     access: &mut dyn Access,

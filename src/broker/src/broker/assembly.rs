@@ -24,6 +24,7 @@ use crate::checkpointer::Checkpointer;
 use crate::connection::Common;
 use crate::driver::Driver;
 use crate::durable::Durable;
+use crate::encryption::{Conversion, Encryption};
 use crate::logins::LoginCounts;
 use crate::member::Membership;
 use crate::noted;
@@ -206,7 +207,21 @@ impl Assembly {
         services.stream_readers.start(&threads, &pager, &Arc::downgrade(&driver), &on_failure)?;
         tokio::spawn(tick(Arc::downgrade(&driver), timer_set, start));
         let (running, checkpoints_end) = threads.channel();
-        let backups = Backups::new(Arc::clone(&pager), stop.subscribe(), threads.clone());
+        let storage = || SharedStorage::clone(&options.storage);
+        let encryption = Arc::new(Encryption::new(storage(), Arc::clone(&pager), threads.clone()));
+        if options.storage.keyring().is_some() {
+            let conversion = Conversion {
+                encryption: Arc::clone(&encryption),
+                driver: Arc::downgrade(&driver),
+                rounds: self.rounds.clone(),
+                stop: stop.subscribe(),
+                on_failure: Arc::clone(&on_failure),
+                running: running.clone(),
+            };
+            tokio::spawn(conversion.run());
+        }
+        let backups =
+            Backups::new(storage(), Arc::clone(&pager), stop.subscribe(), threads.clone());
         let scrub = Scrub {
             options: options.scrub,
             driver: Arc::downgrade(&driver),
@@ -220,6 +235,7 @@ impl Assembly {
             driver: Arc::downgrade(&driver),
             storage: options.storage,
             pager,
+            encryption: Arc::clone(&encryption),
             pressure: Arc::clone(&pressure),
             encodings: options.encodings,
             options: options.paging,
@@ -264,6 +280,7 @@ impl Assembly {
             pressure,
             stop,
             backups,
+            encryption,
             checkpoints_end: Mutex::new(checkpoints_end),
             leads,
             formats,

@@ -41,6 +41,8 @@ pub(super) struct Round {
     pub(super) numbers: Arc<PageNumbers>,
     /// Files that are to become empty.
     pub(super) sparse: HashSet<u64>,
+    /// Entries up to this one are not kept for nodes that lag: their segments have an outdated key.
+    pub(super) purge_upto: u64,
     /// How fast to write: where memory is needed, as fast as the disk allows.
     pub(super) pace: Pace,
     pub(super) stop: watch::Receiver<bool>,
@@ -105,7 +107,7 @@ impl Round {
         let kept_from = ledger.logged_from().map_or(index, |first| (first - 1).min(index));
         #[cfg(feature = "planted-bugs")]
         if crate::planted::purges_log_first() {
-            self.ask(move |shard| shard.checkpointed(index, kept_from, 0))?;
+            self.ask(move |shard| shard.checkpointed(index, kept_from, 0, 0))?;
         }
         let content =
             |out: &mut dyn Write| write_entries(ledger.entries(ENTRY_BYTES), out, &self.stop);
@@ -113,8 +115,9 @@ impl Round {
         let meta = checkpoint::write(&*self.storage, index, term, content)?;
         self.checkpoint.set(point_of(&ledger, index, term));
         tracing::debug!(index, kept_from, bytes = meta.bytes, "checkpoint");
-        let kept_bytes = self.options.log_kept_bytes;
-        let purge = move |shard: &mut Shard| shard.checkpointed(index, kept_from, kept_bytes);
+        let (kept_bytes, purge_upto) = (self.options.log_kept_bytes, self.purge_upto);
+        let purge =
+            move |shard: &mut Shard| shard.checkpointed(index, kept_from, kept_bytes, purge_upto);
         self.driver.submit(Input::Inspect(Box::new(purge)));
         Ok(Outcome {
             checkpoint_bytes: meta.bytes,

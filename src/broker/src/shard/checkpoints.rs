@@ -117,10 +117,18 @@ impl Shard {
     }
 
     /// A checkpoint at `index` is durable: the log may forget entries up to `kept_from`, save for
-    /// those with less than `kept_bytes` behind them, which nodes that lag are given.
-    pub(crate) fn checkpointed(&mut self, index: u64, kept_from: u64, kept_bytes: u64) {
+    /// those after `purge_upto` with less than `kept_bytes` behind them, which nodes that lag are
+    /// given.
+    pub(crate) fn checkpointed(
+        &mut self,
+        index: u64,
+        kept_from: u64,
+        kept_bytes: u64,
+        purge_upto: u64,
+    ) {
         if let Some(checkpoints) = &self.checkpoints {
-            let kept_from = kept_from.min(self.replica.marks.index_before(kept_bytes));
+            let kept_from =
+                kept_from.min(self.replica.marks.index_before(kept_bytes).max(purge_upto));
             // Nobody listens any more only when the process is about to end.
             checkpoints.send((index, kept_from)).ok();
         } else if let Role::Leading(leading) = &mut self.role

@@ -304,8 +304,8 @@ fn damaged_page_file_is_detected_before_it_is_sent() {
 #[test]
 fn received_files_are_reused_only_if_identical() {
     let content = |file: &PageFile| {
-        let mut content = vec![0; file.bytes() as usize];
-        assert_eq!(file.read_raw(&mut content, 0).unwrap(), content.len());
+        let mut content = Vec::new();
+        file.send(&mut |piece| content.write_all(piece)).unwrap();
         content
     };
     let source = source(200);
