@@ -1,9 +1,12 @@
 //! A random workload for a log and its checkpoints, with a model of what must survive a crash.
 
-use std::{collections::BTreeMap, io::Read};
+use std::{
+    collections::{BTreeMap, HashSet},
+    io::Read,
+};
 
 use isthmus_storage::{
-    Error, HardState, Log, LogId, SimStorage, checkpoint,
+    Error, HardState, Log, LogId, SharedStorage, SimStorage, Storage, checkpoint,
     fs::{OpKind, Rng},
 };
 
@@ -68,6 +71,10 @@ pub(crate) struct Oracle {
     checkpoint: Pending<u64>,
     committed: u64,
     mark: u64,
+    /// The disk with its keys, if it is encrypted.
+    pub(crate) unlocked: Option<SharedStorage>,
+    /// Bytes of each text that was written, to search the disk for.
+    pub(crate) samples: HashSet<[u8; 8]>,
 }
 
 /// The content of a checkpoint at an index.
@@ -75,9 +82,9 @@ fn checkpoint_content(index: u64) -> Vec<u8> {
     payload(index, 99, (index as usize * 37) % 2000)
 }
 
-fn write_checkpoint(sim: &SimStorage, id: LogId) -> isthmus_storage::Result<()> {
+fn write_checkpoint(storage: &dyn Storage, id: LogId) -> isthmus_storage::Result<()> {
     let content = checkpoint_content(id.index);
-    checkpoint::write(sim, id.index, id.term, |out| out.write_all(&content)).map(drop)
+    checkpoint::write(storage, id.index, id.term, |out| out.write_all(&content)).map(drop)
 }
 
 impl Oracle {
@@ -92,7 +99,18 @@ impl Oracle {
             checkpoint: Pending::new(0),
             committed: 0,
             mark: 0,
+            unlocked: None,
+            samples: HashSet::new(),
         }
+    }
+
+    pub(crate) fn storage(&self, sim: &SimStorage) -> SharedStorage {
+        self.unlocked.clone().unwrap_or_else(|| shared(sim))
+    }
+
+    /// Notes a [`payload`].
+    pub(crate) fn sample(&mut self, text: &[u8]) {
+        self.samples.extend(text[16..].first_chunk::<8>());
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
@@ -102,7 +120,7 @@ impl Oracle {
     /// Opens the log and compares it with the model. `Ok(None)` if the power failed again
     /// meanwhile.
     pub(crate) fn recover(&mut self, sim: &SimStorage) -> Result<Option<Log>, String> {
-        let opened = Log::open(shared(sim), tiny());
+        let opened = Log::open(self.storage(sim), tiny());
         let (log, recovered) = match opened {
             Ok(opened) => opened,
             Err(_) if sim.is_cut() => return Ok(None),
@@ -123,7 +141,7 @@ impl Oracle {
             .map(|(id, payload)| (id.index, (id.term, payload)))
             .collect();
         self.match_entries(&found, purged)?;
-        let latest = match checkpoint::open_latest(sim) {
+        let latest = match checkpoint::open_latest(&self.storage(sim)) {
             Ok(latest) => latest,
             Err(_) if sim.is_cut() => return Ok(None),
             Err(e) => return Err(format!("the checkpoint does not open: {e}")),
@@ -185,6 +203,7 @@ impl Oracle {
                         LogId { term: self.vote.reported.0.max(last.term), index: last.index + n };
                     let len = 16 + self.rng.below(1200) as usize;
                     let payload = payload(id.index, self.mark, len);
+                    self.sample(&payload);
                     self.steps.push(Step::Append(id, payload.clone()));
                     append(log, id, &payload)?;
                 }
@@ -254,7 +273,8 @@ impl Oracle {
             return Ok(());
         }
         self.checkpoint.asked = id.index;
-        match write_checkpoint(sim, id) {
+        self.sample(&checkpoint_content(id.index));
+        match write_checkpoint(&self.storage(sim), id) {
             // If the disk is full, only the checkpoint fails, and the process continues.
             Err(Error::Io { action: "create" | "write", source, .. })
                 if source.raw_os_error() == Some(28) =>
@@ -271,6 +291,18 @@ impl Oracle {
         self.committed = self.committed.max(id.index);
         self.durable = self.steps.len();
         Ok(())
+    }
+
+    /// Writes a new checkpoint, and purges all entries.
+    pub(crate) fn purge_all(
+        &mut self,
+        sim: &SimStorage,
+        log: &mut Log,
+    ) -> isthmus_storage::Result<()> {
+        self.sync(log)?;
+        let last = log.last_log_id();
+        let index = last.index.max(self.checkpoint.reported + 1);
+        self.checkpoint_and_purge(sim, log, LogId { index, ..last })
     }
 
     /// Closes the log cleanly.
