@@ -95,8 +95,17 @@ async fn scrape(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let format = Format::accepted(accept);
     let identity = admin.api.as_ref().map(|api| api.identity()).unwrap_or_default();
-    let health = |page: &mut _| admin.api.iter().for_each(|api| api.write_health(page));
-    match admin.scrapes.page(format, &identity, health).await {
+    let encryption = match &admin.api {
+        Some(api) => api.recent_encryption().await,
+        None => None,
+    };
+    let more = |page: &mut _| {
+        if let Some(api) = &admin.api {
+            api.write_health(page);
+            api.write_encryption(encryption.as_deref(), page);
+        }
+    };
+    match admin.scrapes.page(format, &identity, more).await {
         Some(text) => {
             let headers = [(header::CONTENT_TYPE, format.content_type()), (header::VARY, "accept")];
             (headers, text).into_response()

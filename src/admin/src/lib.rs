@@ -19,8 +19,10 @@ mod process;
 mod traffic;
 
 pub use api::{
-    Api, ApiError, AwsStreams, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, MqttMapping,
-    OtherNodes, SnsList, Sqs, SqsCaller, StreamService, TopicMetrics, Topics,
+    Api, ApiError, AwsStreams, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, EncryptionFailure,
+    EncryptionOperation, EncryptionRequest, EncryptionRequests, EncryptionResult, KeyProblems,
+    MqttMapping, OtherNodes, RequestedFor, SnsList, Sqs, SqsCaller, StreamService, TopicMetrics,
+    Topics,
 };
 pub use axum::Router;
 pub use health::{Role, Status};

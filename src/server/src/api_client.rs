@@ -82,7 +82,7 @@ pub(crate) enum ApiError {
 
 impl ApiError {
     /// Adds what the API's response leaves open.
-    fn with_hint(mut self, path: &str) -> ApiError {
+    pub(crate) fn with_hint(mut self, path: &str) -> ApiError {
         if let ApiError::Refused { status, reason, .. } = &mut self {
             let (path, _query) = path.split_once('?').unwrap_or((path, ""));
             match *status {
@@ -243,7 +243,7 @@ impl ApiClient {
 }
 
 /// The refusal in an answer.
-fn refused(what: &'static str, status: u16, answer: &Value) -> ApiError {
+pub(crate) fn refused(what: &'static str, status: u16, answer: &Value) -> ApiError {
     let reason = answer["reason"].as_str().or(answer["error"].as_str());
     let reason = reason.unwrap_or("no reason given").to_owned();
     ApiError::Refused { what, status, reason }

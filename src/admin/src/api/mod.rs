@@ -24,6 +24,7 @@ mod consumers;
 mod data_streams;
 mod definitions;
 mod delivery_streams;
+mod encryption;
 mod error;
 mod exchanges;
 mod fetch;
@@ -96,7 +97,9 @@ pub use self::aws_streams::{AwsStreams, StreamService};
 pub use self::bridges::{BridgeAction, Bridges};
 use self::caller::Logins;
 pub use self::definitions::BYTES_MAX as DEFINITIONS_BYTES_MAX;
+pub use self::encryption::{EncryptionFailure, EncryptionOperation, EncryptionResult, KeyProblems};
 pub use self::error::ApiError;
+pub use self::findings::{EncryptionRequest, EncryptionRequests, RequestedFor};
 use self::login::{Cookies, Failures};
 pub use self::mqtt::MqttMapping;
 pub use self::nodes::OtherNodes;
@@ -128,6 +131,8 @@ pub struct Api {
     topics: OnceLock<Arc<dyn Topics>>,
     sqs: OnceLock<Arc<dyn Sqs>>,
     aws_streams: OnceLock<Arc<dyn AwsStreams>>,
+    encryption: encryption::Local,
+    encryption_requests: OnceLock<Arc<dyn EncryptionRequests>>,
     queue_index: queue_index::Cache,
     mqtt: OnceLock<MqttMapping>,
     /// Held during a search.
@@ -174,6 +179,8 @@ impl Api {
             topics: OnceLock::new(),
             sqs: OnceLock::new(),
             aws_streams: OnceLock::new(),
+            encryption: encryption::Local::default(),
+            encryption_requests: OnceLock::new(),
             queue_index: queue_index::Cache::default(),
             mqtt: OnceLock::new(),
             searching: Arc::default(),

@@ -11,8 +11,10 @@ use futures_util::future::BoxFuture;
 use isthmus_broker::cluster::member::{ClusterStatus, PeerStatus};
 use isthmus_platform::{machine_memory_bytes, runnable_threads, thread_count};
 use rustix::process::{Resource, getrlimit};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::encryption::{EncryptionOperation, EncryptionResult, Summary};
 use super::fixed::RABBITMQ_VERSION;
 use super::pages::Part;
 use super::view::apart;
@@ -25,6 +27,23 @@ pub trait OtherNodes: Send + Sync + 'static {
     /// What [`Api::node_figures`] says on each of them, by member id. Nodes that do not answer within a
     /// moment are left out.
     fn figures(&self) -> BoxFuture<'_, HashMap<u64, Value>>;
+
+    /// The result of [`Api::encryption_operation`] on one of them.
+    fn encryption(
+        &self,
+        member: u64,
+        operation: EncryptionOperation,
+    ) -> BoxFuture<'_, EncryptionResult>;
+}
+
+/// How a node is named and reached.
+#[derive(Debug)]
+pub(super) struct NodeName {
+    pub(super) name: String,
+    /// `None` without a cluster.
+    pub(super) number: Option<u16>,
+    /// Its member id, unless it is this node.
+    pub(super) remote: Option<u64>,
 }
 
 /// A member counts as running if the leader has heard of it within this time.
@@ -55,6 +74,7 @@ impl Api {
         figures["enabled_plugins"] = plugins(self).into();
         figures["being_drained"] = (!self.status.is_ready()).into();
         figures["version"] = self.status.version().into();
+        figures["encryption"] = json!(self.encryption_summary().await);
         figures
     }
 
@@ -70,6 +90,21 @@ impl Api {
             None => vec![own_name()],
             Some(status) => status.peers.iter().map(|peer| name_of(&status, peer)).collect(),
         }
+    }
+
+    /// All members, sorted by name.
+    pub(super) fn all_node_names(&self) -> Result<Vec<NodeName>, ApiError> {
+        let Some(status) = self.broker()?.membership().map(|membership| membership.status()) else {
+            return Ok(vec![NodeName { name: own_name(), number: None, remote: None }]);
+        };
+        let named = |peer: &PeerStatus| NodeName {
+            name: name_of(&status, peer),
+            number: Some(peer.peer.id.node()),
+            remote: (peer.peer.id != status.id).then_some(peer.peer.id.0),
+        };
+        let mut nodes: Vec<NodeName> = status.peers.iter().map(named).collect();
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(nodes)
     }
 
     /// The names of the members that are running.
@@ -260,6 +295,8 @@ pub(super) struct Member {
     pub(super) lag: Option<u64>,
     /// The alarms of a standby: `memory`, `disk`.
     pub(super) alarms: Vec<&'static str>,
+    /// The encryption of a standby that has answered.
+    pub(super) encryption: Option<Summary>,
 }
 
 impl Member {
@@ -274,6 +311,11 @@ impl Member {
             silent: peer.silent,
             lag: peer.matched.map(|matched| status.last.saturating_sub(matched)),
             alarms: alarms.filter(|(field, _)| is_set(field)).map(|(_, name)| name).collect(),
+            encryption: figures.and_then(|figures| match figures.get("encryption") {
+                Some(summary) => Summary::deserialize(summary).ok(),
+                // A node of an earlier release is plain.
+                None => Some(Summary::default()),
+            }),
         }
     }
 }

@@ -17,10 +17,10 @@ use super::caller::{Caller, Tag};
 use super::{
     Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, channels,
     checks, cluster_name, columns, connection_groups, connections, consumers, data_streams,
-    definitions, delivery_streams, exchanges, fetch, findings, fixed, flow, global_search, history,
-    iam, jms, jobs, keys, limits, login, matches, may, messages, mobile, mqtt, nodes, openapi,
-    overview, parameters, permissions, policies, publish, queues, retained, route, scheduled,
-    sessions, sqs, streams, topics, trace, transactions, users, vhosts,
+    definitions, delivery_streams, encryption, exchanges, fetch, findings, fixed, flow,
+    global_search, history, iam, jms, jobs, keys, limits, login, matches, may, messages, mobile,
+    mqtt, nodes, openapi, overview, parameters, permissions, policies, publish, queues, retained,
+    route, scheduled, sessions, sqs, streams, topics, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -442,6 +442,9 @@ pub(super) const ROUTES: &[Route] = table! {
     // Operating the broker.
     get    "/api/keys" administrator keys::get "The key ring, with which the nodes encrypt logins and access keys";
     post   "/api/keys/rotate" administrator keys::rotate "Rotate the key ring; the previous key still decrypts";
+    get    "/api/encryption" monitoring encryption::get "Encryption at rest: each node's state, data keys and progress";
+    post   "/api/encryption/rotate-data-key" administrator encryption::rotate_data_key "Create a new data key on all nodes or one, and re-encrypt existing files";
+    post   "/api/encryption/rotate-master-key" administrator encryption::rotate_master_key "Wrap the data keys of all nodes or one with the current master key";
     get    "/api/trace/{vhost}" monitoring trace::follow "Trace messages: one line of JSON per event";
     post   "/api/backup" administrator backup::post "Write a consistent copy of the data to a directory of the node";
     post   "/api/restore/resume" administrator backup::resume "Resume the bridges and outgoing deliveries that a restore has paused";

@@ -2,8 +2,12 @@
 //! versions can add fields.
 
 use bytes::Bytes;
+use isthmus_admin::{EncryptionOperation, EncryptionResult};
 use isthmus_broker::cluster::peer::{Dialer, Identity};
 use serde::{Deserialize, Serialize};
+
+/// The start of the reason with which every release refuses a question that it does not know.
+pub(super) const MALFORMED: &str = "malformed request";
 
 /// A request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,6 +43,8 @@ pub(super) enum Question {
     },
     /// How are your memory and disk?
     Figures,
+    /// Report or rotate your encryption keys.
+    Encryption(EncryptionOperation),
 }
 
 /// An answer.
@@ -62,6 +68,8 @@ pub(super) enum Answer {
     Serves(bool),
     /// To [`Question::Figures`]: what the management API shows of the node.
     Figures(serde_json::Value),
+    /// To [`Question::Encryption`].
+    Encryption(EncryptionResult),
     /// The request is refused.
     Refused {
         /// Why.

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::clients::{Serve, peer_of};
-use super::control::{Answer, Hello, Question};
+use super::control::{Answer, Hello, MALFORMED, Question};
 use super::forming::{Forming, parse};
 
 /// The interval after which the same refusal of a peer is logged again.
@@ -147,6 +147,10 @@ impl Handling {
                 Some(api) => Answer::Figures(api.node_figures().await),
                 None => refused(STARTS),
             },
+            Question::Encryption(operation) => match self.api.get() {
+                Some(api) => Answer::Encryption(api.encryption_operation(operation).await),
+                None => refused(STARTS),
+            },
             Question::Serves { client } => Answer::Serves(self.passed.lock().contains_key(&client)),
         }
     }
@@ -261,7 +265,7 @@ impl Handler for Handling {
         Box::pin(async move {
             let answer = match serde_json::from_slice(&request) {
                 Ok(question) => self.answer(question).await,
-                Err(error) => refused(format!("malformed request: {error}")),
+                Err(error) => refused(format!("{MALFORMED}: {error}")),
             };
             // Answers can always be serialized.
             serde_json::to_vec(&answer).unwrap_or_default().into()

@@ -37,6 +37,9 @@ pub(super) fn back_up(args: &BackupArgs, config: &Config) -> Result<(), ManageEr
         say(&format!(
             "backup in {dir}: up to log entry {index}, {files} page files, {bytes} bytes"
         ));
+        if answer["encrypted"] == true {
+            say("the backup is encrypted: keep the current master key, which a restore needs");
+        }
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ mod data_streams;
 mod definitions;
 mod delivery_streams;
 mod demo;
+mod encryption;
 mod iam;
 mod json_file;
 mod keys;
@@ -135,6 +136,8 @@ pub(crate) enum ManageCommand {
     Definitions(definitions::DefinitionsArgs),
     /// Show or rotate the key ring that encrypts console sessions and access keys
     Keys(keys::KeysArgs),
+    /// Show the state of encryption at rest, rotate its keys, and generate a master key
+    Encryption(encryption::EncryptionArgs),
     /// Back up the data of a running broker
     Backup(backup::BackupArgs),
     /// Resume the bridges and outgoing deliveries that a restore has paused
@@ -219,6 +222,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Policies(args) => access::policies(&to(&args.target)?, args),
         ManageCommand::Bridges(args) => bridges::bridges(&to(&args.target)?, args),
         ManageCommand::Definitions(args) => definitions::run(&to(&args.target)?, args),
+        ManageCommand::Encryption(args) => encryption::run(args, config),
         ManageCommand::Backup(args) => backup::back_up(args, config),
         ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),
         ManageCommand::Behaviours(args) => behaviours::run(&to(&args.target)?, args),

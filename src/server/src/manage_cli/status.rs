@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::objects::uptime;
 use super::table::{self, cell};
-use super::{Broker, ManageError, Target, say};
+use super::{Broker, ManageError, Target, encryption, say};
 
 /// Bridges that are listed; `isthmus bridges` lists all.
 const BRIDGES_MAX: usize = 20;
@@ -56,6 +56,9 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
         say(&format!("{all:#}"));
     } else {
         show_summary(code == 200, &health, &overview, findings, is_node_down);
+        if let Some(state) = encryption::summary(rows(&nodes)) {
+            say(&format!("{:<12} {state}", "encryption"));
+        }
         show_nodes(rows(&nodes));
         show_bridges(rows(&bridges));
         show_findings(&report);

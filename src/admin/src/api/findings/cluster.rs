@@ -97,6 +97,7 @@ mod tests {
             silent: None,
             lag: None,
             alarms: Vec::new(),
+            encryption: None,
         };
         let members: Vec<_> = running.iter().map(member).collect();
         check(&members).iter().map(|finding| (finding.kind, finding.severity)).collect()

@@ -95,6 +95,13 @@ kinds! {
     Certificate "certificate" Warning,
     RevocationList "revocation_list" Warning,
     KeyRingLocked "key_ring_locked" Warning,
+    MasterKeyMissing "master_key_missing" Urgent,
+    MasterKeyUnused "master_key_unused" Note,
+    KeyRotationFailing "key_rotation_failing" Warning,
+    EncryptionFailing "encryption_failing" Warning,
+    EncryptionMixed "encryption_mixed" Warning,
+    EncryptionRequested "encryption_requested" Warning,
+    EncryptionInProgress "encryption_in_progress" Note,
     GuestFromElsewhere "guest_from_elsewhere" Warning,
     OnlyGuest "only_guest" Note,
 }

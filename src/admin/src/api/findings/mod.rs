@@ -7,6 +7,7 @@
 mod bridges;
 mod cluster;
 mod dead_letters;
+mod encryption;
 mod finding;
 mod firehose;
 mod kinesis;
@@ -28,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 
+pub use self::encryption::{EncryptionRequest, EncryptionRequests, RequestedFor};
 use self::finding::{About, Finding, Kind};
 pub(super) use self::list::list;
 use super::aws_streams::Usage;
@@ -60,6 +62,7 @@ struct State {
     requested_at: Option<Instant>,
     onsets: Onsets,
     node: node::Checks,
+    encryption: encryption::Checks,
     queues: queues::Checks,
     bridges: bridges::Checks,
     sns: sns::Checks,
@@ -180,6 +183,7 @@ impl Api {
         let mut found = state.node.check(&snapshot, &usage, now);
         found.extend(cluster::check(&members));
         found.extend(security::check(self, &snapshot));
+        found.extend(state.encryption.check(self, &members, &view, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
         found.extend(state.sns.check(&deliveries, now));
         let is_paused = snapshot.is_paused_after_restore;

@@ -1,0 +1,187 @@
+//! Encryption at rest. Every node has its own keys and files, so the node that handles a request
+//! asks all of them.
+
+mod local;
+mod metrics;
+mod status;
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+pub(super) use self::local::Local;
+pub use self::status::KeyProblems;
+pub(super) use self::status::{NodeState, Summary};
+use super::activity::Action;
+use super::body::Body;
+use super::nodes::NodeName;
+use super::{Api, ApiError, ApiState, request};
+
+/// What a node is asked to do. It is sent between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EncryptionOperation {
+    /// Report its keys and files.
+    Status,
+    /// Create a new data key.
+    RotateDataKey,
+    /// Wrap its data keys with the current master key.
+    RotateMasterKey,
+}
+
+/// Why a node did not do it. It is sent between nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum EncryptionFailure {
+    /// The node's release has no encryption.
+    #[error("this node runs an earlier release without encryption: upgrade it first")]
+    Unsupported,
+    /// The node is plain, or the master key is wrong or disabled.
+    #[error("{0}")]
+    Refused(String),
+    /// The node or the key service does not respond.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The node's disk failed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl EncryptionFailure {
+    /// The status and `error` of the response.
+    fn http(&self) -> (StatusCode, &'static str) {
+        match self {
+            Self::Unsupported | Self::Refused(_) => {
+                (StatusCode::PRECONDITION_FAILED, "precondition_failed")
+            }
+            Self::Unavailable(_) => (StatusCode::BAD_GATEWAY, "bad_gateway"),
+            Self::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
+        }
+    }
+}
+
+/// A node's status, or the name of the key that a rotation has put to use.
+pub type EncryptionResult = Result<Value, EncryptionFailure>;
+
+async fn ask(api: &Api, node: &NodeName, operation: EncryptionOperation) -> EncryptionResult {
+    match (node.remote, api.others.get()) {
+        (None, _) => api.encryption_operation(operation).await,
+        (Some(member), Some(others)) => others.encryption(member, operation).await,
+        (Some(_), None) => Err(EncryptionFailure::Unavailable(ApiError::Unavailable.to_string())),
+    }
+}
+
+pub(super) async fn get(State(api): ApiState) -> Result<Json<Value>, ApiError> {
+    let nodes = api.all_node_names()?;
+    let results = join_all(nodes.iter().map(|node| ask(&api, node, EncryptionOperation::Status)));
+    let show = |(node, result): (&NodeName, EncryptionResult)| {
+        let mut shown = match result {
+            Ok(status) if status.is_object() => status,
+            Ok(_) => json!({ "state": "unreachable", "error": "malformed response" }),
+            Err(EncryptionFailure::Unsupported) => json!({ "state": "plain", "error": null }),
+            Err(error) => json!({ "state": "unreachable", "error": error.to_string() }),
+        };
+        shown["name"] = node.name.as_str().into();
+        shown["node"] = node.number.into();
+        shown
+    };
+    let shown: Vec<Value> = nodes.iter().zip(results.await).map(show).collect();
+    Ok(Json(json!({ "nodes": shown })))
+}
+
+/// A misspelled field must not rotate the keys of all nodes.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Rotation {
+    /// A node's name or number; all nodes by default.
+    #[serde(default)]
+    node: Value,
+}
+
+impl Rotation {
+    fn select(&self, mut nodes: Vec<NodeName>) -> Result<Vec<NodeName>, ApiError> {
+        let wanted = match &self.node {
+            Value::Null => return Ok(nodes),
+            Value::String(name) => name.clone(),
+            other => other.to_string(),
+        };
+        let names = nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
+        nodes.retain(|node| {
+            node.name == wanted || node.number.is_some_and(|number| number.to_string() == wanted)
+        });
+        if nodes.is_empty() {
+            let reason = format!("there is no node '{wanted}'; the nodes are {names}");
+            return Err(ApiError::Invalid(reason));
+        }
+        Ok(nodes)
+    }
+}
+
+pub(super) async fn rotate_data_key(
+    State(api): ApiState,
+    body: Body<Rotation>,
+) -> Result<Response, ApiError> {
+    rotate(api, body.0?, EncryptionOperation::RotateDataKey, "data_key").await
+}
+
+pub(super) async fn rotate_master_key(
+    State(api): ApiState,
+    body: Body<Rotation>,
+) -> Result<Response, ApiError> {
+    rotate(api, body.0?, EncryptionOperation::RotateMasterKey, "master_key").await
+}
+
+/// `kind` names the key in the response and in the audit log.
+async fn rotate(
+    api: Arc<Api>,
+    rotation: Rotation,
+    operation: EncryptionOperation,
+    kind: &'static str,
+) -> Result<Response, ApiError> {
+    let nodes = rotation.select(api.all_node_names()?)?;
+    // In its own task, so that the audit log is complete even if the client disconnects.
+    let rotating = request::spawn(async move {
+        let results = join_all(nodes.iter().map(|node| ask(&api, node, operation))).await;
+        let results: Vec<_> = nodes.into_iter().zip(results).collect();
+        for (node, _) in results.iter().filter(|(_, result)| result.is_ok()) {
+            api.audit(Action::Changed, kind, "", &node.name);
+        }
+        api.findings.reset().await;
+        results
+    });
+    let (status, body) = outcome(&rotating.await.map_err(|_| ApiError::Unavailable)?, kind);
+    Ok((status, Json(body)).into_response())
+}
+
+/// The response to a rotation. It is an error if any node failed, and always lists every node.
+fn outcome(results: &[(NodeName, EncryptionResult)], kind: &str) -> (StatusCode, Value) {
+    let show = |(node, result): &(NodeName, EncryptionResult)| {
+        json!({
+            "name": node.name,
+            "node": node.number,
+            "rotated": result.is_ok(),
+            kind: result.as_ref().ok(),
+            "error": result.as_ref().err().map(ToString::to_string),
+        })
+    };
+    let mut body = json!({ "nodes": results.iter().map(show).collect::<Vec<_>>() });
+    let failures: Vec<_> =
+        results.iter().filter_map(|(node, result)| Some((node, result.as_ref().err()?))).collect();
+    let Some((_, first)) = failures.first() else { return (StatusCode::OK, body) };
+    let (status, error) = first.http();
+    body["error"] = error.into();
+    body["reason"] = if results.len() == 1 {
+        first.to_string().into()
+    } else {
+        let each: Vec<_> = failures.iter().map(|(at, why)| format!("{}: {why}", at.name)).collect();
+        let (rotated, all) = (results.len() - failures.len(), results.len());
+        format!("rotated on {rotated} of {all} nodes; {}", each.join("; ")).into()
+    };
+    (status, body)
+}

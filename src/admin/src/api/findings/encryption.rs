@@ -1,0 +1,229 @@
+//! Encryption at rest: the keys and files of each node, and what AWS clients have asked for.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use isthmus_broker::{Settings, Topology};
+
+use super::super::encryption::{NodeState, Summary};
+use super::super::nodes::Member;
+use super::super::view::{View, apart};
+use super::super::{Api, ApiError};
+use super::finding::{About, Finding, Kind, Severity};
+use super::words::{bytes, quoted};
+
+/// Nodes differ while encryption is enabled node by node. A warning would stop a rolling restart
+/// that waits for `isthmus status --check`.
+const ROLLOUT: Duration = Duration::from_secs(3_600);
+
+/// The list of requests is reused for this many times as long as it took, up to the maximum.
+const REUSE_FACTOR: u32 = 500;
+const REUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Finds the objects for which an AWS client has explicitly asked for encryption.
+pub trait EncryptionRequests: Send + Sync + 'static {
+    /// All of them. Called on a thread that may block.
+    fn list(&self, topology: &Topology, settings: &Settings) -> Vec<EncryptionRequest>;
+}
+
+/// An object whose attributes ask for encryption.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EncryptionRequest {
+    /// What it is.
+    pub kind: RequestedFor,
+    /// Its virtual host.
+    pub vhost: Arc<str>,
+    /// Its name.
+    pub name: Arc<str>,
+}
+
+/// The kinds of objects that have encryption attributes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestedFor {
+    /// An SQS queue.
+    Queue,
+    /// An SNS topic.
+    Topic,
+    /// A Kinesis data stream.
+    DataStream,
+    /// A Firehose delivery stream.
+    DeliveryStream,
+}
+
+impl Api {
+    /// Says who knows the encryption attributes. Only the first call has an effect.
+    pub fn set_encryption_requests(&self, requests: Arc<dyn EncryptionRequests>) {
+        self.encryption_requests.set(requests).ok();
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    mixed_since: Option<Instant>,
+    requests: Vec<EncryptionRequest>,
+    requests_until: Option<Instant>,
+}
+
+impl Checks {
+    pub(super) async fn check(
+        &mut self,
+        api: &Api,
+        members: &[Member],
+        view: &View,
+        now: Instant,
+    ) -> Result<Vec<Finding>, ApiError> {
+        let (own_name, own) = (api.node_name(), api.encryption_summary().await);
+        let others = members.iter().map(|member| (member.name.as_str(), &member.encryption));
+        let all = others.chain([(own_name.as_str(), &own)]);
+        let nodes: Vec<_> = all.filter_map(|(name, node)| Some((name, node.as_ref()?))).collect();
+        let mut found: Vec<_> = nodes.iter().flat_map(|(name, node)| of_node(name, node)).collect();
+        found.extend(self.mixed(&nodes, now));
+        if !api.broker()?.is_encrypted() {
+            self.list_requests(api, view, now).await?;
+            found.extend(self.requests.iter().map(requested));
+        }
+        Ok(found)
+    }
+
+    fn mixed(&mut self, nodes: &[(&str, &Summary)], now: Instant) -> Option<Finding> {
+        let plain = nodes.iter().filter(|(_, node)| !node.state.is_enabled());
+        let mut plain: Vec<&str> = plain.map(|(name, _)| *name).collect();
+        plain.sort_unstable();
+        let is_mixed = !plain.is_empty() && plain.len() < nodes.len();
+        self.mixed_since = is_mixed.then(|| self.mixed_since.unwrap_or(now));
+        let is_recent = now.duration_since(self.mixed_since?) < ROLLOUT;
+        let finding = Finding::new(
+            Kind::EncryptionMixed,
+            About::Node(None),
+            "Only some nodes are encrypted",
+            format!("Every node stores all data, and it is not encrypted on {}.", plain.join(", ")),
+            "Configure a master key in [encryption] on these nodes, and restart them one by one.",
+        );
+        Some(finding.graded(Severity::Note, is_recent))
+    }
+
+    async fn list_requests(
+        &mut self,
+        api: &Api,
+        view: &View,
+        now: Instant,
+    ) -> Result<(), ApiError> {
+        let is_due = self.requests_until.is_none_or(|until| until <= now);
+        let Some(source) = api.encryption_requests.get().filter(|_| is_due) else { return Ok(()) };
+        let (source, view) = (Arc::clone(source), view.clone());
+        let (requests, took) = apart(move || {
+            let started = Instant::now();
+            (source.list(&view.topology, &view.settings), started.elapsed())
+        })
+        .await?;
+        self.requests = requests;
+        self.requests_until = Some(now + (took * REUSE_FACTOR).min(REUSE_MAX));
+        Ok(())
+    }
+}
+
+fn of_node(name: &str, node: &Summary) -> impl Iterator<Item = Finding> {
+    let finding = |kind, title: String, reason: String, advice| {
+        Finding::new(kind, About::Node(Some(name.to_owned())), title, reason, advice)
+    };
+    let problems = &node.key_problems;
+    let missing = problems.missing_master_key.as_ref().map(|reason| {
+        finding(
+            Kind::MasterKeyMissing,
+            format!("The master key of node {name} is missing"),
+            format!("The node keeps running, but its next start will fail: {}", quoted(reason)),
+            "Restore the key file. If the key is lost, put a new one into the file and run \
+             `isthmus encryption rotate-master-key` before the node stops.",
+        )
+    });
+    let unused = problems.unused_master_key.as_ref().map(|key| {
+        finding(
+            Kind::MasterKeyUnused,
+            format!("Node {name} does not use its new master key yet"),
+            format!("Its data keys are not wrapped with {}", quoted(key)),
+            "Run `isthmus encryption rotate-master-key`. Keep the previous key until then.",
+        )
+    });
+    let rotation = problems.rotation_error.as_ref().map(|error| {
+        finding(
+            Kind::KeyRotationFailing,
+            format!("The scheduled key rotation is failing on node {name}"),
+            format!("The current data key stays in use: {}", quoted(error)),
+            "Check the key service and the node's permissions. The rotation is retried.",
+        )
+    });
+    let action = match node.state {
+        NodeState::Plain | NodeState::Encrypted => None,
+        NodeState::Encrypting => Some("encrypting"),
+        NodeState::ReEncrypting => Some("re-encrypting"),
+        NodeState::Decrypting => Some("decrypting"),
+    };
+    let conversion = action.map(|action| match &node.error {
+        Some(error) => finding(
+            Kind::EncryptionFailing,
+            format!("Node {name} has an error while {action} its data"),
+            format!("It has {} left: {}", bytes(node.remaining_bytes), quoted(error)),
+            "Fix the cause, for example by freeing disk space. The node retries automatically.",
+        ),
+        None => finding(
+            Kind::EncryptionInProgress,
+            format!("Node {name} is {action} its data"),
+            format!(
+                "It is {}% done, with {} left.",
+                node.percent_done,
+                bytes(node.remaining_bytes)
+            ),
+            "No action is needed. `isthmus encryption status --wait` shows the progress.",
+        ),
+    });
+    [missing, unused, rotation, conversion].into_iter().flatten()
+}
+
+fn requested(EncryptionRequest { kind, vhost, name }: &EncryptionRequest) -> Finding {
+    let object = (Arc::clone(vhost), Arc::clone(name));
+    let (noun, about) = match kind {
+        RequestedFor::Queue => ("Queue", About::Queue(object)),
+        RequestedFor::Topic => ("Topic", About::Topic(object)),
+        RequestedFor::DataStream => ("Data stream", About::DataStream(object)),
+        RequestedFor::DeliveryStream => ("Delivery stream", About::DeliveryStream(object)),
+    };
+    Finding::new(
+        Kind::EncryptionRequested,
+        about,
+        format!("{noun} {name} is not encrypted"),
+        "A client has requested server-side encryption, but this broker has no master key.",
+        "Configure a master key in [encryption], or remove the encryption setting.",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(state: NodeState) -> Summary {
+        Summary { state, ..Summary::default() }
+    }
+
+    #[test]
+    fn a_conversion_is_a_note_unless_it_fails() {
+        let kinds = |node: &Summary| of_node("a", node).map(|one| one.kind).collect::<Vec<_>>();
+        assert_eq!(kinds(&node(NodeState::Plain)), []);
+        assert_eq!(kinds(&node(NodeState::Encrypted)), []);
+        assert_eq!(kinds(&node(NodeState::Decrypting)), [Kind::EncryptionInProgress]);
+        let failing = Summary { error: Some("disk full".into()), ..node(NodeState::Encrypting) };
+        assert_eq!(kinds(&failing), [Kind::EncryptionFailing]);
+    }
+
+    #[test]
+    fn nodes_that_still_differ_after_a_rollout_are_a_warning() {
+        let (plain, encrypted) = (node(NodeState::Plain), node(NodeState::Encrypted));
+        let (start, mut checks) = (Instant::now(), Checks::default());
+        let mut severity = |other: &Summary, at| {
+            checks.mixed(&[("a", &encrypted), ("b", other)], at).map(|one| one.severity)
+        };
+        assert_eq!(severity(&plain, start), Some(Severity::Note));
+        assert_eq!(severity(&plain, start + ROLLOUT), Some(Severity::Warning));
+        assert_eq!(severity(&encrypted, start + ROLLOUT), None);
+        assert_eq!(severity(&plain, start + ROLLOUT), Some(Severity::Note));
+    }
+}
