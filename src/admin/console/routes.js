@@ -9,6 +9,7 @@ import { connect } from './pages/connect/connect.js'
 import { connection } from './pages/connections/connection.js'
 import { connections } from './pages/connections/connections.js'
 import { definitions } from './pages/definitions.js'
+import { encryption } from './pages/encryption.js'
 import { exchange } from './pages/exchanges/exchange.js'
 import { exchanges } from './pages/exchanges/exchanges.js'
 import { deliveryStream } from './pages/firehose/delivery-stream.js'
@@ -87,6 +88,7 @@ export const PAGES = [
   { page: 'vhosts', label: 'Virtual hosts', icon: 'vhost', open: (r) => r.names[0] ? vhost(r) : vhosts() },
   { page: 'policies', label: 'Policies', icon: 'policy', open: policies },
   { page: 'cluster', label: 'Cluster', icon: 'server', open: cluster },
+  { page: 'encryption', label: 'Encryption', icon: 'lock', open: encryption },
   { page: 'audit-log', label: 'Audit log', icon: 'audit', open: auditLog },
   { page: 'definitions', label: 'Definitions', icon: 'file', open: definitions },
 ]

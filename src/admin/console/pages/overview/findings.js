@@ -33,6 +33,10 @@ import { icon } from '../../ui/icons.js'
 /** More findings than this are folded. */
 const SHOWN = 5
 
+/** The findings about nodes that the Encryption page explains. */
+export const ENCRYPTION_FINDINGS = ['master_key_missing', 'master_key_unused', 'key_rotation_failing',
+  'encryption_failing', 'encryption_mixed', 'encryption_in_progress']
+
 const SEVERITIES = /** @type {const} */ ({
   urgent: { label: 'Urgent', tone: 'danger' },
   warning: { label: 'Warning', tone: 'warning' },
@@ -127,6 +131,7 @@ function action({ kind, title, about, related = [] }, here) {
 /** @param {string} finding its kind @param {About | null} about @returns {[label: string, href: string]} */
 function target(finding, about) {
   const { kind, vhost = '', name, subscription } = about ?? {}
+  if (ENCRYPTION_FINDINGS.includes(finding)) return ['View encryption', link('encryption')]
   switch (kind) {
     case 'queue':
       return finding === 'dead_letters' ? ['View messages', link('queues', vhost, name ?? '', 'messages')]
