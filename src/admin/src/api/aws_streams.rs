@@ -16,9 +16,6 @@ use super::view::apart;
 use super::{Api, ApiError, publish};
 use crate::mirror::{DeliveryReading, ShardUsage, StreamSource};
 
-/// The start of the names under which delivery streams store their offsets.
-pub(super) const FIREHOSE_OFFSET_PREFIX: &str = "firehose:";
-
 /// A service whose objects are managed.
 #[derive(Clone, Copy, Debug)]
 pub enum StreamService {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use isthmus_broker::client::FIREHOSE_OFFSET_PREFIX;
 use serde_json::{Value, json};
 
 use super::snapshot::{DataStream, ShardState};
-use crate::api::aws_streams::FIREHOSE_OFFSET_PREFIX;
 use crate::api::streams::reading::lag;
 use crate::mirror::now_ms;
 use crate::pace;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use isthmus_broker::Settings;
+use isthmus_broker::client::FIREHOSE_OFFSET_PREFIX;
 use isthmus_model::stream::{Offset, StreamDescription};
 use isthmus_model::{ConsumerId, IdMap, QueueId, SessionId, SettingKey, SettingKind};
 
-use super::super::aws_streams::FIREHOSE_OFFSET_PREFIX;
 use super::super::streams::reading::{self, Reading, lag};
 use super::super::streams::super_streams;
 use super::super::view::{View, apart};
