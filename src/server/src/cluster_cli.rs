@@ -223,23 +223,25 @@ fn show(status: &Value) {
     if text("state") != "member" {
         return say(&format!("this node is not a member yet: it is {}", text("state")));
     }
+    let members = status.get("members").and_then(Value::as_array).cloned().unwrap_or_default();
+    // Consensus calls a node the leader until it hears of a later term.
+    let is_isolated = text("role") == "leader" && !has_majority(&members, &status["member"]);
     say(&format!(
         "cluster {}, term {}, this is node {} ({}), log {} committed {}",
         text("cluster"),
         number(status, "term"),
         number(status, "node"),
-        text("role"),
+        if is_isolated { "no majority".to_owned() } else { text("role") },
         number(status, "last"),
         number(status, "committed"),
     ));
-    let members = status.get("members").and_then(Value::as_array).cloned().unwrap_or_default();
     say(&format!(
         "{:<24} {:<24} {:<8} {:>10} {:>10}  state",
         "node", "address", "role", "lag", "silent ms"
     ));
     for member in &members {
         let is = |key: &str| member.get(key).and_then(Value::as_bool).unwrap_or(false);
-        let role = match (is("leader"), is("voter")) {
+        let role = match (is("leader") && !is_isolated, is("voter")) {
             (true, _) => "leader",
             (false, true) => "voter",
             (false, false) => "learner",
@@ -254,6 +256,9 @@ fn show(status: &Value) {
             number(member, "silent_ms"),
             state(member, &members, &status["member"]),
         ));
+    }
+    if is_isolated {
+        say("there is no leader: this node cannot reach a majority of the voters");
     }
     if let Some(text) = format_held_back(status, &members) {
         say(&text);
@@ -271,6 +276,13 @@ fn state(member: &Value, members: &[Value], asked: &Value) -> &'static str {
         _ if member["leader"] == true => "running",
         _ => "down",
     }
+}
+
+/// Whether more than half of the voters may be running.
+fn has_majority(members: &[Value], asked: &Value) -> bool {
+    let voters = members.iter().filter(|one| one["voter"] == true);
+    let down = voters.clone().filter(|one| state(one, members, asked) == "down");
+    down.count() * 2 < voters.count()
 }
 
 /// Which members keep a later format of the data from beginning, if any do.
@@ -325,6 +337,15 @@ mod tests {
         assert_eq!(text, "data format 2; upgrading to format 3 shortly");
         assert_eq!(held_back(status(3, json!([]))), None);
         assert_eq!(held_back(json!({})), None, "an older node");
+    }
+
+    #[test]
+    fn a_survivor_has_no_majority() {
+        let voter =
+            |id: u64, ms: u64| json!({ "member": id, "voter": true, "lag": 0, "silent_ms": ms });
+        assert!(has_majority(&[voter(1, 0)], &json!(1)));
+        assert!(has_majority(&[voter(1, 0), voter(2, 20), voter(3, 9_000)], &json!(1)));
+        assert!(!has_majority(&[voter(1, 0), voter(2, 9_000), voter(3, 9_000)], &json!(1)));
     }
 
     #[test]
