@@ -245,6 +245,41 @@ groups:
         annotations:
           summary: "Access keys do not work, because the key ring is locked"
           description: *details
+      - alert: IsthmusMasterKeyMissing
+        expr: isthmus_findings{kind="master_key_missing", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes that cannot restart, because their master key is missing: {{ $value }}"
+          description: *details
+      - alert: IsthmusKeyRotationFailing
+        expr: isthmus_findings{kind="key_rotation_failing", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes whose scheduled key rotation is failing: {{ $value }}"
+          description: *details
+      - alert: IsthmusEncryptionFailing
+        expr: isthmus_findings{kind="encryption_failing", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Nodes that fail to encrypt or decrypt their existing files: {{ $value }}"
+          description: *details
+      - alert: IsthmusEncryptionMixed
+        expr: isthmus_findings{kind="encryption_mixed", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Only some nodes of the cluster are encrypted"
+          description: *details
+      - alert: IsthmusEncryptionRequested
+        expr: isthmus_findings{kind="encryption_requested", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Queues, topics and streams that request encryption on a broker without it: {{ $value }}"
+          description: *details
       - alert: IsthmusRemoteGuest
         expr: isthmus_findings{kind="guest_from_elsewhere", severity!="note"} > 0
         for: 1m
@@ -257,6 +292,18 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "Rejected, expired or excess messages were dropped, because their queues have no dead-letter exchange"
+      - alert: IsthmusMasterKeyUnused
+        expr: isthmus_findings{kind="master_key_unused"} > 0
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "A new master key is not in use yet; run `isthmus encryption rotate-master-key`"
+      - alert: IsthmusEncryptionInProgress
+        expr: isthmus_findings{kind="encryption_in_progress"} > 0
+        for: 12h
+        labels: {severity: info}
+        annotations:
+          summary: "Nodes that have been converting their files for 12 hours: {{ $value }}"
       - alert: IsthmusHotShard
         expr: isthmus_findings{kind="hot_shard"} > 0
         for: 15m

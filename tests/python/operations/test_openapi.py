@@ -77,6 +77,10 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                     # They need a provider; test_single_sign_on.py sends them.
                     sent.add(name)
                     continue
+                if name == "EncryptionRotation":
+                    # It needs a master key; test_encryption_management.py sends it.
+                    sent.add(name)
+                    continue
                 if name == "Backup":
                     example = {"directory": str(tmp_path / "backup")}
                 elif name == "DeleteMessage":
