@@ -53,6 +53,7 @@ pub struct Status {
     memory_alarm: AtomicBool,
     disk_alarm: AtomicBool,
     setup: OnceLock<Setup>,
+    reason: Option<&'static str>,
 }
 
 impl Status {
@@ -69,7 +70,14 @@ impl Status {
             memory_alarm: AtomicBool::new(false),
             disk_alarm: AtomicBool::new(false),
             setup: OnceLock::new(),
+            reason: None,
         }
+    }
+
+    /// Says in the health checks why the process is not ready. They need no login.
+    #[must_use]
+    pub fn with_reason(self, reason: &'static str) -> Self {
+        Self { reason: Some(reason), ..self }
     }
 
     /// Sets whether clients are served: true once every listener accepts, false again when the
@@ -175,6 +183,7 @@ impl Status {
             version: self.version,
             uptime_s: self.uptime().as_secs(),
             alarms: self.alarms(),
+            reason: self.reason,
         }
     }
 }
@@ -187,6 +196,8 @@ pub(crate) struct Report {
     version: &'static str,
     uptime_s: u64,
     alarms: Vec<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
 }
 
 #[cfg(test)]

@@ -41,6 +41,11 @@ pub(crate) fn run(file: &Path, sources: &Sources, is_strict: bool) -> ExitCode {
     }
     let mut errors = examine(&config);
     errors.extend(DefaultUser::read(&config, &sources.environment).err());
+    match crate::encryption::check(&config) {
+        Ok(Some(found)) => writeln!(io::stdout(), "encryption: {found}").unwrap_or_default(),
+        Ok(None) => {}
+        Err(error) => errors.push(error.to_string()),
+    }
     let name = file.display();
     for error in &errors {
         tracing::warn!("{error}; the broker would not start on this machine");

@@ -129,8 +129,7 @@ pub(crate) fn main() -> ExitCode {
         Command::Storage { command } => {
             let sources = config.sources();
             storage_cli::run(&command, || {
-                let config = Config::load(&sources, Protocols::default());
-                config.map(|config| config.data_dir().to_owned()).map_err(|p| summary(&p))
+                Config::load(&sources, Protocols::default()).map_err(|problems| summary(&problems))
             })
         }
         Command::Manage(command) => with_config(&config.sources(), |config| {

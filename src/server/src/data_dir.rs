@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use isthmus_broker::storage::RealStorage;
 use isthmus_broker::storage::fs::create_directory;
 use isthmus_broker::storage::verify::has_data;
+use rustix::process::{Pid, test_kill_process};
 
 /// The lock file. It contains the id of the process that holds the lock.
 const LOCK_FILE: &str = "isthmus.lock";
@@ -39,7 +40,8 @@ pub(crate) enum DataDirError {
 #[derive(Debug)]
 pub(crate) struct DataDir {
     /// The system releases it when the process ends, however that happens.
-    _lock: File,
+    lock: File,
+    path: PathBuf,
 }
 
 /// Creates the directory and its missing parents with mode 0700.
@@ -83,10 +85,25 @@ impl DataDir {
             }
             Err(TryLockError::Error(error)) => return Err(io_error(path, "locking it")(error)),
         }
-        let written = lock.set_len(0).and_then(|()| writeln!(lock, "{}", std::process::id()));
-        written.map_err(io_error(path, "writing to it"))?;
-        Ok(Self { _lock: lock })
+        Ok(Self { lock, path: path.to_owned() })
     }
+
+    /// Names this process in the lock file. It is a step of its own, because a start with a wrong
+    /// master key must not change the directory.
+    ///
+    /// # Errors
+    ///
+    /// [`DataDirError::Io`]
+    pub(crate) fn write_process_id(&self) -> Result<(), DataDirError> {
+        let mut lock = &self.lock;
+        let written = lock.set_len(0).and_then(|()| writeln!(lock, "{}", std::process::id()));
+        written.map_err(io_error(&self.path, "writing to it"))
+    }
+}
+
+/// Whether the directory can be locked without creating a file in it.
+pub(crate) fn has_lock_file(path: &Path) -> bool {
+    path.join(LOCK_FILE).exists()
 }
 
 /// Whether a node has started on this directory before. If that is not known, it has not.
@@ -103,10 +120,16 @@ pub(crate) fn holder_of(path: &Path) -> String {
 fn holder(lock: &mut File) -> String {
     let mut text = String::new();
     // The id is for people only. A longer file does not contain one.
-    match lock.take(16).read_to_string(&mut text).map(|_| text.trim().parse::<u32>()) {
-        Ok(Ok(pid)) => format!(" (process {pid})"),
-        Ok(Err(_)) | Err(_) => String::new(),
+    match lock.take(16).read_to_string(&mut text).map(|_| text.trim().parse::<i32>()) {
+        Ok(Ok(pid)) if is_running(pid) => format!(" (process {pid})"),
+        Ok(_) | Err(_) => String::new(),
     }
+}
+
+/// While a node waits for its key service, the lock file still names the process before it.
+fn is_running(pid: i32) -> bool {
+    let pid = Pid::from_raw(pid.max(0));
+    pid.is_some_and(|pid| test_kill_process(pid) != Err(rustix::io::Errno::SRCH))
 }
 
 fn io_error(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> DataDirError {
@@ -122,6 +145,7 @@ mod tests {
         let temp = tempfile::tempdir().expect("directory");
         let path = temp.path().join("a/b");
         let held = DataDir::open(&path).expect("opened");
+        held.write_process_id().expect("written");
         let mode = std::fs::metadata(&path).expect("metadata").permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
         let message = DataDir::open(&path).expect_err("held").to_string();

@@ -37,6 +37,7 @@ struct Report {
     status: String,
     role: String,
     alarms: Vec<String>,
+    reason: Option<String>,
 }
 
 /// Runs the command.
@@ -54,14 +55,15 @@ pub(crate) fn run(args: &HealthArgs, config: &Config) -> Result<(), String> {
     let request = Request::get(&url).body(Bytes::new()).map_err(text)?;
     let response = client.send(request, Some(Duration::from_secs(args.timeout)));
     let response = response.map_err(|error| format!("{url}: {error}"))?;
-    let Ok(Report { status, role, alarms }) = serde_json::from_slice(response.body()) else {
+    let Ok(Report { status, role, alarms, reason }) = serde_json::from_slice(response.body())
+    else {
         return Err(format!("{url}: the response ({}) is not a health report", response.status()));
     };
     if !response.status().is_success() {
-        return Err(format!(
-            "not ready (role: {role}): the node is starting or stopping, has no leader, or is a \
-             standby that refuses clients; see its log"
-        ));
+        let reason = reason.as_deref().unwrap_or(
+            "the node is starting or stopping, has no leader, or is a standby that refuses clients",
+        );
+        return Err(format!("not ready (role: {role}): {reason}; see its log"));
     }
     let alarms = if alarms.is_empty() { "none".to_owned() } else { alarms.join(", ") };
     // An error means that the reader has closed the pipe.

@@ -22,6 +22,7 @@ mod data_dir;
 mod default_user;
 mod definitions;
 mod descriptors;
+mod encryption;
 mod firehose;
 mod health_cli;
 mod listeners;

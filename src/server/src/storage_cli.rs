@@ -1,6 +1,7 @@
 //! `isthmus storage`: verifying and listing the content of a data directory without starting the
 //! broker.
 
+mod keys;
 mod text;
 
 use std::io;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use isthmus_broker::offline::{BadPage, Offline, QueueContent};
+use isthmus_broker::storage::encryption::is_encrypted;
 use isthmus_broker::storage::verify::{
     self, Finding, Report, Severity, StateReport, VerifyOptions,
 };
@@ -17,7 +19,9 @@ use isthmus_broker::storage::{self, RealStorage, SharedStorage};
 use isthmus_broker::{RecoveryError, storage::verify::PageReport};
 use serde_json::{Value, json};
 
+use self::keys::{KeyArgs, Keys};
 use crate::cli::complain;
+use crate::config::Config;
 use crate::data_dir;
 
 /// The exit code if something is damaged.
@@ -43,6 +47,8 @@ pub(crate) struct DirArgs {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    key: KeyArgs,
 }
 
 /// Why a directory cannot be read.
@@ -52,21 +58,24 @@ enum StorageError {
     Open { dir: String, source: io::Error },
     #[error("data directory {dir} is in use by another isthmus{holder}: stop it first")]
     Locked { dir: String, holder: String },
-    #[error("{dir} contains no data of a broker")]
+    #[error("{dir} is not an Isthmus data directory")]
     Nothing { dir: String },
     #[error("data directory {dir}: {error}")]
     Storage { dir: String, error: storage::Error },
+    #[error("{0}")]
+    Key(String),
 }
 
-/// Runs the command, on the directory `configured` if none is named.
+/// Runs the command, on the configured directory if none is named.
 pub(crate) fn run(
     command: &StorageCommand,
-    configured: impl FnOnce() -> Result<PathBuf, String>,
+    config: impl Fn() -> Result<Config, String>,
 ) -> ExitCode {
     let (args, content) = match command {
         StorageCommand::Verify(args) => (args, true),
         StorageCommand::Inspect(args) => (args, false),
     };
+    let configured = || config().map(|config| config.data_dir().to_owned());
     let dir = match args.dir.clone().map_or_else(configured, Ok) {
         Ok(dir) => dir,
         Err(error) => {
@@ -74,7 +83,7 @@ pub(crate) fn run(
             return ExitCode::from(EXIT_UNREADABLE);
         }
     };
-    match look(&dir, args.json, content) {
+    match look(&dir, args, content, config) {
         Ok(report) if report.damage > 0 => ExitCode::from(EXIT_DAMAGE),
         Ok(_) => ExitCode::SUCCESS,
         Err(error) => {
@@ -85,7 +94,13 @@ pub(crate) fn run(
 }
 
 /// Reads the directory and prints a report.
-fn look(path: &Path, is_json: bool, content: bool) -> Result<Report, StorageError> {
+fn look(
+    path: &Path,
+    args: &DirArgs,
+    content: bool,
+    config: impl Fn() -> Result<Config, String>,
+) -> Result<Report, StorageError> {
+    let is_json = args.json;
     let dir = path.display().to_string();
     let storage: SharedStorage = Arc::new(open(path, &dir)?);
     // The lock is held until everything is read.
@@ -95,6 +110,13 @@ fn look(path: &Path, is_json: bool, content: bool) -> Result<Report, StorageErro
         }
         _ => StorageError::Open { dir: dir.clone(), source },
     })?;
+    let failed = |error| StorageError::Storage { dir: dir.clone(), error };
+    let is_encrypted = is_encrypted(&*storage).map_err(failed)?;
+    let master = if is_encrypted { args.key.master(config) } else { Ok(None) };
+    let (storage, bad_keys) = match master.map_err(StorageError::Key)? {
+        Some(master) => keys::unlock(storage, &master).map_err(failed)?,
+        None => (storage, None),
+    };
     let mut findings = Vec::new();
     let mut tell = |finding: &Finding| {
         // Printed at once, since verifying a large directory takes a while.
@@ -111,27 +133,30 @@ fn look(path: &Path, is_json: bool, content: bool) -> Result<Report, StorageErro
     } else {
         verify::inspect(&*storage, &options, &mut tell)
     };
-    let mut report = read.map_err(|error| StorageError::Storage { dir: dir.clone(), error })?;
+    let mut report = read.map_err(failed)?;
     if report.format.is_none() && !report.has_data {
         return Err(StorageError::Nothing { dir });
     }
-    let mut damage: Vec<Finding> = missing_log(&report).into_iter().collect();
+    let mut damage: Vec<Finding> = bad_keys.into_iter().chain(missing_log(&report)).collect();
     match &offline {
         Ok(offline) if content => {
             offline.check_pages(&storage, &mut |bad| damage.push(bad_page(&report.pages, &bad)));
         }
-        Ok(_) => {}
+        Ok(_) | Err(RecoveryError::Storage(storage::Error::Encrypted { .. })) => {}
         Err(error) => damage.extend(refused(&report, &damage, error)),
     }
     report.damage += damage.len() as u64;
     damage.iter().for_each(&mut tell);
     let queues = offline.map(|offline| offline.queues()).ok();
+    let keys = is_encrypted.then(|| Keys::of(&*storage));
     if is_json {
-        text::line(&format_args!("{:#}", json(&dir, &report, &findings, queues.as_deref())));
+        let mut json = json(&dir, &report, &findings, queues.as_deref());
+        json["encryption"] = keys.as_ref().map(Keys::json).into();
+        text::line(&format_args!("{json:#}"));
     } else if content {
-        text::verified(&dir, &report);
+        text::verified(&dir, &report, keys.as_ref());
     } else {
-        text::listing(&dir, &report, queues.as_deref());
+        text::listing(&dir, &report, keys.as_ref(), queues.as_deref());
     }
     Ok(report)
 }

@@ -36,6 +36,11 @@ impl ServiceManager {
         self.tell("READY=1\nSTATUS=waiting for the other nodes of the cluster");
     }
 
+    /// The node waits for its key service, for longer than a start may take.
+    pub(crate) fn waiting_for_key_service(&self) {
+        self.tell("READY=1\nSTATUS=waiting for the key service");
+    }
+
     /// Certificates are being reloaded; [`ServiceManager::ready`] says that this is done.
     pub(crate) fn reloading(&self) {
         let now = clock_gettime(ClockId::Monotonic);

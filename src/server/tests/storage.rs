@@ -139,7 +139,7 @@ fn unreadable_directory_is_reported_in_one_line() {
     for (path, expected) in [
         (&missing, "No such file"),
         (&file, "not a directory"),
-        (&foreign, "contains no data of a broker"),
+        (&foreign, "is not an Isthmus data directory"),
         (&other, "has format version 9"),
     ] {
         for command in ["verify", "inspect"] {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use isthmus_aws::Endpoint;
+use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{Refusal, RefusalKind};
 use isthmus_contract::Shortage;
 use isthmus_model::Behaviour;
@@ -55,6 +56,7 @@ impl Broker {
     /// If the data is damaged or cannot be read.
     pub(crate) async fn start(
         config: Arc<Config>,
+        storage: SharedStorage,
         users: Users,
         peers: Option<Arc<Peers>>,
     ) -> Result<Self, BrokerError> {
@@ -68,7 +70,8 @@ impl Broker {
         let (starting, recovering) = (Arc::clone(&config), users.clone());
         let started = tokio::task::spawn_blocking(move || {
             let _entered = runtime.enter();
-            let started = start::start(&starting, &recovering, peers.as_deref(), encodings);
+            let started =
+                start::start(&starting, storage, &recovering, peers.as_deref(), encodings);
             // Recovery has allocated more than the broker keeps.
             crate::memory::give_back();
             started

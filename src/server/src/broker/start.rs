@@ -100,14 +100,11 @@ pub(crate) fn open_storage(config: &Config) -> Result<SharedStorage, BrokerError
 /// If the data is damaged or cannot be read.
 pub(super) fn start(
     config: &Config,
+    storage: SharedStorage,
     users: &Users,
     peers: Option<&Peers>,
     encodings: Encodings,
 ) -> Result<isthmus_broker::Broker, BrokerError> {
-    let storage = match peers {
-        Some(peers) => SharedStorage::clone(peers.storage()),
-        None => open_storage(config)?,
-    };
     let sizes = VolumeSizes::of(config);
     let log = log_options(sizes);
     let memory_limit = crate::alarms::memory_limit(&config.alarms).unwrap_or(u64::MAX);

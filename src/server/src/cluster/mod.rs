@@ -104,7 +104,6 @@ pub(crate) enum ClusterError {
 /// This node's side of the connections with its peers.
 pub(crate) struct Peers {
     config: Arc<Config>,
-    storage: SharedStorage,
     pub(crate) dialer: Dialer,
     pub(crate) server: PeerServer,
     handling: Arc<Handling>,
@@ -149,7 +148,7 @@ impl Peers {
             random: Arc::new(fill),
         };
         let dialer = Dialer::new(local.clone(), TcpDial);
-        let forming = Forming::new(config, SharedStorage::clone(&storage), dialer.clone(), known);
+        let forming = Forming::new(config, storage, dialer.clone(), known);
         let forming = Arc::new(forming);
         let handling = Arc::new(Handling::new(Arc::clone(&forming)));
         let server = PeerServer::new(local, Arc::clone(&handling) as _);
@@ -170,17 +169,7 @@ impl Peers {
         let runtime = Runtime::start()
             .map_err(|source| ClusterError::System { doing: "starting a thread", source })?;
         let config = Arc::clone(config);
-        Ok(Peers {
-            config,
-            storage,
-            dialer,
-            server,
-            handling,
-            forming,
-            certificates,
-            runtime,
-            listening,
-        })
+        Ok(Peers { config, dialer, server, handling, forming, certificates, runtime, listening })
     }
 
     /// Reloads the certificates for connections with peers.
@@ -256,11 +245,6 @@ impl Peers {
         self.handling.set_api(Arc::clone(api));
         let (broker, dialer) = (broker.clone(), self.dialer.clone());
         api.set_other_nodes(Arc::new(Others { broker, dialer }));
-    }
-
-    /// The data of this node.
-    pub(crate) fn storage(&self) -> &SharedStorage {
-        &self.storage
     }
 
     /// Stops listening for peers. Consensus must have ended.

@@ -13,6 +13,7 @@ mod backends;
 mod bridges;
 mod cluster;
 mod elsewhere;
+pub(crate) mod encryption;
 mod keys;
 mod listen;
 mod mqtt;
@@ -110,6 +111,8 @@ pub(crate) struct Config {
     pub(crate) websocket: WebSocket,
     /// `[storage]`
     pub(crate) storage: Storage,
+    /// `[encryption]`
+    pub(crate) encryption: encryption::Encryption,
     /// `[traces]`
     pub(crate) traces: Traces,
     /// `[shutdown]`
@@ -510,6 +513,7 @@ impl Config {
             .into_iter()
             .chain(self.cluster.check())
             .chain(self.bridges.check())
+            .chain(self.encryption.check())
         {
             report(key, message);
         }

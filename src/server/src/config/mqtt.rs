@@ -6,7 +6,7 @@ use isthmus_contract::model::Overflow;
 
 use super::cluster::Nodes;
 use super::units::{ByteSize, TimeSpan};
-use super::value::{Setting, Value, read_word};
+use super::value::{Setting, Value, read_word, span_or};
 
 /// `[mqtt]`
 #[derive(Clone, Debug, PartialEq)]
@@ -143,16 +143,6 @@ impl Setting for SysInterval {
             span => Ok(Self(span.map(|span| span.0))),
         }
     }
-}
-
-/// Reads a time, or `None` for `word`.
-fn span_or(value: &Value, word: &str) -> Result<Option<TimeSpan>, String> {
-    if let Value::Text(text) | Value::Given(text) = value
-        && text.trim() == word
-    {
-        return Ok(None);
-    }
-    TimeSpan::read(value).map(Some).map_err(|why| format!("{why}, or \"{word}\""))
 }
 
 /// Checks that `text` can be the beginning of a topic: clients make response topics of it.

@@ -27,6 +27,15 @@ impl Outgoing {
     pub(crate) fn network(&self) -> Result<Network, OutgoingError> {
         self.network.get_or_init(|| Network::new(&self.settings).map_err(OutgoingError)).clone()
     }
+
+    /// As [`Outgoing::network`], but always with the proxy variables: their feature flag is in the
+    /// data, which cannot be read before the key service has answered.
+    ///
+    /// # Errors
+    /// If the CA file cannot be used.
+    pub(crate) fn network_for_keys(&self) -> Result<Network, isthmus_outbound::Error> {
+        Network::new(&self.settings).inspect(|network| network.follow_variables_while(|| true))
+    }
 }
 
 impl PartialEq for Outgoing {

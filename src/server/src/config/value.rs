@@ -174,3 +174,13 @@ pub(crate) fn read_word<T: FromStr>(value: &Value, words: &str) -> Result<T, Str
     let text = value.text().ok_or_else(|| format!("must be {words}, not {}", value.kind()))?;
     text.parse().map_err(|_| format!("must be {words}, not `{text}`"))
 }
+
+/// Reads a time, or `None` for `word`.
+pub(super) fn span_or(value: &Value, word: &str) -> Result<Option<TimeSpan>, String> {
+    if let Value::Text(text) | Value::Given(text) = value
+        && text.trim() == word
+    {
+        return Ok(None);
+    }
+    TimeSpan::read(value).map(Some).map_err(|why| format!("{why}, or \"{word}\""))
+}

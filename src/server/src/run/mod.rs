@@ -2,8 +2,8 @@
 //!
 //! The steps of a start:
 //! 1. [`Resources`](resources::Resources): lock the data directory, read the files that the
-//!    configuration names, take the addresses. Mistakes in an installation are found before
-//!    anything else happens.
+//!    configuration names, take the addresses, unwrap the data keys. Mistakes in an installation
+//!    are found before anything else happens.
 //! 2. [`Management`](management::Management): serve HTTP, so that health can be asked for while the
 //!    data is recovered.
 //! 3. Recover the data, accept clients, log `ready`.
@@ -14,12 +14,14 @@ mod management;
 mod resources;
 mod restored;
 mod server;
+mod unlocking;
 
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_admin::Role;
 use tokio::signal::unix::Signal;
 
 pub(crate) use self::server::{Server, node_name};
@@ -30,6 +32,7 @@ use crate::config::Config;
 use crate::data_dir::DataDirError;
 use crate::default_user::CreateError;
 use crate::definitions::DefinitionsError;
+use crate::encryption::EncryptionError;
 use crate::logging;
 use crate::net::ListenError;
 use crate::signals::{self, StopSignals};
@@ -50,6 +53,9 @@ pub(crate) enum RunError {
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
+    /// The data cannot be unlocked.
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
     /// Nobody could log in.
     #[error(transparent)]
     Users(#[from] UsersError),
@@ -241,6 +247,11 @@ async fn feed_watchdog(manager: &ServiceManager, broker: &Broker) -> Infallible 
             manager.alive();
         }
     }
+}
+
+/// The role of a node that is starting.
+fn initial_role(config: &Config) -> Role {
+    if config.cluster.is_on() { Role::Standby } else { Role::Single }
 }
 
 fn system(doing: &'static str) -> impl FnOnce(io::Error) -> RunError {

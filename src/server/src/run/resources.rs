@@ -6,13 +6,14 @@ use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 
 use super::RunError;
+use super::unlocking::{Locked, Unlocked};
 use crate::cloudwatch::Target;
 use crate::config::{Config, HTTP, ListenAddrs};
-use crate::data_dir::DataDir;
 use crate::definitions::Definitions;
 use crate::listeners::{ClientListeners, HTTP_CONNECTIONS_MAX};
 use crate::net::Reserved;
 use crate::ring_secret;
+use crate::systemd::ServiceManager;
 use crate::tls::Tls;
 use crate::traces::Collector;
 use crate::users::{Users, UsersError};
@@ -23,7 +24,7 @@ const OTHER_DESCRIPTORS: u64 = crate::descriptors::RESERVE_MAX + 2 * HTTP_CONNEC
 /// The directory, files and addresses that the configuration names.
 pub(super) struct Resources {
     /// Locked until this is dropped.
-    pub(super) data_dir: DataDir,
+    pub(super) data_dir: Unlocked,
     pub(super) users: Users,
     /// `None` without a certificate.
     pub(super) tls: Option<Tls>,
@@ -40,16 +41,18 @@ pub(super) struct Resources {
 }
 
 impl Resources {
-    /// Locks the data directory, reads the files and takes the addresses.
+    /// Locks the data directory, reads the files, takes the addresses and unwraps the data keys.
     ///
     /// # Errors
     ///
     /// The first thing that is wrong.
-    pub(super) async fn acquire(config: &Config) -> Result<Resources, RunError> {
-        let data_dir = DataDir::open(config.data_dir())?;
-        ring_secret::create_missing(config).map_err(UsersError::from)?;
-        let users = Users::new(config)?;
+    pub(super) async fn acquire(
+        config: &Config,
+        manager: &ServiceManager,
+    ) -> Result<Resources, RunError> {
+        // First, because the storage sizes its pool of open files by it.
         raise_descriptor_limit(config.limits.connections_max);
+        let data_dir = Locked::open(config)?;
         warn_of_plain_text(config);
         let tls = if config.tls.is_on() { Some(Tls::load(config)?) } else { None };
         let definitions = Definitions::read(config)?;
@@ -58,6 +61,9 @@ impl Resources {
         let client_listeners = ClientListeners::bind(config).await?;
         let http = listen(config, HTTP.plain.name).await?;
         let https = listen(config, HTTP.tls.name).await?;
+        let data_dir = data_dir.unlock(config, manager, (&http, &https, tls.as_ref())).await?;
+        ring_secret::create_missing(config).map_err(UsersError::from)?;
+        let users = Users::new(config)?;
         Ok(Resources {
             data_dir,
             users,

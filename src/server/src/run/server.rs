@@ -5,8 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_admin::{Role, Status};
+use isthmus_admin::Status;
 use isthmus_bridge::Bridges;
+use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{Environment, HandOverError, ServiceRunner};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -15,15 +16,16 @@ use super::leading::Preparation;
 use super::management::{Management, Reported};
 use super::resources::Resources;
 use super::restored::PauseMonitor;
-use super::{RunError, VERSION};
+use super::unlocking::Unlocked;
+use super::{RunError, VERSION, initial_role};
 use crate::alarms::Alarms;
-use crate::broker::{Broker, open_storage};
+use crate::broker::Broker;
 use crate::cloudwatch::Exporter;
 use crate::cluster::{self, Clients, Peers};
 use crate::config::{Config, HTTP};
 use crate::connections::Connections;
-use crate::data_dir::DataDir;
 use crate::definitions::Definitions;
+use crate::encryption::Monitor;
 use crate::listeners::{Accepting, ClientListeners, Listening, Proxies, serve_for_peers};
 use crate::sys_topics;
 use crate::systemd::ServiceManager;
@@ -61,7 +63,7 @@ pub(crate) struct Server {
     /// `None` if no metrics are exported.
     cloudwatch: Option<Exporter>,
     /// The last field: the directory stays locked until everything else is dropped.
-    _data_dir: DataDir,
+    data_dir: Unlocked,
 }
 
 impl Server {
@@ -75,11 +77,10 @@ impl Server {
         config: Arc<Config>,
         manager: &ServiceManager,
     ) -> Result<Server, RunError> {
-        let role = if config.cluster.is_on() { Role::Standby } else { Role::Single };
-        let status = Arc::new(Status::new(role, VERSION));
+        let status = Arc::new(Status::new(initial_role(&config), VERSION));
         let connections = Connections::new(config.limits.connections_max);
 
-        let resources = Resources::acquire(&config).await?;
+        let resources = Resources::acquire(&config, manager).await?;
         let Resources { data_dir, users, tls, definitions, client_listeners, http, https, .. } =
             resources;
         let mut listening = Listening::default();
@@ -87,7 +88,7 @@ impl Server {
         listening.add(HTTP.tls.name, &https);
 
         let alarms = Alarms::new(&config);
-        let peers = listen_for_peers(&config).await?;
+        let peers = listen_for_peers(&config, &data_dir.storage).await?;
         let reported = Reported {
             status: Arc::clone(&status),
             connections: connections.clone(),
@@ -100,7 +101,9 @@ impl Server {
         if let Some(peers) = &peers {
             form(peers, manager).await?;
         }
-        let broker = Broker::start(Arc::clone(&config), users.clone(), peers.clone()).await?;
+        let storage = Arc::clone(&data_dir.storage);
+        let broker =
+            Broker::start(Arc::clone(&config), storage, users.clone(), peers.clone()).await?;
         let bridges = crate::bridges::prepare(&config, broker.inner(), &users, &management.api);
         bridges.set_endpoint(broker.aws().clone());
         let mut leader_services = ServiceRunner::new(broker.inner().leads(), Environment::system());
@@ -139,11 +142,12 @@ impl Server {
             bridges,
             management,
             traces,
-            _data_dir: data_dir,
+            data_dir,
         };
         let clients = server.prepare(users, definitions).await?;
         server.accept_clients(client_listeners, clients)?;
         server.watch(alarms);
+        server.watch_keys();
         let connections_max = server.config.limits.connections_max;
         let listeners = &server.config.listeners;
         let open = server.listening.iter();
@@ -156,6 +160,8 @@ impl Server {
     /// Stops in the opposite order: bridges, clients, the broker, the cluster, HTTP.
     pub(crate) async fn stop(mut self) {
         self.status.set_ready(false);
+        // Cancels calls to the key service.
+        drop(self.data_dir.master.take());
         self.bridges.stop().await;
         if let Some(exporter) = &self.cloudwatch {
             exporter.sample().await;
@@ -254,6 +260,19 @@ impl Server {
         }
     }
 
+    /// Rotates the data key by age, and watches the key file.
+    fn watch_keys(&mut self) {
+        let Some(master) = &self.data_dir.master else { return };
+        let monitor = Monitor {
+            master: Arc::clone(&master.0),
+            storage: Arc::clone(&self.data_dir.storage),
+            broker: self.broker.inner().clone(),
+            api: Arc::clone(&self.management.api),
+            rotate_after: self.config.encryption.rotate_data_key_after.0.map(|age| age.0),
+        };
+        self.background.spawn(async move { match monitor.run().await {} });
+    }
+
     async fn close_connections(&self) {
         let drain = Duration::from_secs(self.config.shutdown.drain_s.into());
         let connections = self.connections.open();
@@ -278,11 +297,14 @@ pub(crate) fn node_name(config: &Config) -> String {
 }
 
 /// Listens for the other nodes, if this one is in a cluster.
-async fn listen_for_peers(config: &Arc<Config>) -> Result<Option<Arc<Peers>>, RunError> {
+async fn listen_for_peers(
+    config: &Arc<Config>,
+    storage: &SharedStorage,
+) -> Result<Option<Arc<Peers>>, RunError> {
     if !config.cluster.is_on() {
         return Ok(None);
     }
-    Ok(Some(Arc::new(Peers::start(config, open_storage(config)?).await?)))
+    Ok(Some(Arc::new(Peers::start(config, Arc::clone(storage)).await?)))
 }
 
 /// Joins the cluster, or forms one with the others.

@@ -7,6 +7,7 @@ use isthmus_broker::offline::QueueContent;
 use isthmus_broker::storage::verify::{FileReport, Finding, Report, Severity};
 use isthmus_model::stream::offset_of;
 
+use super::keys::Keys;
 use crate::config::ByteSize;
 
 /// Writes a line to standard output. If that is closed, the exit code still has the result.
@@ -31,11 +32,12 @@ pub(super) fn finding(finding: &Finding) {
 }
 
 /// The summary of `verify`.
-pub(super) fn verified(dir: &str, report: &Report) {
+pub(super) fn verified(dir: &str, report: &Report, keys: Option<&Keys>) {
     head(dir, report);
     line(&format_args!("log         {}", log(report)));
     line(&format_args!("checkpoints {}", report.checkpoints.len()));
     line(&format_args!("page files  {}", pages(report)));
+    keys.into_iter().for_each(Keys::print);
     let harmless = match report.harmless {
         0 => String::new(),
         n => format!(", {n} harmless"),
@@ -48,7 +50,12 @@ pub(super) fn verified(dir: &str, report: &Report) {
 }
 
 /// The output of `inspect`: a section for each kind of file, then the queues if they can be read.
-pub(super) fn listing(dir: &str, report: &Report, contents: Option<&[QueueContent]>) {
+pub(super) fn listing(
+    dir: &str,
+    report: &Report,
+    keys: Option<&Keys>,
+    contents: Option<&[QueueContent]>,
+) {
     head(dir, report);
     state(report);
     segments(report);
@@ -56,6 +63,7 @@ pub(super) fn listing(dir: &str, report: &Report, contents: Option<&[QueueConten
     page_files(report);
     others("spare segments", &report.spares);
     others("leftovers", &report.leftovers);
+    keys.into_iter().for_each(Keys::print);
     queues(contents);
 }
 

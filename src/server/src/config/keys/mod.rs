@@ -7,6 +7,7 @@
 mod auth;
 mod aws;
 mod cluster;
+mod encryption;
 mod protocols;
 mod server;
 
@@ -55,6 +56,7 @@ impl Keys {
         keys.extend(auth::oidc_keys());
         keys.extend(auth::ldap_keys());
         keys.extend(auth::auth_http_keys());
+        keys.extend(encryption::encryption_keys());
         Self(keys)
     }
 
