@@ -607,6 +607,7 @@ impl Broker {
     /// If the log failed before or fails now.
     pub fn stop(self) -> Result<(), StorageError> {
         self.0.stop.send_replace(true);
+        self.0.encryption.close();
         // The directory is not left to others while a checkpoint is written into it. Nothing is
         // ever sent: the end is what is waited for.
         self.0.checkpoints_end.lock().recv().unwrap_or_default();

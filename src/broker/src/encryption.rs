@@ -6,6 +6,7 @@
 //! 2. rewrites each outdated page file under its own name, so the ledger does not change;
 //! 3. drops the keys that are no longer used.
 
+use std::io;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -25,6 +26,7 @@ use crate::broker::OnFailure;
 use crate::checkpointer::is_final;
 use crate::driver::Driver;
 use crate::pager::Pager;
+use crate::pressure::Pressure;
 use crate::rounds::Rounds;
 use crate::shard::Input;
 
@@ -59,6 +61,8 @@ pub(crate) struct Encryption {
     storage: SharedStorage,
     pager: Arc<Pager>,
     threads: Threads,
+    driver: Weak<dyn Driver>,
+    on_failure: Arc<OnFailure>,
     /// Held during a change of keys. The keyring's own lock would block a simulation.
     changing: Arc<tokio::sync::Mutex<()>>,
     rotated: Notify,
@@ -68,11 +72,19 @@ pub(crate) struct Encryption {
 }
 
 impl Encryption {
-    pub(crate) fn new(storage: SharedStorage, pager: Arc<Pager>, threads: Threads) -> Encryption {
+    pub(crate) fn new(
+        storage: SharedStorage,
+        pager: Arc<Pager>,
+        threads: Threads,
+        driver: Weak<dyn Driver>,
+        on_failure: Arc<OnFailure>,
+    ) -> Encryption {
         Encryption {
             storage,
             pager,
             threads,
+            driver,
+            on_failure,
             changing: Arc::default(),
             rotated: Notify::new(),
             purge: Mutex::default(),
@@ -82,6 +94,11 @@ impl Encryption {
 
     pub(crate) fn active(&self) -> Option<KeyId> {
         active_key(&*self.storage)
+    }
+
+    /// The broker stops.
+    pub(crate) fn close(&self) {
+        self.storage.keyring().into_iter().for_each(Keyring::close);
     }
 
     /// Takes the request for a checkpoint, and a purge up to the returned entry.
@@ -151,13 +168,26 @@ impl Encryption {
         self.on_storage(move |storage| usage(&**storage, &|n| pager.files([n]).pop())).await
     }
 
+    /// Does `work` where it may block. If the disk fails, nothing is confirmed any more.
     async fn on_storage<T: Send + 'static>(
         &self,
         work: impl FnOnce(&SharedStorage) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let storage = SharedStorage::clone(&self.storage);
-        let result = blocking(&self.threads, "encryption", move || work(&storage)).await;
-        result.unwrap_or(Err(Error::Stopped))
+        let (driver, on_failure) = (Weak::clone(&self.driver), Arc::clone(&self.on_failure));
+        let work = move || {
+            let result = work(&storage);
+            if let Some(error) = result.as_ref().err().filter(|error| is_final(error)).cloned()
+                && let Some(driver) = driver.upgrade()
+            {
+                driver.submit(Input::Inspect(Box::new(move |shard| {
+                    shard.fail();
+                    on_failure.call(error);
+                })));
+            }
+            result
+        };
+        blocking(&self.threads, "encryption", work).await.unwrap_or(Err(Error::Stopped))
     }
 
     fn is_settled(&self) -> bool {
@@ -168,11 +198,10 @@ impl Encryption {
 /// The job that replaces outdated files.
 pub(crate) struct Conversion {
     pub(crate) encryption: Arc<Encryption>,
-    pub(crate) driver: Weak<dyn Driver>,
+    pub(crate) pressure: Arc<Pressure>,
     pub(crate) rounds: Rounds,
     /// True once the broker stops; gone if it was dropped.
     pub(crate) stop: watch::Receiver<bool>,
-    pub(crate) on_failure: Arc<OnFailure>,
     /// Held while anything is written, so that a stop waits for it.
     pub(crate) running: Sender<()>,
 }
@@ -181,21 +210,15 @@ impl Conversion {
     /// Works until the broker stops or the disk fails.
     pub(crate) async fn run(self) {
         let mut stop = self.stop.clone();
-        let error = tokio::select! {
+        tokio::select! {
             // In this order, so that a simulation replays.
             biased;
-            _ = stop.wait_for(|stop| *stop) => return,
-            error = self.work() => error,
-        };
-        let (Some(driver), on_failure) = (self.driver.upgrade(), self.on_failure) else { return };
-        driver.submit(Input::Inspect(Box::new(move |shard| {
-            shard.fail();
-            on_failure.call(error);
-        })));
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = self.work() => {}
+        }
     }
 
-    /// Returns only an error after which the disk cannot be relied on.
-    async fn work(&self) -> Error {
+    async fn work(&self) {
         let encryption = &*self.encryption;
         loop {
             while encryption.is_settled() {
@@ -206,7 +229,7 @@ impl Conversion {
             let mut requested = None;
             while !encryption.is_settled() {
                 let error = match self.pass(&mut requested).await {
-                    Err(error) if is_final(&error) => return error,
+                    Err(error) if is_final(&error) => return,
                     result => result.err().map(|error| error.to_string()),
                 };
                 let earlier = std::mem::replace(&mut *encryption.error.lock(), error.clone());
@@ -258,7 +281,13 @@ impl Conversion {
     }
 
     async fn rewrite(&self, file: Arc<PageFile>) -> Result<(), Error> {
-        let (encryption, number) = (&*self.encryption, file.number());
+        let (encryption, number, salt) = (&*self.encryption, file.number(), file.salt());
+        if self.pressure.shortage().disk {
+            // The copy would take space that the log needs.
+            let source = io::Error::other("the disk alarm is active; free some space").into();
+            let file = file.name().to_owned();
+            return Err(Error::Io { action: "rewrite", file, offset: None, source });
+        }
         let (pager, stop) = (Arc::clone(&encryption.pager), self.stop.clone());
         let running = self.running.clone();
         let written = encryption.on_storage(move |storage| {
@@ -277,7 +306,7 @@ impl Conversion {
         let install = move |_: &SharedStorage| {
             let _held = (permit, running);
             let replacement = replacement;
-            if !pager.files([number]).is_empty() {
+            if pager.files([number]).pop().is_some_and(|current| current.salt() == salt) {
                 pager.add(replacement.install()?);
             }
             Ok(())

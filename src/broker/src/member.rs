@@ -544,12 +544,13 @@ impl Applier {
     }
 
     async fn install(&self, received: transfer::Received) -> io::Result<()> {
+        // First: after a failed installation the checkpoint may name them, so nobody may remove them.
+        received.files.iter().for_each(|file| self.pager.add(Arc::clone(file)));
         let install = move || received.install();
         let installed = blocking(&self.threads, "snapshot", install).await.ok_or_else(failed)?;
         // Half of it may be durable, which is for the next start to go on with.
         let installed = installed.inspect_err(|error| self.on_failure.call(error.clone()));
-        let (snapshot, files) = installed.map_err(io::Error::other)?;
-        files.into_iter().for_each(|file| self.pager.add(file));
+        let snapshot = installed.map_err(io::Error::other)?;
         self.checkpoint.set(point_of(&snapshot.ledger, snapshot.index, snapshot.term));
         let driver = self.driver.upgrade().ok_or_else(stopped)?;
         let (tell, told) = oneshot::channel();

@@ -326,8 +326,11 @@ fn open_pages(
     let files = pages::list(&**storage)?;
     let numbers = PageNumbers::open(storage, member, &files)?;
     let left_over = files.into_iter().filter(|file| !needed.contains(file));
-    let (own, received): (Vec<u64>, Vec<u64>) = left_over.partition(|file| numbers.is_own(*file));
-    pages::remove(&**storage, own)?;
+    // An unfinished file does not tell its key, so it could stay plain unnoticed.
+    let may_be_plain = storage.keyring().is_some_and(|keyring| keyring.stored().accepts_plain);
+    let (unwanted, received): (Vec<u64>, Vec<u64>) =
+        left_over.partition(|file| may_be_plain || numbers.is_own(*file));
+    pages::remove(&**storage, unwanted)?;
     if !received.is_empty() {
         pager.keep_received_until(last.index + 1);
     }

@@ -157,7 +157,7 @@ pub(crate) struct Target {
 /// A complete snapshot, whose page files are durable except for their names.
 pub(crate) struct Received {
     storage: SharedStorage,
-    files: Vec<Arc<PageFile>>,
+    pub(crate) files: Vec<Arc<PageFile>>,
     snapshot: Snapshot,
 }
 
@@ -266,7 +266,7 @@ impl Received {
     ///
     /// # Errors
     /// Errors of the disk, after which the process should end: the next start finishes it.
-    pub(crate) fn install(self) -> Result<(Snapshot, Vec<Arc<PageFile>>), StorageError> {
+    pub(crate) fn install(self) -> Result<Snapshot, StorageError> {
         let storage = &*self.storage;
         let Snapshot { ledger, index, term } = self.snapshot;
         let mut note = index.to_le_bytes().to_vec();
@@ -277,7 +277,7 @@ impl Received {
         let (_, never) = watch::channel(false);
         let entries = ledger.entries_without_log(ENTRY_BYTES);
         checkpoint::write(storage, index, term, |out| write_entries(entries, out, &never))?;
-        Ok((Snapshot { ledger, index, term }, self.files))
+        Ok(Snapshot { ledger, index, term })
     }
 }
 

@@ -208,14 +208,19 @@ impl Assembly {
         tokio::spawn(tick(Arc::downgrade(&driver), timer_set, start));
         let (running, checkpoints_end) = threads.channel();
         let storage = || SharedStorage::clone(&options.storage);
-        let encryption = Arc::new(Encryption::new(storage(), Arc::clone(&pager), threads.clone()));
+        let encryption = Arc::new(Encryption::new(
+            storage(),
+            Arc::clone(&pager),
+            threads.clone(),
+            Arc::downgrade(&driver),
+            Arc::clone(&on_failure),
+        ));
         if options.storage.keyring().is_some() {
             let conversion = Conversion {
                 encryption: Arc::clone(&encryption),
-                driver: Arc::downgrade(&driver),
+                pressure: Arc::clone(&pressure),
                 rounds: self.rounds.clone(),
                 stop: stop.subscribe(),
-                on_failure: Arc::clone(&on_failure),
                 running: running.clone(),
             };
             tokio::spawn(conversion.run());

@@ -263,7 +263,8 @@ fn installed_snapshot_equals_the_sent_one() {
     let received = receive(&sim, &chunks).unwrap();
     // Up to here nothing that the next start uses.
     assert!(start(&sim.fork()).unwrap() == before);
-    let (snapshot, arrived) = received.install().unwrap();
+    let arrived = received.files.clone();
+    let snapshot = received.install().unwrap();
     assert_eq!((snapshot.index, snapshot.term), (LAST, 2));
     assert!(state(&snapshot.ledger) == expected);
     let numbers = |files: &[Arc<PageFile>]| -> Vec<(u64, u64)> {

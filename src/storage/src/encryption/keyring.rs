@@ -1,6 +1,9 @@
 //! The unwrapped data keys of a directory, and their rotation.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -9,7 +12,7 @@ use super::{
     key_file, unlock::EncryptedStorage, usage,
 };
 use crate::{
-    error::Result,
+    error::{Error, Result},
     fs::{self, SharedStorage},
 };
 
@@ -25,6 +28,7 @@ pub struct Keyring {
     /// The generation of `KEYS`. It is locked during a change, so readers never wait for the disk
     /// or the key service.
     generation: Mutex<u64>,
+    is_closed: AtomicBool,
 }
 
 #[derive(Clone, Default)]
@@ -48,13 +52,19 @@ impl Keyring {
         (generation, keys): (u64, Keys),
     ) -> Keyring {
         let (keys, generation) = (RwLock::new(keys), Mutex::new(generation));
-        Keyring { storage, master, randomness, keys, generation }
+        Keyring { storage, master, randomness, keys, generation, is_closed: false.into() }
     }
 
     /// The keys, without their secrets. There are none once encryption is disabled.
     #[must_use]
     pub fn stored(&self) -> StoredKeys {
         self.keys.read().stored.clone()
+    }
+
+    /// Refuses further changes. A rotation that waits for the key service would otherwise write
+    /// `KEYS` after the directory was unlocked.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn accepts_plain(&self) -> bool {
@@ -73,7 +83,7 @@ impl Keyring {
     /// Creates a data key for all new files. Blocks.
     ///
     /// # Errors
-    /// [`crate::Error::Key`], and errors of the operating system. The active key stays then.
+    /// [`Error::Key`], and errors of the operating system. The active key stays then.
     pub fn rotate_data_key(&self, now_ms: u64) -> Result<KeyId> {
         let mut generation = self.generation.lock();
         let mut keys = self.keys.read().clone();
@@ -197,6 +207,9 @@ impl Keyring {
     }
 
     fn save(&self, generation: &mut u64, keys: Keys) -> Result<()> {
+        if self.is_closed.load(Ordering::Relaxed) {
+            return Err(Error::Stopped);
+        }
         // Also after a failure, which may have left one copy with this number.
         *generation = generation.saturating_add(1);
         key_file::write(&*self.storage, *generation, &keys.stored, &keys.unwrapped)?;

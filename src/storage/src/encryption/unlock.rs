@@ -46,9 +46,10 @@ pub struct EncryptionOptions {
 /// missing, damaged or not authentic; nothing was changed then. Errors of the operating system.
 pub fn unlock(storage: SharedStorage, options: EncryptionOptions) -> Result<SharedStorage> {
     let EncryptionOptions { master, mode, randomness, now_ms } = options;
-    let (generation, found, is_whole) = match key_file::read(&*storage)? {
+    let read = key_file::read(&*storage)?;
+    let (generation, found, is_whole) = match &read {
         Some((file, is_whole)) => {
-            (file.generation, unwrap(&file, &*master, &randomness)?, is_whole)
+            (file.generation, unwrap(file, &*master, &randomness)?, *is_whole)
         }
         None if mode == Mode::ReadOnly => return Ok(storage),
         None if !usage(&*storage, &|_| None)?.keys.is_empty() => return Err(key_file::missing()),
@@ -67,7 +68,12 @@ pub fn unlock(storage: SharedStorage, options: EncryptionOptions) -> Result<Shar
         keys.stored.writes_plain = mode == Mode::Decrypt;
         keys.stored.accepts_plain |= keys.stored.writes_plain;
         let is_changed = keys.stored != found.stored;
-        let _lock = prepare(&*keyring.storage)?;
+        let _lock = fs::lock(&*keyring.storage)?;
+        // Another process may have had the directory while this one waited for the key service.
+        if key_file::read(&*keyring.storage)? != read {
+            return Err(Error::Locked { dir: keyring.storage.location() });
+        }
+        clean_up(&*keyring.storage)?;
         if is_changed || !is_whole {
             match keyring.replace(keys) {
                 // A node must start on a full disk too; the next start repairs the other copy.
@@ -89,16 +95,14 @@ fn unwrap(file: &KeyFile, master: &dyn MasterKey, randomness: &Randomness) -> Re
     Ok(Keys { stored: file.stored.clone(), unwrapped })
 }
 
-/// Locks the directory and removes temporary files, which a crash may have left with plain content.
-fn prepare(storage: &dyn Storage) -> Result<Box<dyn Lock>> {
-    let lock = fs::lock(storage)?;
+/// Removes temporary files, which a crash may have left with plain content.
+fn clean_up(storage: &dyn Storage) -> Result<()> {
     let names = storage.list().map_err(|e| Error::io("list", &storage.location(), e))?;
     for name in names.iter().filter(|name| name.ends_with(".tmp")) {
         storage.remove(name).map_err(|e| Error::io("remove", name, e))?;
     }
     // An earlier process may have left the name of `KEYS` in the page cache only.
-    fs::sync_dir(storage)?;
-    Ok(lock)
+    fs::sync_dir(storage)
 }
 
 /// A storage with its keys. The log, page files and checkpoints do the encrypting.

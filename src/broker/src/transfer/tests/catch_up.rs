@@ -95,8 +95,7 @@ impl Node {
             self.disk = self.disk.crash(1);
             return len;
         }
-        (self.ledger, self.applied) =
-            (received.unwrap().install().unwrap().0.ledger, leader.applied);
+        (self.ledger, self.applied) = (received.unwrap().install().unwrap().ledger, leader.applied);
         assert_eq!(self.ledger.logged_from(), None, "its log is replaced");
         assert!(self.messages() == leader.messages());
         self.disk = self.disk.crash(1);
