@@ -1,0 +1,111 @@
+"""Measures the CPU cost of encryption at rest: one binary, with and without a key file.
+
+It runs alternating pairs of new brokers, and compares the broker's CPU time per message for durable
+1 KiB messages, and for the replay of a stream of 1 KiB messages from its segments on disk.
+Exits with 1 if the median ratio of the pairs misses the target. Needs a quiet machine.
+"""
+
+import argparse
+import json
+import os
+import secrets
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from broker import Broker
+from helpers import eventually
+from load_peers import DURABLE, REAL_1K, bench_binary
+from load_streams import (
+    LINGER,
+    Figures,
+    Server,
+    count,
+    cpu_us,
+    isthmus,
+    medians,
+    print_table,
+    ratio,
+    size_of,
+    thousands_per_second,
+)
+
+RATIO_MAX = 1.3
+DURABLE_CPU, REPLAY_CPU = "durable: CPU per message, µs", "replay: CPU per message, µs"
+# Little of the stream stays in memory or in the log.
+ON_DISK = {"storage.checkpoint_after_bytes": "64 MiB", "storage.body_cache_bytes": "8 MiB"}
+ON_DISK_SHARE_MIN = 0.9
+
+
+def durable(settings: dict[str, str], seconds: float) -> Figures:
+    with isthmus(settings) as broker:
+        host, port = broker.amqp
+        command = [bench_binary(), "run", f"amqp://guest:guest@{host}:{port}", *REAL_1K, *DURABLE,
+                   "--duration", f"{seconds}s", "--warm-up", f"{min(seconds, 3)}s",
+                   "--drain", "30s", "--quiet", "--json", "-", "--broker-pid", str(broker.pid)]
+        result = json.loads(subprocess.check_output(command))
+    rate = result["measured"]["received_per_second"]
+    return {DURABLE_CPU: cpu_us(result), "durable: 1,000 messages/s": rate / 1e3}
+
+
+def page_bytes(broker: Broker) -> int:
+    return sum(map(size_of, broker.data_dir.glob("pages-*.pag")))
+
+
+def replay(settings: dict[str, str], total_bytes: int) -> Figures:
+    with isthmus(settings | ON_DISK) as broker:
+        written = Server.of(broker).bench("write", "--size", "1k", "--bytes", total_bytes, *LINGER)
+        eventually(lambda: page_bytes(broker) > ON_DISK_SHARE_MIN * total_bytes)
+        # A restart empties the broker's caches.
+        replayed = Server.of(broker.restart()).replay(count(written), "--no-check")
+    return {
+        "stream write: CPU per message, µs": cpu_us(written),
+        REPLAY_CPU: cpu_us(replayed),
+        "replay: 1,000 messages/s": thousands_per_second(replayed),
+    }
+
+
+def measure(settings: dict[str, str], options: argparse.Namespace) -> Figures:
+    # A run must not pay for freeing the files of the previous one.
+    os.sync()
+    figures = durable(settings, options.seconds)
+    os.sync()
+    return figures | replay(settings, int(options.stream_mb * 1e6))
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__,
+                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--pairs", type=int, default=5, help="pairs of runs (5)")
+    parser.add_argument("--seconds", type=float, default=5, help="length of a durable run (5)")
+    parser.add_argument("--stream-mb", type=float, default=1000, help="size of the stream (1000)")
+    return parser.parse_args()
+
+
+def main() -> None:
+    options = parse_options()
+    runs: dict[str, list[Figures]] = {"plain": [], "encrypted": []}
+    with tempfile.TemporaryDirectory(prefix="isthmus-key-") as directory:
+        key_file = Path(directory) / "master.key"
+        key_file.touch(0o600)
+        key_file.write_text(secrets.token_hex(32))
+        settings = {"plain": {}, "encrypted": {"encryption.key_file": str(key_file)}}
+        for pair in range(options.pairs):
+            for name in sorted(runs, reverse=bool(pair % 2)):
+                runs[name].append(measure(settings[name], options))
+    ratios = [{row: ratio(encrypted[row], plain[row]) for row in plain}
+              for plain, encrypted in zip(runs["plain"], runs["encrypted"], strict=True)]
+    median = medians(ratios)
+    print_table(f"1 KiB, medians of {options.pairs} pairs", {
+        **{name: medians(figures) for name, figures in runs.items()},
+        "ratio": median,
+        "lowest": {row: min(each[row] for each in ratios) for row in median},
+        "highest": {row: max(each[row] for each in ratios) for row in median},
+    })
+    missed = [row for row in (DURABLE_CPU, REPLAY_CPU) if not median[row] <= RATIO_MAX]
+    sys.exit(f"more than {RATIO_MAX} times: {'; '.join(missed)}" if missed else 0)
+
+
+if __name__ == "__main__":
+    main()
