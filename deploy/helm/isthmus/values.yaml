@@ -35,6 +35,10 @@ tls:
   # A Secret with tls.crt and tls.key. It opens the TLS listeners.
   existingSecret: ""
 
+encryption:
+  # A Secret with the key master.key. It enables encryption at rest; see docs/guides/encryption.md.
+  existingSecret: ""
+
 listeners:
   # false closes the plain-text listeners. Port 15672 stays open for probes and metrics, but leaves
   # the client Service.

@@ -141,6 +141,15 @@ def test_one_node_with_tls_grows_to_three(network, tmp_path):
         amqp((pods[2].address, 5672), credentials(one)[0])
 
 
+def test_a_secret_enables_encryption(network):
+    objects = render("--set=encryption.existingSecret=key", "--set=replicas=1")
+    objects["Secret", "key"] = {"data": {"master.key": b64encode(b"5c" * 32)}}
+    pod = Pod(network, objects, 0)
+    pod.container.start()
+    pod.wait_until_ready()
+    assert "encryption at rest is enabled" in pod.container.log.read_text()
+
+
 @contextmanager
 def api_server(objects, directory):
     """The part of Kubernetes' API that Helm's `lookup` uses. Yields a kubeconfig file."""

@@ -98,6 +98,10 @@ spec:
             - name: ISTHMUS__TLS__KEY
               value: /etc/isthmus/tls/tls.key
             {{- end }}
+            {{- if .Values.encryption.existingSecret }}
+            - name: ISTHMUS__ENCRYPTION__KEY_FILE
+              value: /etc/isthmus/encryption/master.key
+            {{- end }}
             # The node finds its number by the pod's name.
             - name: ISTHMUS__CLUSTER__NODE
               value: auto
@@ -168,6 +172,9 @@ spec:
             {{- if .Values.tls.existingSecret }}
             - {name: tls, mountPath: /etc/isthmus/tls, readOnly: true}
             {{- end }}
+            {{- if .Values.encryption.existingSecret }}
+            - {name: encryption, mountPath: /etc/isthmus/encryption, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -177,7 +184,7 @@ spec:
             name: {{ $name }}
         - name: backups
           {{- .Values.backupVolume | default (dict "emptyDir" dict) | toYaml | nindent 10 }}
-        {{- $secrets := dict "tls" .Values.tls.existingSecret }}
+        {{- $secrets := dict "tls" .Values.tls.existingSecret "encryption" .Values.encryption.existingSecret }}
         {{- $_ := set $secrets "default-user" (include "isthmus.defaultUserSecret" .) }}
         {{- $_ := set $secrets "cluster-token" (include "isthmus.tokenSecret" .) }}
         {{- $_ := set $secrets "cluster-tls" (include "isthmus.clusterTlsSecret" .) }}
