@@ -80,6 +80,8 @@ test-aws: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	  --junitxml $(RESULTS)/sqs.xml ) || status=$$?; \
 	( $(PYTEST_SQS) -n 4 --dist=worksteal sns --junitxml $(RESULTS)/sns.xml ) || status=$$?; \
 	( $(PYTEST_SQS) -n 4 --dist=worksteal firehose --junitxml $(RESULTS)/firehose.xml ) || status=$$?; \
+	( cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider -n 2 \
+	  encryption/suite_kms.py --junitxml $(RESULTS)/kms.xml ) || status=$$?; \
 	( export PYTHONPATH=$(VENV)/query; \
 	  $(PYTEST_SQS) -n 4 --dist=worksteal suite_{queues,messages,fifo,deadletters,nodes}.py \
 	  --junit-prefix query --junitxml $(RESULTS)/sqs-query.xml ) || status=$$?; \
@@ -217,6 +219,8 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(MAKE) soak-kinesis
 	tools/build/conda-install opentofu terraform-provider-aws
 	$(PYTEST_SQS) firehose/soak_tofu.py --timeout=3600
+	command -v vault || tools/build/conda-install vault
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider encryption/soak_vault.py
 	tools/build/conda-install minio-server
 	$(PYTEST_SQS) firehose/soak_kills.py --timeout=3600 -rP
 	tools/build/conda-install opensearch=3.5.0 postgresql
