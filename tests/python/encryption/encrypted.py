@@ -63,7 +63,8 @@ def refused_start(broker):
 def run(*words):
     """Runs an `isthmus` command; returns its exit code and everything that it printed."""
     done = subprocess.run([binary(), *map(str, words)], stdout=subprocess.PIPE, text=True,
-                          stderr=subprocess.STDOUT, timeout=100, env=os.environ | {"NO_COLOR": "1"})
+                          stderr=subprocess.STDOUT, timeout=100, check=False,
+                          env=os.environ | {"NO_COLOR": "1"})
     return done.returncode, done.stdout
 
 
