@@ -199,4 +199,10 @@ fn an_incomplete_import_fails_only_with_strict() {
     assert!(fails(&program, &["definitions", "import", "--strict", path]).contains("--strict"));
     std::fs::write(path, r#"{"queues": [{"vhost": "/", "name": "q"}]}"#).expect("written");
     run(&program, &["definitions", "import", "--strict", path]);
+    let value = r#"{"src-queue": "q", "dest-queue": "r"}"#;
+    let shovel =
+        format!(r#"{{"component": "shovel", "vhost": "/", "name": "b", "value": {value}}}"#);
+    std::fs::write(path, format!(r#"{{"parameters": [{shovel}]}}"#)).expect("written");
+    let said = run(&program, &["definitions", "import", "--strict", path]);
+    assert!(said.contains("is imported and paused") && !said.contains("left out"), "{said}");
 }

@@ -15,6 +15,7 @@ import { localList } from '../ui/list.js'
  * @property {string} section
  * @property {Record<string, unknown>} object
  * @property {string | null} field
+ * @property {string} code
  * @property {string} reason
  * @property {string} action
  */
@@ -133,11 +134,16 @@ function outcome() {
 
   /** @param {LeftOut[]} leftOut */
   function show(leftOut) {
-    entries = leftOut
-    if (entries.length === 0) fill(node, notice('ok', 'All definitions were imported.'))
+    // The API also lists the bridges that it has imported and paused.
+    entries = leftOut.filter(({ object, code, field }) =>
+      !(object.component === 'shovel' && code === 'unsupported' && field === 'value'))
+    const paused = leftOut.length - entries.length
+    const bridges = paused > 0 && notice('info', `${counted(paused, 'bridge')} imported and paused. `,
+      'Resume each on the Bridges page once no other broker runs it.')
+    if (entries.length === 0) fill(node, notice('ok', 'All definitions were imported.'), bridges)
     else {
       fill(node, notice('warning', `${counted(entries.length, 'definition')} skipped. The rest was imported.`),
-        list.node)
+        bridges, list.node)
     }
     node.focus()
     refreshNow()

@@ -55,11 +55,13 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
         DefinitionsCommand::Import { file, strict } => {
             let content = read(file).map_err(|error| failed(file, &error))?;
             let answer = broker.api.send("import", "POST", &path, Some(content))?;
-            let left_out = answer["left_out"].as_array().map_or(&[][..], Vec::as_slice);
+            let listed = answer["left_out"].as_array().into_iter().flatten();
+            let (paused, left_out): (Vec<_>, Vec<_>) =
+                listed.partition(|one| is_paused_bridge(one));
             if broker.json {
                 say(&format!("{answer:#}"));
             } else {
-                report(left_out);
+                report(&paused, &left_out);
             }
             if *strict && !left_out.is_empty() {
                 let what = "not all definitions were imported, and --strict is set".to_owned();
@@ -86,7 +88,19 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-fn report(left_out: &[Value]) {
+/// The API lists a bridge that it has imported and paused with what it has left out.
+fn is_paused_bridge(entry: &Value) -> bool {
+    entry["object"]["component"] == "shovel"
+        && entry["code"] == "unsupported"
+        && entry["field"] == "value"
+}
+
+fn report(paused: &[&Value], left_out: &[&Value]) {
+    for one in paused {
+        let [vhost, name] = ["vhost", "name"].map(|part| cell(&one["object"][part]));
+        let action = cell(&one["action"]);
+        say(&format!("bridge '{name}' in virtual host '{vhost}' is imported and paused; {action}"));
+    }
     for one in left_out {
         // If only a field is left out, the rest of the object is imported.
         let field = match &one["field"] {
