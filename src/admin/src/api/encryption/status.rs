@@ -61,7 +61,7 @@ impl Summary {
         let (all, remaining) =
             (status.plain.bytes + encrypted_bytes(status), status.outdated.bytes);
         // 100 only once the old keys are dropped, too.
-        let percent = ((all - remaining) * 100 / all.max(1)).min(99);
+        let percent = (all.saturating_sub(remaining) * 100 / all.max(1)).min(99);
         Summary {
             state: NodeState::of(status),
             remaining_bytes: remaining,
