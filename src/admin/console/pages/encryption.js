@@ -68,7 +68,8 @@ export function encryption() {
   for (const one of rotations) one.hidden = true
 
   async function refresh() {
-    const [response, findings] = await Promise.all([get('encryption'), getFindings(ABOUT).catch(() => [])])
+    const [response, findings] = await Promise.all([getStatus(), getFindings(ABOUT).catch(() => [])])
+    if (!response) return body.update(notice('info', 'The status is available once the leader node is upgraded.'))
     nodes = response.nodes
     // The cards show a conversion and its error.
     const own = findings.filter(({ kind }) => ENCRYPTION_FINDINGS.includes(kind) &&
@@ -92,11 +93,14 @@ export function encryption() {
   }
 }
 
+/** @returns {Promise<{ nodes: Node[] } | null>} `null` if the leader runs an earlier release */
+const getStatus = () => get('encryption').catch((error) => error.status === 404 ? null : Promise.reject(error))
+
 function setupCard() {
   const step = (/** @type {string} */ text, /** @type {import('../dom.js').Child} */ code = null) =>
     el('li', {}, el('p', {}, text), code)
   return card({},
-    emptyState({ icon: 'shield', title: 'Stored data is not encrypted',
+    emptyState({ icon: 'key', title: 'Stored data is not encrypted',
       text: 'With a master key, the broker encrypts messages, definitions and backups with AES-256-GCM. ' +
         'The key can be in a file, in AWS KMS or in Vault.' }),
     el('ol', { class: 'setup-steps' },
@@ -113,11 +117,13 @@ function summary(nodes) {
     nodes.reduce((total, node) => total + (node[name] ?? 0), 0)
   const encrypted = nodes.filter(({ state }) => ['encrypted', 're-encrypting'].includes(state)).length
   const unreachable = nodes.filter(({ state }) => state === 'unreachable').length
+  const unknown = nodes.filter((node) => !node.keys).length
+  const note = unknown ? `Excludes ${counted(unknown, 'node')}` : undefined
   return [
     { label: 'Nodes encrypted', value: count(encrypted), unit: `of ${count(nodes.length)}`,
       tone: encrypted < nodes.length && 'warning', note: unreachable ? `${count(unreachable)} unreachable` : undefined },
-    { label: 'Encrypted data', value: bytes(sum('encrypted_bytes')) },
-    { label: 'Unencrypted data', value: bytes(sum('plain_bytes')), tone: sum('plain_bytes') > 0 && 'warning' },
+    { label: 'Encrypted data', value: bytes(sum('encrypted_bytes')), note },
+    { label: 'Unencrypted data', value: bytes(sum('plain_bytes')), tone: sum('plain_bytes') > 0 && 'warning', note },
   ]
 }
 
@@ -136,6 +142,8 @@ function nodeCard(name) {
       { label: 'Size', text: (row) => bytes(row.bytes), isNumber: true },
     ],
   })
+
+  keys.node.classList.add('data-keys')
 
   /** @param {Node} node */
   function update(node) {
