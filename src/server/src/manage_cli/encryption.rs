@@ -106,6 +106,7 @@ fn rotate(
     match code {
         _ if is_done => Ok(response),
         200 => Err(ApiError::NotJson(path).into()),
+        _ if !nodes(&response).is_empty() => Err(ManageError::Rotation(cell(&response["reason"]))),
         _ => Err(refused("rotation", code, &response).with_hint(&path).into()),
     }
 }

@@ -183,6 +183,9 @@ pub(crate) enum ManageError {
     /// An argument does not make sense.
     #[error("{0}")]
     Usage(String),
+    /// A key was not rotated on some or all nodes.
+    #[error("the rotation failed: {0}")]
+    Rotation(String),
     /// The broker is not well; the output says why.
     #[error("the broker needs attention")]
     Unwell,

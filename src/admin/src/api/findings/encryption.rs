@@ -75,7 +75,9 @@ impl Checks {
         let (own_name, own) = (api.node_name(), api.encryption_summary().await);
         let others = members.iter().map(|member| (member.name.as_str(), &member.encryption));
         let all = others.chain([(own_name.as_str(), &own)]);
-        let nodes: Vec<_> = all.filter_map(|(name, node)| Some((name, node.as_ref()?))).collect();
+        let mut nodes: Vec<_> =
+            all.filter_map(|(name, node)| Some((name, node.as_ref()?))).collect();
+        nodes.sort_unstable_by_key(|(name, _)| *name);
         let mut found: Vec<_> = nodes.iter().flat_map(|(name, node)| of_node(name, node)).collect();
         found.extend(self.mixed(&nodes, now));
         if !api.broker()?.is_encrypted() {
@@ -87,8 +89,7 @@ impl Checks {
 
     fn mixed(&mut self, nodes: &[(&str, &Summary)], now: Instant) -> Option<Finding> {
         let plain = nodes.iter().filter(|(_, node)| !node.state.is_enabled());
-        let mut plain: Vec<&str> = plain.map(|(name, _)| *name).collect();
-        plain.sort_unstable();
+        let plain: Vec<&str> = plain.map(|(name, _)| *name).collect();
         let is_mixed = !plain.is_empty() && plain.len() < nodes.len();
         self.mixed_since = is_mixed.then(|| self.mixed_since.unwrap_or(now));
         let is_recent = now.duration_since(self.mixed_since?) < ROLLOUT;
@@ -132,16 +133,17 @@ fn of_node(name: &str, node: &Summary) -> impl Iterator<Item = Finding> {
             Kind::MasterKeyMissing,
             format!("The master key of node {name} is missing"),
             format!("The node keeps running, but its next start will fail: {}", quoted(reason)),
-            "Restore the key file. If the key is lost, put a new one into the file and run \
-             `isthmus encryption rotate-master-key` before the node stops.",
+            "Restore the key file. If the key is lost, put a new one into the file and rotate \
+             the master key before the node stops.",
         )
     });
-    let unused = problems.unused_master_key.as_ref().map(|key| {
+    // Its advice would be to keep a key that is already gone.
+    let unused = problems.unused_master_key.as_ref().filter(|_| missing.is_none()).map(|key| {
         finding(
             Kind::MasterKeyUnused,
             format!("Node {name} does not use its new master key yet"),
             format!("Its data keys are not wrapped with {}", quoted(key)),
-            "Run `isthmus encryption rotate-master-key`. Keep the previous key until then.",
+            "Rotate the master key in the console or with the CLI. Keep the previous key until then.",
         )
     });
     let rotation = problems.rotation_error.as_ref().map(|error| {
@@ -173,7 +175,7 @@ fn of_node(name: &str, node: &Summary) -> impl Iterator<Item = Finding> {
                 node.percent_done,
                 bytes(node.remaining_bytes)
             ),
-            "No action is needed. `isthmus encryption status --wait` shows the progress.",
+            "No action is needed. Clients are served meanwhile.",
         ),
     });
     [missing, unused, rotation, conversion].into_iter().flatten()
