@@ -1,17 +1,20 @@
 //! The data of a broker of every released format must be understood for ever: a directory with log,
 //! checkpoint and pages is opened, and compared with what was in it when it was written.
 //!
-//! `ISTHMUS_FIXTURE=src/broker/tests/fixtures/v2 cargo test -p isthmus-broker --test fixtures --
-//! --ignored` writes one: once for each format version, and never over one that is there.
+//! `ISTHMUS_FIXTURE=tests/fixtures/v4 cargo test -p isthmus-broker --test integration -- --ignored
+//! fixtures` writes one: once for each format version, and never over one that is there. If the name
+//! ends with `-encrypted`, it is encrypted with the tests' master key, and in the middle of a rotation.
 
 use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::common::client::{Client, batch, durable_queue, messages, settlement, window};
+use crate::common::keys::{Keys, has_plaintext};
 use crate::common::{Setup, eventually, in_jumping_time};
 use isthmus_broker::offline::Offline;
-use isthmus_broker::storage::{SharedStorage, SimStorage, Storage, pages};
+use isthmus_broker::storage::encryption::{Mode, usage};
+use isthmus_broker::storage::{SimStorage, Storage, pages};
 use isthmus_contract::{Command, Publish, TopologyChange};
 use isthmus_model::{
     Batch, BindingDef, Destination, Encoding, EncodingId, Encodings, ExchangeDef, ExchangeKind,
@@ -79,6 +82,7 @@ async fn declare(client: &mut Client) {
     ] {
         change(client, durable_queue(name, options)).await;
     }
+    client.declare_stream("events").await;
     let exchange = ExchangeDef {
         name: "late".into(),
         kind: ExchangeKind::Direct,
@@ -111,6 +115,7 @@ async fn fill(client: &mut Client, life: &str) {
     publish(client, Arc::new(late)).await;
     client.publish("holes", &texts(&format!("{life} hole"), 30)).await;
     client.publish("retried", &texts(&format!("{life} retried"), 12)).await;
+    client.publish("events", &texts(&format!("{life} event"), 10)).await;
     let mut ranked = (*batch("", "ranked", &texts(&format!("{life} ranked"), 20))).clone();
     let mut records = ranked.records.to_vec();
     for (i, record) in records.iter_mut().enumerate() {
@@ -141,11 +146,12 @@ async fn settle(client: &mut Client, settlement: isthmus_model::Settlement) {
 }
 
 /// Everything that can be seen in the data on `sim`, which is not changed.
-fn describe(sim: &SimStorage) -> String {
-    let mut text = String::new();
-    let offline = Offline::read(Arc::new(sim.clone())).unwrap();
+fn describe(sim: &SimStorage, mode: Mode) -> String {
+    let (mut text, keys) = (String::new(), Keys::new(0));
+    let storage = keys.unlock(Arc::new(sim.clone()), Mode::ReadOnly).unwrap();
+    let offline = Offline::read(Arc::clone(&storage)).unwrap();
     let mut bad = Vec::new();
-    offline.check_pages(&(Arc::new(sim.clone()) as SharedStorage), &mut |page| bad.push(page));
+    offline.check_pages(&storage, &mut |page| bad.push(page));
     assert_eq!(bad, []);
     for q in offline.queues() {
         let (pages, log) = (q.in_pages, q.in_log);
@@ -155,7 +161,7 @@ fn describe(sim: &SimStorage) -> String {
     }
     let sim = sim.fork();
     in_jumping_time(async {
-        let node = setup().start(Arc::new(sim)).unwrap();
+        let node = setup().start(keys.unlock(Arc::new(sim), mode).unwrap()).unwrap();
         let mut client = Client::connect(&node.broker).await;
         for (i, queue) in ["holes", "retried", "dead", "ranked", "later"].into_iter().enumerate() {
             for d in client.take_all(queue, i as u64).await {
@@ -182,14 +188,20 @@ fn describe(sim: &SimStorage) -> String {
     text
 }
 
+/// Disabling encryption leaves a plain directory as it is.
+fn mode_of(fixture: &str) -> Mode {
+    if fixture.ends_with("-encrypted") { Mode::Encrypt } else { Mode::Decrypt }
+}
+
 #[test]
 #[ignore = "writes a fixture"]
 fn make() {
     let dir = std::env::var("ISTHMUS_FIXTURE").expect("ISTHMUS_FIXTURE says where");
-    let sim = SimStorage::new(2);
+    let mode = mode_of(&dir);
+    let (sim, keys) = (SimStorage::new(2), Keys::new(2));
     for (life, name) in ["first", "second", "third"].into_iter().enumerate() {
         in_jumping_time(async {
-            let node = setup().start(Arc::new(sim.clone())).unwrap();
+            let node = setup().start(keys.unlock(Arc::new(sim.clone()), mode).unwrap()).unwrap();
             let mut client = Client::connect(&node.broker).await;
             declare(&mut client).await;
             fill(&mut client, name).await;
@@ -204,6 +216,10 @@ fn make() {
                     || sim.list().unwrap().iter().any(|name| name.ends_with(".ckp"));
                 eventually("a checkpoint", is_checkpointed).await;
             }
+            if life == 2 && mode == Mode::Encrypt {
+                node.broker.rotate_data_key().await.unwrap();
+                client.publish("holes", &texts("after the rotation", 4)).await;
+            }
             drop(client);
             node.stop().await.unwrap();
         });
@@ -212,12 +228,12 @@ fn make() {
     for name in sim.list().unwrap().iter().filter(|name| !name.starts_with("spare-")) {
         std::fs::write(Path::new(&dir).join(name), sim.contents(name).unwrap()).unwrap();
     }
-    std::fs::write(Path::new(&dir).join(EXPECTED), describe(&sim)).unwrap();
+    std::fs::write(Path::new(&dir).join(EXPECTED), describe(&sim, mode)).unwrap();
 }
 
-#[test]
-fn version_2_is_understood() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/v2");
+/// Compares a fixture with what was in it. Returns its files, and that description.
+fn compare(name: &str) -> (SimStorage, String) {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
     let sim = SimStorage::new(1);
     let mut expected = String::new();
     for entry in std::fs::read_dir(fixture).unwrap() {
@@ -234,11 +250,27 @@ fn version_2_is_understood() {
             at += file.write_at(&bytes[at..], at as u64).unwrap();
         }
     }
-    let found = describe(&sim);
+    let found = describe(&sim, mode_of(name));
     for (found, expected) in found.lines().zip(expected.lines()) {
         assert_eq!(found, expected);
     }
     assert_eq!(found.lines().count(), expected.lines().count());
+    (sim, expected)
+}
+
+#[test]
+fn encrypted_version_4_is_understood() {
+    let (sim, expected) = compare("v4-encrypted");
+    assert!(!has_plaintext(&sim, b"first hole"));
+    assert_eq!(usage(&sim, &|_| None).unwrap().keys.len(), 2);
+    for part in ["first hole", "third ranked", "after the rotation", "events: "] {
+        assert!(expected.contains(part), "{part}");
+    }
+}
+
+#[test]
+fn version_2_is_understood() {
+    let (_, expected) = compare("v2");
     // Something of everything is there.
     for part in [
         "holes 10:",

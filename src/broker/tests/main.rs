@@ -9,6 +9,7 @@ mod clients;
 mod common;
 mod connections;
 mod driver;
+mod encryption;
 mod failpoints;
 mod failures;
 mod filters;

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::disk::{Watched, When};
+use crate::common::keys::{Keys, assert_encrypted, converted};
 use crate::common::world::{Broken, Workers, World};
 use crate::common::{Node, Setup, simulated};
 use isthmus_broker::planted;
+use isthmus_broker::storage::encryption::Mode;
 use isthmus_broker::storage::fs::{CountedOp, Fault, OpKind, Rng, SyncSite};
 use isthmus_broker::storage::{SharedStorage, SimStorage};
 use isthmus_test_support::alone::{has_passed, run_alone};
@@ -50,15 +52,22 @@ fn choose(rng: &mut Rng, sim: &SimStorage) -> (End, SharedStorage) {
     }
 }
 
-/// One life: recover, compare, work, end. Returns the disk that it leaves behind.
+/// One life: recover, compare, work, end. Returns the disk that it leaves behind. With `keys`,
+/// encryption is enabled or disabled at random.
 async fn live(
     rng: &mut Rng,
     world: &mut World,
     sim: &SimStorage,
+    keys: Option<&Keys>,
     steps: u64,
 ) -> Result<SimStorage, Broken> {
     let (end, storage) = choose(rng, sim);
-    let node = match Setup::default().start(storage) {
+    let started = match keys {
+        Some(keys) if rng.chance(65) => keys.start(storage, Mode::Encrypt),
+        Some(keys) => keys.start(storage, Mode::Decrypt),
+        None => Setup::default().start(storage),
+    };
+    let node = match started {
         Ok(node) => node,
         // The power went while the log was opened: nobody was told anything.
         Err(_) if sim.is_cut() => return Ok(sim.crash(rng.next_u64())),
@@ -98,6 +107,11 @@ async fn work(
     world.verify(node).await?;
     *workers = world.connect(node, 3).await;
     for _ in 0..steps {
+        if node.broker.is_encrypted() && rng.chance(3) {
+            let broker = node.broker.clone();
+            // It fails if the power is cut.
+            tokio::spawn(async move { broker.rotate_data_key().await.ok() });
+        }
         world.step(node, workers).await?;
     }
     let End::Sudden { kill, waits, sim } = end else {
@@ -126,6 +140,15 @@ struct Trace {
 
 /// All lives of a seed. `prepare` is called with every disk before it is used.
 fn run(seed: u64, prepare: &dyn Fn(&SimStorage)) -> Result<Trace, Broken> {
+    run_with(seed, prepare, None)
+}
+
+/// As [`run`]. With `keys`, the last life ends when everything is encrypted.
+fn run_with(
+    seed: u64,
+    prepare: &dyn Fn(&SimStorage),
+    keys: Option<&Keys>,
+) -> Result<Trace, Broken> {
     let mut rng = Rng::new(seed);
     let mut world = World::new(rng.next_u64());
     let mut sim = SimStorage::new(rng.next_u64());
@@ -135,7 +158,7 @@ fn run(seed: u64, prepare: &dyn Fn(&SimStorage)) -> Result<Trace, Broken> {
         let steps = 20 + rng.below(60);
         let order = rng.next_u64();
         let (left, order) = simulated(order, async {
-            let left = live(&mut rng, &mut world, &sim, steps).await;
+            let left = live(&mut rng, &mut world, &sim, keys, steps).await;
             trace.operations.push(sim.trace());
             trace.digests.push(sim.digest());
             left
@@ -144,7 +167,15 @@ fn run(seed: u64, prepare: &dyn Fn(&SimStorage)) -> Result<Trace, Broken> {
         sim = left?;
     }
     let (verified, order) = simulated(rng.next_u64(), async {
-        let node = Node::start(&sim).map_err(|e| format!("does not start: {e}"))?;
+        let started = match keys {
+            Some(keys) => keys.start(Arc::new(sim.clone()), Mode::Encrypt),
+            None => Node::start(&sim),
+        };
+        let node = started.map_err(|e| format!("does not start: {e}"))?;
+        if keys.is_some() {
+            converted(&node).await;
+            assert_encrypted(&sim);
+        }
         let verified = world.verify(&node).await;
         trace.operations.push(sim.trace());
         verified
@@ -158,6 +189,16 @@ fn confirmed_changes_survive_power_cuts() {
     for seed in seeds(60) {
         let _announce = Announce(seed);
         run(seed, &|_| {}).unwrap();
+    }
+}
+
+#[test]
+fn confirmed_changes_survive_power_cuts_with_encryption() {
+    for seed in seeds(20) {
+        let _announce = Announce(seed);
+        let keys = Keys::new(seed);
+        run_with(seed, &|_| {}, Some(&keys)).unwrap();
+        assert!(keys.encrypted_texts() > 0);
     }
 }
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 use isthmus_broker::{Broker, Closing, Peer, Stream};
 use isthmus_contract::{
     Attach, AttachMode, Command, CommandError, Credentials, Credit, Event, Input, Outbox, Publish,
-    Reply, Secret, Session, Token, TopologyChange,
+    Reply, Secret, Session, Token, TopologyChange, declare,
 };
 use isthmus_model::{
     Batch, BatchBuilder, ConsumerId, Delivery, EncodingId, Lifetime, Outcome, QueueDef,
-    QueueOptions, Record, RecordFlags, Settlement, Table, Time, TransactionId,
+    QueueOptions, Record, RecordFlags, Settlement, Table, Time, TransactionId, Value,
 };
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter, DuplexStream, ReadBuf};
@@ -428,6 +428,14 @@ impl Client {
         self.ask(|token| Command::Topology { token, change }).await.unwrap();
     }
 
+    /// Declares a stream.
+    pub(crate) async fn declare_stream(&mut self, name: &str) {
+        let kind = ("x-queue-type".to_owned(), Value::String("stream".to_owned()));
+        let def = declare::queue(name.into(), Lifetime::Durable, false, Table(vec![kind]), VHOST);
+        let change = TopologyChange::DeclareQueue(def.unwrap());
+        self.ask(|token| Command::Topology { token, change }).await.unwrap();
+    }
+
     /// Publishes through the default exchange and waits until it is confirmed.
     pub(crate) async fn publish(&mut self, queue: &str, bodies: &[Vec<u8>]) {
         let batch = batch("", queue, bodies);
@@ -450,6 +458,17 @@ impl Client {
 
     /// Begins to consume; the answer is not waited for.
     pub(crate) async fn consume(&mut self, queue: &str, consumer: u64, credit: Credit) -> Token {
+        self.consume_with(queue, consumer, credit, Table::default()).await
+    }
+
+    /// As [`Client::consume`], with consumer arguments.
+    pub(crate) async fn consume_with(
+        &mut self,
+        queue: &str,
+        consumer: u64,
+        credit: Credit,
+        arguments: Table,
+    ) -> Token {
         let queue = queue.into();
         self.request(|token| {
             Command::Attach(Attach {
@@ -463,7 +482,7 @@ impl Client {
                 look: false,
                 no_local: false,
                 filter: None,
-                arguments: Table::default(),
+                arguments,
                 tag: "test".into(),
             })
         })

@@ -36,6 +36,11 @@ pub(crate) enum Op<'a> {
 pub(crate) trait Onlooker: Clone + Send + Sync + 'static {
     /// Lets `run` do `op` with the file of this name.
     fn around<T>(&self, file: &str, op: &Op<'_>, run: impl FnOnce() -> T) -> T;
+
+    /// Whether a write to the file fails for lack of space.
+    fn is_full(&self, _file: &str) -> bool {
+        false
+    }
 }
 
 /// Called around every sync, directory sync and rename.
@@ -218,6 +223,9 @@ impl<O: Onlooker> File for WatchedFile<O> {
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<usize> {
+        if self.onlooker.is_full(&self.name.lock()) {
+            return Err(rustix::io::Errno::NOSPC.into());
+        }
         self.around(&Op::Write(buf, offset), || self.file.write_at(buf, offset))
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod client;
 pub(crate) mod disk;
 pub(crate) mod failpoints;
 mod flood;
+pub(crate) mod keys;
 pub(crate) mod log;
 pub(crate) mod simulation;
 pub(crate) mod world;
