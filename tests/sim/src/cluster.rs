@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use isthmus_broker::Broker;
 use isthmus_cluster::member::Role;
-use isthmus_storage::SimStorage;
 use isthmus_storage::fs::{Fault, OpKind, Rng};
 use isthmus_storage::threads::Simulation;
+use isthmus_storage::{Error as StorageError, SimStorage};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::disk::{self, SlowDisk, Slowness};
+use crate::disk::{self, DiskReader, SlowDisk, Slowness};
+use crate::encryption::Encryption;
 use crate::net::{CloseMode, Net};
 use crate::node::{Node, NodeIncarnation, Setup};
 use crate::oracle::{Oracle, Tally, Violation};
@@ -153,6 +154,8 @@ pub(crate) struct Cluster<'a> {
     rng: Rng,
     disks: Vec<SlowDisk>,
     pub(crate) members: Members,
+    /// `None` if all nodes stay plain.
+    pub(crate) encryption: Option<Encryption>,
     /// Nodes with a scheduled disk error.
     failing: BTreeSet<usize>,
     prepare: &'a dyn Fn(&SimStorage),
@@ -162,8 +165,8 @@ pub(crate) struct Cluster<'a> {
     is_healed: bool,
     /// Stopped nodes, and when they start again.
     down: BTreeMap<usize, Instant>,
-    failed: mpsc::UnboundedReceiver<(usize, u64)>,
-    fail: mpsc::UnboundedSender<(usize, u64)>,
+    failed: mpsc::UnboundedReceiver<(usize, u64, StorageError)>,
+    fail: mpsc::UnboundedSender<(usize, u64, StorageError)>,
     /// How often each node has restarted.
     restarts: Vec<u64>,
     /// Digests of replaced disks.
@@ -189,6 +192,7 @@ impl<'a> Cluster<'a> {
             rng: Rng::new(rng.next_u64()),
             disks: Vec::new(),
             members: Members::default(),
+            encryption: None,
             failing: BTreeSet::new(),
             prepare,
             torn: BTreeSet::new(),
@@ -220,6 +224,12 @@ impl<'a> Cluster<'a> {
     /// The disk of a node.
     pub(crate) fn disk(&self, node: usize) -> SimStorage {
         self.disks[node].disk.clone()
+    }
+
+    /// Reads the files of a node, which may be encrypted.
+    pub(crate) fn reader(&self, node: usize) -> DiskReader {
+        let master = self.encryption.as_ref().and_then(|encryption| encryption.for_reading(node));
+        DiskReader { disk: self.disk(node), master }
     }
 
     fn new_disk(&self, seed: u64) -> SlowDisk {
@@ -272,6 +282,7 @@ impl<'a> Cluster<'a> {
         let close_mode =
             if is_power_cut && self.rng.chance(70) { CloseMode::Silence } else { CloseMode::Reset };
         self.net.end(node, close_mode);
+        self.encryption.iter().for_each(|encryption| encryption.stopped(&ended));
         self.exchange_disk(node, is_power_cut);
         ended.kill(&self.simulation);
         tracing::info!(node, is_power_cut, ?back_in, "node stopped");
@@ -341,8 +352,12 @@ impl<'a> Cluster<'a> {
             let next = due.map_or(until, |(at, _)| at).min(Instant::now() + LOOK_EVERY);
             tokio::select! {
                 biased;
-                Some((node, restart)) = self.failed.recv() => {
+                Some((node, restart, error)) = self.failed.recv() => {
                     if self.restarts[node] == restart {
+                        // No fault damages a file of a running node, and a restart could hide it.
+                        if self.encryption.is_some() && matches!(error, StorageError::Corrupt { .. }) {
+                            return Err(format!("node {node} has failed: {error}"));
+                        }
                         let back_in = Duration::from_millis(self.rng.below(500));
                         // After a failed sync, lost data may still read back until a power cut.
                         let is_power_cut = !self.failing.remove(&node) || self.rng.chance(50);
@@ -351,6 +366,11 @@ impl<'a> Cluster<'a> {
                     continue;
                 }
                 () = tokio::time::sleep_until(next) => {}
+            }
+            if let Some(encryption) = &mut self.encryption {
+                for (number, node) in self.running.all() {
+                    encryption.inspect(number, &node, &self.disks[number].disk)?;
+                }
             }
             let is_cut = |(node, _): &(usize, Arc<Node>)| self.disks[*node].disk.is_cut();
             if let Some((node, _)) = self.running.all().into_iter().find(is_cut) {
@@ -389,13 +409,18 @@ impl<'a> Cluster<'a> {
         let ahead = self.setup.clocks_apart * node as u32 + Duration::from_millis(jumped);
         loop {
             let (fail, restart) = (self.fail.clone(), self.restarts[node]);
-            let on_failure = Box::new(move |_| fail.send((node, restart)).unwrap_or_default());
+            let on_failure =
+                Box::new(move |error| fail.send((node, restart, error)).unwrap_or_default());
             let context = (&self.net, &self.disks[node], self.rng.next_u64());
             let (who, setup) = (self.members.of(node), (self.setup, ahead));
-            let started = Node::start(who, setup, context, &self.simulation, on_failure).await;
+            let keys = self.encryption.as_mut().filter(|_| !who.is_old);
+            let keys = keys.and_then(|keys| keys.starting(node, &context.1.disk, power_fails));
+            let started =
+                Node::start(who, setup, context, keys, &self.simulation, on_failure).await;
             match started {
                 Ok(started) => {
                     tracing::info!(node, "node started");
+                    self.encryption.iter_mut().for_each(|encryption| encryption.started(node));
                     self.down.remove(&node);
                     self.running.0.lock().insert(node, Arc::new(started));
                     return Ok(());

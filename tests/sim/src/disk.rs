@@ -4,10 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_storage::SimStorage;
+use isthmus_storage::encryption::{EncryptionOptions, LocalMasterKey, Mode, Randomness, unlock};
 use isthmus_storage::fs::{File, Lock, Storage};
 use isthmus_storage::threads::{Simulation, pause};
+use isthmus_storage::{SharedStorage, SimStorage};
 use parking_lot::Mutex;
+
+use crate::oracle::Violation;
 
 /// Where the records of a segment begin, in bytes.
 const SEGMENT_HEADER: usize = 4 << 10;
@@ -111,6 +114,24 @@ impl File for SlowFile {
 
     fn preallocate(&self, len: u64) -> io::Result<()> {
         self.file.preallocate(len)
+    }
+}
+
+/// Reads the disk of a running node without changing the run.
+#[derive(Clone)]
+pub(crate) struct DiskReader {
+    pub(crate) disk: SimStorage,
+    pub(crate) master: Option<LocalMasterKey>,
+}
+
+impl DiskReader {
+    /// A copy of the disk as it is now, with its keys.
+    pub(crate) fn copy(&self) -> Result<SharedStorage, Violation> {
+        let copy = Arc::new(self.disk.fork());
+        let Some(master) = self.master.clone() else { return Ok(copy) };
+        let (master, randomness) = (Arc::new(master), Randomness::simulated(0));
+        let options = EncryptionOptions { master, mode: Mode::ReadOnly, randomness, now_ms: 0 };
+        unlock(copy, options).map_err(|error| error.to_string())
     }
 }
 

@@ -6,6 +6,7 @@ use isthmus_storage::fs::Rng;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::encryption;
 use crate::oracle::{Oracle, Violation};
 use crate::run::{Faults, Plan};
 
@@ -25,6 +26,9 @@ pub(crate) async fn inject_faults(
     let start = Duration::from_millis(300 + rng.below(700) + formats);
     cluster.run_until(Instant::now() + start + later).await?;
     for _ in 0..plan.events {
+        if plan.is_encrypted {
+            encryption::operate(cluster, rng, plan.faults).await?;
+        }
         let lasts = match plan.faults {
             Faults::None => Duration::ZERO,
             Faults::Crashes => crash(cluster, rng),

@@ -9,7 +9,8 @@
 //! and SQS, or commands of the broker. Meanwhile
 //! - nodes lose power, are killed and restarted, lose their data, or join,
 //! - the network is partitioned and connections break,
-//! - disks are slow or fail, wall clocks jump, and leadership is transferred.
+//! - disks are slow or fail, wall clocks jump, and leadership is transferred,
+//! - in encrypted runs, encryption is enabled and disabled, keys rotate, and the key service fails.
 //!
 //! Then everything is healed, and the run checks what the clients were told:
 //! - Confirmed messages were settled or are still in their queues. Refused messages never appear.
@@ -28,6 +29,7 @@
 //! - Each confirmed message of an SNS topic reaches each subscribed queue whose policy allows it, and no
 //!   other; that of a FIFO topic once and in order.
 //! - A term has at most one leader, and two nodes never act as the leader at the same time.
+//! - No key and nonce cover two texts. Every conversion finishes, and leaves no plaintext.
 //! - In the end all nodes have the same ledger.
 
 mod aws;
@@ -35,6 +37,7 @@ mod bridge;
 mod client;
 mod cluster;
 mod disk;
+mod encryption;
 mod faults;
 mod groups;
 mod net;
@@ -49,5 +52,6 @@ mod streams;
 mod two_phase;
 mod workload;
 
+pub use encryption::EncryptionTally;
 pub use oracle::{StreamTally, Tally, Violation};
 pub use run::{Faults, Plan, Trace, run};

@@ -23,8 +23,9 @@ use isthmus_cluster::raft::{Incoming, Install, RaftLogOptions};
 use isthmus_core::stream::StreamChange;
 use isthmus_core::{Fact, Ledger, Part};
 use isthmus_model::QueueId;
+use isthmus_storage::encryption::{EncryptionOptions, KeyId, active_key, unlock};
 use isthmus_storage::fs::Rng;
-use isthmus_storage::{Error as StorageError, LogId, LogOptions, WriterOptions};
+use isthmus_storage::{Error as StorageError, LogId, LogOptions, SharedStorage, WriterOptions};
 use isthmus_test_users::AcceptAll;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -137,6 +138,7 @@ pub(crate) struct Node {
     pub(crate) broker: Broker,
     pub(crate) aws: Option<Endpoint>,
     driver: Weak<Combining>,
+    storage: SharedStorage,
     serving: Serving,
     directory: Directory,
     listening: JoinHandle<()>,
@@ -220,6 +222,7 @@ impl Node {
         incarnation: NodeIncarnation,
         (setup, ahead): (Setup, Duration),
         (net, disk, seed): (&Net, &SlowDisk, u64),
+        encryption: Option<EncryptionOptions>,
         simulation: &Simulation,
         on_failure: OnFailure,
     ) -> Result<Node, RecoveryError> {
@@ -253,7 +256,7 @@ impl Node {
             async move { server.listen(listener).await.unwrap_or_default() }
         });
         let network = Network::new(Dialer::new(local, net.dialling(incarnation.node)));
-        let options = broker_options(setup, disk, threads.clone(), on_failure);
+        let mut options = broker_options(setup, disk, threads.clone(), on_failure);
         let cluster = cluster_options(incarnation);
         let (network, watch) = network.guard_pre_votes(cluster.member.election_timeout);
         tokio::spawn(watch);
@@ -266,13 +269,21 @@ impl Node {
                 driver = Arc::downgrade(&combining);
                 combining
             };
-            let broker = Broker::start_member(options, cluster, network, &runtime, drive);
+            let start = || {
+                if let Some(encryption) = encryption {
+                    options.storage = unlock(Arc::clone(&options.storage), encryption)?;
+                }
+                let storage = Arc::clone(&options.storage);
+                let broker = Broker::start_member(options, cluster, network, &runtime, drive);
+                broker.map(|broker| (broker, storage))
+            };
+            let started = start();
             // After the run nobody waits for the result.
-            tell.send(broker.map(|broker| (broker, driver))).unwrap_or_default();
+            tell.send(started.map(|started| (started, driver))).unwrap_or_default();
         })?;
         let started =
             told.await.map_err(|_| RecoveryError::Member("the start panicked".to_owned()));
-        let (broker, driver) = match started {
+        let ((broker, storage), driver) = match started {
             Ok(Ok(started)) => started,
             Ok(Err(error)) | Err(error) => {
                 listening.abort();
@@ -295,7 +306,8 @@ impl Node {
             crate::bridge::start(&broker, env, &mut runner, setup.streams);
         }
         let services = Mutex::new(Some(runner));
-        let this = Node { broker, aws, driver, serving, directory, listening, clients, services };
+        let this =
+            Node { broker, aws, driver, storage, serving, directory, listening, clients, services };
         if let Some(membership) = this.broker.membership() {
             let member = membership.member();
             server.set_raft(member.raft().clone());
@@ -312,6 +324,16 @@ impl Node {
     /// Whether `member` has reported to this node what it had acknowledged before its restart.
     pub(crate) fn has_reported(&self, member: MemberId) -> bool {
         self.directory.has_reported(member)
+    }
+
+    /// The data key of new files; `None` if they are plain.
+    pub(crate) fn active_key(&self) -> Option<KeyId> {
+        active_key(&*self.storage)
+    }
+
+    /// Whether it has files or keys to replace. Unlike its status, this does not use the disk.
+    pub(crate) fn is_converting(&self) -> bool {
+        self.storage.keyring().is_some_and(|keyring| !keyring.stored().is_settled())
     }
 
     /// Notes a task that serves a client connection.

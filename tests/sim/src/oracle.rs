@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::encryption::EncryptionTally;
 use crate::runtime::virtual_time;
 
 /// A violated guarantee.
@@ -103,6 +104,8 @@ pub struct Tally {
     pub tails_lost: u64,
     /// What was done with streams.
     pub streams: StreamTally,
+    /// What was done with encryption.
+    pub encryption: EncryptionTally,
 }
 
 /// How much was done with streams.
@@ -423,6 +426,7 @@ impl Tally {
             page_files: self.page_files + other.page_files,
             tails_lost: self.tails_lost + other.tails_lost,
             streams: self.streams.and(other.streams),
+            encryption: self.encryption.and(other.encryption),
         }
     }
 }

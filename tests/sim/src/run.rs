@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::bridge::Feeder;
 use crate::cluster::{Cluster, add_members, watch_leaders};
+use crate::encryption::{self, Backlog, Encryption};
 use crate::faults::inject_faults;
 use crate::groups::{self, Groups};
 use crate::node::{Held, Node, Setup};
@@ -35,6 +36,8 @@ pub struct Plan {
     pub events: u64,
     /// Which kinds of faults.
     pub faults: Faults,
+    /// Whether nodes use encryption at rest, and change their keys between the faults.
+    pub is_encrypted: bool,
 }
 
 /// The kinds of faults in a run.
@@ -75,7 +78,7 @@ pub fn run(seed: u64, plan: Plan, prepare: &dyn Fn(&SimStorage)) -> Result<Trace
 
 fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
     // By the seed itself, so that the shortest run of seeds has them.
-    let (serves_aws, streams) = (seed % 5 == 3, seed % 2 == 1);
+    let (serves_aws, streams) = (seed % 5 == 3 && !plan.is_encrypted, seed % 2 == 1);
     Setup {
         nodes: plan.nodes,
         // Topics and streams need the newest format, so fewer of their runs begin without it.
@@ -84,7 +87,7 @@ fn setup(seed: u64, rng: &mut Rng, plan: Plan) -> Setup {
         clocks_jump: rng.chance(30),
         power_fails: plan.faults != Faults::LostTails,
         disks_fail: plan.faults == Faults::All && rng.chance(40),
-        pages: rng.chance(if streams { 70 } else { 40 }),
+        pages: rng.chance(if streams || plan.is_encrypted { 70 } else { 40 }),
         forgets: rng.chance(if streams { 60 } else { 40 }),
         bridges: rng.chance(25),
         streams,
@@ -101,6 +104,7 @@ async fn in_simulation(
 ) -> Result<Trace, Violation> {
     let setup = setup(seed, &mut rng, plan);
     let mut cluster = Cluster::new(setup, simulation, &mut rng, prepare);
+    cluster.encryption = plan.is_encrypted.then(|| Encryption::new(&mut rng));
     let oracle = Oracle::default();
     let (stop, stopping) = watch::channel(false);
     let running = cluster.running.clone();
@@ -148,6 +152,9 @@ async fn in_simulation(
     let jobs = (seed % 3 == 1).then(|| tokio::spawn(Jobs::run(context.clone(), Rng::new(!seed))));
     let streams =
         setup.streams.then(|| Streams::start(&context, Rng::new(rng.next_u64()), &mut clients));
+    let backlog = plan
+        .is_encrypted
+        .then(|| tokio::spawn(Backlog::run(context.clone(), Rng::new(rng.next_u64()))));
     let watching = tokio::spawn(watch_leaders(running.clone(), oracle.clone()));
     let taking_in = tokio::spawn(add_members(running, cluster.members.clone()));
     let later = match setup {
@@ -169,6 +176,7 @@ async fn in_simulation(
                 sns,
                 jobs,
                 streams,
+                backlog,
             };
             check(&mut cluster, &mut rng, &oracle, clients, coordinator).await
         }
@@ -180,8 +188,9 @@ async fn in_simulation(
     checked?;
     digests.push(oracle.digest());
     oracle.broken().map_or(Ok(()), Err)?;
-    let joined = Tally { joined: cluster.members.joined(), ..Tally::default() };
-    Ok(Trace { digests, tally: oracle.tally().and(cluster.written).and(joined) })
+    let encryption = cluster.encryption.as_ref().map(Encryption::tally).unwrap_or_default();
+    let others = Tally { joined: cluster.members.joined(), encryption, ..Tally::default() };
+    Ok(Trace { digests, tally: oracle.tally().and(cluster.written).and(others) })
 }
 
 /// All clients of a run.
@@ -198,6 +207,7 @@ struct Clients {
     sns: Option<JoinHandle<sns::Publisher>>,
     jobs: Option<JoinHandle<Jobs>>,
     streams: Option<Streams>,
+    backlog: Option<JoinHandle<Backlog>>,
 }
 
 impl Clients {
@@ -228,6 +238,7 @@ async fn check(
     cluster.heal().await?;
     let (groups, feeder, sns) = (clients.groups.take(), clients.feeder.take(), clients.sns.take());
     let (jobs, streams) = (clients.jobs.take(), clients.streams.take());
+    let backlog = clients.backlog.take();
     clients.end().await?;
     let context = ClientContext {
         running: cluster.running.clone(),
@@ -261,15 +272,20 @@ async fn check(
     if let Some(sns) = sns {
         sns.await.map_err(|error| error.to_string())?.check(&context, rng).await?;
     }
+    if let Some(backlog) = backlog {
+        let backlog = backlog.await.map_err(|error| error.to_string())?;
+        encryption::convert_while_idle(cluster, rng).await?;
+        backlog.check(&context, rng).await?;
+    }
     if let Some(streams) = &streams {
         streams.replay(&context, rng).await?;
     }
     oracle.broken().map_or(Ok(()), Err)?;
     compare(cluster).await?;
-    match streams {
-        Some(streams) => streams.check(cluster).await,
-        None => Ok(()),
+    if let Some(streams) = streams {
+        streams.check(cluster).await?;
     }
+    encryption::check_disks(cluster).await
 }
 
 /// Waits until all nodes have applied the same entries, and compares their ledgers.

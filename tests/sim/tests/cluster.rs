@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use isthmus_cluster::planted::refuse_proposals;
-use isthmus_sim::{Faults, Plan, StreamTally, Tally, run};
+use isthmus_sim::{EncryptionTally, Faults, Plan, StreamTally, Tally, run};
 use isthmus_storage::SimStorage;
 use isthmus_storage::fs::SyncSite;
 use isthmus_test_support::alone::{has_passed, run_alone};
@@ -14,7 +14,12 @@ use isthmus_test_support::seeds::seeds;
 
 /// A plan for three nodes with four faults.
 const fn plan(faults: Faults) -> Plan {
-    Plan { nodes: 3, events: 4, faults }
+    Plan { nodes: 3, events: 4, faults, is_encrypted: false }
+}
+
+/// The same with encryption at rest.
+const fn encrypted(faults: Faults) -> Plan {
+    Plan { is_encrypted: true, ..plan(faults) }
 }
 
 fn untouched(_: &SimStorage) {}
@@ -36,8 +41,9 @@ fn in_own_process(name: &str, panics: &[&str], test: impl FnOnce()) {
     assert!(is_noticed, "{}: {said}", ended.status);
 }
 
-/// Runs seeds, names those that fail, and checks that together they did enough.
-fn run_seeds(short: u64, plan: Plan) {
+/// Runs seeds and names those that fail. Returns what they did; `None` for a single repeated seed,
+/// which does not do everything.
+fn tally_of_seeds(short: u64, plan: Plan) -> Option<Tally> {
     // Shows the logs of the nodes if RUST_LOG is set.
     let quiet = tracing_subscriber::filter::LevelFilter::OFF;
     let filter = tracing_subscriber::EnvFilter::builder().with_default_directive(quiet.into());
@@ -60,10 +66,12 @@ fn run_seeds(short: u64, plan: Plan) {
     }
     eprintln!("{sum:?}");
     assert!(broken.is_empty(), "seeds {broken:?}");
-    if seeds(short).count() == 1 {
-        // A single repeated seed does not do everything.
-        return;
-    }
+    (seeds(short).count() > 1).then_some(sum)
+}
+
+/// Runs seeds, and checks that together they did enough.
+fn run_seeds(short: u64, plan: Plan) {
+    let Some(sum) = tally_of_seeds(short, plan) else { return };
     assert!(sum.checkpoints > 0 && sum.page_files > 0, "no checkpoints or page files");
     assert!(sum.confirmed > 0 && sum.settled > 0 && sum.redeliveries > 0, "too few messages");
     assert!(sum.confirmed_by_protocol > 0 && sum.exactly_once > 0, "an unused protocol");
@@ -86,7 +94,7 @@ fn run_seeds(short: u64, plan: Plan) {
 
 #[test]
 fn single_node_cluster() {
-    run_seeds(20, Plan { nodes: 1, events: 4, faults: Faults::Crashes });
+    run_seeds(20, Plan { nodes: 1, ..plan(Faults::Crashes) });
 }
 
 #[test]
@@ -113,10 +121,37 @@ fn survives_refused_proposals() {
 }
 
 #[test]
+fn encryption_survives_all_faults() {
+    let Some(sum) = tally_of_seeds(16, encrypted(Faults::All)) else { return };
+    let EncryptionTally { texts, enabled, disabled, data_keys, master_keys, .. } = sum.encryption;
+    assert!(![texts, enabled, disabled, data_keys, master_keys].contains(&0), "too few changes");
+    let EncryptionTally { unavailable, interrupted, encrypted_disks, plain_disks, .. } =
+        sum.encryption;
+    assert!(unavailable > 0 && interrupted > 0, "no rotation or conversion was disturbed");
+    assert!(encrypted_disks > 0 && plain_disks > 0, "the clusters were not mixed");
+    assert!(sum.snapshots > 0 && sum.page_files > 0, "no snapshots or page files");
+    assert!(sum.streams.written > 0, "no stream had a segment");
+}
+
+#[test]
+fn encryption_survives_lost_log_tails() {
+    let Some(sum) = tally_of_seeds(3, encrypted(Faults::LostTails)) else { return };
+    assert!(sum.tails_lost > 0 && sum.encryption.texts > 0, "too little was done");
+}
+
+#[test]
 fn a_seed_replays() {
+    must_replay(4, plan(Faults::All));
+}
+
+#[test]
+fn an_encrypted_seed_replays() {
+    must_replay(2, encrypted(Faults::All));
+}
+
+fn must_replay(short: u64, plan: Plan) {
     let mut digests = BTreeSet::new();
-    for seed in seeds(4) {
-        let plan = plan(Faults::All);
+    for seed in seeds(short) {
         let first = run(seed, plan, &untouched).unwrap();
         let second = run(seed, plan, &untouched).unwrap();
         assert_eq!(first, second, "seed {seed} does not replay");

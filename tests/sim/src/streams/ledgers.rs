@@ -9,12 +9,13 @@ use isthmus_core::paging::PageKey;
 use isthmus_core::stream::{ReadError, Segment};
 use isthmus_core::{Ledger, MessageRun, Part, QueueLedger, codec};
 use isthmus_model::stream::offset_of;
-use isthmus_storage::SimStorage;
+use isthmus_storage::Storage;
 use isthmus_storage::pages::{PageAddress, PageFile};
 use tokio::time::{sleep, timeout};
 
 use super::history::{History, Record, Records};
 use super::{CONSUMER, EVENTS, STREAMS, Streams};
+use crate::disk::DiskReader;
 use crate::node::{Node, VHOST};
 use crate::oracle::{StreamTally, Violation};
 use crate::workload::ClientContext;
@@ -97,15 +98,15 @@ pub(super) async fn watch(streams: Streams, context: ClientContext) {
 /// All messages of each stream, as `node` has them in its memory and on its `disk`.
 pub(super) async fn contents(
     node: &Node,
-    disk: SimStorage,
+    disk: DiskReader,
 ) -> Result<BTreeMap<&'static str, Records>, Violation> {
     // Within a turn, so that no file of the ledger is removed meanwhile.
     let read = move |shard: &mut Shard| {
-        let (ledger, disk) = (shard.ledger(), disk.fork());
+        let (ledger, disk) = (shard.ledger(), disk.copy()?);
         ledger.check_streams()?;
         let each = STREAMS.into_iter().map(|name| {
             let queue = stream_of(ledger, name).ok_or_else(|| "it is missing".to_owned());
-            let records = queue.and_then(|queue| records(queue, &disk));
+            let records = queue.and_then(|queue| records(queue, &*disk));
             Ok((name, records.map_err(|what| format!("stream '{name}': {what}"))?))
         });
         each.collect()
@@ -113,7 +114,7 @@ pub(super) async fn contents(
     node.look(read).await.ok_or("it has ended")?
 }
 
-pub(super) fn records(queue: &QueueLedger, disk: &SimStorage) -> Result<Records, Violation> {
+pub(super) fn records(queue: &QueueLedger, disk: &dyn Storage) -> Result<Records, Violation> {
     let first = queue.stream.as_deref().ok_or("it is an ordinary queue")?.first.sequence;
     let mut records = Records::new();
     let mut add = |run: &MessageRun, from: u64| {
@@ -142,7 +143,7 @@ pub(super) fn records(queue: &QueueLedger, disk: &SimStorage) -> Result<Records,
 }
 
 /// The runs of a segment's chunks, which must match its index.
-fn runs(segment: &Segment, disk: &SimStorage) -> Result<Vec<MessageRun>, Violation> {
+fn runs(segment: &Segment, disk: &dyn Storage) -> Result<Vec<MessageRun>, Violation> {
     let file = PageFile::open(disk, segment.index.file).map_err(|error| error.to_string())?;
     let mut runs = Vec::new();
     let mut read = |key: PageKey| {

@@ -99,12 +99,12 @@ impl Streams {
     /// Compares every node with what clients were told, once all have applied the same entries.
     pub(crate) async fn check(&self, cluster: &Cluster<'_>) -> Result<(), Violation> {
         for (number, node) in cluster.running.all() {
-            let contents = ledgers::contents(&node, cluster.disk(number)).await;
+            let contents = ledgers::contents(&node, cluster.reader(number)).await;
             let checked = contents.and_then(|contents| self.history.lock().check(&contents));
             checked.map_err(|what| format!("node {number}: {what}"))?;
-            let (shards, disk) = (self.shards.lock().clone(), cluster.disk(number));
+            let (shards, disk) = (self.shards.lock().clone(), cluster.reader(number));
             let checked =
-                node.look(move |shard: &mut Shard| shards.check(shard.ledger(), &disk.fork()));
+                node.look(move |shard: &mut Shard| shards.check(shard.ledger(), &*disk.copy()?));
             let checked = checked.await.unwrap_or(Err("it has ended".to_owned()));
             checked.map_err(|what| format!("node {number}: {what}"))?;
         }

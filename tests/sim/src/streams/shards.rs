@@ -9,7 +9,7 @@ use isthmus_core::Ledger;
 use isthmus_model::shards::{NewSuperStream, Shard, ShardMap, even_ranges, hash_key};
 use isthmus_model::stream::{Offset, StreamOp};
 use isthmus_model::{SettingKey, SettingKind};
-use isthmus_storage::SimStorage;
+use isthmus_storage::Storage;
 use isthmus_storage::fs::Rng;
 
 use super::{User, ask, ledgers, publishers};
@@ -114,7 +114,7 @@ impl User {
 
 impl ShardHistory {
     /// Compares a node's ledger with what the producer was told.
-    pub(super) fn check(&self, ledger: &Ledger, disk: &SimStorage) -> Result<(), Violation> {
+    pub(super) fn check(&self, ledger: &Ledger, disk: &dyn Storage) -> Result<(), Violation> {
         let key = SettingKey::of_vhost(SettingKind::ShardMap, VHOST, TRUCKS);
         let Some(map) = ledger.settings().get(&key).and_then(|map| ShardMap::from_table(map))
         else {
