@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::address::Accounts;
 use crate::budget::Budgets;
+use crate::encryption::QueueIndex;
 use crate::firehose::{self, Firehose, FirehoseOptions};
 use crate::http;
 use crate::keys::{AccessKeys, HandleKeys};
@@ -43,6 +44,8 @@ pub struct Options {
     pub deployment: Deployment,
     /// Whether SNS delivers only to queues whose policy allows it, as at AWS.
     pub requires_queue_policy: bool,
+    /// Whether a plain broker refuses requests for encryption, and encrypted resources need HTTPS.
+    pub requires_encryption: bool,
     /// Those of Kinesis.
     pub kinesis: KinesisOptions,
 }
@@ -63,6 +66,7 @@ pub(crate) struct Shared {
     pub(crate) handles: Arc<dyn HandleKeys>,
     pub(crate) accounts: Accounts,
     pub(crate) queues: Queues,
+    pub(crate) requesting_queues: QueueIndex,
     pub(crate) first_receives: FirstReceives,
     pub(crate) counts: Counts,
     pub(crate) moves: Moves,
@@ -114,6 +118,7 @@ impl Endpoint {
             handles,
             accounts,
             queues: Queues::default(),
+            requesting_queues: QueueIndex::default(),
             first_receives: FirstReceives::default(),
             counts: Counts::default(),
             moves: Moves::default(),

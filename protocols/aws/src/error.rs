@@ -30,6 +30,7 @@ pub(crate) enum Code {
     InvalidClientTokenId,
     InvalidMessageContents,
     InvalidParameterValue,
+    InvalidSecurity,
     MalformedPolicyDocument,
     MalformedRequest,
     MissingAuthenticationToken,
@@ -144,6 +145,7 @@ impl Code {
             Code::InvalidParameterValue => {
                 common!("InvalidParameterValueException", "InvalidParameterValue", 400)
             }
+            Code::InvalidSecurity => sqs!("InvalidSecurity", "InvalidSecurity", 403),
             Code::MalformedPolicyDocument => {
                 common!("MalformedPolicyDocumentException", "MalformedPolicyDocument", 400)
             }
@@ -259,6 +261,7 @@ impl Error {
             Code::InvalidParameterValue
             | Code::MalformedPolicyDocument
             | Code::UnsupportedOperation => Code::INVALID_ARGUMENT,
+            Code::InvalidSecurity => Code::Exception("AccessDeniedException", 400),
             Code::MissingParameter => Code::Exception("ValidationException", 400),
             Code::OverLimit => Code::LIMIT_EXCEEDED,
             Code::RequestThrottled => Code::PROVISIONED_THROUGHPUT_EXCEEDED,

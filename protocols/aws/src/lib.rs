@@ -11,7 +11,8 @@
 //!    has the user's permissions. `access` applies IAM policies first.
 //! 5. `answer` writes JSON, CBOR or XML, and `events` an event stream.
 //!
-//! Large requests and responses share a `budget` of memory.
+//! Large requests and responses share a `budget` of memory. All services follow the same rules for
+//! their `encryption` attributes.
 //!
 //! SQS and SNS store a `message` in the same way: `head` is the format, and `convert` shows it to
 //! other protocols.
@@ -28,6 +29,7 @@ mod call;
 mod cbor;
 mod connection;
 mod convert;
+mod encryption;
 mod endpoint;
 mod error;
 mod events;
@@ -58,6 +60,7 @@ mod value;
 
 pub use address::is_account;
 pub use convert::{AwsEncoding, KinesisEncoding};
+pub use encryption::EncryptionRequests;
 pub use endpoint::{Endpoint, Options};
 pub use firehose::definitions::{FirehoseErrors, FirehoseSections, preview_firehose_definitions};
 pub use firehose::{DeliveryCounts, DeliveryError, DeliveryState, DeliveryStatus, FirehoseOptions};

@@ -1,11 +1,14 @@
 //! The sections of SNS, Kinesis and Firehose in definitions. Whoever serves them knows their fields.
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use isthmus_broker::Author;
-use isthmus_model::CommandError;
+use isthmus_model::{CommandError, Table, TopologyChange};
 use serde_json::Value;
 
 use crate::definitions::blocking;
+use crate::plan::Change;
 use crate::{Definitions, Document, Error, LeftOut};
 
 pub(crate) const SECTIONS: [&str; 9] = [
@@ -39,6 +42,25 @@ pub trait AwsDefinitions: Send + Sync {
         author: Option<Author>,
         sections: &'a AwsSections,
     ) -> BoxFuture<'a, Result<AwsErrors, CommandError>>;
+
+    /// Checks the SQS attributes of a queue that is about to be declared.
+    fn check_queue<'a>(
+        &'a self,
+        vhost: &'a Arc<str>,
+        name: &'a Arc<str>,
+        attributes: &'a Table,
+    ) -> BoxFuture<'a, Result<(), CommandError>>;
+}
+
+/// Lets SQS refuse a change that declares a queue with attributes.
+pub(crate) async fn check(target: &Definitions, change: &Change) -> Result<(), CommandError> {
+    match (&target.aws, change) {
+        (
+            Some(aws),
+            Change::Topology(vhost, TopologyChange::DeclareQueueWith { def, attributes }),
+        ) => aws.check_queue(vhost, &def.name, attributes).await,
+        _ => Ok(()),
+    }
 }
 
 /// Adds the sections that are not empty. Without them the document is what tools for RabbitMQ expect.

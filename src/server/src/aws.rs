@@ -99,6 +99,7 @@ pub(crate) fn options(config: &Config) -> Options {
             vpc_endpoints: config.aws.vpc_endpoints.0.clone(),
         },
         requires_queue_policy: config.aws.sns.require_queue_policy,
+        requires_encryption: config.aws.require_encryption,
         kinesis: config.aws.kinesis.clone(),
     }
 }

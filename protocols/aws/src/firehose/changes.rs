@@ -13,9 +13,10 @@ use tokio::sync::OwnedRwLockWriteGuard;
 
 use super::access::no_source;
 use super::catalog::DeliveryStream;
-use super::definition::{Definition, hidden_stream, key_of, offset_name, to_table};
+use super::definition::{Arn, Definition, hidden_stream, key_of, offset_name, to_table};
 use super::delivery::{Progress, look, set_offsets};
 use super::{command_error, not_found, service_client};
+use crate::encryption::Warning;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::kinesis::errors::refusal;
@@ -85,7 +86,27 @@ impl Change {
     ) -> Result<(), Error> {
         let mut def = self.current(stream)?.def.clone();
         edit(&mut def)?;
-        self.write(stream.key.clone(), Some(to_table(&def))).await
+        self.update(stream.key.clone(), &def).await
+    }
+
+    /// Replaces the definition of an existing delivery stream.
+    pub(super) async fn update(self, key: SettingKey, def: &Definition) -> Result<(), Error> {
+        let (warning, arn) = self.check_encryption(&key, def)?;
+        self.write(key, Some(to_table(def))).await.map(|()| warning.log(&arn))
+    }
+
+    /// Checks the encryption that `def` requests. Also returns the ARN for the warning.
+    fn check_encryption(
+        &self,
+        key: &SettingKey,
+        def: &Definition,
+    ) -> Result<(Warning, String), Error> {
+        let (shared, old) = (&self.shared, self.shared.firehose.catalog.get(key));
+        let old_key = old.as_ref().and_then(|old| old.def.requested_key());
+        let warning =
+            shared.check_encryption(old_key, def.requested_key(), Code::INVALID_ARGUMENT)?;
+        let account = shared.accounts.of(&key.vhost);
+        Ok((warning, Arn { region: &def.region, account: &account, name: &key.name }.to_string()))
     }
 
     pub(super) async fn create(self, key: SettingKey, def: Definition) -> Result<(), Error> {
@@ -99,10 +120,11 @@ impl Change {
             let text = format!("An account can have {STREAMS_MAX} delivery streams.");
             return Err(Error::new(Code::LIMIT_EXCEEDED, text));
         }
+        let (warning, arn) = self.check_encryption(&key, &def)?;
         detached(async move {
             self.clean_up(&key).await?;
             let created = self.set_up(&key, &def).await;
-            self.clean_up(&key).await.and(created)
+            self.clean_up(&key).await.and(created).map(|()| warning.log(&arn))
         })
         .await
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Subscriber;
 use crate::address::is_account;
+use crate::encryption::SERVICE_KEY;
 use crate::error::{Code, Error};
 use crate::keys::AccessKeys;
 
@@ -55,7 +56,7 @@ pub(super) struct Source {
     pub(super) owner: Subscriber,
 }
 
-/// Server-side encryption as it was requested. It is only shown.
+/// Server-side encryption as it was requested. See [`crate::encryption`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Encryption {
@@ -83,6 +84,11 @@ impl Definition {
 
     pub(super) fn source_stream(&self) -> Option<&str> {
         self.source.as_ref().map(|source| &*source.stream)
+    }
+
+    /// The key that it requests encryption with.
+    pub(super) fn requested_key(&self) -> Option<&str> {
+        Some(self.encryption.as_ref()?.key_arn.as_deref().unwrap_or(SERVICE_KEY))
     }
 
     /// Stores a destination.

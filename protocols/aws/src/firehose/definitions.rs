@@ -198,5 +198,5 @@ async fn import_stream(
         def.bump_version(&shared.env);
         def.set_destination(keys, &destination)?;
     }
-    change.write(key, Some(super::definition::to_table(&def))).await
+    change.update(key, &def).await
 }

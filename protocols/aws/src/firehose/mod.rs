@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use isthmus_broker::{Broker, Client, Unrestricted};
 use isthmus_firehose::{Invalid, Sinks};
-use isthmus_model::CommandError;
+use isthmus_model::{CommandError, SettingKey};
 use tokio::sync::RwLock;
 
 use self::catalog::Catalog;
@@ -35,6 +35,7 @@ pub(crate) use self::operations::SERVICE;
 pub(crate) use self::put::{may_put, put_as};
 pub(crate) use self::status::statuses;
 pub use self::status::{DeliveryCounts, DeliveryError, DeliveryState, DeliveryStatus};
+use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::kinesis::errors::invalid;
 
@@ -75,6 +76,12 @@ impl Firehose {
             changing: Arc::default(),
         }
     }
+}
+
+/// The delivery streams that request encryption.
+pub(crate) fn requesting_encryption(shared: &Shared) -> Vec<SettingKey> {
+    let all = shared.firehose.catalog.all().into_iter();
+    all.filter(|stream| stream.def.encryption.is_some()).map(|stream| stream.key.clone()).collect()
 }
 
 impl From<Invalid> for Error {

@@ -18,7 +18,6 @@ use crate::error::{Code, Error};
 use crate::kinesis::validate::{self, missing};
 use crate::protocol::Protocol;
 use crate::service::{Operation, Service, invalid_action};
-use crate::sqs::settings::warn_not_encrypted;
 use crate::value::Fields;
 
 /// A delivery stream has one destination.
@@ -89,12 +88,8 @@ async fn create(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error
     }
     let change = Change::begin(shared, author).await;
     def.set_destination(&*shared.keys, &destination)?;
-    let wants_encryption = def.encryption.is_some();
     change.create(key_of(&account.vhost, name), def).await?;
     let arn = Arn { region: call.region, account: &account.id, name }.to_string();
-    if wants_encryption {
-        warn_not_encrypted(&arn);
-    }
     Ok(call.answer_with(&json!({ "DeliveryStreamARN": arn })))
 }
 
@@ -217,11 +212,11 @@ async fn edit(
     name: &str,
     tag_change: Option<&TagChange>,
     edit: impl FnOnce(&mut Definition) -> Result<(), Error>,
-) -> Result<String, Error> {
+) -> Result<Answer, Error> {
     let mut requester = Requester::of(call).await?;
     let stream = requester.find(name, Some(Action::Configure), tag_change).await?;
     let (shared, author) = (requester.shared, requester.author());
-    Change::begin(shared, author).await.edit(&stream, edit).await.map(|()| stream.arn(shared))
+    Change::begin(shared, author).await.edit(&stream, edit).await.map(|()| call.answer(0))
 }
 
 async fn change_tags(call: &Call<'_>, name: &str, change: TagChange) -> Result<Answer, Error> {
@@ -230,7 +225,7 @@ async fn change_tags(call: &Call<'_>, name: &str, change: TagChange) -> Result<A
         def.tags.extend(change.set.clone());
         parameters::check_tags(&def.tags)
     };
-    edit(call, name, Some(&change), apply).await.map(|_| call.answer(0))
+    edit(call, name, Some(&change), apply).await
 }
 
 async fn tag(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
@@ -255,12 +250,11 @@ async fn list_tags(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Er
     Ok(call.answer_with(&json!({ "Tags": page, "HasMoreTags": tags.next().is_some() })))
 }
 
-/// Stores what is shown of encryption, and returns the delivery stream's ARN.
 async fn set_encryption(
     call: &Call<'_>,
     name: &str,
     encryption: Option<Encryption>,
-) -> Result<String, Error> {
+) -> Result<Answer, Error> {
     let set = |def: &mut Definition| {
         def.encryption = encryption;
         if def.source.is_none() { Ok(()) } else { Err(only_for_direct_puts()) }
@@ -271,10 +265,9 @@ async fn set_encryption(
 async fn start_encryption(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let (name, encryption) = (stream_name(fields)?, parameters::encryption(fields)?);
     let encryption = encryption.unwrap_or(Encryption { key_arn: None });
-    warn_not_encrypted(&set_encryption(call, name, Some(encryption)).await?);
-    Ok(call.answer(0))
+    set_encryption(call, name, Some(encryption)).await
 }
 
 async fn stop_encryption(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
-    set_encryption(call, stream_name(fields)?, None).await.map(|_| call.answer(0))
+    set_encryption(call, stream_name(fields)?, None).await
 }

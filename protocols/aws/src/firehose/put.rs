@@ -80,36 +80,34 @@ async fn append(writer: &Client, account: &str, name: &str, batch: Batch) -> Res
     }
 }
 
-/// Stores the records of a request, and returns what gives the id of each.
+/// Stores the records of a request. Returns the beginning of the answer, and what gives the id of
+/// each record.
 async fn put(
     call: &Call<'_>,
     name: &str,
     batch: Batch,
-) -> Result<impl Fn(usize) -> String + use<>, Error> {
+) -> Result<(Answer, impl Fn(usize) -> String + use<>), Error> {
     let mut requester = Requester::of(call).await?;
     let stream = requester.find(name, Some(Action::Write), None).await?;
+    let requests_encryption = stream.def.encryption.is_some();
+    call.check_transport(requests_encryption)?;
     let Requester { shared, account, .. } = requester;
     let writer = writer(shared, &stream).await?;
     // The broker appends, but the user's rate limits apply.
     account.client.admit(&batch)?;
-    let records = batch.records.len() as u64;
+    let records = batch.records.len();
     let first = append(&writer, &account.id, name, batch).await?;
-    stats::add(&shared.counts.firehose_put_records, records);
-    Ok(move |at| format!("{}{:016x}", stream.def.id, first + at as u64))
-}
-
-/// Begins an answer. Whatever was requested, the broker does not encrypt records.
-fn answer(call: &Call<'_>, records: usize) -> Answer {
+    stats::add(&shared.counts.firehose_put_records, records as u64);
     let mut answer = call.answer(64 * records);
-    answer.flag("Encrypted", false);
-    answer
+    answer.flag("Encrypted", call.encrypts(requests_encryption));
+    Ok((answer, move |at| format!("{}{:016x}", stream.def.id, first + at as u64)))
 }
 
 pub(super) async fn put_record(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let name = stream_name(fields)?;
     let record = fields.structure("Record")?.ok_or_else(|| missing("Record"))?;
-    let id = put(call, name, batch_of(&[record], |_| "record.data".to_owned())?).await?;
-    let mut answer = answer(call, 1);
+    let (mut answer, id) =
+        put(call, name, batch_of(&[record], |_| "record.data".to_owned())?).await?;
     answer.text("RecordId", &id(0));
     Ok(answer)
 }
@@ -122,8 +120,7 @@ pub(super) async fn put_record_batch(
     let records = fields.structures("Records")?.ok_or_else(|| missing("Records"))?;
     length(None, "Records", records.len(), 1..=BATCH_RECORDS_MAX)?;
     let batch = batch_of(&records, |at| format!("records.{}.member.data", at + 1))?;
-    let id = put(call, name, batch).await?;
-    let mut answer = answer(call, records.len());
+    let (mut answer, id) = put(call, name, batch).await?;
     answer.number("FailedPutCount", 0);
     answer.objects(Names::of("RequestResponses"), 0..records.len(), |answer, at| {
         answer.text("RecordId", &id(at));

@@ -29,7 +29,7 @@ pub(crate) struct Attributes {
     pub(crate) auto_distribution: bool,
     pub(crate) record_kib_max: u32,
     pub(crate) warm_throughput_mibps: Option<u32>,
-    /// The key of `StartStreamEncryption`. Nothing is encrypted with it.
+    /// The key of `StartStreamEncryption`. It is only shown; the broker has its own keys.
     pub(crate) kms_key_id: Option<String>,
     /// Those of `EnableEnhancedMonitoring`. The broker's own metrics do not depend on them.
     pub(crate) shard_level_metrics: Vec<String>,
@@ -92,7 +92,7 @@ impl Attributes {
         if self.auto_distribution { "AUTO" } else { "USER_PARTITION_KEY" }
     }
 
-    /// `EncryptionType`
+    /// `EncryptionType` of the stream, as requested. Its records have their own.
     pub(crate) fn encryption_type(&self) -> &'static str {
         if self.kms_key_id.is_some() { "KMS" } else { "NONE" }
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::account::{AccountSettings, CONSUMERS_MAX};
-use super::arn::is_name;
+use super::arn::{is_name, stream_arn};
 use super::attributes::{
     Attributes, Consumer, RECORD_KIB_MAX, RECORD_KIB_MIN, from_setting, to_setting,
 };
@@ -23,6 +23,7 @@ use super::lifecycle::{HOUR_MS, ON_DEMAND_SHARDS, RETENTION_HOURS, check_shard_l
 use super::{edit, policies, settings, tags, validate};
 use crate::endpoint::Shared;
 use crate::error::Error;
+use crate::managed_stream::REGION;
 use crate::sns::ImportErrors;
 
 #[derive(Serialize, Deserialize)]
@@ -316,6 +317,9 @@ async fn import_stream(
     let old = shared.kinesis.streams.load(&client, &key.vhost, &key.name).await?;
     let existing = old.as_ref().map(|old| (&old.routes.map, &old.attributes));
     let (map, attributes) = entry.plan(existing, shared.env.now_ms()).map_err(refused)?;
+    let checked = settings::check_encryption(shared, existing.map(|(_, old)| old), &attributes);
+    let warning = checked.map_err(refused)?;
+    let arn = stream_arn(REGION, &shared.accounts.of(&key.vhost), &key.name);
     let op = match existing {
         None => Some(StreamOp::CreateSuperStream(Box::new(NewSuperStream::of_shards(map)))),
         Some((old, _)) => (map != *old).then(|| StreamOp::SetShards(Box::new(map))),
@@ -331,5 +335,5 @@ async fn import_stream(
             None => Ok(()),
         }
     };
-    lock.commit(storing).await
+    lock.commit(storing).await.map(|()| warning.log(&arn))
 }

@@ -36,6 +36,7 @@ mod tags;
 pub(crate) mod validate;
 
 use isthmus_broker::Broker;
+use isthmus_model::{SettingKey, SettingKind};
 
 use self::edit::Locks;
 pub(crate) use self::expiry::ShardExpiry;
@@ -43,6 +44,7 @@ use self::listing::Listings;
 pub(crate) use self::operations::SERVICE;
 use self::records::Records;
 use self::streams::Streams;
+use crate::endpoint::Shared;
 
 /// Settings of Kinesis.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -68,4 +70,13 @@ impl Kinesis {
             records: Records::default(),
         }
     }
+}
+
+/// The streams that request encryption.
+pub(crate) fn requesting_encryption(shared: &Shared) -> Vec<SettingKey> {
+    let settings = shared.broker.settings().borrow().clone();
+    let streams = settings.of_kind(SettingKind::DataStream).filter(|(_, table)| {
+        attributes::from_setting::<attributes::Attributes>(Some(table)).kms_key_id.is_some()
+    });
+    streams.map(|(key, _)| key.clone()).collect()
 }

@@ -7,9 +7,10 @@ use super::errors::invalid;
 use super::validate::{self, INT_MAX, required};
 use crate::answer::Answer;
 use crate::call::{Account, Call};
+use crate::encryption::Warning;
+use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::protocol::Names;
-use crate::sqs::settings::warn_not_encrypted;
 use crate::value::Fields;
 
 /// The values of `ShardLevelMetrics`. The last one stands for the others.
@@ -80,6 +81,16 @@ pub(super) fn check_warm_throughput(
     Err(Error::new(Code::ValidationError, text))
 }
 
+/// Checks the encryption that a new or changed stream requests.
+pub(super) fn check_encryption(
+    shared: &Shared,
+    old: Option<&Attributes>,
+    new: &Attributes,
+) -> Result<Warning, Error> {
+    let old_key = old.and_then(|old| old.kms_key_id.as_deref());
+    shared.check_encryption(old_key, new.kms_key_id.as_deref(), Code::INVALID_ARGUMENT)
+}
+
 /// Writes the member `WarmThroughput`, if it is set. There is nothing to warm up.
 pub(super) fn write_warm_throughput(out: &mut Answer, attributes: &Attributes) {
     let Some(mibps) = attributes.warm_throughput_mibps else { return };
@@ -142,7 +153,7 @@ pub(super) async fn set_warm_throughput(
     edit.store(&attributes).await.map(|_| out)
 }
 
-/// StartStreamEncryption and StopStreamEncryption. The key is only stored, as for an SQS queue.
+/// StartStreamEncryption and StopStreamEncryption. See [`crate::encryption`].
 pub(super) async fn set_encryption(
     call: &Call<'_>,
     fields: Fields<'_, '_>,
@@ -156,11 +167,11 @@ pub(super) async fn set_encryption(
     }
     let edit = Edit::of(call, fields).await?;
     let kms_key_id = call.operation.starts_with("Start").then(|| key.to_owned());
-    if kms_key_id.is_some() {
-        warn_not_encrypted(&edit.named.arn(call));
-    }
     let attributes = Attributes { kms_key_id, ..edit.attributes() };
-    edit.store(&attributes).await
+    let old = Some(&edit.named.stream.attributes);
+    let warning = check_encryption(&call.connection.shared, old, &attributes)?;
+    let arn = edit.named.arn(call);
+    edit.store(&attributes).await.inspect(|_| warning.log(&arn))
 }
 
 /// EnableEnhancedMonitoring and DisableEnhancedMonitoring

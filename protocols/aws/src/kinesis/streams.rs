@@ -31,6 +31,10 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
+    pub(crate) fn requests_encryption(&self) -> bool {
+        self.attributes.kms_key_id.is_some()
+    }
+
     /// When it was created, in Unix milliseconds; 0 if another protocol did that.
     pub(crate) fn created_ms(&self) -> u64 {
         let first = || self.routes.map.shards.first().map_or(0, |shard| shard.opened_ms);

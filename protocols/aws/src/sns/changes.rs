@@ -16,11 +16,12 @@ use super::catalog::{self, Scan, Selection};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{Topic, no_topic};
 use super::{Changed, SnsOptions, archive, delivery, ended, invalid, mobile, replay, routing};
+use crate::encryption::Warning;
 use crate::endpoint::Shared;
 use crate::error::{Code, Error};
 use crate::firehose;
 use crate::policy::check_format;
-use crate::sqs::settings::{KMS_KEY, POLICY, is_fifo, warn_not_encrypted};
+use crate::sqs::settings::{POLICY, is_fifo};
 
 /// Filter policies of one topic. Its publishers evaluate them all.
 pub(super) const FILTERS_MAX: usize = 200;
@@ -100,12 +101,12 @@ impl<'c> Change<'c> {
     }
 
     async fn store_topic(self, topic: &Topic) -> Result<(), Error> {
-        if topic.get(KMS_KEY).is_some() {
-            warn_not_encrypted(&topic.arn);
-        }
         let old = self.shared.sns.catalog().topics.get(&topic.key).cloned();
+        let warning = check_encryption(self.shared, old.as_deref(), topic)?;
         let table = topic.clone().dated(old.as_deref(), self.shared.env.now_s()).table();
-        self.commit(vec![(topic.key.clone(), Some(table))]).await
+        self.commit(vec![(topic.key.clone(), Some(table))]).await?;
+        warning.log(&topic.arn);
+        Ok(())
     }
 
     /// Stores a subscription. Unless it is active, its endpoint is sent a link that makes it so.
@@ -117,6 +118,16 @@ impl<'c> Change<'c> {
         }
         delivery::send_confirmation(shared, subscription).await
     }
+}
+
+/// Checks the encryption that a new or changed topic requests.
+pub(super) fn check_encryption(
+    shared: &Shared,
+    old: Option<&Topic>,
+    new: &Topic,
+) -> Result<Warning, Error> {
+    let old_key = old.and_then(Topic::requested_key);
+    shared.check_encryption(old_key, new.requested_key(), Code::INVALID_PARAMETER)
 }
 
 /// What a setting has that older nodes would ignore, and so lose messages.

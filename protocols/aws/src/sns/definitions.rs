@@ -14,20 +14,19 @@ use serde_json::{Map, Value, json};
 use super::attributes::Attributes;
 use super::catalog::{Catalog, SLICE, Scan, Selection};
 use super::changes::{
-    Change, FILTERS_MAX, SUBSCRIPTIONS, TOPICS, tagged, validate_dead_letter_queue,
-    validate_endpoint,
+    Change, FILTERS_MAX, SUBSCRIPTIONS, TOPICS, check_encryption, tagged,
+    validate_dead_letter_queue, validate_endpoint,
 };
 use super::management::{command_error, texts};
 use super::subscription::{FILTER_POLICY, Protocol, REDRIVE, State, Subscription, queue_of};
 use super::topic::{DEFAULT_REGION, Topic, no_topic};
-use super::{Changed, Sns, SnsOptions, delivery, invalid, mobile};
+use super::{Changed, SnsOptions, delivery, invalid, mobile};
 use crate::access::{Subscriber, SubscriberDefinition};
 use crate::address::{Accounts, arn};
 use crate::endpoint::{Options, Shared};
 use crate::error::Error;
 use crate::firehose;
 use crate::head::parse_uuid;
-use crate::keys::AccessKeys;
 
 /// For topics and for subscriptions: the index of each entry that was not imported, and why.
 pub type ImportErrors = [Vec<(usize, CommandError)>; 2];
@@ -133,8 +132,8 @@ async fn import_slice(
 ) -> Result<ImportErrors, Error> {
     let (change, owned) = (Change::begin(shared, author).await, Arc::clone(shared));
     let planning = shared.broker.blocking("sns", move || {
-        let Shared { env, accounts, sns, keys, .. } = &*owned;
-        Planner::new(env, Some(sns), accounts, &sns.options, Some(&**keys)).plan(&entries)
+        let Shared { env, accounts, sns, .. } = &*owned;
+        Planner::new(env, Some(&owned), accounts, &sns.options).plan(&entries)
     });
     let Plan { settings, unconfirmed, errors } = planning.await.ok_or(CommandError::NotLeader)?;
     change.write(settings).await?;
@@ -151,7 +150,7 @@ pub fn preview_definitions(
     sections: &[Vec<Value>; 2],
 ) -> ImportErrors {
     let accounts = Accounts::new(options.default_vhost, options.accounts);
-    Planner::new(&Environment::system(), None, &accounts, sns, None).plan(sections).errors
+    Planner::new(&Environment::system(), None, &accounts, sns).plan(sections).errors
 }
 
 #[derive(Default)]
@@ -165,14 +164,12 @@ struct Plan {
 
 struct Planner<'p> {
     env: &'p Environment,
-    /// Has what exists already; `None` in a preview.
-    sns: Option<&'p Sns>,
+    /// Has what exists already; `None` in a preview, which assumes that roles exist.
+    shared: Option<&'p Shared>,
     /// The entries so far.
     planned: Catalog,
     accounts: &'p Accounts,
     options: &'p SnsOptions,
-    /// `None` in a preview, which assumes that roles exist.
-    keys: Option<&'p dyn AccessKeys>,
     /// How many topics and subscriptions there will be.
     topic_count: usize,
     subscription_count: usize,
@@ -184,18 +181,17 @@ struct Planner<'p> {
 impl<'p> Planner<'p> {
     fn new(
         env: &'p Environment,
-        sns: Option<&'p Sns>,
+        shared: Option<&'p Shared>,
         accounts: &'p Accounts,
         options: &'p SnsOptions,
-        keys: Option<&'p dyn AccessKeys>,
     ) -> Planner<'p> {
+        let sns = shared.map(|shared| &shared.sns);
         Planner {
             env,
-            sns,
+            shared,
             planned: Catalog::empty(),
             accounts,
             options,
-            keys,
             topic_count: sns.map_or(0, |sns| sns.catalog().topics.len()),
             subscription_count: sns.map_or(0, |sns| sns.catalog().subscriptions.len()),
             filters: HashMap::new(),
@@ -205,7 +201,7 @@ impl<'p> Planner<'p> {
 
     /// Looks something up among the entries so far, and then among what exists.
     fn find<T>(&self, look: impl Fn(&Catalog) -> Option<T>) -> Option<T> {
-        look(&self.planned).or_else(|| look(&self.sns?.catalog()))
+        look(&self.planned).or_else(|| look(&self.shared?.sns.catalog()))
     }
 
     fn find_topic(&self, key: &SettingKey) -> Option<Arc<Topic>> {
@@ -243,8 +239,10 @@ impl<'p> Planner<'p> {
     }
 
     fn add_topic(&mut self, topic: &Topic) -> Result<(), CommandError> {
-        let table = topic.table();
-        match self.find_topic(&topic.key) {
+        let (table, old) = (topic.table(), self.find_topic(&topic.key));
+        let checked = self.shared.map(|shared| check_encryption(shared, old.as_deref(), topic));
+        let warning = checked.transpose().map_err(command_error)?;
+        match old {
             Some(old) if old.table() == table => return Ok(()),
             Some(_) => {}
             None => {
@@ -252,6 +250,7 @@ impl<'p> Planner<'p> {
                 self.topic_count += 1;
             }
         }
+        warning.into_iter().for_each(|warning| warning.log(&topic.arn));
         self.planned.set_topic(&topic.key, Some(&table));
         self.plan.settings.push((topic.key.clone(), Some(table)));
         Ok(())
@@ -336,8 +335,8 @@ impl<'p> Planner<'p> {
             Some(id) if self.find(|catalog| catalog.of_id(&topic.key.vhost, &id)).is_none() => {
                 Ok(id)
             }
-            _ => Ok(match self.sns {
-                Some(sns) => sns.catalog().new_subscription_id(self.env, topic, endpoint),
+            _ => Ok(match self.shared {
+                Some(shared) => shared.sns.catalog().new_subscription_id(self.env, topic, endpoint),
                 None => self.planned.new_subscription_id(self.env, topic, endpoint),
             }),
         }
@@ -345,8 +344,8 @@ impl<'p> Planner<'p> {
 
     fn subscriber(&self, given: Option<SubscriberDefinition>) -> Result<String, Error> {
         let given = given.ok_or_else(|| invalid("subscriber is missing"))?;
-        let created_ms = |vhost: &str, name: &str| match self.keys {
-            Some(keys) => keys.role(vhost, name).map(|role| role.created_ms),
+        let created_ms = |vhost: &str, name: &str| match self.shared {
+            Some(shared) => shared.keys.role(vhost, name).map(|role| role.created_ms),
             None => Some(0),
         };
         Ok(Subscriber::import(given, created_ms)?.text())
@@ -368,7 +367,7 @@ impl<'p> Planner<'p> {
         let filters_of = |one: &Subscription| usize::from(one.get(FILTER_POLICY).is_some());
         let filters = self.filters.entry(Topic::key(&new.key.vhost, new.topic()));
         let filters = filters.or_insert_with_key(|topic| {
-            self.sns.map_or(0, |sns| sns.catalog().filter_count(topic))
+            self.shared.map_or(0, |shared| shared.sns.catalog().filter_count(topic))
         });
         let others = *filters - old.as_deref().map_or(0, filters_of);
         if filters_of(&new) > 0 {

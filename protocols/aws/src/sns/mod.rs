@@ -49,7 +49,9 @@ use std::sync::{Arc, OnceLock};
 
 use isthmus_broker::{Broker, Client, Environment, Unrestricted};
 use isthmus_contract::Command;
-use isthmus_model::{CommandError, Lifetime, QueueDef, SharedOptions, Table, TopologyChange};
+use isthmus_model::{
+    CommandError, Lifetime, QueueDef, SettingKey, SettingKind, SharedOptions, Table, TopologyChange,
+};
 use isthmus_notify::{Lambda, Mailer, WebHooks};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, watch};
@@ -66,7 +68,9 @@ pub(crate) use self::notification::Notification;
 pub(crate) use self::operations::SERVICE;
 pub(crate) use self::reader::{EnvelopeForwarder, Reader, signer_for};
 pub(crate) use self::reconciler::{Changed, Reconciler};
+use crate::endpoint::Shared;
 use crate::error::{Code, Error};
+use crate::sqs::settings::KMS_KEY;
 
 /// Where the topics of all protocols meet.
 const EXCHANGE: &str = "amq.topic";
@@ -202,4 +206,15 @@ fn own_queue(name: &str) -> TopologyChange {
         options: SharedOptions::default(),
         arguments: Table::default(),
     })
+}
+
+/// The topics that request encryption.
+pub(crate) fn requesting_encryption(shared: &Shared) -> Vec<SettingKey> {
+    // From the settings, because publishers wait for the catalog's lock.
+    let settings = shared.broker.settings().borrow().clone();
+    let has_key = |table: &Table| {
+        attributes::from_table(table, "attributes").is_some_and(|set| set.contains_key(KMS_KEY))
+    };
+    let topics = settings.of_kind(SettingKind::Topic);
+    topics.filter(|(_, table)| has_key(table)).map(|(key, _)| key.clone()).collect()
 }

@@ -239,6 +239,7 @@ pub(super) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
     let arn = Arn::parse(&arn, "TopicArn")?;
     let (actor, client) = Actor::of_call(call, Some(arn.account)).await?;
     let topic = actor.topic(Need::Write, arn.topic).await?;
+    call.check_transport(topic.requested_key().is_some())?;
     let message = Published::read_single(fields, &topic)?;
     let mut answer = super::operations::answer(call);
     for receipt in store(&actor, &client, &topic, vec![message]).await? {
@@ -270,6 +271,7 @@ pub(super) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Ans
     let arn = Arn::parse(&arn, "TopicArn")?;
     let (actor, client) = Actor::of_call(call, Some(arn.account)).await?;
     let topic = actor.topic(Need::Write, arn.topic).await?;
+    call.check_transport(topic.requested_key().is_some())?;
     let (mut ids, mut messages) = (Vec::new(), Vec::new());
     for (id, entry) in batch::published(fields)? {
         ids.push(id);

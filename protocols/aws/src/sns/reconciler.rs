@@ -138,6 +138,7 @@ async fn serve(
 ) -> Result<Infallible, CommandError> {
     let (mut settings, notices) = (shared.broker.settings(), shared.broker.queue_notices());
     notices.keep_redefined();
+    shared.requesting_queues.reset();
     let at_start = settings.borrow_and_update().clone();
     let mut term = Term::begin(shared, at_start).await?;
     let mut ticks = tokio::time::interval(TICK);
@@ -216,6 +217,8 @@ impl<'t> Term<'t> {
         causes::follow_settings(&mut self.jobs, &self.settings, &now);
         self.settings = now;
         let queues = broker.queue_notices().redefined.take();
+        // These notices have only one reader.
+        self.shared.requesting_queues.note(&queues);
         let work = queues.iter().filter_map(|one| causes::of_queue(&sns.catalog(), accounts, one));
         self.jobs.add(Cause::Queues, work);
     }

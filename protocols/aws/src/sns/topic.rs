@@ -15,7 +15,7 @@ use super::{archive, invalid, new_id};
 use crate::address::is_account;
 use crate::error::{Code, Error};
 use crate::head::parse_uuid;
-use crate::sqs::settings::{FIFO, POLICY, is_fifo};
+use crate::sqs::settings::{FIFO, KMS_KEY, POLICY, is_fifo};
 
 /// One more than AMQP 0-9-1 can carry in a routing key; its consumers get such a key truncated.
 const NAME_BYTES_MAX: usize = 256;
@@ -172,6 +172,11 @@ impl Topic {
         self.attributes.get(name).map(String::as_str)
     }
 
+    /// The key that it requests encryption with.
+    pub(super) fn requested_key(&self) -> Option<&str> {
+        self.get(KMS_KEY)
+    }
+
     pub(super) fn is_fifo(&self) -> bool {
         is_fifo(&self.key.name)
     }
@@ -248,8 +253,7 @@ impl Topic {
                 Ok(Some(_)) => must(self.is_fifo(), "only FIFO topics have an archive"),
                 Err(why) => must(false, &why),
             },
-            ("KmsMasterKeyId", _)
-            | (_, Some("SuccessFeedbackRoleArn" | "FailureFeedbackRoleArn")) => {
+            (KMS_KEY, _) | (_, Some("SuccessFeedbackRoleArn" | "FailureFeedbackRoleArn")) => {
                 must(is_line(2_048), "must be one line of up to 2048 characters")
             }
             (_, Some("SuccessFeedbackSampleRate")) => must(is_within(0, 100), "must be 0 to 100"),

@@ -17,12 +17,13 @@ use isthmus_model::{
 use super::lookup::Named;
 use super::queue::Queue;
 use super::queues::all_with_attributes;
-use super::settings::{Given, POLICY, RETENTION, is_fifo, is_name, warn_not_encrypted};
+use super::settings::{Given, POLICY, RETENTION, is_fifo, is_name, requested_key};
 use super::tags;
 use crate::access::Target;
 use crate::address::Address;
 use crate::answer::Answer;
 use crate::call::{Account, Call, sees};
+use crate::encryption::Warning;
 use crate::error::{Code, Error};
 use crate::policy;
 use crate::protocol::Names;
@@ -163,7 +164,10 @@ pub(super) async fn declare(
         let target = Target { policy: queue.policy.as_deref(), ..target };
         call.authorize("sqs", call.operation, &target).await?;
         check_same(call, &account, queue, &given)?;
+        // Nothing is stored, so there is nothing to warn of.
+        let _ = check_encryption(call, Some(queue), &given)?;
     } else {
+        let warning = check_encryption(call, None, &given)?;
         given.check_throughput_limit(None)?;
         let now_s = call.env().now_s().unsigned_abs();
         let mut attributes = given.for_new_queue(is_fifo(&name), now_s)?;
@@ -178,13 +182,24 @@ pub(super) async fn declare(
         if !matches!(made?, Reply::Queue { is_new: true, .. }) {
             let queue = queues.look(&account.client, &account.vhost, &name).await?;
             check_same(call, &account, &queue, &given)?;
-        } else if given.requests_encryption() {
-            warn_not_encrypted(&call.naming(&account).arn(&name));
+        } else {
+            warning.log(&call.naming(&account).arn(&name));
         }
     }
     let mut answer = call.answer(128);
     answer.text("QueueUrl", &call.url(&account.id, &name));
     Ok(answer)
+}
+
+/// Checks the encryption that `given` requests of a queue, which may not exist yet.
+fn check_encryption(
+    call: &Call<'_>,
+    queue: Option<&Queue>,
+    given: &Given,
+) -> Result<Warning, Error> {
+    let old_key = queue.and_then(|queue| requested_key(queue.attributes()));
+    let shared = &call.connection.shared;
+    shared.check_encryption(old_key, given.requested_key(), Code::InvalidAttributeValue)
 }
 
 fn denied(name: &str) -> Error {
@@ -231,13 +246,12 @@ pub(super) async fn update(
     given.check_throughput_limit(
         queue.attributes().get("DeduplicationScope").and_then(Value::as_str),
     )?;
+    let warning = check_encryption(call, Some(queue), &given)?;
     let mut attributes = given.changes(call.env().now_s().unsigned_abs())?;
     attributes.0.extend(more.0);
     let _editing = call.connection.shared.queues.edit(queue).await;
     set(call, account, &queue.name, attributes).await?;
-    if given.requests_encryption() {
-        warn_not_encrypted(&call.naming(account).arn(&queue.name));
-    }
+    warning.log(&call.naming(account).arn(&queue.name));
     Ok(())
 }
 
@@ -268,7 +282,8 @@ pub(crate) async fn get_attributes(
     let Named { account, queue } = call.queue_now(fields).await?;
     call.check_sees(&account, &queue.name).await?;
     let asked = fields.texts(Names("AttributeNames", "AttributeName"))?;
-    let shown = queue.shown_all(&asked, &call.naming(&account))?;
+    let is_encrypted = call.connection.shared.broker.is_encrypted();
+    let shown = queue.shown_all(&asked, &call.naming(&account), is_encrypted)?;
     let mut answer = call.answer(1_024);
     answer.map(ATTRIBUTES, ("Name", "Value"), shown, |answer, name, value| {
         answer.text(name, &value);

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::overview::REGION;
 use super::settings::{
-    BY_GROUP, POLICY, REDRIVE, REDRIVE_ALLOW, RETENTION, default_of, is_fifo, wrong,
+    BY_GROUP, POLICY, REDRIVE, REDRIVE_ALLOW, RETENTION, SQS_SSE, default_of, is_fifo, wrong,
 };
 use super::{SERVICE, manage, reroute, tags};
 use crate::address::{arn, url};
@@ -241,8 +241,8 @@ impl Managed {
         Ok(())
     }
 
-    /// SetQueueAttributes, with two changes that SQS has no words for: no retention period, and FIFO
-    /// order for a queue that another protocol has declared under a FIFO name.
+    /// SetQueueAttributes, with changes that SQS cannot express: no retention period, the default
+    /// encryption, and FIFO order for a queue that another protocol has declared under a FIFO name.
     async fn set_attributes(
         &self,
         call: &Call<'_>,
@@ -256,6 +256,9 @@ impl Managed {
         let mut more = Vec::new();
         if settings.attributes.get(RETENTION).is_some_and(Value::is_null) {
             more.push((stored::RETENTION_MS.to_owned(), Stored::Null));
+        }
+        if settings.attributes.get(SQS_SSE).is_some_and(Value::is_null) {
+            more.push((SQS_SSE.to_owned(), Stored::Null));
         }
         let converts = settings.asks_for_fifo() && !named.queue.is_fifo;
         if converts {
@@ -282,7 +285,7 @@ impl Managed {
     /// The attributes as SQS takes them: as text, and with ARNs in place of queue names.
     fn attributes(&self, settings: &Settings) -> Value {
         let one = |name: &str, value: &Value| match (name, value) {
-            (RETENTION, Value::Null) => None,
+            (RETENTION | SQS_SSE, Value::Null) => None,
             (_, Value::Null) => Some(default_of(name).unwrap_or_default()),
             (REDRIVE | REDRIVE_ALLOW, _) => Some(self.with_arns(text(value))),
             _ => Some(text(value)),

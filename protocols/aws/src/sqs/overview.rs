@@ -27,7 +27,8 @@ impl Shared {
     ) -> Value {
         let (queue, account) = (Queue::new(name, description), self.accounts.of(vhost));
         let naming = Naming { region: REGION, account: &account };
-        let mut shown = queue.shown_all(&["All".into()], &naming).unwrap_or_default();
+        let is_encrypted = self.broker.is_encrypted();
+        let mut shown = queue.shown_all(&["All".into()], &naming, is_encrypted).unwrap_or_default();
         // SQS has a value for everything, also for what is unlimited or unknown.
         shown.retain(|(name, value)| match *name {
             RETENTION => queue.attributes().get(attributes::RETENTION_MS).is_some(),

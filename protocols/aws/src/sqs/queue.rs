@@ -10,7 +10,7 @@ use serde_json::json;
 use super::redrive::RedriveAllow;
 use super::settings::{
     BY_GROUP, CREATED, Given, KMS_KEY, KMS_REUSE, MODIFIED, POLICY, REDRIVE, REDRIVE_ALLOW,
-    SQS_SSE, default_of, settable, unknown,
+    SQS_SSE, default_of, requested_key, settable, unknown,
 };
 use crate::address::arn;
 use crate::error::Error;
@@ -52,6 +52,7 @@ pub(crate) struct Queue {
     pub(crate) by_content: bool,
     /// Whether equal messages are looked for in their group alone.
     pub(crate) by_group: bool,
+    pub(crate) requests_encryption: bool,
     pub(crate) policy: Option<Arc<Policy>>,
     pub(crate) tags: Tags,
     description: QueueDescription,
@@ -76,6 +77,7 @@ impl Queue {
             message_bytes_max: number("MaximumMessageSize") as usize,
             by_content: text("ContentBasedDeduplication") == Some("true"),
             by_group: set.get(BY_GROUP) == Some(&Value::Bool(true)),
+            requests_encryption: requested_key(set).is_some(),
             policy: text(POLICY).map(|text| Arc::new(Policy::stored(text, Kind::Resource))),
             tags: super::tags::among(set),
             description,
@@ -146,7 +148,7 @@ impl Queue {
         }
     }
 
-    /// The attributes that a request asks for, in a fixed order.
+    /// The attributes that a request asks for, in a fixed order. `is_encrypted` is true of the broker.
     ///
     /// # Errors
     /// If a name is unknown.
@@ -154,6 +156,7 @@ impl Queue {
         &self,
         asked: &[Cow<'_, str>],
         names: &Naming<'_>,
+        is_encrypted: bool,
     ) -> Result<Vec<(&'static str, String)>, Error> {
         let known = || COMPUTED.into_iter().chain(settable(self.is_fifo));
         let all = || COMPUTED.into_iter().chain(settable(true));
@@ -163,7 +166,11 @@ impl Queue {
         }
         let is_asked = |name: &str| asked.iter().any(|asked| asked == "All" || asked == name);
         let shown = known().filter(|name| is_asked(name));
-        Ok(shown.filter_map(|name| Some((name, self.shown(name, names)?))).collect())
+        let value = |name| {
+            let is_managed = || (is_encrypted && !self.requests_encryption).to_string();
+            self.shown(name, names).or_else(|| (name == SQS_SSE).then(is_managed))
+        };
+        Ok(shown.filter_map(|name| Some((name, value(name)?))).collect())
     }
 }
 
@@ -175,10 +182,12 @@ impl Given {
                 // It holds without a key, too, and is not shown then.
                 KMS_REUSE => {
                     let set = queue.attributes().get(KMS_REUSE).and_then(Value::as_str);
-                    set.unwrap_or("300").to_owned()
+                    set.map(str::to_owned).or_else(|| default_of(KMS_REUSE)).unwrap_or_default()
                 }
-                // Programs may spell out Amazon's default, which is true.
-                SQS_SSE if queue.attributes().get(SQS_SSE).is_none() => return false,
+                // Programs may spell out the default, which changes when the broker is encrypted.
+                SQS_SSE if queue.attributes().get(SQS_SSE).is_none() => {
+                    return queue.requests_encryption && value == "true";
+                }
                 name => queue.shown(name, names).unwrap_or_default(),
             };
             *value != holds && !is_same_json(value, &holds)
@@ -235,7 +244,7 @@ mod tests {
     }
 
     fn all(queue: &Queue) -> Vec<(&'static str, String)> {
-        queue.shown_all(&["All".into()], &NAMES).expect("known")
+        queue.shown_all(&["All".into()], &NAMES, false).expect("known")
     }
 
     #[test]
@@ -368,11 +377,11 @@ mod tests {
             ["KmsMasterKeyId", "KmsDataKeyReusePeriodSeconds", "SqsManagedSseEnabled"]
                 .map(Cow::Borrowed)
                 .into();
-        let shown = queue("a", &kms).shown_all(&names, &NAMES).expect("known");
+        let shown = queue("a", &kms).shown_all(&names, &NAMES, false).expect("known");
         assert!(shown.contains(&("SqsManagedSseEnabled", "false".to_owned())), "{shown:?}");
         assert_eq!(shown.len(), 3);
         let reuse = [("KmsDataKeyReusePeriodSeconds", "300")];
-        let shown = queue("a", &reuse).shown_all(&names, &NAMES).expect("known");
+        let shown = queue("a", &reuse).shown_all(&names, &NAMES, false).expect("known");
         assert_eq!(shown, [("SqsManagedSseEnabled", "false".to_owned())]);
         // Whoever makes the queue again finds it as he has described it.
         let again = |period| {
@@ -380,6 +389,18 @@ mod tests {
             given.difference(&queue("a", &reuse), &NAMES)
         };
         assert_eq!((again("300"), again("60")), (None, Some("KmsDataKeyReusePeriodSeconds")));
+    }
+
+    #[test]
+    fn only_the_default_follows_the_broker() {
+        let managed = |given, is_encrypted| {
+            let shown = queue("a", given).shown_all(&[SQS_SSE.into()], &NAMES, is_encrypted);
+            shown.expect("known").remove(0).1
+        };
+        assert_eq!([managed(&[], false), managed(&[], true)], ["false", "true"]);
+        assert_eq!(managed(&[(SQS_SSE, "true")], false), "true");
+        assert_eq!(managed(&[(SQS_SSE, "false")], true), "false");
+        assert_eq!(managed(&[(KMS_KEY, "k")], true), "false");
     }
 
     #[test]

@@ -138,6 +138,7 @@ impl Request {
 /// ReceiveMessage
 pub(crate) async fn receive(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let Named { account, queue } = call.queue(fields).await?;
+    call.check_transport(queue.requests_encryption)?;
     let request = Request::read(fields, &queue)?;
     let shared = &call.connection.shared;
     let taken = take(call, &account, &queue, &request).await?;

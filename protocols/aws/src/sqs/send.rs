@@ -185,6 +185,7 @@ pub(crate) fn refusal(why: PublishRefusal) -> Error {
 /// SendMessage
 pub(crate) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let Named { account, queue } = call.queue(fields).await?;
+    call.check_transport(queue.requests_encryption)?;
     let message = Message::read(fields, &queue).map_err(|refused| match refused {
         Refused::Alone(error) | Refused::Whole(error) => error,
     })?;
@@ -209,6 +210,7 @@ pub(crate) async fn one(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answe
 pub(crate) async fn batch(call: &Call<'_>, fields: Fields<'_, '_>) -> Result<Answer, Error> {
     let entries = batch::entries(fields, ENTRY)?;
     let Named { account, queue } = call.queue(fields).await?;
+    call.check_transport(queue.requests_encryption)?;
     let mut messages = Vec::with_capacity(entries.len());
     let mut bytes = 0;
     for ((id, entry), number) in entries.into_iter().zip(1_u8..) {

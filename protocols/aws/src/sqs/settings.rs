@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use isthmus_model::{Table, Value, attributes};
 
 use super::redrive::{Redrive, RedriveAllow};
+use crate::encryption::SERVICE_KEY;
 use crate::error::{Code, Error};
 
 /// The end of the names of FIFO queues.
@@ -73,10 +74,10 @@ static SETTINGS: [Setting; 15] = [
     setting(RETENTION, Kind::Number(60, 1_209_600), Some("1209600")),
     setting("ReceiveMessageWaitTimeSeconds", Kind::Number(0, 20), Some("0")),
     setting("VisibilityTimeout", Kind::Number(0, 43_200), Some("30")),
-    // Amazon's default is true, but nothing is encrypted here.
-    setting(SQS_SSE, Kind::Flag, Some("false")),
+    // The default depends on whether the broker is encrypted.
+    setting(SQS_SSE, Kind::Flag, None),
     setting(KMS_KEY, Kind::Text, None),
-    setting(KMS_REUSE, Kind::Number(60, 86_400), None),
+    setting(KMS_REUSE, Kind::Number(60, 86_400), Some("300")),
     setting(POLICY, Kind::Text, None),
     setting(REDRIVE, Kind::Text, None),
     setting(REDRIVE_ALLOW, Kind::Text, None),
@@ -158,9 +159,9 @@ impl Given {
         self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Whether encryption at rest is requested.
-    pub(crate) fn requests_encryption(&self) -> bool {
-        self.get(SQS_SSE) == Some("true") || self.get(KMS_KEY).is_some_and(|key| !key.is_empty())
+    /// The key that these attributes request encryption with.
+    pub(crate) fn requested_key(&self) -> Option<&str> {
+        key_among(|name| self.get(name))
     }
 
     /// Refuses a throughput limit that does not fit the deduplication scope, which is `scope` unless
@@ -289,14 +290,14 @@ impl Setting {
     }
 }
 
-/// Warns that a queue or topic requests encryption. The attribute is still stored and returned,
-/// because tools like Terraform wait until they read it back.
-pub(crate) fn warn_not_encrypted(arn: &str) {
-    tracing::warn!(
-        arn,
-        "server-side encryption was requested, but messages are stored unencrypted; encrypt the \
-         volume of the data directory"
-    );
+/// The key that a queue with these stored attributes requests encryption with.
+pub(crate) fn requested_key(attributes: &Table) -> Option<&str> {
+    key_among(|name| attributes.get(name)?.as_str())
+}
+
+fn key_among<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Option<&'a str> {
+    let managed = || (get(SQS_SSE) == Some("true")).then_some(SERVICE_KEY);
+    get(KMS_KEY).filter(|key| !key.is_empty()).or_else(managed)
 }
 
 /// The value of an attribute that was not set.

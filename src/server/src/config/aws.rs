@@ -30,6 +30,8 @@ pub(crate) struct Aws {
     pub(crate) sns: sns::Sns,
     /// The user whose permissions bound unsigned requests; empty for that of the key `test`.
     pub(crate) anonymous_user: String,
+    /// Whether a plain broker refuses requests for encryption, and encrypted resources need HTTPS.
+    pub(crate) require_encryption: bool,
 }
 
 /// The beginning of queue URLs, like `https://queues.example`; empty for none.

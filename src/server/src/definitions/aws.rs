@@ -1,9 +1,11 @@
 //! Passes the AWS sections of definitions to their services.
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use isthmus_broker::Author;
 use isthmus_definitions::{AwsDefinitions, AwsErrors, AwsSections};
-use isthmus_model::CommandError;
+use isthmus_model::{CommandError, Table};
 use serde_json::Value;
 
 use crate::config::Config;
@@ -73,5 +75,14 @@ impl AwsDefinitions for Managed {
             };
             Ok(errors.joined())
         })
+    }
+
+    fn check_queue<'a>(
+        &'a self,
+        vhost: &'a Arc<str>,
+        name: &'a Arc<str>,
+        attributes: &'a Table,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        self.0.check_imported_queue(vhost, name, attributes)
     }
 }

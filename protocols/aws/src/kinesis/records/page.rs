@@ -81,7 +81,7 @@ impl Page {
         let mut answer = reader.call.answer(self.bytes * 4 / 3 + overhead);
         let first = self.messages.first().map_or(0, |first| offset_of(first.delivery().first));
         let (mut numbers, fallback) = (Numbers::new(shard, first), shard_id(shard));
-        let has_kms_key = stream.attributes.kms_key_id.is_some();
+        let is_encrypted = reader.call.encrypts(stream.requests_encryption());
         answer.objects(Names::of("Records"), &self.messages, |out, message| {
             out.plain("SequenceNumber", numbers.of(offset_of(message.delivery().first)));
             out.timestamp("ApproximateArrivalTimestamp", arrival_ms(message));
@@ -89,7 +89,7 @@ impl Page {
             if let Some(key) = partition_key(message, &fallback) {
                 out.text("PartitionKey", key);
             }
-            if has_kms_key {
+            if is_encrypted {
                 out.plain("EncryptionType", b"KMS");
             }
         });

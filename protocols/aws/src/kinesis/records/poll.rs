@@ -49,6 +49,7 @@ pub(crate) async fn get_records(call: &Call<'_>, fields: Fields<'_, '_>) -> Resu
         return Err(invalid("The ShardIterator does not belong to the stream in StreamARN."));
     }
     let named = lookup::find(call, address).await?;
+    call.check_transport(named.stream.requests_encryption())?;
     let mut reader = ShardReader::new(call, named, &shard_id(iterator.shard))?;
     // An iterator grants nothing, and the broker checks only where there is something to read.
     check_reading(&reader).await?;

@@ -138,7 +138,7 @@ pub(crate) async fn put_record(call: &Call<'_>, fields: Fields<'_, '_>) -> Resul
     let mut put = Put::execute(call, fields, &entries).await?;
     let mut answer = call.answer(128);
     put.write_stored(&mut answer, 0)?;
-    answer.text("EncryptionType", put.named.stream.attributes.encryption_type());
+    answer.text("EncryptionType", encryption_type(call, &put.named));
     Ok(answer)
 }
 
@@ -159,8 +159,12 @@ pub(crate) async fn put_records(call: &Call<'_>, fields: Fields<'_, '_>) -> Resu
         }
     });
     answer.number("FailedRecordCount", failed);
-    answer.text("EncryptionType", put.named.stream.attributes.encryption_type());
+    answer.text("EncryptionType", encryption_type(call, &put.named));
     Ok(answer)
+}
+
+fn encryption_type(call: &Call<'_>, named: &Named) -> &'static str {
+    if call.encrypts(named.stream.requests_encryption()) { "KMS" } else { "NONE" }
 }
 
 impl<'p> Put<'p> {
@@ -170,6 +174,7 @@ impl<'p> Put<'p> {
         entries: &'p [Entry<'p>],
     ) -> Result<Put<'p>, Error> {
         let named = lookup::stream(call, fields).await?;
+        call.check_transport(named.stream.requests_encryption())?;
         entries.iter().try_for_each(|entry| entry.check(&named))?;
         if entries.iter().map(|entry| entry.size).sum::<usize>() > BYTES_MAX {
             return Err(invalid("Records size exceeds 10 MiB limit."));

@@ -45,7 +45,9 @@ pub(crate) async fn subscribe_to_shard(
     let shared = &call.connection.shared;
     let mut settings = shared.broker.settings();
     settings.mark_unchanged();
-    let reader = ShardReader::new(call, lookup::find(call, address).await?, id)?;
+    let named = lookup::find(call, address).await?;
+    call.check_transport(named.stream.requests_encryption())?;
+    let reader = ShardReader::new(call, named, id)?;
     let (consumer, registered_s) = address.consumer.unwrap_or_default();
     let mut subscription = Subscription { reader, address, consumer: consumer.into(), settings };
     subscription.check().await?;

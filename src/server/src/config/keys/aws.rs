@@ -28,6 +28,7 @@ pub(super) fn aws_keys() -> Vec<Key> {
         plain("aws.sns.lambda.region", |c| &mut c.aws.sns.lambda_region),
         plain("aws.sns.lambda.credentials", |c| &mut c.aws.sns.lambda_credentials),
         plain("aws.anonymous_user", |c| &mut c.aws.anonymous_user),
+        plain("aws.require_encryption", |c| &mut c.aws.require_encryption),
     ]
 }
 
