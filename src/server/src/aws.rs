@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use isthmus_admin::Count;
+use futures_util::future::BoxFuture;
+use isthmus_admin::{Api, Count, EncryptionRequest, EncryptionRequests, RequestedFor};
 use isthmus_auth::iam::{Identity, Role};
 use isthmus_auth::{AuthError, KeyRing};
 use isthmus_aws::{AccessKey, AccessKeys, Endpoint, HandleKeys, Options, SnsOptions, Stats};
@@ -123,6 +124,31 @@ pub(crate) fn endpoint(
         sns,
         firehose,
     )
+}
+
+/// Lets `api` report the resources that request encryption of a plain broker.
+pub(crate) fn prepare(endpoint: &Endpoint, api: &Api) {
+    api.set_encryption_requests(Arc::new(Requests(endpoint.clone())));
+}
+
+struct Requests(Endpoint);
+
+impl EncryptionRequests for Requests {
+    fn list(&self) -> BoxFuture<'_, Option<Vec<EncryptionRequest>>> {
+        Box::pin(async {
+            let found = self.0.encryption_requests().await?;
+            let by_kind = [
+                (RequestedFor::Queue, found.queues),
+                (RequestedFor::Topic, found.topics),
+                (RequestedFor::DataStream, found.data_streams),
+                (RequestedFor::DeliveryStream, found.delivery_streams),
+            ];
+            let all = by_kind.into_iter().flat_map(|(kind, names)| {
+                names.into_iter().map(move |(vhost, name)| EncryptionRequest { kind, vhost, name })
+            });
+            Some(all.collect())
+        })
+    }
 }
 
 /// What the endpoint has counted, for `/metrics`.

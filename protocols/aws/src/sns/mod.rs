@@ -212,8 +212,9 @@ fn own_queue(name: &str) -> TopologyChange {
 pub(crate) fn requesting_encryption(shared: &Shared) -> Vec<SettingKey> {
     // From the settings, because publishers wait for the catalog's lock.
     let settings = shared.broker.settings().borrow().clone();
-    let has_key = |table: &Table| {
-        attributes::from_table(table, "attributes").is_some_and(|set| set.contains_key(KMS_KEY))
+    let has_key = |table: &Table| match table.get("attributes") {
+        Some(isthmus_model::Value::Map(set)) => set.get(KMS_KEY).is_some(),
+        _ => false,
     };
     let topics = settings.of_kind(SettingKind::Topic);
     topics.filter(|(_, table)| has_key(table)).map(|(key, _)| key.clone()).collect()

@@ -107,6 +107,7 @@ impl Server {
         let bridges = crate::bridges::prepare(&config, broker.inner(), &users, &management.api);
         bridges.set_endpoint(broker.aws().clone());
         let mut leader_services = ServiceRunner::new(broker.inner().leads(), Environment::system());
+        crate::aws::prepare(broker.aws(), &management.api);
         crate::sqs::prepare(broker.aws(), &management.api);
         crate::aws_streams::prepare(broker.aws(), &management.api);
         crate::sns::prepare(&broker, &management.api, &mut leader_services);

@@ -116,7 +116,7 @@ function detailsTab(latest) {
       ['Exchange', el('a', { href: link('exchanges', vhost, name) }, name)],
       ['Capacity mode', now.mode === 'ON_DEMAND' ? 'On-demand' : 'Provisioned'],
       ['Maximum record size', bytes(now.max_record_kib * 1_024)],
-      now.encryption !== 'NONE' && ['Encryption', 'KMS is requested, but records are stored unencrypted'],
+      now.encryption !== 'NONE' && ['Server-side encryption', 'Requested'],
       ['Created', now.created_at !== null && date(now.created_at)],
       ['Virtual host', vhost],
       ['Tags', tagBadges(now.tags)],

@@ -106,12 +106,9 @@ function statistics(queue) {
 
 /** @param {Queue} queue */
 function warnings(queue) {
-  const { SqsManagedSseEnabled: managed, KmsMasterKeyId: key } = queue.attributes ?? {}
   return [
     queue.sqs && queue.name.endsWith('.fifo') && !queue.fifo && notice('warning', el('b', {}, 'This is not a FIFO queue'),
       el('p', {}, 'It was declared by another protocol or imported, so SQS serves it without ordering or deduplication.'),
       actions(button('Convert to FIFO', () => convertToFifo(queue)))),
-    (managed === 'true' || Boolean(key)) && notice('warning', el('b', {}, 'Messages are not encrypted at rest'),
-      el('p', {}, 'This queue requests server-side encryption, which the broker does not provide. Encrypt the data volume.')),
   ]
 }

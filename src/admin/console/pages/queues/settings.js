@@ -33,7 +33,7 @@ const ATTRIBUTES = {
   ContentBasedDeduplication: ['Content-based deduplication', onOff],
   DeduplicationScope: ['Deduplication scope', (scope) => scope === 'queue' ? 'Queue' : 'Message group'],
   FifoThroughputLimit: ['FIFO throughput limit', (limit) => limit === 'perQueue' ? 'Per queue' : 'Per message group'],
-  KmsMasterKeyId: ['KMS key (not used)', plain],
+  KmsMasterKeyId: ['Requested KMS key (not used)', plain],
 }
 
 /** By their keys in policies; arguments have `x-` before them. @type {typeof ATTRIBUTES} */

@@ -7,7 +7,7 @@ import { History } from '../../history.js'
 import { refreshNow } from '../../poll.js'
 import { badge, badges } from '../../ui/badge.js'
 import { button } from '../../ui/button.js'
-import { card, emptyState, grid, notice, properties, slot, stats } from '../../ui/card.js'
+import { card, emptyState, grid, properties, slot, stats } from '../../ui/card.js'
 import { Series, chart } from '../../ui/chart.js'
 import { codeBlock, copyable } from '../../ui/copy.js'
 import { objectPage } from '../../ui/object-page.js'
@@ -52,8 +52,7 @@ export function topic({ names: [vhost, name] }) {
     async function refresh() {
       const now = current()
       const [findings] = await Promise.all([getFindings(about), history.refresh()])
-      notices.update(...findingNotices(findings, about), Boolean(now.attributes.KmsMasterKeyId) && notice('warning',
-        'This topic requests server-side encryption, but the broker stores messages unencrypted.'))
+      notices.update(...findingNotices(findings, about))
       totals.update(headlines(now, history))
       sections.setCount('subscriptions', now.subscriptions_confirmed + now.subscriptions_pending)
       await sections.refresh()

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use isthmus_broker::{Settings, Topology};
+use futures_util::future::BoxFuture;
 
 use super::super::encryption::{NodeState, Summary};
 use super::super::nodes::Member;
-use super::super::view::{View, apart};
 use super::super::{Api, ApiError};
 use super::finding::{About, Finding, Kind, Severity};
 use super::words::{bytes, quoted};
@@ -16,14 +15,10 @@ use super::words::{bytes, quoted};
 /// that waits for `isthmus status --check`.
 const ROLLOUT: Duration = Duration::from_secs(3_600);
 
-/// The list of requests is reused for this many times as long as it took, up to the maximum.
-const REUSE_FACTOR: u32 = 500;
-const REUSE_MAX: Duration = Duration::from_secs(30);
-
 /// Finds the objects for which an AWS client has explicitly asked for encryption.
 pub trait EncryptionRequests: Send + Sync + 'static {
-    /// All of them. Called on a thread that may block.
-    fn list(&self, topology: &Topology, settings: &Settings) -> Vec<EncryptionRequest>;
+    /// All of them; `None` if this node does not lead.
+    fn list(&self) -> BoxFuture<'_, Option<Vec<EncryptionRequest>>>;
 }
 
 /// An object whose attributes ask for encryption.
@@ -60,8 +55,6 @@ impl Api {
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     mixed_since: Option<Instant>,
-    requests: Vec<EncryptionRequest>,
-    requests_until: Option<Instant>,
 }
 
 impl Checks {
@@ -69,7 +62,6 @@ impl Checks {
         &mut self,
         api: &Api,
         members: &[Member],
-        view: &View,
         now: Instant,
     ) -> Result<Vec<Finding>, ApiError> {
         let (own_name, own) = (api.node_name(), api.encryption_summary().await);
@@ -80,9 +72,10 @@ impl Checks {
         nodes.sort_unstable_by_key(|(name, _)| *name);
         let mut found: Vec<_> = nodes.iter().flat_map(|(name, node)| of_node(name, node)).collect();
         found.extend(self.mixed(&nodes, now));
-        if !api.broker()?.is_encrypted() {
-            self.list_requests(api, view, now).await?;
-            found.extend(self.requests.iter().map(requested));
+        if let Some(requests) = api.encryption_requests.get()
+            && !api.broker()?.is_encrypted()
+        {
+            found.extend(requests.list().await.ok_or(ApiError::Unavailable)?.iter().map(requested));
         }
         Ok(found)
     }
@@ -101,25 +94,6 @@ impl Checks {
             "Configure a master key in [encryption] on these nodes, and restart them one by one.",
         );
         Some(finding.graded(Severity::Note, is_recent))
-    }
-
-    async fn list_requests(
-        &mut self,
-        api: &Api,
-        view: &View,
-        now: Instant,
-    ) -> Result<(), ApiError> {
-        let is_due = self.requests_until.is_none_or(|until| until <= now);
-        let Some(source) = api.encryption_requests.get().filter(|_| is_due) else { return Ok(()) };
-        let (source, view) = (Arc::clone(source), view.clone());
-        let (requests, took) = apart(move || {
-            let started = Instant::now();
-            (source.list(&view.topology, &view.settings), started.elapsed())
-        })
-        .await?;
-        self.requests = requests;
-        self.requests_until = Some(now + (took * REUSE_FACTOR).min(REUSE_MAX));
-        Ok(())
     }
 }
 

@@ -183,7 +183,7 @@ impl Api {
         let mut found = state.node.check(&snapshot, &usage, now);
         found.extend(cluster::check(&members));
         found.extend(security::check(self, &snapshot));
-        found.extend(state.encryption.check(self, &members, &view, now).await?);
+        found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
         found.extend(state.sns.check(&deliveries, now));
         let is_paused = snapshot.is_paused_after_restore;
