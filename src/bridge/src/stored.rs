@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isthmus_broker::{Client, RestorePause};
-use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
 use crate::supervisor::Shared;
@@ -157,15 +156,6 @@ impl Key {
     }
 }
 
-pub(crate) async fn set(
-    operator: &Client,
-    key: SettingKey,
-    value: Option<Table>,
-) -> Result<(), CommandError> {
-    let op = ManageOp::Set { key, value: value.map(Arc::new) };
-    operator.ask(|token| Command::Manage { token, op }).await.map(drop)
-}
-
 /// Stores a bridge, or deletes its parameter. The caller holds [`Shared::changing`].
 pub(crate) async fn store(
     operator: &Client,
@@ -173,7 +163,7 @@ pub(crate) async fn store(
     plan: Option<&Plan>,
 ) -> Result<(), CommandError> {
     let is_configured = plan.is_some_and(|plan| plan.owner == Owner::File);
-    set(operator, key.setting(is_configured), plan.map(Plan::table)).await
+    operator.set(key.setting(is_configured), plan.map(Plan::table)).await
 }
 
 impl Shared {
@@ -231,7 +221,7 @@ impl Shared {
         }
         let id = format!("{:032x}", u128::from_le_bytes(self.env.random()));
         let table = Table(vec![(VALUE.to_owned(), Value::String(id.clone()))]);
-        set(&self.broker.operator().await?, key, Some(table)).await?;
+        self.broker.operator().await?.set(key, Some(table)).await?;
         Ok(id)
     }
 }

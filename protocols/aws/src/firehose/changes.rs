@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Client};
-use isthmus_contract::{Command, ManageOp};
+use isthmus_broker::Author;
+use isthmus_contract::Command;
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{CommandError, QueueDef, SettingKey, Table, TopologyChange};
 use tokio::sync::OwnedRwLockWriteGuard;
@@ -26,16 +26,6 @@ const STREAMS_MAX: usize = 5_000;
 
 /// How long direct puts are kept.
 const RETENTION_MS: u64 = 24 * 3_600_000;
-
-/// Sets or removes a setting.
-pub(super) async fn set(
-    operator: &Client,
-    key: SettingKey,
-    value: Option<Table>,
-) -> Result<(), CommandError> {
-    let op = ManageOp::Set { key, value: value.map(Arc::new) };
-    operator.ask(|token| Command::Manage { token, op }).await.map(drop)
-}
 
 /// Runs a change in its own task: if the client disconnects, it must still complete under its lock.
 async fn detached(
@@ -70,7 +60,7 @@ impl Change {
     ) -> Result<(), Error> {
         let operator = self.shared.broker.operator().await?;
         author.into_iter().for_each(|author| operator.act_for(author));
-        set(&operator, key, value).await.map_err(refusal)
+        operator.set(key, value).await.map_err(refusal)
     }
 
     fn current(&self, stream: &DeliveryStream) -> Result<Arc<DeliveryStream>, Error> {

@@ -5,7 +5,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use isthmus_broker::{Author, Broker, Client};
-use isthmus_contract::{Command, ManageOp};
 use isthmus_iam::TagChange;
 use isthmus_model::shards::ShardMap;
 use isthmus_model::stream::StreamOp;
@@ -62,8 +61,7 @@ pub(super) async fn set(
     if let Some(author) = author {
         operator.act_for(author);
     }
-    let op = ManageOp::Set { key, value: Some(Arc::new(value)) };
-    operator.ask(|token| Command::Manage { token, op }).await.map(drop)
+    operator.set(key, Some(value)).await
 }
 
 /// Whom the audit log names for a request.

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use isthmus_broker::Environment;
-use isthmus_contract::{Command, ManageOp};
 use isthmus_model::stream::{Offset, Start};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table};
 use serde::Deserialize;
@@ -146,8 +145,7 @@ fn stored(shared: &Shared, subscription: &SettingKey) -> Option<Arc<Table>> {
 }
 
 async fn set(shared: &Shared, of: &SettingKey, value: Option<Table>) -> Result<(), CommandError> {
-    let op = ManageOp::Set { key: setting(of), value: value.map(Arc::new) };
-    shared.broker.operator().await?.ask(|token| Command::Manage { token, op }).await.map(drop)
+    shared.broker.operator().await?.set(setting(of), value).await
 }
 
 impl Progress {

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use isthmus_contract::{Command, ManageOp};
 use isthmus_model::{Behaviour, SettingKey, SettingKind, Table, Value};
 use isthmus_notify::{Digest, SignatureVersion, Signer, SigningKey};
 use tokio::sync::Mutex;
@@ -108,8 +107,7 @@ async fn replace(shared: &Shared, old: &Table) -> Result<Arc<Table>, Error> {
     for pem in [&*made.certificate].into_iter().chain(certificates(old)).take(CERTIFICATES_MAX) {
         table.0.push(("certificate".to_owned(), Value::String(pem.to_owned())));
     }
-    let (key, table) = (SettingKey::global(SettingKind::Parameter, NAME), Arc::new(table));
-    let op = ManageOp::Set { key, value: Some(Arc::clone(&table)) };
-    shared.broker.operator().await?.ask(|token| Command::Manage { token, op }).await?;
-    Ok(table)
+    let key = SettingKey::global(SettingKind::Parameter, NAME);
+    shared.broker.operator().await?.set(key, Some(table)).await?;
+    stored(shared).ok_or_else(failed)
 }

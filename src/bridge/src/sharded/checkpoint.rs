@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Listing, Position};
 use crate::definition::Input;
-use crate::stored::{Key, set};
+use crate::stored::Key;
 use crate::supervisor::Shared;
 
 const PREFIX: &str = "bridge/";
@@ -107,7 +107,7 @@ impl Checkpoint {
     pub(super) async fn store(self, shared: Arc<Shared>, key: Key) -> Result<(), CommandError> {
         let text = serde_json::to_string(&self).expect("a checkpoint has only strings as keys");
         let (key, table) = (setting(&key), Table(vec![(FIELD.to_owned(), Value::String(text))]));
-        set(&shared.broker.operator().await?, key, Some(table)).await
+        shared.broker.operator().await?.set(key, Some(table)).await
     }
 }
 
@@ -117,7 +117,7 @@ pub(crate) async fn remove(shared: &Shared, key: &Key) -> Result<(), CommandErro
     if shared.setting(&key).is_none() {
         return Ok(());
     }
-    set(&shared.broker.operator().await?, key, None).await
+    shared.broker.operator().await?.set(key, None).await
 }
 
 /// Deletes the checkpoints of bridges whose deletion an earlier leader did not finish. Those of the

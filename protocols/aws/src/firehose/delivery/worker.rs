@@ -19,7 +19,7 @@ use crate::firehose::catalog::DeliveryStream;
 use crate::firehose::changes::Change;
 use crate::firehose::definition::{offset_name, to_table};
 use crate::firehose::status::{DeliveryError, DeliveryState};
-use crate::firehose::{changes, not_found, schemas, service_client};
+use crate::firehose::{not_found, schemas, service_client};
 use crate::kinesis::errors::refusal;
 use crate::kinesis::sequence::Position;
 use crate::stats::add;
@@ -440,7 +440,7 @@ impl Worker {
         let (key, operator) =
             (Progress::key(&self.stream.key), self.shared.broker.operator().await?);
         let guard = self.lock().await?;
-        changes::set(&operator, key, Some(to_table(&progress))).await.map_err(refusal)?;
+        operator.set(key, Some(to_table(&progress))).await.map_err(refusal)?;
         drop(guard);
         (self.plan, self.failing_at, self.patience) = (progress.plan, None, 0);
         Ok(())
