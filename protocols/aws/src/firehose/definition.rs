@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_broker::Environment;
+use isthmus_broker::client::FIREHOSE_OFFSET_PREFIX;
 use isthmus_broker::topology::SERVICE_STREAM_PREFIX;
 use isthmus_firehose::Destination;
 use isthmus_iam::Tags;
@@ -148,7 +149,7 @@ pub(super) fn hidden_stream(name: &str) -> Arc<str> {
 
 /// The name under which a delivery stream stores its offsets.
 pub(super) fn offset_name(name: &str) -> Arc<str> {
-    format!("firehose:{name}").into()
+    format!("{FIREHOSE_OFFSET_PREFIX}{name}").into()
 }
 
 /// Whether a delivery stream can have this name.
