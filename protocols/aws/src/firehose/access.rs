@@ -32,6 +32,26 @@ pub(super) async fn check(
     Ok(decide(access, |access| access.check(action, Resource::Queue(name))).await?)
 }
 
+/// Checks the permission for something that a destination uses with the operator's credentials.
+async fn check_target(
+    access: &mut dyn Access,
+    kind: &str,
+    prefix: &str,
+    name: &str,
+) -> Result<(), Error> {
+    let resource = format!("{prefix}.{name}");
+    match check(access, Action::Write, &resource).await {
+        Err(Error { code: Code::AccessDenied, .. }) => {
+            let text = format!(
+                "Access to the {kind} '{name}' is denied. Grant the user write permission on \
+                 '{resource}' in this virtual host."
+            );
+            Err(Error::new(Code::AccessDenied, text))
+        }
+        result => result,
+    }
+}
+
 /// What policies call a delivery stream.
 pub(super) fn resource(name: &str) -> String {
     format!("deliverystream/{name}")
@@ -96,15 +116,17 @@ impl<'a> Requester<'a> {
     ) -> Result<(), Error> {
         let access = &mut *self.access;
         check(access, Action::Read, name).await?;
-        let mut needed: Vec<_> = destination.buckets().iter().map(|b| format!("s3.{b}")).collect();
-        let function = destination.function().and_then(FunctionArn::parse);
-        needed.extend(function.map(|function| format!("lambda.{}", function.name)));
+        for bucket in destination.buckets() {
+            check_target(access, "bucket", "s3", bucket).await?;
+        }
+        if let Some(function) = destination.function().and_then(FunctionArn::parse) {
+            check_target(access, "Lambda function", "lambda", function.name).await?;
+        }
         let description = destination.description();
         let domain =
             description.values().find_map(|one| one["DomainARN"].as_str()?.rsplit('/').next());
-        needed.extend(domain.map(|domain| format!("opensearch.{domain}")));
-        for name in needed {
-            check(access, Action::Write, &name).await?;
+        if let Some(domain) = domain {
+            check_target(access, "OpenSearch domain", "opensearch", domain).await?;
         }
         check_destination(self.shared, &self.account.vhost, destination)
     }
