@@ -8,7 +8,7 @@ use isthmus_model::{Action, Resource};
 use crate::address::is_account;
 use crate::answer::Answer;
 use crate::budget::Reservation;
-use crate::connection::{Caller, Connection};
+use crate::connection::{Caller, Connection, protocol_of};
 use crate::error::Error;
 use crate::events;
 use crate::protocol::{Protocol, wants_json};
@@ -110,7 +110,8 @@ impl<'c> Call<'c> {
                 (shared.accounts.of(&vhost).into_owned(), vhost)
             }
         };
-        let client = self.connection.client(self.caller, &vhost).await?;
+        let protocol = protocol_of(self.service.signing_scope);
+        let client = self.connection.client(self.caller, &vhost, protocol).await?;
         Ok(Account { id, vhost, client })
     }
 

@@ -20,10 +20,17 @@ use crate::session::{Assumed, Credentials, Session};
 use crate::signature::{Claim, hash_of, signing_key};
 use crate::transport::{Head, Headers};
 
-/// What operators see as the protocol of clients.
-pub(crate) const PROTOCOL: &str = "SQS";
+/// What operators see as the protocol of the clients that sign for `scope`.
+pub(crate) fn protocol_of(scope: &str) -> &'static str {
+    match scope {
+        "kinesis" => "Kinesis",
+        // "Firehose" is the service itself, whose deliveries are no traffic of clients.
+        "firehose" => "Firehose API",
+        _ => "SQS",
+    }
+}
 
-/// Virtual hosts that a connection has entered at a time. Each counts as a connection of its user.
+/// Sessions that a connection has at a time, by virtual host and protocol. Each counts as a connection of its user.
 const CLIENTS_MAX: usize = 4;
 
 /// Bytes of a host that are logged: names have no more.
@@ -93,7 +100,15 @@ struct Known {
     asked: Option<Instant>,
     /// The virtual host of requests that name none.
     home: Option<Arc<str>>,
-    clients: Vec<(Arc<str>, Client)>,
+    clients: Vec<Entered>,
+}
+
+/// A session in a virtual host.
+struct Entered {
+    vhost: Arc<str>,
+    /// `None` for the management API's session, which serves every service.
+    protocol: Option<&'static str>,
+    client: Client,
 }
 
 /// See the module's documentation.
@@ -143,7 +158,7 @@ impl Connection {
     /// Counts the bytes of a request and its response. Few connections use several virtual hosts;
     /// theirs count in the one that they entered last.
     pub(crate) fn count_bytes(&self, (received, sent): (u64, u64)) {
-        if let Some((_, client)) = self.known.lock().clients.last() {
+        if let Some(Entered { client, .. }) = self.known.lock().clients.last() {
             client.count_bytes(received, sent);
         }
     }
@@ -160,7 +175,7 @@ impl Connection {
         let (key, signer) = (MANAGEMENT_KEY.to_owned(), Arc::clone(user.name()));
         let caller = Caller { key, revision: 0, signer, user, peer, session: None, role: None };
         let caller = connection.serve(caller);
-        connection.known.lock().clients.push((vhost, client));
+        connection.known.lock().clients.push(Entered { vhost, protocol: None, client });
         (connection, caller)
     }
 
@@ -204,9 +219,9 @@ impl Connection {
         body: &[u8],
     ) -> Result<Arc<Caller>, Error> {
         let verified = self.verify(claim, key.map(|named| &named.key), head, body);
-        let user = claim.key_id();
+        let (user, protocol) = (claim.key_id(), protocol_of(claim.service()));
         let caller = match (verified, key) {
-            (Ok(is_by_proxy), Some(key)) => self.caller(user, key, head, is_by_proxy),
+            (Ok(is_by_proxy), Some(key)) => self.caller(claim, key, head, is_by_proxy),
             (Err(error), _) => Err(error),
             (Ok(_), None) => Err(unknown_key()),
         };
@@ -221,12 +236,12 @@ impl Connection {
                 )
             });
             self.shared.broker.refusals().log(&Refusal {
-                protocol: Some(PROTOCOL),
+                protocol: Some(protocol),
                 user: Some(user),
                 remedy: remedy.as_deref(),
                 ..Refusal::new(RefusalKind::Login, self.peer.address, &error.message)
             });
-            self.shared.broker.logins().count(PROTOCOL, self.peer.address.ip(), user, false);
+            self.shared.broker.logins().count(protocol, self.peer.address.ip(), user, false);
         })
     }
 
@@ -285,7 +300,7 @@ impl Connection {
     /// The user of a key that has signed.
     fn caller(
         &self,
-        id: &str,
+        claim: &Claim<'_>,
         Credentials { key, session, role }: &Credentials,
         head: &Head<'_>,
         is_by_proxy: bool,
@@ -293,7 +308,7 @@ impl Connection {
         if let Some(session) = session {
             session.check_time(self.shared.env.now_s())?;
         }
-        let peer = self.believed_peer(head, is_by_proxy);
+        let (id, peer) = (claim.key_id(), self.believed_peer(head, is_by_proxy));
         let mut known = self.known.lock();
         let is_same = |known: &&Arc<Caller>| {
             known.key == id
@@ -319,7 +334,8 @@ impl Connection {
             return Ok(caller);
         }
         drop(known);
-        self.shared.broker.logins().count(PROTOCOL, self.peer.address.ip(), &signer, true);
+        let protocol = protocol_of(claim.service());
+        self.shared.broker.logins().count(protocol, self.peer.address.ip(), &signer, true);
         let (session, role, revision) = (session.clone(), role.clone(), key.revision);
         Ok(self.serve(Caller { key: id.to_owned(), revision, signer, user, peer, session, role }))
     }
@@ -367,21 +383,25 @@ impl Connection {
         &self,
         caller: &Arc<Caller>,
         vhost: &Arc<str>,
+        protocol: &'static str,
     ) -> Result<Client, Error> {
         let found = {
             let known = self.known.lock();
-            let found = known.clients.iter().find(|(name, _)| name == vhost);
-            found.map(|(_, client)| client.clone())
+            let fits = |one: &&Entered| {
+                one.vhost == *vhost && one.protocol.is_none_or(|known| known == protocol)
+            };
+            known.clients.iter().find(fits).map(|one| one.client.clone())
         };
         if let Some(client) = found {
             return Ok(client);
         }
         let (user, peer) = (Arc::clone(&caller.user), caller.peer.clone());
-        let client = self.shared.broker.connect(user, vhost, peer, PROTOCOL).await?;
+        let client = self.shared.broker.connect(user, vhost, peer, protocol).await?;
         client.describe(self.description());
         let mut known = self.known.lock();
         let oldest = (known.clients.len() >= CLIENTS_MAX).then(|| known.clients.remove(0));
-        known.clients.push((Arc::clone(vhost), client.clone()));
+        let (vhost, protocol) = (Arc::clone(vhost), Some(protocol));
+        known.clients.push(Entered { vhost, protocol, client: client.clone() });
         drop(known);
         // Outside of the lock: it may be the last reference to a session.
         drop(oldest);
@@ -407,7 +427,7 @@ impl Connection {
 
     /// Whether the broker has ended a session that was opened for this connection.
     pub(crate) fn was_ended(&self) -> bool {
-        self.known.lock().clients.iter().any(|(_, client)| client.is_closed())
+        self.known.lock().clients.iter().any(|one| one.client.is_closed())
     }
 
     /// Ends what was opened in the broker, which has ended or leads no longer.

@@ -14,7 +14,7 @@ use crate::protocol::{JSON_TO_FORM, Protocol, TARGET, wants_json};
 use crate::service::{Request, Service, body_bytes_max, of_signing_scope, of_target};
 use crate::signature::Claim;
 use crate::sns::{self, links};
-use crate::stats::add;
+use crate::stats::{Counts, Requests, add};
 use crate::transport::{BODY_TIMEOUT, BodyError, Exchange, Gone, Head, Payload, Response};
 use crate::value::Fields;
 use crate::{events, firehose, sqs};
@@ -33,7 +33,8 @@ pub(crate) async fn handle(
         return Response::new(200, "text/plain", pem.into());
     }
     let id = shared.request_id();
-    add(&shared.counts.requests, 1);
+    let requests = requests_of(&shared.counts, protocol, head);
+    add(&requests.all, 1);
     let mut service = None;
     let mut response = match serve(connection, head, body, protocol, &id, &mut service).await {
         Ok(_) if body.is_streaming() => Response::new(200, "", Bytes::new()),
@@ -50,7 +51,7 @@ pub(crate) async fn handle(
                 true => Error::new(Code::ServiceUnavailable, error.message),
                 false => error,
             };
-            add(&shared.counts.refused, 1);
+            add(&requests.refused, 1);
             // Another node may lead: a new connection is passed to it.
             let must_close = matches!(error.code, Code::ServiceUnavailable | Code::RequestTooLarge);
             if must_close {
@@ -65,6 +66,20 @@ pub(crate) async fn handle(
     };
     response.request_id = Some(id);
     response
+}
+
+/// The counters of a request's service. Only Kinesis and Firehose have the strict protocols.
+#[inline]
+fn requests_of<'c>(counts: &'c Counts, protocol: Protocol, head: &Head<'_>) -> &'c Requests {
+    if !protocol.is_strict() {
+        return &counts.requests;
+    }
+    match head.headers.get(TARGET).and_then(of_target) {
+        Some((service, _)) if std::ptr::eq(service, &firehose::SERVICE) => {
+            &counts.firehose_requests
+        }
+        _ => &counts.kinesis_requests,
+    }
 }
 
 /// The response to a request that is refused, in the form of its service. Before a request is

@@ -1,4 +1,4 @@
-//! The counters behind the metrics of SQS, SNS and Kinesis.
+//! The counters behind the metrics of AWS's services.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,9 +38,9 @@ const DISCARDS: [&str; 8] = [
 /// Counts since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Requests that were answered, with an error or without.
+    /// Requests other than those of Kinesis and Firehose, with an error or without.
     pub requests: u64,
-    /// Requests that were refused.
+    /// Those of them that were refused.
     pub refused: u64,
     /// Messages sent.
     pub sent: u64,
@@ -72,6 +72,10 @@ pub struct Stats {
     pub sns_captured: u64,
     /// RSA signatures made for envelopes.
     pub sns_signatures: u64,
+    /// Requests of Kinesis clients.
+    pub kinesis_requests: u64,
+    /// Those of them that were refused.
+    pub kinesis_refused: u64,
     /// Records that Kinesis clients have put.
     pub kinesis_put_records: u64,
     /// The bytes of their data and partition keys.
@@ -84,6 +88,10 @@ pub struct Stats {
     pub kinesis_throttled_records: u64,
     /// Calls of `GetRecords` that a rate limit or a shortage has refused.
     pub kinesis_throttled_reads: u64,
+    /// Requests of Firehose clients.
+    pub firehose_requests: u64,
+    /// Those of them that were refused.
+    pub firehose_refused: u64,
     /// Records put by Firehose clients.
     pub firehose_put_records: u64,
     /// Records that delivery streams have delivered.
@@ -94,11 +102,19 @@ pub struct Stats {
     pub sns_discarded: [(&'static str, u64); DISCARDS.len()],
 }
 
-/// The same, while it is counted.
+/// The requests of a service.
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    pub(crate) all: AtomicU64,
+    pub(crate) refused: AtomicU64,
+}
+
+/// [`Stats`], while they are counted.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
-    pub(crate) requests: AtomicU64,
-    pub(crate) refused: AtomicU64,
+    pub(crate) requests: Requests,
+    pub(crate) kinesis_requests: Requests,
+    pub(crate) firehose_requests: Requests,
     pub(crate) sent: AtomicU64,
     pub(crate) sent_bytes: AtomicU64,
     pub(crate) received: AtomicU64,
@@ -139,8 +155,12 @@ impl Counts {
     pub(crate) fn stats(&self) -> Stats {
         let now = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Stats {
-            requests: now(&self.requests),
-            refused: now(&self.refused),
+            requests: now(&self.requests.all),
+            refused: now(&self.requests.refused),
+            kinesis_requests: now(&self.kinesis_requests.all),
+            kinesis_refused: now(&self.kinesis_requests.refused),
+            firehose_requests: now(&self.firehose_requests.all),
+            firehose_refused: now(&self.firehose_requests.refused),
             sent: now(&self.sent),
             sent_bytes: now(&self.sent_bytes),
             received: now(&self.received),

@@ -11,10 +11,10 @@ pub(crate) const PROTOCOLS: [&str; 12] = [
 /// The protocol of the management API's sessions.
 pub(crate) const HTTP: &str = "HTTP";
 
-/// Which of [`PROTOCOLS`] a session speaks; `None` for the broker's own services. The clients of
-/// all AWS services use the same sessions as SQS clients.
+/// Which of [`PROTOCOLS`] a session speaks; `None` for the broker's own services. The sessions of
+/// all AWS clients count as those of SQS.
 pub(crate) fn family(protocol: &str) -> Option<&'static str> {
-    const BY_PREFIX: [(&str, &str); 10] = [
+    const BY_PREFIX: [(&str, &str); 12] = [
         ("AMQP 1", "amqp10"),
         ("AMQP", "amqp091"),
         ("MQTT", "mqtt"),
@@ -23,6 +23,8 @@ pub(crate) fn family(protocol: &str) -> Option<&'static str> {
         ("stream", "stream"),
         ("SQS", "sqs"),
         ("SNS", "sqs"),
+        ("Kinesis", "sqs"),
+        ("Firehose API", "sqs"),
         ("bridge", "bridge"),
         (HTTP, "http"),
     ];

@@ -28,6 +28,12 @@ pub(crate) fn totals(stats: &Stats) -> StreamTotals {
 /// Their counters, for `/metrics`.
 pub(crate) fn counts(stats: &Stats) -> impl Iterator<Item = Count> {
     let counts = [
+        ("isthmus_kinesis_requests_total", "Kinesis requests", stats.kinesis_requests),
+        (
+            "isthmus_kinesis_requests_refused_total",
+            "Kinesis requests that were refused",
+            stats.kinesis_refused,
+        ),
         (
             "isthmus_kinesis_put_records_total",
             "Records put by Kinesis clients",
@@ -57,6 +63,12 @@ pub(crate) fn counts(stats: &Stats) -> impl Iterator<Item = Count> {
             "isthmus_kinesis_throttled_reads_total",
             "Kinesis read requests that were throttled",
             stats.kinesis_throttled_reads,
+        ),
+        ("isthmus_firehose_requests_total", "Firehose requests", stats.firehose_requests),
+        (
+            "isthmus_firehose_requests_refused_total",
+            "Firehose requests that were refused",
+            stats.firehose_refused,
         ),
         (
             "isthmus_firehose_put_records_total",

@@ -4,7 +4,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use isthmus_broker::{Author, Broker, Client};
+use isthmus_broker::{Author, Broker};
 use isthmus_iam::TagChange;
 use isthmus_model::shards::ShardMap;
 use isthmus_model::stream::StreamOp;
@@ -16,7 +16,7 @@ use super::attributes::{Attributes, to_setting};
 use super::lookup::{self, Named};
 use super::permissions::Need;
 use crate::answer::Answer;
-use crate::call::{Account, Call};
+use crate::call::Call;
 use crate::error::{Code, Error};
 use crate::value::Fields;
 
@@ -71,15 +71,6 @@ pub(super) fn author(call: &Call<'_>) -> Option<Author> {
     Some(Author { user, address, protocol, request: 0 })
 }
 
-/// The caller's client for a change. Its session says SQS, as for every AWS service, so the audit log
-/// is told the author.
-pub(super) fn changing_client(call: &Call<'_>, account: &Account) -> Client {
-    if let Some(author) = author(call).filter(|_| !call.caller.is_of_management()) {
-        account.client.act_for(author);
-    }
-    account.client.clone()
-}
-
 /// A stream that a request may change, as it is while the lock is held.
 pub(super) struct Edit<'c> {
     call: &'c Call<'c>,
@@ -128,8 +119,7 @@ impl<'c> Edit<'c> {
         let Edit { call, named, lock } = self;
         if map != named.stream.routes.map {
             map.check().map_err(|why| Error::new(Code::LIMIT_EXCEEDED, why))?;
-            let (client, name) =
-                (changing_client(call, &named.account), Arc::clone(&named.stream.name));
+            let (client, name) = (named.account.client.clone(), Arc::clone(&named.stream.name));
             let op = StreamOp::SetShards(Box::new(map));
             let storing = async move { client.ask_stream(&name, op).await.map(drop) };
             lock.commit(storing).await.map_err(|error| named.refusal(error))?;
@@ -140,8 +130,7 @@ impl<'c> Edit<'c> {
     /// Deletes the stream.
     pub(super) async fn delete(self) -> Result<Answer, Error> {
         let Edit { call, named, lock } = self;
-        let (client, name) =
-            (changing_client(call, &named.account), Arc::clone(&named.stream.name));
+        let (client, name) = (named.account.client.clone(), Arc::clone(&named.stream.name));
         let deleted = lock.commit(async move { client.delete_super_stream(&name).await }).await;
         call.connection.shared.kinesis.streams.forget(&named.account.vhost, &named.stream.name);
         deleted.map(|()| call.answer(0)).map_err(|error| named.refusal(error))

@@ -108,7 +108,7 @@ async fn store_new(
     count: usize,
     attributes: &Attributes,
 ) -> Result<(), CommandError> {
-    let (shared, client) = (&call.connection.shared, edit::changing_client(call, account));
+    let (shared, client) = (&call.connection.shared, account.client.clone());
     let new = NewSuperStream::of_shards(new_shards(name, count, attributes.created_ms));
     let key = Attributes::key(&account.vhost, name);
     let stream = Arc::clone(&key.name);

@@ -175,3 +175,20 @@ def test_a_stopping_broker_ends_subscriptions(tmp_path):
         assert refused(list, events)[0] == "InternalFailureException"
         kinesis.close()
         assert broker.end_stop() == 0
+
+
+@pytest.mark.parametrize(("service", "operation", "parameter", "protocol"), [
+    ("kinesis", "describe_stream", "StreamName", "Kinesis"),
+    ("firehose", "describe_delivery_stream", "DeliveryStreamName", "Firehose API"),
+])
+def test_requests_and_connections_are_not_those_of_sqs(broker, name, service, operation, parameter, protocol):
+    def counts():
+        found = re.findall(r"\nisthmus_(\w+_requests(?:_refused)?)_total (\d+)", broker.get("/metrics")[1])
+        return {metric: int(count) for metric, count in found}
+
+    own, before = make_user(broker, name).client(service), counts()
+    assert refused(getattr(own, operation), **{parameter: name})[0] == "ResourceNotFoundException"
+    grown = {metric for metric, count in counts().items() if count > before[metric]}
+    assert grown == {f"{service}_requests", f"{service}_requests_refused"}
+    eventually(lambda: [one["protocol"] for one in api(broker, "GET", "connections")[1]
+                        if one["user"] == name] == [protocol])
