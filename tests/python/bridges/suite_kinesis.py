@@ -3,6 +3,8 @@
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from broker import binary
 from kinesis_peers import (
     KEYS,
@@ -156,11 +158,14 @@ def test_a_super_stream_of_rabbitmq_and_its_permissions(near: Site, name: str) -
     assert_in_order(near.bodies(f"out.{name}", 35), 35)
 
 
-def test_messages_that_expire_during_a_pause_are_logged(near: Site, name: str) -> None:
+@pytest.mark.parametrize("read", [[b"0"], []], ids=["after a read", "never read"])
+def test_messages_that_expire_during_a_pause_are_logged(near: Site, name: str, read: list[bytes]) -> None:
     stream = Stream(near.aws_url, name, 1)
-    stream.put([b"0"])
+    for body in read:
+        stream.put([body])
     near.bridge(name, src_super_stream=name, dest_queue=f"out.{name}")
-    near.wait(name, forwarded=1)
+    near.wait_open(name)
+    near.wait(name, forwarded=len(read))
     near.act(name, "pause")
     near.wait(name, "paused")
     stream.put([b"1", b"2", b"3"])
@@ -170,7 +175,7 @@ def test_messages_that_expire_during_a_pause_are_logged(near: Site, name: str) -
     near.api("DELETE", f"policies/%2F/{name}")
     near.act(name, "resume")
     stream.put([b"4"])
-    assert near.bodies(f"out.{name}", 2) == [b"0", b"4"]
+    assert near.bodies(f"out.{name}", len(read) + 1) == [*read, b"4"]
     [line] = until(lambda: [one for one in near.output if "expired before" in one and name in one])
     assert "messages=3" in line
 

@@ -174,9 +174,9 @@ impl Reader {
         self.next.max(stream.first) >= stream.next || self.since_ms.is_some_and(is_older)
     }
 
-    /// Logs the messages before `offset` that retention has removed since the last one that was read.
+    /// Logs the messages before `offset` that retention has removed before they were read.
     fn report_skipped(&self, offset: Offset) {
-        if self.next > 0 && offset > self.next {
+        if self.since_ms.is_none() && offset > self.next {
             let (stream, messages) = (&*self.shard, offset - self.next);
             tracing::warn!(
                 stream,

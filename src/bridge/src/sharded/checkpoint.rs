@@ -1,6 +1,7 @@
 //! How far a bridge has read each shard. It is a setting, and so is replicated and backed up.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use isthmus_model::stream::Start;
@@ -87,21 +88,25 @@ impl Checkpoint {
             Some(Start::Time(ms)) => self.since_ms = Some(ms.try_into().unwrap_or(0)),
             Some(Start::Ago(ms)) => self.since_ms = Some(now_ms.saturating_sub(ms)),
             Some(Start::Next) => {
-                for shard in &listing.shards {
-                    match shard.offsets.as_ref().map(|offsets| offsets.end.checked_sub(1)) {
-                        Some(Some(last)) => {
-                            let progress = Progress::At(Position::at_offset(last));
-                            self.shards.insert(shard.id.to_string(), progress);
-                        }
-                        Some(None) => {}
-                        // The end has no known position until a record comes.
-                        None => self.since_ms = Some(now_ms),
-                    }
+                self.pin(listing, |offsets| offsets.end);
+                // Without offsets, the end has no known position until a record comes.
+                if listing.shards.iter().any(|shard| shard.offsets.is_none()) {
+                    self.since_ms = Some(now_ms);
                 }
             }
-            _ => {}
+            // So that only what expires from now on is reported as skipped.
+            _ => self.pin(listing, |offsets| offsets.start),
         }
         self
+    }
+
+    /// Lets each shard that has offsets start at the one that `next` selects.
+    fn pin(&mut self, listing: &Listing, next: fn(&Range<u64>) -> u64) {
+        for shard in &listing.shards {
+            if let Some(last) = shard.offsets.as_ref().and_then(|all| next(all).checked_sub(1)) {
+                self.shards.insert(shard.id.to_string(), Progress::At(Position::at_offset(last)));
+            }
+        }
     }
 
     pub(super) async fn store(self, shared: Arc<Shared>, key: Key) -> Result<(), CommandError> {

@@ -19,6 +19,7 @@ pub(super) struct SummaryResponse {
 pub(super) struct Summary {
     /// In seconds.
     pub(super) stream_creation_timestamp: f64,
+    pub(super) retention_period_hours: Option<u64>,
     #[serde(rename = "MaxRecordSizeInKiB")]
     pub(super) record_kib_max: Option<u64>,
 }

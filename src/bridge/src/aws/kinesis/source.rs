@@ -1,6 +1,6 @@
 //! Polls the shards of a Kinesis stream, within AWS's limits for each shard.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -51,6 +51,8 @@ struct KinesisFeed {
     how: Polling,
     /// That of the first listing; 0 before it.
     generation: AtomicU64,
+    /// That of the last listing; 0 if it is not known.
+    retention_hours: AtomicU64,
     responses: Arc<Semaphore>,
     /// The shards whose last request has failed.
     failing: Mutex<BTreeSet<Arc<str>>>,
@@ -65,6 +67,7 @@ pub(crate) async fn open(
         client: Client::new(cx, service)?,
         how: *how,
         generation: AtomicU64::new(0),
+        retention_hours: AtomicU64::new(0),
         responses: Arc::new(Semaphore::new(RESPONSES_MAX)),
         failing: Mutex::default(),
     });
@@ -144,6 +147,7 @@ impl Feed for KinesisFeed {
             let generation = millis(summary.stream_creation_timestamp);
             let order = Ordering::Relaxed;
             self.generation.compare_exchange(0, generation, order, order).ok();
+            self.retention_hours.store(summary.retention_period_hours.unwrap_or(0), order);
             Ok(Listing { generation, shards })
         })
     }
@@ -154,6 +158,8 @@ impl Feed for KinesisFeed {
 
     fn reader(self: Arc<Self>, shard: Arc<str>, cursor: Cursor) -> Box<dyn ShardReader> {
         Box::new(Reader {
+            // A shard without a position starts at its oldest record, however old that is.
+            is_at_expiry: !matches!(cursor, Cursor::After(_)),
             feed: self,
             shard,
             cursor,
@@ -182,9 +188,31 @@ struct Reader {
     response: Option<Response>,
     poll_at: Instant,
     backoff: Backoff,
+    /// Whether the last record that was read was about to expire.
+    is_at_expiry: bool,
+}
+
+/// Whether a record is in the last hundredth of its stream's retention period.
+fn is_about_to_expire(age_ms: u64, retention_hours: u64) -> bool {
+    retention_hours > 0 && age_ms >= retention_hours.saturating_mul(3_600_000) / 100 * 99
 }
 
 impl Reader {
+    /// Kinesis skips expired records silently, and its sequence numbers show no gaps. So the only
+    /// sign is a record that is about to expire itself.
+    fn report_expiry(&mut self, age_ms: u64) {
+        let retention_hours = self.feed.retention_hours.load(Ordering::Relaxed);
+        let is_at_expiry = is_about_to_expire(age_ms, retention_hours);
+        if !std::mem::replace(&mut self.is_at_expiry, is_at_expiry) && is_at_expiry {
+            tracing::warn!(
+                shard = &*self.shard,
+                retention_hours,
+                "records may have expired before the bridge read them; increase the stream's \
+                 retention period"
+            );
+        }
+    }
+
     async fn request(&mut self) -> Result<RecordsResponse, Error> {
         if self.iterator.is_none() {
             self.iterator = self.feed.iterator(&self.shard, &self.cursor).await?;
@@ -306,12 +334,28 @@ impl ShardReader for Reader {
                 None => self.poll().await?,
             };
             let chunk = response.records.by_ref().take(CHUNK);
-            let records = chunk.map(|record| self.message(record)).collect();
+            let records: VecDeque<_> = chunk.map(|record| self.message(record)).collect();
+            if let Some((_, first)) = records.front() {
+                self.report_expiry(first.waited_ms);
+            }
             let is_last = response.records.peek().is_none();
             let behind_ms = response.behind_ms.filter(|ms| is_last || *ms > 0);
             let fetched = Fetched { records, behind_ms, is_end: is_last && response.is_end };
             self.response = Some(response);
             Ok(fetched)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_end_of_a_known_retention_period_is_reported() {
+        let hour_ms = 3_600_000;
+        assert!(is_about_to_expire(24 * hour_ms - 60_000, 24));
+        assert!(!is_about_to_expire(23 * hour_ms, 24));
+        assert!(!is_about_to_expire(24 * hour_ms, 0));
     }
 }
