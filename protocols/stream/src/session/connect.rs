@@ -108,11 +108,20 @@ impl Peer {
         }
     }
 
+    /// The user name that it has logged in with.
+    pub(super) fn user(&self) -> Option<&str> {
+        self.login.as_ref().map(|(_, user)| user.as_str())
+    }
+
+    /// The name that it has given its connection.
+    pub(super) fn name(&self) -> Option<&str> {
+        self.properties.get("connection_name")?.as_str().filter(|name| !name.is_empty())
+    }
+
     pub(super) fn describe(&self) -> Description {
-        let name = self.properties.get("connection_name").and_then(Value::as_str);
         Description {
             client_properties: self.properties.clone(),
-            client_name: name.filter(|name| !name.is_empty()).map(str::to_owned),
+            client_name: self.name().map(str::to_owned),
             auth_mechanism: self.login.as_ref().map(|(mechanism, _)| (*mechanism).to_owned()),
             heartbeat_s: self.heartbeat_s,
             frame_bytes_max: Some(self.frame_bytes_max),

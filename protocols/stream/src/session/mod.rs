@@ -22,7 +22,7 @@ use isthmus_contract::{
     Command, Description, Event, Input, Outbox, PublishGate, Session, TokenCounter, is_congested,
 };
 use isthmus_model::stream::{StreamCommand, StreamOp};
-use isthmus_model::{ConsumerId, Time, Token};
+use isthmus_model::{CommandError, ConsumerId, Time, Token};
 
 pub use config::SessionConfig;
 use connect::{Peer, Phase};
@@ -199,12 +199,7 @@ impl StreamSession {
     fn done(&mut self, token: Token, answer: Answer) {
         if token == Token::SILENT {
             if let Err(error) = answer {
-                // The client is not told, so somebody else has to be; once for each connection.
-                if std::mem::replace(&mut self.has_warned, true) {
-                    tracing::debug!(%error, "a stream protocol command without a response failed");
-                } else {
-                    tracing::warn!(%error, "a stream protocol command without a response failed");
-                }
+                self.log_failed_store(&error);
             }
         } else if let Some(append) = self.appends.take(token) {
             self.confirm(&append, answer.err());
@@ -212,6 +207,18 @@ impl StreamSession {
             self.answered(token, answer);
         } else {
             self.subscription_answered(token, &answer);
+        }
+    }
+
+    /// StoreOffset has no response, so only the log can tell. It warns once for each connection.
+    /// The other silent command, a detach, cannot fail.
+    fn log_failed_store(&mut self, error: &CommandError) {
+        const TEXT: &str = "StoreOffset failed; the stream protocol does not tell the client";
+        let (vhost, user, connection) = (&*self.peer.vhost, self.peer.user(), self.peer.name());
+        if std::mem::replace(&mut self.has_warned, true) {
+            tracing::debug!(vhost, user, connection, %error, "{TEXT}");
+        } else {
+            tracing::warn!(vhost, user, connection, %error, "{TEXT}");
         }
     }
 
