@@ -22,6 +22,7 @@ use super::{Api, ApiError, ApiState, stats, streams};
 pub(super) use crate::mirror::connection_name as name;
 use crate::mirror::{Member, host_name, is_internal};
 use crate::pace;
+use crate::traffic::family;
 
 /// The fields of a connection, beside those that its session tells ([`Completed::FIELDS`]).
 const OWN_FIELDS: [&str; 20] = [
@@ -333,9 +334,13 @@ pub(super) struct Filters {
 }
 
 /// Whether `protocol` starts with `wanted`, ignoring case and punctuation: `mqtt`, `amqp091`.
+/// `sqs` stands for all AWS services.
 pub(super) fn speaks(protocol: &str, wanted: &str) -> bool {
     fn letters(text: &str) -> impl Iterator<Item = char> {
         text.chars().filter(|c| c.is_alphanumeric()).map(|c| c.to_ascii_lowercase())
+    }
+    if wanted.eq_ignore_ascii_case("sqs") {
+        return family(protocol) == Some("sqs");
     }
     let mut protocol = letters(protocol);
     letters(wanted).all(|letter| protocol.next() == Some(letter))

@@ -177,18 +177,18 @@ def test_a_stopping_broker_ends_subscriptions(tmp_path):
         assert broker.end_stop() == 0
 
 
-@pytest.mark.parametrize(("service", "operation", "parameter", "protocol"), [
-    ("kinesis", "describe_stream", "StreamName", "Kinesis"),
-    ("firehose", "describe_delivery_stream", "DeliveryStreamName", "Firehose API"),
-])
-def test_requests_and_connections_are_not_those_of_sqs(broker, name, service, operation, parameter, protocol):
+def test_requests_and_connections_are_not_those_of_sqs(tmp_path):
     def counts():
-        found = re.findall(r"\nisthmus_(\w+_requests(?:_refused)?)_total (\d+)", broker.get("/metrics")[1])
-        return {metric: int(count) for metric, count in found}
+        page = broker.get("/metrics")[1]
+        return dict(re.findall(r"\nisthmus_(\w+_requests(?:_refused)?)_total ([1-9]\d*)", page))
 
-    own, before = make_user(broker, name).client(service), counts()
-    assert refused(getattr(own, operation), **{parameter: name})[0] == "ResourceNotFoundException"
-    grown = {metric for metric, count in counts().items() if count > before[metric]}
-    assert grown == {f"{service}_requests", f"{service}_requests_refused"}
-    eventually(lambda: [one["protocol"] for one in api(broker, "GET", "connections")[1]
-                        if one["user"] == name] == [protocol])
+    with Broker(tmp_path / "data") as broker:
+        user = make_user(broker, "app")
+        kinesis, firehose = user.client("kinesis"), user.client("firehose")
+        kinesis.list_streams()
+        refused(kinesis.describe_stream, StreamName="missing")
+        refused(firehose.describe_delivery_stream, DeliveryStreamName="missing")
+        eventually(lambda: counts() == {"kinesis_requests": "2", "kinesis_requests_refused": "1",
+                                        "firehose_requests": "1", "firehose_requests_refused": "1"})
+        eventually(lambda: {one["protocol"] for one in api(broker, "GET", "connections?protocol=sqs")[1]}
+                   == {"Kinesis", "Firehose API"})
