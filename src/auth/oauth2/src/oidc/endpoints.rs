@@ -117,7 +117,7 @@ impl Provider {
         let status = response.status();
         let claims = serde_json::from_slice(response.body()).ok().filter(|_| status.is_success());
         if claims.is_none() {
-            tracing::info!(%url, %status, "the UserInfo endpoint returned no claims as JSON");
+            tracing::info!(%url, %status, "the UserInfo request failed, or did not return JSON");
         }
         Ok(claims)
     }
