@@ -36,7 +36,7 @@ fn endpoint(service: &str, region: &str, is_fips: bool, is_dual_stack: bool) -> 
     // Most standard endpoints of GovCloud are its FIPS endpoints.
     let is_fips_already = region.starts_with("us-gov-")
         && match service {
-            "s3" | "lambda" => false,
+            "s3" | "lambda" | "kms" => false,
             "monitoring" => true,
             _ => !is_dual_stack,
         };
