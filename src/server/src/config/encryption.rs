@@ -188,7 +188,11 @@ impl Encryption {
 /// The region in the ARN of a KMS key or alias.
 pub(crate) fn region_of(arn: &str) -> Option<&str> {
     match arn.splitn(6, ':').collect::<Vec<_>>()[..] {
-        ["arn", _, "kms", region, _, _] => Some(region),
+        // It becomes part of a host name, and may come from a file that is not authenticated yet.
+        ["arn", _, "kms", region, _, _] => region
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            .then_some(region),
         _ => None,
     }
 }

@@ -204,4 +204,9 @@ mod tests {
         assert_eq!(replica_of(&arn("eu-west-1", "mrk-1"), "eu-west-1"), None);
         assert_eq!(replica_of(&arn("eu-west-1", "1"), "us-east-1"), None);
     }
+
+    #[test]
+    fn a_stored_name_cannot_choose_another_host() {
+        assert_eq!(region_of("arn:aws:kms:other.example/:111122223333:key/1"), None);
+    }
 }
