@@ -7,17 +7,20 @@ import time
 import pika
 import pytest
 
-from cluster import Cluster
+from cluster import STABLE_LEADER, Cluster
 
 BODY_BYTES = 100 << 20
 # Written by three nodes to one disk, which may be a slow one.
 PATIENCE_S = 60
 
-pytestmark = [pytest.mark.heavy, pytest.mark.timeout(240)]
+# The default election timeout needs a machine that runs no other tests.
+SETTINGS = {} if os.environ.get("ISTHMUS_SOAK") == "1" else STABLE_LEADER
+
+pytestmark = [pytest.mark.heavy, pytest.mark.soak, pytest.mark.timeout(240)]
 
 
 def test_a_large_message_is_on_every_node(tmp_path):
-    with Cluster(tmp_path) as cluster:
+    with Cluster(tmp_path, SETTINGS) as cluster:
         leader = cluster.leader()
         term = leader.status()["term"]
         connection = leader.connect(blocked_connection_timeout=PATIENCE_S)
