@@ -47,6 +47,9 @@ mod workers;
 
 use std::process::ExitCode;
 
+#[doc(hidden)]
+pub use encryption::key_names;
+
 /// Runs the program with the arguments of the process.
 pub fn main() -> ExitCode {
     memory::configure();

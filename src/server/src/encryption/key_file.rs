@@ -104,6 +104,14 @@ fn parse(bytes: &[u8]) -> Result<KeyFile, String> {
     Ok(KeyFile { current, previous: keys.collect() })
 }
 
+/// The names of the keys in a file with this content, for the fuzz target.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn key_names(bytes: &[u8]) -> Result<Vec<String>, String> {
+    parse(bytes).map(|file| file.names())
+}
+
 fn of_hex(line: &str) -> Option<Secret> {
     let (pairs, []) = line.as_bytes().as_chunks::<2>() else { return None };
     let digit = |byte: u8| char::from(byte).to_digit(16);
@@ -124,12 +132,10 @@ fn fault(line: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     fn names(bytes: impl AsRef<[u8]>) -> Result<Vec<String>, String> {
-        parse(bytes.as_ref()).map(|file| file.names())
+        key_names(bytes.as_ref())
     }
 
     #[test]
@@ -165,16 +171,6 @@ mod tests {
             let error = names(content).expect_err(expected);
             assert!(error.contains(expected) && error.ends_with(HOW), "{error}");
             assert!(!error.contains("5c5c") && !error.contains("XFxc"), "{error}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn other_lines_never_replace_the_first_key(rest in prop::collection::vec(any::<u8>(), 0..200)) {
-            let first = format!("{}\n", "0a".repeat(32));
-            if let Ok(found) = names([first.as_bytes(), &rest].concat()) {
-                prop_assert_eq!(&found[0], &names(&first).expect("a key")[0]);
-            }
         }
     }
 }

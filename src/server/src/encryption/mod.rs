@@ -19,6 +19,7 @@ use isthmus_broker::storage::{Error, RealStorage, SharedStorage, Storage};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::time::Instant;
 
+pub use self::key_file::key_names;
 pub(crate) use self::master::MasterKeys;
 pub(crate) use self::monitor::Monitor;
 use crate::config::Config;
