@@ -144,7 +144,7 @@ impl Encryption {
     pub(crate) async fn rotate_master_key(&self) -> Result<String, Error> {
         let rotate = |keyring: &Keyring| {
             let master_key = keyring.rotate_master_key()?;
-            tracing::info!(%master_key, "wrapped the data keys with the current master key");
+            tracing::info!(%master_key, "encrypted the data keys with the current master key");
             Ok(master_key)
         };
         self.change(rotate).await

@@ -31,7 +31,7 @@ pub(crate) use self::{
 };
 pub use self::{
     key::{KeyId, Secret},
-    key_file::{StoredKey, StoredKeys, is_encrypted, stored_keys},
+    key_file::{StoredKey, StoredKeys, check_keys, is_encrypted, stored_keys},
     keyring::Keyring,
     master::{KeyError, LocalMasterKey, MasterKey, Wrapping},
     randomness::Randomness,

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! u8  version
-//! u64 generation: the copy with the higher one counts
+//! u64 generation: of two copies that have the keys of all files, the higher one counts
 //! u8  flags: 1 plain files are accepted, 2 new files are plain
 //! u8  number of keys; the last one is the newest
 //! for each key:  16 id, u64 creation time, u16 length and name of the master key,
@@ -91,6 +91,20 @@ pub fn is_encrypted(storage: &dyn Storage) -> Result<bool> {
     Ok(names.iter().any(|name| KEYS_NAMES.contains(&name.as_str())))
 }
 
+/// Fails if the directory has encrypted files that `KEYS` has no key for. It reads every file's header.
+///
+/// # Errors
+/// [`Error::UnknownKey`], [`Error::Corrupt`] if `KEYS` is missing or damaged, and errors of the
+/// operating system.
+pub fn check_keys(storage: &dyn Storage) -> Result<()> {
+    let usage = super::usage(storage, &|_| None)?;
+    match stored_keys(storage)? {
+        Some(stored) => usage.check_covered_by(&stored),
+        None if usage.keys.is_empty() => Ok(()),
+        None => Err(missing()),
+    }
+}
+
 /// What `KEYS` says, without authenticating it; `None` if the directory is not encrypted.
 ///
 /// # Errors
@@ -99,14 +113,18 @@ pub fn stored_keys(storage: &dyn Storage) -> Result<Option<StoredKeys>> {
     Ok(read(storage)?.map(|(file, _)| file.stored))
 }
 
-/// The newest valid copy, and whether the other one is the same.
+/// The copy that counts, and whether the other one is the same.
 pub(super) fn read(storage: &dyn Storage) -> Result<Option<(KeyFile, bool)>> {
     match KEYS_NAMES.map(|name| read_copy(storage, name)) {
         // An unreadable copy may be the newer one.
         [Err(error), _] | [_, Err(error)] if !matches!(error, Error::Corrupt { .. }) => Err(error),
+        [Ok(Some(first)), Ok(Some(second))] if first == second => Ok(Some((first, true))),
         [Ok(Some(first)), Ok(Some(second))] => {
-            let are_equal = first == second;
-            Ok(Some((if second.generation > first.generation { second } else { first }, are_equal)))
+            // An operator may have replaced one with that of another directory.
+            let usage = super::usage(storage, &|_| None)?;
+            let rank =
+                |file: &KeyFile| (usage.check_covered_by(&file.stored).is_ok(), file.generation);
+            Ok(Some((if rank(&second) > rank(&first) { second } else { first }, false)))
         }
         [Ok(Some(file)), _] | [_, Ok(Some(file))] => Ok(Some((file, false))),
         [Err(error), _] | [_, Err(error)] => Err(error),
@@ -191,7 +209,7 @@ pub(super) fn write(
 }
 
 /// The error for encrypted files without `KEYS`.
-pub(super) fn missing() -> Error {
+fn missing() -> Error {
     let reason =
         "the file is missing, but there are encrypted files, which cannot be read without it";
     Error::corrupt(KEYS_NAMES[0], 0, reason)
@@ -199,20 +217,21 @@ pub(super) fn missing() -> Error {
 
 /// Verifies both copies, for [`crate::verify`].
 pub(crate) fn examine(storage: &dyn Storage, findings: &mut Findings<'_>) {
+    // Other checks report files that cannot be read.
+    let usage = || super::usage(storage, &|_| None).unwrap_or_default();
+    let covers_all = |file: &KeyFile| usage().check_covered_by(&file.stored).is_ok();
     match read(storage) {
         Ok(Some((_, true))) => {}
+        // The files that need another key are reported.
+        Ok(Some((file, false))) if !covers_all(&file) => {}
         Ok(Some((_, false))) => findings.harmless(
             KEYS_NAMES[0],
             0,
-            "one of the two copies of the data keys is missing, damaged or older than the other",
+            "one of the two copies of the data keys is missing, damaged or not the current one",
             "nothing: the next start writes both copies again",
         ),
-        // Other checks report files that cannot be read.
-        Ok(None) => {
-            if super::usage(storage, &|_| None).is_ok_and(|usage| !usage.keys.is_empty()) {
-                findings.error(&missing());
-            }
-        }
+        Ok(None) if usage().keys.is_empty() => {}
+        Ok(None) => findings.error(&missing()),
         Err(error) => findings.error(&error),
     }
 }

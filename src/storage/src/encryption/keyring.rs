@@ -80,7 +80,8 @@ impl Keyring {
         self.keys.read().unwrapped.iter().find(|key| key.id == id).cloned()
     }
 
-    /// Creates a data key for all new files. Blocks.
+    /// Creates a data key for all new files. If the master key has changed, all data keys are
+    /// wrapped with the new one, as at a start. Blocks.
     ///
     /// # Errors
     /// [`Error::Key`], and errors of the operating system. The active key stays then.
@@ -97,6 +98,7 @@ impl Keyring {
             ))
             .into());
         }
+        self.wrap_again(&mut keys, |wrapping| !self.master.is_current(wrapping))?;
         let id = self.add_key(&mut keys, now_ms)?;
         self.save(&mut generation, keys)?;
         Ok(id)

@@ -7,7 +7,6 @@ use super::{
     key::DataKey,
     key_file::{self, KeyFile},
     keyring::Keys,
-    usage,
 };
 use crate::{
     error::{Error, Result},
@@ -43,7 +42,7 @@ pub struct EncryptionOptions {
 ///
 /// # Errors
 /// [`Error::Key`] if the master key is wrong or unavailable, and [`Error::Corrupt`] if `KEYS` is
-/// missing, damaged or not authentic; nothing was changed then. Errors of the operating system.
+/// missing, damaged or not authentic; nothing was changed then. [`Error::UnknownKey`], and errors of the operating system.
 pub fn unlock(storage: SharedStorage, options: EncryptionOptions) -> Result<SharedStorage> {
     let EncryptionOptions { master, mode, randomness, now_ms } = options;
     let read = key_file::read(&*storage)?;
@@ -52,8 +51,7 @@ pub fn unlock(storage: SharedStorage, options: EncryptionOptions) -> Result<Shar
             (file.generation, unwrap(file, &*master, &randomness)?, *is_whole)
         }
         None if mode == Mode::ReadOnly => return Ok(storage),
-        None if !usage(&*storage, &|_| None)?.keys.is_empty() => return Err(key_file::missing()),
-        None if mode == Mode::Decrypt => return Ok(storage),
+        None if mode == Mode::Decrypt => return key_file::check_keys(&*storage).map(|()| storage),
         None => (0, Keys::default(), false),
     };
     let keyring =
@@ -73,8 +71,13 @@ pub fn unlock(storage: SharedStorage, options: EncryptionOptions) -> Result<Shar
         if key_file::read(&*keyring.storage)? != read {
             return Err(Error::Locked { dir: keyring.storage.location() });
         }
+        let is_written = is_changed || !is_whole;
+        if is_written {
+            // Otherwise the wrong keys could replace what is left of the right ones.
+            key_file::check_keys(&*keyring.storage)?;
+        }
         clean_up(&*keyring.storage)?;
-        if is_changed || !is_whole {
+        if is_written {
             match keyring.replace(keys) {
                 // A node must start on a full disk too; the next start repairs the other copy.
                 Err(error) if error.is_disk_full() && !is_changed => {}

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use super::KeyId;
+use super::{KeyId, StoredKeys};
 use crate::{
     checkpoint,
     error::{Error, Result},
@@ -31,6 +31,8 @@ pub struct Usage {
     segments: Vec<(Option<KeyId>, u64)>,
     checkpoints: Vec<Option<KeyId>>,
     page_files: Vec<(u64, Option<KeyId>)>,
+    /// The name of one file of each key.
+    examples: BTreeMap<KeyId, String>,
 }
 
 impl Usage {
@@ -65,8 +67,20 @@ impl Usage {
         }
     }
 
+    /// Fails if a file needs a key that `stored` lacks.
+    pub(super) fn check_covered_by(&self, stored: &StoredKeys) -> Result<()> {
+        let is_missing = |id: &KeyId| stored.keys.iter().all(|key| key.id != *id);
+        match self.examples.iter().find(|(id, _)| is_missing(id)) {
+            Some((key, file)) => Err(Error::UnknownKey { file: file.clone(), key: *key }),
+            None => Ok(()),
+        }
+    }
+
     /// Counts a file; returns its key.
-    fn add(&mut self, key: Option<KeyId>, bytes: u64) -> Option<KeyId> {
+    fn add(&mut self, name: &str, key: Option<KeyId>, bytes: u64) -> Option<KeyId> {
+        if let Some(id) = key {
+            self.examples.entry(id).or_insert_with(|| name.to_owned());
+        }
         let coverage = key.map_or(&mut self.plain, |id| self.keys.entry(id).or_default());
         coverage.files += 1;
         coverage.bytes += bytes;
@@ -84,16 +98,16 @@ impl Usage {
                 Some(file) => (file.key(), file.bytes()),
                 None => pages::key_and_size(storage, number)?,
             };
-            let key = self.add(key, bytes);
+            let key = self.add(name, key, bytes);
             self.page_files.push((number, key));
         } else if log::parse_segment_name(name).is_some() {
             let (file, size) = open()?;
             let header = SegmentHeader::read(&*file, name)?;
-            let key = self.add(header.key(), size);
+            let key = self.add(name, header.key(), size);
             self.segments.push((key, header.previous_index));
         } else if checkpoint::parse_name(name).is_some() {
             let (file, size) = open()?;
-            let key = self.add(checkpoint::key_of(&*file, name)?, size);
+            let key = self.add(name, checkpoint::key_of(&*file, name)?, size);
             self.checkpoints.push(key);
         }
         Ok(())

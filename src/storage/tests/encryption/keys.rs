@@ -15,6 +15,7 @@ use isthmus_storage::{
     },
     fs::Fault,
     pages::{PageOptions, PageWriter},
+    small,
 };
 
 /// A key service that may be down, or may lack permission to decrypt.
@@ -92,6 +93,25 @@ fn one_copy_of_the_keys_is_enough_and_lost_keys_are_not_replaced() {
         assert!(refused.to_string().starts_with("KEYS is damaged"), "{refused}");
     }
     assert!(matches!(Log::open(shared(&sim), tiny()), Err(Error::Encrypted { .. })));
+    assert!(files(&sim) == before);
+}
+
+#[test]
+fn keys_of_another_directory_never_replace_the_right_ones() {
+    let (sim, other) = (SimStorage::new(1), SimStorage::new(2));
+    let pages = fill(&encrypted(&sim));
+    encrypted(&other).keyring().unwrap().rotate_data_key(9).unwrap();
+    let foreign = small::read(&other, "KEYS").unwrap().unwrap();
+    for name in ["KEYS", "KEYS.copy"] {
+        small::write(&sim, name, &foreign).unwrap();
+        read_all(&encrypted(&sim), &pages).unwrap();
+        assert_eq!(sim.contents("KEYS"), sim.contents("KEYS.copy"));
+    }
+    // A damaged copy may still be of use to an expert.
+    small::write(&sim, "KEYS", &foreign).unwrap();
+    assert!(sim.flip_bit("KEYS.copy", 0, 0));
+    let before = files(&sim);
+    assert!(matches!(open(&sim, &[2, 1], Mode::Encrypt), Err(Error::UnknownKey { .. })));
     assert!(files(&sim) == before);
 }
 
