@@ -39,7 +39,7 @@ use crate::shard::{Input, Snapshot};
 const SEGMENT_BYTES: u64 = 64 << 10;
 
 /// What a backup holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     /// The last entry of the log whose effects are in it.
     pub index: u64,
@@ -47,8 +47,8 @@ pub struct Backup {
     pub page_files: u64,
     /// Bytes of page files and of the checkpoint.
     pub bytes: u64,
-    /// Whether it needs the master key.
-    pub is_encrypted: bool,
+    /// The name of the master key that it needs, if it is encrypted.
+    pub master_key: Option<String>,
 }
 
 /// Why there is no backup.
@@ -184,7 +184,8 @@ impl Source {
         })?;
         log.close()?;
         bytes += meta.bytes;
-        let is_encrypted = target.keyring().is_some();
-        Ok(Backup { index: *index, page_files: self.files.len() as u64, bytes, is_encrypted })
+        let key = target.keyring().and_then(|keyring| keyring.stored().keys.pop());
+        let master_key = key.map(|key| key.wrapping.master);
+        Ok(Backup { index: *index, page_files: self.files.len() as u64, bytes, master_key })
     }
 }

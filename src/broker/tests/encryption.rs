@@ -232,7 +232,7 @@ fn backup_during_a_conversion_is_wholly_encrypted() {
         let backup = node.broker.back_up(Arc::new(copy.clone())).await;
         gate.open();
         let backup = backup.unwrap();
-        assert!(backup.is_encrypted && backup.page_files >= 2, "{backup:?}");
+        assert!(backup.master_key.is_some() && backup.page_files >= 2, "{backup:?}");
         assert_converts(&node, &sim).await;
     });
     let copy = copy.crash(1);

@@ -127,6 +127,8 @@ def test_a_start_waits_for_the_service(kms, broker, tmp_path, monkeypatch):
     assert health(broker, "live")[0] == 200
     status, report = health(broker, "ready")
     assert (status, report["reason"]) == (503, "waiting for the key service")
+    status, body = broker.get("/api/encryption")[:2]
+    assert status == 503 and "waiting for the key service" in body
     eventually(lambda: kms.calls >= calls + 3, 60)
     assert broker.log().count("waiting for the key service") < 3
     assert files_of(broker.data_dir) == before

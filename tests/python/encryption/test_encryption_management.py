@@ -108,6 +108,8 @@ def test_a_plain_broker_says_so_and_refuses_rotations(isthmus: Broker) -> None:
     assert (node["state"], node["keys"], node["encrypted_bytes"]) == ("plain", [], 0)
     assert node["plain_bytes"] > 0
     assert "generate-key" in printed(cli(isthmus, "encryption"))
+    checked = cli(isthmus, "encryption", "status", "--wait", "--check")
+    assert checked.returncode == 1 and "not all data is encrypted" in checked.stderr
     assert re.search(r"^encryption +off$", cli(isthmus, "status").stdout, re.MULTILINE)
     assert metrics(isthmus) == {"enabled": 0}
     for key in "data", "master":
@@ -166,7 +168,7 @@ def test_a_data_key_rotation_shows_its_progress_and_errors(
     assert f"the data key is now {third['id']}" in failed
     assert node["remaining_bytes"] == old["bytes"] > 2_000_000
     assert ".pag.tmp" in findings(encrypted, {"encryption_failing"})["encryption_failing"]["reason"]
-    assert metrics(encrypted)["remaining_bytes"] > 2_000_000
+    eventually(lambda: metrics(encrypted)["remaining_bytes"] > 2_000_000, REUSED_S)
 
     for obstacle in obstacles:
         obstacle.rmdir()
@@ -176,14 +178,15 @@ def test_a_data_key_rotation_shows_its_progress_and_errors(
     assert [(key["id"], key["bytes"]) for key in node["keys"]] == [
         (third["id"], node["encrypted_bytes"])
     ]
-    found = metrics(encrypted)
-    assert found.pop("encrypted_bytes") > 2_000_000
-    created = {"data_key_created_timestamp_seconds": third["created_at"] // 1000}
-    assert found == {"enabled": 1, "plain_bytes": 0, "remaining_bytes": 0} | created
-    status = printed(cli(encrypted, "status"))
-    assert re.search(r"^encryption +encrypted$", status, re.MULTILINE)
+    expected = {"enabled": 1, "plain_bytes": 0, "remaining_bytes": 0}
+    expected["data_key_created_timestamp_seconds"] = third["created_at"] // 1000
+    eventually(lambda: metrics(encrypted).items() >= expected.items(), REUSED_S)
+    assert metrics(encrypted)["encrypted_bytes"] > 2_000_000
+    line = re.compile(r"^encryption +encrypted$", re.MULTILINE)
+    eventually(lambda: line.search(cli(encrypted, "status").stdout), REUSED_S)
     backup = printed(cli(encrypted, "backup", tmp_path / "backup"))
-    assert "the backup is encrypted" in backup
+    assert f"a restore needs master key {third['master_key']}" in backup
+    printed(cli(encrypted, "encryption", "status", "--check"))
     shown = json.dumps([node, api(encrypted, "nodes")]) + failed + encrypted.log()
     assert master.read_text().strip() not in shown
 
@@ -201,7 +204,8 @@ def test_changes_of_the_key_file_are_reported_until_the_rotation(
     assert missing["severity"] == "urgent"
     assert before["master_key"] in printed(cli(encrypted, "encryption", "status"), 1)
 
-    assert name in printed(cli(encrypted, "encryption", "rotate-master-key"))
+    for word in "now", "still":
+        assert f"is {word} {name}" in printed(cli(encrypted, "encryption", "rotate-master-key"))
     findings(encrypted, set())
     (after,) = settled(encrypted.restart())["keys"]
     assert (after["id"], after["master_key"]) == (before["id"], name)

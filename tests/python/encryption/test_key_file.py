@@ -82,6 +82,7 @@ def test_a_wrong_or_missing_key_changes_nothing(broker, key, tmp_path, directory
     errors.append(refused_start(broker))
     assert f"wrong master key: the data needs {needed}" in errors[0]
     assert f"encryption.key_file: cannot read {key}" in errors[1]
+    assert f"needs master key {needed}, and no other key" in errors[1]
     assert f"master key {needed}, but no master key is configured" in errors[2]
     assert not any("damage" in error for error in errors)
 
@@ -122,6 +123,17 @@ def test_check_tries_the_key_on_the_data(broker, key, tmp_path):
     key_file(key, right).chmod(0o644)
     assert "can be read by other users" in check(tmp_path, section)[1]
     assert files_of(broker.data_dir) == before
+
+
+def test_check_tries_the_key_without_encrypted_data_too(broker, key, tmp_path):
+    (tmp_path / "new").mkdir()
+    code, printed = check(tmp_path / "new", f'key_file = "{key}"')
+    assert code == 0 and re.search(r"master key file:\w+ works", printed), printed
+    assert "generate-key" in check(tmp_path / "new", f'key_file = "{key}.missing"')[1]
+    for name in "KEYS", "KEYS.copy":
+        (broker.data_dir / name).unlink()
+    code, printed = check(tmp_path, f'key_file = "{key}"')
+    assert code == 1 and "the file is missing" in printed, printed
 
 
 def test_a_key_in_the_data_directory_is_refused(broker, key):

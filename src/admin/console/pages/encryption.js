@@ -175,7 +175,7 @@ const rotateDataKey = (nodes) => rotate(nodes, 'data',
 
 /** @param {Node[]} nodes */
 const rotateMasterKey = (nodes) => rotate(nodes, 'master',
-  el('p', {}, 'The data keys are wrapped with the current master key: the first line of the key file, or the latest ',
+  el('p', {}, 'The data keys are re-encrypted with the current master key: the first line of the key file, or the latest ',
     'version in the key service. Put the new key there first. No data is rewritten.'),
   notice('info', 'Keep the previous master key as long as you keep backups that were made with it.'))
 

@@ -47,7 +47,7 @@ pub(super) async fn post(
         "index": backup.index,
         "page_files": backup.page_files,
         "bytes": backup.bytes,
-        "encrypted": backup.is_encrypted,
+        "master_key": backup.master_key,
     })))
 }
 

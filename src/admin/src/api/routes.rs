@@ -444,7 +444,7 @@ pub(super) const ROUTES: &[Route] = table! {
     post   "/api/keys/rotate" administrator keys::rotate "Rotate the key ring; the previous key still decrypts";
     get    "/api/encryption" monitoring encryption::get "Encryption at rest: each node's state, data keys and progress";
     post   "/api/encryption/rotate-data-key" administrator encryption::rotate_data_key "Create a new data key on all nodes or one, and re-encrypt existing files";
-    post   "/api/encryption/rotate-master-key" administrator encryption::rotate_master_key "Wrap the data keys of all nodes or one with the current master key";
+    post   "/api/encryption/rotate-master-key" administrator encryption::rotate_master_key "Re-encrypt the data keys of all nodes or one with the current master key";
     get    "/api/trace/{vhost}" monitoring trace::follow "Trace messages: one line of JSON per event";
     post   "/api/backup" administrator backup::post "Write a consistent copy of the data to a directory of the node";
     post   "/api/restore/resume" administrator backup::resume "Resume the bridges and outgoing deliveries that a restore has paused";

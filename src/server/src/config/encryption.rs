@@ -141,7 +141,7 @@ impl Encryption {
             _ => {}
         }
         if self.decrypt && settings.is_empty() {
-            report("encryption.decrypt", "needs the master key; remove it once all is decrypted");
+            report("encryption.decrypt", "needs the master key that encrypted the data");
         }
         if self.has(KeySource::Kms) {
             match (self.kms.region.as_str(), region_of(&self.kms.key_id)) {

@@ -11,8 +11,6 @@ use isthmus_broker::storage::encryption::{KEY_BYTES, LocalMasterKey, Randomness,
 
 const BYTES_MAX: u64 = 64 << 10;
 
-const HOW: &str = "create a key with `openssl rand -hex 32`";
-
 /// The keys in a key file.
 pub(super) struct KeyFile {
     current: Secret,
@@ -91,16 +89,17 @@ fn parse(bytes: &[u8]) -> Result<KeyFile, String> {
             Some(key) => keys.push(key),
             None if line.is_empty() => {}
             None if bytes.len() == KEY_BYTES && !bytes.is_ascii() => {
-                return Err(format!(
+                return Err(
                     "the file has 32 raw bytes, but a key is 64 hex digits; convert it with \
-                     `xxd -p -c 32`, or {HOW}"
-                ));
+                     `xxd -p -c 32`"
+                        .to_owned(),
+                );
             }
-            None => return Err(format!("line {number} {}; {HOW}", fault(line))),
+            None => return Err(format!("line {number} {}", fault(line))),
         }
     }
     let mut keys = keys.into_iter();
-    let current = keys.next().ok_or_else(|| format!("the file contains no key; {HOW}"))?;
+    let current = keys.next().ok_or("the file contains no key")?;
     Ok(KeyFile { current, previous: keys.collect() })
 }
 
@@ -169,7 +168,7 @@ mod tests {
             (vec![0x9c; 32], "32 raw bytes"),
         ] {
             let error = names(content).expect_err(expected);
-            assert!(error.contains(expected) && error.ends_with(HOW), "{error}");
+            assert!(error.contains(expected), "{error}");
             assert!(!error.contains("5c5c") && !error.contains("XFxc"), "{error}");
         }
     }

@@ -31,7 +31,7 @@ impl MasterKeys {
     /// `None` if no master key is configured. Reads the key file, and calls no service.
     ///
     /// # Errors
-    /// [`EncryptionError::Setting`]
+    /// [`EncryptionError::Setting`] and [`EncryptionError::KeyFile`]
     pub(crate) fn of(config: &Config) -> Result<Option<Arc<MasterKeys>>, EncryptionError> {
         let settings = &config.encryption;
         let Some(current) = settings.current() else { return Ok(None) };
@@ -65,7 +65,7 @@ impl MasterKeys {
     /// The keys in the file that `--key-file` names.
     ///
     /// # Errors
-    /// [`EncryptionError::Setting`]
+    /// [`EncryptionError::KeyFile`]
     pub(crate) fn of_key_file(path: &Path) -> Result<Arc<MasterKeys>, EncryptionError> {
         let current = KeySource::File;
         let sources = vec![(current, Source::file("--key-file", path)?)];
@@ -125,7 +125,7 @@ impl MasterKeys {
 
 impl Source {
     fn file(setting: &'static str, path: &Path) -> Result<Source, EncryptionError> {
-        KeyFile::read(path).map_err(|what| EncryptionError::Setting { setting, what })?;
+        KeyFile::read(path).map_err(|what| EncryptionError::KeyFile { setting, what })?;
         Ok(Source::File(path.to_owned()))
     }
 }

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use isthmus_broker::storage::encryption::{
-    self as stored, EncryptionOptions, KeyError, Keyring, MasterKey, Mode, Randomness,
+    self as stored, EncryptionOptions, KeyError, KeyId, Keyring, MasterKey, Mode, Randomness,
+    Secret,
 };
 use isthmus_broker::storage::{Error, RealStorage, SharedStorage, Storage};
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -42,10 +43,19 @@ pub(crate) enum EncryptionError {
         /// What is wrong.
         what: String,
     },
+    /// The key file cannot be read, or contains something else.
+    #[error("{setting}: {what}")]
+    KeyFile {
+        /// The key of the configuration.
+        setting: &'static str,
+        /// What is wrong.
+        what: String,
+    },
     /// The data is encrypted, and there is no master key.
     #[error(
         "data directory {path} is encrypted with master key {needed}, but no master key is \
-         configured. Nothing was changed. Set the key in the [encryption] section"
+         configured. Nothing was changed. Set the key in the [encryption] section, with \
+         `decrypt = true` if encryption is to be disabled"
     )]
     NoKey {
         /// The directory.
@@ -82,13 +92,31 @@ fn needed_keys(storage: &dyn Storage) -> Result<Option<String>, EncryptionError>
     }))
 }
 
-/// Fails if the directory needs a master key.
+/// The configured master keys for the directory in `storage`, if that exists.
 ///
 /// # Errors
-/// [`EncryptionError::NoKey`], or that `KEYS` cannot be read.
-pub(crate) fn require_plain(storage: &dyn Storage) -> Result<(), EncryptionError> {
-    let no_key = |needed| Err(EncryptionError::NoKey { path: storage.location(), needed });
-    needed_keys(storage)?.map_or(Ok(()), no_key)
+/// If a setting is unusable, or the directory needs a master key and none is configured.
+pub(crate) fn master_keys(
+    config: &Config,
+    storage: Option<&dyn Storage>,
+) -> Result<Option<Arc<MasterKeys>>, EncryptionError> {
+    let needed = storage.map(needed_keys).transpose()?.flatten();
+    match (MasterKeys::of(config), needed) {
+        (Ok(None), Some(needed)) => {
+            Err(EncryptionError::NoKey { path: config.data_dir().display().to_string(), needed })
+        }
+        (Err(EncryptionError::KeyFile { setting, what }), needed) => {
+            let advice = match needed.filter(|needed| needed.contains("file:")) {
+                Some(needed) => format!(
+                    "The data needs master key {needed}, and no other key can decrypt it: fix the \
+                     file, or restore it from your copy"
+                ),
+                None => "Create a key with `isthmus encryption generate-key FILE`".to_owned(),
+            };
+            Err(EncryptionError::KeyFile { setting, what: format!("{what}. {advice}") })
+        }
+        (master, _) => master,
+    }
 }
 
 /// Unwraps the data keys, once. Blocks.
@@ -158,31 +186,48 @@ pub(crate) fn disable_core_dumps() {
     }
 }
 
-/// For `isthmus check`: tries the master key on an encrypted data directory, and describes the
-/// result. Changes nothing.
+/// For `isthmus check`: tries the master key, and describes the result. Changes nothing.
 ///
 /// # Errors
 /// What would stop a start.
 pub(crate) fn check(config: &Config) -> Result<Option<String>, EncryptionError> {
-    let master = MasterKeys::of(config)?;
-    let Ok(storage) = RealStorage::read_only(config.data_dir()) else { return Ok(None) };
-    let Some(master) = master else { return require_plain(&storage).map(|()| None) };
-    let Some(needed) = needed_keys(&storage)? else { return Ok(None) };
-    let storage: SharedStorage = Arc::new(storage);
-    let unlocked = match unlock(&storage, &master, Mode::ReadOnly) {
+    let storage = RealStorage::read_only(config.data_dir()).ok();
+    let storage = storage.map(|storage| Arc::new(storage) as SharedStorage);
+    let Some(master) = master_keys(config, storage.as_deref())? else { return Ok(None) };
+    let result = match &storage {
+        Some(storage) => try_on(storage, &master),
+        None => try_unused(&master),
+    };
+    match result {
+        Ok(found) => Ok(Some(found)),
         Err(Error::Key(KeyError::Unavailable(reason))) => {
             tracing::warn!("cannot check the master key: {reason}; the broker would wait for it");
-            return Ok(None);
+            Ok(None)
         }
-        result => result.map_err(|error| failed(&*storage, error))?,
-    };
+        Err(source) => {
+            Err(EncryptionError::Storage { path: config.data_dir().display().to_string(), source })
+        }
+    }
+}
+
+fn try_on(storage: &SharedStorage, master: &Arc<MasterKeys>) -> Result<String, Error> {
+    stored::check_keys(&**storage)?;
+    let unlocked = unlock(storage, master, Mode::ReadOnly)?;
     let keys = unlocked.keyring().map(Keyring::stored).unwrap_or_default().keys;
-    let change = if keys.iter().all(|key| master.is_current(&key.wrapping)) {
-        ""
-    } else {
-        "; the next start switches to the new master key"
-    };
-    Ok(Some(format!("master key {needed} unlocks {}{change}", storage.location())))
+    let Some(newest) = keys.last() else { return try_unused(master) };
+    let found = format!("master key {} unlocks {}", newest.wrapping.master, storage.location());
+    if keys.iter().all(|key| master.is_current(&key.wrapping)) {
+        return Ok(found);
+    }
+    Ok(format!("{found}; {}, and the next start switches to it", try_unused(master)?))
+}
+
+/// Encrypts and decrypts a random key with the current master key.
+fn try_unused(master: &MasterKeys) -> Result<String, Error> {
+    let id = KeyId([0; 16]);
+    let wrapping = master.wrap(id, &Secret::generate(&Randomness::system()))?;
+    master.unwrap(id, &wrapping)?;
+    Ok(format!("master key {} works", wrapping.master))
 }
 
 /// Refuses a secret that would be stolen along with the data.

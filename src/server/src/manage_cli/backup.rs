@@ -37,8 +37,8 @@ pub(super) fn back_up(args: &BackupArgs, config: &Config) -> Result<(), ManageEr
         say(&format!(
             "backup in {dir}: up to log entry {index}, {files} page files, {bytes} bytes"
         ));
-        if answer["encrypted"] == true {
-            say("the backup is encrypted: keep the current master key, which a restore needs");
+        if let Some(key) = answer["master_key"].as_str() {
+            say(&format!("the backup is encrypted: a restore needs master key {key}"));
         }
     }
     Ok(())

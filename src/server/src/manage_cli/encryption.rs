@@ -40,6 +40,9 @@ enum EncryptionCommand {
         /// Show the progress until every node has converted its files
         #[arg(long)]
         wait: bool,
+        /// Exit with 1 unless all data is encrypted on every node
+        #[arg(long)]
+        check: bool,
     },
     /// Create a new data key; existing files are re-encrypted in the background
     RotateDataKey {
@@ -50,7 +53,7 @@ enum EncryptionCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Wrap the data keys with the current master key; no data is rewritten
+    /// Re-encrypt the data keys with the current master key; no data is rewritten
     RotateMasterKey {
         /// Only on this node, by name or number
         #[arg(long)]
@@ -66,12 +69,15 @@ enum EncryptionCommand {
 pub(super) fn run(args: &EncryptionArgs, config: &Config) -> Result<(), ManageError> {
     let connect = || Broker::new(&args.target, config);
     match &args.command {
-        None => status(&connect()?, false, None),
-        Some(EncryptionCommand::Status { wait }) => status(&connect()?, *wait, None),
+        None => status(&connect()?, false, None).map(drop),
+        Some(EncryptionCommand::Status { wait, check }) => {
+            let status = status(&connect()?, *wait, None)?;
+            if *check { require_encrypted(nodes(&status)) } else { Ok(()) }
+        }
         Some(EncryptionCommand::RotateDataKey { node, wait }) => {
             let broker = connect()?;
             let rotated = rotate(&broker, "data", node.as_deref(), *wait)?;
-            if *wait { status(&broker, true, Some(nodes(&rotated))) } else { Ok(()) }
+            if *wait { status(&broker, true, Some(nodes(&rotated))).map(drop) } else { Ok(()) }
         }
         Some(EncryptionCommand::RotateMasterKey { node }) => {
             rotate(&connect()?, "master", node.as_deref(), false).map(drop)
@@ -93,12 +99,24 @@ fn rotate(
 ) -> Result<Value, ManageError> {
     let path = format!("/api/encryption/rotate-{key}-key");
     let body = json!({ "node": node }).to_string().into_bytes();
+    // A failure is reported by the rotation.
+    let before = broker.get("/api/encryption").unwrap_or_default();
     let (code, response) = broker.api.answer("POST", &path, Some(body))?;
     let is_done = code == 200 && !nodes(&response).is_empty();
     if !broker.json {
         for node in nodes(&response).iter().filter(|node| node["rotated"] == true) {
             let (name, id) = (cell(&node["name"]), cell(&node[format!("{key}_key")]));
-            say(&format!("{name}: the {key} key is now {id}"));
+            let earlier = nodes(&before).iter().find(|earlier| earlier["name"] == node["name"]);
+            let keys = earlier.and_then(|earlier| earlier["keys"].as_array());
+            if !keys.is_some_and(|keys| keys.iter().all(|key| key["master_key"] == id.as_str())) {
+                say(&format!("{name}: the {key} key is now {id}"));
+            } else if id.starts_with("file:") {
+                say(&format!(
+                    "{name}: the master key is still {id}; put the new key on the first line of the key file"
+                ));
+            } else {
+                say(&format!("{name}: the master key is still {id}"));
+            }
         }
     } else if !(nodes(&response).is_empty() || is_done && status_follows) {
         say(&format!("{response:#}"));
@@ -112,7 +130,7 @@ fn rotate(
 }
 
 /// Shows all nodes, or `only` some.
-fn status(broker: &Broker, wait: bool, only: Option<&[Value]>) -> Result<(), ManageError> {
+fn status(broker: &Broker, wait: bool, only: Option<&[Value]>) -> Result<Value, ManageError> {
     let fetch = || {
         let mut response = broker.get("/api/encryption")?;
         if let (Some(only), Some(Value::Array(all))) = (only, response.get_mut("nodes")) {
@@ -141,7 +159,15 @@ fn status(broker: &Broker, wait: bool, only: Option<&[Value]>) -> Result<(), Man
     } else {
         show(nodes(&response));
     }
-    if nodes(&response).iter().any(is_failing) { Err(ManageError::Unwell) } else { Ok(()) }
+    if nodes(&response).iter().any(is_failing) { Err(ManageError::Unwell) } else { Ok(response) }
+}
+
+fn require_encrypted(nodes: &[Value]) -> Result<(), ManageError> {
+    let is_encrypted =
+        |node: &Value| matches!(node["state"].as_str(), Some("encrypted" | "re-encrypting"));
+    let others: Vec<_> =
+        nodes.iter().filter(|node| !is_encrypted(node)).map(|node| cell(&node["name"])).collect();
+    if others.is_empty() { Ok(()) } else { Err(ManageError::NotEncrypted(others.join(", "))) }
 }
 
 fn is_converting(node: &Value) -> bool {
@@ -163,6 +189,9 @@ fn describe(node: &Value) -> String {
     let state = cell(&node["state"]);
     if !is_converting(node) {
         return state;
+    }
+    if node["remaining_bytes"] == 0 {
+        return format!("{state}, finishing");
     }
     let (percent, left) = (cell(&node["percent_done"]), size(&node["remaining_bytes"]));
     format!("{state}, {percent}% done, {left} left")

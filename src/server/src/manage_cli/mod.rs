@@ -186,6 +186,9 @@ pub(crate) enum ManageError {
     /// A key was not rotated on some or all nodes.
     #[error("the rotation failed: {0}")]
     Rotation(String),
+    /// These nodes have plain data.
+    #[error("not all data is encrypted on {0}")]
+    NotEncrypted(String),
     /// The broker is not well; the output says why.
     #[error("the broker needs attention")]
     Unwell,

@@ -7,9 +7,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Json;
+use axum::http::StatusCode;
+use axum::routing::any;
 use isthmus_admin::{Admin, Metrics, Snapshot, Status};
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::storage::encryption::Mode;
+use serde_json::json;
 use tokio::net::TcpListener;
 
 use super::{RunError, VERSION, system};
@@ -23,6 +27,8 @@ use crate::tls::Tls;
 
 /// If the key service takes longer, health checks are answered meanwhile.
 const PATIENCE: Duration = Duration::from_millis(500);
+
+const WAITING: &str = "waiting for the key service";
 
 /// The listeners `http` and `https`.
 type Http<'a> = (&'a [TcpListener], &'a [TcpListener], Option<&'a Tls>);
@@ -62,10 +68,8 @@ impl Locked {
         if config.encryption.current().is_some() {
             encryption::disable_core_dumps();
         }
-        let (storage, master) = (open_storage(config)?, MasterKeys::of(config)?.map(Master));
-        if master.is_none() {
-            encryption::require_plain(&*storage)?;
-        }
+        let storage = open_storage(config)?;
+        let master = encryption::master_keys(config, Some(&*storage))?.map(Master);
         Ok(Locked { storage, data_dir: data_dir.map(Arc::new), master })
     }
 
@@ -123,8 +127,10 @@ fn serve_health(config: &Config, (http, https, tls): Http<'_>) -> io::Result<Htt
         listeners.iter().map(share).collect()
     };
     let status = Status::new(super::initial_role(config), VERSION);
-    let status = Arc::new(status.with_reason("waiting for the key service"));
-    let router = isthmus_admin::router(Admin::new(status, Arc::new(NoMetrics)), None);
+    let status = Arc::new(status.with_reason(WAITING));
+    let waiting = Json(json!({ "error": "unavailable", "reason": WAITING }));
+    let router = isthmus_admin::router(Admin::new(status, Arc::new(NoMetrics)), None)
+        .route("/api/{*path}", any((StatusCode::SERVICE_UNAVAILABLE, waiting)));
     Ok(HttpServer::start(share(http)?, share(https)?, tls, &router, config))
 }
 

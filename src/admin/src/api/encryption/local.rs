@@ -103,13 +103,11 @@ impl Api {
                 local.key_problems.lock().rotation_error = None;
                 key.to_string()
             }
-            EncryptionOperation::RotateMasterKey => {
-                let key = broker.rotate_master_key().await?;
-                let mut problems = local.key_problems.lock();
-                (problems.missing_master_key, problems.unused_master_key) = (None, None);
-                key
-            }
+            EncryptionOperation::RotateMasterKey => broker.rotate_master_key().await?,
         };
+        // Both rotations change to the current master key.
+        local.key_problems.lock().missing_master_key = None;
+        local.key_problems.lock().unused_master_key = None;
         *local.timing.lock().await = None;
         Ok(key.into())
     }

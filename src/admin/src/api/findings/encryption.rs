@@ -116,7 +116,7 @@ fn of_node(name: &str, node: &Summary) -> impl Iterator<Item = Finding> {
         finding(
             Kind::MasterKeyUnused,
             format!("Node {name} does not use its new master key yet"),
-            format!("Its data keys are not wrapped with {}", quoted(key)),
+            format!("Its data keys are not encrypted with {}", quoted(key)),
             "Rotate the master key in the console or with the CLI. Keep the previous key until then.",
         )
     });
