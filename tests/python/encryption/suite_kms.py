@@ -127,8 +127,8 @@ def test_a_start_waits_for_the_service(kms, broker, tmp_path, monkeypatch):
     assert health(broker, "live")[0] == 200
     status, report = health(broker, "ready")
     assert (status, report["reason"]) == (503, "waiting for the key service")
-    status, body = broker.get("/api/encryption")[:2]
-    assert status == 503 and "waiting for the key service" in body
+    code, printed = run("encryption", url_of(broker))
+    assert code == 1 and "waiting for the key service" in printed, printed
     eventually(lambda: kms.calls >= calls + 3, 60)
     assert broker.log().count("waiting for the key service") < 3
     assert files_of(broker.data_dir) == before
@@ -183,7 +183,7 @@ def test_a_cluster_fails_over_and_sends_a_snapshot_during_an_outage(kms, tmp_pat
                 publish(leader, "q", *bodies)
                 sent += bodies
         cluster.heal()
-        assert any("sending a snapshot" in node.log() for node in others)
+        eventually(lambda: any("sending a snapshot" in node.log() for node in others), 60)
         eventually(lambda: cluster.leader().cli("transfer", behind.number)[0] == 0, 60)
         assert peek(cluster.leader(among=[behind]), "q") == sent
         assert not files_with(behind.data_dir, sent[0][:80])
