@@ -127,7 +127,7 @@ def test_a_start_waits_for_the_service(kms, broker, tmp_path, monkeypatch):
     assert health(broker, "live")[0] == 200
     status, report = health(broker, "ready")
     assert (status, report["reason"]) == (503, "waiting for the key service")
-    code, printed = run("encryption", url_of(broker))
+    code, printed = run("encryption", "--url", "http://" + broker.settings["listeners.http"])
     assert code == 1 and "waiting for the key service" in printed, printed
     eventually(lambda: kms.calls >= calls + 3, 60)
     assert broker.log().count("waiting for the key service") < 3
