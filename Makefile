@@ -206,7 +206,7 @@ deb: build
 bench: build $(VENV)/requirements.txt
 	cargo bench --workspace
 	tools/load/load-peers
-	status=0; for load in cluster backlog growth syncs import bridges sqs sns console lists scheduler streams kinesis encryption; do \
+	status=0; for load in cluster backlog growth syncs import bridges sqs sns console lists scheduler streams kinesis encryption rotation; do \
 	  tools/python tools/load/load_$$load.py || status=$$?; \
 	done; tools/python tools/load/sns_scale.py || status=$$?; exit $$status
 
