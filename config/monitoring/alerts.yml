@@ -10,13 +10,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is down"
       - alert: IsthmusNotReady
-        expr: isthmus_ready == 0
+        expr: isthmus_ready == 0 unless isthmus_cluster_replica == 1
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is running but not serving clients; check its log"
       - alert: IsthmusNoLeader
-        expr: sum by (job) (isthmus_cluster_leader) == 0
+        expr: sum by (job) (isthmus_cluster_leader unless isthmus_cluster_replica == 1) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -81,6 +81,20 @@ groups:
         labels: *by_severity
         annotations:
           summary: "The cluster has two nodes, and stops if either fails"
+          description: *details
+      - alert: IsthmusReplicaUnreachable
+        expr: isthmus_findings{kind="replica_unreachable", severity!="note"} > 0
+        for: 2m
+        labels: *by_severity
+        annotations:
+          summary: "Disaster-recovery replicas that are unreachable: {{ $value }}"
+          description: *details
+      - alert: IsthmusReplicaLags
+        expr: isthmus_findings{kind="replica_behind", severity!="note"} > 0
+        for: 5m
+        labels: *by_severity
+        annotations:
+          summary: "Disaster-recovery replicas that lag behind the leader: {{ $value }}"
           description: *details
       - alert: IsthmusPausedAfterRestore
         expr: isthmus_findings{kind="paused_after_restore", severity!="note"} > 0

@@ -17,6 +17,8 @@ pub enum Role {
     Leader,
     /// A node of a cluster that does not lead.
     Standby,
+    /// A disaster-recovery replica.
+    Replica,
 }
 
 /// A listener of this node.
@@ -44,6 +46,7 @@ struct Setup {
 #[derive(Debug)]
 pub struct Status {
     is_single: bool,
+    is_replica: AtomicBool,
     is_leader: AtomicBool,
     /// Whether clients that connect here are served, by this node or through it by the leader.
     reaches_leader: AtomicBool,
@@ -62,8 +65,9 @@ impl Status {
     pub fn new(role: Role, version: &'static str) -> Self {
         Self {
             is_single: role == Role::Single,
+            is_replica: AtomicBool::new(role == Role::Replica),
             is_leader: AtomicBool::new(role == Role::Leader),
-            reaches_leader: AtomicBool::new(role != Role::Standby),
+            reaches_leader: AtomicBool::new(matches!(role, Role::Single | Role::Leader)),
             version,
             started: Instant::now(),
             ready: AtomicBool::new(false),
@@ -91,6 +95,11 @@ impl Status {
     pub fn set_cluster(&self, is_leader: bool, reaches_leader: bool) {
         self.is_leader.store(is_leader, Ordering::Release);
         self.reaches_leader.store(reaches_leader, Ordering::Release);
+    }
+
+    /// Sets whether this node is a disaster-recovery replica, which its data decides.
+    pub fn set_replica(&self, is_replica: bool) {
+        self.is_replica.store(is_replica, Ordering::Release);
     }
 
     /// Sets the alarms. A node with an alarm stays ready, because its consumers must reach it.
@@ -150,6 +159,7 @@ impl Status {
         match (self.is_single, self.is_leader.load(Ordering::Acquire)) {
             (true, _) => Role::Single,
             (false, true) => Role::Leader,
+            (false, false) if self.is_replica.load(Ordering::Acquire) => Role::Replica,
             (false, false) => Role::Standby,
         }
     }

@@ -28,7 +28,8 @@ pub use axum::Router;
 pub use health::{Role, Status};
 pub use http::{Admin, HEAD_TIMEOUT, REQUEST_BODY_BYTES_MAX, router, serve_connection};
 pub use metrics::{
-    Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, Snapshot, Traces,
+    Alarms, CloudWatchExport, Cluster, Count, Expiry, Histogram, Metrics, ReplicaState, Snapshot,
+    Traces,
 };
 pub use mirror::{
     BridgeEnd, BridgeReading, BridgeSource, DeliveryCounts, DeliveryReading, ShardReader,

@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use isthmus_cluster::SELF_ID;
-use isthmus_core::Fact;
-use isthmus_storage::fs::Pace;
+use isthmus_core::{Fact, Ledger};
+use isthmus_storage::checkpoint::CheckpointMeta;
+use isthmus_storage::fs::{Pace, Storage};
 use isthmus_storage::pages::PageFile;
 use isthmus_storage::threads::Threads;
 use isthmus_storage::{
@@ -142,6 +143,23 @@ pub(crate) async fn hold(driver: &dyn Driver, pager: &Arc<Pager>) -> Option<Sour
     told.await.ok()?
 }
 
+/// Writes the checkpoint of a node that is alone: it needs no log, names no members, and pauses
+/// outgoing deliveries.
+pub(crate) fn write_alone(
+    target: &dyn Storage,
+    ledger: &Ledger,
+    at: LogId,
+    stop: &watch::Receiver<bool>,
+) -> Result<CheckpointMeta, StorageError> {
+    let entries = ledger.entries_without_log(ENTRY_BYTES).map(|mut entry| {
+        entry.facts.retain(|fact| !matches!(fact, Fact::Members(_) | Fact::Reads { .. }));
+        entry
+    });
+    let entries = entries.chain([pausing_entry(ledger.time())]);
+    let content = |out: &mut dyn Write| write_entries(entries, out, stop);
+    checkpoint::write(target, at.index, at.term, content)
+}
+
 impl Source {
     fn write(
         &self,
@@ -167,14 +185,9 @@ impl Source {
             bytes += file.bytes();
         }
         // Syncs the directory, and so the names of the page files as well.
-        let entries = ledger.entries_without_log(ENTRY_BYTES).map(|mut entry| {
-            entry.facts.retain(|fact| !matches!(fact, Fact::Members(_) | Fact::Reads { .. }));
-            entry
-        });
-        let entries = entries.chain([pausing_entry(ledger.time())]);
-        let content = |out: &mut dyn Write| write_entries(entries, out, stop);
-        let meta = checkpoint::write(&**target, *index, *term, content)?;
-        log.purge_to(LogId { term: *term, index: *index })?;
+        let at = LogId { term: *term, index: *index };
+        let meta = write_alone(&**target, ledger, at, stop)?;
+        log.purge_to(at)?;
         // As if the copy's only voter had stood in that term: the one that it leads is a later one.
         log.save_hard_state(HardState {
             term: *term,

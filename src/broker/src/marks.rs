@@ -8,7 +8,8 @@ use isthmus_storage::Extent;
 const STEP_BYTES: u64 = 4 << 20;
 
 /// Marks at the most; the oldest are forgotten, which makes entries look older than they are.
-const MARKS_MAX: usize = 1024;
+/// They cover more than the 64 GiB that can be kept for other nodes.
+const MARKS_MAX: usize = 20_000;
 
 /// A count of the bytes that go into the log, and which entry was the last at some of them.
 #[derive(Debug)]
@@ -70,7 +71,7 @@ mod tests {
         let old = marks.index_before(50 << 20);
         assert!((46..=50).contains(&old), "{old}");
         assert!(marks.index_before(0) > 96);
-        for index in 101..10_000 {
+        for index in 101..30_000 {
             marks.add(index, STEP_BYTES);
         }
         assert_eq!(marks.marks.len(), MARKS_MAX);

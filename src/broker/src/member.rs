@@ -2,8 +2,11 @@
 //!
 //! Between consensus, on a runtime of its own, and the shard, whose turns run elsewhere:
 //! - [`Applier`] takes committed entries to the shard, and snapshots from it and to it;
-//! - [`lead`] tells the shard when the node leads, and when no more;
-//! - checkpoints are reported, so that the log forgets what they hold.
+//! - [`leadership`] tells the shard when the node leads, and when no more;
+//! - [`purging`] reports checkpoints, so that the log forgets what they hold.
+
+mod leadership;
+mod purging;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,8 +15,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_cluster::member::{
-    ClusterStatus, Committed, Content, Lease, Member, MemberId, MemberOptions, PeerStatus, Point,
-    Replica, Role, Standing,
+    ClusterStatus, Committed, Content, Member, MemberId, MemberOptions, PeerStatus, Point, Replica,
+    Role, Standing,
 };
 use isthmus_cluster::peer::Network;
 use isthmus_cluster::raft::{Incoming, Install, Outgoing, RaftLog, RaftLogOptions};
@@ -25,6 +28,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::leadership::lead;
+pub(crate) use self::purging::Checkpointed;
 use crate::backup::hold;
 use crate::blocking::blocking;
 use crate::broker::{Assembly, Broker, BrokerOptions, OnFailure};
@@ -34,7 +39,7 @@ use crate::formats;
 use crate::pager::Pager;
 use crate::recovery::{RecoveryError, recover_member};
 use crate::rounds::{Latest, Rounds};
-use crate::shard::{Election, Input, Shard, point_of};
+use crate::shard::{Input, Shard, point_of};
 use crate::transfer::{self, ChunkReader, Target};
 
 /// Bytes of entries that are committed and wait for the shard, in units of [`ROOM_BYTES`].
@@ -46,10 +51,6 @@ const ROOM_BYTES: usize = 1 << 10;
 /// How often a leader's lease is looked at. The shard looks at it in each turn; this is for turns
 /// that do not come by themselves.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-
-/// After how long a node leads again in a term in which it has ceased to: a proposal was refused,
-/// or no majority had answered.
-const LEAD_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// How many entries the next leader may lack: those that are on their way under load.
 const HEIR_LAG_MAX: u64 = 64;
@@ -66,6 +67,9 @@ pub struct ClusterOptions {
     pub log: RaftLogOptions,
     /// How long a leader that has lost its majority holds what clients say, before it refuses.
     pub hold: Duration,
+    /// How many bytes of the log a leader keeps at most for a disaster-recovery replica that is
+    /// behind.
+    pub replica_log_bytes: u64,
 }
 
 /// Why leadership was not handed over.
@@ -220,7 +224,7 @@ impl Broker {
         runtime: &Handle,
         drive: impl FnOnce(Shard) -> Arc<D>,
     ) -> Result<Broker, RecoveryError> {
-        let ClusterOptions { member, mut log, hold } = cluster;
+        let ClusterOptions { member, mut log, hold, replica_log_bytes } = cluster;
         log.writer.threads = options.threads.clone();
         let mut assembly = Assembly::new(options);
         let (on_failure, synced) =
@@ -273,8 +277,8 @@ impl Broker {
                 let member = Member::start(member, network, log, replica).await?;
                 tokio::spawn(end_with(member.standing(), on_failure, stop));
                 tokio::spawn(formats::agree(member.clone(), Weak::clone(&driver), formats));
-                tokio::spawn(lead(member.clone(), driver, hold, is_leaving));
-                tokio::spawn(report(member.clone(), reported));
+                tokio::spawn(lead(member.clone(), Weak::clone(&driver), hold, is_leaving));
+                tokio::spawn(purging::report(member.clone(), driver, reported, replica_log_bytes));
                 Ok::<Member, io::Error>(member)
             }
         });
@@ -323,105 +327,6 @@ async fn end_with(
             why.unwrap_or_default()
         ))),
     });
-}
-
-/// Reports checkpoints to consensus.
-async fn report(member: Member, mut checkpoints: mpsc::UnboundedReceiver<(u64, u64)>) {
-    while let Some((index, purged_to)) = checkpoints.recv().await {
-        if member.checkpointed(index, purged_to).await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Tells the shard when the node leads, and when no more.
-async fn lead(
-    member: Member,
-    driver: Weak<dyn Driver>,
-    hold: Duration,
-    is_leaving: Arc<AtomicBool>,
-) {
-    let mut standing = member.standing();
-    loop {
-        if standing.wait_for(|standing| standing.role == Role::Leader).await.is_err() {
-            return;
-        }
-        // Until a majority has acknowledged it, what it proposes is refused.
-        if !member.lease().holds() {
-            tokio::time::sleep(LOOK_EVERY).await;
-            continue;
-        }
-        let term = standing.borrow_and_update().term;
-        let Some(shard) = driver.upgrade() else { return };
-        let (tell, refused) = oneshot::channel();
-        // Nobody listens any more where the term has ended meanwhile.
-        let proposer = member.proposer(move || tell.send(()).unwrap_or_default());
-        let lease = Arc::clone(member.lease());
-        shard.submit(Input::Lead(Election { term, proposer, lease }));
-        drop(shard);
-        tracing::info!(term, "this node was elected");
-        let why = watch_over(&mut standing, term, member.lease(), refused, &driver, hold).await;
-        let Some(shard) = driver.upgrade() else { return };
-        shard.submit(Input::Follow);
-        if is_leaving.load(Ordering::Relaxed) {
-            tracing::info!(term, "this node is no longer the leader: it is about to stop");
-        } else {
-            tracing::warn!(term, "this node is no longer the leader: {why}");
-        }
-        drop(shard);
-        let is_over = |standing: &Standing| standing.role != Role::Leader || standing.term != term;
-        // Consensus refuses while it hands over, and goes on calling itself the leader for a while.
-        if tokio::time::timeout(LEAD_AGAIN_AFTER, standing.wait_for(is_over)).await.is_err() {
-            tracing::debug!(term, "consensus still names this node as the leader");
-        }
-    }
-}
-
-/// Waits until the node leads no more; says why.
-async fn watch_over(
-    standing: &mut watch::Receiver<Standing>,
-    term: u64,
-    lease: &Lease,
-    mut refused: oneshot::Receiver<()>,
-    driver: &Weak<dyn Driver>,
-    hold: Duration,
-) -> &'static str {
-    let mut lost_at: Option<Instant> = None;
-    let leads = |standing: &Standing| standing.role == Role::Leader && standing.term == term;
-    loop {
-        tokio::select! {
-            // In this order, so that a simulation replays.
-            biased;
-            changed = standing.changed() => {
-                if changed.is_err() {
-                    return "consensus has ended";
-                }
-                if !leads(&standing.borrow_and_update()) {
-                    return "another term has begun";
-                }
-            }
-            // The sender is dropped without a word when all that was proposed is through, which is
-            // never before the shard has ceased to lead.
-            refused = &mut refused => return match refused {
-                Ok(()) => "a proposal was refused",
-                Err(_) => "what it proposed did not follow on what was committed",
-            },
-            () = tokio::time::sleep(LOOK_EVERY) => {
-                match lost_at {
-                    None if !lease.holds() => lost_at = Some(Instant::now()),
-                    Some(_) if lease.holds() => {
-                        lost_at = None;
-                        // What was held may go on.
-                        if let Some(driver) = driver.upgrade() {
-                            driver.submit(Input::Tick);
-                        }
-                    }
-                    Some(at) if at.elapsed() >= hold => return "no majority has responded",
-                    _ => {}
-                }
-            }
-        }
-    }
 }
 
 /// Between consensus and the shard.

@@ -2,7 +2,8 @@
 //!
 //! A restored copy may be a drill, or may run beside the original. Its bridges would then consume the
 //! original's messages, and its subscriptions would notify real endpoints again. So every backup
-//! contains a setting that pauses both until an operator removes it.
+//! contains a setting that pauses both until an operator removes it. A promoted replica gets the same
+//! setting.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::Client;
 
 const BACKUP_MS: &str = "backup-ms";
 
-/// Bridges and outgoing deliveries are paused because the data was restored from a backup.
+/// Bridges and outgoing deliveries are paused because the data was restored from a backup, or is that
+/// of a promoted replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestorePause {
     /// The time of the backup's last log entry, in milliseconds since 1970. It identifies the pause.

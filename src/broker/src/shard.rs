@@ -39,6 +39,7 @@ use tokio::time::Instant;
 use self::leading::{ENTRIES_IN_FLIGHT_MAX, Leading, LogAccess};
 use self::replica::{Applied, Replica};
 use crate::clock::{ClockSource, monotonic};
+use crate::member::Checkpointed;
 use crate::notices::QueueNotices;
 use crate::prefilter::Prefilter;
 use crate::pressure::Pressure;
@@ -79,8 +80,8 @@ pub(crate) struct Around {
     /// Where pages are asked for.
     pub(crate) pages: Sender<PageKey>,
     pub(crate) stream_reads: StreamReads,
-    /// In a cluster: told of checkpoints, by their index and the last entry that the log may forget.
-    pub(crate) checkpoints: Option<async_mpsc::UnboundedSender<(u64, u64)>>,
+    /// In a cluster: told of checkpoints, with what the log may forget.
+    pub(crate) checkpoints: Option<async_mpsc::UnboundedSender<Checkpointed>>,
     /// Told that the node leads after it has begun to, and that it does not before it stops.
     pub(crate) leads: watch::Sender<bool>,
     /// Told in which format the log is.
@@ -132,7 +133,7 @@ pub struct Shard {
     timer: watch::Sender<Time>,
     pages: Sender<PageKey>,
     stream_reads: StreamReads,
-    checkpoints: Option<async_mpsc::UnboundedSender<(u64, u64)>>,
+    checkpoints: Option<async_mpsc::UnboundedSender<Checkpointed>>,
     leads: watch::Sender<bool>,
     unpaged_bytes_held: u64,
     /// Whether publishers are held until paging has caught up.

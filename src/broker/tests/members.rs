@@ -46,6 +46,7 @@ pub(crate) async fn start_on(disk: &SimStorage) -> (Broker, Failures) {
         },
         log: RaftLogOptions { log, writer, ..RaftLogOptions::default() },
         hold: Duration::from_secs(1),
+        replica_log_bytes: 0,
     };
     let runtime = tokio::runtime::Handle::current();
     let start = move || {

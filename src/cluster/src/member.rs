@@ -15,10 +15,12 @@
 //!   entry must state its position, and the embedder must skip entries that do not follow the one
 //!   before.
 
+mod history;
 mod lease;
 mod machine;
 mod membership;
 mod proposer;
+mod replicas;
 mod standing;
 
 use std::io;
@@ -30,18 +32,22 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use isthmus_storage::LogId;
 use openraft::{Config, SnapshotPolicy};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::peer::{Directory, Network};
+use crate::peer::{Cutoff, Directory, Network};
 use crate::raft::convert::id_to_log;
 use crate::raft::{Outgoing, RaftLog, RaftTypes, settings};
 
+use self::history::History;
+pub use self::history::Lag;
 pub use self::lease::Lease;
 use self::machine::Machine;
 pub use self::membership::{ChangeError, ClusterStatus, MemberAddress, MemberFormats, PeerStatus};
 pub use self::proposer::{Encode, Proposer};
 pub use self::standing::{Role, Standing};
 pub use crate::peer::MemberId;
+pub use crate::raft::Drain;
 
 /// openraft with a state machine that passes entries to a [`Replica`].
 pub type Raft = openraft::Raft<RaftTypes, Machine>;
@@ -122,6 +128,8 @@ pub struct Member {
     directory: Directory,
     /// The newest log format that this node reads.
     newest_format: u16,
+    history: Arc<Mutex<History>>,
+    cutoff: Cutoff,
 }
 
 impl MemberOptions {
@@ -170,6 +178,7 @@ impl Member {
         let config = options.config()?;
         let is_built = Arc::new(AtomicBool::new(false));
         let machine = Machine::new(replica, Arc::clone(&is_built));
+        let (history, cutoff) = (Arc::clone(&machine.history), network.cutoff().clone());
         let id = options.id.0;
         let heard = network.heard().clone();
         let directory = network.local().directory.clone();
@@ -180,7 +189,16 @@ impl Member {
         let lease = Arc::new(Lease::new(options.lease()));
         let standing = standing::watch(&raft, heard, &lease);
         raft.run();
-        Ok(Member { raft, id: options.id, standing, lease, directory, newest_format })
+        Ok(Member {
+            raft,
+            id: options.id,
+            standing,
+            lease,
+            directory,
+            newest_format,
+            history,
+            cutoff,
+        })
     }
 
     /// The id of this member.

@@ -120,6 +120,7 @@ mod pre_vote;
 mod preface;
 mod prefixed_stream;
 mod prior_acks;
+mod replica;
 mod rpc;
 mod serve_raft;
 mod server;
@@ -127,7 +128,6 @@ mod snapshot;
 mod tls;
 mod wire;
 
-pub(crate) use self::last_contact::LastContact;
 pub use self::{
     client::{ClientHeader, ClientStream},
     dial::{BoxedStream, Dial, Dialer, Listen, PeerStream, TcpDial, TcpListen},
@@ -141,3 +141,4 @@ pub use self::{
     snapshot::SnapshotMeta,
     tls::{PeerTls, TlsError},
 };
+pub(crate) use self::{last_contact::LastContact, replica::Cutoff};

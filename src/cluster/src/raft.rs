@@ -15,6 +15,7 @@
 pub(crate) mod convert;
 mod log_store;
 pub(crate) mod membership;
+mod node;
 mod runtime;
 mod settings;
 mod snapshot;
@@ -25,9 +26,11 @@ use std::fmt;
 
 use bytes::Bytes;
 
+pub(crate) use self::node::drain_of;
 pub use self::{
     convert::{EntryKind, alone},
     log_store::{OpenError, RaftLog, RaftLogOptions, RaftLogReader},
+    node::{Drain, MemberNode},
     runtime::Runtime,
     settings::settings,
     snapshot::{Chunk, Chunks, INVENTORY_BYTES_MAX, Incoming, Install, Outgoing, SnapshotData},
@@ -42,7 +45,7 @@ openraft::declare_raft_types!(
         D = Proposal,
         R = (),
         NodeId = u64,
-        Node = openraft::impls::BasicNode,
+        Node = MemberNode,
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
         AsyncRuntime = Runtime,
@@ -55,7 +58,7 @@ pub type RaftLogId = openraft::type_config::alias::LogIdOf<RaftTypes>;
 /// A vote as openraft sees it.
 pub type Vote = openraft::type_config::alias::VoteOf<RaftTypes>;
 /// The members of the cluster.
-pub type Membership = openraft::Membership<u64, openraft::impls::BasicNode>;
+pub type Membership = openraft::Membership<u64, MemberNode>;
 
 /// The payload of an entry, which is opaque to consensus. Clones share the bytes.
 #[derive(Clone, PartialEq, Eq)]

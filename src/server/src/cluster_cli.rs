@@ -1,5 +1,7 @@
 //! `isthmus cluster`: requests to the HTTP listener of any node of a cluster.
 
+mod switchover;
+
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -58,6 +60,23 @@ enum ClusterCommand {
         #[arg(value_name = "NODE")]
         member: Option<u64>,
     },
+    /// Stop serving clients and wait until the replicas have all data, for a planned switchover
+    Drain {
+        /// How many seconds to wait for the replicas
+        #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+        timeout: u64,
+    },
+    /// Serve clients again after `drain`
+    Resume,
+    /// Make this disaster-recovery replica the only node of a new cluster
+    Promote {
+        /// Confirm that the old site is off or drained
+        #[arg(long)]
+        yes: bool,
+        /// Promote even if the old site still responds
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 /// Why the command failed.
@@ -88,6 +107,15 @@ pub(crate) enum ClusterCliError {
         /// The member that the node is now.
         member: u64,
     },
+    /// A promotion needs a confirmation.
+    #[error(
+        "a promotion cannot be undone, and does not stop the old site: make sure that the old site \
+         is off or drained, then run this command with --yes"
+    )]
+    Unconfirmed,
+    /// The request was accepted, but its result did not come in time.
+    #[error("{0}")]
+    Unfinished(&'static str),
     /// The node has refused the request.
     #[error("{0}")]
     Refused(String),
@@ -132,6 +160,9 @@ pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliE
             node.ask("/transfer", Some(json!({ "member": id })))?;
             say(&node.new_leader(before.filter(|before| id != Some(*before))));
         }
+        ClusterCommand::Drain { timeout } => node.drain(Duration::from_secs(*timeout))?,
+        ClusterCommand::Resume => node.resume()?,
+        ClusterCommand::Promote { yes, force } => node.promote(*yes, *force)?,
     }
     Ok(())
 }
@@ -152,6 +183,7 @@ impl Node {
             && status["role"] != "leader"
             // Without one, the question would wait for an election.
             && !status["leader"].is_null()
+            && !switchover::is_cut_off(&status)
             && let Ok(mut leader) = self.ask("/leader", None)
         {
             status["members"] = leader["members"].take();
@@ -244,6 +276,7 @@ fn show(status: &Value) {
         let role = match (is("leader") && !is_isolated, is("voter")) {
             (true, _) => "leader",
             (false, true) => "voter",
+            (false, false) if is("replica") => "replica",
             (false, false) => "learner",
         };
         say(&format!(
@@ -257,6 +290,7 @@ fn show(status: &Value) {
             state(member, &members, &status["member"]),
         ));
     }
+    switchover::lines(status, &members).iter().for_each(|line| say(line));
     if is_isolated {
         say("there is no leader: this node cannot reach a majority of the voters");
     }

@@ -61,7 +61,8 @@ pub(crate) fn run(args: &HealthArgs, config: &Config) -> Result<(), String> {
     };
     if !response.status().is_success() {
         let reason = reason.as_deref().unwrap_or(
-            "the node is starting or stopping, has no leader, or is a standby that refuses clients",
+            "the node is starting or stopping, has no leader, or is a standby that refuses clients, \
+             a replica, or drained",
         );
         return Err(format!("not ready (role: {role}): {reason}; see its log"));
     }

@@ -213,6 +213,7 @@ fn cluster_options(incarnation: NodeIncarnation) -> ClusterOptions {
             message_bytes: 4 << 10,
         },
         hold: Duration::from_secs(1),
+        replica_log_bytes: 64 << 10,
     }
 }
 

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
-use isthmus_broker::cluster::member::{ClusterStatus, PeerStatus};
+use isthmus_broker::cluster::member::{ClusterStatus, Lag, PeerStatus};
 use isthmus_platform::{machine_memory_bytes, runnable_threads, thread_count};
 use rustix::process::{Resource, getrlimit};
 use serde::Deserialize;
@@ -252,10 +252,15 @@ async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
             node["cluster_role"] = match (status.leader, peer.is_voter) {
                 (Some(leader), _) if leader == peer.peer.id => "leader",
                 (_, true) => "standby",
+                (_, false) if peer.is_replica => "replica",
                 (_, false) => "joining",
             }
             .into();
             node["log_entries_behind"] = member.lag.into();
+            if peer.is_replica {
+                node["lag_seconds"] = peer.lag.map(|lag| lag.time.as_secs_f64()).into();
+                node["lag_bytes"] = peer.lag.map(|lag| lag.bytes).into();
+            }
             node["last_heard_ms"] = member.silent.map(|silent| silent.as_millis() as u64).into();
             nodes.insert(member.name, node);
         }
@@ -288,11 +293,14 @@ async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
 pub(super) struct Member {
     pub(super) name: String,
     pub(super) is_voter: bool,
+    pub(super) is_replica: bool,
     pub(super) is_running: bool,
     /// How long ago it last answered, if it has in this term.
     pub(super) silent: Option<Duration>,
     /// Log entries that it lacks.
     pub(super) lag: Option<u64>,
+    /// How far a replica is behind, once that is known.
+    pub(super) replica_lag: Option<Lag>,
     /// The alarms of a standby: `memory`, `disk`.
     pub(super) alarms: Vec<&'static str>,
     /// The encryption of a standby that has answered.
@@ -306,6 +314,8 @@ impl Member {
         Member {
             name: name_of(status, peer),
             is_voter: peer.is_voter,
+            is_replica: peer.is_replica,
+            replica_lag: peer.lag,
             is_running: peer.peer.id == status.id
                 || peer.silent.is_some_and(|silent| silent < HEARD_WITHIN),
             silent: peer.silent,

@@ -226,6 +226,25 @@ pub struct Cluster {
     pub format: u64,
     /// Members that keep a later format from beginning.
     pub members_without_newest_format: u64,
+    /// On the leader: the disaster-recovery replicas.
+    pub replicas: Vec<ReplicaState>,
+    /// Whether this node is a replica.
+    pub is_replica: bool,
+    /// On a replica: how long ago a leader last reached it.
+    pub leader_silent: Option<Duration>,
+    /// Whether the cluster is drained for a switchover.
+    pub is_drained: bool,
+}
+
+/// A disaster-recovery replica as the leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ReplicaState {
+    /// Its node number.
+    pub node: u16,
+    /// Whether it responds.
+    pub is_up: bool,
+    /// How far it is behind, if that is known.
+    pub lag: Option<isthmus_broker::cluster::member::Lag>,
 }
 
 /// The alarms that block publishers, and the measurements behind them.

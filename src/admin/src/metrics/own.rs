@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::text::{Page, Type};
-use super::{Alarms, Cluster, Count, Expiry, Snapshot, Traces};
+use super::{Alarms, Cluster, Count, Expiry, ReplicaState, Snapshot, Traces};
 use crate::ProtocolTraffic;
 use crate::health::Status;
 use crate::process::ProcessUsage;
@@ -184,6 +184,35 @@ fn write_cluster(page: &mut Page, now: &Cluster) {
     for (member, entries) in &now.lags {
         page.sample(name, &[("member", &member.to_string())], entries);
     }
+    write_replicas(page, now);
+}
+
+fn write_replicas(page: &mut Page, now: &Cluster) {
+    let help = "Whether this node is a disaster-recovery replica";
+    page.gauge("isthmus_cluster_replica", help, u64::from(now.is_replica));
+    let help = "Whether the cluster is drained for a switchover";
+    page.gauge("isthmus_cluster_drained", help, u64::from(now.is_drained));
+    if let Some(silent) = now.leader_silent {
+        let help = "Time since a leader last reached this replica";
+        page.measure("isthmus_replica_last_contact_seconds", help, silent.as_secs_f64());
+    }
+    if now.replicas.is_empty() {
+        return;
+    }
+    let mut each = |name, help, value: fn(&ReplicaState) -> Option<f64>| {
+        page.family(name, Type::Gauge, help);
+        for replica in &now.replicas {
+            if let Some(value) = value(replica) {
+                page.sample(name, &[("node", &replica.node.to_string())], value);
+            }
+        }
+    };
+    let help = "Whether a disaster-recovery replica responds to the leader";
+    each("isthmus_replica_up", help, |replica| Some(u8::from(replica.is_up).into()));
+    let help = "Age of the oldest committed log entry that a replica lacks";
+    each("isthmus_replica_lag_seconds", help, |replica| Some(replica.lag?.time.as_secs_f64()));
+    let help = "Size of the committed log entries that a replica lacks";
+    each("isthmus_replica_lag_bytes", help, |replica| Some(replica.lag?.bytes as f64));
 }
 
 fn expiries(page: &mut Page, expiries: &[Expiry]) {

@@ -26,7 +26,7 @@ use crate::driver::Driver;
 use crate::durable::Durable;
 use crate::encryption::{Conversion, Encryption};
 use crate::logins::LoginCounts;
-use crate::member::Membership;
+use crate::member::{Checkpointed, Membership};
 use crate::noted;
 use crate::notices::QueueNotices;
 use crate::numbers::PageNumbers;
@@ -129,7 +129,7 @@ impl Assembly {
     pub(crate) fn prepare(
         &mut self,
         recovered: RecoveredLedger,
-        checkpoints: Option<async_mpsc::UnboundedSender<(u64, u64)>>,
+        checkpoints: Option<async_mpsc::UnboundedSender<Checkpointed>>,
     ) -> Prepared {
         let options = &mut self.options;
         let mut tell = std::mem::replace(&mut options.on_settings, Box::new(|_| {}));

@@ -10,6 +10,7 @@ use isthmus_model::QueueId;
 use super::leading::LogAccess;
 use super::replica::Replica;
 use super::{Role, Shard};
+use crate::member::Checkpointed;
 
 /// What a checkpoint would achieve now.
 #[derive(Clone, Copy, Debug)]
@@ -127,16 +128,22 @@ impl Shard {
         purge_upto: u64,
     ) {
         if let Some(checkpoints) = &self.checkpoints {
-            let kept_from =
+            let purged_to =
                 kept_from.min(self.replica.marks.index_before(kept_bytes).max(purge_upto));
             // Nobody listens any more only when the process is about to end.
-            checkpoints.send((index, kept_from)).ok();
+            checkpoints.send(Checkpointed { index, purged_to, outdated_upto: purge_upto }).ok();
         } else if let Role::Leading(leading) = &mut self.role
             && let LogAccess::Single(Some(node)) = &leading.log
             && let Some(term) = node.reader().term_of(kept_from)
         {
             node.purge_to(kept_from, term);
         }
+    }
+
+    /// The last entry that is not kept for replicas: `kept_bytes` follow it, or disk space is short.
+    pub(crate) fn expendable_upto(&self, kept_bytes: u64) -> u64 {
+        let is_disk_short = self.pressure.shortage().disk;
+        self.replica.marks.index_before(if is_disk_short { 0 } else { kept_bytes })
     }
 
     /// Says whether the last attempt to write messages to pages has failed.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
 mod catch_up;
+mod promotion;
 
 use std::collections::BTreeSet;
 

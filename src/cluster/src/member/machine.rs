@@ -8,8 +8,11 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
+use super::history::History;
 use super::{Committed, Content, Point, Replica};
 use crate::raft::convert::{id_from_log, id_to_log, invalid};
 use crate::raft::{RaftLogId, RaftTypes, SnapshotData, membership};
@@ -26,13 +29,28 @@ pub struct Machine {
     /// Whether openraft is built. Before that it requests a snapshot only to read its metadata,
     /// afterwards only to send it.
     is_built: Arc<AtomicBool>,
+    pub(super) history: Arc<Mutex<History>>,
 }
 
 impl Machine {
     /// The caller sets `is_built` as soon as openraft is built. A restarted leader may have to send
     /// a snapshot to other voters before it can commit and apply anything.
     pub(super) fn new(replica: Arc<dyn Replica>, is_built: Arc<AtomicBool>) -> Machine {
-        Machine { replica, is_built }
+        Machine { replica, is_built, history: Arc::default() }
+    }
+
+    async fn pass_on(&self, entries: Vec<Committed>) {
+        {
+            let (mut history, now) = (self.history.lock(), Instant::now());
+            for entry in &entries {
+                let bytes = match &entry.content {
+                    Content::Blank => 0,
+                    Content::Proposal(payload) | Content::Members(payload) => payload.len(),
+                };
+                history.add(entry.index, bytes as u64, now);
+            }
+        }
+        self.replica.apply(entries).await;
     }
 }
 
@@ -104,11 +122,11 @@ impl RaftStateMachine<RaftTypes> for Machine {
                 responder.send(());
             }
             if gathered.len() >= ENTRIES_MAX {
-                self.replica.apply(std::mem::take(&mut gathered)).await;
+                self.pass_on(std::mem::take(&mut gathered)).await;
             }
         }
         if !gathered.is_empty() {
-            self.replica.apply(gathered).await;
+            self.pass_on(gathered).await;
         }
         Ok(())
     }

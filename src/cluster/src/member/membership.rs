@@ -5,11 +5,13 @@ use std::io;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{BasicNode, ChangeMembers, Instant};
+use openraft::{ChangeMembers, Instant};
 use thiserror::Error;
 
-use super::{Member, MemberId, Role};
+use super::replicas::drained;
+use super::{Lag, Member, MemberId, Role};
 use crate::raft::convert::id_to_log;
+use crate::raft::{Drain, MemberNode, drain_of};
 
 /// How many entries a learner may lack when it becomes a voter: as many as are in flight under
 /// load.
@@ -35,6 +37,10 @@ pub struct PeerStatus {
     pub peer: MemberAddress,
     /// Whether it votes.
     pub is_voter: bool,
+    /// Whether it is a disaster-recovery replica.
+    pub is_replica: bool,
+    /// How far a replica is behind; only the leader knows, once `matched` is known.
+    pub lag: Option<Lag>,
     /// The last entry that it is known to have; only the leader knows.
     pub matched: Option<u64>,
     /// How long ago it last answered; only the leader knows.
@@ -52,6 +58,10 @@ pub struct ClusterStatus {
     pub term: u64,
     /// The leader, if known.
     pub leader: Option<MemberId>,
+    /// How long ago a leader last reached this member.
+    pub leader_silent: Option<Duration>,
+    /// Whether the cluster is drained for a switchover.
+    pub drain: Drain,
     /// The last entry in this member's log; 0 if it has none.
     pub last: u64,
     /// The last entry that this member knows to be committed.
@@ -65,7 +75,7 @@ pub struct ClusterStatus {
 pub struct MemberFormats {
     /// The log entry that made them the members.
     pub members_since: u64,
-    /// All members with the format; `None` for one that this process has not been connected with.
+    /// All members but replicas, with the format; `None` for one that this process has not been connected with.
     pub members: Vec<(MemberId, Option<u16>)>,
 }
 
@@ -92,8 +102,8 @@ impl Member {
     /// # Errors
     /// If the node's log is not empty.
     pub async fn initialize(&self, peers: &[MemberAddress]) -> Result<(), ChangeError> {
-        let nodes: BTreeMap<u64, BasicNode> =
-            peers.iter().map(|peer| (peer.id.0, BasicNode::new(peer.addr.clone()))).collect();
+        let nodes: BTreeMap<u64, MemberNode> =
+            peers.iter().map(|peer| (peer.id.0, MemberNode::new(peer.addr.clone()))).collect();
         let done = self.raft.initialize(nodes).await;
         done.map_err(|error| ChangeError::Refused(error.to_string()))
     }
@@ -116,9 +126,12 @@ impl Member {
     /// # Errors
     /// See [`ChangeError`]. Also fails if a later incarnation of the node joins meanwhile.
     pub async fn join(&self, peer: &MemberAddress) -> Result<(), ChangeError> {
-        let node = BasicNode::new(peer.addr.clone());
+        self.check_join(peer.id, false)?;
+        let node = MemberNode::new(peer.addr.clone());
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(peer.id.0, node)]))).await?;
         let status = self.caught_up(peer.id).await?;
+        // Again: the same node may have joined as a replica meanwhile.
+        self.check_join(peer.id, false)?;
         let ids = |earlier: Vec<&PeerStatus>| earlier.iter().map(|peer| peer.peer.id.0).collect();
         let earlier = status.peers.iter().filter(|other| is_later(peer.id, other.peer.id));
         let (voters, learners) = earlier.partition(|earlier| earlier.is_voter);
@@ -133,19 +146,22 @@ impl Member {
         .await
     }
 
-    /// Changes the address of the member `peer`. Connections to the old address stay open.
+    /// Changes the address of the voter `peer`. Connections to the old address stay open.
     ///
     /// # Errors
     /// See [`ChangeError`].
     pub async fn readdress(&self, peer: &MemberAddress) -> Result<(), ChangeError> {
         // openraft warns about this change, because another node may answer at the new address.
         // Here the handshake checks which member answers.
-        let node = BasicNode::new(peer.addr.clone());
+        let node = MemberNode::new(peer.addr.clone());
         self.change(ChangeMembers::SetNodes(BTreeMap::from([(peer.id.0, node)]))).await
     }
 
     /// Changes the membership. Waits a while if another change is in progress.
-    async fn change(&self, change: ChangeMembers<u64, BasicNode>) -> Result<(), ChangeError> {
+    pub(super) async fn change(
+        &self,
+        change: ChangeMembers<u64, MemberNode>,
+    ) -> Result<(), ChangeError> {
         let until = tokio::time::Instant::now() + CHANGE_PATIENCE;
         loop {
             let changed = self.raft.change_membership(change.clone(), false).await;
@@ -194,6 +210,9 @@ impl Member {
         let Some(known) = status.peers.iter().find(|peer| peer.peer.id == id) else {
             return Err(ChangeError::Refused(format!("there is no member {id}")));
         };
+        if known.is_replica && status.drain != Drain::Off {
+            return Err(drained());
+        }
         let gone = BTreeSet::from([id.0]);
         let change = if known.is_voter {
             ChangeMembers::RemoveVoters(gone)
@@ -235,6 +254,7 @@ impl Member {
     }
 
     /// The newest log format that each member reads, but none that this node does not read itself.
+    /// Replicas are left out, so that an absent one does not delay an upgrade.
     pub fn formats(&self) -> MemberFormats {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -243,7 +263,8 @@ impl Member {
             own if own == self.id => Some(self.newest_format),
             other => self.directory.format_of(other),
         };
-        let members = stored.membership().nodes().map(|(id, _)| MemberId(*id));
+        let members = stored.membership().nodes().filter(|(_, node)| !node.is_replica());
+        let members = members.map(|(id, _)| MemberId(*id));
         MemberFormats {
             members_since: stored.log_id().as_ref().map_or(0, |id| id_to_log(id).index),
             members: members.map(|member| (member, read(member))).collect(),
@@ -265,9 +286,12 @@ impl Member {
             let heard = (*metrics.heartbeat.as_ref()?.get(id)?)?;
             Some(heard.elapsed())
         };
+        let lag = |matched| self.history.lock().lag(matched, tokio::time::Instant::now());
         let peers = stored.membership().nodes().map(|(id, node)| PeerStatus {
             peer: MemberAddress { id: MemberId(*id), addr: node.addr.clone() },
             is_voter: voters.contains(id),
+            is_replica: node.is_replica(),
+            lag: matched(id).filter(|_| node.is_replica()).map(lag),
             matched: matched(id),
             silent: silent(id),
         });
@@ -276,6 +300,8 @@ impl Member {
             role: standing.role,
             term: metrics.current_term,
             leader: metrics.current_leader.map(MemberId),
+            leader_silent: self.directory.leader_silent(),
+            drain: drain_of(stored.membership()),
             last: metrics.last_log_index.map_or(0, |index| index + 1),
             committed: metrics.local_committed.map_or(0, |id| id.index + 1),
             peers: peers.collect(),

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{Lease, MemberId, Raft};
 use crate::peer::LastContact;
+use crate::raft::{Drain, drain_of};
 
 /// The role of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct Standing {
     pub term: u64,
     /// The leader and its address, if known.
     pub leader: Option<(MemberId, String)>,
+    /// Whether the cluster is drained for a switchover.
+    pub drain: Drain,
     /// Why openraft has ended, if it has: the log failed, or the node is shutting down. It does not
     /// start again.
     pub ended: Option<String>,
@@ -85,6 +88,7 @@ pub(super) fn watch(
                     },
                     term: metrics.current_term,
                     leader: leader.filter(|_| metrics.running_state.is_ok()),
+                    drain: drain_of(members),
                     ended: metrics.running_state.as_ref().err().map(ToString::to_string),
                 }
             };

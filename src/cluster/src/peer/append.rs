@@ -74,7 +74,7 @@ impl<S: Stream<Item = Append> + Unpin> Run<S> {
         Self {
             moved: conn.moved,
             conn: Some(conn),
-            deadline: Box::pin(tokio::time::sleep(peer.options().stall)),
+            deadline: Box::pin(tokio::time::sleep(peer.stall())),
             peer,
             heard,
             input: Some(input),
@@ -89,7 +89,7 @@ impl<S: Stream<Item = Append> + Unpin> Run<S> {
     /// Restarts the timeout, because the connection transfers data or the first request is sent.
     fn wait_on(&mut self) {
         let written = Duration::from_millis((self.bytes / WRITTEN_EACH_MS) as u64);
-        self.deadline.as_mut().reset(Instant::now() + self.peer.options().stall + written);
+        self.deadline.as_mut().reset(Instant::now() + self.peer.stall() + written);
     }
 
     /// The next append to send, if there is one now.
@@ -134,6 +134,7 @@ impl<S: Stream<Item = Append> + Unpin> Run<S> {
                 return Ok(open);
             }
             let Some(append) = self.next_append(cx) else { return Ok(false) };
+            self.peer.cutoff().map_or(Ok(()), |cutoff| cutoff.check(&append))?;
             conn.request += 1;
             let put = rpc::put_append(&mut conn.out, conn.request, &append, self.begins);
             let bytes = put.map_err(|bytes| {
@@ -283,7 +284,7 @@ mod tests {
             options: PeerOptions::default(),
             random: Arc::new(|_| {}),
         };
-        Peer::new(Dialer::new(local, TcpDial), MemberId(2), "127.0.0.1:1".to_owned())
+        Peer::new(Dialer::new(local, TcpDial), MemberId(2), "127.0.0.1:1".to_owned(), None)
     }
 
     /// An append without entries after entry `index`.

@@ -1,9 +1,10 @@
 //! The identities of nodes, and which nodes may connect to each other.
 
-use std::{collections::BTreeMap, fmt, ops::RangeInclusive, sync::Arc};
+use std::{collections::BTreeMap, fmt, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use bytes::BufMut;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{
     preface::{Purpose, Refusal, RefusalCode},
@@ -117,13 +118,21 @@ struct Known {
     formats: BTreeMap<MemberId, u16>,
     /// The format of the log, if it is known: peers that do not read it are refused.
     format: u16,
+    /// When this node last answered an append of a leader.
+    led_at: Option<Instant>,
 }
 
 impl Directory {
     /// A directory that knows only this node.
     #[must_use]
     pub fn new(own: Identity) -> Self {
-        let known = Known { own, newest: BTreeMap::new(), formats: BTreeMap::new(), format: 0 };
+        let known = Known {
+            own,
+            newest: BTreeMap::new(),
+            formats: BTreeMap::new(),
+            format: 0,
+            led_at: None,
+        };
         Self(Arc::new(Mutex::new(known)), Arc::default())
     }
 
@@ -159,6 +168,21 @@ impl Directory {
     /// Notes the format of the log. From now on peers that do not read it are refused.
     pub fn set_format(&self, format: u16) {
         self.0.lock().format = format;
+    }
+
+    /// The format of the log; 0 if it is not known yet.
+    pub(crate) fn format(&self) -> u16 {
+        self.0.lock().format
+    }
+
+    /// Notes that this node answers an append of a leader.
+    pub(super) fn note_leader(&self) {
+        self.0.lock().led_at = Some(Instant::now());
+    }
+
+    /// How long ago a leader last reached this node; `None` if none has since the process started.
+    pub(crate) fn leader_silent(&self) -> Option<Duration> {
+        self.0.lock().led_at.map(|at| at.elapsed())
     }
 
     /// The newest log format that this node and `member` both read, as of the last handshake; `None`

@@ -9,7 +9,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use openraft::{
-    BasicNode, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
+    OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
     errors::{RPCError, ReplicationClosed, StreamingError, Timeout},
     network::{Backoff, RPCOption},
     raft::{
@@ -30,11 +30,12 @@ use super::{
     options::Local,
     pool::Peer,
     pre_vote::{PreVote, PreVoteGuard},
+    replica::{self, Cutoff, Heartbeats},
     rpc::{self, Append, Appended},
     snapshot,
     wire::Malformed,
 };
-use crate::raft::{RaftTypes, SnapshotData, Vote};
+use crate::raft::{MemberNode, RaftTypes, SnapshotData, Vote};
 
 type RpcResult<T> = Result<T, RPCError<RaftTypes>>;
 
@@ -53,6 +54,7 @@ pub struct Network {
     /// Prevents unnecessary elections, if enabled.
     pre_vote_guard: Option<Arc<PreVoteGuard>>,
     heard: LastContact,
+    cutoff: Cutoff,
 }
 
 impl Network {
@@ -60,7 +62,13 @@ impl Network {
     #[must_use]
     pub fn new(dialer: Dialer) -> Self {
         let heard = LastContact::default();
-        Self { dialer, peers: Arc::default(), pre_vote_guard: None, heard }
+        Self {
+            dialer,
+            peers: Arc::default(),
+            pre_vote_guard: None,
+            heard,
+            cutoff: Cutoff::default(),
+        }
     }
 
     /// Prevents unnecessary elections: this node starts none while a leader answers it. Until it
@@ -86,25 +94,43 @@ impl Network {
         &self.heard
     }
 
+    /// The last entry that is no longer sent to replicas.
+    pub(crate) fn cutoff(&self) -> &Cutoff {
+        &self.cutoff
+    }
+
     fn link(&self, peer: &Arc<Peer>) -> Link {
         let (pre_vote_guard, heard) = (self.pre_vote_guard.clone(), self.heard.clone());
-        Link { peer: Arc::clone(peer), pre_vote_guard, heard, is_for_snapshots: false }
+        Link {
+            peer: Arc::clone(peer),
+            pre_vote_guard,
+            heard,
+            is_for_snapshots: false,
+            heartbeats: None,
+        }
     }
 }
 
 impl RaftNetworkFactory<RaftTypes> for Network {
     type Network = Link;
 
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Link {
+    async fn new_client(&mut self, target: u64, node: &MemberNode) -> Link {
         let mut peers = self.peers.lock();
         if let Some(peer) = peers.get(&target)
             && peer.address() == node.addr
+            && peer.is_replica() == node.is_replica()
         {
             return self.link(peer);
         }
-        let peer = Peer::new(self.dialer.clone(), MemberId(target), node.addr.clone());
+        let cutoff = node.is_replica().then(|| self.cutoff.clone());
+        let peer = Peer::new(self.dialer.clone(), MemberId(target), node.addr.clone(), cutoff);
         peers.insert(target, Arc::clone(&peer));
         self.link(&peer)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &MemberNode) -> Link {
+        let heartbeats = node.is_replica().then(Heartbeats::default);
+        Link { heartbeats, ..self.new_client(target, node).await }
     }
 }
 
@@ -116,6 +142,8 @@ pub struct Link {
     heard: LastContact,
     /// Whether openraft uses this link to send snapshots.
     is_for_snapshots: bool,
+    /// Set if openraft uses this link for heartbeats to a replica.
+    heartbeats: Option<Heartbeats>,
 }
 
 impl Link {
@@ -196,10 +224,12 @@ impl Link {
     where
         S: Stream<Item = Append> + Unpin,
     {
-        match timeout(option.soft_ttl(), self.peer.take()).await {
+        // openraft's timeout is shorter than a handshake with another region.
+        let patience = if self.peer.is_replica() { replica::STALL } else { option.soft_ttl() };
+        match timeout(patience, self.peer.take()).await {
             Ok(Ok(conn)) => Ok(Run::new(conn, Arc::clone(&self.peer), self.heard.clone(), input)),
             Ok(Err(e)) => Err(unreachable(&e)),
-            Err(_) => Err(self.timeout(RPCTypes::AppendEntries, option.soft_ttl())),
+            Err(_) => Err(self.timeout(RPCTypes::AppendEntries, patience)),
         }
     }
 }
@@ -231,13 +261,20 @@ impl RaftNetworkV2<RaftTypes> for Link {
     /// Pipelined over one connection.
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         option: RPCOption,
     ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<Appended>>>>
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            if let Some(heartbeats) = &mut self.heartbeats {
+                let answer = match input.next().await {
+                    Some(request) => heartbeats.send(&self.peer, &self.heard, request).await?,
+                    None => None,
+                };
+                return Ok(Box::pin(stream::iter(answer.map(Ok))) as BoxStream<'s, _>);
+            }
             let run = self.run(input, &option).await?;
             Ok(Box::pin(run) as BoxStream<'s, _>)
         })
@@ -288,7 +325,13 @@ impl RaftNetworkV2<RaftTypes> for Link {
         option: RPCOption,
     ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
         self.is_for_snapshots = true;
-        let sent = snapshot::send(&self.peer, &vote, snapshot, option.soft_ttl());
+        let sent = async {
+            let sent = snapshot::send(&self.peer, &vote, snapshot, option.soft_ttl()).await;
+            if sent.is_err() && self.peer.is_replica() {
+                replica::wait_until_reachable(&self.peer).await;
+            }
+            sent
+        };
         tokio::select! {
             // In this order, so that a simulation replays.
             biased;

@@ -9,8 +9,13 @@ use tokio::{
 };
 
 use super::{
-    conn::Conn, dial::Dialer, handshake::Agreed, identity::MemberId, options::PeerOptions,
+    conn::Conn,
+    dial::Dialer,
+    handshake::Agreed,
+    identity::MemberId,
+    options::PeerOptions,
     preface::Purpose,
+    replica::{self, Cutoff},
 };
 
 /// How many idle connections are kept: enough for a run of appends, a heartbeat, and votes.
@@ -26,6 +31,8 @@ pub(super) struct Peer {
     dialer: Dialer,
     member: MemberId,
     address: String,
+    /// Set if the member is a disaster-recovery replica.
+    cutoff: Option<Cutoff>,
     state: Mutex<State>,
 }
 
@@ -49,8 +56,26 @@ impl fmt::Debug for Peer {
 }
 
 impl Peer {
-    pub(super) fn new(dialer: Dialer, member: MemberId, address: String) -> Arc<Self> {
-        Arc::new(Self { dialer, member, address, state: Mutex::default() })
+    pub(super) fn new(
+        dialer: Dialer,
+        member: MemberId,
+        address: String,
+        cutoff: Option<Cutoff>,
+    ) -> Arc<Self> {
+        Arc::new(Self { dialer, member, address, cutoff, state: Mutex::default() })
+    }
+
+    pub(super) fn cutoff(&self) -> Option<&Cutoff> {
+        self.cutoff.as_ref()
+    }
+
+    pub(super) fn is_replica(&self) -> bool {
+        self.cutoff.is_some()
+    }
+
+    /// After how long without progress a connection counts as dead.
+    pub(super) fn stall(&self) -> Duration {
+        if self.is_replica() { replica::STALL } else { self.options().stall }
     }
 
     pub(super) fn options(&self) -> &PeerOptions {

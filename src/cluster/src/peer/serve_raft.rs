@@ -21,7 +21,7 @@ use super::{
     conn::{Conn, unexpected},
     frame::{Frame, Kind},
     handshake::Agreed,
-    identity::MemberId,
+    identity::{Directory, MemberId},
     prior_acks::PriorAcks,
     rpc::{self, Append, Appended},
     server::Shared,
@@ -123,6 +123,7 @@ impl Run {
 /// A connection that serves consensus.
 struct Session<'a> {
     consensus: &'a dyn Consensus,
+    directory: &'a Directory,
     prior_acks: &'a PriorAcks,
     /// The caller.
     peer: MemberId,
@@ -142,6 +143,7 @@ pub(super) async fn serve(
 ) -> io::Result<()> {
     let mut session = Session {
         consensus,
+        directory: &shared.local.directory,
         prior_acks: shared.local.directory.prior_acks(),
         peer: agreed.peer.member,
         run: None,
@@ -233,6 +235,7 @@ impl Session<'_> {
         let answer = answer.unwrap_or_else(|| Err(io::Error::other("consensus has stopped")));
         let appended = answer.map_err(|error| Ended::Consensus(request, error))?;
         if let Ok(matching) = &appended {
+            self.directory.note_leader();
             self.prior_acks.acknowledged_to(self.peer, matching.as_ref());
         }
         conn.out.frame(Kind::Appended, request, rpc::put_appended(&appended));

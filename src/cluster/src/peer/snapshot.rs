@@ -75,22 +75,23 @@ pub(super) async fn send(
     let (dialer, member) = (peer.dialer(), peer.member());
     let (mut conn, agreed) = dialer.connect(peer.address(), Purpose::Snapshot, member).await?;
     conn.out.frame(Kind::SnapshotBegin, 1, rpc::put_snapshot(vote, &snapshot.meta));
+    // A slow link may still be delivering what has left this node.
+    let silence = if peer.is_replica() { patience } else { patience.min(SILENCE_MAX) };
     let mut inventory = Bytes::new();
     if agreed.protocol >= INVENTORY_PROTOCOL {
-        let frame = next(&mut conn, patience.min(SILENCE_MAX)).await?;
+        let frame = next(&mut conn, silence).await?;
         inventory = expect(frame, Kind::SnapshotInventory)?;
     }
-    let sent = send_chunks(&mut conn, outgoing(inventory), patience).await;
-    let patience = patience.min(SILENCE_MAX);
+    let sent = send_chunks(&mut conn, outgoing(inventory), patience, silence).await;
     if let Err(Ended::Source(error)) = &sent {
         let reason = error.to_string();
         let reason = Bytes::copy_from_slice(cut(&reason, REASON_MAX).as_bytes());
         conn.out.frame(Kind::SnapshotAbort, 1, reason);
         // If this fails, the receiver notices the end of the connection.
-        drop(timeout(patience, conn.flush()).await);
+        drop(timeout(silence, conn.flush()).await);
     }
     let frame = match sent {
-        Ok(()) => next(&mut conn, patience).await?,
+        Ok(()) => next(&mut conn, silence).await?,
         Err(Ended::Early(frame)) => frame,
         Err(Ended::Source(error) | Ended::Conn(error)) => return Err(error),
     };
@@ -106,9 +107,13 @@ enum Ended {
     Early(Frame),
 }
 
-async fn send_chunks(conn: &mut Conn, mut chunks: Chunks, patience: Duration) -> Result<(), Ended> {
+async fn send_chunks(
+    conn: &mut Conn,
+    mut chunks: Chunks,
+    patience: Duration,
+    silence: Duration,
+) -> Result<(), Ended> {
     let lacks = || io::Error::other("the snapshot is incomplete");
-    let silence = patience.min(SILENCE_MAX);
     loop {
         let chunk = timeout(patience, chunks.recv()).await;
         let chunk = chunk.map_err(|_| Ended::Source(late("the next piece of the snapshot")))?;

@@ -3,11 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use isthmus_admin::{Cluster, Histogram, ProtocolTraffic, Snapshot};
+use isthmus_admin::{Cluster, Histogram, ProtocolTraffic, ReplicaState, Snapshot};
 use isthmus_broker::RestorePause;
-use isthmus_broker::cluster::member::{ClusterStatus, PeerStatus, Role};
+use isthmus_broker::cluster::member::{ClusterStatus, Drain, PeerStatus, Role};
 
 use super::Broker;
+
+/// A replica counts as reachable if it was heard of within this time.
+const REPLICA_HEARD_WITHIN: Duration = Duration::from_secs(3);
 
 /// A voter counts as present if it was heard of within this time.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
@@ -93,6 +96,13 @@ fn cluster(status: &ClusterStatus) -> Cluster {
         .peers
         .iter()
         .filter_map(|peer| Some((peer.peer.id.0, status.last.saturating_sub(peer.matched?))));
+    let replicas = || status.peers.iter().filter(|peer| peer.is_replica);
+    let state = |peer: &PeerStatus| ReplicaState {
+        node: peer.peer.id.node(),
+        is_up: peer.silent.is_some_and(|silent| silent < REPLICA_HEARD_WITHIN),
+        lag: peer.lag,
+    };
+    let is_replica = replicas().any(|peer| peer.peer.id == status.id);
     Cluster {
         is_leader,
         term: status.term,
@@ -101,6 +111,10 @@ fn cluster(status: &ClusterStatus) -> Cluster {
         voters: voters().count() as u64,
         voters_heard: if is_leader { voters().filter(is_heard).count() as u64 } else { 0 },
         lags: lags.collect(),
+        replicas: replicas().filter(|_| is_leader).map(state).collect(),
+        is_replica,
+        leader_silent: status.leader_silent.filter(|_| is_replica),
+        is_drained: status.drain != Drain::Off,
         ..Cluster::default()
     }
 }

@@ -15,7 +15,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use isthmus_broker::cluster::member::{ChangeError, Role};
+use isthmus_broker::cluster::member::{ChangeError, Drain, PeerStatus, Role};
 use isthmus_broker::cluster::peer::MemberId;
 use isthmus_broker::{Broker, HandOverError, Membership, Peer};
 use isthmus_ldap::Secret;
@@ -24,9 +24,13 @@ use serde_json::{Value, json};
 
 use super::clients::Clients;
 use super::forming::Forming;
+use super::replica::check_promotion;
 
 /// How long handing over leadership may take.
 const HAND_OVER: Duration = Duration::from_secs(5);
+
+/// A cluster is drained only if a replica has answered within this time.
+const REPLICA_SILENT_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the routes.
 pub(crate) struct Operations {
@@ -123,6 +127,9 @@ pub(crate) fn router(operations: Arc<Operations>) -> Router {
         .route("/api/cluster/join", post(join))
         .route("/api/cluster/transfer", post(transfer))
         .route("/api/cluster/remove", post(remove))
+        .route("/api/cluster/drain", post(drain))
+        .route("/api/cluster/resume", post(resume))
+        .route("/api/cluster/promote", post(promote))
         .layer(middleware::from_fn_with_state(Arc::clone(&operations), authorize))
         .with_state(operations)
 }
@@ -172,9 +179,12 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<Value> {
                 "node": peer.peer.id.node(),
                 "address": peer.peer.addr,
                 "voter": peer.is_voter,
+                "replica": peer.is_replica,
                 "leader": Some(peer.peer.id) == status.leader,
                 "matched": peer.matched,
                 "lag": peer.matched.map(|matched| status.last.saturating_sub(matched)),
+                "lag_seconds": peer.lag.map(|lag| lag.time.as_secs_f64()),
+                "lag_bytes": peer.lag.map(|lag| lag.bytes),
                 "silent_ms": peer.silent.map(|silent| silent.as_millis() as u64),
             })
         })
@@ -185,12 +195,20 @@ async fn status(State(operations): State<Arc<Operations>>) -> Json<Value> {
         "member": status.id.0,
         "node": status.id.node(),
         "role": match status.role {
+            _ if operations.forming.is_replica() => "replica",
             Role::Leader => "leader",
             Role::Follower => "standby",
             Role::Learner => "learner",
         },
         "term": status.term,
         "leader": status.leader.map(|leader| leader.0),
+        "leader_silent_ms": status.leader_silent.map(|silent| silent.as_millis() as u64),
+        "serving": operations.clients().is_some_and(Clients::is_serving),
+        "drain": match status.drain {
+            Drain::Off => "off",
+            Drain::Requested => "requested",
+            Drain::Complete => "complete",
+        },
         "last": status.last,
         "committed": status.committed,
         "format": format.as_ref().map(|format| format.in_use),
@@ -246,6 +264,72 @@ async fn remove(
 ) -> Result<StatusCode, Refusal> {
     operations.membership()?.member().remove(MemberId(remove.member)).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+async fn drain(
+    State(operations): State<Arc<Operations>>,
+    Extension(peer): Extension<Peer>,
+) -> Result<StatusCode, Refusal> {
+    let membership = operations.membership()?;
+    let status = membership.status();
+    if status.role != Role::Leader {
+        return Err(Refusal::NobodyLeads);
+    }
+    if status.drain == Drain::Off {
+        let is_following = |peer: &PeerStatus| {
+            peer.lag.is_some() && peer.silent.is_some_and(|silent| silent < REPLICA_SILENT_MAX)
+        };
+        if !status.peers.iter().any(is_following) {
+            let reason = "no replica is following the leader: see `isthmus cluster status`";
+            return Err(Refusal::Conflict(reason.to_owned()));
+        }
+        tracing::warn!(address = %peer.address, "an operator is draining the cluster");
+        membership.member().set_drain(Drain::Requested).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn resume(
+    State(operations): State<Arc<Operations>>,
+    Extension(peer): Extension<Peer>,
+) -> Result<StatusCode, Refusal> {
+    let membership = operations.membership()?;
+    if membership.status().drain != Drain::Off {
+        membership.member().set_drain(Drain::Off).await?;
+        tracing::warn!(address = %peer.address, "an operator has ended the drain of the cluster");
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize)]
+struct Promote {
+    /// The operator confirms that the old site is off or drained.
+    #[serde(default)]
+    confirm: bool,
+    /// Promote even if the old site responds.
+    #[serde(default)]
+    force: bool,
+}
+
+async fn promote(
+    State(operations): State<Arc<Operations>>,
+    Extension(peer): Extension<Peer>,
+    Json(Promote { confirm, force }): Json<Promote>,
+) -> Result<Json<Value>, Refusal> {
+    if !confirm {
+        let reason = r#"confirm that the old site is off or drained: {"confirm": true}"#;
+        return Err(Refusal::Conflict(reason.to_owned()));
+    }
+    let (forming, status) = (&operations.forming, operations.membership()?.status());
+    let replica = forming.identity().ok_or(Refusal::NoMember)?;
+    check_promotion(forming, &status, force).await.map_err(Refusal::Conflict)?;
+    let cluster = forming.promote(replica).map_err(|error| Refusal::Conflict(error.to_string()))?;
+    let drained = status.drain == Drain::Complete;
+    tracing::warn!(
+        address = %peer.address, old_cluster = %replica.cluster, %cluster, drained, force,
+        "an operator is promoting this replica"
+    );
+    Ok(Json(json!({ "cluster": cluster.to_string(), "drained": drained })))
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::control::{Answer, Question, ask};
+use super::replica::refusal;
 use crate::config::StandbyClients;
 
 /// Serves a client that a peer has passed through, by the name of the listener that it connected
@@ -48,6 +49,7 @@ struct Way {
     standing: watch::Receiver<Standing>,
     hold: Duration,
     standby: StandbyClients,
+    is_replica: bool,
 }
 
 /// Where a client is to be served.
@@ -80,9 +82,24 @@ impl Clients {
         dialer: Dialer,
         hold: Duration,
         standby: StandbyClients,
+        is_replica: bool,
     ) -> Clients {
         let standing = broker.membership().map(|membership| membership.member().standing());
-        Clients(standing.map(|standing| Arc::new(Way { serves, dialer, standing, hold, standby })))
+        Clients(
+            standing.map(|standing| {
+                Arc::new(Way { serves, dialer, standing, hold, standby, is_replica })
+            }),
+        )
+    }
+
+    /// Whether this node serves clients itself.
+    pub(super) fn is_serving(&self) -> bool {
+        self.0.as_ref().is_none_or(|way| *way.serves.borrow())
+    }
+
+    /// Why this node refuses clients, if it is a replica or its cluster is drained.
+    pub(super) fn refusal(&self) -> Option<&'static str> {
+        self.0.as_ref()?.refusal()
     }
 
     /// Connects a client of `listener` to the leader; `None` if this node is to serve it.
@@ -115,6 +132,10 @@ impl Clients {
 }
 
 impl Way {
+    fn refusal(&self) -> Option<&'static str> {
+        refusal(self.is_replica, self.standing.borrow().drain)
+    }
+
     fn place(&self) -> Place {
         if *self.serves.borrow() {
             return Place::Here;
@@ -138,6 +159,10 @@ impl Way {
         loop {
             serves.borrow_and_update();
             standing.borrow_and_update();
+            if self.refusal().is_some() {
+                // Its login fails with the reason.
+                return Taken::Here(stream, peer);
+            }
             match self.place() {
                 Place::Here => return Taken::Here(stream, peer),
                 Place::There(member, _) if self.standby == StandbyClients::Refuse => {

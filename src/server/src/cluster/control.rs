@@ -29,6 +29,16 @@ pub(super) enum Question {
         /// Its member id, if it was added before and is not a voter yet.
         member: Option<u64>,
     },
+    /// Add me as a disaster-recovery replica. It is not a field of [`Question::Join`], because an
+    /// earlier release would ignore that and add a voter.
+    JoinAsReplica {
+        /// The number of the asking node.
+        node: u16,
+        /// Its address for peers.
+        addr: String,
+        /// Its member id, if it has one.
+        member: Option<u64>,
+    },
     /// Am I still a member? Only the leader knows.
     Belongs {
         /// The cluster, as 32 hexadecimal digits.
@@ -55,7 +65,7 @@ pub(super) enum Answer {
     Hello(Hello),
     /// To [`Question::Found`]: this node is a founding member from now on.
     Founding,
-    /// To [`Question::Join`]: the node is added.
+    /// To [`Question::Join`] and [`Question::JoinAsReplica`]: the node is added.
     Joined {
         /// The cluster, as 32 hexadecimal digits.
         cluster: String,

@@ -6,6 +6,8 @@
 //!   the lowest number forms it: each of the others writes its identity as a founding member to
 //!   disk, then the node itself, and only then does consensus start.
 //!
+//! A replica only joins: it never takes part in forming a cluster.
+//!
 //! No acknowledged message can be lost by this: a cluster is formed only if no node has data, and a
 //! node that has lost its data never counts as the member that had it.
 
@@ -18,15 +20,18 @@ use isthmus_broker::storage::{Error as StorageError, SharedStorage};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::control::{Answer, Hello, Question, ask};
-use super::identity::{self, Known};
-use crate::config::Config;
+use super::control::{Answer, Hello, MALFORMED, Question, ask};
+use super::identity::{self, Kind, Known};
+use crate::config::{Config, NodeRole};
 
 /// The interval between two rounds of requests.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// How long another node may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The same for a replica: a request takes up to six round trips.
+const REPLICA_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The number of rounds after which it is logged what the node waits for.
 const ROUNDS_BEFORE_WORD: u32 = 25;
@@ -35,6 +40,8 @@ const ROUNDS_BEFORE_WORD: u32 = 25;
 pub(crate) struct Forming {
     node: u16,
     addr: String,
+    /// The configured role, which counts until the node has an identity.
+    role: NodeRole,
     /// The nodes of the configuration, this one included: number and address.
     nodes: Vec<(u16, String)>,
     /// Further addresses that an operator has given.
@@ -45,6 +52,8 @@ pub(crate) struct Forming {
     decided: watch::Sender<Option<Known>>,
     /// Locked while the identity is written.
     deciding: Mutex<()>,
+    /// The new cluster, once the promotion of this replica is on disk.
+    promoted: watch::Sender<Option<ClusterId>>,
 }
 
 impl Forming {
@@ -60,12 +69,14 @@ impl Forming {
         Forming {
             node: cluster.node as u16,
             addr: cluster.own().map(ToString::to_string).unwrap_or_default(),
+            role: cluster.role,
             nodes: nodes.collect(),
             more: Mutex::default(),
             storage,
             dialer,
             decided: watch::channel(known).0,
             deciding: Mutex::new(()),
+            promoted: watch::Sender::default(),
         }
     }
 
@@ -92,7 +103,7 @@ impl Forming {
             // It has joined an existing cluster.
             return None;
         }
-        if known.is_alone {
+        if known.kind == Kind::Alone {
             return Some(vec![MemberAddress { id: own, addr: self.addr.clone() }]);
         }
         let all = self.nodes.iter();
@@ -103,7 +114,48 @@ impl Forming {
 
     /// This node's identity, if it has one.
     pub(super) fn identity(&self) -> Option<Identity> {
-        self.decided.borrow().map(|known| known.identity)
+        self.known().map(|known| known.identity)
+    }
+
+    /// This node's identity and kind, as of the start of the process or its join.
+    pub(super) fn known(&self) -> Option<Known> {
+        *self.decided.borrow()
+    }
+
+    /// Whether this node is a disaster-recovery replica, or is to become one.
+    pub(super) fn is_replica(&self) -> bool {
+        self.known().map_or(self.role == NodeRole::Replica, |known| known.kind == Kind::Replica)
+    }
+
+    /// Writes the identity that this replica has from its next start on. Returns its new cluster.
+    ///
+    /// # Errors
+    /// If the identity cannot be written to disk.
+    pub(super) fn promote(&self, replica: Identity) -> Result<ClusterId, StorageError> {
+        let _deciding = self.deciding.lock();
+        if let Some(cluster) = *self.promoted.borrow() {
+            return Ok(cluster);
+        }
+        // It keeps its member id, from which the numbers of its page files are derived.
+        let identity = Identity { cluster: new_id(), ..replica };
+        identity::save(&*self.storage, &Known { identity, kind: Kind::Promoting })?;
+        self.promoted.send_replace(Some(identity.cluster));
+        Ok(identity.cluster)
+    }
+
+    /// Returns once [`Forming::promote`] has succeeded.
+    pub(super) async fn promoted(&self) {
+        // The sender is a field of `self`, so there is no error.
+        self.promoted.subscribe().wait_for(Option::is_some).await.map(drop).unwrap_or_default();
+    }
+
+    /// The request to be added in this node's role, as `member` if it has an id already.
+    pub(super) fn join_request(&self, member: Option<u64>) -> Question {
+        let (node, addr) = (self.node, self.addr.clone());
+        match self.is_replica() {
+            true => Question::JoinAsReplica { node, addr, member },
+            false => Question::Join { node, addr, member },
+        }
     }
 
     /// Tries until this node has an identity.
@@ -157,11 +209,14 @@ impl Forming {
         if let Some(leader) = begun(&addrs, &answers) {
             return self.join(&leader).await;
         }
-        if !self.is_first() {
+        if self.is_replica() || !self.is_first() {
             // Nodes that do not answer may know of a cluster: the reasons belong to the message.
             let errors = answers.iter().filter_map(|answer| answer.as_ref().err().cloned());
-            let what =
-                std::iter::once("the first node of cluster.nodes has not formed it yet".to_owned());
+            let what = match self.is_replica() {
+                true => "this node is a replica, and has found no cluster among cluster.nodes",
+                false => "the first node of cluster.nodes has not formed it yet",
+            };
+            let what = std::iter::once(what.to_owned());
             return Ok(Some(what.chain(errors).collect::<Vec<_>>().join("; ")));
         }
         let missing = answers.iter().take(configured).find_map(|answer| answer.as_ref().err());
@@ -196,22 +251,27 @@ impl Forming {
     /// # Errors
     /// Why there is no answer in time, as text.
     pub(super) async fn ask(&self, addr: &str, question: &Question) -> Result<Answer, String> {
-        let asked = tokio::time::timeout(PATIENCE, ask(&self.dialer, addr, question)).await;
+        let patience = if self.is_replica() { REPLICA_PATIENCE } else { PATIENCE };
+        let asked = tokio::time::timeout(patience, ask(&self.dialer, addr, question)).await;
         asked.unwrap_or_else(|_| Err(format!("{addr} does not respond"))).map(|(_, answer)| answer)
     }
 
     /// Asks the leader to add this node.
     async fn join(&self, leader: &str) -> Result<Option<String>, StorageError> {
-        let (node, addr) = (self.node, self.addr.clone());
-        let question = Question::Join { node, addr, member: None };
-        match self.ask(leader, &question).await {
+        match self.ask(leader, &self.join_request(None)).await {
             Ok(Answer::Joined { cluster, member }) => {
                 let Some(cluster) = parse(&cluster) else {
                     return Ok(Some(format!("{leader} sent a malformed cluster id")));
                 };
-                let identity = Identity { cluster, member: MemberId(member), node };
-                self.decide(Known { identity, is_alone: false })?;
+                let identity = Identity { cluster, member: MemberId(member), node: self.node };
+                let kind = if self.is_replica() { Kind::Replica } else { Kind::OneOfSeveral };
+                self.decide(Known { identity, kind })?;
                 Ok(None)
+            }
+            Ok(Answer::Refused { reason, .. }) if reason.starts_with(MALFORMED) => {
+                Ok(Some(format!(
+                    "{leader} runs a release without replicas: upgrade all nodes of the cluster first"
+                )))
             }
             Ok(Answer::Refused { reason, .. }) => Ok(Some(format!("{leader}: {reason}"))),
             Ok(_) => Ok(Some(format!("{leader} sent an unexpected response"))),
@@ -225,8 +285,8 @@ impl Forming {
     /// # Errors
     /// If the identity cannot be written to disk.
     pub(super) fn found(&self, cluster: ClusterId) -> Result<Identity, StorageError> {
-        let is_alone = self.nodes.len() == 1;
-        Ok(self.decide(Known { identity: self.founder_of(cluster), is_alone })?.identity)
+        let kind = if self.nodes.len() == 1 { Kind::Alone } else { Kind::OneOfSeveral };
+        Ok(self.decide(Known { identity: self.founder_of(cluster), kind })?.identity)
     }
 
     /// The identity of this node as a founding member of `cluster`.
@@ -250,7 +310,10 @@ impl Forming {
     /// # Errors
     /// Why it cannot, as text.
     pub(super) fn begin_alone(&self) -> Result<(), String> {
-        let known = Known { identity: self.founder_of(new_id()), is_alone: true };
+        if self.is_replica() {
+            return Err("this node is a replica and cannot form a cluster".to_owned());
+        }
+        let known = Known { identity: self.founder_of(new_id()), kind: Kind::Alone };
         match self.decide(known) {
             Ok(decided) if decided == known => Ok(()),
             Ok(_) => Err("this node is already a member of a cluster".to_owned()),

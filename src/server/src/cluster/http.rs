@@ -32,7 +32,11 @@ pub(crate) fn passing(router: Router, operations: Arc<Operations>) -> Router {
 /// leader's.
 fn is_for_leader(path: &str) -> bool {
     match path {
-        "/api/cluster/leader" | "/api/cluster/remove" | "/api/cluster/transfer" => true,
+        "/api/cluster/leader"
+        | "/api/cluster/remove"
+        | "/api/cluster/transfer"
+        | "/api/cluster/drain"
+        | "/api/cluster/resume" => true,
         "/api/backup"
         | "/api/health/checks/local-alarms"
         | "/api/health/checks/ready-to-serve-clients"
@@ -58,6 +62,11 @@ async fn pass(
 ) -> Response {
     let clients = operations.clients().filter(|_| is_for_leader(request.uri().path()));
     let Some(clients) = clients else { return next.run(request).await };
+    if let Some(reason) = clients.refusal()
+        && !request.uri().path().starts_with("/api/cluster/")
+    {
+        return not_leader(reason);
+    }
     match clients.leader(LISTENER, &peer).await {
         None => next.run(request).await,
         Some(Ok(leader)) => forward(leader, request).await.unwrap_or_else(|error| failed(&error)),
@@ -81,10 +90,11 @@ async fn forward(leader: impl PeerStream + 'static, mut request: Request) -> io:
 }
 
 fn failed(error: &io::Error) -> Response {
-    let body = Json(json!({
-        "error": "not_leader",
-        "reason": format!("the leader does not respond: {error}"),
-    }));
+    not_leader(&format!("the leader does not respond: {error}"))
+}
+
+fn not_leader(reason: &str) -> Response {
+    let body = Json(json!({ "error": "not_leader", "reason": reason }));
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
 }
 
@@ -102,6 +112,7 @@ mod tests {
             "/api/cluster/leader",
             "/api/cluster/remove",
             "/api/cluster/transfer",
+            "/api/cluster/drain",
             "/api/cluster-name",
         ] {
             assert!(is_for_leader(path), "{path}");
@@ -111,6 +122,7 @@ mod tests {
             "/metrics",
             "/api/cluster",
             "/api/cluster/join",
+            "/api/cluster/promote",
             "/api/backup",
             "/api/health/checks/local-alarms",
             "/api/health/checks/port-listener/5672",

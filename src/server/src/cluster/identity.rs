@@ -1,7 +1,7 @@
 //! The node's identity in its data directory.
 //!
 //! ```text
-//! u8 kind: 1, or 2 if the node forms its cluster alone; 16 cluster id; u64 member id
+//! u8 kind, see Kind; 16 cluster id; u64 member id
 //! ```
 
 use isthmus_broker::cluster::peer::{ClusterId, Identity, MemberId};
@@ -10,16 +10,30 @@ use isthmus_broker::storage::{Error, Storage, small};
 /// The file's name.
 const NAME: &str = "MEMBER";
 
-const ONE_OF_SEVERAL: u8 = 1;
-const ALONE: u8 = 2;
+/// How a node belongs to its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A voter that formed the cluster with others, or joined it.
+    OneOfSeveral = 1,
+    /// It forms its cluster alone, also if `cluster.nodes` names others.
+    Alone = 2,
+    /// A disaster-recovery replica.
+    Replica = 3,
+    /// A promoted replica whose data is still that of the old cluster.
+    Promoting = 4,
+    /// A voter that began its cluster by a promotion.
+    Promoted = 5,
+}
+
+const KINDS: [Kind; 5] =
+    [Kind::OneOfSeveral, Kind::Alone, Kind::Replica, Kind::Promoting, Kind::Promoted];
 
 /// A node's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Known {
     /// The part that peers know.
     pub(super) identity: Identity,
-    /// Whether it forms its cluster alone, also if `cluster.nodes` names others.
-    pub(super) is_alone: bool,
+    pub(super) kind: Kind,
 }
 
 /// Reads the identity; `None` if the node never was a member of a cluster.
@@ -34,9 +48,8 @@ pub(super) fn load(storage: &dyn Storage) -> Result<Option<Known>, Error> {
         reason: reason.to_owned(),
     };
     let (kind, rest) = content.split_first().ok_or_else(|| invalid("it is empty"))?;
-    if ![ONE_OF_SEVERAL, ALONE].contains(kind) {
-        return Err(invalid("it was written by a newer version of Isthmus"));
-    }
+    let kind = KINDS.into_iter().find(|known| *known as u8 == *kind);
+    let kind = kind.ok_or_else(|| invalid("it was written by a newer version of Isthmus"))?;
     let (cluster, rest) =
         rest.split_first_chunk::<16>().ok_or_else(|| invalid("it is too short"))?;
     let (member, rest) = rest.split_first_chunk::<8>().ok_or_else(|| invalid("it is too short"))?;
@@ -45,7 +58,7 @@ pub(super) fn load(storage: &dyn Storage) -> Result<Option<Known>, Error> {
     }
     let member = MemberId(u64::from_le_bytes(*member));
     let identity = Identity { cluster: ClusterId(*cluster), member, node: member.node() };
-    Ok(Some(Known { identity, is_alone: *kind == ALONE }))
+    Ok(Some(Known { identity, kind }))
 }
 
 /// Writes the identity. It is durable when this returns.
@@ -53,7 +66,7 @@ pub(super) fn load(storage: &dyn Storage) -> Result<Option<Known>, Error> {
 /// # Errors
 /// If the file cannot be written.
 pub(super) fn save(storage: &dyn Storage, known: &Known) -> Result<(), Error> {
-    let mut content = vec![if known.is_alone { ALONE } else { ONE_OF_SEVERAL }];
+    let mut content = vec![known.kind as u8];
     content.extend(known.identity.cluster.0);
     content.extend(known.identity.member.0.to_le_bytes());
     small::write(storage, NAME, &content)
@@ -71,12 +84,12 @@ mod tests {
         assert_eq!(load(&storage).expect("read"), None);
         let member = MemberId::new(3, 7).expect("a valid incarnation");
         let identity = Identity { cluster: ClusterId([9; 16]), member, node: 3 };
-        for is_alone in [false, true] {
-            let known = Known { identity, is_alone };
+        for kind in KINDS {
+            let known = Known { identity, kind };
             save(&storage, &known).expect("written");
             assert_eq!(load(&storage).expect("read"), Some(known));
         }
-        small::write(&storage, NAME, &[3; 25]).expect("written");
+        small::write(&storage, NAME, &[9; 25]).expect("written");
         assert!(load(&storage).expect_err("refused").to_string().contains("newer"));
     }
 }

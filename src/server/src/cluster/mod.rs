@@ -16,13 +16,14 @@ mod http;
 mod identity;
 mod others;
 mod peers;
+mod replica;
 mod runtime;
 #[cfg(test)]
 mod tests;
 mod watch;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use isthmus_admin::Api;
 use isthmus_broker::Broker;
@@ -36,7 +37,7 @@ use isthmus_broker::storage::{Error as StorageError, SharedStorage};
 use tokio::sync::watch as watched;
 use tokio::task::JoinSet;
 
-use crate::config::Config;
+use crate::config::{Config, NodeRole, VolumeSizes};
 use crate::descriptors::{PEERS, PeerListener};
 use crate::net::{ListenError, Reserved};
 
@@ -47,8 +48,9 @@ use self::forming::Forming;
 pub(crate) use self::http::{LISTENER as HTTP, passing};
 use self::others::Others;
 use self::peers::Handling;
+pub(crate) use self::replica::check_standalone;
 use self::runtime::Runtime;
-pub(crate) use self::watch::{follow, removed};
+pub(crate) use self::watch::{follow, promoted, removed};
 
 /// Why this node cannot be a member of a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -91,6 +93,19 @@ pub(crate) enum ClusterError {
         SELF_ID
     )]
     NobodysData,
+    /// The data directory is that of a replica, but the node is not configured as one.
+    #[error(
+        "the data directory belongs to a disaster-recovery replica: start it with its [cluster] \
+         section and cluster.role = \"replica\"; to serve its data, then run `isthmus cluster \
+         promote`"
+    )]
+    ReplicasData,
+    /// The node is configured as a replica, but has other data.
+    #[error(
+        "cluster.role is \"replica\", but the data directory belongs to a voter or a standalone \
+         broker: a replica starts with an empty directory, so move this one away"
+    )]
+    NotReplicasData,
     /// Threads or sockets cannot be set up.
     #[error("{doing} failed: {source}")]
     System {
@@ -127,7 +142,13 @@ impl Peers {
         let node = cluster.node as u16;
         let known = identity::load(&*storage)?;
         let own = match known {
-            Some(known) => known.identity,
+            Some(known) => {
+                replica::check_role(cluster.role, &known)?;
+                known.identity
+            }
+            None if cluster.role == NodeRole::Replica && has_data(&*storage)? => {
+                return Err(ClusterError::NotReplicasData);
+            }
             None if (cluster.nodes.0.len() > 1 || u64::from(node) != SELF_ID)
                 && has_data(&*storage)? =>
             {
@@ -182,6 +203,11 @@ impl Peers {
         &self.certificates
     }
 
+    /// Whether this node is a disaster-recovery replica.
+    pub(crate) fn is_replica(&self) -> bool {
+        self.forming.is_replica()
+    }
+
     /// How the cluster is formed or joined, for operators.
     pub(crate) fn forming(&self) -> &Arc<Forming> {
         &self.forming
@@ -206,7 +232,7 @@ impl Peers {
     /// If the data is damaged or cannot be read, or a thread cannot be started.
     pub(crate) fn start_broker(
         &self,
-        options: isthmus_broker::BrokerOptions,
+        mut options: isthmus_broker::BrokerOptions,
         log: isthmus_broker::storage::LogOptions,
     ) -> Result<isthmus_broker::Broker, isthmus_broker::RecoveryError> {
         let cluster = &self.config.cluster;
@@ -216,7 +242,16 @@ impl Peers {
             election_timeout: cluster.election_timeout.0,
         };
         let log = isthmus_broker::cluster::raft::RaftLogOptions { log, ..Default::default() };
-        let options_of = isthmus_broker::ClusterOptions { member, log, hold: cluster.hold.0 };
+        replica::finish_promotion(&self.forming, &options.storage, &log)?;
+        let replica_log_bytes = VolumeSizes::of(&self.config).replica_log.0;
+        let options_of =
+            isthmus_broker::ClusterOptions { member, log, hold: cluster.hold.0, replica_log_bytes };
+        let logins = Arc::new(replica::Logins {
+            backends: options.authenticate,
+            is_replica: self.is_replica(),
+            standing: OnceLock::new(),
+        });
+        options.authenticate = Arc::clone(&logins) as _;
         let network = Network::new(self.dialer.clone());
         let (network, watch) = network.guard_pre_votes(cluster.election_timeout.0);
         self.runtime.handle().spawn(watch);
@@ -229,6 +264,7 @@ impl Peers {
             drive,
         )?;
         if let Some(membership) = broker.membership() {
+            logins.standing.get_or_init(|| membership.member().standing());
             self.server.set_raft(membership.member().raft().clone());
         }
         self.handling.set_broker(broker.clone());
@@ -243,8 +279,7 @@ impl Peers {
     /// Lets `api` ask the other nodes how they are, and them this one.
     pub(crate) fn set_api(&self, api: &Arc<Api>, broker: &Broker) {
         self.handling.set_api(Arc::clone(api));
-        let (broker, dialer) = (broker.clone(), self.dialer.clone());
-        api.set_other_nodes(Arc::new(Others { broker, dialer }));
+        api.set_other_nodes(Arc::new(Others::new(broker.clone(), self.dialer.clone())));
     }
 
     /// Stops listening for peers. Consensus must have ended.

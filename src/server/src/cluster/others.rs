@@ -1,12 +1,15 @@
 //! Asking the other nodes how they are, for the management API.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use isthmus_admin::{EncryptionFailure, EncryptionOperation, EncryptionResult, OtherNodes};
 use isthmus_broker::Broker;
+use isthmus_broker::cluster::member::MemberAddress;
 use isthmus_broker::cluster::peer::Dialer;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -14,6 +17,9 @@ use super::control::{Answer, MALFORMED, Question, ask};
 
 /// How long a node may take to answer. The console asks every two seconds, and waits meanwhile.
 const PATIENCE: Duration = Duration::from_millis(500);
+
+/// How long a replica may take to answer. Nobody waits for it.
+const REPLICA_PATIENCE: Duration = Duration::from_secs(5);
 
 /// How long a node may take to list its data directory.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,11 +29,46 @@ const SILENT_MAX: Duration = Duration::from_secs(3);
 
 /// The other members of the cluster, as the leader knows them.
 pub(super) struct Others {
-    pub(super) broker: Broker,
-    pub(super) dialer: Dialer,
+    broker: Broker,
+    dialer: Dialer,
+    /// The last answer of each replica, by node number.
+    replicas: Arc<Mutex<HashMap<u16, Cached>>>,
+}
+
+#[derive(Default)]
+struct Cached {
+    figures: Option<Value>,
+    is_refreshing: bool,
+}
+
+async fn ask_figures(dialer: &Dialer, addr: &str, patience: Duration) -> Option<Value> {
+    match timeout(patience, ask(dialer, addr, &Question::Figures)).await {
+        Ok(Ok((_, Answer::Figures(figures)))) => Some(figures),
+        // A node of an earlier release does not know the question.
+        _ => None,
+    }
 }
 
 impl Others {
+    pub(super) fn new(broker: Broker, dialer: Dialer) -> Others {
+        Others { broker, dialer, replicas: Arc::default() }
+    }
+
+    /// The last answer of a replica, which is too distant to wait for. Asks for the next one.
+    fn cached_figures(&self, replica: &MemberAddress) -> Option<Value> {
+        let (node, mut replicas) = (replica.id.node(), self.replicas.lock());
+        let cached = replicas.entry(node).or_default();
+        if !std::mem::replace(&mut cached.is_refreshing, true) {
+            let (dialer, addr) = (self.dialer.clone(), replica.addr.clone());
+            let replicas = Arc::clone(&self.replicas);
+            tokio::spawn(async move {
+                let figures = ask_figures(&dialer, &addr, REPLICA_PATIENCE).await;
+                replicas.lock().insert(node, Cached { figures, is_refreshing: false });
+            });
+        }
+        cached.figures.clone()
+    }
+
     async fn ask_encryption(
         &self,
         member: u64,
@@ -62,13 +103,12 @@ impl OtherNodes for Others {
             let others = status.peers.iter().filter(|peer| {
                 peer.peer.id != status.id && peer.silent.is_some_and(|silent| silent < SILENT_MAX)
             });
-            let (dialer, question) = (&self.dialer, &Question::Figures);
             let asked = others.map(|peer| async move {
-                match timeout(PATIENCE, ask(dialer, &peer.peer.addr, question)).await {
-                    Ok(Ok((_, Answer::Figures(figures)))) => Some((peer.peer.id.0, figures)),
-                    // A node of an earlier release does not know the question.
-                    _ => None,
-                }
+                let figures = match peer.is_replica {
+                    true => self.cached_figures(&peer.peer),
+                    false => ask_figures(&self.dialer, &peer.peer.addr, PATIENCE).await,
+                };
+                Some((peer.peer.id.0, figures?))
             });
             join_all(asked).await.into_iter().flatten().collect()
         })

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use isthmus_admin::Api;
-use isthmus_broker::cluster::member::{ChangeError, MemberAddress, Role, end_of};
+use isthmus_broker::cluster::member::{ChangeError, Drain, MemberAddress, Role, end_of};
 use isthmus_broker::cluster::peer::{
     ClientHeader, ClientStream, Handler, Identity, MemberId, PeerError, SnapshotMeta,
 };
@@ -28,6 +28,10 @@ const SAY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The answer of a node that has not read its data yet.
 const STARTS: &str = "this node is starting";
 
+/// The answer of a replica without data to nodes that form a cluster.
+const NO_FOUNDER: &str =
+    "this node is a replica: remove it from cluster.nodes of the nodes that form the cluster";
+
 /// The number of different refusals that are logged in that interval.
 const SAID_MAX: usize = 64;
 
@@ -42,7 +46,7 @@ pub(super) struct Handling {
     serve: OnceLock<(watch::Receiver<bool>, Serve)>,
     /// The logged refusals of peers, and when they were logged.
     said: Mutex<HashMap<String, Instant>>,
-    /// Members that this node is making voters.
+    /// Members that this node is adding.
     joining: Arc<Mutex<HashSet<MemberId>>>,
     /// The number of served clients that peers have passed through, by the client's address. There
     /// may be several for an address, if the client has connected to several peers from the same
@@ -139,9 +143,16 @@ impl Handling {
     pub(super) async fn answer(&self, question: Question) -> Answer {
         match question {
             Question::Hello | Question::Found { .. } if self.is_starting() => refused(STARTS),
+            Question::Hello if self.forming.is_replica() && self.forming.identity().is_none() => {
+                refused(NO_FOUNDER)
+            }
+            Question::Found { .. } if self.forming.is_replica() => refused(NO_FOUNDER),
             Question::Hello => Answer::Hello(self.hello().await),
             Question::Found { cluster } => self.found(&cluster).await,
-            Question::Join { node, addr, member } => self.take_in(node, addr, member).await,
+            Question::Join { node, addr, member } => self.take_in(node, addr, member, false).await,
+            Question::JoinAsReplica { node, addr, member } => {
+                self.take_in(node, addr, member, true).await
+            }
             Question::Belongs { cluster, member } => self.belongs(&cluster, MemberId(member)).await,
             Question::Figures => match self.api.get() {
                 Some(api) => Answer::Figures(api.node_figures().await),
@@ -185,9 +196,15 @@ impl Handling {
         Answer::Refused { reason, leader: self.hello().await.leader }
     }
 
-    /// Adds a node to the cluster. It becomes a voter in the background, once it has received all
-    /// data.
-    async fn take_in(&self, node: u16, addr: String, member: Option<u64>) -> Answer {
+    /// Adds a node to the cluster. Unless it is a replica, it becomes a voter in the background,
+    /// once it has received all data.
+    async fn take_in(
+        &self,
+        node: u16,
+        addr: String,
+        member: Option<u64>,
+        is_replica: bool,
+    ) -> Answer {
         let Some(broker) = self.broker.get() else { return refused(STARTS) };
         let (Some(membership), Some(own)) = (broker.membership(), self.forming.identity()) else {
             return refused("this node is not a member of a cluster");
@@ -217,19 +234,24 @@ impl Handling {
                 "the member has been replaced by a newer one: empty its data directory",
             );
         }
+        if let Err(error) = membership.member().check_join(id, is_replica) {
+            return refused(error.to_string());
+        }
         let peer = MemberAddress { id, addr };
         let cluster = own.cluster.to_string();
-        if !self.joining.lock().insert(id) {
-            // A repeated request: the first one is still being worked on.
+        let is_added = is_replica && status.peers.iter().any(|peer| peer.peer.id == id);
+        if is_added || !self.joining.lock().insert(id) {
+            // A repeated request.
             return Answer::Joined { cluster, member: id.0 };
         }
         let (member, joining) = (membership.member().clone(), Arc::clone(&self.joining));
         tokio::spawn(async move {
-            let joined = member.join(&peer).await;
+            let joined =
+                if is_replica { member.add_replica(&peer).await } else { member.join(&peer).await };
             joining.lock().remove(&peer.id);
             match joined {
                 Ok(()) => {
-                    tracing::info!(node = peer.id.node(), member = %peer.id, "a node has joined the cluster")
+                    tracing::info!(node = peer.id.node(), member = %peer.id, is_replica, "a node has joined the cluster")
                 }
                 // The node asks again, and reaches the new leader.
                 Err(ChangeError::NotLeader) => {}
@@ -276,8 +298,17 @@ impl Handler for Handling {
         if !crate::descriptors::are_available(&header.listener) {
             return Err("the leader is out of file descriptors".to_owned());
         }
+        // A drained leader still answers `isthmus cluster`.
+        let is_operator = || {
+            let membership = self.broker.get().and_then(Broker::membership);
+            let is_drained_leader = |membership: &Membership| {
+                let status = membership.status();
+                status.role == Role::Leader && status.drain != Drain::Off
+            };
+            header.listener == super::HTTP && membership.is_some_and(is_drained_leader)
+        };
         match self.serve.get() {
-            Some((serves, _)) if *serves.borrow() => Ok(()),
+            Some((serves, _)) if *serves.borrow() || is_operator() => Ok(()),
             _ => Err("this node is not the leader".to_owned()),
         }
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use isthmus_admin::Status;
 use isthmus_broker::Broker;
-use isthmus_broker::cluster::member::{ClusterStatus, Member, MemberAddress, PeerStatus, Role};
+use isthmus_broker::cluster::member::{
+    ClusterStatus, Drain, Member, MemberAddress, PeerStatus, Role,
+};
 use isthmus_broker::cluster::peer::{Dialer, MemberId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -14,6 +16,7 @@ use tokio::time::Instant;
 use super::Peers;
 use super::control::{Answer, Question, ask};
 use super::forming::Forming;
+use super::replica::refusal;
 use crate::config::StandbyClients;
 
 /// How often the membership is checked.
@@ -41,7 +44,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub(crate) type Health = Arc<Status>;
 
 /// Follows the cluster as long as it is polled. It starts consensus on the founding node, updates
-/// the health checks, learns of new members, and asks for a vote while this node has none. `serves`
+/// the health checks, learns of new members, and asks to be added while this node has not joined. `serves`
 /// is true while this node leads and serves clients.
 pub(crate) async fn follow(
     peers: Arc<Peers>,
@@ -56,15 +59,20 @@ pub(crate) async fn follow(
     let mut asked_at = Instant::now();
     let mut say_at = Instant::now() + SAY_AFTER;
     let mut moving: Option<JoinHandle<()>> = None;
+    let (is_replica, mut was_added) = (peers.forming().is_replica(), false);
     loop {
         let is_leading = *leads.borrow_and_update();
         let now = standing.borrow_and_update().clone();
         let is_led = is_leading || (now.leader.is_some() && now.role != Role::Leader);
-        let passes = peers.config.cluster.standby_clients == StandbyClients::PassThrough;
+        let passes = peers.config.cluster.standby_clients == StandbyClients::PassThrough
+            && refusal(is_replica, now.drain).is_none();
         let is_serving = *serves.borrow_and_update();
         health.set_cluster(is_leading, if is_leading { is_serving } else { is_led && passes });
         let status = member.status();
-        let missed = missed(&status, is_leading, is_led);
+        // A drained leader still replicates.
+        let replicates = is_leading || (now.role == Role::Leader && now.drain != Drain::Off);
+        let is_led = is_led || replicates;
+        let missed = missed(&status, replicates, is_led);
         if missed.is_empty() {
             say_at = Instant::now() + SAY_AFTER;
         } else if Instant::now() >= say_at {
@@ -84,11 +92,12 @@ pub(crate) async fn follow(
             moving = Some(tokio::spawn(move_to(member.clone(), own)));
         }
         let votes = own.is_some_and(|own| own.is_voter);
-        if !votes && asked_at.elapsed() >= ASK_AGAIN_AFTER {
+        was_added |= own.is_some_and(|own| own.is_replica);
+        if !votes && !was_added && asked_at.elapsed() >= ASK_AGAIN_AFTER {
             asked_at = Instant::now();
-            let leader = now.leader.map(|(_, addr)| addr);
+            let leader = now.leader.map(|(_, addr)| addr).filter(|_| !is_replica);
             // In the background as well. A node that was removed has a log: see `removed`.
-            if leader.is_some() || status.last == 0 {
+            if leader.is_some() || status.last == 0 || is_replica {
                 tokio::spawn(ask_again(Arc::clone(peers.forming()), member.id(), leader));
             }
         }
@@ -117,17 +126,19 @@ pub(crate) async fn removed(peers: Option<&Peers>, broker: &Broker) {
     let member = membership.member();
     let question = Question::Belongs { cluster: own.cluster.to_string(), member: own.member.0 };
     let mut wait = BELONGS_AFTER;
-    // A node that never was a voter is still joining. Founding members are voters from the start.
-    let mut had_vote = member.id().incarnation() == 0;
+    // A node that never was a voter or a replica is still joining. Founding members are voters from
+    // the start.
+    let mut has_joined = member.id().incarnation() == 0;
     // Asked twice: a change of membership may still be undone while it is not committed.
     let mut was_denied = false;
     loop {
         tokio::time::sleep(wait).await;
         let standing = member.standing().borrow().clone();
         let mut known = member.status().peers.into_iter();
-        had_vote |= known.any(|peer| peer.is_voter && peer.peer.id == member.id());
+        has_joined |=
+            known.any(|peer| (peer.is_voter || peer.is_replica) && peer.peer.id == member.id());
         let leader = match standing.leader {
-            _ if !had_vote || standing.role == Role::Leader => None,
+            _ if !has_joined || standing.role == Role::Leader => None,
             Some((_, addr)) => Some(addr),
             None => peers.forming().find().await,
         };
@@ -146,6 +157,14 @@ pub(crate) async fn removed(peers: Option<&Peers>, broker: &Broker) {
         }
         was_denied = is_denied;
         wait = if is_denied { BELONGS_AFTER } else { BELONGS_EVERY };
+    }
+}
+
+/// Returns once this node, a replica, has been promoted and must restart.
+pub(crate) async fn promoted(peers: Option<&Peers>) {
+    match peers {
+        Some(peers) => peers.forming().promoted().await,
+        None => std::future::pending().await,
     }
 }
 
@@ -176,13 +195,13 @@ async fn move_to(member: Member, own: MemberAddress) {
     }
 }
 
-/// The nodes that do not answer: those that are silent if this node leads, and all others if there
-/// is no leader.
+/// The nodes that do not answer: those that are silent if this node leads, and all but replicas if
+/// there is no leader.
 fn missed(status: &ClusterStatus, is_leading: bool, is_led: bool) -> Vec<MemberAddress> {
     let others = status.peers.iter().filter(|peer| peer.peer.id != status.id);
     let is_missed = |peer: &&PeerStatus| match is_leading {
         true => peer.silent.is_none_or(|silent| silent > SAY_AFTER),
-        false => !is_led,
+        false => !is_led && !peer.is_replica,
     };
     others.filter(is_missed).map(|peer| peer.peer.clone()).collect()
 }
@@ -208,7 +227,7 @@ async fn say_why(dialer: Dialer, missed: Vec<MemberAddress>, is_led: bool) {
     }
 }
 
-/// Asks the leader for a vote. If this node knows no leader, it asks the others for one.
+/// Asks the leader to add this node. If this node knows no leader, it asks the others for one.
 async fn ask_again(forming: Arc<Forming>, member: MemberId, leader: Option<String>) {
     let leader = match leader {
         Some(leader) => leader,
@@ -217,13 +236,11 @@ async fn ask_again(forming: Arc<Forming>, member: MemberId, leader: Option<Strin
             None => return,
         },
     };
-    let addr = forming.addr().to_owned();
-    let question = Question::Join { node: member.node(), addr, member: Some(member.0) };
-    match forming.ask(&leader, &question).await {
+    match forming.ask(&leader, &forming.join_request(Some(member.0))).await {
         Ok(Answer::Refused { reason, .. }) => {
-            tracing::debug!(reason, "this node is not a voter yet");
+            tracing::debug!(reason, "this node has not joined yet");
         }
         Ok(_) => {}
-        Err(error) => tracing::debug!(error, "this node is not a voter yet"),
+        Err(error) => tracing::debug!(error, "this node has not joined yet"),
     }
 }

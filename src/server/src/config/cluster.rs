@@ -20,6 +20,8 @@ pub(crate) struct Cluster {
     pub(crate) node: u32,
     /// `cluster.node = "auto"`: the number is that of this machine's host name in `nodes`.
     pub(super) is_node_by_host_name: bool,
+    /// Whether this node votes, or is a disaster-recovery replica.
+    pub(crate) role: NodeRole,
     /// The nodes that form the cluster; for a node that joins later, itself and some members.
     pub(crate) nodes: Nodes,
     /// The address at which this node listens for peers, if it is not the one in `nodes`.
@@ -45,6 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) standby_clients: StandbyClients,
     /// The size of the log that is kept for nodes that are behind.
     pub(crate) log_kept_bytes: AutoSize,
+    /// The largest size of the log that the leader keeps for a replica that is behind.
+    pub(crate) replica_log_bytes: AutoSize,
 }
 
 impl Default for Cluster {
@@ -52,6 +56,7 @@ impl Default for Cluster {
         Self {
             node: 0,
             is_node_by_host_name: false,
+            role: NodeRole::Voter,
             nodes: Nodes::default(),
             listen: ListenAddrs::default(),
             tls: PeerTls::On,
@@ -64,6 +69,7 @@ impl Default for Cluster {
             hold: TimeSpan::secs(5),
             standby_clients: StandbyClients::PassThrough,
             log_kept_bytes: AutoSize(None),
+            replica_log_bytes: AutoSize(None),
         }
     }
 }
@@ -117,7 +123,7 @@ impl Cluster {
     pub(super) fn check(&self) -> Vec<(&'static str, String)> {
         let mut problems = Vec::new();
         if !self.is_on() {
-            if !self.nodes.0.is_empty() {
+            if !self.nodes.0.is_empty() || self.role == NodeRole::Replica {
                 let message = "must be this node's number in cluster.nodes, 1 to 65535";
                 problems.push(("cluster.node", message.to_owned()));
             }
@@ -208,6 +214,33 @@ fn parse_node(text: &str) -> Result<Node, String> {
         return Err(format!("`{text}`: a fixed port is required, because peers connect to it"));
     }
     Ok(Node { number, addr })
+}
+
+/// The role of a node in its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NodeRole {
+    /// It votes and may lead.
+    Voter,
+    /// It only receives the log, until an operator promotes it.
+    Replica,
+}
+
+impl FromStr for NodeRole {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        match text {
+            "voter" => Ok(Self::Voter),
+            "replica" => Ok(Self::Replica),
+            _ => Err(()),
+        }
+    }
+}
+
+impl Setting for NodeRole {
+    fn read(value: &Value) -> Result<Self, String> {
+        read_word(value, "\"voter\" or \"replica\"")
+    }
 }
 
 /// Whether nodes use TLS between each other.

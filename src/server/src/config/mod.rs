@@ -46,7 +46,7 @@ pub(crate) use aws::cloudwatch::{self, CloudWatch};
 pub(crate) use aws::firehose;
 pub(crate) use aws::mobile::{BodyFormat, Mobile};
 pub(crate) use backends::{Backend, Backends, Ldap, OAuth2};
-pub(crate) use cluster::{Cluster, Nodes, PeerTls, StandbyClients};
+pub(crate) use cluster::{Cluster, NodeRole, Nodes, PeerTls, StandbyClients};
 use keys::Keys;
 pub(crate) use listen::{
     ANY, Configured, HTTP, ListenAddr, ListenAddrs, Listeners, Networks, ServerNames,

@@ -24,6 +24,7 @@ impl Setting for AutoSize {
 pub(super) const SEGMENT: ByteSize = ByteSize::mib(64);
 pub(super) const CHECKPOINT_AFTER: ByteSize = ByteSize::mib(512);
 const LOG_KEPT: ByteSize = ByteSize::mib(256);
+const REPLICA_LOG: ByteSize = ByteSize::gib(4);
 const DISK_FREE: ByteSize = ByteSize::gib(1);
 
 /// The configured sizes, with `"auto"` resolved.
@@ -35,6 +36,8 @@ pub(crate) struct VolumeSizes {
     pub(crate) checkpoint_after: ByteSize,
     /// `cluster.log_kept_bytes`
     pub(crate) log_kept: ByteSize,
+    /// `cluster.replica_log_bytes`
+    pub(crate) replica_log: ByteSize,
     /// `alarms.disk_free`
     pub(crate) disk_free: ByteSize,
 }
@@ -58,6 +61,7 @@ impl VolumeSizes {
             segment,
             checkpoint_after: config.storage.checkpoint_after_bytes.0.unwrap_or(checkpoint_after),
             log_kept: config.cluster.log_kept_bytes.0.unwrap_or(share(16, LOG_KEPT)),
+            replica_log: config.cluster.replica_log_bytes.0.unwrap_or(share(8, REPLICA_LOG)),
             disk_free: config.alarms.disk_free.0.unwrap_or(share(10, DISK_FREE)),
         }
     }

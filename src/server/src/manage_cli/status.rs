@@ -63,7 +63,9 @@ pub(super) fn status(broker: &Broker, args: &StatusArgs) -> Result<(), ManageErr
         show_bridges(rows(&bridges));
         show_findings(&report);
         if overview["paused_after_restore"] == true {
-            say("\nRESTORED FROM A BACKUP: bridges and outgoing deliveries are paused.");
+            say(
+                "\nPROMOTED, OR RESTORED FROM A BACKUP: bridges and outgoing deliveries are paused.",
+            );
             say("Once the original broker is stopped, run `isthmus resume-outgoing`.");
         }
     }

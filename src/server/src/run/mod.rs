@@ -18,6 +18,8 @@ mod unlocking;
 
 use std::convert::Infallible;
 use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,6 +101,14 @@ pub(crate) enum RunError {
     AcceptLoop(String),
 }
 
+/// What follows when the server has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Then {
+    Exit,
+    /// A promoted replica starts again.
+    Restart,
+}
+
 /// Runs the server until a signal stops it.
 ///
 /// # Errors
@@ -109,10 +119,19 @@ pub(crate) fn run(config: Config) -> Result<(), RunError> {
     crate::memory::look_after(runtime.handle());
     let result = runtime.block_on(serve(Arc::new(config)));
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN);
-    result
+    match result? {
+        Then::Exit => Ok(()),
+        Then::Restart => restart().map_err(system("restarting after the promotion")),
+    }
 }
 
-async fn serve(config: Arc<Config>) -> Result<(), RunError> {
+/// Executes this program again. The process keeps its id, so no supervisor is needed.
+fn restart() -> io::Result<()> {
+    let (program, mut args) = (std::env::current_exe()?, std::env::args_os());
+    Err(Command::new(program).arg0(args.next().unwrap_or_default()).args(args).exec())
+}
+
+async fn serve(config: Arc<Config>) -> Result<Then, RunError> {
     let mut stop_signals = StopSignals::new().map_err(system("catching signals"))?;
     // Caught from the start, though handled later: SIGHUP would end the process otherwise.
     let mut reloads = signals::reloads().map_err(system("catching signals"))?;
@@ -125,7 +144,7 @@ async fn serve(config: Arc<Config>) -> Result<(), RunError> {
         never = feed_watchdog_at_start(&manager) => match never {},
         signal = stop_signals.next() => {
             tracing::info!("{} while starting: stopped", signal.name);
-            return Ok(());
+            return Ok(Then::Exit);
         }
     };
     logging::ready(server.listening.iter());
@@ -138,7 +157,11 @@ async fn serve(config: Arc<Config>) -> Result<(), RunError> {
 
     let outcome = wait(&mut server, &mut stop_signals, &mut reloads, &manager).await;
     stop_signals.exit_at_next();
-    manager.stopping();
+    match outcome {
+        // systemd kills a process that says it is stopping and does not exit.
+        Ok(Then::Restart) => manager.reloading(),
+        _ => manager.stopping(),
+    }
     server.stop().await;
     tracing::info!("stopped");
     outcome
@@ -150,14 +173,14 @@ async fn wait(
     stop_signals: &mut StopSignals,
     reloads: &mut Signal,
     manager: &ServiceManager,
-) -> Result<(), RunError> {
+) -> Result<Then, RunError> {
     let Server { config, tls, peers, broker, accepting, .. } = server;
     let (tls, peers) = (tls.as_ref(), peers.as_deref());
     let files = Reloaded { config, tls, peers, broker: broker.inner() };
     tokio::select! {
         signal = stop_signals.next() => {
             tracing::info!("{}: stopping", signal.name);
-            Ok(())
+            Ok(Then::Exit)
         }
         Some(ended) = accepting.join_next() => {
             // A bug: these tasks loop for ever. A server that accepts no clients must not look
@@ -165,7 +188,8 @@ async fn wait(
             let reason = ended.err().map_or_else(String::new, |error| error.to_string());
             Err(RunError::AcceptLoop(reason))
         }
-        () = cluster::removed(peers, broker.inner()) => Ok(()),
+        () = cluster::removed(peers, broker.inner()) => Ok(Then::Exit),
+        () = cluster::promoted(peers) => Ok(Then::Restart),
         never = files.reload_at_signals(reloads, manager) => match never {},
         never = files.reload_at_changes() => match never {},
         never = tls::keep_warning(|| files.dates()) => match never {},

@@ -31,8 +31,8 @@ async fn monitor(broker: &Broker, resumes: bool) {
                 }
             }
             Some(Some(_)) => tracing::warn!(
-                "RESTORED FROM A BACKUP: bridges and outgoing deliveries are paused. Once the \
-                 original broker is stopped, run `isthmus resume-outgoing` or start with \
+                "PROMOTED, OR RESTORED FROM A BACKUP: bridges and outgoing deliveries are paused. \
+                 Once the original broker is stopped, run `isthmus resume-outgoing` or start with \
                  --resume-outgoing"
             ),
             None => {}

@@ -89,6 +89,7 @@ impl Server {
 
         let alarms = Alarms::new(&config);
         let peers = listen_for_peers(&config, &data_dir.storage).await?;
+        status.set_replica(peers.as_deref().is_some_and(Peers::is_replica));
         let reported = Reported {
             status: Arc::clone(&status),
             connections: connections.clone(),
@@ -206,7 +207,8 @@ impl Server {
         let cluster = &self.config.cluster;
         let (dialer, hold) = (peers.dialer.clone(), cluster.hold.0);
         let standby = cluster.standby_clients;
-        let clients = Clients::of_member(broker, served.clone(), dialer, hold, standby);
+        let clients =
+            Clients::of_member(broker, served.clone(), dialer, hold, standby, peers.is_replica());
         let status = Arc::clone(&self.status);
         let follow = cluster::follow(Arc::clone(peers), broker.clone(), served, status);
         self.background.spawn(follow);
@@ -303,6 +305,7 @@ async fn listen_for_peers(
     storage: &SharedStorage,
 ) -> Result<Option<Arc<Peers>>, RunError> {
     if !config.cluster.is_on() {
+        cluster::check_standalone(&**storage)?;
         return Ok(None);
     }
     Ok(Some(Arc::new(Peers::start(config, Arc::clone(storage)).await?)))

@@ -10,9 +10,9 @@ use std::{
 };
 
 use futures_util::{Stream, StreamExt};
-use isthmus_cluster::raft::{RaftTypes, Vote};
+use isthmus_cluster::raft::{MemberNode, RaftTypes, Vote};
 use openraft::{
-    AnyError, BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    AnyError, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     base::{BoxFuture, BoxStream},
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
@@ -78,7 +78,7 @@ pub(crate) struct Port {
 impl RaftNetworkFactory<RaftTypes> for Port {
     type Network = Link;
 
-    async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Link {
+    async fn new_client(&mut self, target: u64, _node: &MemberNode) -> Link {
         Link { switch: self.switch.clone(), from: self.from, target }
     }
 }

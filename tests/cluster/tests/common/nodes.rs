@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use isthmus_cluster::raft::{RaftLog, RaftLogOptions, RaftTypes, settings};
+use isthmus_cluster::raft::{MemberNode, RaftLog, RaftLogOptions, RaftTypes, settings};
 use isthmus_storage::SharedStorage;
-use openraft::{BasicNode, Config, storage::RaftStateMachine};
+use openraft::{Config, storage::RaftStateMachine};
 
 use super::{
     fold::Fold,
@@ -56,7 +56,7 @@ pub(crate) async fn start(
 /// Initializes a cluster of the nodes `ids`, and waits until `first` leads it.
 pub(crate) async fn initialize(first: &Node, ids: &[u64]) {
     let members: BTreeMap<_, _> =
-        ids.iter().map(|&id| (id, BasicNode::new(format!("node-{id}")))).collect();
+        ids.iter().map(|&id| (id, MemberNode::new(format!("node-{id}")))).collect();
     first.raft.initialize(members).await.expect("a new cluster");
     lead(first, 0).await;
 }

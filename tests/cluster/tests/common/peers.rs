@@ -20,10 +20,10 @@ use isthmus_cluster::{
         Identity, Local, MemberId, Network, PeerError, PeerOptions, PeerServer, Security,
         SnapshotMeta, TcpDial, TcpListen,
     },
-    raft::{Incoming, Install, RaftLog, RaftLogOptions},
+    raft::{Incoming, Install, MemberNode, RaftLog, RaftLogOptions},
 };
 use isthmus_storage::{LogOptions, RealStorage};
-use openraft::{BasicNode, Config, Raft};
+use openraft::{Config, Raft};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -254,7 +254,7 @@ impl PeerNode {
 pub(crate) async fn initialize(nodes: &[&PeerNode]) {
     let members: BTreeMap<_, _> = nodes
         .iter()
-        .map(|node| (*node.raft.node_id(), BasicNode::new(node.address.to_string())))
+        .map(|node| (*node.raft.node_id(), MemberNode::new(node.address.to_string())))
         .collect();
     nodes[0].raft.initialize(members).await.expect("a new cluster");
     lead(nodes[0], 0).await;

@@ -2,7 +2,7 @@
 
 import { get } from '../../api.js'
 import { el, field, patch, setText } from '../../dom.js'
-import { count } from '../../format.js'
+import { count, counted } from '../../format.js'
 import { setClusterName } from '../../frame/frame.js'
 import { refreshNow } from '../../poll.js'
 import { badges, status } from '../../ui/badge.js'
@@ -41,7 +41,7 @@ export function cluster() {
     const ofNodes = findings?.filter(({ about }) => about?.kind === ABOUT.kind)
     patch(state, ofNodes ? healthBadge(ofNodes) : !isServing && status('Not serving clients', 'danger'))
     notices.update(!isServing && notice('danger', el('b', {}, 'This node is not serving clients'),
-      el('p', {}, 'It is starting or stopping, or it cannot reach a majority of the nodes.')),
+      el('p', {}, 'It is starting or stopping, cannot reach a majority of the nodes, is a replica, or is drained.')),
     ...findingNotices(ofNodes ?? [], ABOUT))
     numbers.node.hidden = !known.isComplete
     numbers.update(summary(known.nodes))
@@ -56,15 +56,20 @@ export function cluster() {
 
 /** @param {Node[]} nodes @returns {import('../../ui/card.js').Stat[]} */
 function summary(nodes) {
-  const running = nodes.filter((node) => node.running)
-  const voters = nodes.filter((node) => node.cluster_role !== 'joining')
+  const voters = nodes.filter((node) => node.cluster_role !== 'joining' && node.cluster_role !== 'replica')
+  const replicas = nodes.filter((node) => node.cluster_role === 'replica')
+  const local = nodes.filter((node) => !replicas.includes(node))
+  const running = local.filter((node) => node.running)
   const spare = Math.max(0, voters.filter((node) => node.running).length - Math.floor(voters.length / 2) - 1)
   const versions = [...new Set(nodes.flatMap((node) => node.version ?? []))]
   return [
-    { label: 'Nodes running', value: count(running.length), unit: `of ${count(nodes.length)}`,
-      tone: running.length < nodes.length && 'danger' },
-    { label: 'Failures tolerated', value: count(spare), tone: nodes.length > 1 && spare === 0 && 'warning',
-      note: nodes.length === 1 ? 'Three nodes tolerate one' : undefined },
+    { label: 'Nodes running', value: count(running.length), unit: `of ${count(local.length)}`,
+      tone: running.length < local.length && 'danger',
+      note: replicas.length > 0
+        ? `${count(replicas.filter((node) => node.running).length)} of ${counted(replicas.length, 'replica', 'replicas')} running`
+        : undefined },
+    { label: 'Failures tolerated', value: count(spare), tone: local.length > 1 && spare === 0 && 'warning',
+      note: local.length === 1 ? 'Three nodes tolerate one' : undefined },
     { label: 'Version', value: versions.join(', ') || '–', note: versions.length > 1 ? 'Upgrade in progress' : undefined },
   ]
 }

@@ -15,6 +15,8 @@ import { may } from '../../user.js'
  * @property {boolean} running
  * @property {string} [cluster_role] none without a cluster
  * @property {number | null} [log_entries_behind]
+ * @property {number | null} [lag_seconds] of a replica
+ * @property {number | null} [lag_bytes] of a replica
  * @property {number | null} [last_heard_ms] how long ago the leader heard from it
  * @property {boolean} [being_drained]
  * @property {number} [uptime] in milliseconds
@@ -35,7 +37,7 @@ import { may } from '../../user.js'
  */
 
 /** @type {Record<string, string>} */
-const ROLES = { leader: 'Leader', standby: 'Standby', joining: 'Joining' }
+const ROLES = { leader: 'Leader', standby: 'Standby', joining: 'Joining', replica: 'Replica' }
 
 /**
  * All nodes. Without a leader, or without the monitoring tag, only the node that serves this page.
@@ -63,15 +65,16 @@ async function thisNode() {
 
 /** @param {Node} node */
 function state(node) {
-  if (!node.running) return status('Down', 'danger')
+  const isReplica = node.cluster_role === 'replica'
+  if (!node.running) return isReplica ? status('Unreachable', 'warning') : status('Down', 'danger')
   if (node.mem_alarm) return status('Memory alarm', 'danger')
   if (node.disk_free_alarm) return status('Disk alarm', 'danger')
-  return node.being_drained ? status('Not ready', 'warning') : status('Running', 'ok')
+  return node.being_drained && !isReplica ? status('Not ready', 'warning') : status('Running', 'ok')
 }
 
 /** @param {Node} node */
 const role = ({ running, cluster_role: name }) =>
-  running && badge(name ? ROLES[name] ?? name : 'Single node', name === 'leader' ? 'info' : 'neutral')
+  (running || name === 'replica') && badge(name ? ROLES[name] ?? name : 'Single node', name === 'leader' ? 'info' : 'neutral')
 
 /** @param {Node} node */
 const silence = ({ last_heard_ms: ms }) => ms ? `No contact for ${duration(ms / 1_000)}` : 'No contact with the leader'
@@ -91,6 +94,12 @@ function meters(node) {
 
 /** @param {Node} node */
 const uptime = ({ uptime: ms }) => ms ? duration(ms < 60_000 ? ms / 1_000 : Math.floor(ms / 60_000) * 60) : null
+
+/** @param {Node} node */
+function lag({ lag_seconds: seconds, lag_bytes: size, log_entries_behind: entries }) {
+  if (typeof seconds === 'number') return `${seconds < 10 ? `${seconds.toFixed(1)} s` : duration(seconds)}, ${bytes(size ?? 0)}`
+  return typeof entries === 'number' ? counted(entries, 'entry', 'entries') : null
+}
 
 /** One line for each node, for the top of the Overview. */
 export function nodeHealth() {
@@ -114,7 +123,8 @@ export function nodeHealth() {
 export function nodeCard(node) {
   const head = { title: node.name, actions: [badges(state(node), role(node))] }
   if (!node.running) {
-    return card(head, emptyState({ icon: 'server', title: silence(node), text: 'It catches up once it is back.' }))
+    const behind = typeof node.lag_seconds === 'number' ? `Replication lag: ${lag(node)}. ` : ''
+    return card(head, emptyState({ icon: 'server', title: silence(node), text: `${behind}It catches up once it is back.` }))
   }
   const known = (/** @type {number | null | undefined} */ n, /** @type {(n: number) => string} */ text) =>
     typeof n === 'number' ? text(n) : null
@@ -127,8 +137,7 @@ export function nodeCard(node) {
     ['Log size', known(node.log_size, bytes)],
     ['Free disk', known(node.disk_free, bytes)],
     ['Disk alarm below', known(node.disk_free_limit, bytes)],
-    node.cluster_role !== undefined && node.cluster_role !== 'leader' && ['Replication lag',
-      typeof node.log_entries_behind === 'number' ? counted(node.log_entries_behind, 'entry', 'entries') : null],
+    node.cluster_role !== undefined && node.cluster_role !== 'leader' && ['Replication lag', lag(node)],
   ])
-  return card(head, el('div', { class: 'node-meters' }, ...meters(node)), node.version && details.node)
+  return card(head, el('div', { class: 'node-meters' }, ...meters(node)), (node.version || node.cluster_role === 'replica') && details.node)
 }

@@ -60,6 +60,8 @@ kinds! {
     NodeShort "node_short" Urgent,
     NodeBehind "node_behind" Warning,
     NoFaultTolerance "no_fault_tolerance" Warning,
+    ReplicaUnreachable "replica_unreachable" Warning,
+    ReplicaBehind "replica_behind" Warning,
     DiskFills "disk_fills" Warning,
     ConnectionLimit "connection_limit" Warning,
     FileLimit "file_limit" Warning,

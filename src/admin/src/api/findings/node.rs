@@ -110,7 +110,8 @@ fn restore(snapshot: &Snapshot) -> Option<Finding> {
             Kind::PausedAfterRestore,
             About::Broker,
             "Bridges and outgoing deliveries are paused",
-            "This broker was restored from a backup. Messages are waiting in their queues.",
+            "This broker was restored from a backup, or promoted from a replica. Messages are \
+             waiting in their queues.",
             "Make sure that the original broker is stopped, then resume them.",
         )
     })

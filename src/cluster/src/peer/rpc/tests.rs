@@ -1,7 +1,7 @@
 use std::fmt::Debug;
 use std::io::IoSlice;
 
-use openraft::{BasicNode, EntryPayload, vote::leader_id_std::CommittedLeaderId};
+use openraft::{EntryPayload, vote::leader_id_std::CommittedLeaderId};
 use proptest::prelude::*;
 
 use super::*;
@@ -11,7 +11,7 @@ use crate::{
         frame::{Frame, HEADER, Inbox},
         wire::INDEX_MAX,
     },
-    raft::{Membership, Proposal, RaftLogId},
+    raft::{MemberNode, Membership, Proposal, RaftLogId},
 };
 
 fn votes() -> impl Strategy<Value = Vote> {
@@ -31,7 +31,7 @@ fn id() -> impl Strategy<Value = RaftLogId> {
 }
 
 fn members() -> Membership {
-    let nodes = [(1, BasicNode::new("a:1")), (65538, BasicNode::new("b:2"))];
+    let nodes = [(1, MemberNode::new("a:1")), (65538, MemberNode::new("b:2"))];
     Membership::new(
         vec![[1].into(), [1, 65538].into()],
         nodes.into_iter().collect::<std::collections::BTreeMap<_, _>>(),
@@ -39,7 +39,7 @@ fn members() -> Membership {
     .expect("valid")
 }
 
-fn payload() -> impl Strategy<Value = EntryPayload<Proposal, u64, BasicNode>> {
+fn payload() -> impl Strategy<Value = EntryPayload<Proposal, u64, MemberNode>> {
     prop_oneof![
         Just(EntryPayload::Blank),
         Just(EntryPayload::Membership(members())),

@@ -9,6 +9,7 @@ use crate::config::{ByteSize, Config, TimeSpan};
 pub(super) fn cluster_keys() -> Vec<Key> {
     vec![
         node_key(),
+        plain("cluster.role", |c| &mut c.cluster.role),
         plain("cluster.nodes", |c| &mut c.cluster.nodes),
         plain("cluster.listen", |c| &mut c.cluster.listen),
         plain("cluster.tls", |c| &mut c.cluster.tls),
@@ -31,6 +32,11 @@ pub(super) fn cluster_keys() -> Vec<Key> {
         auto_sized(
             "cluster.log_kept_bytes",
             |c| &mut c.cluster.log_kept_bytes,
+            ByteSize::mib(1)..=ByteSize::gib(64),
+        ),
+        auto_sized(
+            "cluster.replica_log_bytes",
+            |c| &mut c.cluster.replica_log_bytes,
             ByteSize::mib(1)..=ByteSize::gib(64),
         ),
     ]

@@ -1,0 +1,140 @@
+//! Starts and ends the shard's terms as the leader.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use isthmus_cluster::member::{Drain, Lease, Member, Role, Standing};
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use super::LOOK_EVERY;
+use crate::driver::Driver;
+use crate::shard::{Election, Input};
+
+/// After how long a node leads again in a term in which it has ceased to: a proposal was refused,
+/// or no majority had answered.
+const LEAD_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// How long a drain waits for the last proposals to be committed.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Tells the shard when the node leads, and when no more.
+pub(super) async fn lead(
+    member: Member,
+    driver: Weak<dyn Driver>,
+    hold: Duration,
+    is_leaving: Arc<AtomicBool>,
+) {
+    let mut standing = member.standing();
+    loop {
+        if standing.wait_for(|standing| standing.role == Role::Leader).await.is_err() {
+            return;
+        }
+        // Until a majority has acknowledged it, what it proposes is refused.
+        if !member.lease().holds() {
+            tokio::time::sleep(LOOK_EVERY).await;
+            continue;
+        }
+        let Standing { term, drain, .. } = *standing.borrow_and_update();
+        if drain != Drain::Off {
+            stay_drained(&member, drain).await;
+            continue;
+        }
+        let Some(shard) = driver.upgrade() else { return };
+        let (tell, mut refused) = oneshot::channel();
+        // Nobody listens any more where the term has ended meanwhile.
+        let proposer = member.proposer(move || tell.send(()).unwrap_or_default());
+        let lease = Arc::clone(member.lease());
+        shard.submit(Input::Lead(Election { term, proposer, lease }));
+        drop(shard);
+        tracing::info!(term, "this node was elected");
+        let why =
+            watch_over(&mut standing, term, member.lease(), &mut refused, &driver, hold).await;
+        let Some(shard) = driver.upgrade() else { return };
+        if standing.borrow().drain != Drain::Off {
+            // Proposes the acknowledgements that are still gathered.
+            shard.submit(Input::Inspect(Box::new(|shard| drop(shard.stop()))));
+            shard.submit(Input::Follow);
+            drop(shard);
+            if !refused.is_terminated() {
+                // No client was told of what is still in flight after the timeout.
+                drop(tokio::time::timeout(FLUSH_TIMEOUT, refused).await);
+            }
+            continue;
+        }
+        shard.submit(Input::Follow);
+        if is_leaving.load(Ordering::Relaxed) {
+            tracing::info!(term, "this node is no longer the leader: it is about to stop");
+        } else {
+            tracing::warn!(term, "this node is no longer the leader: {why}");
+        }
+        drop(shard);
+        let is_over = |standing: &Standing| standing.role != Role::Leader || standing.term != term;
+        // Consensus refuses while it hands over, and goes on calling itself the leader for a while.
+        if tokio::time::timeout(LEAD_AGAIN_AFTER, standing.wait_for(is_over)).await.is_err() {
+            tracing::debug!(term, "consensus still names this node as the leader");
+        }
+    }
+}
+
+/// One step of a leader whose shard does not lead because the cluster is drained.
+async fn stay_drained(member: &Member, drain: Drain) {
+    if drain == Drain::Requested {
+        match member.set_drain(Drain::Complete).await {
+            Ok(()) => tracing::info!("the cluster is drained and serves no clients"),
+            Err(error) => tracing::debug!(%error, "cannot complete the drain yet"),
+        }
+    }
+    tokio::time::sleep(LOOK_EVERY).await;
+}
+
+/// Waits until the node leads no more; says why.
+async fn watch_over(
+    standing: &mut watch::Receiver<Standing>,
+    term: u64,
+    lease: &Lease,
+    refused: &mut oneshot::Receiver<()>,
+    driver: &Weak<dyn Driver>,
+    hold: Duration,
+) -> &'static str {
+    let mut lost_at: Option<Instant> = None;
+    let leads = |standing: &Standing| standing.role == Role::Leader && standing.term == term;
+    loop {
+        tokio::select! {
+            // In this order, so that a simulation replays.
+            biased;
+            changed = standing.changed() => {
+                if changed.is_err() {
+                    return "consensus has ended";
+                }
+                if !leads(&standing.borrow_and_update()) {
+                    return "another term has begun";
+                }
+                if standing.borrow().drain != Drain::Off {
+                    return "the cluster is drained";
+                }
+            }
+            // The sender is dropped without a word when all that was proposed is through, which is
+            // never before the shard has ceased to lead.
+            refused = &mut *refused => return match refused {
+                Ok(()) => "a proposal was refused",
+                Err(_) => "what it proposed did not follow on what was committed",
+            },
+            () = tokio::time::sleep(LOOK_EVERY) => {
+                match lost_at {
+                    None if !lease.holds() => lost_at = Some(Instant::now()),
+                    Some(_) if lease.holds() => {
+                        lost_at = None;
+                        // What was held may go on.
+                        if let Some(driver) = driver.upgrade() {
+                            driver.submit(Input::Tick);
+                        }
+                    }
+                    Some(at) if at.elapsed() >= hold => return "no majority has responded",
+                    _ => {}
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Turns the data of a disaster-recovery replica into that of a node that is alone.
+//!
+//! The result is what a [backup](crate::backup) would contain, without copying the page files. The
+//! steps, each durable before the next:
+//! 1. entries that are not known to be committed are removed;
+//! 2. a checkpoint without the old members replaces the last one, and pauses outgoing deliveries;
+//! 3. the log is purged, so that nodes that join get this checkpoint's state as a snapshot.
+//!
+//! After a crash all steps are repeated, with the same result.
+
+use isthmus_cluster::member::MemberId;
+use isthmus_cluster::raft::RaftLogOptions;
+use isthmus_storage::{HardState, Log, LogId, SharedStorage, state_format};
+use tokio::sync::watch;
+
+use crate::backup::write_alone;
+use crate::recovery::{RecoveryError, recover_member};
+
+/// What a promoted replica has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Promoted {
+    /// The last entry of the old cluster's log.
+    pub index: u64,
+    /// The log time of that entry, in milliseconds since 1970.
+    pub time_ms: u64,
+}
+
+/// Promotes the data of `member`, whose broker does not run. Blocks.
+///
+/// # Errors
+/// If the data is damaged, or cannot be read or written.
+pub fn promote(
+    storage: &SharedStorage,
+    options: RaftLogOptions,
+    member: MemberId,
+) -> Result<Promoted, RecoveryError> {
+    let log_options = options.log.clone();
+    let (recovered, log) = recover_member(storage, options, member, 0, |_| {})?;
+    log.close()?;
+    let (ledger, LogId { index, term }) = (&recovered.ledger, recovered.applied);
+    let (mut log, found) = Log::open(SharedStorage::clone(storage), log_options)?;
+    log.truncate_from(index + 1)?;
+    log.sync()?;
+    state_format(&**storage, ledger.format())?;
+    let (_, never) = watch::channel(false);
+    write_alone(&**storage, ledger, recovered.applied, &never)?;
+    log.purge_to(recovered.applied)?;
+    // Replaces the vote for the old leader, which is no member any more.
+    log.save_hard_state(HardState {
+        term: found.hard_state.term.max(term) + 1,
+        voted_for: Some(member.0),
+        vote_committed: false,
+        committed: index,
+    })?;
+    log.close()?;
+    Ok(Promoted { index, time_ms: ledger.time().as_millis() })
+}

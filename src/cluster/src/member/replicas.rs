@@ -1,0 +1,94 @@
+//! Disaster-recovery replicas: learners that never become voters.
+
+use std::collections::BTreeMap;
+
+use openraft::ChangeMembers;
+
+use super::{ChangeError, Member, MemberAddress, MemberId, Role};
+use crate::raft::{Drain, MemberNode};
+
+/// The first log format whose readers all decode a membership with replicas.
+const REPLICA_FORMAT: u16 = 4;
+
+impl Member {
+    /// Checks that `id` may join as a replica, or as a voter. A node number keeps its role, so that
+    /// a mistake in a configuration neither replaces a voter nor gives a distant node a vote.
+    ///
+    /// # Errors
+    /// [`ChangeError::Refused`], with the reason.
+    pub fn check_join(&self, id: MemberId, as_replica: bool) -> Result<(), ChangeError> {
+        let (status, node) = (self.status(), id.node());
+        let mut same_node = status.peers.iter().filter(|peer| peer.peer.id.node() == node);
+        let reason = match (same_node.any(|peer| peer.is_replica != as_replica), as_replica) {
+            (true, true) => format!(
+                "node {node} is a voter of this cluster: give the replica a node number of its \
+                 own, or remove cluster.role from its configuration"
+            ),
+            (true, false) => format!(
+                "node {node} is a replica of this cluster: set cluster.role to \"replica\", or \
+                 first run `isthmus cluster remove {node}`"
+            ),
+            (false, true) if self.directory.format() < REPLICA_FORMAT => format!(
+                "a replica needs data format {REPLICA_FORMAT}: upgrade all nodes first; `isthmus \
+                 cluster status` shows which are missing"
+            ),
+            (false, true) if status.drain != Drain::Off => return Err(drained()),
+            (false, _) => return Ok(()),
+        };
+        Err(ChangeError::Refused(reason))
+    }
+
+    /// Adds `peer` as a replica. It replaces earlier incarnations of the same node.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub async fn add_replica(&self, peer: &MemberAddress) -> Result<(), ChangeError> {
+        self.check_join(peer.id, true)?;
+        let ids = self.status().peers.into_iter().map(|other| other.peer.id);
+        let earlier = ids.filter(|id| id.node() == peer.id.node() && *id < peer.id);
+        let node = MemberNode { addr: peer.addr.clone(), replica: Some(Drain::Off) };
+        self.change(ChangeMembers::Batch(vec![
+            ChangeMembers::RemoveNodes(earlier.map(|id| id.0).collect()),
+            ChangeMembers::AddNodes(BTreeMap::from([(peer.id.0, node)])),
+        ]))
+        .await
+    }
+
+    /// Sets the drain state of the cluster.
+    ///
+    /// # Errors
+    /// See [`ChangeError`]. Also fails if the cluster has no replica.
+    pub async fn set_drain(&self, drain: Drain) -> Result<(), ChangeError> {
+        let status = self.status();
+        if status.role != Role::Leader {
+            return Err(ChangeError::NotLeader);
+        }
+        let replicas = status.peers.into_iter().filter(|peer| peer.is_replica);
+        let nodes: BTreeMap<u64, MemberNode> = replicas
+            .map(|peer| (peer.peer.id.0, MemberNode { addr: peer.peer.addr, replica: Some(drain) }))
+            .collect();
+        if nodes.is_empty() {
+            return Err(ChangeError::Refused("the cluster has no replica".to_owned()));
+        }
+        self.change(ChangeMembers::SetNodes(nodes)).await
+    }
+
+    /// The last entry that all replicas are known to have; `None` unless this member leads a
+    /// cluster with replicas.
+    pub fn replicated_upto(&self) -> Option<u64> {
+        let status = self.status();
+        let replicas = status.peers.iter().filter(|peer| peer.is_replica);
+        replicas.map(|peer| peer.matched.unwrap_or(0)).min().filter(|_| status.role == Role::Leader)
+    }
+
+    /// Stops sending the entries up to `index` to replicas, so that they can be purged. Call it
+    /// after [`Member::checkpointed`] has requested that purge.
+    pub fn cut_off_replicas(&self, index: u64) {
+        self.cutoff.raise(index);
+    }
+}
+
+/// Replicas carry the drain state, so they must not change while it is set.
+pub(super) fn drained() -> ChangeError {
+    ChangeError::Refused("the cluster is drained: run `isthmus cluster resume` first".to_owned())
+}

@@ -1,0 +1,133 @@
+//! A disaster-recovery replica: its role, its refusal of clients, and its promotion.
+//!
+//! A promotion takes effect when the new identity is on disk. The process then restarts, and
+//! converts the data before it starts the broker. So a crash at any point leaves either a replica
+//! or a node that finishes its promotion.
+
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::join_all;
+use isthmus_broker::cluster::member::{ClusterStatus, Drain, Standing};
+use isthmus_broker::cluster::raft::RaftLogOptions;
+use isthmus_broker::storage::{SharedStorage, Storage};
+use isthmus_broker::{Authenticate, Login, Peer, Promoted, RecoveryError};
+use isthmus_contract::Credentials;
+use isthmus_model::CommandError;
+use tokio::sync::watch;
+
+use super::ClusterError;
+use super::control::Question;
+use super::forming::Forming;
+use super::identity::{self, Kind, Known};
+use crate::config::NodeRole;
+
+/// Why clients are refused here, if that lasts until an operator changes it.
+pub(super) fn refusal(is_replica: bool, drain: Drain) -> Option<&'static str> {
+    match (is_replica, drain) {
+        (true, _) => Some(
+            "this node is a disaster-recovery replica and serves no clients: connect to the \
+             primary site",
+        ),
+        (false, Drain::Off) => None,
+        (false, _) => Some("this cluster is drained for a switchover to another site"),
+    }
+}
+
+/// Refuses logins with the reason of [`refusal`], which each protocol passes on to its client.
+pub(super) struct Logins {
+    pub(super) backends: Arc<dyn Authenticate>,
+    pub(super) is_replica: bool,
+    /// Set once the broker has started.
+    pub(super) standing: OnceLock<watch::Receiver<Standing>>,
+}
+
+impl Authenticate for Logins {
+    fn login(&self, credentials: Credentials, peer: &Peer) -> Login {
+        let drain = self.standing.get().map_or(Drain::Off, |standing| standing.borrow().drain);
+        match refusal(self.is_replica, drain) {
+            Some(reason) => Box::pin(async { Err(CommandError::Unavailable(reason.to_owned())) }),
+            None => self.backends.login(credentials, peer),
+        }
+    }
+}
+
+/// Checks that the data directory fits `cluster.role`.
+pub(super) fn check_role(role: NodeRole, known: &Known) -> Result<(), ClusterError> {
+    match (role, known.kind) {
+        (NodeRole::Voter, Kind::Replica) => Err(ClusterError::ReplicasData),
+        (NodeRole::Replica, Kind::OneOfSeveral | Kind::Alone) => Err(ClusterError::NotReplicasData),
+        (NodeRole::Replica, Kind::Promoting | Kind::Promoted) => {
+            tracing::warn!(
+                "this node was promoted and is a voter; cluster.role = \"replica\" applies again \
+                 only if its data directory is emptied"
+            );
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that a node without a cluster may use the data directory. It would serve a replica's data
+/// with its bridges running, and add entries that the primary does not have.
+///
+/// # Errors
+/// If the directory is a replica's.
+pub(crate) fn check_standalone(storage: &dyn Storage) -> Result<(), ClusterError> {
+    match identity::load(storage) {
+        Ok(Some(Known { kind: Kind::Replica | Kind::Promoting, .. })) => {
+            Err(ClusterError::ReplicasData)
+        }
+        // A standalone node does not need the file.
+        _ => Ok(()),
+    }
+}
+
+/// Checks that this node may be promoted. With `force`, the old site may still be running.
+///
+/// # Errors
+/// Why it may not, as text.
+pub(super) async fn check_promotion(
+    forming: &Forming,
+    status: &ClusterStatus,
+    force: bool,
+) -> Result<(), String> {
+    if !forming.is_replica() {
+        return Err("this node is not a replica: give the replica's URL with --url".to_owned());
+    }
+    if !status.peers.iter().any(|peer| peer.peer.id == status.id) {
+        return Err("this replica has not received a complete copy of the data yet".to_owned());
+    }
+    if force || status.drain == Drain::Complete {
+        return Ok(());
+    }
+    let voters = status.peers.iter().filter(|peer| peer.is_voter).map(|peer| &peer.peer);
+    let asked = voters.map(|voter| async move {
+        forming.ask(&voter.addr, &Question::Hello).await.ok().map(|_| voter.id.node())
+    });
+    match join_all(asked).await.into_iter().flatten().next() {
+        Some(node) => Err(format!(
+            "node {node} of the old site is still running: run `isthmus cluster drain` there, or \
+             stop it; with --force both sites serve clients"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Converts the data if a promotion has begun. Blocks.
+pub(super) fn finish_promotion(
+    forming: &Forming,
+    storage: &SharedStorage,
+    log: &RaftLogOptions,
+) -> Result<(), RecoveryError> {
+    let Some(Known { identity, kind: Kind::Promoting }) = forming.known() else { return Ok(()) };
+    let Promoted { index, time_ms } =
+        isthmus_broker::promote(storage, log.clone(), identity.member)?;
+    identity::save(&**storage, &Known { identity, kind: Kind::Promoted })?;
+    tracing::warn!(
+        cluster = %identity.cluster,
+        last_entry = index,
+        last_entry_unix_ms = time_ms,
+        "this replica was promoted, and is the only node of a new cluster"
+    );
+    Ok(())
+}
