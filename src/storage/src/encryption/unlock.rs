@@ -98,10 +98,17 @@ fn unwrap(file: &KeyFile, master: &dyn MasterKey, randomness: &Randomness) -> Re
     Ok(Keys { stored: file.stored.clone(), unwrapped })
 }
 
+/// Whether it is one of the broker's temporary files that hold messages. Operators may have their own.
+fn is_leftover(name: &str) -> bool {
+    let kinds = [("checkpoint-", ".ckp.tmp"), ("pages-", ".pag.tmp"), ("spare-", ".seg.tmp")];
+    name == "snapshot.tmp"
+        || kinds.iter().any(|(prefix, suffix)| name.starts_with(prefix) && name.ends_with(suffix))
+}
+
 /// Removes temporary files, which a crash may have left with plain content.
 fn clean_up(storage: &dyn Storage) -> Result<()> {
     let names = storage.list().map_err(|e| Error::io("list", &storage.location(), e))?;
-    for name in names.iter().filter(|name| name.ends_with(".tmp")) {
+    for name in names.iter().filter(|name| is_leftover(name)) {
         storage.remove(name).map_err(|e| Error::io("remove", name, e))?;
     }
     // An earlier process may have left the name of `KEYS` in the page cache only.

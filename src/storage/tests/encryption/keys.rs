@@ -55,7 +55,9 @@ impl MasterKey for Service {
 fn a_wrong_or_missing_key_changes_nothing() {
     let sim = SimStorage::new(1);
     let pages = fill(&encrypted(&sim));
-    sim.create("left.tmp").unwrap();
+    let [ours, theirs] = ["checkpoint-1.ckp.tmp", "notes.tmp"];
+    sim.create(ours).unwrap();
+    sim.create(theirs).unwrap();
     let before = files(&sim);
     for mode in [Mode::Encrypt, Mode::Decrypt, Mode::ReadOnly] {
         let Err(Error::Key(KeyError::Refused(why))) = open(&sim, &[2, 3], mode) else { panic!() };
@@ -68,6 +70,7 @@ fn a_wrong_or_missing_key_changes_nothing() {
     open(&sim, &[2, 1], Mode::ReadOnly).unwrap();
     assert!(files(&sim) == before);
     read_all(&encrypted(&sim), &pages).unwrap();
+    assert!(sim.open(ours).is_err() && sim.open(theirs).is_ok());
 }
 
 #[test]
