@@ -16,14 +16,14 @@ const LONGEST: Duration = Duration::from_secs(30);
 
 /// Exponential back-off with jitter.
 #[derive(Debug, Default)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     /// Failures since the last success.
-    pub(crate) failures: u32,
+    pub failures: u32,
 }
 
 impl Backoff {
     /// The pause after `failure`: between half and all of a span that doubles from `first` on.
-    pub(crate) fn pause(
+    pub fn pause(
         &mut self,
         env: &Environment,
         failure: &Failure,

@@ -8,9 +8,9 @@ use isthmus_model::{Table, Value};
 use isthmus_outbound::aws::CredentialSource;
 use serde::Deserialize;
 
-use crate::context::Trust;
 use crate::definition::{Credentials, Definition, EndKinds, Password, Service, Spelling, Uri};
 use crate::message::matches_any;
+use crate::remote::Trust;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -160,6 +160,15 @@ fn flatten(table: &Table, prefix: &str, out: &mut Table) {
     }
 }
 
+fn allow_files(trust: Trust, names_files: bool) -> Result<(), String> {
+    if names_files && trust == Trust::Policymaker {
+        return Err(
+            "only administrators may name certificate files of the broker's machine".to_owned()
+        );
+    }
+    Ok(())
+}
+
 impl Config {
     /// Every problem, with the key of the configuration that has it.
     pub fn check(&self) -> Vec<(&'static str, String)> {
@@ -212,32 +221,26 @@ impl Config {
         trust: Trust,
         definition: &Definition,
     ) -> Result<(), String> {
-        let mut names_files = false;
-        for uri in definition.uris() {
-            self.allow_password(vhost, uri.password.as_ref(), uri)?;
-            // Behind a shared load balancer, the TLS name decides who gets the secret.
-            let server_name = uri.option("server_name_indication");
-            if trust == Trust::Policymaker
-                && matches!(uri.password, Some(Password::Secret(_)))
-                && server_name.is_some_and(|name| !name.eq_ignore_ascii_case(&uri.host))
-            {
-                return Err(
-                    "only administrators may use a secret with server_name_indication".into()
-                );
-            }
-            names_files |=
-                ["cacertfile", "certfile", "keyfile"].iter().any(|name| uri.option(name).is_some());
-        }
+        definition.uris().try_for_each(|uri| self.allow_uri(vhost, trust, uri))?;
         for service in definition.input.service().into_iter().chain(definition.output.service()) {
             self.allow_service(vhost, trust, service)?;
-            names_files |= service.ca_file.is_some();
-        }
-        if names_files && trust == Trust::Policymaker {
-            return Err(
-                "only administrators may name certificate files of the broker's machine".to_owned()
-            );
+            allow_files(trust, service.ca_file.is_some())?;
         }
         Ok(())
+    }
+
+    pub(crate) fn allow_uri(&self, vhost: &str, trust: Trust, uri: &Uri) -> Result<(), String> {
+        self.allow_password(vhost, uri.password.as_ref(), uri)?;
+        // Behind a shared load balancer, the TLS name decides who gets the secret.
+        let server_name = uri.option("server_name_indication");
+        if trust == Trust::Policymaker
+            && matches!(uri.password, Some(Password::Secret(_)))
+            && server_name.is_some_and(|name| !name.eq_ignore_ascii_case(&uri.host))
+        {
+            return Err("only administrators may use a secret with server_name_indication".into());
+        }
+        let files = ["cacertfile", "certfile", "keyfile"];
+        allow_files(trust, files.iter().any(|name| uri.option(name).is_some()))
     }
 
     fn allow_service(&self, vhost: &str, trust: Trust, service: &Service) -> Result<(), String> {

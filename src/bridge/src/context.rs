@@ -1,14 +1,13 @@
 //! What a running bridge knows: its definition, whose permissions it has, and where it may connect.
 
-use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
 
-use isthmus_broker::{Client, Entering, Environment, Limits, Peer, Unrestricted, User, decide};
+use isthmus_broker::{Client, Environment, Peer, User, decide};
 use isthmus_contract::Description;
 use isthmus_model::{Action, CommandError, Resource, Table, Value};
+use isthmus_outbound::Connector;
 use isthmus_outbound::aws::{self, CredentialSource};
-use isthmus_outbound::{Connector, Tls};
 use rand::seq::SliceRandom;
 
 use crate::definition::{Definition, Password, Place, Service, Uri};
@@ -16,30 +15,10 @@ use crate::end::{Failure, Work};
 use crate::link::Link;
 use crate::message::hash;
 use crate::meter::Meter;
+use crate::remote::{Itself, Trust, connector};
 use crate::stored::{Key, Owner, Plan};
 use crate::supervisor::Shared;
 use crate::wire::Wire;
-
-/// EC2's instance metadata over IPv6 is in this /32.
-const EC2_NETWORK: [u16; 2] = [0xfd00, 0xec2];
-
-/// How far the author of a bridge is trusted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trust {
-    /// Whoever writes the configuration file owns the machine.
-    File,
-    Administrator,
-    Policymaker,
-}
-
-impl Trust {
-    /// The trust that the tags of `user` give, if any.
-    pub(crate) fn of(user: &dyn User) -> Option<Trust> {
-        let tags = user.tags();
-        let all = [("administrator", Trust::Administrator), ("policymaker", Trust::Policymaker)];
-        all.into_iter().find(|(name, _)| tags.iter().any(|tag| tag == name)).map(|(_, trust)| trust)
-    }
-}
 
 /// See the module's documentation.
 pub(crate) struct Context {
@@ -162,7 +141,10 @@ impl Context {
         uris.shuffle(&mut rand::rng());
         let mut last = Failure::refused("there is no URI");
         for uri in uris {
-            last = match self.broker_connector(uri)?.connect(&uri.host, uri.port, uri.tls).await {
+            last = match connector(&self.shared.network, self.trust, uri)?
+                .connect(&uri.host, uri.port, uri.tls)
+                .await
+            {
                 Ok(stream) => match log_in(Wire::new(stream), uri).await {
                     Ok(connection) => return Ok(connection),
                     Err(failure) => failure.at(&uri.to_string()),
@@ -171,25 +153,6 @@ impl Context {
             };
         }
         Err(last)
-    }
-
-    /// A connector for the broker at `uri`, with the options in its query.
-    fn broker_connector(&self, uri: &Uri) -> Result<Connector, Failure> {
-        let network = &self.shared.network;
-        let [ca_file, chain, key] =
-            ["cacertfile", "certfile", "keyfile"].map(|name| uri.option(name).map(Path::new));
-        let tls = if ca_file.is_some() { Tls::new(ca_file, None)? } else { network.tls() };
-        let tls = tls.with_identity_files(chain.map(|chain| (chain, key.unwrap_or(chain))))?;
-        let connector = match uri.option("proxy") {
-            Some("true") => network.connector().with_tls(tls),
-            None | Some("false") => Connector::new(tls),
-            Some(_) => return Err(Failure::refused("the option proxy must be true or false")),
-        };
-        Ok(self.restricted(match uri.option("server_name_indication") {
-            Some("disable") => connector.without_server_name(),
-            Some(name) => connector.with_server_name(name),
-            None => connector,
-        }))
     }
 
     /// A connector for the servers of `service`, whose requests are signed with `source`.
@@ -202,16 +165,9 @@ impl Context {
         Ok(self.restricted(environment.connector(service.ca_file.as_deref().map(Path::new))?))
     }
 
-    /// Policymakers get nowhere that trusts the machine itself: there `guest` may log in, and cloud
-    /// metadata hands out credentials.
+    /// `connector`, limited to the addresses that the bridge's owner may reach.
     pub(crate) fn restricted(&self, connector: Connector) -> Connector {
-        if self.trust != Trust::Policymaker {
-            return connector;
-        }
-        connector.with_check(|host, address| match is_machine_local(address.ip()) {
-            true => Err(format!("{host} is a loopback or link-local address; only bridges of administrators may connect there")),
-            false => Ok(()),
-        })
+        self.trust.restrict(connector)
     }
 
     /// The text of a password for `server`.
@@ -237,49 +193,4 @@ pub(crate) async fn check_access(
         decide(&mut *access, |access| access.check(*action, *resource)).await?;
     }
     Ok(())
-}
-
-fn is_machine_local(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(v4) => v4.is_loopback() || v4.is_link_local() || v4.octets()[0] == 0,
-        IpAddr::V6(v6) => {
-            [Ipv6Addr::LOCALHOST, Ipv6Addr::UNSPECIFIED].contains(&v6)
-                || v6.is_unicast_link_local()
-                || v6.segments().starts_with(&EC2_NETWORK)
-        }
-    }
-}
-
-/// The broker as a user, who may do everything.
-struct Itself(Arc<str>);
-
-impl User for Itself {
-    fn name(&self) -> &Arc<str> {
-        &self.0
-    }
-
-    fn tags(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    fn enter(&self, _vhost: &Arc<str>) -> Entering {
-        Box::pin(async { Ok(Box::new(Unrestricted) as _) })
-    }
-
-    fn limits(&self, _vhost: &str) -> Limits {
-        Limits::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_that_trust_the_machine_are_recognised() {
-        let is_local = |text: &str| is_machine_local(text.parse().expect("an address"));
-        let local = "127.9.9.9 0.0.0.0 169.254.1.1 ::1 :: ::ffff:127.0.0.1 fe80::1 fd00:ec2::1";
-        assert!(local.split(' ').all(is_local));
-        assert!(!["10.0.0.1", "192.0.2.1", "2001:db8::1", "fd00::1"].into_iter().any(is_local));
-    }
 }

@@ -66,13 +66,24 @@ impl Failure {
         Failure { cause, ..self }
     }
 
+    /// The state that operators see meanwhile.
+    pub fn state(&self) -> State {
+        self.state
+    }
+
+    /// What has failed.
+    pub fn text(&self) -> &Arc<str> {
+        &self.text
+    }
+
     /// Whether it says nothing about the messages that were sent.
     pub(crate) fn is_outage(&self) -> bool {
         self.cause == Cause::Outage || !matches!(self.state, State::Retrying | State::Refused)
     }
 
     /// Says at which end it happened.
-    pub(crate) fn at(&self, end: &str) -> Failure {
+    #[must_use]
+    pub fn at(&self, end: &str) -> Failure {
         Failure::new(self.state, format!("{end}: {}", self.text)).caused_by(self.cause)
     }
 

@@ -4,9 +4,10 @@ use isthmus_broker::Client;
 use isthmus_model::CommandError;
 use isthmus_outbound::Connector;
 
-use crate::context::{Context, Trust};
+use crate::context::Context;
 use crate::definition::{Keys, Place};
 use crate::end::{Destination, Source, Work};
+use crate::remote::Trust;
 
 /// A kind of end, for [`EndKinds::register`](crate::EndKinds::register). It can be a source, a
 /// destination, or both.

@@ -33,6 +33,7 @@ mod mqtt;
 mod open;
 mod outline;
 mod pump;
+pub mod remote;
 mod sharded;
 mod status;
 mod stored;

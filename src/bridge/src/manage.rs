@@ -10,12 +10,13 @@ use isthmus_model::Action::{Read, Write};
 use isthmus_model::{CommandError, Resource, Value};
 use serde_json::{Map, Value as Json, json};
 
-use crate::context::{Context, Trust, check_access};
+use crate::context::{Context, check_access};
 use crate::definition::{Input, Output};
 use crate::end::Failure;
 use crate::message::text_of;
 use crate::meter::Meter;
 use crate::open::{open_destination, open_source};
+use crate::remote::Trust;
 use crate::stored::{Key, Mode, Owner, Plan, store};
 use crate::supervisor::Bridges;
 use crate::transform::{self, Fate};

@@ -6,15 +6,13 @@ use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use isthmus_aws_mapping::head::Head;
 use isthmus_contract::typed;
+pub(crate) use isthmus_model::federation::POSSIBLE_DUPLICATE;
 use isthmus_model::{EncodingId, Properties, Value};
 
 use crate::expiry::Expiry;
 
 /// The header by which queues and exchanges deduplicate.
 pub(crate) const DEDUPLICATION: &str = "x-deduplication-header";
-
-/// The header that says that the destination may have got the message before.
-pub(crate) const POSSIBLE_DUPLICATE: &str = "x-isthmus-possible-duplicate";
 
 /// Headers that brokers change at each redelivery.
 const DELIVERY_COUNTS: [&str; 2] = ["x-delivery-count", "x-acquired-count"];

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use crate::config::Config;
-use crate::context::Trust;
 use crate::meter::{Meter, State};
+use crate::remote::Trust;
 use crate::sharded::checkpoint;
 use crate::stored::{Key, Mode, Owner, Plan};
 use crate::worker::Worker;

@@ -25,12 +25,12 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// See the module's documentation. Nothing happens unless [`Wire::exchange`] is awaited.
-pub(crate) struct Wire {
+pub struct Wire {
     stream: Stream,
     /// What has arrived. The protocol removes what it has decoded.
-    pub(crate) input: BytesMut,
+    pub input: BytesMut,
     /// What is to be sent. The protocol only appends.
-    pub(crate) output: Vec<u8>,
+    pub output: Vec<u8>,
     written: usize,
     needs_flush: bool,
     heartbeat: &'static [u8],
@@ -43,7 +43,8 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) fn new(stream: Stream) -> Wire {
+    /// Takes over an open connection.
+    pub fn new(stream: Stream) -> Wire {
         let now = Instant::now();
         Wire {
             stream,
@@ -62,7 +63,7 @@ impl Wire {
     }
 
     /// Sends `heartbeat` twice in each `timeout`, and fails after three of them in silence.
-    pub(crate) fn keep_alive(&mut self, heartbeat: &'static [u8], timeout: Duration) {
+    pub fn keep_alive(&mut self, heartbeat: &'static [u8], timeout: Duration) {
         (self.heartbeat, self.heartbeats) = (heartbeat, 0);
         (self.heartbeat_interval, self.silence_max) = (timeout / 2, timeout * 3);
         self.heartbeat_at = Instant::now() + self.heartbeat_interval;
@@ -78,7 +79,7 @@ impl Wire {
 
     /// Writes, and reads if `reads`. Returns when some bytes have moved or a heartbeat was due.
     /// Cancel safe.
-    pub(crate) async fn exchange(&mut self, reads: bool) -> Result<(), Failure> {
+    pub async fn exchange(&mut self, reads: bool) -> Result<(), Failure> {
         let now = Instant::now();
         if now >= self.heartbeat_at {
             self.send_heartbeat();
@@ -99,7 +100,7 @@ impl Wire {
     }
 
     /// Waits until all output is sent.
-    pub(crate) async fn flush(&mut self) -> Result<(), Failure> {
+    pub async fn flush(&mut self) -> Result<(), Failure> {
         while self.needs_flush || !self.output.is_empty() {
             self.exchange(false).await?;
         }

@@ -489,7 +489,7 @@ impl Broker {
         self.look(move |shard| Some(shard.dispatcher_mut()?.take_routing_changes(max))).await
     }
 
-    async fn look<T: Send + 'static>(
+    pub(crate) async fn look<T: Send + 'static>(
         &self,
         look: impl FnOnce(&mut Shard) -> Option<T> + Send + 'static,
     ) -> Option<T> {

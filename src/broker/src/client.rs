@@ -213,6 +213,32 @@ impl Client {
         self.publish_now(batch).await
     }
 
+    /// As [`Client::publish`] for each of `batches`, in order and with one sync of the log.
+    ///
+    /// # Errors
+    /// As [`Client::publish`].
+    pub async fn publish_all(
+        &self,
+        batches: &[Arc<Batch>],
+    ) -> Result<Vec<Vec<PublishException>>, CommandError> {
+        let mut answers = Vec::with_capacity(batches.len());
+        for batch in batches {
+            self.0.wait_to_publish(batch).await?;
+            let (bytes, batch) = (batch.chunk.len() as u64, Arc::clone(batch));
+            let publish =
+                |token| Command::Publish(Publish { token, batch, transaction: None, apart: true });
+            answers.push(self.0.begin(bytes, publish).await?.1);
+        }
+        let mut refused = Vec::with_capacity(answers.len());
+        for answer in answers {
+            refused.push(match answer.await? {
+                Reply::Published { exceptions } => exceptions,
+                _ => Vec::new(),
+            });
+        }
+        Ok(refused)
+    }
+
     /// As [`Client::publish`], for those who tell their client to try again later.
     ///
     /// # Errors

@@ -8,6 +8,8 @@ use isthmus_core::Dispatcher;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::federation::FederationNotices;
+
 /// The virtual host and the name of a queue.
 pub type QueueName = (Arc<str>, Arc<str>);
 
@@ -19,6 +21,8 @@ pub struct QueueNotices {
     pub redefined: Notices,
     /// Queues of services with messages that are ready and that nobody takes.
     pub unattended: Notices,
+    /// What federation links must follow.
+    pub federation: FederationNotices,
     /// Whether `redefined` has a reader; otherwise it would grow for ever.
     keeps_redefined: AtomicBool,
 }
@@ -32,6 +36,7 @@ impl QueueNotices {
     /// Called in each turn, before clients are answered.
     #[inline]
     pub(crate) fn follow(&self, dispatcher: &mut Dispatcher) {
+        self.federation.follow(dispatcher);
         let redefined = dispatcher.take_redefined_queues();
         if !redefined.is_empty() && self.keeps_redefined.load(Ordering::Relaxed) {
             self.redefined.add(redefined);

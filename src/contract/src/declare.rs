@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isthmus_model::{
     CommandError, ExchangeKind, Lifetime, Overflow, QUORUM_DELIVERY_LIMIT, QueueDef, QueueOptions,
-    TTL_MS_MAX, Table, Value, stream,
+    TTL_MS_MAX, Table, Value, federation, stream,
 };
 
 /// The type of exchanges that hold messages back.
@@ -84,6 +84,9 @@ pub fn exchange_kind(name: &str, arguments: &Table) -> Result<(ExchangeKind, boo
             CommandError::Precondition(text.to_owned())
         })?;
         return Ok((kind, true));
+    }
+    if name == federation::UPSTREAM_TYPE {
+        return Ok((ExchangeKind::Fanout, false));
     }
     let kind = ExchangeKind::from_name(name)
         .ok_or_else(|| CommandError::Invalid(format!("unknown exchange type '{name}'")))?;

@@ -41,8 +41,8 @@ pub mod topology;
 
 pub use dispatcher::{
     Backlog, ClientStatus, Clock, ConsumerStatistics, ConsumerStatus, Counters, Definition,
-    DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Link, LinkCount, Links,
-    Named, Output, ProtocolCounters, QueueChanges, QueueCounters, QueueFigures, QueueStatus,
+    DefinitionChange, Dispatcher, DispatcherOptions, ExchangeCounters, Federated, Link, LinkCount,
+    Links, Named, Output, ProtocolCounters, QueueChanges, QueueCounters, QueueFigures, QueueStatus,
     QueueTotals, ReaderStatus, RoutingChanges, Stop, StreamStatus, TopicCounters, Warning, Watch,
 };
 pub use fact::{Fact, LogEntry, LogPosition, Members, Placement};

@@ -10,6 +10,7 @@
 //! | `definition` | table | what holds for those that match |
 
 mod effective;
+mod federation_keys;
 mod forwarding;
 mod jms_keys;
 mod names;
@@ -25,6 +26,7 @@ use isthmus_pattern::{Pattern, PatternError};
 use thiserror::Error;
 
 pub use self::effective::{Changed, Effective, NamedPolicy, Policies};
+pub use self::federation_keys::Upstreams;
 pub use self::forwarding::{Destinations, ForwardMode, ForwardTarget, Forwarded, Hop, forward};
 pub use self::names::{NameTemplate, VirtualTopicPrefix};
 pub(crate) use self::names::{durable_queue, is_valid_target};
@@ -55,8 +57,7 @@ const WITHOUT_EFFECT: [&str; 14] = [
 ];
 
 /// Keys that would change what queues and exchanges do, in ways that none here does.
-const NOT_IMPLEMENTED: [&str; 3] =
-    ["federation-upstream", "federation-upstream-set", "shards-per-node"];
+const NOT_IMPLEMENTED: [&str; 1] = ["shards-per-node"];
 
 /// Keys with an effect that an operator policy may have.
 const OF_OPERATORS: [&str; 10] = [
@@ -118,6 +119,12 @@ pub enum PolicyError {
         /// What the policy applies to.
         scope: &'static str,
     },
+    /// It selects upstreams in more than one way.
+    #[error(
+        "a policy can have only one of 'federation-upstream', 'federation-upstream-set' and \
+         'federation-upstream-pattern'"
+    )]
+    SeveralUpstreamKeys,
     /// A key comes twice.
     #[error("'{0}' is given more than once")]
     Repeated(String),
@@ -244,6 +251,8 @@ pub struct Definition {
     pub last_value_key: Option<Arc<str>>,
     /// `max-age`, `stream-max-segment-size-bytes` and `stream-filter-size-bytes`.
     pub stream: StreamOptions,
+    /// Where its queues and exchanges federate from.
+    pub upstreams: Option<Upstreams>,
 }
 
 /// A policy that was found to make sense.
@@ -255,7 +264,7 @@ pub struct Policy {
     definition: Definition,
     without_effect: Vec<Arc<str>>,
     /// Whether it has a key that needs data format 4.
-    has_jms_keys: bool,
+    needs_format_4: bool,
     /// Whether streams support all of its keys.
     fits_streams: bool,
 }
@@ -298,7 +307,7 @@ impl Policy {
             priority,
             definition: Definition::default(),
             without_effect: Vec::new(),
-            has_jms_keys: false,
+            needs_format_4: false,
             fits_streams: definition.0.iter().all(|(key, _)| stream_keys::is_allowed(key)),
         };
         // Every publish to a topic is matched with it.
@@ -325,8 +334,8 @@ impl Policy {
     }
 
     /// Whether it needs data format 4. Earlier releases would pass over the whole policy.
-    pub(crate) fn has_jms_keys(&self) -> bool {
-        self.has_jms_keys
+    pub(crate) fn needs_format_4(&self) -> bool {
+        self.needs_format_4
     }
 
     /// Refuses a new policy with an invalid setting for streams. [`Policy::parse`] ignores such a
@@ -357,13 +366,14 @@ impl Policy {
             let key = key.as_str();
             let is_jms = d.read_jms_key(key, value)?;
             jms_keys::check_scope(key, is_jms, self.apply_to)?;
-            self.has_jms_keys |= is_jms;
+            let federates = d.read_federation_key(key, value)?;
+            self.needs_format_4 |= is_jms || federates;
             // Earlier releases stored any value of these keys; see `check_stream_keys`.
             if d.read_stream_key(key, value).is_some() {
                 continue;
             }
             match key {
-                _ if is_jms => {}
+                _ if is_jms || federates => {}
                 "message-ttl" => d.message_ttl_ms = Some(number(key, value, 0, MS_MAX)?),
                 "expires" => d.expires_ms = Some(number(key, value, 1, MS_MAX)?),
                 "max-length" => d.length_max = Some(number(key, value, 0, u64::MAX)?),

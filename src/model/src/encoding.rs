@@ -104,6 +104,12 @@ pub trait Encoding: Send + Sync {
         false
     }
 
+    /// Whether a message from another member of the mesh is as well-formed as those that this
+    /// protocol's sessions store. The default suits protocols that never rely on that.
+    fn is_well_formed(&self, _head: &[u8], _body: &[u8]) -> bool {
+        true
+    }
+
     /// The head of a copy of a scheduled message; `None` if the protocol schedules none.
     fn job_head(&self, _head: &[u8], _copy: &JobCopy) -> Option<Vec<u8>> {
         None

@@ -55,6 +55,11 @@ pub trait Filter: fmt::Debug + Send + Sync {
     fn text(&self) -> Option<Arc<str>> {
         None
     }
+
+    /// The condition as a JMS selector, if it can be one. Mesh links send it to other members.
+    fn selector(&self) -> Option<Arc<str>> {
+        None
+    }
 }
 
 /// A filter that somebody holds.

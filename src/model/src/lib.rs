@@ -16,6 +16,7 @@ mod delivery;
 mod discard;
 mod encoding;
 mod event;
+pub mod federation;
 mod filter;
 mod forms;
 mod id_map;

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::federation::Relay;
 use crate::{Annotations, IdSalt, Time};
 
 /// Identifies one publish in all its marked copies, where the publisher's protocol assigns no id.
@@ -17,31 +18,58 @@ pub struct Stamp {
 /// Carries marked annotations with a batch to the dispatcher, when a client within the process
 /// forwards marked messages. The mark of a binding overrides them.
 #[derive(Clone, Debug, Default)]
-pub struct BatchMarks(Option<Arc<Vec<Option<Arc<Annotations>>>>>);
+pub struct BatchMarks(Option<Arc<Carried>>);
+
+#[derive(Debug)]
+struct Carried {
+    /// One item for each record; empty if none is marked.
+    marked: Vec<Option<Arc<Annotations>>>,
+    relay: Option<Relay>,
+}
 
 impl BatchMarks {
     /// Takes one item for each record.
     pub fn new<'a>(each: impl Iterator<Item = Option<&'a Arc<Annotations>>> + Clone) -> BatchMarks {
         let has_any = each.clone().any(|marked| marked.is_some());
-        BatchMarks(has_any.then(|| Arc::new(each.map(Option::<&_>::cloned).collect())))
+        let marked = || each.map(Option::<&_>::cloned).collect();
+        BatchMarks(has_any.then(|| Arc::new(Carried { marked: marked(), relay: None })))
+    }
+
+    /// For a batch that has crossed a federation link. `marked` has one item for each record.
+    pub fn relayed(relay: Relay, mut marked: Vec<Option<Arc<Annotations>>>) -> BatchMarks {
+        if marked.iter().all(Option::is_none) {
+            marked = Vec::new();
+        }
+        BatchMarks(Some(Arc::new(Carried { marked, relay: Some(relay) })))
+    }
+
+    /// The federation link that the batch has crossed, if any.
+    #[inline]
+    pub fn relay(&self) -> Option<&Relay> {
+        self.0.as_ref()?.relay.as_ref()
     }
 
     /// Whether no record is marked.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.0.as_ref().is_none_or(|carried| carried.marked.is_empty())
     }
 
     /// The annotations of a record, if it is marked.
     #[inline]
     pub fn of(&self, record: u32) -> Option<&Arc<Annotations>> {
-        self.0.as_ref()?.get(record as usize)?.as_ref()
+        self.0.as_ref()?.marked.get(record as usize)?.as_ref()
     }
 
     /// The marks for a batch of these records alone.
     #[must_use]
     pub fn part(&self, records: Range<u32>) -> BatchMarks {
-        BatchMarks::new(records.map(|record| self.of(record)))
+        match self.relay() {
+            Some(relay) => {
+                BatchMarks::relayed(relay.clone(), records.map(|at| self.of(at).cloned()).collect())
+            }
+            None => BatchMarks::new(records.map(|record| self.of(record))),
+        }
     }
 }
 

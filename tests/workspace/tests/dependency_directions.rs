@@ -98,6 +98,19 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-mqtt",
         ],
     ),
+    // Links connect under the rules of bridges.
+    (
+        "isthmus-federation",
+        &[
+            "isthmus-model",
+            "isthmus-contract",
+            "isthmus-broker",
+            "isthmus-bridge",
+            "isthmus-amqp091",
+            "isthmus-pattern",
+            "isthmus-selector",
+        ],
+    ),
     ("isthmus-bench", &["isthmus-allocator", "isthmus-ciphers", "isthmus-platform"]),
     ("isthmus-test-cluster", &[]),
     ("isthmus-test-simulation", &["isthmus-storage"]),

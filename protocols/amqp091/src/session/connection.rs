@@ -168,6 +168,7 @@ impl Amqp091Session {
             "authentication_failure_close",
             "per_consumer_qos",
             "direct_reply_to",
+            isthmus_model::federation::MESH_CONSUMER,
         ];
         let capabilities = capabilities.map(|name| (name.to_owned(), Value::Bool(true))).to_vec();
         let (name, version) = (&self.config.product, &self.config.version);

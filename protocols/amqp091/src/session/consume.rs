@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use amq_protocol::protocol::{AMQPClass, basic};
 use isthmus_contract::{Attach, AttachMode, Command, Credit, Delivery, Outbox, Reply};
+use isthmus_model::federation::MESH_CONSUMER;
 use isthmus_model::stream::{NEEDS_PREFETCH, Offset};
 use isthmus_model::{
     Annotations, ConsumerId, DiscardReason, EncodingId, Encodings, Outcome, Record, RecordFlags,
@@ -21,7 +22,7 @@ use crate::convert;
 use crate::fault::{Fault, ReplyCode};
 
 use super::channel::{Answer, Op, Slot};
-use super::{Amqp091Session, Handled};
+use super::{Amqp091Session, Handled, mesh};
 
 /// A consumer that is attached at the broker.
 #[derive(Debug)]
@@ -38,6 +39,8 @@ pub(super) struct Consumer {
 enum Role {
     /// Deliveries go to the client.
     Deliver(DeliverPrefix),
+    /// Deliveries go to another member of the mesh.
+    Link(DeliverPrefix),
     /// A `basic.get`. Its message is held until the broker tells how many are left.
     Get(Option<Box<Delivery>>),
     /// Detached: deliveries that still arrive go back to their queue.
@@ -111,6 +114,8 @@ impl Amqp091Session {
     ) -> Handled {
         let mut arguments =
             method.arguments().map_err(|e| Fault::new(ReplyCode::SyntaxError, e.to_string()))?;
+        let is_link = arguments.get(MESH_CONSUMER) == Some(&Value::Bool(true));
+        let filter = if is_link { mesh::filter(&arguments, self.config.encodings)? } else { None };
         let id = self.next_consumer_id();
         let tag: Arc<str> = match consume.consumer_tag.as_str() {
             "" => Arc::from(format!("amq.ctag-{:x}-{:x}", self.config.id.0, id.0)),
@@ -135,7 +140,9 @@ impl Amqp091Session {
             tag: tag.clone(),
             mode: mode(consume.no_ack),
             limit: (channel.prefetch > 0).then_some(u32::from(channel.prefetch)),
-            role: Role::Deliver(DeliverPrefix::new(number, &tag)),
+            role: if is_link { Role::Link } else { Role::Deliver }(DeliverPrefix::new(
+                number, &tag,
+            )),
         };
         let shared = channel.windowed.then_some(WindowId(u32::from(number)));
         let (mode, credit) = (consumer.mode, consumer.credit(shared));
@@ -156,7 +163,7 @@ impl Amqp091Session {
             exclusive: consume.exclusive,
             look: false,
             no_local: false,
-            filter: None,
+            filter,
             arguments,
             tag,
         }));
@@ -349,8 +356,9 @@ impl Amqp091Session {
         let payload_max = self.send_payload_max();
         let Some(consumer) = self.consumers.get_mut(&delivery.consumer) else { return };
         let settled = consumer.mode == AttachMode::ConsumeSettled;
+        let is_link = matches!(consumer.role, Role::Link(_));
         match &mut consumer.role {
-            Role::Deliver(prefix) => {
+            Role::Deliver(prefix) | Role::Link(prefix) => {
                 let slot = self.channels.get_mut(usize::from(consumer.channel));
                 let Some(Slot::Open(channel)) = slot else { return };
                 let first = if settled {
@@ -359,7 +367,11 @@ impl Amqp091Session {
                     channel.unacked.delivered(&delivery)
                 };
                 let out = &mut self.out.outbox;
-                write_run(out, prefix, first, &delivery, self.config.encodings, payload_max);
+                if is_link {
+                    mesh::write_run(out, prefix, first, &delivery, payload_max);
+                } else {
+                    write_run(out, prefix, first, &delivery, self.config.encodings, payload_max);
+                }
             }
             Role::Get(held) => *held = Some(Box::new(delivery)),
             Role::Gone if !settled => self.give_back(&delivery),
@@ -514,6 +526,6 @@ fn head_of_other(encodings: Encodings, encoding: EncodingId, head: &[u8]) -> Vec
 
 /// A head without the `BCC` header; `None` if it has none.
 #[cold]
-fn without_bcc(head: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn without_bcc(head: &[u8]) -> Option<Vec<u8>> {
     Head::read(head).ok()?.without_bcc(head)
 }

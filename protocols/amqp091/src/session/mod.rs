@@ -10,6 +10,7 @@ mod connection;
 mod consume;
 mod describe;
 mod done;
+mod mesh;
 mod outgoing;
 mod pressure;
 mod publish;

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use amq_protocol::protocol::{AMQPClass, exchange, queue};
 use amq_protocol::types::ShortString;
 use isthmus_contract::{Command, CommandError, ManageOp, TopologyChange, declare};
-use isthmus_model::{BindingDef, Destination, ExchangeDef, Lifetime, REPLY_QUEUE_PREFIX, Table};
+use isthmus_model::federation::QUEUE_ATTRIBUTES;
+use isthmus_model::{
+    BindingDef, Destination, ExchangeDef, Lifetime, REPLY_QUEUE_PREFIX, Table, Value,
+};
 
 use crate::codec::method::Method;
 use crate::codec::publish::REPLY_TO;
@@ -199,7 +202,7 @@ impl Amqp091Session {
         &mut self,
         number: u16,
         declare: &queue::Declare,
-        arguments: Table,
+        mut arguments: Table,
     ) -> Handled {
         if declare.queue.as_str() == REPLY_TO {
             // For clients this queue always exists.
@@ -232,13 +235,20 @@ impl Amqp091Session {
             Lifetime::Volatile
         };
         let auto_delete = declare.auto_delete;
+        let attributes = arguments.0.extract_if(.., |(name, _)| name == QUEUE_ATTRIBUTES).last();
         let def = declare::queue(queue.clone(), lifetime, auto_delete, arguments, &self.peer.vhost)
             .map_err(|e| Fault::from_refusal(&e))?;
         // Methods that follow without waiting mean this queue, if its name is known already.
         if !queue.is_empty() {
             self.remember_queue(number, queue);
         }
-        self.change(number, (50, 10), op, TopologyChange::DeclareQueue(def));
+        let change = match attributes {
+            Some((_, Value::Map(attributes))) => {
+                TopologyChange::DeclareQueueWith { def, attributes }
+            }
+            _ => TopologyChange::DeclareQueue(def),
+        };
+        self.change(number, (50, 10), op, change);
         Ok(())
     }
 

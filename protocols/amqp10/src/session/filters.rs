@@ -193,6 +193,10 @@ impl Filter for Wanted {
         decoding + self.selected.as_ref().map_or(0, |selected| selected.looks(candidate))
     }
 
+    fn selector(&self) -> Option<Arc<str>> {
+        self.selected.as_ref().filter(|_| !self.is_sql && self.equal.is_empty())?.selector()
+    }
+
     fn text(&self) -> Option<Arc<str>> {
         let selector = self.selected.as_ref().and_then(Filter::text);
         if self.equal.is_empty() {

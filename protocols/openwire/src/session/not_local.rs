@@ -34,4 +34,8 @@ impl Filter for NotLocal {
     fn text(&self) -> Option<Arc<str>> {
         self.selector.as_ref()?.0.text()
     }
+
+    fn selector(&self) -> Option<Arc<str>> {
+        self.selector.as_ref()?.0.selector()
+    }
 }

@@ -62,13 +62,7 @@ impl Connection {
             Connection { wire, decoder, payload_max: 0, blocked: None, closed_with: None };
         this.wire.output.extend_from_slice(&frame::PROTOCOL_HEADER);
         this.expect(method::START).await?;
-        let password = cx.reveal(uri.password.as_ref(), uri)?;
-        let [user, password] =
-            [&uri.user, &password].map(|given| given.as_deref().unwrap_or("guest"));
-        let (mechanism, response) = match uri.option("auth_mechanism") {
-            Some("external" | "EXTERNAL") => ("EXTERNAL", String::new()),
-            _ => ("PLAIN", format!("\0{user}\0{password}")),
-        };
+        let (mechanism, response) = cx.shared.config.sasl(&cx.vhost, uri)?;
         let capabilities = CAPABILITIES.map(|name| (name.to_owned(), Value::Bool(true)));
         let about = Table(vec![
             ("product".to_owned(), Value::String("Isthmus".to_owned())),

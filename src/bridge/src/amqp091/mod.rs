@@ -5,5 +5,5 @@ mod consumer;
 pub(crate) mod decode;
 pub(crate) mod destination;
 pub(crate) mod head;
-mod method;
+pub mod method;
 pub(crate) mod source;

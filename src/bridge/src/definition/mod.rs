@@ -28,7 +28,7 @@ pub(crate) use self::lambda::Invoking;
 pub(crate) use self::sharded::{Partitioning, Polling, SuperStream};
 pub(crate) use self::stream::{FilterValues, stream_argument};
 pub(crate) use self::template::Template;
-pub(crate) use self::uri::{Password, Uri};
+pub(crate) use self::uri::{AMQP, Password, Uri};
 use crate::extension::{DestinationFactory, SourceFactory};
 use crate::pump::Goal;
 pub(crate) use isthmus_model::stream::declares_stream;

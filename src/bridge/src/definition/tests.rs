@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::Config;
-use crate::context::Trust;
+use crate::remote::Trust;
 
 const SQS: &str = "src-queue=q dest-protocol=sqs dest-uri=https://sqs.eu-west-1.amazonaws.com/1/";
 

@@ -13,10 +13,11 @@ use tracing::Instrument;
 use super::checkpoint::Checkpoint;
 use super::tracker::{Covered, Tracker};
 use super::{Feed, Fetched, Listing, ShardReader};
-use crate::context::{Context, Trust};
+use crate::context::Context;
 use crate::end::{Failure, Received, Source, Work};
 use crate::message::{Message, Receipt};
 use crate::meter::State;
+use crate::remote::Trust;
 
 /// The result of a read, with its shard.
 type Read = (Arc<str>, Fetched);

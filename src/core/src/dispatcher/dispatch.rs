@@ -34,7 +34,11 @@ impl Dispatcher {
             self.turn.budget.add_served();
             if let Some(queue) = self.queues.get_mut(id) {
                 queue.dirty = false;
+                let is_federated = queue.federation().is_some();
                 self.serve(ledger, id);
+                if is_federated {
+                    self.serve_links(ledger, id);
+                }
                 self.stats.update_queue(&self.turn, &mut self.queues, id);
             }
         }
@@ -52,7 +56,7 @@ impl Dispatcher {
     }
 
     /// Delivers from one queue until it is empty or nobody has credit.
-    fn serve(&mut self, ledger: &Ledger, id: QueueId) {
+    pub(super) fn serve(&mut self, ledger: &Ledger, id: QueueId) {
         self.catalog.ensure_policies(&self.turn, &mut self.queues, id);
         self.dead_letters().discard_awaiting_pages(ledger, id);
         if self.queues.get(id).is_some_and(|q| q.delays.is_some()) {

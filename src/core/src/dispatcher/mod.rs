@@ -18,7 +18,7 @@
 //! | into a queue | [`topology`], [`routing`], [`dead_letters`], [`ingress`] |
 //! | out of a queue | [`consumers`], [`streams`], [`delivery`], [`leases`] |
 //! | built on both | [`clients`], [`transactions`] |
-//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`] |
+//! | orchestration, on [`Dispatcher`] itself | [`commands`], [`dispatch`], [`cleanup`], [`status`], [`advisories`], [`federation`] |
 //!
 //! # A turn
 //!
@@ -47,6 +47,7 @@ mod consumers;
 mod dead_letters;
 mod delivery;
 mod dispatch;
+mod federation;
 mod ingress;
 mod leases;
 mod queues;
@@ -80,6 +81,7 @@ use crate::{FormatsHeard, Ledger, LogEntry};
 
 pub use self::advisories::ConsumerStatistics;
 pub use self::clients::ClientStatus;
+pub use self::queues::Federated;
 pub use self::sessions::Output;
 pub use self::stats::{
     Backlog, Counters, ExchangeCounters, Link, LinkCount, Links, Named, ProtocolCounters,

@@ -1,6 +1,7 @@
 //! Bindings, and sets of them.
 
 use std::cmp::Ordering;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use isthmus_model::{BindingDef, Destination};
@@ -117,6 +118,20 @@ impl Bindings {
             *self = Bindings::None;
         }
         true
+    }
+
+    /// Those that the snapshot `other` does not have, or has from another declaration. It does not
+    /// look at what both share.
+    pub(super) fn not_in<'b>(&'b self, other: &Bindings) -> Vec<&'b Arc<Binding>> {
+        let (mut own, others): (Vec<_>, HashSet<_>) = match (self, other) {
+            (Bindings::Many { tree, .. }, Bindings::Many { tree: other, .. }) => (
+                tree.unshared(other).map(|(binding, ())| binding).collect(),
+                other.unshared(tree).map(|(binding, ())| Arc::as_ptr(binding)).collect(),
+            ),
+            _ => (self.iter().collect(), other.iter().map(Arc::as_ptr).collect()),
+        };
+        own.retain(|binding| !others.contains(&Arc::as_ptr(binding)));
+        own
     }
 
     /// All of them, in order.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::federation::{HopLimit, RECEIVED_FROM};
 use isthmus_model::shards::{ShardRoutes, hash_key};
 use isthmus_model::{BindingDef, ExchangeDef, ExchangeKind, Table};
 
@@ -44,6 +45,8 @@ enum Routes {
     Implicit,
     Direct(ByText<Targets>),
     Fanout(Targets),
+    /// A fanout exchange of a federation link.
+    Upstream(Arc<HopLimit>, Targets),
     Topic(Trie),
     Headers(HeaderRoutes),
     Hash(HashOn, HashRoutes),
@@ -58,6 +61,10 @@ impl Exchange {
         let routes = match def.kind {
             _ if def.name.is_empty() => Routes::Implicit,
             ExchangeKind::Direct => Routes::Direct(ByText::default()),
+            ExchangeKind::Fanout if def.internal => match HopLimit::of(&def.arguments) {
+                Some(limit) => Routes::Upstream(Arc::new(limit), Targets::default()),
+                None => Routes::Fanout(Targets::default()),
+            },
             ExchangeKind::Fanout | ExchangeKind::Deduplication | ExchangeKind::JmsTopic => {
                 Routes::Fanout(Targets::default())
             }
@@ -138,9 +145,11 @@ impl Exchange {
             Routes::Random(_) if self.def.kind == ExchangeKind::LocalRandom => {
                 slots::check_local(def)
             }
-            Routes::Direct(_) | Routes::Fanout(_) | Routes::Modulus(_) | Routes::Random(_) => {
-                Ok(())
-            }
+            Routes::Direct(_)
+            | Routes::Fanout(_)
+            | Routes::Upstream(..)
+            | Routes::Modulus(_)
+            | Routes::Random(_) => Ok(()),
             Routes::Topic(_) => match trie::words(&def.routing_key) {
                 words if words > WORDS_MAX => Err(TopologyError::TooManyWords { words }),
                 _ => Ok(()),
@@ -170,7 +179,7 @@ impl Exchange {
                     by_key.insert(def.routing_key.clone(), targets);
                 }
             },
-            Routes::Fanout(targets) => targets.add(target),
+            Routes::Fanout(targets) | Routes::Upstream(_, targets) => targets.add(target),
             Routes::Topic(trie) => trie.add(&def.routing_key, target),
             Routes::Headers(routes) => routes.add(&def.arguments, target),
             Routes::Hash(_, routes) => routes.add(def, target),
@@ -192,7 +201,7 @@ impl Exchange {
                     by_key.remove(&def.routing_key);
                 }
             }
-            Routes::Fanout(targets) => targets.remove(target),
+            Routes::Fanout(targets) | Routes::Upstream(_, targets) => targets.remove(target),
             Routes::Topic(trie) => trie.remove(&def.routing_key, target),
             Routes::Headers(routes) => routes.remove(&def.arguments, target),
             Routes::Hash(_, routes) => routes.remove(def, target),
@@ -226,6 +235,11 @@ impl Exchange {
                 }
             }
             Routes::Fanout(targets) => targets.reach(reached),
+            Routes::Upstream(limit, targets) => {
+                if limit.allows(message.headers().get(RECEIVED_FROM)) {
+                    targets.reach(reached);
+                }
+            }
             Routes::Topic(trie) => message.keys.iter().for_each(|key| trie.reach(key, reached)),
             Routes::Headers(routes) => routes.reach(message.headers(), reached),
             Routes::Modulus(routes) => routes.reach(slots::phash2(message.keys).into(), reached),

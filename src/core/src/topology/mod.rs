@@ -523,6 +523,37 @@ impl Topology {
         all
     }
 
+    /// The exchanges that the snapshot `other` does not have, with their virtual hosts, in no order.
+    pub fn exchanges_not_in(&self, other: &Topology) -> Vec<(&Arc<str>, &Arc<ExchangeDef>)> {
+        let mut all = Vec::new();
+        for (name, vhost) in &self.vhosts {
+            let exchanges = match other.vhosts.get(name) {
+                Some(other) => vhost.exchanges_not_in(other),
+                None => vhost.exchanges().into_iter().map(|exchange| &exchange.def).collect(),
+            };
+            all.extend(exchanges.into_iter().map(|def| (name, def)));
+        }
+        all
+    }
+
+    /// The bindings from `exchange` that the snapshot `other` does not have. One that was removed and
+    /// added again in between counts as another.
+    pub fn bindings_not_in(
+        &self,
+        other: &Topology,
+        vhost: &str,
+        exchange: &str,
+    ) -> Vec<&BindingDef> {
+        let Ok(own) = self.vhost(vhost).and_then(|vhost| vhost.exchange(exchange)) else {
+            return Vec::new();
+        };
+        let differing = match other.vhost(vhost).and_then(|vhost| vhost.exchange(exchange)) {
+            Ok(other) => own.outbound.not_in(&other.outbound),
+            Err(_) => own.outbound.iter().collect(),
+        };
+        differing.into_iter().map(|binding| &binding.def).collect()
+    }
+
     /// Every queue of a virtual host in the order of their names.
     pub(crate) fn all_queues(&self, vhost: &str) -> Result<Vec<&QueueEntry>, TopologyError> {
         Ok(self.vhost(vhost)?.queues())

@@ -83,6 +83,17 @@ impl VirtualHost {
         all
     }
 
+    /// The exchanges that `other` does not have, or has from another declaration, in no order.
+    pub(super) fn exchanges_not_in<'t>(&'t self, other: &VirtualHost) -> Vec<&'t Arc<ExchangeDef>> {
+        if self.exchanges.ptr_eq(&other.exchanges) {
+            return Vec::new();
+        }
+        let is_new = |def: &&Arc<ExchangeDef>| {
+            other.exchanges.get(&def.name).is_none_or(|known| !Arc::ptr_eq(&known.def, def))
+        };
+        self.exchanges.values().map(|exchange| &exchange.def).filter(is_new).collect()
+    }
+
     /// The queues in the order of their names.
     pub(super) fn queues(&self) -> Vec<&QueueEntry> {
         let mut all: Vec<&QueueEntry> = self.unsorted_queues().collect();

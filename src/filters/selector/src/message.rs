@@ -47,6 +47,10 @@ impl Filter for Selected {
     fn text(&self) -> Option<Arc<str>> {
         Some(Arc::clone(&self.selector.text))
     }
+
+    fn selector(&self) -> Option<Arc<str>> {
+        self.text()
+    }
 }
 
 impl BindingFilter for Selector {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::federation::MESH_CONSUMER;
 use isthmus_model::{
     Attach, AttachMode, CommandError, DetachReason, Event, QueueId, Sequence, SessionId, Value, jms,
 };
@@ -60,6 +61,10 @@ impl ConsumerManager<'_> {
                 attach.queue, session.vhost
             )));
         }
+        let is_link = attach.asks_for(MESH_CONSUMER) && !attach.look;
+        if let Some(reason) = queue.why_not_federated().filter(|_| is_link) {
+            return Err(CommandError::Precondition(reason.to_owned()));
+        }
         let own_timeout_ms = milliseconds(&attach.arguments, CONSUMER_TIMEOUT);
         let timeout_ms =
             own_timeout_ms.or_else(|| queue.rare().and_then(|rare| rare.consumer_timeout_ms));
@@ -74,6 +79,7 @@ impl ConsumerManager<'_> {
             look: attach.look,
             no_local: attach.no_local,
             flags_failed_only: attach.asks_for(Attach::FLAGS_FAILED_ONLY),
+            is_link,
             priority,
             credit: attach.credit,
             lease_ms: attach.lease_ms.or(timeout_ms),
@@ -103,6 +109,9 @@ impl ConsumerManager<'_> {
             queue.ready.show_held_to(key);
         }
 
+        if is_link {
+            queue.federation_mut().links.push(key);
+        }
         session.consumers.insert(attach.consumer, key);
         if !attach.look {
             self.stats.advisories.note(&session.vhost, || Change::Consumer(key, number));
@@ -206,6 +215,10 @@ impl ConsumerManager<'_> {
                 queue.turns.remove(consumer.priority, key);
             }
             queue.ready.end_choosing(key);
+            if consumer.is_link {
+                queue.federation_mut().links.retain(|link| *link != key);
+            }
+            self.stats.note_demand(queue);
         }
         if consumer.reader.is_some() || self.queues.is_stream(consumer.queue) {
             self.stream_manager().detached(key, &mut consumer);

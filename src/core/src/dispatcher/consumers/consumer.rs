@@ -29,6 +29,8 @@ pub(crate) struct Consumer {
     pub(crate) no_local: bool,
     /// See [`Attach::FLAGS_FAILED_ONLY`].
     pub(crate) flags_failed_only: bool,
+    /// Whether it is a mesh link, which gets only what local receivers leave.
+    pub(crate) is_link: bool,
     /// Higher ones are served first.
     pub(crate) priority: i64,
     pub(crate) credit: Credit,

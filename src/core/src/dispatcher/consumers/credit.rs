@@ -4,7 +4,7 @@ use isthmus_model::{AttachMode, ConsumerId, Credit, Event, QueueId, SessionId, W
 
 use super::ConsumerManager;
 use super::consumer::Consumer;
-use crate::dispatcher::queues::{Checkout, Keys};
+use crate::dispatcher::queues::{Checkout, Keys, Queue};
 use crate::dispatcher::sessions::CheckedOut;
 
 /// Queues with deliveries to one session at which those that were deleted are first forgotten.
@@ -88,6 +88,11 @@ impl ConsumerManager<'_> {
         let consumer = &mut self.consumers[key];
         let window = consumer.window();
         let own = consumer.own_credit();
+        let serves_links =
+            |queue: &Queue| queue.federation().is_some_and(|state| state.serves_links);
+        if consumer.is_link && !self.queues.get(consumer.queue).is_some_and(serves_links) {
+            return (0, 0);
+        }
         let session = self.sessions.get_mut(consumer.session).filter(|session| !session.has_left);
         let Some(session) = session else { return (0, 0) };
         let mut shared = u32::MAX;
@@ -138,7 +143,7 @@ impl ConsumerManager<'_> {
     /// Tells consumers with draining credit when it is spent, or given up because nothing is ready.
     pub(crate) fn report_credit(&mut self, queue: QueueId) {
         let Some(q) = self.queues.get(queue).filter(|q| q.drains) else { return };
-        let ready = q.ready.len();
+        let (ready, is_federated) = (q.ready.len(), q.federation().is_some());
         // Nothing is there either where all groups wait for an earlier message, as far as they are
         // known.
         let all_wait = q.ready.groups().is_some_and(|groups| {
@@ -166,6 +171,10 @@ impl ConsumerManager<'_> {
             // They are told once.
             *credit = 0;
             *drain = false;
+            if consumer.mode != AttachMode::Browse && is_federated {
+                let selector = consumer.filter.as_ref().and_then(|filter| filter.0.selector());
+                self.queues.note_poll(self.turn, queue, selector, drained);
+            }
             let (session, consumer) = (consumer.session, consumer.id);
             self.sessions.tell(session, Event::CreditState { consumer, credit: 0, drained, ready });
         }

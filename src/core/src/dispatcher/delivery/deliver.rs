@@ -193,6 +193,7 @@ impl Deliverer<'_> {
         if redelivered && consumer.flags_failed_only && run.delivery_count == 0 {
             redelivered = ledger.queue(id).is_some_and(|held| run.first < held.redelivered_below);
         }
+        redelivered |= run.annotations.as_ref().is_some_and(|added| added.is_possible_duplicate());
         if consumer.mode != AttachMode::Browse {
             let len = u64::from(run.len);
             self.stats.counters.redelivered += if redelivered { len } else { 0 };

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isthmus_model::federation::Relay;
 use isthmus_model::{
     Annotations, Batch, DeathReason, DiscardReason, Overflow, PublishException, PublishRefusal,
     QueueId, Record, RecordFlags, Sequence, SessionId,
@@ -188,7 +189,7 @@ impl Ingress<'_> {
         skipped: Option<&BTreeSet<QueueId>>,
         routed: &mut RoutedBatch,
     ) {
-        let records = &batch.records;
+        let (records, relay) = (&batch.records, batch.marks.relay());
         self.stats.counters.published += records.len() as u64;
         self.stats.counters.published_bytes += batch.body_bytes(0, records.len() as u32);
         let mut first = 0;
@@ -198,7 +199,10 @@ impl Ingress<'_> {
                 self.topology_editor().declare_holding_queue_of_vhost(vhost);
             }
             let mut queues = self.routing.take_buffer();
-            let mut route = self.router().route(vhost, batch, first, &mut queues);
+            let mut route = match relay {
+                None => self.router().route(vhost, batch, first, &mut queues),
+                Some(relay) => self.router().route_relayed(relay, vhost, batch, first, &mut queues),
+            };
             if route.refusal == Some(PublishRefusal::Unroutable)
                 && let Some((ledger, session)) = sender
                 && (self.recreate_for(ledger, session, vhost, batch, record)
@@ -212,7 +216,8 @@ impl Ingress<'_> {
                 self.routing.return_buffer(queues);
                 continue;
             }
-            if routed.checks == Checks::All {
+            // A link has nobody to give a message back to.
+            if routed.checks == Checks::All && relay.is_none() {
                 self.limit_size(&mut route, &records[first..], &queues);
             }
             if let Some(skipped) = skipped {
@@ -254,7 +259,9 @@ impl Ingress<'_> {
         }
         // What is refused for another reason was never in an exchange.
         if matches!(route.refusal, None | Some(PublishRefusal::Unroutable)) {
-            let (exchange, len) = (batch.exchange(record), route.len as u64);
+            let is_moved = matches!(batch.marks.relay(), Some(Relay::MeshQueue(_)));
+            let exchange = if is_moved { "" } else { batch.exchange(record) };
+            let len = route.len as u64;
             let entrance = self.stats.count_routed(vhost, exchange, len, queues.len() as u64);
             let entrance = topic.filter(|_| exchange == "amq.topic").or(entrance);
             let sender = sender.map(|(_, session)| (&*self.sessions, session));
@@ -275,7 +282,8 @@ impl Ingress<'_> {
         if route.is_duplicate {
             return self.drop_duplicate(routed);
         }
-        if route.copies.is_some() && self.router().is_any_full(queues, batch, record, routed.checks)
+        if (route.is_all_or_none || route.copies.is_some())
+            && self.router().is_any_full(queues, batch, record, routed.checks)
         {
             return routed.refuse(batch, record, len, PublishRefusal::Full);
         }
@@ -414,7 +422,8 @@ impl Ingress<'_> {
         routed: &mut RoutedBatch,
     ) {
         let Some(queue) = self.queues.get_mut(id) else { return };
-        let delay_ms = queue.delay_ms().filter(|_| self.turn.sqs_queue_settings);
+        let has_waited = || matches!(batch.marks.relay(), Some(Relay::MeshQueue(_)));
+        let delay_ms = queue.delay_ms().filter(|_| self.turn.sqs_queue_settings && !has_waited());
         let delay = delay_ms.and_then(|ms| delay_lease(self.turn.clock.log, ms));
         let Some(placement) = queue.accept(batch, record, len) else {
             let annotations = routed.mark.as_ref().or(routed.annotations.as_ref()).cloned();

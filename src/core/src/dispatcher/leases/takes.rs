@@ -219,6 +219,7 @@ impl LeaseManager<'_> {
             leased.takers.remove(&number);
         }
         self.queues.mark_used(self.turn, id);
+        self.queues.note_poll(self.turn, id, None, false);
         self.takes.remove(number)
     }
 

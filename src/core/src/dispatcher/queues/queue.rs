@@ -13,6 +13,7 @@ use isthmus_model::{
 
 use super::attributes::with_attributes;
 use super::checkouts::Checkouts;
+use super::federated::FederationState;
 use super::idle::Idle;
 use super::keys::Keys;
 use super::leased::{Attempt, Leased};
@@ -166,6 +167,8 @@ pub(crate) struct RareState {
     pub(super) delay_ms: Option<u32>,
     /// If the size of its messages' bodies is limited.
     pub(super) body_bytes_max: Option<u32>,
+    /// If it is federated, or mesh links have consumed from it.
+    pub(super) federation: Option<Box<FederationState>>,
     /// If it is a stream.
     stream: Option<Box<Stream>>,
 }

@@ -9,6 +9,7 @@ mod dedup;
 mod forwarding;
 mod marks;
 mod moves;
+mod relayed;
 mod retained;
 mod route;
 

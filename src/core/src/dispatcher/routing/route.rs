@@ -41,6 +41,8 @@ pub(crate) struct Route {
     pub(crate) dedup: Option<DedupEntry>,
     /// If its exchange retains it.
     pub(crate) retain_at: Option<RetainTarget>,
+    /// Whether no queue takes it if one is full.
+    pub(crate) is_all_or_none: bool,
     /// If a policy forwards it.
     pub(crate) copies: Option<Box<Copies>>,
 }

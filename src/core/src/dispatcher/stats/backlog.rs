@@ -53,6 +53,15 @@ fn oldest_enqueued_at(queues: &Queues, ledger: &Ledger, queue: &Queue) -> Option
 }
 
 impl Dispatcher {
+    /// How long the oldest ready message of a queue has been there.
+    pub(crate) fn ready_age(&self, ledger: &Ledger, id: QueueId) -> Duration {
+        let oldest =
+            self.queues.get(id).and_then(|queue| queue.find(ledger, first_ready(queue)?, 1));
+        oldest
+            .map(|part| self.turn.clock.log.since(self.queues.enqueued_at(&part)))
+            .unwrap_or_default()
+    }
+
     /// The backlogs of those queues that still exist, in order. No page is read for this.
     pub fn backlogs_of(&self, ledger: &Ledger, ids: &[QueueId]) -> Vec<(QueueId, Backlog)> {
         let clock = self.turn.clock;

@@ -12,6 +12,7 @@ mod queues;
 mod topics;
 mod traffic;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isthmus_model::{DiscardReason, Discards, QueueId};
@@ -46,6 +47,8 @@ pub(crate) struct Stats {
     redefined: Vec<(Arc<str>, Arc<str>)>,
     /// See [`crate::Dispatcher::take_unattended_queues`].
     unattended: Vec<(Arc<str>, Arc<str>)>,
+    /// See [`crate::Dispatcher::take_demands`].
+    pub(crate) demand_changes: BTreeSet<QueueId>,
 }
 
 impl Stats {

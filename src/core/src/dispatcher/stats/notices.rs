@@ -26,6 +26,13 @@ impl Stats {
         }
     }
 
+    /// The demand of a queue may have changed.
+    pub(crate) fn note_demand(&mut self, queue: &Queue) {
+        if queue.federation().is_some_and(|state| state.federated.is_some()) {
+            self.demand_changes.insert(queue.id);
+        }
+    }
+
     /// A queue was created, or its attributes were set.
     pub(crate) fn note_defined(&mut self, queue: &Queue) {
         if queue.is_durable() && !is_of_service(&queue.def) {

@@ -137,8 +137,8 @@ pub(crate) fn check_policy(
     kind: SettingKind,
     policy: &Policy,
 ) -> Result<(), CommandError> {
-    let format = if policy.has_jms_keys() { FORMAT_4 } else { FORMAT_3 };
-    if ledger.format() >= format || !policy.has_jms_keys() && policy.is_of_first_format(kind) {
+    let format = if policy.needs_format_4() { FORMAT_4 } else { FORMAT_3 };
+    if ledger.format() >= format || !policy.needs_format_4() && policy.is_of_first_format(kind) {
         return Ok(());
     }
     Err(CommandError::Precondition(format!("this policy cannot be stored yet: {NOT_YET}")))

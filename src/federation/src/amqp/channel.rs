@@ -1,0 +1,281 @@
+//! The channel of one link.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use isthmus_amqp091::codec::Reader;
+use isthmus_bridge::Failure;
+use isthmus_bridge::remote::method::Argument::{self, Bits, Fields, Long, LongLong, Name, Short};
+use isthmus_bridge::remote::method::{self, MethodId, TICKET, write_on};
+use isthmus_model::Table;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use super::connection::{Connection, Event, Held, Request};
+use super::decode::Delivery;
+use super::login::Server;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// About how many bytes [`Channel::take`] returns at the most.
+const TAKEN_BYTES_MAX: usize = 4 << 20;
+
+/// The bit of `queue.declare` and `exchange.declare` that only asks.
+const PASSIVE: u8 = 1;
+
+/// The bit of `basic.consume` that asks for no reply.
+const CONSUME_NO_WAIT: u8 = 8;
+
+/// Deliveries, which count against their connection's limit until they are dropped.
+#[derive(Default)]
+pub(crate) struct Taken {
+    pub(crate) deliveries: Vec<Delivery>,
+    _held: Vec<Held>,
+}
+
+/// Dropping it closes the channel, and the upstream requeues what was not acknowledged.
+pub(crate) struct Channel {
+    pub(crate) connection: Arc<Connection>,
+    number: u16,
+    events: UnboundedReceiver<Event>,
+    inbox: VecDeque<(Vec<Delivery>, Held)>,
+    /// The last reply that nobody has looked at.
+    reply: Option<(MethodId, Bytes)>,
+    /// How many of the next `queue.declare-ok` answer [`Channel::ask_for_backlog`].
+    lookups: u32,
+    backlog: Option<u32>,
+    closed: Option<(Option<u16>, Failure)>,
+}
+
+/// The numbers of messages and consumers in `queue.declare-ok`.
+fn counts(arguments: &[u8]) -> Result<(u32, u32), Failure> {
+    let mut r = Reader::new(arguments);
+    r.short_string()?;
+    Ok((r.u32()?, r.u32()?))
+}
+
+impl Channel {
+    /// Opens the channel `number`, which was reserved.
+    pub(super) async fn open(connection: Arc<Connection>, number: u16) -> Result<Channel, Failure> {
+        let (sender, events) = unbounded_channel();
+        connection.requests.send(Request::Open(number, sender)).ok();
+        let inbox = VecDeque::new();
+        let mut channel = Channel {
+            connection,
+            number,
+            events,
+            inbox,
+            reply: None,
+            lookups: 0,
+            backlog: None,
+            closed: None,
+        };
+        channel.expect(method::reply_to(method::CHANNEL_OPEN)).await?;
+        Ok(channel)
+    }
+
+    /// Replaces a channel that the server has closed.
+    pub(crate) async fn reopen(&mut self) -> Result<(), Failure> {
+        // The task frees this channel's number first, so a full connection has one again.
+        self.connection.requests.send(Request::Release(std::mem::take(&mut self.number))).ok();
+        for _ in 0..100 {
+            if let Some(number) = self.connection.reserve_channel() {
+                *self = Channel::open(Arc::clone(&self.connection), number).await?;
+                return Ok(());
+            }
+            tokio::task::yield_now().await;
+        }
+        Err(Failure::temporary("the connection has no free channel"))
+    }
+
+    pub(crate) fn server(&self) -> &Server {
+        &self.connection.server
+    }
+
+    /// The reply code with which the server has closed the channel or the connection.
+    pub(crate) fn closed_with(&self) -> Option<u16> {
+        self.closed.as_ref()?.0
+    }
+
+    /// Sends a method. If the server refuses it, a later wait fails.
+    pub(crate) fn send(&self, method: MethodId, arguments: &[Argument<'_>]) {
+        let mut frame = Vec::with_capacity(32);
+        write_on(&mut frame, self.number, method, arguments);
+        self.connection.requests.send(Request::Write(self.number, frame)).ok();
+    }
+
+    /// Sends a method, and returns the arguments of its reply.
+    pub(crate) async fn call(
+        &mut self,
+        method: MethodId,
+        arguments: &[Argument<'_>],
+    ) -> Result<Bytes, Failure> {
+        self.reply = None;
+        self.send(method, arguments);
+        self.expect(method::reply_to(method)).await
+    }
+
+    async fn expect(&mut self, wanted: MethodId) -> Result<Bytes, Failure> {
+        let reply = async {
+            loop {
+                self.hear().await?;
+                if let Some((_, arguments)) = self.reply.take_if(|(method, _)| *method == wanted) {
+                    return Ok(arguments);
+                }
+            }
+        };
+        let late = || {
+            Failure::temporary(format!(
+                "the upstream has not answered for {} s",
+                CALL_TIMEOUT.as_secs()
+            ))
+        };
+        tokio::time::timeout(CALL_TIMEOUT, reply).await.map_err(|_| late())?
+    }
+
+    /// Waits for one event. Cancel safe.
+    pub(crate) async fn hear(&mut self) -> Result<(), Failure> {
+        if self.closed.is_none() {
+            let lost = || Event::Closed(None, Failure::temporary("connection lost"));
+            let event = self.events.recv().await.unwrap_or_else(lost);
+            self.absorb(event);
+        }
+        self.closed.as_ref().map_or(Ok(()), |(_, failure)| Err(failure.clone()))
+    }
+
+    fn absorb(&mut self, event: Event) {
+        match event {
+            Event::Deliveries(run, held) => self.inbox.push_back((run, held)),
+            Event::Closed(code, failure) => self.closed = Some((code, failure)),
+            Event::Method(method::CANCEL, _) => {
+                let text = "the upstream has cancelled the consumer; its queue or exchange was deleted, or has moved";
+                self.closed = Some((None, Failure::temporary(text)));
+            }
+            Event::Method(method::DECLARE_OK, arguments) if self.lookups > 0 => {
+                self.lookups -= 1;
+                self.backlog = counts(&arguments).ok().map(|(messages, _)| messages);
+            }
+            Event::Method(method, arguments) => self.reply = Some((method, arguments)),
+        }
+    }
+
+    /// Waits until there are deliveries, or anything else has happened. Cancel safe.
+    pub(crate) async fn ready(&mut self) -> Result<(), Failure> {
+        if self.inbox.is_empty() || self.closed.is_some() { self.hear().await } else { Ok(()) }
+    }
+
+    /// The next deliveries that have arrived, in order.
+    pub(crate) fn take(&mut self) -> Taken {
+        while self.closed.is_none()
+            && let Ok(event) = self.events.try_recv()
+        {
+            self.absorb(event);
+        }
+        let (mut taken, mut bytes) = (Taken::default(), 0);
+        while bytes < TAKEN_BYTES_MAX
+            && let Some((run, held)) = self.inbox.pop_front()
+        {
+            bytes += run.iter().map(Delivery::bytes).sum::<usize>();
+            taken.deliveries.extend(run);
+            taken._held.push(held);
+        }
+        taken
+    }
+
+    /// Acknowledges all deliveries up to `tag`.
+    pub(crate) fn acknowledge(&self, tag: u64) {
+        self.send(method::ACK, &[LongLong(tag), Bits(1)]);
+    }
+
+    /// Starts a consumer. A link waits for no reply while deliveries arrive: they could fill the
+    /// connection, which would then not be read.
+    pub(crate) fn consume(&self, queue: &str, tag: &str, prefetch: u16, arguments: &Table) {
+        self.send(method::QOS, &[Long(0), Short(prefetch), Bits(0)]);
+        self.send(
+            method::CONSUME,
+            &[TICKET, Name(queue), Name(tag), Bits(CONSUME_NO_WAIT), Fields(arguments)],
+        );
+    }
+
+    /// Stops a consumer. With `is_last`, [`Channel::is_drained`] tells when its deliveries have ended.
+    pub(crate) fn cancel(&self, tag: &str, is_last: bool) {
+        self.send(method::CANCEL, &[Name(tag), Bits(u8::from(!is_last))]);
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        self.inbox.is_empty() && matches!(self.reply, Some((method::CANCEL_OK, _)))
+    }
+
+    /// The answer comes by [`Channel::take_backlog`].
+    pub(crate) fn ask_for_backlog(&mut self, queue: &str) {
+        self.lookups += 1;
+        self.send(
+            method::DECLARE,
+            &[TICKET, Name(queue), Bits(PASSIVE), Fields(&Table::default())],
+        );
+    }
+
+    pub(crate) fn take_backlog(&mut self) -> Option<u32> {
+        self.backlog.take()
+    }
+
+    /// Declares a queue, and returns its numbers of messages and consumers.
+    pub(crate) async fn declare_queue(
+        &mut self,
+        name: &str,
+        bits: u8,
+        arguments: &Table,
+    ) -> Result<(u32, u32), Failure> {
+        counts(
+            &self
+                .call(method::DECLARE, &[TICKET, Name(name), Bits(bits), Fields(arguments)])
+                .await?,
+        )
+    }
+
+    /// The same for a queue that must exist. Its reply also says that all earlier methods have succeeded.
+    pub(crate) async fn look_up_queue(&mut self, name: &str) -> Result<(u32, u32), Failure> {
+        self.declare_queue(name, PASSIVE, &Table::default()).await
+    }
+
+    pub(crate) async fn declare_exchange(
+        &mut self,
+        name: &str,
+        kind: &str,
+        bits: u8,
+        arguments: &Table,
+    ) -> Result<(), Failure> {
+        let declare = [TICKET, Name(name), Name(kind), Bits(bits), Fields(arguments)];
+        self.call(method::EXCHANGE_DECLARE, &declare).await.map(drop)
+    }
+
+    pub(crate) async fn look_up_exchange(&mut self, name: &str) -> Result<(), Failure> {
+        self.declare_exchange(name, "direct", PASSIVE, &Table::default()).await
+    }
+
+    /// Succeeds also if there is no such exchange.
+    pub(crate) async fn delete_exchange(&mut self, name: &str) -> Result<(), Failure> {
+        self.call(method::EXCHANGE_DELETE, &[TICKET, Name(name), Bits(0)]).await.map(drop)
+    }
+
+    /// Turns the failure with this reply code into `None`, and opens the channel again.
+    pub(crate) async fn unless<T>(
+        &mut self,
+        code: u16,
+        result: Result<T, Failure>,
+    ) -> Result<Option<T>, Failure> {
+        match result {
+            Err(_) if self.closed_with() == Some(code) => self.reopen().await.map(|()| None),
+            result => result.map(Some),
+        }
+    }
+}
+
+impl Drop for Channel {
+    fn drop(&mut self) {
+        if self.number != 0 {
+            self.connection.requests.send(Request::Release(self.number)).ok();
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Stores a link's deliveries at this broker. They are acknowledged only after that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_bridge::{Failure, State};
+use isthmus_broker::Client;
+use isthmus_model::federation::Relay;
+use isthmus_model::{Batch, BatchBuilder, BatchMarks, PublishRefusal};
+
+use super::Link;
+use super::convert::{Converter, Message};
+use super::recent::Recent;
+use crate::amqp::{Channel, Server};
+
+/// The first and the longest pause while a queue here is full.
+const PAUSES: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
+
+/// See the module's documentation.
+pub(super) struct Forwarder<'l> {
+    link: &'l Link,
+    client: Arc<Client>,
+    converter: Converter,
+    recent: &'l mut Recent,
+    /// The tag of the last delivery that is stored and not acknowledged.
+    stored_upto: Option<u64>,
+}
+
+impl<'l> Forwarder<'l> {
+    pub(super) async fn new(
+        link: &'l Link,
+        server: &Server,
+        recent: &'l mut Recent,
+    ) -> Result<Forwarder<'l>, Failure> {
+        let client = link.shared.client(&link.plan.upstream).await?;
+        let converter = Converter::new(&link.plan, server, link.shared.options.broker.encodings());
+        Ok(Forwarder { link, client, converter, recent, stored_upto: None })
+    }
+
+    /// Stores the deliveries that have arrived, and returns how many there were.
+    pub(super) async fn store(&mut self, channel: &mut Channel) -> Result<usize, Failure> {
+        let taken = channel.take();
+        let Some(last) = taken.deliveries.last() else { return Ok(0) };
+        let mut messages = Vec::with_capacity(taken.deliveries.len());
+        for delivery in &taken.deliveries {
+            let converted = self.converter.convert(delivery).map_err(|malformed| {
+                Failure::refused(format!("the upstream sent a {malformed}; upgrade this broker, or remove the message upstream"))
+            })?;
+            let is_known = |message: &Message<'_>| {
+                message.redelivered && message.id.is_some_and(|id| self.recent.contains(&id))
+            };
+            messages.extend(converted.filter(|message| !is_known(message)));
+        }
+        let dropped = (taken.deliveries.len() - messages.len()) as u64;
+        self.link.meter.update(|status| status.dropped += dropped);
+        let mut pause = PAUSES[0];
+        while !messages.is_empty() {
+            let Some(failure) =
+                publish(self.link, &self.client, &self.converter.relay, &mut messages, self.recent)
+                    .await?
+            else {
+                break;
+            };
+            // What this link holds must not keep the connection from serving the others.
+            if failure.state() != State::Full || channel.connection.is_congested() {
+                return Err(failure);
+            }
+            self.link.fail(&failure);
+            tokio::time::sleep(pause).await;
+            pause = PAUSES[1].min(2 * pause);
+        }
+        self.link.recover();
+        self.stored_upto = Some(last.tag);
+        Ok(taken.deliveries.len())
+    }
+
+    /// Acknowledges what is stored.
+    pub(super) fn acknowledge(&mut self, channel: &Channel) {
+        if let Some(tag) = self.stored_upto.take() {
+            channel.acknowledge(tag);
+        }
+    }
+
+    /// Cancels the consumer `tag`, and stores what is in flight, so that nothing is delivered again.
+    pub(super) async fn finish(&mut self, channel: &mut Channel, tag: &str) -> Result<(), Failure> {
+        channel.cancel(tag, true);
+        while !channel.is_drained() {
+            channel.ready().await?;
+            self.store(channel).await?;
+        }
+        self.acknowledge(channel);
+        // Its reply says that the upstream has read the acknowledgement.
+        channel.look_up_exchange("amq.direct").await
+    }
+}
+
+/// Publishes `messages`, and leaves those that were refused. Returns why the first of them was.
+async fn publish(
+    link: &Link,
+    client: &Client,
+    relay: &Relay,
+    messages: &mut Vec<Message<'_>>,
+    recent: &mut Recent,
+) -> Result<Option<Failure>, Failure> {
+    let shortage = client.shortage();
+    if shortage.is_lasting() {
+        link.fail(&Failure::new(State::Blocked, format!("this broker is {}", shortage.reason())));
+    }
+    let runs = messages.chunk_by(|one, next| one.encoding == next.encoding);
+    let batches: Vec<Arc<Batch>> = runs.map(|run| batch_of(relay, run)).collect();
+    let (mut refusals, mut first) = (vec![None; messages.len()], 0);
+    for (batch, exceptions) in batches.iter().zip(client.publish_all(&batches).await?) {
+        exceptions
+            .iter()
+            .for_each(|refused| refusals[first + refused.record as usize] = Some(refused.refusal));
+        first += batch.records.len();
+    }
+    let failure = messages
+        .iter()
+        .zip(&refusals)
+        .find_map(|(message, refusal)| Some(explain(link, (*refusal)?, message)));
+    let (mut forwarded, mut bytes, mut repeated, mut refusals) = (0, 0, 0, refusals.into_iter());
+    messages.retain(|message| {
+        if refusals.next().flatten().is_some() {
+            return true;
+        }
+        message.id.into_iter().for_each(|id| recent.insert(id));
+        forwarded += 1;
+        bytes += message.body.len() as u64;
+        repeated += u64::from(message.redelivered);
+        false
+    });
+    link.meter.update(|status| {
+        status.forwarded += forwarded;
+        status.bytes += bytes;
+        status.repeated += repeated;
+    });
+    Ok(failure)
+}
+
+/// A batch of messages that have the same encoding.
+fn batch_of(relay: &Relay, messages: &[Message<'_>]) -> Arc<Batch> {
+    let bytes =
+        messages.iter().map(|message| message.head.len() + message.body.len()).sum::<usize>();
+    let mut batch = BatchBuilder::with_capacity(
+        messages[0].encoding,
+        messages.len(),
+        bytes + 64 * messages.len().min(16),
+    );
+    for run in messages.chunk_by(|one, next| {
+        (&one.routing_key, &one.exchange) == (&next.routing_key, &next.exchange)
+    }) {
+        let address = batch.address(&run[0].exchange, &run[0].routing_key);
+        run.iter()
+            .for_each(|message| batch.add(address, &message.head, message.body, message.options));
+    }
+    let marks = BatchMarks::relayed(
+        relay.clone(),
+        messages.iter().map(|message| message.annotations.clone()).collect(),
+    );
+    Arc::new(Batch { marks, ..batch.finish() })
+}
+
+fn explain(link: &Link, refusal: PublishRefusal, message: &Message<'_>) -> Failure {
+    let (key, kind, name) = (&message.routing_key, link.plan.key.kind.name(), &link.plan.key.name);
+    match refusal {
+        PublishRefusal::Full => Failure::new(
+            State::Full,
+            format!(
+                "a queue here for routing key '{key}' is full and refuses messages; empty it, or raise its limit"
+            ),
+        ),
+        PublishRefusal::Forbidden => {
+            let user = link.plan.upstream.user.as_deref().unwrap_or_default();
+            Failure::refused(format!(
+                "the upstream's owner '{user}' may not write to {kind} '{name}' with routing key '{key}'"
+            ))
+        }
+        _ => Failure::temporary(format!(
+            "{kind} '{name}' does not take messages here; it may have been deleted"
+        )),
+    }
+}
