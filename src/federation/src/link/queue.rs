@@ -166,7 +166,7 @@ struct Flow {
     unwanted_since: Option<Instant>,
     paused_at: Option<Instant>,
     /// The last selectors, and the one expression that they make, if they do.
-    union: Option<(Arc<[Arc<str>]>, Option<String>)>,
+    union: (Selectors, Option<String>),
 }
 
 /// Whether a consumer with the selectors `own` gets all that `other` selects.
@@ -234,7 +234,7 @@ impl Flow {
 
     /// `None` if they are too many for one selector.
     fn union_of(&mut self, selectors: &Arc<[Arc<str>]>) -> Option<&str> {
-        if self.union.as_ref().is_none_or(|(known, _)| known != selectors) {
+        if self.union.0.as_ref() != Some(selectors) {
             let union = match &**selectors {
                 [only] => only.to_string(),
                 all => all
@@ -244,9 +244,9 @@ impl Flow {
                     .join(" OR "),
             };
             self.union =
-                Some((Arc::clone(selectors), Selector::parse(&union).is_ok().then_some(union)));
+                (Some(Arc::clone(selectors)), Selector::parse(&union).is_ok().then_some(union));
         }
-        self.union.as_ref()?.1.as_deref()
+        self.union.1.as_deref()
     }
 
     fn consume(&mut self, link: &Link, channel: &Channel, selectors: Selectors) {
