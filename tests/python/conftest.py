@@ -18,6 +18,7 @@ import pytest
 from broker import Broker, binary
 from helpers import VIA
 from java import ActiveMq, Java
+from sides import Servers, Sites
 from stream_peer import running_peer
 
 EXTERNAL = os.environ.get("ISTHMUS_TEST_AMQP")
@@ -122,6 +123,19 @@ def disable_stream_flag(stream_peer):
     """Disables `stream-arguments` for one test, as in an upgraded data directory."""
     yield lambda: stream_peer.set_flag(False)
     stream_peer.set_flag(True)
+
+
+@pytest.fixture(scope="session")
+def federation_servers(tmp_path_factory):
+    with Servers(tmp_path_factory.mktemp("federation")) as servers:
+        yield servers
+
+
+@pytest.fixture
+def sites(request, federation_servers):
+    """Both ends of a federation link; `sides.any_pair` names their brokers."""
+    with Sites(federation_servers, request.param) as both:
+        yield both
 
 
 @pytest.fixture

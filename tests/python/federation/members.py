@@ -20,10 +20,12 @@ DUPLICATE = "x-isthmus-possible-duplicate"
 
 def until(look, is_done=bool, within_s=PATIENCE_S):
     """What `look` returns once `is_done` accepts it."""
-    deadline = time.monotonic() + within_s
+    started = time.monotonic()
     while not is_done(seen := look()):
-        assert time.monotonic() < deadline, f"after {within_s} s: {seen}"
-        time.sleep(0.02)
+        waited_s = time.monotonic() - started
+        assert waited_s < within_s, f"after {within_s} s: {seen}"
+        # Looking costs CPU that the brokers need.
+        time.sleep(min(0.01 + waited_s / 4, 0.25))
     return seen
 
 

@@ -39,10 +39,10 @@ def free_ports(count):
             each.close()
 
 
-def installed(program):
+def installed(program, prefix=PREFIX):
     """A program of Debian's package, without the wrapper that changes the user."""
-    if PREFIX:
-        return f"{PREFIX}/lib/rabbitmq/sbin/{program}"
+    if prefix:
+        return f"{prefix}/lib/rabbitmq/sbin/{program}"
     found = glob.glob(f"/usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin/{program}")
     return max(found) if found else sys.exit("rabbitmq-server is not installed")
 
@@ -62,7 +62,8 @@ class RabbitMq:
     """
 
     def __init__(self, directory, name=None, epmd_port=None, config="",
-                 plugins=("rabbitmq_consistent_hash_exchange",), more_ports=0):
+                 plugins=("rabbitmq_consistent_hash_exchange",), more_ports=0, prefix=PREFIX):
+        self.prefix = prefix
         self.directory = Path(directory)
         ports = free_ports(3 + more_ports)
         self.amqp_port, self.node_port, own_epmd_port, *self.more_ports = ports
@@ -86,7 +87,7 @@ class RabbitMq:
         home = self.directory
         return os.environ | {
             "HOME": str(self.home),
-            "PATH": (f"{PREFIX}/bin:" if PREFIX else "") + os.environ["PATH"],
+            "PATH": (f"{self.prefix}/bin:" if self.prefix else "") + os.environ["PATH"],
             "RABBITMQ_NODENAME": self.name,
             "RABBITMQ_MNESIA_BASE": str(home / "data"),
             "RABBITMQ_LOG_BASE": str(home / "log"),
@@ -106,8 +107,9 @@ class RabbitMq:
         """Returns once the AMQP port accepts."""
         with (self.directory / "output").open("ab") as output:
             self.process = subprocess.Popen(
-                [installed("rabbitmq-server")], env=self.environment(), stdin=subprocess.DEVNULL,
-                stdout=output, stderr=subprocess.STDOUT, start_new_session=True)
+                [installed("rabbitmq-server", self.prefix)], env=self.environment(),
+                stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT,
+                start_new_session=True)
         deadline = time.monotonic() + READY_WITHIN_S
         while True:
             try:
