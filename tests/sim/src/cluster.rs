@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::disk::{self, DiskReader, SlowDisk, Slowness};
 use crate::encryption::Encryption;
+use crate::mesh::Site;
 use crate::net::{CloseMode, Net};
 use crate::node::{Node, NodeIncarnation, Setup};
 use crate::oracle::{Oracle, Tally, Violation};
@@ -156,6 +157,8 @@ pub(crate) struct Cluster<'a> {
     pub(crate) members: Members,
     /// `None` if all nodes stay plain.
     pub(crate) encryption: Option<Encryption>,
+    /// `None` unless the cluster is a member of a mesh.
+    pub(crate) site: Option<Site>,
     /// Nodes with a scheduled disk error.
     failing: BTreeSet<usize>,
     prepare: &'a dyn Fn(&SimStorage),
@@ -193,6 +196,7 @@ impl<'a> Cluster<'a> {
             disks: Vec::new(),
             members: Members::default(),
             encryption: None,
+            site: None,
             failing: BTreeSet::new(),
             prepare,
             torn: BTreeSet::new(),
@@ -282,6 +286,7 @@ impl<'a> Cluster<'a> {
         let close_mode =
             if is_power_cut && self.rng.chance(70) { CloseMode::Silence } else { CloseMode::Reset };
         self.net.end(node, close_mode);
+        self.site.iter().for_each(|site| site.stopped(node, close_mode));
         self.encryption.iter().for_each(|encryption| encryption.stopped(&ended));
         self.exchange_disk(node, is_power_cut);
         ended.kill(&self.simulation);
@@ -421,6 +426,9 @@ impl<'a> Cluster<'a> {
                 Ok(started) => {
                     tracing::info!(node, "node started");
                     self.encryption.iter_mut().for_each(|encryption| encryption.started(node));
+                    if let Some(site) = &self.site {
+                        site.started(node, &started, &self.simulation, self.rng.next_u64());
+                    }
                     self.down.remove(&node);
                     self.running.0.lock().insert(node, Arc::new(started));
                     return Ok(());

@@ -31,6 +31,8 @@
 //! - A term has at most one leader, and two nodes never act as the leader at the same time.
 //! - No key and nonce cover two texts. Every conversion finishes, and leaves no plaintext.
 //! - In the end all nodes have the same ledger.
+//!
+//! [`run_mesh`] connects three clusters as a mesh, and has checks of its own.
 
 mod aws;
 mod bridge;
@@ -40,6 +42,7 @@ mod disk;
 mod encryption;
 mod faults;
 mod groups;
+mod mesh;
 mod net;
 mod node;
 mod oracle;
@@ -53,5 +56,6 @@ mod two_phase;
 mod workload;
 
 pub use encryption::EncryptionTally;
+pub use mesh::{MeshTally, MeshTrace, run_mesh};
 pub use oracle::{StreamTally, Tally, Violation};
 pub use run::{Faults, Plan, Trace, run};

@@ -29,6 +29,8 @@ pub(crate) struct Net(Arc<Mutex<State>>);
 
 struct State {
     rng: Rng,
+    /// Added to every delay.
+    latency: Duration,
     /// The listeners of running nodes.
     listeners: BTreeMap<usize, mpsc::UnboundedSender<Accepted>>,
     /// How often each node has ended.
@@ -79,8 +81,14 @@ pub(crate) enum CloseMode {
 
 impl Net {
     pub(crate) fn new(seed: u64) -> Net {
+        Net::with_latency(seed, Duration::ZERO)
+    }
+
+    /// A network between distant sites.
+    pub(crate) fn with_latency(seed: u64, latency: Duration) -> Net {
         Net(Arc::new(Mutex::new(State {
             rng: Rng::new(seed),
+            latency,
             listeners: BTreeMap::new(),
             ends: BTreeMap::new(),
             blocked: Vec::new(),
@@ -135,15 +143,16 @@ impl Net {
     }
 
     fn delay(&self) -> Duration {
-        let rng = &mut self.0.lock().rng;
-        Duration::from_micros(match rng.below(20) {
-            0..14 => 50 + rng.below(200),
-            14..19 => 500 + rng.below(3000),
-            _ => 10_000 + rng.below(30_000),
-        })
+        let State { rng, latency, .. } = &mut *self.0.lock();
+        *latency
+            + Duration::from_micros(match rng.below(20) {
+                0..14 => 50 + rng.below(200),
+                14..19 => 500 + rng.below(3000),
+                _ => 10_000 + rng.below(30_000),
+            })
     }
 
-    fn connect(&self, from: usize, to: usize) -> io::Result<BoxedStream> {
+    fn connect(&self, from: usize, to: usize) -> io::Result<End> {
         let mut state = self.0.lock();
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let listener = state.listeners.get(&to).ok_or_else(refused)?.clone();
@@ -152,17 +161,12 @@ impl Net {
         state.pipes.retain(|pipe| pipe.strong_count() > 0);
         state.pipes.extend([Arc::downgrade(&there), Arc::downgrade(&back)]);
         drop(state);
-        let end = |out: &Arc<Pipe>, input: &Arc<Pipe>| -> BoxedStream {
+        let end = |out: &Arc<Pipe>, input: &Arc<Pipe>| {
             let sleep = Box::pin(tokio::time::sleep(Duration::ZERO));
-            Box::new(End {
-                net: self.clone(),
-                out: Arc::clone(out),
-                input: Arc::clone(input),
-                sleep,
-            })
+            End { net: self.clone(), out: Arc::clone(out), input: Arc::clone(input), sleep }
         };
         let name = format!("node {from}");
-        listener.send((end(&back, &there), name)).map_err(|_| refused())?;
+        listener.send((Box::new(end(&back, &there)), name)).map_err(|_| refused())?;
         Ok(end(&there, &back))
     }
 }
@@ -198,27 +202,32 @@ pub(crate) fn address(node: usize) -> String {
 
 impl Dial for Dialling {
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
-        Box::pin(async move {
-            let number = address.strip_prefix("node-").and_then(|rest| rest.split(':').next());
-            let to = number.and_then(|number| number.parse().ok());
-            let to: usize = to.ok_or_else(|| io::Error::other(format!("no node: {address}")))?;
-            tokio::time::sleep(self.net.delay() + self.net.delay()).await;
-            loop {
-                let opened = Arc::clone(&self.net.0.lock().opened);
-                let opened = opened.notified();
-                let ways = [(self.from, to), (to, self.from)];
-                if !ways.iter().any(|(from, to)| self.net.is_blocked(*from, *to)) {
-                    break;
-                }
-                opened.await;
+        Box::pin(async move { Ok(Box::new(self.connect(address).await?) as BoxedStream) })
+    }
+}
+
+impl Dialling {
+    /// Connects to the node with this [`address`], whose port may be left out.
+    pub(crate) async fn connect(&self, address: &str) -> io::Result<End> {
+        let number = address.strip_prefix("node-").and_then(|rest| rest.split(':').next());
+        let to = number.and_then(|number| number.parse().ok());
+        let to: usize = to.ok_or_else(|| io::Error::other(format!("no node: {address}")))?;
+        tokio::time::sleep(self.net.delay() + self.net.delay()).await;
+        loop {
+            let opened = Arc::clone(&self.net.0.lock().opened);
+            let opened = opened.notified();
+            let ways = [(self.from, to), (to, self.from)];
+            if !ways.iter().any(|(from, to)| self.net.is_blocked(*from, *to)) {
+                break;
             }
-            // Tasks of a simulated node outlive it for a moment. A process that has ended connects
-            // to nobody: its peers would take its old release for that of its successor.
-            if self.net.ends(self.from) != self.ends {
-                return Err(io::ErrorKind::ConnectionAborted.into());
-            }
-            self.net.connect(self.from, to)
-        })
+            opened.await;
+        }
+        // Tasks of a simulated node outlive it for a moment. A process that has ended connects
+        // to nobody: its peers would take its old release for that of its successor.
+        if self.net.ends(self.from) != self.ends {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        self.net.connect(self.from, to)
     }
 }
 
@@ -238,7 +247,7 @@ impl Listen for Accepting {
 }
 
 /// One end of a connection.
-struct End {
+pub(crate) struct End {
     net: Net,
     out: Arc<Pipe>,
     input: Arc<Pipe>,

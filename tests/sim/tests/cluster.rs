@@ -2,10 +2,11 @@
 #![allow(clippy::unwrap_used)] // a failed test may panic
 
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use isthmus_cluster::planted::refuse_proposals;
-use isthmus_sim::{EncryptionTally, Faults, Plan, StreamTally, Tally, run};
+use isthmus_sim::{EncryptionTally, Faults, MeshTally, Plan, StreamTally, Tally, run, run_mesh};
 use isthmus_storage::SimStorage;
 use isthmus_storage::fs::SyncSite;
 use isthmus_test_support::alone::{has_passed, run_alone};
@@ -41,20 +42,28 @@ fn in_own_process(name: &str, panics: &[&str], test: impl FnOnce()) {
     assert!(is_noticed, "{}: {said}", ended.status);
 }
 
+fn tally_of_seeds(short: u64, plan: Plan) -> Option<Tally> {
+    sum_of_seeds(short, Tally::and, |seed| Ok(run(seed, plan, &untouched)?.tally))
+}
+
 /// Runs seeds and names those that fail. Returns what they did; `None` for a single repeated seed,
 /// which does not do everything.
-fn tally_of_seeds(short: u64, plan: Plan) -> Option<Tally> {
+fn sum_of_seeds<T: Default + Debug>(
+    short: u64,
+    add: fn(T, T) -> T,
+    run: impl Fn(u64) -> Result<T, String>,
+) -> Option<T> {
     // Shows the logs of the nodes if RUST_LOG is set.
     let quiet = tracing_subscriber::filter::LevelFilter::OFF;
     let filter = tracing_subscriber::EnvFilter::builder().with_default_directive(quiet.into());
     let filter = filter.from_env_lossy();
     tracing_subscriber::fmt().with_env_filter(filter).without_time().try_init().unwrap_or_default();
-    let mut sum = Tally::default();
+    let mut sum = T::default();
     let mut broken = Vec::new();
     for seed in seeds(short) {
-        let what = match catch_unwind(AssertUnwindSafe(|| run(seed, plan, &untouched))) {
-            Ok(Ok(trace)) => {
-                sum = sum.and(trace.tally);
+        let what = match catch_unwind(AssertUnwindSafe(|| run(seed))) {
+            Ok(Ok(tally)) => {
+                sum = add(sum, tally);
                 continue;
             }
             Ok(Err(what)) => what,
@@ -156,6 +165,29 @@ fn must_replay(short: u64, plan: Plan) {
         let second = run(seed, plan, &untouched).unwrap();
         assert_eq!(first, second, "seed {seed} does not replay");
         assert!(digests.insert(first.digests), "two seeds gave the same run");
+    }
+}
+
+#[test]
+fn mesh_survives_all_faults() {
+    let run = |seed| Ok(run_mesh(seed, 4)?.tally);
+    let Some(sum) = sum_of_seeds(6, MeshTally::and, run) else { return };
+    assert!(sum.copied > 0 && sum.moved > 0, "no message crossed a link");
+    assert!(sum.marked > 0, "no fault hit a message in flight");
+}
+
+#[test]
+fn mesh_without_faults_has_no_duplicates() {
+    let run = |seed| Ok(run_mesh(seed, 0)?.tally);
+    let Some(sum) = sum_of_seeds(2, MeshTally::and, run) else { return };
+    assert!(sum.copied > 0 && sum.moved > 0, "no message crossed a link");
+    assert_eq!(sum.duplicates, 0);
+}
+
+#[test]
+fn a_mesh_seed_replays() {
+    for seed in seeds(2) {
+        assert_eq!(run_mesh(seed, 4).unwrap(), run_mesh(seed, 4).unwrap(), "seed {seed}");
     }
 }
 

@@ -9,6 +9,7 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, PackageName};
 const PRODUCTION: &[&str] = &[
     "isthmus-aws",
     "isthmus-bridge",
+    "isthmus-federation",
     "isthmus-model",
     "isthmus-contract",
     "isthmus-core",
