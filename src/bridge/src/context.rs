@@ -66,7 +66,7 @@ impl Context {
             Owner::User(name) => (shared.users)(name),
             _ => Arc::new(Itself("(bridge)".into())),
         };
-        let vhost_mark = format!("{:012x}", hash(&[origin.as_bytes(), vhost.as_bytes()]) >> 80);
+        let vhost_mark = vhost_mark(origin, &vhost);
         let mark = format!("{vhost_mark}.{:08x}", hash(&[name.as_bytes()]) >> 96);
         let shared = Arc::clone(shared);
         let link =
@@ -180,6 +180,11 @@ impl Context {
             password.map(|password| self.shared.config.reveal(&self.vhost, password, server));
         text.transpose().map_err(Failure::refused)
     }
+}
+
+/// See [`Context::vhost_mark`]. `origin` is the cluster's id.
+pub(crate) fn vhost_mark(origin: &str, vhost: &str) -> String {
+    format!("{:012x}", hash(&[origin.as_bytes(), vhost.as_bytes()]) >> 80)
 }
 
 /// Checks that `user` may enter `vhost` and do what is `needed` there.

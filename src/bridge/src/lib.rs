@@ -40,6 +40,7 @@ mod stored;
 mod stream;
 mod supervisor;
 mod transform;
+mod uplink;
 mod wire;
 mod worker;
 

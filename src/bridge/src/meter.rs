@@ -136,6 +136,8 @@ pub(crate) struct Meter {
     pub(crate) history: History,
     /// The local ends that were found to be streams, by virtual host and name.
     pub(crate) streams: Mutex<BTreeSet<(String, String)>>,
+    /// The cluster name that an AMQP 0-9-1 destination has told last.
+    pub(crate) destination_cluster: Mutex<Option<String>>,
     figures: Mutex<Figures>,
 }
 
@@ -147,6 +149,7 @@ impl Meter {
             recent: Mutex::default(),
             history: History::default(),
             streams: Mutex::default(),
+            destination_cluster: Mutex::default(),
             figures: Mutex::default(),
         }
     }

@@ -14,6 +14,7 @@ pub use crate::backoff::Backoff;
 use crate::config::Config;
 use crate::definition::{AMQP, Uri};
 use crate::end::Failure;
+pub use crate::uplink::{Echoes, Uplink};
 pub use crate::wire::Wire;
 
 /// EC2's instance metadata over IPv6 is in this /32.
@@ -103,7 +104,7 @@ pub(crate) fn connector(network: &Network, trust: Trust, uri: &Uri) -> Result<Co
 
 /// The URI of an AMQP 0-9-1 broker. It is displayed without user, password and query.
 #[derive(Clone)]
-pub struct AmqpUri(Uri);
+pub struct AmqpUri(pub(crate) Uri);
 
 impl AmqpUri {
     /// # Errors

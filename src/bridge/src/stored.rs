@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_broker::{Client, RestorePause};
+use isthmus_broker::{Client, RestorePause, Settings};
 use isthmus_model::{CommandError, SettingKey, SettingKind, Table, Value};
 
 use crate::supervisor::Shared;
@@ -166,6 +166,21 @@ pub(crate) async fn store(
     operator.set(key.setting(is_configured), plan.map(Plan::table)).await
 }
 
+/// The virtual host, name and definition of each bridge that is a parameter.
+pub(crate) fn parameters(settings: &Settings) -> impl Iterator<Item = (&str, &str, &Value)> {
+    settings.of_kind(SettingKind::ComponentParameter).filter_map(|(key, table)| {
+        let (_, name) =
+            key.component_and_name().filter(|(component, _)| *component == COMPONENT)?;
+        Some((&*key.vhost, name, table.get(VALUE)?))
+    })
+}
+
+/// See [`Shared::origin`]; `None` until it is made.
+pub(crate) fn origin(settings: &Settings) -> Option<String> {
+    let table = settings.get(&SettingKey::global(SettingKind::Parameter, ORIGIN))?;
+    Some(table.get(VALUE)?.as_str()?.to_owned())
+}
+
 impl Shared {
     pub(crate) fn setting(&self, key: &SettingKey) -> Option<Arc<Table>> {
         self.broker.settings().borrow().get(key).cloned()
@@ -214,9 +229,7 @@ impl Shared {
     pub(crate) async fn origin(&self) -> Result<String, CommandError> {
         let _changing = self.changing.lock().await;
         let key = SettingKey::global(SettingKind::Parameter, ORIGIN);
-        if let Some(id) =
-            self.setting(&key).and_then(|table| Some(table.get(VALUE)?.as_str()?.to_owned()))
-        {
+        if let Some(id) = origin(&self.broker.settings().borrow()) {
             return Ok(id);
         }
         let id = format!("{:032x}", u128::from_le_bytes(self.env.random()));

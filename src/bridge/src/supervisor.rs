@@ -213,6 +213,7 @@ impl Bridges {
             meter: Arc::clone(&meter),
         };
         let next = plan.clone();
+        let restored = plan.clone().filter(|plan| self.shared.is_paused_by_restore(plan));
         let work = async move {
             if let Some(mut old) = old {
                 old.stop().await;
@@ -220,6 +221,10 @@ impl Bridges {
                 if let Some(old) = &old.plan {
                     worker.retire(old, next.as_ref()).await;
                 }
+            }
+            if let Some(plan) = restored {
+                // If this node no longer leads, the next leader does it.
+                worker.forget_frontier(&plan).await.ok();
             }
             if let Some(plan) = next.filter(|plan| plan.mode.moves_messages()) {
                 worker.run(&plan, stopped).await;

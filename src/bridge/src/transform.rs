@@ -1,7 +1,7 @@
 //! What happens to a message between source and destination: selection, loop detection, its new
 //! address, and changes to headers and properties.
 
-mod loops;
+pub(crate) mod loops;
 mod partition;
 
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -13,6 +13,7 @@ use crate::context::Context;
 use crate::definition::{Definition, Input, Output};
 use crate::end::Failure;
 use crate::local::destination::end_session;
+use crate::local::source::Frontier;
 use crate::meter::{Meter, Part};
 use crate::open::{open_source, retire_source};
 use crate::pump::{Goal, Pump};
@@ -140,6 +141,12 @@ impl Worker {
         store(&self.shared.broker.operator().await?, &self.key, next.as_ref()).await
     }
 
+    /// The original of a restored copy has forwarded more than the copy knows.
+    pub(crate) async fn forget_frontier(&self, plan: &Plan) -> Result<(), CommandError> {
+        let cx = self.context(plan).await?;
+        if Frontier::is_kept(&cx.definition) { Frontier::forget(&cx).await } else { Ok(()) }
+    }
+
     /// Removes what the definition `old` has made for itself and `next` does not need.
     pub(crate) async fn retire(&self, old: &Plan, next: Option<&Plan>) {
         if next.is_some_and(|next| next.value == old.value) || old.owner == Owner::Nobody {
@@ -158,6 +165,9 @@ impl Worker {
                 && !matches!(&next, Some(Definition { output: Output::Local(same, _), .. }) if same.vhost == place.vhost)
             {
                 end_session(&cx, place).await?;
+            }
+            if Frontier::is_kept(&cx.definition) && !next.as_ref().is_some_and(Frontier::is_kept) {
+                Frontier::forget(&cx).await?;
             }
             if next.is_none() {
                 crate::stream::forget(&cx).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isthmus_bridge::remote::Trust;
+use isthmus_bridge::remote::{Trust, Uplink};
 use isthmus_bridge::{Failure, State};
 use isthmus_broker::policy::Upstreams;
 use isthmus_broker::{Effective, Policies, RestorePause, Settings as Stored};
@@ -56,6 +56,7 @@ pub(crate) struct Inputs {
     policies: Vec<(SettingKey, Arc<Table>)>,
     /// Upstreams and sets, with the trust in their owners.
     parameters: Vec<(SettingKey, Arc<Table>, Option<Trust>)>,
+    uplinks: Vec<Uplink>,
 }
 
 impl Inputs {
@@ -76,6 +77,10 @@ impl Inputs {
             cluster: cluster_name(options, stored),
             is_restored: RestorePause::of(stored).is_some(),
             policies: policies.map(|(key, table)| (key.clone(), Arc::clone(table))).collect(),
+            uplinks: match parameters.is_empty() {
+                true => Vec::new(),
+                false => Uplink::all(&options.bridges, stored),
+            },
             parameters,
         }
     }
@@ -91,13 +96,18 @@ pub(crate) struct Rules {
     sets: BTreeMap<Name, Vec<Arc<Upstream>>>,
     /// The other members, for each virtual host of the mesh.
     members: BTreeMap<Arc<str>, Vec<Arc<Upstream>>>,
+    uplinks: Vec<Uplink>,
     mesh_queues: Option<Pattern>,
     mesh_exchanges: Option<Pattern>,
 }
 
 impl Rules {
     pub(crate) fn new(options: &Options, inputs: &Inputs) -> Rules {
-        let mut rules = Rules { cluster: Arc::clone(&inputs.cluster), ..Rules::default() };
+        let mut rules = Rules {
+            cluster: Arc::clone(&inputs.cluster),
+            uplinks: inputs.uplinks.clone(),
+            ..Rules::default()
+        };
         for (key, policy) in &inputs.policies {
             rules.policies.set(key, Some(policy));
         }
@@ -229,6 +239,14 @@ impl Rules {
             && is_federable(def)
             && can_be_shared(def)
             && matches(self.mesh_queues.as_ref(), &def.name)
+    }
+
+    /// Whether `queue` is that of a bridge to this exchange of `upstream`.
+    pub(crate) fn is_bridged_to(&self, queue: &str, upstream: &Upstream, exchange: &str) -> bool {
+        let mut uplinks = self.uplinks.iter().filter(|it| it.has_queue(&upstream.vhost, queue));
+        uplinks.any(|uplink| {
+            upstream.settings.parsed_uris().iter().any(|uri| uplink.leads_to(uri, exchange))
+        })
     }
 
     fn selected(&self, vhost: &Arc<str>, effective: &Effective) -> Vec<Arc<Upstream>> {

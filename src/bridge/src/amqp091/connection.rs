@@ -88,6 +88,10 @@ impl Connection {
         Ok(this)
     }
 
+    pub(super) fn cluster_name(&self) -> Option<String> {
+        self.decoder.cluster_name.clone()
+    }
+
     pub(super) async fn open_channel(&mut self) -> Result<(), Failure> {
         self.closed_with = None;
         self.call(method::CHANNEL_OPEN, &[Name("")]).await.map(drop)

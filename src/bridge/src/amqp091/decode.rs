@@ -3,7 +3,7 @@
 use bytes::{Buf, BytesMut};
 use isthmus_amqp091::codec::frame::{self, Frame};
 use isthmus_amqp091::codec::publish::read_header;
-use isthmus_amqp091::codec::{Malformed, Reader};
+use isthmus_amqp091::codec::{Malformed, Reader, table};
 
 use super::method::{self, MethodId};
 use crate::end::Failure;
@@ -49,6 +49,8 @@ pub(crate) struct Decoder {
     body_bytes_max: u64,
     /// An incomplete message, and its body's size once that is known.
     partial: Option<(Content, Option<u64>)>,
+    /// From `connection.start`.
+    pub(super) cluster_name: Option<String>,
 }
 
 impl From<Malformed> for Failure {
@@ -61,9 +63,17 @@ fn name(reader: &mut Reader<'_>) -> Result<String, Malformed> {
     Ok(String::from_utf8_lossy(reader.short_string()?).into_owned())
 }
 
+/// The name in the arguments of `connection.start`, unless it is the one that all clusters of earlier
+/// releases have.
+fn cluster_name(reader: &mut Reader<'_>) -> Option<String> {
+    let properties = reader.u16().and_then(|_version| reader.long_string()).ok()?;
+    let name = table::find(properties, "cluster_name").filter(|entry| entry.kind == b'S')?.value;
+    (name != b"isthmus").then(|| String::from_utf8_lossy(name).into_owned())
+}
+
 impl Decoder {
     pub(crate) fn new(body_bytes_max: u64) -> Decoder {
-        Decoder { body_bytes_max, partial: None }
+        Decoder { body_bytes_max, partial: None, cluster_name: None }
     }
 
     /// Takes the next event from `input`, if it is complete.
@@ -132,6 +142,10 @@ impl Decoder {
             }
             method::BLOCKED => Event::Blocked(Some(name(r)?)),
             method::UNBLOCKED => Event::Blocked(None),
+            method::START => {
+                self.cluster_name = cluster_name(r);
+                Event::Method(method, 0)
+            }
             method::TUNE => Event::Method(method, r.u16().and_then(|_channels| r.u32())?),
             method::DECLARE_OK => {
                 Event::Method(method, r.short_string().and_then(|_name| r.u32())?)

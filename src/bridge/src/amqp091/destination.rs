@@ -42,6 +42,7 @@ pub(crate) async fn open(
     queue: Option<&Queue>,
 ) -> Result<Box<dyn Destination>, Failure> {
     let mut connection = Connection::open(cx, uris).await?;
+    *cx.meter.destination_cluster.lock() = connection.cluster_name();
     let found = match (queue, cx.definition.changes.fixed_exchange()) {
         (Some(queue), _) => connection.ensure_queue(queue, cx.is_test).await,
         (None, None | Some("")) => Ok(0),

@@ -1,5 +1,6 @@
 //! Consumes a queue or a stream of this broker.
 
+mod frontier;
 mod leased;
 pub(crate) mod stream;
 
@@ -11,19 +12,19 @@ use std::time::Duration;
 use isthmus_amqp091::codec::deaths;
 use isthmus_broker::{Answer, Client, Consume, Consumer, Message as Delivered, Receive, User};
 use isthmus_model::{
-    Action, AttachMode, BindingDef, CommandError, Delivery, Destination, EncodingId, Encodings,
-    IdSalt, Outcome, QueueDescription, RecordFlags, Resource, Settlement, SharedFilter, Span,
-    Table, TopologyChange,
+    Action, AttachMode, BindingDef, Delivery, Destination, EncodingId, Encodings, IdSalt, Outcome,
+    QueueDescription, RecordFlags, Resource, Settlement, SharedFilter, Span, Table, TopologyChange,
 };
 use isthmus_selector::Selected;
 use tokio::time::Instant;
 
+pub(crate) use self::frontier::Frontier;
 use self::leased::LeasedSource;
 use self::stream::StreamSource;
 use super::{change, ensure_queue};
 use crate::context::{Context, check_access};
 use crate::definition::{Consuming, Output, Place, declares_stream};
-use crate::end::{Failure, Received, Source, Work};
+use crate::end::{Failure, Received, Source, Window, Work};
 use crate::expiry::Expiry;
 use crate::message::{Id, Message, Receipt, hash, matches_any};
 use crate::supervisor::Shared;
@@ -57,6 +58,8 @@ struct LocalSource {
     settling: VecDeque<(Answer, Vec<Id>)>,
     ticks: u64,
     queue_ttl_ms: Option<u64>,
+    frontier: Option<Frontier>,
+    is_destination_down: bool,
 }
 
 pub(crate) async fn open(
@@ -73,7 +76,7 @@ pub(crate) async fn open(
         Some(endpoint) => Some(endpoint.forwarder().await.map_err(Failure::temporary)?),
         None => None,
     };
-    let source = LocalSource {
+    let mut source = LocalSource {
         expects_notifications: forwarder.is_some(),
         must_yield: false,
         forwarder,
@@ -90,6 +93,8 @@ pub(crate) async fn open(
         settling: VecDeque::new(),
         ticks: 0,
         queue_ttl_ms: None,
+        frontier: None,
+        is_destination_down: false,
     };
     let definition = &cx.definition;
     match (stream, &definition.output) {
@@ -99,6 +104,10 @@ pub(crate) async fn open(
             if definition.input.can_lease(definition.leaves_unselected) =>
         {
             LeasedSource::open(source, &function.region, how.batch_size).await
+        }
+        _ if Frontier::is_kept(definition) && !cx.is_test => {
+            source.frontier = Some(Frontier::load(cx, &source.client, &from.queue.name).await?);
+            Ok(Box::new(source))
         }
         _ => Ok(Box::new(source)),
     }
@@ -236,6 +245,48 @@ impl LocalSource {
         message
     }
 
+    /// Waits for one event, which may leave nothing for the pump. Cancel safe.
+    async fn step(&mut self, room: usize) -> Result<Option<Received>, Failure> {
+        if let Some(frontier) = &mut self.frontier {
+            let released = frontier.release(room, self.is_destination_down);
+            if !released.is_empty() {
+                return Ok(Some(Received::Messages(released)));
+            }
+        }
+        let takes = room > 0 && !self.frontier.as_ref().is_some_and(Frontier::has_waiting);
+        let (settling, consumer, frontier) = (
+            self.settling.front_mut(),
+            self.consumer.as_mut().filter(|_| takes),
+            self.frontier.as_mut(),
+        );
+        tokio::select! {
+            biased;
+            Some(answer) = async { Some((&mut settling?.0).await) } => {
+                let ids = self.settling.pop_front().map(|(_, ids)| ids);
+                answer?;
+                Ok(Some(Received::Confirmed(ids.unwrap_or_default())))
+            }
+            Some(moved) = async { Some(frontier?.moved().await) } => {
+                moved?;
+                Ok(None)
+            }
+            Some(delivered) = async { Some(consumer?.next_up_to(room).await) } => {
+                let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
+                let messages: Vec<_> = delivered.iter().map(|each| self.take(each)).collect();
+                self.expects_notifications = messages.iter().any(|one| one.notification.is_some());
+                self.must_yield = self.expects_notifications;
+                let Some(frontier) = &mut self.frontier else {
+                    return Ok(Some(Received::Messages(messages)));
+                };
+                for (each, message) in delivered.iter().zip(messages) {
+                    frontier.push(each.delivery(), message);
+                }
+                Ok(None)
+            }
+            else => pending().await,
+        }
+    }
+
     /// The upkeep of each second.
     async fn review(&mut self) -> Result<QueueDescription, Failure> {
         // The broker checks a consumer only when it attaches, and a bridge stays for ever.
@@ -291,29 +342,20 @@ impl Source for LocalSource {
         })
     }
 
+    fn set_window(&mut self, window: Window) {
+        self.is_destination_down = window == Window::Reduced(0);
+    }
+
     fn next(&mut self, room: usize) -> Work<'_, Received> {
         Box::pin(async move {
             if std::mem::take(&mut self.must_yield) {
                 tokio::task::yield_now().await;
             }
             let room = if self.expects_notifications { room.min(NOTIFICATIONS_MAX) } else { room };
-            let (settling, consumer) =
-                (self.settling.front_mut(), self.consumer.as_mut().filter(|_| room > 0));
-            tokio::select! {
-                biased;
-                Some(answer) = async { Some((&mut settling?.0).await) } => {
-                    let ids = self.settling.pop_front().map(|(_, ids)| ids);
-                    answer?;
-                    Ok(Received::Confirmed(ids.unwrap_or_default()))
+            loop {
+                if let Some(received) = self.step(room).await? {
+                    return Ok(received);
                 }
-                Some(delivered) = async { Some(consumer?.next_up_to(room).await) } => {
-                    let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
-                    let messages: Vec<_> = delivered.iter().map(|each| self.take(each)).collect();
-                    self.expects_notifications = messages.iter().any(|one| one.notification.is_some());
-                    self.must_yield = self.expects_notifications;
-                    Ok(Received::Messages(messages))
-                }
-                else => pending().await,
             }
         })
     }
@@ -340,7 +382,11 @@ impl Source for LocalSource {
             let held = give_back(&mut self.unsettled);
             let answer =
                 self.client.settle(held.chain(unread.iter().map(|each| each.settled(GIVE_BACK))));
-            answer.await.map(drop).map_err(CommandError::into)
+            answer.await?;
+            if let Some(frontier) = self.frontier.take() {
+                frontier.close().await?;
+            }
+            Ok(())
         })
     }
 }

@@ -27,7 +27,7 @@ const KINESIS_REQUESTS_MAX: usize = 16;
 const REQUEST_BYTES: usize = 700;
 const ENTRY_BYTES: usize = 200;
 
-/// Messages in a batch to a broker.
+/// Messages in a batch to a broker, unless it is remote and the prefetch count is higher.
 const BROKER_BATCH_MAX: usize = 2_000;
 
 /// See the module's documentation.
@@ -42,6 +42,7 @@ pub(super) struct Pace {
     pub(super) resume_at: Instant,
     /// Messages in the next batch.
     pub(super) batch: usize,
+    batch_max: usize,
     requests: usize,
     requests_max: usize,
     was_throttled: bool,
@@ -59,6 +60,10 @@ impl Pace {
             Output::Aws(..) => (AWS_BATCH_MAX, AWS_REQUESTS_MAX, Duration::ZERO),
             Output::Kinesis(..) => (KINESIS_BATCH_MAX, KINESIS_REQUESTS_MAX, Duration::ZERO),
             Output::Lambda(_, how) => (how.batch_size, how.concurrency, how.function_timeout),
+            // One batch is in flight, so its size bounds the rate over a long round trip.
+            Output::Amqp091(..) => {
+                (BROKER_BATCH_MAX.max(cx.definition.prefetch.into()), 1, Duration::ZERO)
+            }
             _ => (BROKER_BATCH_MAX, 1, Duration::ZERO),
         };
         Pace {
@@ -69,6 +74,7 @@ impl Pace {
             backoff: Backoff::default(),
             resume_at: Instant::now(),
             batch,
+            batch_max: batch,
             requests,
             requests_max: requests,
             was_throttled: false,
@@ -105,7 +111,7 @@ impl Pace {
     pub(super) fn succeed(&mut self) {
         self.backoff.failures = 0;
         if !self.is_aws {
-            self.batch = (self.batch * 2).min(BROKER_BATCH_MAX);
+            self.batch = (self.batch * 2).min(self.batch_max);
         }
     }
 

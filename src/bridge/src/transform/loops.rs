@@ -6,12 +6,14 @@
 //! A bridge that subscribes gets copies. Its entry is `MARK@ADDRESS`, with a hash of the address that
 //! it heard the message at. It drops a copy that it has heard there before, or that it would send to
 //! an address in the list. Chains of bridges pass, and a pair in both directions makes no echo.
+//! It also drops a copy that a federation link has brought from the exchange that it would go to.
 
 use isthmus_model::Value;
+use isthmus_model::federation::RECEIVED_FROM;
 
 use super::Fate;
 use crate::context::Context;
-use crate::definition::{Input, Output, Uri};
+use crate::definition::{AMQP, Input, Output, Uri};
 use crate::message::{Message, hash};
 
 /// The header with the entries, separated by commas.
@@ -34,7 +36,11 @@ pub(super) fn around(
     let heard_at = source_address(cx, message);
     let entry = heard_at.as_ref().map_or_else(|| cx.mark.clone(), |at| format!("{}@{at}", cx.mark));
     let crossed = path.split(',').filter(|other| *other == entry).count();
+    let came_from = heard_at.as_ref().map(|_| exchanges_passed(cx, message)).unwrap_or_default();
     change(message);
+    if came_from.contains(&message.exchange) {
+        return Fate::Drop;
+    }
     if heard_at.is_some() && !path.is_empty() {
         let visited: Vec<&str> =
             path.split(',').filter_map(|each| Some(each.split_once('@')?.1)).collect();
@@ -55,6 +61,35 @@ pub(super) fn around(
         Value::String(if path.is_empty() { entry } else { format!("{path},{entry}") }),
     );
     Fate::Forward
+}
+
+/// The exchanges at the destination from which federation links have taken the message.
+fn exchanges_passed(cx: &Context, message: &Message) -> Vec<String> {
+    let (Output::Amqp091(uris, _), Some(Value::List(entries))) =
+        (&cx.definition.output, message.properties.headers.get(RECEIVED_FROM))
+    else {
+        return Vec::new();
+    };
+    let cluster = cx.meter.destination_cluster.lock();
+    let passed = |entry: &Value| {
+        let Value::Map(entry) = entry else { return None };
+        let text = |key| entry.get(key).and_then(Value::as_str);
+        let source = text("uri").and_then(|uri| Uri::parse(uri, AMQP).ok());
+        let has_name = cluster.is_some() && text("cluster-name") == cluster.as_deref();
+        let is_there = |uri: &Uri| {
+            text("vhost") == Some(uri.vhost())
+                && (has_name || source.as_ref().is_some_and(|it| it.origin() == uri.origin()))
+        };
+        text("exchange").filter(|_| uris.iter().any(is_there)).map(str::to_owned)
+    };
+    entries.iter().filter_map(passed).collect()
+}
+
+/// Whether `path` has the entry of a bridge that heard the message at a local address, which
+/// begins with the mark of the virtual host.
+pub(crate) fn was_heard_at(path: &str, local: [&str; 4]) -> bool {
+    let mut own = path.split(',').filter(|entry| entry.starts_with(local[0]));
+    own.any(|entry| entry.split_once('@').is_some_and(|(_, at)| at == address(local)))
 }
 
 /// `None` if the bridge does not subscribe.

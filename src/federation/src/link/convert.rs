@@ -8,6 +8,8 @@ use isthmus_amqp091::codec::envelope::{Envelope, MessageId};
 use isthmus_amqp091::codec::fields::Fields;
 use isthmus_amqp091::codec::head::Head;
 use isthmus_amqp091::codec::table::{self, Entries};
+use isthmus_bridge::remote::Echoes;
+use isthmus_broker::Broker;
 use isthmus_model::federation::{HopLimit, POSSIBLE_DUPLICATE, RECEIVED_FROM, Relay};
 use isthmus_model::{Annotations, EncodingId, Encodings, RecordFlags, RecordOptions, Table, Value};
 
@@ -39,6 +41,7 @@ pub(super) struct Converter {
     encodings: Encodings,
     trusts_user_id: bool,
     limit: HopLimit,
+    echoes: Echoes,
     /// This link's entry in `x-received-from`, without what differs between messages.
     origin: Table,
     /// The whole header of a message that comes straight from its publisher, and was not redelivered.
@@ -53,7 +56,7 @@ fn marked_as_duplicate(mut annotations: Annotations) -> Arc<Annotations> {
 }
 
 impl Converter {
-    pub(super) fn new(plan: &Plan, server: &Server, encodings: Encodings) -> Converter {
+    pub(super) fn new(plan: &Plan, server: &Server, broker: &Broker) -> Converter {
         let (kind, name, settings) =
             (plan.key.kind, Arc::clone(&plan.key.name), &plan.upstream.settings);
         let mut origin =
@@ -72,7 +75,8 @@ impl Converter {
             },
             kind,
             name,
-            encodings,
+            encodings: broker.encodings(),
+            echoes: Echoes::new(broker, &plan.key.vhost),
             trusts_user_id: settings.trusts_user_id,
             limit: HopLimit {
                 hops_max: settings.hops_max,
@@ -191,7 +195,7 @@ impl Converter {
         let path =
             table::find(old, RECEIVED_FROM).map(|entry| table::read(entry.raw)).transpose()?;
         let path = path.and_then(|mut one| one.0.pop()).map(|(_, path)| path);
-        if !is_queue && !self.limit.allows(path.as_ref()) {
+        if !is_queue && (!self.limit.allows(path.as_ref()) || self.is_echo(old, delivery)) {
             return Ok(None);
         }
         let path = if let Some(Value::List(path)) = path { path } else { Vec::new() };
@@ -223,6 +227,14 @@ impl Converter {
             new.extend(self.received_from(path, delivery.redelivered));
         }
         Ok(Some(new))
+    }
+
+    /// Whether a bridge has taken the message from the exchange that it would go to.
+    fn is_echo(&self, headers: &[u8], delivery: &Delivery) -> bool {
+        table::find(headers, Echoes::HEADER).is_some_and(|path| {
+            let [path, key] = [path.value, &delivery.routing_key].map(String::from_utf8_lossy);
+            self.echoes.is_echo(&path, &self.name, &key)
+        })
     }
 
     /// The header with this link in front of `path`. A queue's upstream is listed once, with a count.

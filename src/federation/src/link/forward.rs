@@ -33,7 +33,7 @@ impl<'l> Forwarder<'l> {
         recent: &'l mut Recent,
     ) -> Result<Forwarder<'l>, Failure> {
         let client = link.shared.client(&link.plan.upstream).await?;
-        let converter = Converter::new(&link.plan, server, link.shared.options.broker.encodings());
+        let converter = Converter::new(&link.plan, server, &link.shared.options.broker);
         Ok(Forwarder { link, client, converter, recent, stored_upto: None })
     }
 

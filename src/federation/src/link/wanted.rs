@@ -43,6 +43,12 @@ pub(crate) fn upstream_binding(
         // Other members bind at each member themselves.
         Destination::Exchange(name) if name.starts_with(MESH_PREFIX) => return None,
         Destination::Exchange(_) => false,
+        // The bridge would drop all that the link brings for it.
+        Destination::Queue(name)
+            if !is_mesh && rules.is_bridged_to(name, &plan.upstream, plan.remote_name()) =>
+        {
+            return None;
+        }
         // Only this broker knows the SNS subscription that a mark stands for.
         Destination::Queue(_) if !is_mesh || def.arguments.get(MARK).is_some() => false,
         Destination::Queue(name) => {
