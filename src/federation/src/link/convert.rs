@@ -59,8 +59,8 @@ impl Converter {
     pub(super) fn new(plan: &Plan, server: &Server, broker: &Broker) -> Converter {
         let (kind, name, settings) =
             (plan.key.kind, Arc::clone(&plan.key.name), &plan.upstream.settings);
-        let mut origin =
-            table_of([("uri", text(&server.uri)), (kind.name(), text(plan.remote_name()))]);
+        // RabbitMQ's links write the local name here, even if the one upstream differs.
+        let mut origin = table_of([("uri", text(&server.uri)), (kind.name(), text(&name))]);
         if kind == LinkKind::Exchange {
             origin.merge(&table_of([
                 ("cluster-name", text(&server.cluster)),
