@@ -43,7 +43,7 @@ FUZZ_SECONDS ?= 60
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
 
 .PHONY: test test-rust test-doc test-clients test-aws test-bridges tools check fix audit pictures
-.PHONY: check-macos bench soak soak-kinesis sim fuzz build optimised dist deb
+.PHONY: check-macos bench soak soak-federation soak-kinesis sim fuzz build optimised dist deb
 
 test: test-rust test-doc test-clients test-aws test-bridges
 
@@ -208,7 +208,9 @@ bench: build $(VENV)/requirements.txt
 	tools/load/load-peers
 	status=0; for load in cluster backlog growth syncs import bridges sqs sns console lists scheduler streams kinesis encryption rotation; do \
 	  tools/python tools/load/load_$$load.py || status=$$?; \
-	done; tools/python tools/load/sns_scale.py || status=$$?; exit $$status
+	done; for load in sns_scale federation; do \
+	  tools/python tools/load/$$load.py || status=$$?; \
+	done; exit $$status
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 # It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO, and helm and docker-compose on the PATH.
@@ -216,7 +218,7 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(PYTEST) -m soak --timeout=3600 -rP
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
-	$(MAKE) soak-kinesis
+	$(MAKE) soak-federation soak-kinesis
 	tools/build/conda-install opentofu terraform-provider-aws
 	$(PYTEST_SQS) firehose/soak_tofu.py --timeout=3600
 	command -v vault || tools/build/conda-install vault
@@ -234,6 +236,14 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	export ISTHMUS_TEST_PROGRAM=$(abspath tests/clients/aws-sdk-rust/target/debug/isthmus-test-aws-sdk); \
 	$(PYTEST_SQS) suite_program.py
 soak: export ISTHMUS_SOAK := 1
+
+# Federation links with Isthmus, RabbitMQ 3.10 and RabbitMQ 4 at either end, in their long forms.
+# ISTHMUS_OLD_BIN_3 names the release dfe51ce2; in `make soak` the upgrade tests have built it.
+soak-federation: build $(VENV)/requirements.txt
+	tools/build/apt-install rabbitmq-server
+	RABBITMQ_PREFIX=$${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}; \
+	export RABBITMQ_PREFIX ISTHMUS_SOAK=1; \
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider federation/test_link_*.py
 
 # Amazon's KCL on three nodes, and the lifetimes and memory of readers. Needs Java and a network
 # namespace. The jars come from LocalStack's package of KCL, and are used only by this test.
