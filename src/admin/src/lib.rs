@@ -20,9 +20,9 @@ mod traffic;
 
 pub use api::{
     Api, ApiError, AwsStreams, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, EncryptionFailure,
-    EncryptionOperation, EncryptionRequest, EncryptionRequests, EncryptionResult, KeyProblems,
-    MqttMapping, OtherNodes, RequestedFor, SnsList, Sqs, SqsCaller, StreamService, TopicMetrics,
-    Topics,
+    EncryptionOperation, EncryptionRequest, EncryptionRequests, EncryptionResult, Federation,
+    FederationLink, KeyProblems, LinkState, Mesh, MqttMapping, OtherNodes, RequestedFor, SnsList,
+    Sqs, SqsCaller, StreamService, TopicMetrics, Topics,
 };
 pub use axum::Router;
 pub use health::{Role, Status};

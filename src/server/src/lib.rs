@@ -23,6 +23,7 @@ mod default_user;
 mod definitions;
 mod descriptors;
 mod encryption;
+mod federation;
 mod firehose;
 mod health_cli;
 mod listeners;

@@ -4,7 +4,9 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use isthmus_definitions::objects::parameter::{CLUSTER_NAME, VALUE, check_global, table};
+use isthmus_definitions::objects::parameter::{
+    CLUSTER_NAME, DEFAULT_CLUSTER_NAME, check_global, cluster_name, table,
+};
 use isthmus_model::{SettingKey, SettingKind};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -12,20 +14,23 @@ use serde_json::{Value, json};
 use super::body::Body;
 use super::{Api, ApiError, ApiState};
 
-/// The name while none is set. It is stored, because host names and members change.
-const DEFAULT: &str = "default_cluster_name";
-
 impl Api {
     pub(super) fn cluster_name(&self) -> String {
-        self.stored_name(SettingKind::GlobalParameter, CLUSTER_NAME)
-            .or_else(|| self.stored_name(SettingKind::Parameter, DEFAULT))
-            .unwrap_or_else(|| self.first_node_name())
+        let stored = || Some(cluster_name(&self.broker().ok()?.settings().borrow())?.to_owned());
+        let of_mesh = self.mesh().map(|mesh| mesh.name.clone());
+        of_mesh.or_else(stored).unwrap_or_else(|| self.first_node_name())
     }
 
-    fn stored_name(&self, kind: SettingKind, name: &str) -> Option<String> {
-        let settings = self.broker().ok()?.settings();
-        let settings = settings.borrow();
-        Some(settings.get(&SettingKey::global(kind, name))?.get(VALUE)?.as_str()?.to_owned())
+    /// Refuses a name other than the one that `[mesh]` sets.
+    pub(super) fn check_rename(&self, name: Option<&str>) -> Result<(), ApiError> {
+        match self.mesh() {
+            Some(mesh) if name != Some(mesh.name.as_str()) => Err(ApiError::Invalid(format!(
+                "the cluster name '{}' is set by mesh.name; change it in the configuration of \
+                 every member",
+                mesh.name
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Stores the default name of the cluster, unless an earlier leader has.
@@ -33,7 +38,7 @@ impl Api {
     /// # Errors
     /// If the broker is stopping or does not lead.
     pub async fn keep_cluster_name(&self) -> Result<(), ApiError> {
-        let key = SettingKey::global(SettingKind::Parameter, DEFAULT);
+        let key = SettingKey::global(SettingKind::Parameter, DEFAULT_CLUSTER_NAME);
         if self.settings().await?.get(&key).is_some() {
             return Ok(());
         }
@@ -53,6 +58,7 @@ pub(super) async fn get(State(api): ApiState) -> Json<Value> {
 pub(super) async fn put(State(api): ApiState, body: Body<Named>) -> Result<StatusCode, ApiError> {
     let Named { name } = body.0?;
     check_global(CLUSTER_NAME, &name)?;
+    api.check_rename(name.as_str())?;
     let key = SettingKey::global(SettingKind::GlobalParameter, CLUSTER_NAME);
     api.set(key, Some(table(name))).await?;
     Ok(StatusCode::NO_CONTENT)

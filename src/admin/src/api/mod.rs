@@ -27,6 +27,7 @@ mod delivery_streams;
 mod encryption;
 mod error;
 mod exchanges;
+mod federation;
 mod fetch;
 mod findings;
 mod fixed;
@@ -99,6 +100,7 @@ use self::caller::Logins;
 pub use self::definitions::BYTES_MAX as DEFINITIONS_BYTES_MAX;
 pub use self::encryption::{EncryptionFailure, EncryptionOperation, EncryptionResult, KeyProblems};
 pub use self::error::ApiError;
+pub use self::federation::{Federation, FederationLink, LinkState, Mesh};
 pub use self::findings::{EncryptionRequest, EncryptionRequests, RequestedFor};
 use self::login::{Cookies, Failures};
 pub use self::mqtt::MqttMapping;
@@ -114,6 +116,7 @@ use crate::{Metrics, Status};
 pub struct Api {
     broker: OnceLock<Broker>,
     bridges: OnceLock<Arc<dyn Bridges>>,
+    federation: OnceLock<Arc<dyn Federation>>,
     logins: Logins,
     single_sign_on: OnceLock<Arc<SingleSignOn>>,
     cookies: Cookies,
@@ -164,6 +167,7 @@ impl Api {
         Api {
             broker: OnceLock::new(),
             bridges: OnceLock::new(),
+            federation: OnceLock::new(),
             logins,
             single_sign_on: OnceLock::new(),
             cookies: Cookies::new(access_keys.ring().clone()),

@@ -5,7 +5,8 @@ use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use isthmus_definitions::objects::parameter::{
-    BRIDGE_COMPONENT, VALUE, all, all_global, check_component, check_global, table,
+    BRIDGE_COMPONENT, CLUSTER_NAME, VALUE, all, all_global, check_component, check_global,
+    is_federation, table,
 };
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
 use serde_json::{Map, Value};
@@ -13,6 +14,7 @@ use serde_json::{Map, Value};
 use super::body::Body;
 use super::bridges::{self, BridgeAction};
 use super::caller::{Caller, Tag};
+use super::federation::upstreams;
 use super::{Api, ApiError, ApiState};
 
 /// Components whose parameters are settings of their own here, and where these are set.
@@ -115,6 +117,9 @@ pub(super) async fn put(
         let action = BridgeAction::Define(convert::value(given(body)?));
         return bridges::act(&api, &caller, (&path.1, &path.2), action).await;
     }
+    if is_federation(&path.0) {
+        return upstreams::put(&api, &caller, (&path.0, key), convert::value(given(body)?)).await;
+    }
     set(&api, key, given(body)?).await
 }
 
@@ -127,6 +132,9 @@ pub(super) async fn delete(
     if path.0 == BRIDGE_COMPONENT {
         return bridges::act(&api, &caller, (&path.1, &path.2), BridgeAction::Named("delete"))
             .await;
+    }
+    if is_federation(&path.0) {
+        return upstreams::delete(&api, &caller, key).await;
     }
     remove(&api, key).await
 }
@@ -159,6 +167,9 @@ pub(super) async fn put_global(
     caller.must_be(Tag::Administrator)?;
     let value = given(body)?;
     check_global(&name, &value)?;
+    if name == CLUSTER_NAME {
+        api.check_rename(value.as_str())?;
+    }
     set(&api, SettingKey::global(SettingKind::GlobalParameter, &name), value).await
 }
 
@@ -168,5 +179,8 @@ pub(super) async fn delete_global(
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_be(Tag::Administrator)?;
+    if name == CLUSTER_NAME {
+        api.check_rename(None)?;
+    }
     remove(&api, SettingKey::global(SettingKind::GlobalParameter, &name)).await
 }

@@ -17,7 +17,7 @@ use super::caller::{Caller, Tag};
 use super::{
     Api, ApiError, access_keys, act, activity, backup, behaviours, bindings, bridges, channels,
     checks, cluster_name, columns, connection_groups, connections, consumers, data_streams,
-    definitions, delivery_streams, encryption, exchanges, fetch, findings, fixed, flow,
+    definitions, delivery_streams, encryption, exchanges, federation, fetch, findings, fixed, flow,
     global_search, history, iam, jms, jobs, keys, limits, login, matches, may, messages, mobile,
     mqtt, nodes, openapi, overview, parameters, permissions, policies, publish, queues, retained,
     route, scheduled, sessions, sqs, streams, topics, trace, transactions, users, vhosts,
@@ -354,6 +354,15 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/shovels/vhost/{vhost}/{name}" management bridges::get_shovels "One of them";
     delete "/api/shovels/vhost/{vhost}/{name}" policymaker bridges::delete "Delete a bridge";
     delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker bridges::restart "Restart a bridge";
+
+    // Federation. The parameters `federation-upstream` and `federation-upstream-set` define upstreams.
+    get    "/api/mesh" management federation::summary::get "The mesh members, upstreams and downstream brokers, each with the totals of its links";
+    get    "/api/federation-links" monitoring federation::links::list "All federation links; filter with `queue`, `exchange` or `upstream`";
+    get    "/api/federation-links/state/down" monitoring federation::links::list_down "The federation links that are down";
+    get    "/api/federation-links/{vhost}" monitoring federation::links::list "The federation links of a virtual host";
+    get    "/api/federation-links/{vhost}/state/down" monitoring federation::links::list_down "The federation links of a virtual host that are down";
+    delete "/api/federation-links/vhost/{vhost}/{id}/{node}/restart" policymaker federation::links::restart "Restart a federation link";
+    post   "/api/federation-upstreams/{vhost}/{name}/resume" policymaker federation::upstreams::resume "Resume an imported upstream, and become its owner";
 
     // Limits.
     get    "/api/user-limits" monitoring limits::list_users "The limits of all users";

@@ -1,7 +1,7 @@
 //! Parameters of virtual hosts, and global parameters.
 
 use isthmus_broker::Settings;
-use isthmus_model::{SettingKind, Table, json as convert};
+use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
 use serde_json::{Value, json};
 
 use crate::Error;
@@ -9,13 +9,40 @@ use crate::Error;
 /// The component of the parameters that define bridges.
 pub const BRIDGE_COMPONENT: &str = "shovel";
 
+/// The component of the parameters that define federation upstreams.
+pub const UPSTREAM_COMPONENT: &str = "federation-upstream";
+
+/// The component of the parameters that define upstream sets.
+pub const UPSTREAM_SET_COMPONENT: &str = "federation-upstream-set";
+
+/// The field of a stored upstream with the internal user who defined it.
+pub const OWNER: &str = "owner";
+
+/// The same for an administrator from another authentication backend.
+pub const EXTERNAL_OWNER: &str = "external-owner";
+
 /// The field of a request, and of a stored parameter, that has its value.
 pub const VALUE: &str = "value";
 
 /// The global parameter with the name that an operator has given the cluster.
 pub const CLUSTER_NAME: &str = "cluster_name";
 
+/// The setting with the name while none is set. It is stored, because host names and members change.
+pub const DEFAULT_CLUSTER_NAME: &str = "default_cluster_name";
+
 const CLUSTER_NAME_BYTES_MAX: usize = 255;
+
+/// The stored name of the cluster.
+pub fn cluster_name(settings: &Settings) -> Option<&str> {
+    let stored = |kind, name| settings.get(&SettingKey::global(kind, name))?.get(VALUE)?.as_str();
+    stored(SettingKind::GlobalParameter, CLUSTER_NAME)
+        .or_else(|| stored(SettingKind::Parameter, DEFAULT_CLUSTER_NAME))
+}
+
+/// Whether the parameters of `component` define upstreams or upstream sets.
+pub fn is_federation(component: &str) -> bool {
+    [UPSTREAM_COMPONENT, UPSTREAM_SET_COMPONENT].contains(&component)
+}
 
 /// Checks the value of a global parameter that the broker itself reads.
 ///

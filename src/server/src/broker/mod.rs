@@ -13,6 +13,7 @@ use isthmus_aws::Endpoint;
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{Refusal, RefusalKind};
 use isthmus_contract::Shortage;
+use isthmus_definitions::objects::parameter;
 use isthmus_model::Behaviour;
 use tokio::net::TcpStream;
 
@@ -35,6 +36,8 @@ pub(crate) struct Broker {
     handshake_timeout: Duration,
     data_dir: PathBuf,
     aws: Endpoint,
+    /// `mesh.name`, which overrides the stored cluster name.
+    mesh_name: Option<Arc<str>>,
 }
 
 impl Broker {
@@ -88,7 +91,23 @@ impl Broker {
         let data_dir = config.data_dir().to_owned();
         let aws = crate::aws::endpoint(&config, &broker, &users, sns, firehose);
         let stream = Arc::new(config.stream.clone());
-        Ok(Self { broker, protocols, detection, stream, handshake_timeout, data_dir, aws })
+        let mesh_name = config.mesh.settings().map(|mesh| mesh.name.into());
+        Ok(Self {
+            broker,
+            protocols,
+            detection,
+            stream,
+            handshake_timeout,
+            data_dir,
+            aws,
+            mesh_name,
+        })
+    }
+
+    /// The cluster's current name, once it has one.
+    fn cluster_name(&self) -> Option<Arc<str>> {
+        let stored = || parameter::cluster_name(&self.broker.settings().borrow()).map(Arc::from);
+        self.mesh_name.clone().or_else(stored)
     }
 
     /// The protocols that clients may speak.
@@ -152,6 +171,7 @@ impl Broker {
         }
         let stream_names = self.broker.settings().borrow().is_enabled(Behaviour::StreamArguments);
         let open_session = Arc::clone(&protocol.open_session);
+        let cluster_name = self.cluster_name();
         let session = move |id, now| {
             let client = NewClient {
                 id,
@@ -159,6 +179,7 @@ impl Broker {
                 nonce: u128::from_le_bytes(random[1]) as u64,
                 address,
                 advertised: &advertised,
+                cluster_name: cluster_name.as_ref(),
                 is_tls,
                 has_certificate,
                 allows_anonymous,

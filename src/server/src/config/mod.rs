@@ -16,6 +16,7 @@ mod elsewhere;
 pub(crate) mod encryption;
 mod keys;
 mod listen;
+mod mesh;
 mod mqtt;
 mod oidc;
 mod openwire;
@@ -105,6 +106,8 @@ pub(crate) struct Config {
     pub(crate) aws: Aws,
     /// `[[bridges]]`, `[[bridge_grants]]` and `[secrets]`
     pub(crate) bridges: isthmus_bridge::Config,
+    /// `[mesh]`
+    pub(crate) mesh: mesh::Mesh,
     /// `[outgoing]`
     pub(crate) outgoing: outgoing::Outgoing,
     /// `[websocket]`
@@ -513,6 +516,7 @@ impl Config {
             .into_iter()
             .chain(self.cluster.check())
             .chain(self.bridges.check())
+            .chain(self.mesh.check(&self.bridges))
             .chain(self.encryption.check())
         {
             report(key, message);

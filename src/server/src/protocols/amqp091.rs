@@ -24,7 +24,10 @@ pub(super) const ROW: Protocol = Protocol {
         let shared = settings(config, encodings);
         Arc::new(move |client, now| {
             let NewClient { id, name_secret, has_certificate, handshake_timeout, .. } = client;
-            let shared = shared.clone();
+            let mut shared = shared.clone();
+            if let Some(name) = client.cluster_name {
+                shared.cluster_name = Arc::clone(name);
+            }
             let config =
                 SessionConfig { id, name_secret, has_certificate, handshake_timeout, ..shared };
             Box::new(Amqp091Session::new(config, now))

@@ -108,6 +108,8 @@ pub(crate) struct NewClient<'a> {
     pub(crate) address: IpAddr,
     /// See [`Client::advertised`](crate::any::Client::advertised).
     pub(crate) advertised: &'a str,
+    /// The cluster's name, once it has one.
+    pub(crate) cluster_name: Option<&'a Arc<str>>,
     /// Whether it connected over TLS.
     pub(crate) is_tls: bool,
     /// Whether it has shown a client certificate, by which it may log in.

@@ -9,6 +9,7 @@ use isthmus_admin::Status;
 use isthmus_bridge::Bridges;
 use isthmus_broker::storage::SharedStorage;
 use isthmus_broker::{Environment, HandOverError, ServiceRunner};
+use isthmus_federation::Federation;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -57,6 +58,7 @@ pub(crate) struct Server {
     /// Tasks that run while this node leads.
     leader_services: ServiceRunner,
     bridges: Arc<Bridges>,
+    federation: Arc<Federation>,
     management: Management,
     /// `None` if messages are not traced.
     traces: Option<Traces>,
@@ -107,6 +109,8 @@ impl Server {
             Broker::start(Arc::clone(&config), storage, users.clone(), peers.clone()).await?;
         let bridges = crate::bridges::prepare(&config, broker.inner(), &users, &management.api);
         bridges.set_endpoint(broker.aws().clone());
+        let federation =
+            crate::federation::prepare(&config, broker.inner(), &users, &management.api);
         let mut leader_services = ServiceRunner::new(broker.inner().leads(), Environment::system());
         crate::aws::prepare(broker.aws(), &management.api);
         crate::sqs::prepare(broker.aws(), &management.api);
@@ -142,6 +146,7 @@ impl Server {
             background,
             leader_services,
             bridges,
+            federation,
             management,
             traces,
             data_dir,
@@ -159,12 +164,12 @@ impl Server {
         Ok(server)
     }
 
-    /// Stops in the opposite order: bridges, clients, the broker, the cluster, HTTP.
+    /// Stops in the opposite order: bridges and links, clients, the broker, the cluster, HTTP.
     pub(crate) async fn stop(mut self) {
         self.status.set_ready(false);
         // Cancels calls to the key service.
         drop(self.data_dir.master.take());
-        self.bridges.stop().await;
+        tokio::join!(self.bridges.stop(), self.federation.stop());
         if let Some(exporter) = &self.cloudwatch {
             exporter.sample().await;
         }
@@ -186,8 +191,8 @@ impl Server {
         self.management.server.stop().await;
     }
 
-    /// Makes what a new broker begins with, starts the bridges, and says where clients are served.
-    /// In a cluster that is the leader's to do, whichever node that is.
+    /// Makes what a new broker begins with, starts bridges and links, and says where clients are
+    /// served. In a cluster that is the leader's to do, whichever node that is.
     async fn prepare(
         &mut self,
         users: Users,
@@ -196,13 +201,16 @@ impl Server {
         let Some(peers) = &self.peers else {
             definitions.import(&self.management.api).await?;
             self.management.api.keep_cluster_name().await.map_err(RunError::ClusterName)?;
-            Arc::clone(&self.bridges).start(&mut self.leader_services, self.broker.inner().leads());
+            let leads = self.broker.inner().leads();
+            Arc::clone(&self.bridges).start(&mut self.leader_services, leads.clone());
+            Arc::clone(&self.federation).start(&mut self.leader_services, leads);
             return Ok(Clients::alone());
         };
         let broker = self.broker.inner();
         let (serves, served) = watch::channel(false);
         let serve = serve_for_peers(&self.broker, &self.connections, &self.management.router);
         Arc::clone(&self.bridges).start(&mut self.leader_services, served.clone());
+        Arc::clone(&self.federation).start(&mut self.leader_services, served.clone());
         peers.set_serve(served.clone(), serve);
         let cluster = &self.config.cluster;
         let (dialer, hold) = (peers.dialer.clone(), cluster.hold.0);

@@ -198,6 +198,27 @@ pub(super) fn bridge_keys() -> Vec<Key> {
     ]
 }
 
+pub(super) fn mesh_keys() -> Vec<Key> {
+    vec![
+        plain("mesh.name", |c| &mut c.mesh.name),
+        plain("mesh.members", |c| &mut c.mesh.members),
+        checked(
+            "mesh.vhosts",
+            |c| &mut c.mesh.vhosts,
+            |names| names.iter().try_for_each(|name| vhost_name(name)),
+        ),
+        plain("mesh.queues", |c| &mut c.mesh.queues),
+        plain("mesh.exchanges", |c| &mut c.mesh.exchanges),
+        ranged("mesh.prefetch", |c| &mut c.mesh.prefetch, 1..=65_535),
+        ranged(
+            "mesh.buffer_bytes",
+            |c| &mut c.mesh.buffer_bytes,
+            ByteSize::kib(1)..=ByteSize(1 << 50),
+        ),
+        plain("mesh.overflow", |c| &mut c.mesh.overflow),
+    ]
+}
+
 pub(super) fn traces_keys() -> Vec<Key> {
     vec![
         checked("traces.endpoint", |c| &mut c.traces.endpoint, |url| traces::endpoint(url)),

@@ -1,0 +1,165 @@
+//! The links and buffers of each other broker, added up.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use serde_json::{Value, json};
+
+use super::super::caller::{Caller, Tag};
+use super::super::{ApiError, ApiState, vhosts};
+use super::buffers::{self, Buffer};
+use super::links::{self, FederationLink, LinkState};
+use super::upstreams;
+
+/// The links that pull from one upstream or member.
+#[derive(Default)]
+pub(in crate::api) struct Incoming<'l>(pub(in crate::api) Vec<&'l FederationLink>);
+
+impl<'l> Incoming<'l> {
+    /// Groups links by `key`.
+    pub(in crate::api) fn group<K: Ord>(
+        links: impl IntoIterator<Item = &'l FederationLink>,
+        key: impl Fn(&'l FederationLink) -> K,
+    ) -> BTreeMap<K, Incoming<'l>> {
+        let mut groups: BTreeMap<K, Incoming<'l>> = BTreeMap::new();
+        for link in links {
+            groups.entry(key(link)).or_default().0.push(link);
+        }
+        groups
+    }
+
+    /// The link that has been in the most serious state for the longest time.
+    pub(in crate::api) fn worst(&self) -> Option<&'l FederationLink> {
+        self.0.iter().copied().max_by_key(|link| (link.state, std::cmp::Reverse(link.since_ms)))
+    }
+
+    pub(in crate::api) fn states(&self) -> BTreeMap<LinkState, u64> {
+        let mut states = BTreeMap::new();
+        for link in &self.0 {
+            *states.entry(link.state).or_default() += 1;
+        }
+        states
+    }
+
+    pub(in crate::api) fn sum(&self, of: impl Fn(&FederationLink) -> u64) -> u64 {
+        self.0.iter().map(|link| of(link)).sum()
+    }
+
+    /// `None` if no link knows its backlog.
+    pub(in crate::api) fn backlog(&self) -> Option<u64> {
+        self.0.iter().filter_map(|link| link.backlog).reduce(u64::saturating_add)
+    }
+
+    fn show(&self) -> Value {
+        let worst = self.worst();
+        let states = self.states().into_iter().map(|(state, count)| (state.name(), count));
+        json!({
+            "links": self.0.len(),
+            "states": states.collect::<BTreeMap<_, _>>(),
+            "state": worst.map_or("unused", |link| link.state.name()),
+            "error": worst.and_then(|link| link.error.as_deref()),
+            "since": worst.map(|link| link.since_ms),
+            "rate": self.0.iter().fold(0.0, |sum, link| sum + link.rate),
+            "forwarded": self.sum(|link| link.forwarded),
+            "backlog": self.backlog(),
+        })
+    }
+}
+
+/// The buffers of one downstream broker.
+#[derive(Default)]
+pub(in crate::api) struct Outgoing<'b>(pub(in crate::api) Vec<&'b Buffer>);
+
+impl<'b> Outgoing<'b> {
+    /// Groups buffers by `key`.
+    pub(in crate::api) fn group<K: Ord>(
+        buffers: impl IntoIterator<Item = &'b Buffer>,
+        key: impl Fn(&'b Buffer) -> K,
+    ) -> BTreeMap<K, Outgoing<'b>> {
+        let mut groups: BTreeMap<K, Outgoing<'b>> = BTreeMap::new();
+        for buffer in buffers {
+            groups.entry(key(buffer)).or_default().0.push(buffer);
+        }
+        groups
+    }
+
+    pub(in crate::api) fn sum(&self, of: impl Fn(&Buffer) -> u64) -> u64 {
+        self.0.iter().map(|buffer| of(buffer)).sum()
+    }
+
+    fn show(&self) -> Value {
+        json!({
+            "queues": self.0.len(),
+            "consumers": self.sum(|buffer| buffer.figures.consumers.into()),
+            "queues_without_consumer": self.sum(|buffer| (buffer.figures.consumers == 0).into()),
+            "backlog": self.sum(|buffer| buffer.figures.ready),
+            "backlog_bytes": self.sum(|buffer| buffer.figures.ready_bytes),
+            "rate": self.0.iter().fold(0.0, |sum, buffer| sum + buffer.rate),
+        })
+    }
+}
+
+/// The other members, the upstreams and the downstream brokers in the caller's virtual hosts.
+pub(in crate::api) async fn get(
+    State(api): ApiState,
+    caller: Caller,
+) -> Result<Json<Value>, ApiError> {
+    let (seen, view) = (vhosts::seen_by(&caller, &api).await?, api.view().await?);
+    let buffers = buffers::of_vhosts(&api, view.topology.clone(), seen.clone()).await?;
+    let seen: HashSet<Arc<str>> = seen.into_iter().collect();
+    let mut links = links::all(&api).await?;
+    links.retain(|link| seen.contains(&link.vhost));
+    let federation = api.federation()?;
+    let sees_all = caller.is(Tag::Monitoring);
+    let is_seen = |vhost: &&String| sees_all || seen.contains(vhost.as_str());
+    let mesh = api.mesh().filter(|mesh| mesh.vhosts.iter().any(|vhost| is_seen(&vhost)));
+    let members = mesh.map_or(&[][..], |mesh| &mesh.members);
+
+    // Members have no virtual host in these keys, since each spans all of the mesh's.
+    let mut incoming =
+        Incoming::group(&links, |link| ((!link.is_mesh).then_some(&*link.vhost), &*link.upstream));
+    let mut outgoing = Outgoing::group(&buffers, |buffer| {
+        let is_member =
+            buffer.is_mesh && members.iter().any(|(name, _)| *name == buffer.downstream);
+        ((!is_member).then_some(&*buffer.vhost), &*buffer.downstream, buffer.is_mesh)
+    });
+    let mut shown_members = Vec::new();
+    for (name, uris) in members {
+        shown_members.push(json!({
+            "name": name,
+            "uris": uris,
+            "incoming": incoming.remove(&(None, name.as_str())).unwrap_or_default().show(),
+            "outgoing": outgoing.remove(&(None, name.as_str(), true)).unwrap_or_default().show(),
+        }));
+    }
+    let mut shown_upstreams = Vec::new();
+    for upstream in upstreams::all(&view.settings).filter(|one| seen.contains(one.vhost)) {
+        let uris =
+            upstream.uris().into_iter().filter_map(|uri| federation.without_credentials(uri));
+        let links = incoming.remove(&(Some(&**upstream.vhost), upstream.name)).unwrap_or_default();
+        shown_upstreams.push(json!({
+            "vhost": &**upstream.vhost,
+            "name": upstream.name,
+            "uris": uris.collect::<Vec<_>>(),
+            "owner": upstream.owner(),
+            "paused": upstream.owner().is_none(),
+            "incoming": links.show(),
+        }));
+    }
+    let downstreams = outgoing.iter().map(|((vhost, name, is_mesh), buffers)| {
+        json!({ "vhost": vhost, "name": name, "mesh": is_mesh, "outgoing": buffers.show() })
+    });
+    let mesh_vhosts = mesh.into_iter().flat_map(|mesh| &mesh.vhosts).filter(is_seen);
+    Ok(Json(json!({
+        "name": api.cluster_name(),
+        "enabled": mesh.is_some(),
+        "vhosts": mesh_vhosts.collect::<Vec<_>>(),
+        "queues": mesh.and_then(|mesh| mesh.queues.as_deref()),
+        "exchanges": mesh.and_then(|mesh| mesh.exchanges.as_deref()),
+        "members": shown_members,
+        "upstreams": shown_upstreams,
+        "downstreams": downstreams.collect::<Vec<_>>(),
+    })))
+}

@@ -1,0 +1,115 @@
+//! Federation's place in the server: its users, and its routes in the management API.
+
+use std::sync::Arc;
+
+use isthmus_admin::{Api, FederationLink, LinkState, Mesh};
+use isthmus_bridge::State;
+use isthmus_bridge::remote::AmqpUri;
+use isthmus_broker::{Broker, Environment, User};
+use isthmus_federation::{Federation, LinkKind, LinkStatus, Options};
+use isthmus_model::{CommandError, Table, Value};
+
+use crate::config::Config;
+use crate::users::Users;
+
+/// The federation links of `broker`, which `api` manages from now on. They do not run yet.
+pub(crate) fn prepare(
+    config: &Config,
+    broker: &Broker,
+    users: &Users,
+    api: &Api,
+) -> Arc<Federation> {
+    let directory = Arc::clone(&users.directory);
+    let users = Box::new(move |name: &str| isthmus_auth::Internal::without_login(&directory, name));
+    let federation = Arc::new(Federation::new(Options {
+        broker: broker.clone(),
+        env: Environment::system(),
+        bridges: config.bridges.clone(),
+        network: Box::new(config.outgoing.network().expect("the broker has started with it")),
+        users,
+        message_bytes_max: config.limits.message_bytes_max.0,
+        mesh: config.mesh.settings(),
+    }));
+    let member = |(name, uris): (&String, &Vec<String>)| {
+        (name.clone(), uris.iter().filter_map(|uri| without_credentials(uri)).collect())
+    };
+    let mesh = federation.mesh().map(|mesh| Mesh {
+        name: mesh.name.clone(),
+        members: mesh.peers().map(member).collect(),
+        vhosts: mesh.vhosts.clone(),
+        queues: mesh.queues.clone(),
+        exchanges: mesh.exchanges.clone(),
+    });
+    api.set_federation(Arc::new(Managed { federation: Arc::clone(&federation), mesh }));
+    federation
+}
+
+fn without_credentials(uri: &str) -> Option<String> {
+    AmqpUri::parse(uri).ok().map(|uri| uri.to_string())
+}
+
+/// Joins the two crates, so that neither waits for the other in a build.
+struct Managed {
+    federation: Arc<Federation>,
+    mesh: Option<Mesh>,
+}
+
+impl isthmus_admin::Federation for Managed {
+    fn mesh(&self) -> Option<&Mesh> {
+        self.mesh.as_ref()
+    }
+
+    fn links(&self) -> Vec<FederationLink> {
+        self.federation.links().into_iter().map(convert).collect()
+    }
+
+    fn restart(&self, vhost: &str, id: &str) -> bool {
+        self.federation.restart(vhost, id)
+    }
+
+    fn parameter(
+        &self,
+        user: &dyn User,
+        vhost: &str,
+        component: &str,
+        value: Value,
+    ) -> Result<Table, CommandError> {
+        self.federation.parameter(user, vhost, component, value)
+    }
+
+    fn without_credentials(&self, uri: &str) -> Option<String> {
+        without_credentials(uri)
+    }
+}
+
+fn convert(link: LinkStatus) -> FederationLink {
+    let state = match link.state {
+        State::Starting => LinkState::Starting,
+        State::Running | State::Idle | State::Draining | State::Throttled => LinkState::Running,
+        State::Paused | State::Drained => LinkState::Paused,
+        State::Retrying | State::Stalled => LinkState::Retrying,
+        State::Refused | State::Unroutable => LinkState::Refused,
+        State::Full => LinkState::Full,
+        State::Blocked => LinkState::Blocked,
+    };
+    FederationLink {
+        id: link.id,
+        vhost: link.vhost,
+        is_queue: link.kind == LinkKind::Queue,
+        name: link.name,
+        remote_name: link.remote_name,
+        upstream: link.upstream,
+        is_mesh: link.is_mesh,
+        uri: link.uri,
+        state,
+        error: link.error,
+        since_ms: link.since_ms,
+        is_consuming: link.is_consuming,
+        forwarded: link.forwarded,
+        bytes: link.bytes,
+        repeated: link.repeated,
+        dropped: link.dropped,
+        rate: link.rate,
+        backlog: link.backlog,
+    }
+}
