@@ -12,6 +12,7 @@ import { definitions } from './pages/definitions.js'
 import { encryption } from './pages/encryption.js'
 import { exchange } from './pages/exchanges/exchange.js'
 import { exchanges } from './pages/exchanges/exchanges.js'
+import { federation } from './pages/federation/federation.js'
 import { deliveryStream } from './pages/firehose/delivery-stream.js'
 import { deliveryStreams } from './pages/firehose/delivery-streams.js'
 import { flow } from './pages/flow/flow.js'
@@ -74,6 +75,7 @@ export const PAGES = [
   { page: 'delivery-streams', label: 'Firehose', icon: 'cloud',
     open: (r) => r.names.length > 1 ? deliveryStream(r) : deliveryStreams() },
   { page: 'bridges', label: 'Bridges', icon: 'bridge', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },
+  { page: 'federation', label: 'Federation', icon: 'mesh', open: federation },
   { page: 'scheduled', label: 'Scheduled', icon: 'clock', open: scheduled },
   { page: 'transactions', label: 'Transactions', icon: 'transaction', open: transactions },
   { page: 'mobile', label: 'SMS and push', icon: 'phone',
@@ -96,7 +98,7 @@ export const PAGES = [
 /** Addresses of RabbitMQ's console and of earlier releases. */
 const ALIASES = new Map(Object.entries({
   '': 'overview', start: 'overview', activity: 'audit-log', channels: 'connections', nodes: 'cluster',
-  shovels: 'bridges', 'dynamic-shovels': 'bridges',
+  shovels: 'bridges', 'dynamic-shovels': 'bridges', 'federation-upstreams': 'federation',
 }))
 
 /** @returns {Route} */

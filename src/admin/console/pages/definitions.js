@@ -24,6 +24,13 @@ import { localList } from '../ui/list.js'
 const SECTIONS = { vhosts: 'Virtual hosts', topics: 'SNS topics', subscriptions: 'SNS subscriptions',
   sms: 'SMS settings', behaviours: 'Behaviour flags' }
 
+/** The parameters that an import leaves paused. */
+const PAUSED = [
+  { component: 'shovel', what: 'bridge', advice: 'Resume each on the Bridges page once no other broker runs it.' },
+  { component: 'federation-upstream', what: 'upstream',
+    advice: 'Resume each on the Federation page once no other broker with this cluster name uses it.' },
+]
+
 /** @param {string} text */
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1)
 
@@ -60,7 +67,7 @@ export function definitions() {
     actions(button('Preview import', preview, { tag: 'administrator', icon: 'upload', kind: 'primary' })))
   return {
     title: 'Definitions', content: [grid(exporting, importing), result.node], refresh: result.refresh,
-    description: 'Virtual hosts, users, permissions, policies, exchanges, queues, bindings, bridges and SNS topics.',
+    description: 'Virtual hosts, users, permissions, policies, exchanges, queues, bindings, bridges, upstreams and SNS topics.',
   }
 }
 
@@ -134,16 +141,18 @@ function outcome() {
 
   /** @param {LeftOut[]} leftOut */
   function show(leftOut) {
-    // The API also lists the bridges that it has imported and paused.
-    entries = leftOut.filter(({ object, code, field }) =>
-      !(object.component === 'shovel' && code === 'unsupported' && field === 'value'))
-    const paused = leftOut.length - entries.length
-    const bridges = paused > 0 && notice('info', `${counted(paused, 'bridge')} imported and paused. `,
-      'Resume each on the Bridges page once no other broker runs it.')
-    if (entries.length === 0) fill(node, notice('ok', 'All definitions were imported.'), bridges)
+    // The API also lists what it has imported and paused.
+    const isPaused = (/** @type {LeftOut} */ { object, code, field }) =>
+      PAUSED.some(({ component }) => component === object.component) && code === 'unsupported' && field === 'value'
+    entries = leftOut.filter((entry) => !isPaused(entry))
+    const paused = PAUSED.map(({ component, what, advice }) => {
+      const n = leftOut.filter((entry) => isPaused(entry) && entry.object.component === component).length
+      return n > 0 && notice('info', `${counted(n, what)} imported and paused. `, advice)
+    })
+    if (entries.length === 0) fill(node, notice('ok', 'All definitions were imported.'), ...paused)
     else {
       fill(node, notice('warning', `${counted(entries.length, 'definition')} skipped. The rest was imported.`),
-        bridges, list.node)
+        ...paused, list.node)
     }
     node.focus()
     refreshNow()

@@ -203,7 +203,7 @@ let pickers = 0
 /**
  * A name, with suggestions from a list of the API that follow what is typed.
  * @param {string} label
- * @param {() => string} path of a paged list; it may have a query
+ * @param {() => string} path of a list; it may have a query
  * @param {{ value?: string, hint?: string, placeholder?: string, isRequired?: boolean }} [options]
  */
 export function picker(label, path, { value, hint, placeholder, isRequired } = {}) {
@@ -214,8 +214,9 @@ export function picker(label, path, { value, hint, placeholder, isRequired } = {
   async function suggest() {
     const name = input.value
     const words = new URLSearchParams({ page: '1', page_size: '20', name, columns: 'name' })
-    /** @type {{ items: { name: string }[] }} */
-    const { items } = await get(`${path()}${path().includes('?') ? '&' : '?'}${words}`).catch(() => ({ items: [] }))
+    const answer = await get(`${path()}${path().includes('?') ? '&' : '?'}${words}`).catch(() => [])
+    /** @type {{ name: string }[]} parameters are not paged */
+    const items = answer.items ?? answer
     if (name === input.value) fill(suggestions, ...items.map(({ name }) => name && el('option', { value: name })))
   }
   const node = field(label, input, hint)

@@ -10,6 +10,7 @@ import { chart } from '../../ui/chart.js'
 import { ask } from '../../ui/dialog.js'
 import { objectPage } from '../../ui/object-page.js'
 import { tabs } from '../../ui/tabs.js'
+import { linksCard } from '../federation/links.js'
 import { findingNotices, getFindings } from '../overview/findings.js'
 import { publish } from '../queues/publish.js'
 import { argumentBadges, bindTo, bindingsFrom, bindingsTo } from './binding.js'
@@ -98,11 +99,12 @@ function headlines({ message_stats: counts }, history, bindings) {
 function overview(current, history) {
   const rates = chart({ title: 'Message rates', lines: ['In', 'Out'], format: rate, unit: '/s', series: history.rates })
   const details = properties()
-  const { name, type } = current()
+  const { vhost, name, type } = current()
+  const links = linksCard('exchange', vhost, name)
   const routing = name ? TYPES[type] : 'Routes each message to the queue that its routing key names. It takes no bindings.'
 
   async function refresh() {
-    const { vhost, durable, auto_delete: autoDelete, internal, policy, arguments: all } = current()
+    const { durable, auto_delete: autoDelete, internal, policy, arguments: all } = current()
     const { 'alternate-exchange': alternate, ...others } = all
     rates.update()
     details.update([
@@ -115,8 +117,9 @@ function overview(current, history) {
       ['Policy', policy && el('a', { href: `${link('policies')}?${new URLSearchParams({ name: policy })}` }, policy)],
       ['Arguments', Object.keys(others).length > 0 && argumentBadges(others)],
     ])
+    await links.refresh()
   }
-  return { content: [rates.node, card({ title: 'Details', description: routing }, details.node)], refresh }
+  return { content: [links.node, rates.node, card({ title: 'Details', description: routing }, details.node)], refresh }
 }
 
 /** @param {string} vhost @param {string} name @param {number} bindings */

@@ -51,6 +51,9 @@ const ENDPOINTS = {
 /** @type {Record<string, string>} */
 const PROTOCOL_NAMES = { http: 'HTTP API', jms: 'JMS', lambda: 'Lambda' }
 
+/** The queue in which a link of another broker buffers an exchange's messages. A virtual host may follow the peer. */
+const LINK_BUFFER = /^(?:mesh|federation): (.+) -> ([^:]+)/
+
 /** @param {string} protocol */
 export const protocolName = (protocol) => PROTOCOL_NAMES[protocol] ?? protocolOf(protocol).name
 
@@ -64,12 +67,17 @@ export function lookOf(node, vhost) {
       return { title: name, detail: `Exchange · ${node.type}`, icon: 'exchange', href: link('exchanges', vhost, name) }
     case 'topic':
       return { title: name, detail: 'SNS topic', icon: 'topic', href: link('topics', vhost, name) }
-    case 'queue':
+    case 'queue': {
+      const [, exchange, peer] = LINK_BUFFER.exec(name) ?? []
+      if (peer) {
+        return { title: `To ${peer}`, detail: backlog || `Link of ${exchange}`, icon: 'mesh', href: link('queues', vhost, name) }
+      }
       if (node.stream_messages !== undefined) {
         return { title: name, detail: `Stream · ${counted(node.stream_messages, 'message')}`,
           icon: 'stream', href: link('streams', vhost, name) }
       }
       return { title: name, detail: backlog || 'Empty', icon: 'queue', href: link('queues', vhost, name) }
+    }
     case 'bridge': {
       const { label, tone } = stateOf(/** @type {any} */ (node))
       const way = node.remote ? `${node.column ? 'To' : 'From'} ${protocolName(node.remote)}` : 'Local bridge'
@@ -92,6 +100,7 @@ export function lookOf(node, vhost) {
     case 'more':
       return { title: `and ${count(node.count)} more`, detail: backlog, icon: 'plus', href: '' }
     default:
+      if (protocol === 'federation') return { title: 'Federation links', detail: 'From other brokers', icon: 'mesh', href: link('federation') }
       return client(node, vhost)
   }
 }

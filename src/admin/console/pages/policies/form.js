@@ -30,7 +30,7 @@ function targetOf(line) {
 }
 
 /** @param {Key} key @param {any} value @param {() => string} vhost @returns {Input} */
-function inputFor({ label, type, hint, min }, value, vhost) {
+export function inputFor({ label, type, hint, min, component }, value, vhost) {
   if (type === 'count' || type === 'bytes' || type === 'time') {
     return AMOUNTS[type](label, { value, hint, min: Math.min(min ?? 0, value ?? 0) })
   }
@@ -41,6 +41,10 @@ function inputFor({ label, type, hint, min }, value, vhost) {
   if (type === 'exchange') {
     const name = picker(label, () => path`exchanges/${vhost()}`, { hint, value: value === '' ? 'amq.default' : value })
     return { node: name.node, value: () => name.value() === 'amq.default' ? '' : name.value() || null }
+  }
+  if (component) {
+    const name = picker(label, () => path`parameters/${component}/${vhost()}`, { hint, value })
+    return { node: name.node, value: () => name.value() || null }
   }
   /** @param {HTMLElement & { value: string }} input @param {(text: string) => unknown} read */
   const of = (input, read) => ({ node: field(label, input, hint), value: () => input.value ? read(input.value) : null })
@@ -71,7 +75,7 @@ function definitionFields(before, isForOperators, vhost) {
       const input = inputFor(key, before[key.name], vhost)
       return { name: key.name, scopes: key.only ? [key.only] : scopes, initial: JSON.stringify(input.value()), ...input }
     })
-    const isOpen = inputs.some(({ name }) => name in before) || (isNew && (i === 0 || scopes.includes('exchanges')))
+    const isOpen = inputs.some(({ name }) => name in before) || (isNew && (i === 0 || scopes[0] === 'exchanges'))
     const body = stack()
     return inputs.length === 0 ? [] : [{ title, inputs, body, node: optional(title, isOpen, body) }]
   })

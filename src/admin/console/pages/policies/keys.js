@@ -9,6 +9,7 @@ import { bytes, count, duration, plain } from '../../format.js'
  * @property {'count' | 'bytes' | 'time' | 'age' | 'fraction' | 'text' | 'exchange' | 'flag' | 'targets' |
  *   Record<string, string>} type an object is a choice: values with their labels
  * @property {string} [hint]
+ * @property {string} [component] of the parameters whose names are suggested for a text
  * @property {number} [min]
  * @property {boolean} [isForOperators]
  * @property {string} [only] the one of its group's scopes that it is for
@@ -67,6 +68,14 @@ export const GROUPS = [
       hint: 'One per line, such as queue://audit or topic://orders.big WHERE total > 1000' },
     { name: 'forward-mode', label: 'Forward mode', type: { copy: 'Copy', divert: 'Divert', only: 'Forward only' },
       hint: 'The source keeps all messages (copy), those that no target takes (divert), or none.' },
+  ] },
+  { title: 'Federation', scopes: ['queues', 'exchanges'], keys: [
+    { name: 'federation-upstream', label: 'Federation upstream', type: 'text', component: 'federation-upstream',
+      hint: 'Set only one of the three.' },
+    { name: 'federation-upstream-set', label: 'Federation upstream set', type: 'text', component: 'federation-upstream-set',
+      hint: 'The built-in set “all” has every upstream.' },
+    { name: 'federation-upstream-pattern', label: 'Federation upstream pattern', type: 'text',
+      hint: 'A regular expression for the names of upstreams.' },
   ] },
   { title: 'JMS', scopes: ['queues'], keys: [
     { name: 'last-value-key', label: 'Last-value key', type: 'text', hint: 'A header, such as _AMQ_LVQ_NAME.' },

@@ -54,7 +54,7 @@ import { badge } from '../../ui/badge.js'
 const PURPOSES = {
   'mqtt-session': 'MQTT session', 'mqtt-shared-subscription': 'MQTT shared subscription',
   'stomp-subscription': 'STOMP subscription', 'jms-subscription': 'JMS subscription',
-  sns: 'SNS delivery', temporary: 'Temporary', bridge: 'Bridge buffer',
+  sns: 'SNS delivery', temporary: 'Temporary', bridge: 'Bridge buffer', federation: 'Federation buffer', mesh: 'Mesh buffer',
 }
 
 /** @param {{ vhost: string, name: string }} queue */

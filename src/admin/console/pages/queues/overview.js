@@ -7,6 +7,7 @@ import { linkButton } from '../../ui/button.js'
 import { card, grid, properties } from '../../ui/card.js'
 import { chart } from '../../ui/chart.js'
 import { copyable } from '../../ui/copy.js'
+import { linksCard } from '../federation/links.js'
 import { documentOf, pathOf } from './model.js'
 
 /** @typedef {import('./model.js').Queue} Queue */
@@ -24,14 +25,15 @@ export function overviewTab(context) {
       series: history.rates }),
   ]
   const list = properties()
+  const links = linksCard('queue', context.vhost, context.name)
   const focus = new URLSearchParams({ vhost: context.vhost, focus: `queue:${context.name}` })
 
   async function refresh() {
     list.update(details(context.latest()))
-    await history.refresh()
+    await Promise.all([history.refresh(), links.refresh()])
     for (const one of charts) one.update()
   }
-  return { refresh, content: [grid(...charts.map(({ node }) => node)),
+  return { refresh, content: [links.node, grid(...charts.map(({ node }) => node)),
     card({ title: 'Details', actions: [linkButton('Show in flow map', `${link('flow')}?${focus}`, { kind: 'quiet', icon: 'flow' })] },
       list.node)] }
 }

@@ -1,0 +1,119 @@
+// The Upstream sets tab, and the dialog that creates or edits a set.
+
+import { get, path } from '../../api.js'
+import { el, field, select } from '../../dom.js'
+import { actions, button } from '../../ui/button.js'
+import { card, emptyState } from '../../ui/card.js'
+import { ask } from '../../ui/dialog.js'
+import { row, section, vhostField } from '../../ui/form.js'
+import { icon } from '../../ui/icons.js'
+import { localList } from '../../ui/list.js'
+import { may } from '../../user.js'
+import { inVhost } from './model.js'
+
+/** @typedef {{ upstream?: string, exchange?: string, queue?: string }} Entry other keys override the upstream's too */
+/** @typedef {{ vhost: string, name: string, value: unknown }} UpstreamSet */
+/** @typedef {import('./model.js').Upstream} Upstream */
+
+/** @param {string} vhost @param {string} name */
+const setPath = (vhost, name) => path`parameters/federation-upstream-set/${vhost}/${name}`
+
+/** Earlier releases stored any JSON. @param {UpstreamSet} set @returns {Entry[]} */
+const entriesOf = ({ value }) => Array.isArray(value) ? value.filter((entry) => entry?.upstream) : []
+
+/** @param {() => Upstream[]} upstreams @param {'primary'} [kind] */
+export const createSetButton = (upstreams, kind) =>
+  button('Create upstream set', () => editSet(upstreams()), { tag: 'policymaker', kind, icon: 'plus' })
+
+/** @param {() => Upstream[]} upstreams @returns {import('../../ui/tabs.js').View} */
+export function setsTab(upstreams) {
+  if (!may('policymaker')) return { content: [card({}, emptyState({ icon: 'lock', title: 'Requires the policymaker tag' }))] }
+
+  /** @param {UpstreamSet} set */
+  const members = (set) => entriesOf(set).map(({ upstream, exchange, queue }) => {
+    const exists = upstreams().some(({ vhost, name }) => vhost === set.vhost && name === upstream)
+    const notes = [exchange && `exchange ${exchange}`, queue && `queue ${queue}`, !exists && 'does not exist'].filter(Boolean)
+    return notes.length > 0 ? `${upstream} (${notes.join(', ')})` : upstream
+  }).join(', ')
+
+  return localList({
+    what: 'upstream sets', sort: 'name', hasVhosts: true, placeholder: 'Filter by name or upstream',
+    load: () => get('parameters/federation-upstream-set'),
+    key: (/** @type {UpstreamSet} */ set) => JSON.stringify([set.vhost, set.name]),
+    columns: [
+      { label: 'Name', sort: 'name', text: (set) => set.name, note: (set) => inVhost(set.vhost) },
+      { label: 'Upstreams', text: (set) => members(set) || 'None' },
+      { label: '', control: ({ name }, latest) => actions(
+        button('Edit', () => editSet(upstreams(), latest()), { kind: 'quiet', name: `Edit ${name}` }),
+        button('Delete', () => deleteSet(latest()), { kind: 'quiet danger', name: `Delete ${name}` })) },
+    ],
+    empty: emptyState({ icon: 'mesh', title: 'No upstream sets yet', actions: [createSetButton(upstreams)],
+      text: 'A set lets one policy select several upstreams. The set “all” is built in, and has every upstream of its virtual host.' }),
+  })
+}
+
+/** @param {Entry[]} initial @param {() => string[]} names of the upstreams to offer */
+function entriesField(initial, names) {
+  /** @type {Set<() => Entry>} */
+  const readers = new Set()
+  const rows = el('div', { class: 'pairs' })
+
+  /** @param {Entry} entry */
+  function add(entry) {
+    const offered = new Set([...names(), ...entry.upstream ? [entry.upstream] : []])
+    const upstream = select({ 'aria-label': 'Upstream', required: true }, [...offered], entry.upstream)
+    const [exchange, queue] = /** @type {const} */ (['exchange', 'queue']).map((key) => el('input', { value: entry[key],
+      'aria-label': `Upstream ${key}`, placeholder: `Upstream ${key} (optional)`, autocapitalize: 'none', spellcheck: 'false' }))
+    const read = () => ({ ...entry, upstream: upstream.value, exchange: exchange.value || undefined, queue: queue.value || undefined })
+    const line = el('div', {}, upstream, exchange, queue,
+      el('button', { type: 'button', class: 'icon-button', 'aria-label': 'Remove upstream', onclick: () => {
+        readers.delete(read)
+        line.remove()
+        adder.focus()
+        rows.dispatchEvent(new Event('input', { bubbles: true }))
+      } }, icon('close')))
+    readers.add(read)
+    rows.append(line)
+    rows.dispatchEvent(new Event('input', { bubbles: true }))
+    return upstream
+  }
+
+  /** @param {Entry[]} entries */
+  function reset(entries) {
+    readers.clear()
+    rows.replaceChildren()
+    entries.forEach(add)
+  }
+
+  const adder = el('button', { type: 'button', class: 'quiet', onclick: () => add({}).focus() }, icon('plus'), 'Add upstream')
+  reset(initial)
+  return { node: el('div', { class: 'pairs-field' }, rows, adder), reset, value: () => [...readers].map((read) => read()) }
+}
+
+/** @param {Upstream[]} upstreams @param {UpstreamSet} [stored] the set to edit */
+async function editSet(upstreams, stored) {
+  if (!stored && upstreams.length === 0) throw new Error('Create an upstream first.')
+  const place = stored ? null : await vhostField(upstreams[0].vhost)
+  const vhost = () => stored?.vhost ?? place?.value() ?? '/'
+  const name = el('input', { required: true, value: stored?.name, autocapitalize: 'none', spellcheck: 'false' })
+  const entries = entriesField(stored ? entriesOf(stored) : [{}],
+    () => upstreams.filter((one) => one.vhost === vhost()).map((one) => one.name))
+  place?.input.addEventListener('change', () => entries.reset([{}]))
+  ask({
+    title: stored ? `Edit upstream set ${stored.name}` : 'Create upstream set', action: stored ? 'Save' : 'Create upstream set',
+    done: 'Upstream set saved.', isWide: true,
+    content: [place && row(field('Name', name, 'A set with the same name is replaced.'), place.node),
+      section('Upstreams', entries.node)],
+    requests: () => [{ method: 'PUT', path: setPath(vhost(), name.value), body: { value: entries.value() } }],
+  })
+}
+
+/** @param {UpstreamSet} set */
+function deleteSet({ vhost, name }) {
+  ask({
+    title: `Delete upstream set ${name}?`, action: 'Delete', isDangerous: true, done: 'Upstream set deleted.',
+    content: [el('p', {}, 'The links of policies that select this set are deleted, with the messages that are buffered ',
+      'for federated exchanges. The upstreams stay.')],
+    requests: () => [{ method: 'DELETE', path: setPath(vhost, name) }],
+  })
+}
