@@ -1,4 +1,4 @@
-"""Takes the screenshots of the manual, of a broker that `isthmus demo` fills."""
+"""Takes the screenshots of the manual, of a broker that `isthmus demo` fills, and of a mesh."""
 
 import os
 import signal
@@ -8,14 +8,23 @@ import time
 from pathlib import Path
 
 from broker import Broker, binary
+from members import Mesh
 
 ROOT = Path(__file__).resolve().parents[2]
 
 # The charts need some history.
 WARM_UP_S = 150
+# Rates need less.
+MESH_WARM_UP_S = 15
 
 
-def main() -> None:
+def screenshots(address: str, scenario: str) -> list[str | Path]:
+    """The command that takes the screenshots of a scenario."""
+    script = ROOT / "tests" / "clients" / "node" / "browser" / "pictures.js"
+    return ["node", script, address, ROOT / "docs" / "images", scenario]
+
+
+def of_demo() -> None:
     with tempfile.TemporaryDirectory() as directory, Broker(Path(directory) / "data") as broker:
         address = f"http://127.0.0.1:{broker.ports['http']}/"
         environment = os.environ | {"ISTHMUS_URL": address}
@@ -23,11 +32,43 @@ def main() -> None:
         with subprocess.Popen([binary(), "demo", "--faults"], env=environment) as demo:
             try:
                 time.sleep(WARM_UP_S)
-                script = ROOT / "tests" / "clients" / "node" / "browser" / "pictures.js"
-                subprocess.run(["node", script, address, ROOT / "docs" / "images"], check=True)
+                subprocess.run(screenshots(address, "demo"), check=True)
             finally:
                 demo.send_signal(signal.SIGINT)
 
 
+def of_mesh() -> None:
+    """A triangle with traffic, in which one member is down."""
+    names = ["east", "south", "west"]
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Mesh(Path(directory), names, exchanges=r"^amq\.topic$", queues=r"^orders\.") as mesh,
+    ):
+        east, south, west = mesh
+        east.declare("orders.new")
+        for member in mesh:
+            member.declare("prices", x_max_length=1_000)
+            member.bind("prices", "amq.topic", "prices.#")
+        east.wait_bound("amq.topic", *["prices.#"] * len(names))
+        mesh.wait_links(queue="orders.new")
+        south.kill()
+
+        def publish() -> None:
+            east.publish("prices.eur", [b"1.08"] * 30, exchange="amq.topic")
+            west.publish("prices.usd", [b"0.93"] * 70, exchange="amq.topic")
+            time.sleep(0.5)
+
+        ready_at = time.monotonic() + MESH_WARM_UP_S
+        while time.monotonic() < ready_at:
+            publish()
+        command = screenshots(f"http://127.0.0.1:{east.ports['http']}/", "mesh")
+        with subprocess.Popen(command) as browser:
+            while browser.poll() is None:
+                publish()
+        if browser.returncode != 0:
+            raise subprocess.CalledProcessError(browser.returncode, command)
+
+
 if __name__ == "__main__":
-    main()
+    of_demo()
+    of_mesh()

@@ -1,20 +1,22 @@
 // Takes the screenshots of the manual: the console at the first argument, into the directory at the second.
+// The third is the broker's scenario: `demo` or `mesh`.
 
 import { join } from 'node:path'
 
 import { launch, logIn, open, visit } from './console.js'
 
-const [address, directory] = process.argv.slice(2)
-const PICTURES = [
+const [address, directory, scenario] = process.argv.slice(2)
+const DEMO = [
   { name: 'overview', page: 'overview', colorScheme: 'light' },
   { name: 'flow', page: 'flow?vhost=demo', colorScheme: 'light', isWhole: true },
   { name: 'queue', page: 'queues/demo/invoices', colorScheme: 'dark' },
   { name: 'messages', page: 'queues/demo/orders.dead-letters/messages', colorScheme: 'light', opens: true },
   { name: 'phone', page: 'queues/demo/invoices', colorScheme: 'dark', width: 390 },
 ]
+const MESH = [{ name: 'mesh', page: 'federation', colorScheme: 'light', isWhole: true }]
 
 const browser = await launch()
-for (const { name, page: hash, colorScheme, width = 1360, opens, isWhole } of PICTURES) {
+for (const { name, page: hash, colorScheme, width = 1360, opens, isWhole } of scenario === 'mesh' ? MESH : DEMO) {
   const page = await visit(browser, address, { colorScheme, width })
   await page.setViewportSize({ width, height: 860 })
   await logIn(page)

@@ -81,9 +81,9 @@ function layOut(peers, width) {
   const rowHeight = Math.max(ROW_HEIGHT_MIN, HEIGHT_MIN / Math.max(2, rows))
   const height = rows * rowHeight
   const margin = hasTwoSides ? 1 : Math.max(1, (width - ONE_SIDE_WIDTH_MAX) / 2)
-  // With two sides there is no room for steep curves, so the hub grows instead.
-  const portHeight = hasTwoSides ? ROW_HEIGHT_MIN - 6 : 4 * LANE
-  const hub = { x: hasTwoSides ? (width - NODE.width) / 2 : margin, y: height / 2, height: rows * portHeight + 8 }
+  // With two sides there is no room for curves, so the hub grows instead.
+  const portHeight = hasTwoSides ? rowHeight : 4 * LANE
+  const hub = { x: hasTwoSides ? (width - NODE.width) / 2 : margin, y: height / 2, height: rows * portHeight + (hasTwoSides ? NODE.height - rowHeight : 8) }
   /** @type {Place[]} */
   const places = peers.map((peer, i) => {
     const side = hasTwoSides && i < rows ? -1 : 1
@@ -123,8 +123,9 @@ function peerNode(place) {
 
 /** @param {Direction} direction */
 function labelOf({ label, isUp, rate: speed, backlog }) {
-  const state = isUp ? `${speed >= 1_000 ? compact.format(speed) : rate(speed)}/s` : label
-  return backlog ? `${state} · backlog ${backlog >= 10_000 ? compact.format(backlog) : count(backlog)}` : state
+  // Other links may be running beside a broken one.
+  return [!isUp && label, (isUp || speed > 0) && `${speed >= 1_000 ? compact.format(speed) : rate(speed)}/s`,
+    backlog && `backlog ${backlog >= 10_000 ? compact.format(backlog) : count(backlog)}`].filter(Boolean).join(' · ')
 }
 
 /** A curve from the hub to the peer's row, then a straight line with the label. @param {Place} place @param {'incoming' | 'outgoing'} way @param {number} busiest */

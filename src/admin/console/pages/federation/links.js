@@ -19,9 +19,10 @@ import { stateCell } from './state-cell.js'
 const key = (one) => JSON.stringify([one.vhost, one.id])
 
 /** @param {Link} one */
-function linkState({ state, error, since, type, consuming }) {
+function linkState({ state, error, since, type, consuming, rate, backlog }) {
   const isIdle = state === 'running' && type === 'queue' && !consuming
-  const cell = stateCell({ ...stateOf(state), detail: isIdle ? 'No local demand' : '', cause: error ? sentence(error) : null })
+  const cell = stateCell({ ...stateOf(state), rate, backlog, detail: isIdle ? 'No local demand' : '',
+    cause: error ? sentence(error) : null })
   cell.title = `Since ${date(since)}`
   return cell
 }

@@ -115,7 +115,7 @@ function incomingOf({ links, states, state, error, rate, backlog }) {
 
 /** @param {Outgoing} sum @returns {Direction} */
 function outgoingOf({ queues, queues_without_consumer: unread, rate, backlog }) {
-  if (queues === 0) return { ...stateOf('unused'), isUp: false, detail: '', cause: null, rate, backlog: null }
+  if (queues === 0) return { label: 'No exchange links', tone: 'neutral', isUp: false, detail: '', cause: null, rate, backlog: null }
   const state = unread > 0 ? { label: 'Disconnected', tone: /** @type {Tone} */ ('warning') } : stateOf('running')
   return { ...state, isUp: unread === 0, detail: share(unread || queues, queues, 'link'), cause: null, rate, backlog }
 }
@@ -140,5 +140,5 @@ export function peersOf({ members, upstreams, downstreams }) {
 /** An imported upstream is paused even if it has no links. @param {Upstream} upstream @returns {Direction} */
 export function upstreamState({ paused, incoming }) {
   const direction = incomingOf(incoming)
-  return paused ? { ...direction, ...stateOf('paused'), cause: 'Imported, and waiting to be resumed.' } : direction
+  return paused ? { ...direction, ...stateOf('paused'), isUp: false, cause: 'Imported, and waiting to be resumed.' } : direction
 }

@@ -1,0 +1,73 @@
+// The Federation page of the member east. West is running; south is down, and 7 messages are waiting for it.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+
+import { MARKUP, checkPage, open, session } from './console.js'
+
+const s = session()
+const press = (name) => s.page.getByRole('button', { name, exact: true }).last().click()
+const row = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), s.page.locator('tbody tr'))
+
+test('the diagram shows a broken member, and leads to its links', async () => {
+  const { page } = s
+  await open(page, 'federation')
+  const picture = page.getByRole('group', { name: 'This broker and its peers' })
+  await picture.getByText('Disconnected · backlog 7').waitFor()
+  await row('south', 'Retrying', /refused/i).waitFor()
+  await row('west', 'Running').waitFor()
+  await checkPage(page)
+  await picture.getByRole('link', { name: 'south' }).click()
+  await press('Restart the link of exchange amq.topic from south')
+  await page.getByText('Restart requested.').waitFor()
+  assert.equal(await row().count(), 1)
+})
+
+test('an imported upstream is resumed and edited, and a policy selects it through a set', async () => {
+  const { page, dialog } = s
+  const upstream = `parameters/federation-upstream/%2F/${encodeURIComponent(MARKUP)}`
+  const value = { uri: process.env.ISTHMUS_TEST_UPSTREAM, 'ack-mode': 'on-confirm' }
+  const definitions = { queues: [{ vhost: '/', name: 'orders', durable: true }],
+    parameters: [{ vhost: '/', component: 'federation-upstream', name: MARKUP, value }] }
+  await open(page, 'definitions')
+  await page.getByLabel('Definitions file').setInputFiles(
+    { name: 'd.json', mimeType: 'application/json', buffer: Buffer.from(JSON.stringify(definitions)) })
+  await press('Preview import')
+  await press('Import')
+  await page.getByText('1 upstream imported and paused.').waitFor()
+
+  await open(page, 'federation-upstreams')
+  await press(`Resume ${MARKUP}`)
+  await press('Resume')
+  await row(MARKUP, 'No links').waitFor()
+  await press(`Edit ${MARKUP}`)
+  await dialog.getByText('Link settings').click()
+  await dialog.getByLabel('Prefetch count').fill('50')
+  await press('Save')
+  await page.getByText('Upstream saved.').waitFor()
+  assert.deepEqual((await s.api('GET', upstream)).value, { ...value, 'prefetch-count': 50 })
+
+  await page.getByRole('tab', { name: 'Upstream sets' }).click()
+  await press('Create upstream set')
+  await dialog.getByLabel('Name', { exact: true }).fill('sites')
+  await checkPage(page)
+  await press('Create upstream set')
+  await row('sites', MARKUP).waitFor()
+
+  await open(page, 'policies')
+  await press('Create policy')
+  await dialog.getByLabel('Name', { exact: true }).fill('federate')
+  await dialog.getByLabel('Pattern', { exact: true }).fill('^orders$')
+  await dialog.getByText('Federation', { exact: true }).click()
+  await dialog.getByLabel('Federation upstream set').fill('sites')
+  await press('Create policy')
+  await page.getByText('Policy saved.').waitFor()
+  await open(page, 'queues/%2F/orders')
+  await row(MARKUP, 'Running', 'No local demand').waitFor()
+
+  await open(page, 'federation?tab=upstreams')
+  await press(`Delete ${MARKUP}`)
+  await press('Delete')
+  await page.getByText('No upstreams yet').waitFor()
+  assert.equal(await page.locator('img').count(), 0)
+})
