@@ -208,7 +208,9 @@ class Mesh:
         for name, member in self.members.items():
             uris = ", ".join(f'{other} = ["{self._uri(name, other)}"]' for other in names)
             member.settings |= {"mesh.name": name, "mesh.members": f"{{ {uris} }}"}
-            member.settings |= {f"mesh.{key}": json.dumps(value) for key, value in shared.items()}
+            for key, value in shared.items():
+                # `--set` takes a string as it is, quotes included.
+                member.settings[f"mesh.{key}"] = value if isinstance(value, str) else json.dumps(value)
 
     def _uri(self, name, other):
         relay = self.relays.get((name, other))
