@@ -10,7 +10,7 @@ import { serverList } from '../ui/list.js'
 import { rowsOf } from '../ui/table.js'
 import { may } from '../user.js'
 
-/** @typedef {{ action: 'created' | 'changed' | 'deleted', kind: string, vhost: string, name: string }} Change */
+/** @typedef {{ action: 'created' | 'changed' | 'deleted' | 'restarted', kind: string, vhost: string, name: string }} Change */
 
 /**
  * The changes of one request.
@@ -28,7 +28,8 @@ import { may } from '../user.js'
 const TITLE = 'Audit log'
 
 /** @type {Record<Change['action'], [string, import('../ui/badge.js').Tone]>} */
-const ACTIONS = { created: ['Created', 'ok'], changed: ['Changed', 'info'], deleted: ['Deleted', 'danger'] }
+const ACTIONS = { created: ['Created', 'ok'], changed: ['Changed', 'info'], deleted: ['Deleted', 'danger'],
+  restarted: ['Restarted', 'info'] }
 
 /** @type {Record<string, string>} those whose name in the API is not the label */
 const KINDS = {
@@ -38,21 +39,23 @@ const KINDS = {
   data_stream: 'Kinesis data stream', kinesis_setting: 'Kinesis account settings', delivery_stream: 'Firehose delivery stream',
 }
 
-/** Bridges are stored as RabbitMQ's shovel parameters. */
-const SHOVEL = 'shovel: '
+/** Parameters are named after their component. Bridges are stored as RabbitMQ's shovels. */
+const COMPONENTS = [{ prefix: 'shovel: ', label: 'Bridge' }, { prefix: 'federation-upstream: ', label: 'Upstream' },
+  { prefix: 'federation-upstream-set: ', label: 'Upstream set' }]
 
 /** @param {Change} change */
-const isBridge = ({ kind, name }) => kind === 'parameter' && name.startsWith(SHOVEL)
+const componentOf = ({ kind, name }) => COMPONENTS.find(({ prefix }) => kind === 'parameter' && name.startsWith(prefix))
 
 /** @param {Change} change */
 function kindOf(change) {
   const { kind } = change
-  return isBridge(change) ? 'Bridge' : KINDS[kind] ?? kind[0].toUpperCase() + kind.slice(1).replaceAll('_', ' ')
+  return componentOf(change)?.label ?? KINDS[kind] ?? kind[0].toUpperCase() + kind.slice(1).replaceAll('_', ' ')
 }
 
 /** @param {Change} change */
 function nameOf(change) {
-  if (isBridge(change)) return change.name.slice(SHOVEL.length)
+  const component = componentOf(change)
+  if (component) return change.name.slice(component.prefix.length)
   if (change.kind === 'binding') return change.name.replace(' -> ', ' → ')
   return change.name || change.vhost || kindOf(change)
 }

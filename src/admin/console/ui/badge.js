@@ -27,7 +27,7 @@ const PROTOCOLS = [
   [/^firehose/i, 'firehose', 'Firehose'],
   [/^aws/i, 'sqs', 'AWS'],
   [/^bridge/i, 'bridge', 'Bridge'],
-  [/^federation/i, 'bridge', 'Federation'],
+  [/^federation/i, 'federation', 'Federation'],
 ]
 
 /**

@@ -21,6 +21,8 @@ test('the diagram shows a broken member, and leads to its links', async () => {
   await press('Restart the link of exchange amq.topic from south')
   await page.getByText('Restart requested.').waitFor()
   assert.equal(await row().count(), 1)
+  await open(page, 'audit-log')
+  await row('Restarted', 'Federation link').waitFor()
 })
 
 test('an imported upstream is resumed and edited, and a policy selects it through a set', async () => {

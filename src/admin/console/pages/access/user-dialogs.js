@@ -21,7 +21,7 @@ import { patternFields } from './permissions.js'
 
 const TAGS = new Map(Object.entries({
   management: 'Uses the console and the API within the user’s virtual hosts.',
-  policymaker: 'Also manages policies and bridges there.',
+  policymaker: 'Also manages policies, bridges and upstreams there.',
   monitoring: 'Sees all virtual hosts, connections and nodes.',
   administrator: 'Manages everything, including users and permissions.',
 }))

@@ -60,7 +60,7 @@ export const clientOf = (connection) => connection.user_provided_name ||
 
 /** With its version. One connection to the AWS listener serves both SQS and SNS. @param {string} protocol */
 export const versionBadge = (protocol) => protocolBadge(protocol,
-  { SQS: 'SQS/SNS', bridge: 'Bridge' }[protocol] ?? protocol)
+  { SQS: 'SQS/SNS', bridge: 'Bridge', federation: 'Federation' }[protocol] ?? protocol)
 
 /** @param {{ rate: number }} details */
 export const perSecond = ({ rate }) => rate > 0 ? `${bytes(Math.ceil(rate))}/s` : ''

@@ -78,7 +78,7 @@ function totals({ members, upstreams, downstreams }) {
       unit: `of ${count(sum(incoming, (one) => one.links))}`, note: failing > 0 ? `${count(failing)} failing` : '' },
     { label: 'Incoming', value: rate(sum(incoming, (one) => one.rate)), unit: '/s' },
     { label: 'Incoming backlog', value: isKnown ? count(sum(incoming, (one) => one.backlog ?? 0)) : '–',
-      note: 'On connected peers' },
+      note: 'Of active links' },
     { label: 'Outgoing', value: rate(sum(outgoing, (one) => one.rate)), unit: '/s', note: 'From exchanges' },
     { label: 'Outgoing backlog', value: count(sum(outgoing, (one) => one.backlog)),
       note: bytes(sum(outgoing, (one) => one.backlog_bytes)) },

@@ -71,7 +71,7 @@ export function linksTab() {
       { name: 'paused', label: 'Paused', query: 'having=paused' },
     ],
     columns: [
-      { label: 'Exchange or queue', sort: 'name', text: (one) => one.name,
+      { label: 'Name', sort: 'name', text: (one) => one.name,
         href: (one) => link(`${one.type}s`, one.vhost, one.name), note: (one) => `${sentence(one.type)} ${inVhost(one.vhost)}` },
       PEER, ...COLUMNS],
     empty: emptyState({ icon: 'link', title: 'No links yet', actions: [linkButton('View policies', link('policies'))],

@@ -56,7 +56,7 @@ export function setsTab(upstreams) {
 function entriesField(initial, names) {
   /** @type {Set<() => Entry>} */
   const readers = new Set()
-  const rows = el('div', { class: 'pairs' })
+  const rows = el('div', { class: 'pairs set-entries' })
 
   /** @param {Entry} entry */
   function add(entry) {

@@ -2,6 +2,7 @@
 
 import { path } from '../../api.js'
 import { el, field, link } from '../../dom.js'
+import { notice } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
 import { argumentsField, optional, row, vhostField } from '../../ui/form.js'
 import { inputFor } from '../policies/form.js'
@@ -31,8 +32,11 @@ const GROUPS = {
 /** @param {string} vhost @param {string} name */
 export const upstreamPath = (vhost, name) => path`parameters/federation-upstream/${vhost}/${name}`
 
-/** @param {{ vhost: string, name: string, value: Record<string, any> }} [stored] the upstream to edit */
-export async function editUpstream(stored) {
+/**
+ * @param {{ vhost: string, name: string, value: Record<string, any> }} [stored] the upstream to edit
+ * @param {boolean} [isPaused]
+ */
+export async function editUpstream(stored, isPaused) {
   const place = stored ? null : await vhostField()
   const vhost = () => stored?.vhost ?? place?.value() ?? '/'
   const name = el('input', { required: true, value: stored?.name, autocapitalize: 'none', spellcheck: 'false' })
@@ -56,6 +60,7 @@ export async function editUpstream(stored) {
   ask({
     title: stored ? `Edit upstream ${stored.name}` : 'Create upstream', action: stored ? 'Save' : 'Create upstream', isWide: true,
     content: [
+      isPaused && notice('warning', 'This upstream is paused. Saving it also resumes it.'),
       place && row(field('Name', name, 'An upstream with the same name is replaced.'), place.node),
       field('URIs', uris, 'One per line, for the nodes of one broker.'),
       ...groups.map((group) => group.node), optional('Other keys', unlabelled.length > 0, others.node),

@@ -41,7 +41,8 @@ export function upstreamsTab(latest) {
 function controls({ vhost, name, paused }) {
   return actions(
     paused && button('Resume', () => resume(vhost, name), { tag, kind: 'quiet', name: `Resume ${name}` }),
-    button('Edit', async () => editUpstream(await get(upstreamPath(vhost, name))), { tag, kind: 'quiet', name: `Edit ${name}` }),
+    button('Edit', async () => editUpstream(await get(upstreamPath(vhost, name)), paused),
+      { tag, kind: 'quiet', name: `Edit ${name}` }),
     button('Delete', () => remove(vhost, name), { tag, kind: 'quiet danger', name: `Delete ${name}` }))
 }
 

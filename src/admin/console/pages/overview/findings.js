@@ -148,6 +148,7 @@ function target(finding, about) {
     case 'bridge': return ['View bridge', link('bridges', vhost, name ?? '')]
     case 'upstream': return ['View upstreams', `${link('federation')}?tab=upstreams`]
     case 'mesh_member': return ['View federation', link('federation')]
+    case 'policy': return ['View policy', `${link('policies')}?${new URLSearchParams({ name: name ?? '' })}`]
     case 'connection': return ['View connections', link('connections')]
     case 'provider': return ['View SMS and push', link('mobile')]
     case 'user':
@@ -158,7 +159,7 @@ function target(finding, about) {
 
 function resumeOutgoing() {
   ask({
-    title: 'Resume bridges and outgoing deliveries?', action: 'Resume',
+    title: 'Resume bridges, federation links and outgoing deliveries?', action: 'Resume',
     content: [el('p', {}, 'This broker will consume from and send to the same systems as the ' +
       'original. Messages that the original sent after the backup are sent again.')],
     requests: () => [{ method: 'POST', path: 'restore/resume' }], done: 'Resumed.',
