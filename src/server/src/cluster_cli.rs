@@ -148,7 +148,7 @@ pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliE
         ClusterCommand::Remove { member } => {
             let (id, name) = node.member(*member);
             // The old member may have been meant, which goes by itself once the new one has joined.
-            if id != *member {
+            if id != *member && !node.is_replica(id) {
                 return Err(ClusterCliError::Later { node: *member, member: id });
             }
             node.ask("/remove", Some(json!({ "member": id })))?;
@@ -204,6 +204,12 @@ impl Node {
                 (number, exact.map_or_else(|| format!("member {number}"), |one| name(one, members)))
             }
         }
+    }
+
+    fn is_replica(&self, id: u64) -> bool {
+        let status = self.ask("", None).unwrap_or_default();
+        let mut members = status["members"].as_array().into_iter().flatten();
+        members.any(|one| one["member"] == id && one["replica"] == true)
     }
 
     /// Who leads instead of the member `before`. The node that is asked may learn of it a moment

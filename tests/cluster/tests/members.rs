@@ -137,3 +137,26 @@ async fn join_waits_for_a_running_change() {
     fourth.expect("the second one joined after it");
     assert_eq!(one.members().iter().filter(|(_, votes)| *votes).count(), 4);
 }
+
+#[tokio::test]
+async fn absent_replica_never_votes_and_delays_no_change() {
+    let one = Node::start(1, 0).await;
+    one.lead(&[]).await;
+    let id = MemberId::new(9, 1).expect("a valid incarnation");
+    let replica = MemberAddress { id, addr: "127.0.0.1:1".to_owned() };
+    one.member.set_format(3);
+    let refused = one.member.add_replica(&replica).await.expect_err("old members may return");
+    assert!(refused.to_string().contains("upgrade all nodes"), "{refused}");
+    one.member.set_format(4);
+    one.member.add_replica(&replica).await.expect("added");
+    let refused = one.member.join(&replica).await.expect_err("it stays a replica");
+    assert!(refused.to_string().contains("is a replica"), "{refused}");
+    one.member.add_replica(&one.peer()).await.expect_err("a voter stays a voter");
+
+    let two = Node::start(2, 7).await;
+    let joined = tokio::time::timeout(PATIENCE, one.member.join(&two.peer())).await;
+    joined.expect("soon").expect("joined");
+    assert_eq!(one.members(), [(one.member.id(), true), (id, false), (two.member.id(), true)]);
+    let agreeing: Vec<MemberId> = one.member.formats().members.iter().map(|one| one.0).collect();
+    assert_eq!(agreeing, [one.member.id(), two.member.id()]);
+}

@@ -82,6 +82,11 @@ pub(crate) fn check_standalone(storage: &dyn Storage) -> Result<(), ClusterError
     }
 }
 
+/// Whether the old cluster is drained, and this replica has committed all entries before that.
+pub(super) fn has_all_data(status: &ClusterStatus) -> bool {
+    status.drain == Drain::Complete && status.committed + 1 >= status.last
+}
+
 /// Checks that this node may be promoted. With `force`, the old site may still be running.
 ///
 /// # Errors
@@ -97,7 +102,7 @@ pub(super) async fn check_promotion(
     if !status.peers.iter().any(|peer| peer.peer.id == status.id) {
         return Err("this replica has not received a complete copy of the data yet".to_owned());
     }
-    if force || status.drain == Drain::Complete {
+    if force || has_all_data(status) {
         return Ok(());
     }
     let voters = status.peers.iter().filter(|peer| peer.is_voter).map(|peer| &peer.peer);
