@@ -129,7 +129,7 @@ impl Dispatcher {
         let now = self.turn.clock.monotonic;
         let first_for = if state.polls(now).next().is_some() {
             POLLERS_FIRST_FOR
-        } else if queue.consumers.len() > state.links.len() {
+        } else if queue.competing_consumers() > 0 {
             CONSUMERS_FIRST_FOR
         } else {
             Duration::ZERO

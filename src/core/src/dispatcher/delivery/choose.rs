@@ -196,7 +196,7 @@ impl Deliverer<'_> {
             _ => (range.returned(), len),
         };
         let len = len.min(alike);
-        let turns = fair_turn(queue.ready.len(), queue.consumers.len());
+        let turns = fair_turn(queue.ready.len(), queue.competing_consumers());
         let Some(part) = queue.find(ledger, range.first, len) else {
             panic!("queue {id}: message {} is ready and nowhere", range.first);
         };

@@ -140,7 +140,7 @@ impl Deliverer<'_> {
         let below = queue.redelivered_below(ledger);
         let mut len = range.len.min(max);
         if consumer.is_some() {
-            len = len.min(fair_turn(queue.ready.len(), queue.consumers.len()));
+            len = len.min(fair_turn(queue.ready.len(), queue.competing_consumers()));
         }
         if range.first < below {
             len = len.min(below - range.first);

@@ -16,6 +16,7 @@ mod delayed;
 mod deletions;
 mod departures;
 mod discards;
+mod federation;
 mod filters;
 mod groups;
 mod holding;

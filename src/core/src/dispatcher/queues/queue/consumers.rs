@@ -43,6 +43,13 @@ impl Queue {
         self.consumers.iter().chain(looks.iter().copied()).collect()
     }
 
+    /// How many consumers share its messages now. Mesh links do so only while they are served.
+    #[inline]
+    pub(crate) fn competing_consumers(&self) -> usize {
+        let waiting = self.federation().filter(|state| !state.serves_links);
+        self.consumers.len() - waiting.map_or(0, |state| state.links.len())
+    }
+
     /// Whether a consumer of this queue may get messages.
     pub(crate) fn serves(&self, consumer: usize) -> bool {
         if self.options().single_active_consumer {
@@ -61,7 +68,7 @@ impl Queue {
     /// comes next.
     pub(crate) fn waits_for_returns(&self) -> bool {
         self.rare().is_some_and(|rare| rare.returning > 0)
-            && (self.consumers.len() <= 1
+            && (self.competing_consumers() <= 1
                 || self.options().single_active_consumer
                 || self.sole_consumer().is_some()
                 || self.owners().is_some_and(Owners::keeps_order))
