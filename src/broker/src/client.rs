@@ -136,6 +136,11 @@ impl Client {
         ClientSession::open(common, id, opening).await.map(Client)
     }
 
+    /// The id of its session, which owns its exclusive queues.
+    pub fn id(&self) -> SessionId {
+        self.0.id
+    }
+
     /// Says on whose behalf this client changes definitions, where it was not opened for a user.
     pub fn act_for(&self, author: Author) {
         self.0.act_for(author);

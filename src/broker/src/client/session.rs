@@ -100,7 +100,7 @@ struct Limited {
 pub(super) struct ClientSession {
     pub(super) common: Arc<Common>,
     vhost: Option<Arc<str>>,
-    id: SessionId,
+    pub(super) id: SessionId,
     mailbox: Arc<Mailbox>,
     sorter: Waker,
     inbox: Mutex<Inbox>,

@@ -66,7 +66,7 @@ fn links_get_only_what_local_consumers_leave_for_a_while() {
     rig.run();
     let got = rig.got("anna");
     rig.advance_ms(100);
-    rig.settle("anna", &got, Outcome::Accept);
+    rig.settle("anna", Outcome::Accept, &got);
     rig.run();
     assert_eq!(bodies(&rig.got("anna")), ["2"]);
     assert!(rig.got("link").is_empty());

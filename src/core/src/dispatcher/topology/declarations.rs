@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isthmus_model::federation::{MESH, purpose};
 use isthmus_model::jms::{DEAD_LETTER_QUEUE, TOPIC_REFUSED};
 use isthmus_model::{
     CommandError, ExchangeDef, Lifetime, QueueDef, QueueDescription, QueueId, REPLY_QUEUE_PREFIX,
@@ -13,7 +14,10 @@ use super::{DECLARATION_BYTES, Declarations};
 use crate::dedup::DedupOptions;
 use crate::dispatcher::queues::{after_changes, check_attributes};
 use crate::dispatcher::turn::{check_format, check_nesting};
-use crate::topology::{Declared, DeclaredQueue, SERVICE_STREAM_PREFIX, is_service_queue};
+use crate::topology::{
+    Declared, DeclaredQueue, QueueEntry, SERVICE_STREAM_PREFIX, check_client_queue_name,
+    is_service_queue,
+};
 use crate::{FORMAT_4, Fact, Ledger};
 
 /// The prefix of queues that clients declare without a name.
@@ -38,6 +42,14 @@ pub(super) fn check_stream(
         return Err(CommandError::Precondition(text.to_owned()));
     }
     check_format(ledger, FORMAT_4, "streams")
+}
+
+/// A mesh's proxy for replies gives way to its client, which has reconnected to this member.
+fn gives_way(old: &QueueDef, new: &QueueDef, by: Declarer) -> bool {
+    matches!(old.lifetime, Lifetime::Exclusive(_))
+        && purpose(&old.arguments) == Some(MESH)
+        && purpose(&new.arguments).is_none()
+        && (by == Declarer::Broker || check_client_queue_name(&new.name).is_ok())
 }
 
 impl Declarations<'_> {
@@ -65,9 +77,12 @@ impl Declarations<'_> {
             check_stream(ledger, &def, by)?;
         }
         let id = self.catalog.next_queue;
-        let namesake = self.catalog.topology.queue(vhost, &def.name).ok().map(|entry| entry.id);
-        if let Some(dying) = namesake.filter(|namesake| self.catalog.dying.contains(namesake)) {
-            self.topology_editor().remove_queue(dying);
+        let namesake = self.catalog.topology.queue(vhost, &def.name).ok();
+        let is_replaced = |old: &&QueueEntry| {
+            self.catalog.dying.contains(&old.id) || gives_way(&old.def, &def, by)
+        };
+        if let Some(old) = namesake.filter(is_replaced).map(|old| old.id) {
+            self.topology_editor().remove_queue(old);
         }
         if self.catalog.topology.queue(vhost, &def.name).is_err() {
             self.check_queue_limit(ledger, vhost, &def.name, 1)?;
