@@ -50,7 +50,8 @@ impl Connection {
         let name = claimed_name.as_deref().unwrap_or_default();
         // Only the leader is sure to know the current users and passwords.
         let result = result.map_err(|error| {
-            if *self.common.leads.borrow() { error } else { CommandError::NotLeader }
+            let is_reliable = *self.common.leads.borrow() || error.is_temporary();
+            if is_reliable { error } else { CommandError::NotLeader }
         });
         if !result.as_ref().is_err_and(CommandError::is_temporary) {
             self.common.logins.count(self.session.protocol(), address, name, result.is_ok());
