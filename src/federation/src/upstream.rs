@@ -24,6 +24,9 @@ const KEYS: &str = "uri, exchange, queue, prefetch-count, reconnect-delay, max-h
 /// The same failure is logged again after this long.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Another failure is logged after this long. One outage has several wordings.
+const LOG_SPACING: Duration = Duration::from_secs(10);
+
 /// The settings of an upstream.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Settings {
@@ -246,10 +249,8 @@ impl Upstream {
     /// Whether a failure is worth logging. All links of an upstream fail alike when it is down.
     pub(crate) fn is_news(&self, failure: &Failure) -> bool {
         let mut logged = self.logged.lock();
-        if logged
-            .as_ref()
-            .is_some_and(|(text, at)| text == failure.text() && at.elapsed() < LOG_INTERVAL)
-        {
+        let interval = |text| if text == failure.text() { LOG_INTERVAL } else { LOG_SPACING };
+        if logged.as_ref().is_some_and(|(text, at)| at.elapsed() < interval(text)) {
             return false;
         }
         *logged = Some((Arc::clone(failure.text()), Instant::now()));
