@@ -484,10 +484,12 @@ impl Checker {
                     LeftOut::new(SECTION, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
                 })?;
                 let key = SettingKey::parameter(vhost, component, name);
-                // An unchanged bridge keeps its owner, and goes on running.
+                // An unchanged bridge or upstream keeps its owner, and goes on running.
                 let before =
                     self.existing.parameters.get(&key).map(|table| parameter::value_of(table));
-                if component == parameter::BRIDGE_COMPONENT && before.as_ref() == Some(&value) {
+                let has_owner =
+                    component == parameter::BRIDGE_COMPONENT || parameter::is_federation(component);
+                if has_owner && before.as_ref() == Some(&value) {
                     return Ok(None);
                 }
                 self.left_out.extend(unsupported::parameter(component, entry));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use isthmus_broker::{Settings, Topology};
 use isthmus_model::binding::MARK;
+use isthmus_model::federation::purpose;
 use isthmus_model::{BindingDef, Destination, Lifetime, QueueDef, SettingKind, Table, json};
 use serde_json::Value;
 
@@ -142,24 +143,33 @@ pub(crate) fn without_state(attributes: Option<Arc<Table>>) -> Table {
 }
 
 /// Whether a queue can be imported again. Queues of a connection end with it, and only the broker gives
-/// names with the reserved prefix.
+/// names with the reserved prefix. Federation links declare their own queues and exchanges.
 fn is_exported(def: &QueueDef) -> bool {
-    !matches!(def.lifetime, Lifetime::Exclusive(_)) && !def.name.starts_with(RESERVED_PREFIX)
+    !matches!(def.lifetime, Lifetime::Exclusive(_))
+        && !def.name.starts_with(RESERVED_PREFIX)
+        && purpose(&def.arguments).is_none()
 }
 
 fn objects_of(topology: &Topology, vhost: &str) -> [Vec<Value>; 3] {
     let exchanges = topology.exchanges(vhost).unwrap_or_default().into_iter();
-    let exchanges =
-        exchanges.filter(|def| !def.name.is_empty() && !def.name.starts_with(RESERVED_PREFIX));
+    let exchanges = exchanges.filter(|def| {
+        !def.name.is_empty()
+            && !def.name.starts_with(RESERVED_PREFIX)
+            && purpose(&def.arguments).is_none()
+    });
     let queues = topology.queues(vhost).unwrap_or_default().into_iter();
     let queues = queues.filter(|queue| is_exported(&queue.def));
+    let is_of_link = |name: &str| {
+        topology.exchange(vhost, name).is_ok_and(|def| purpose(&def.arguments).is_some())
+    };
     let has_exported_ends = |binding: &&BindingDef| match &binding.destination {
         // It belongs to a subscription of SNS, and nobody else can make it.
         _ if binding.arguments.get(MARK).is_some() => false,
+        _ if is_of_link(&binding.source) => false,
         Destination::Queue(name) => {
             topology.queue(vhost, name).is_ok_and(|queue| is_exported(&queue.def))
         }
-        Destination::Exchange(_) => true,
+        Destination::Exchange(name) => !is_of_link(name),
     };
     let bindings = topology.bindings(vhost).ok().into_iter().flatten().filter(has_exported_ends);
     [

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::objects::parameter::CLUSTER_NAME;
+use crate::objects::parameter::{CLUSTER_NAME, UPSTREAM_COMPONENT};
 use crate::{LeftOut, LeftOutCode};
 
 /// Something that is imported and has no effect here.
@@ -19,16 +19,16 @@ pub(crate) fn tracing(entry: &Value) -> Option<LeftOut> {
     is_traced.then(|| without_effect("vhosts", entry, reason, action))
 }
 
-/// What a parameter of a plugin asks for in vain. The parameter itself is kept.
+/// Why a parameter of a plugin has no effect yet. The parameter itself is kept.
 pub(crate) fn parameter(component: &str, entry: &Value) -> Option<LeftOut> {
     let (reason, action) = match component {
         "shovel" => (
             "the shovel is imported as a bridge, and paused",
             "resume it when no other broker runs it: isthmus bridges resume NAME",
         ),
-        "federation-upstream" | "federation-upstream-set" => (
-            "the parameter is kept, but Isthmus has no federation",
-            "forward the messages with a bridge",
+        UPSTREAM_COMPONENT => (
+            "the upstream is imported, and paused",
+            "resume it when no other broker with this cluster name uses it: isthmus federation resume NAME",
         ),
         _ => return None,
     };

@@ -121,7 +121,8 @@ fn a_preview_names_what_would_be_left_out() {
         "permissions": [{ "user": "bert", "vhost": "/", "configure": "", "write": "", "read": "" }],
         "policies": [
             policy("good", json!({ "max-length": 1 })),
-            policy("both", json!({ "federation-upstream-set": "all", "max-length": 5 })),
+            policy("federated", json!({ "federation-upstream-set": "all" })),
+            policy("both", json!({ "shards-per-node": 2, "max-length": 5 })),
             policy("bad", json!({ "max-length": "many" })),
             policy("old", json!({ "max-age": "a week" })),
         ],
@@ -135,7 +136,7 @@ fn a_preview_names_what_would_be_left_out() {
     let expected = [
         "permissions: user 'bert', vhost '/'",
         "queues: name 'log', vhost '/'",
-        "policies: name 'both', vhost '/', definition.federation-upstream-set",
+        "policies: name 'both', vhost '/', definition.shards-per-node",
         "policies: name 'bad', vhost '/'",
         "policies: name 'old', vhost '/'",
     ];

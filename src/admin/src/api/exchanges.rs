@@ -65,7 +65,7 @@ impl Row for Listed {
                 let name = &self.def.name;
                 Some(Key::Other((name.is_empty() || name.starts_with("amq.")).into()))
             }
-            "type" if !self.def.delayed => Some(Key::Text(self.def.kind.name().into())),
+            "type" => Some(Key::Text(exchange::type_name(&self.def).into())),
             "internal" => Some(Key::Other(self.def.internal.into())),
             _ => field.starts_with("message_stats").then(|| {
                 let mut stats = json!({});

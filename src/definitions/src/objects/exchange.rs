@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use isthmus_contract::declare;
-use isthmus_model::{CommandError, ExchangeDef, json as convert};
+use isthmus_model::federation::{MAX_HOPS, UPSTREAM_TYPE};
+use isthmus_model::{CommandError, ExchangeDef, ExchangeKind, json as convert};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -43,13 +44,23 @@ pub fn definition(name: Arc<str>, body: ExchangeBody) -> Result<ExchangeDef, Com
     Ok(ExchangeDef { name, kind, delayed, durable, auto_delete, internal, arguments })
 }
 
+/// The type that an exchange was declared with.
+pub fn type_name(def: &ExchangeDef) -> &'static str {
+    match def.kind {
+        _ if def.delayed => "x-delayed-message",
+        ExchangeKind::Fanout if def.internal && def.arguments.get(MAX_HOPS).is_some() => {
+            UPSTREAM_TYPE
+        }
+        _ => def.kind.name(),
+    }
+}
+
 /// An exchange as JSON.
 pub fn to_json(vhost: &str, def: &ExchangeDef) -> Value {
-    let kind = if def.delayed { "x-delayed-message" } else { def.kind.name() };
     json!({
         "name": &*def.name,
         "vhost": vhost,
-        "type": kind,
+        "type": type_name(def),
         "durable": def.durable,
         "auto_delete": def.auto_delete,
         "internal": def.internal,

@@ -138,10 +138,14 @@ async fn what_has_no_counterpart_is_named_and_the_rest_imported() {
     let document = json!({
         "vhosts": [{ "name": "v", "metadata": metadata, "tracing": true }],
         "global_parameters": [{ "name": "mqtt_port_to_vhost_mapping", "value": {} }],
-        "parameters": [parameter("shovel", json!({})), parameter("federation-upstream-set", json!([1]))],
+        "parameters": [
+            parameter("shovel", json!({})),
+            parameter("federation-upstream", json!({ "uri": "amqp://other" })),
+            parameter("federation-upstream-set", json!([{ "upstream": "other" }])),
+        ],
         "policies": [
-            policy("federated", json!({ "federation-upstream-set": "all" })),
-            policy("both", json!({ "federation-upstream-set": "all", "max-length": 5 })),
+            policy("sharded", json!({ "shards-per-node": 2 })),
+            policy("both", json!({ "shards-per-node": 2, "max-length": 5 })),
         ],
         "exchanges": [{ "vhost": "v", "name": "dice", "type": "x-recent-history" }],
         "queues": [queue("log", json!({ "x-max-age": "7D", "x-queue-type": "stream" })), queue("jobs", json!([]))],
@@ -152,9 +156,9 @@ async fn what_has_no_counterpart_is_named_and_the_rest_imported() {
         "vhosts/v/tracing/unsupported",
         "global_parameters/mqtt_port_to_vhost_mapping/value/unsupported",
         "parameters/shovel/value/unsupported",
-        "parameters/federation-upstream-set/value/unsupported",
-        "policies/federated//unsupported",
-        "policies/both/definition.federation-upstream-set/unsupported",
+        "parameters/federation-upstream/value/unsupported",
+        "policies/sharded//unsupported",
+        "policies/both/definition.shards-per-node/unsupported",
         "exchanges/dice//unsupported",
         "qeues///invalid",
     ];
@@ -164,7 +168,7 @@ async fn what_has_no_counterpart_is_named_and_the_rest_imported() {
     let policies = world.get("policies/v").await.json;
     assert_eq!(policies[0]["definition"], json!({ "max-length": 5 }), "{policies}");
     let upstreams = world.get("parameters/federation-upstream-set/v").await.json;
-    assert_eq!(upstreams[0]["value"], json!([1]), "{upstreams}");
+    assert_eq!(upstreams[0]["value"], json!([{ "upstream": "other" }]), "{upstreams}");
 }
 
 #[tokio::test]
