@@ -117,6 +117,34 @@ groups:
         annotations:
           summary: "Bridges that are falling behind, or paused with a backlog: {{ $value }}"
           description: *details
+      - alert: IsthmusFederationLinksFailing
+        expr: isthmus_findings{kind=~"federation_refused|federation_failing", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Upstreams or mesh members whose links cannot forward messages: {{ $value }}"
+          description: *details
+      - alert: IsthmusFederationInactive
+        expr: isthmus_findings{kind=~"federation_paused|unknown_upstream", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Paused upstreams, or policies that name an unknown upstream: {{ $value }}"
+          description: *details
+      - alert: IsthmusDownstreamBacklog
+        expr: isthmus_findings{kind=~"downstream_away|downstream_behind", severity!="note"} > 0
+        for: 15m
+        labels: *by_severity
+        annotations:
+          summary: "Downstream brokers that are not consuming, or are falling behind: {{ $value }}"
+          description: *details
+      - alert: IsthmusDownstreamQueueFull
+        expr: isthmus_findings{kind="downstream_full", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "Queues of downstream brokers that are nearly full: {{ $value }}"
+          description: *details
       - alert: IsthmusSnsMessagesDropped
         expr: isthmus_findings{kind="sns_dropped", severity!="note"} > 0
         labels: *by_severity

@@ -1,6 +1,7 @@
 //! Internal queues: those that a protocol or a service of the broker creates for its own use.
 
 use isthmus_broker::topology::{SERVICE_QUEUE_PREFIX, SERVICE_STREAM_PREFIX};
+use isthmus_model::federation::{self, FEDERATION, MESH};
 use isthmus_model::{JMS_SUBSCRIPTION_PREFIX, QueueDef, REPLY_QUEUE_PREFIX};
 
 /// How the names of internal queues begin, and what they are for. The scheduler's queues are in no list.
@@ -18,7 +19,12 @@ const PURPOSES: [(&str, &str); 8] = [
 /// What a queue is for, if it is internal.
 pub(crate) fn purpose(def: &QueueDef) -> Option<&'static str> {
     let known = PURPOSES.iter().find(|(prefix, _)| def.name.starts_with(prefix));
-    known.map(|(_, purpose)| *purpose).or_else(|| is_bridge_buffer(def).then_some("bridge"))
+    let of_link = || {
+        let purpose = federation::purpose(&def.arguments)?;
+        [FEDERATION, MESH].into_iter().find(|known| *known == purpose)
+    };
+    let of_bridge = || is_bridge_buffer(def).then_some("bridge");
+    known.map(|(_, purpose)| *purpose).or_else(of_bridge).or_else(of_link)
 }
 
 /// Whether it is the queue of a bridge that reads from an exchange. Applications may use the same

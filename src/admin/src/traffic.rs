@@ -3,9 +3,20 @@
 use isthmus_broker::ProtocolCounters;
 
 /// The protocols as the API and the metrics name them.
-pub(crate) const PROTOCOLS: [&str; 12] = [
-    "amqp091", "amqp10", "mqtt", "stomp", "openwire", "stream", "sqs", "sns", "kinesis",
-    "firehose", "bridge", "http",
+pub(crate) const PROTOCOLS: [&str; 13] = [
+    "amqp091",
+    "amqp10",
+    "mqtt",
+    "stomp",
+    "openwire",
+    "stream",
+    "sqs",
+    "sns",
+    "kinesis",
+    "firehose",
+    "bridge",
+    "federation",
+    "http",
 ];
 
 /// The protocol of the management API's sessions.
@@ -14,7 +25,7 @@ pub(crate) const HTTP: &str = "HTTP";
 /// Which of [`PROTOCOLS`] a session speaks; `None` for the broker's own services. The sessions of
 /// all AWS clients count as those of SQS.
 pub(crate) fn family(protocol: &str) -> Option<&'static str> {
-    const BY_PREFIX: [(&str, &str); 12] = [
+    const BY_PREFIX: [(&str, &str); 13] = [
         ("AMQP 1", "amqp10"),
         ("AMQP", "amqp091"),
         ("MQTT", "mqtt"),
@@ -26,6 +37,7 @@ pub(crate) fn family(protocol: &str) -> Option<&'static str> {
         ("Kinesis", "sqs"),
         ("Firehose API", "sqs"),
         ("bridge", "bridge"),
+        ("federation", "federation"),
         (HTTP, "http"),
     ];
     BY_PREFIX.iter().find(|(prefix, _)| protocol.starts_with(prefix)).map(|(_, family)| *family)

@@ -125,7 +125,7 @@ def test_each_message_counts_for_one_protocol(broker):
     counts = {name: (one["received"], one["delivered"]) for name, one in traffic.items()}
     assert counts == {"amqp091": (20, 1), "mqtt": (DEVICES, DEVICES), "sqs": (1, 4), "sns": (3, 6),
                       "bridge": (20, 20), "amqp10": (0, 0), "stomp": (0, 0), "openwire": (0, 0), "stream": (0, 0),
-                      "kinesis": (0, 0), "firehose": (0, 0), "http": (0, 0)}
+                      "kinesis": (0, 0), "firehose": (0, 0), "federation": (0, 0), "http": (0, 0)}
     assert traffic["mqtt"]["connections"] == DEVICES + 1
     eventually(lambda: last(broker, "traffic")["sns_delivered"] == 6)
     sample = f'isthmus_protocol_received_total{{protocol="mqtt"}} {DEVICES}'

@@ -9,6 +9,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use isthmus_broker::cluster::member::{ClusterStatus, Lag, PeerStatus};
+use isthmus_model::federation::{FEDERATION, UPSTREAM_TYPE};
 use isthmus_platform::{machine_memory_bytes, runnable_threads, thread_count};
 use rustix::process::{Resource, getrlimit};
 use serde::Deserialize;
@@ -50,7 +51,7 @@ pub(super) struct NodeName {
 pub(super) const HEARD_WITHIN: Duration = Duration::from_secs(3);
 
 /// The exchange types, with what RabbitMQ says of them.
-pub(super) const EXCHANGE_TYPES: [(&str, &str); 10] = [
+const EXCHANGE_TYPES: [(&str, &str); 10] = [
     ("direct", "routes to the queues bound with the message's routing key"),
     ("fanout", "routes to every queue that is bound"),
     ("headers", "routes by the message's headers"),
@@ -192,9 +193,22 @@ fn limit(soft: Option<u64>) -> u32 {
     soft.and_then(|soft| soft.try_into().ok()).unwrap_or(u32::MAX)
 }
 
+/// The exchange types, as RabbitMQ lists them. Tools do not offer one with an internal purpose.
+pub(super) fn exchange_types() -> Value {
+    let show = |(name, about)| json!({ "name": name, "description": about, "enabled": true });
+    let mut of_links = show((UPSTREAM_TYPE, "Ends loops of federation links"));
+    of_links["internal_purpose"] = FEDERATION.into();
+    EXCHANGE_TYPES.map(show).into_iter().chain([of_links]).collect()
+}
+
 /// What RabbitMQ would have in a plugin, by the listeners that are open.
 fn plugins(api: &Api) -> Vec<&'static str> {
-    let mut plugins = vec!["rabbitmq_management", "rabbitmq_prometheus"];
+    let mut plugins = vec![
+        "rabbitmq_federation",
+        "rabbitmq_federation_management",
+        "rabbitmq_management",
+        "rabbitmq_prometheus",
+    ];
     let listeners = api.status.listeners();
     let is_open =
         |protocol: &str| listeners.iter().any(|listener| listener.protocol.starts_with(protocol));
@@ -270,8 +284,7 @@ async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
     }
     let mut nodes: Vec<(String, Value)> = nodes.into_iter().collect();
     nodes.sort_by(|(a, _), (b, _)| a.cmp(b));
-    let types = EXCHANGE_TYPES
-        .map(|(name, about)| json!({ "name": name, "description": about, "enabled": true }));
+    let types = exchange_types();
     let described = nodes.into_iter().map(|(name, mut node)| {
         node["name"] = name.into();
         node["type"] = "disc".into();
@@ -282,7 +295,7 @@ async fn all(api: &Api) -> Result<Vec<Value>, ApiError> {
             json!([{ "name": "rabbit", "description": "RabbitMQ", "version": RABBITMQ_VERSION }]);
         node["partitions"] = json!([]);
         node["cluster_links"] = json!([]);
-        node["exchange_types"] = types.to_vec().into();
+        node["exchange_types"] = types.clone();
         node
     });
     Ok(described.collect())

@@ -28,6 +28,7 @@ use isthmus_model::{IdSet, QueueId};
 pub use self::topics::TopicMetrics;
 use super::aws_streams::Usage;
 use super::caller::{Caller, Tag};
+use super::federation::metrics as federation;
 use super::view::apart;
 use super::{Api, ApiError, ApiState, bridges, vhosts};
 use crate::metrics::{Format, Identity, Page, Type, write_identity};
@@ -148,13 +149,14 @@ pub(super) fn router() -> Router<Arc<Api>> {
         .route("/metrics/detailed", get(detailed))
 }
 
-/// All metrics of all objects.
+/// All metrics of all objects, except those of single federation links.
 async fn per_object(
     State(api): ApiState,
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    page(&api, &caller, &headers, "rabbitmq_", |_| true, |_| true).await
+    page(&api, &caller, &headers, "rabbitmq_", |group| group != federation::LINK_GROUP, |_| true)
+        .await
 }
 
 /// Those groups and virtual hosts that the query names (`family`, `vhost`), each once or more. Without
@@ -213,6 +215,8 @@ async fn page(
         own.push(aws_streams::of_shards(format, shards));
         own.push(aws_streams::of_delivery_streams(format, deliveries));
     }
+    let wants = [federation::GROUP, federation::LINK_GROUP].map(&is_wanted);
+    own.push(Box::new(std::iter::once(federation::text(api, format, &shown, wants).await?)));
     if is_wanted(topics::GROUP) {
         own.push(topics::pieces(api, format, shown).await?);
     }

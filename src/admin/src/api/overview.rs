@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::caller::{Caller, Tag};
 use super::fixed::RABBITMQ_VERSION;
-use super::nodes::EXCHANGE_TYPES;
+use super::nodes::exchange_types;
 use super::view::apart;
 use super::{Api, ApiError, ApiState, stats};
 use crate::mirror::{Ranges, TOTAL_SERIES, is_count};
@@ -65,9 +65,7 @@ pub(super) async fn overview(
         "disable_stats": false,
         "enable_queue_totals": false,
         "statistics_db_event_queue": 0,
-        "exchange_types": EXCHANGE_TYPES.map(|(name, about)| {
-            json!({ "name": name, "description": about, "enabled": true })
-        }),
+        "exchange_types": exchange_types(),
         "object_totals": {
             "channels": channels,
             "connections": connections,

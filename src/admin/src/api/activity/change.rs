@@ -16,6 +16,7 @@ pub(in crate::api) enum Action {
     Created,
     Changed,
     Deleted,
+    Restarted,
 }
 
 impl Action {
@@ -24,6 +25,7 @@ impl Action {
             Action::Created => "created",
             Action::Changed => "changed",
             Action::Deleted => "deleted",
+            Action::Restarted => "restarted",
         }
     }
 }
@@ -57,6 +59,23 @@ pub(super) fn compare(added: &[Definition], removed: &[Definition]) -> Vec<Chang
         own.into_iter().chain(changed_policies(old, definition))
     });
     deleted.chain(new).collect()
+}
+
+/// Whether it is one of the exchanges of another broker's federation link, or their binding. A link
+/// replaces these at each reconnect. Its queue is an ordinary definition.
+pub(super) fn is_of_link(definition: &Definition) -> bool {
+    let is_link_exchange = |name: &str| {
+        ["federation: ", "mesh: "].iter().any(|prefix| name.starts_with(prefix))
+            && [" A", " B"].iter().any(|letter| name.ends_with(letter))
+    };
+    match definition {
+        Definition::Exchange { def, .. } => def.internal && is_link_exchange(&def.name),
+        Definition::Binding { def, .. } => {
+            is_link_exchange(&def.source)
+                || matches!(&def.destination, Destination::Exchange(name) if is_link_exchange(name))
+        }
+        _ => false,
+    }
 }
 
 /// The changes of the access policies in a definition.

@@ -27,6 +27,7 @@ use super::caller::{Caller, Tag};
 use super::pages::{Key, Part, Row};
 use super::view::apart;
 use super::{Api, ApiError, ApiState, request};
+use crate::traffic::HTTP;
 
 /// Activities that are remembered.
 const REMEMBERED_MAX: usize = 1000;
@@ -125,6 +126,9 @@ impl Api {
 impl Last {
     fn add(&mut self, change: Change, now: SystemTime) {
         let Change { author, added, removed, is_complete } = change;
+        if author.protocol != HTTP && added.iter().chain(&removed).all(change::is_of_link) {
+            return;
+        }
         let changes = change::compare(&added, &removed);
         if changes.is_empty() {
             return;

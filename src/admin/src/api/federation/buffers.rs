@@ -1,10 +1,11 @@
 //! Buffers: the queues in which other brokers' exchange links collect their messages here.
 
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use isthmus_broker::{QueueFigures, Topology};
+use isthmus_broker::{QueueEntry, QueueFigures, Topology};
+use isthmus_model::QueueDef;
 use isthmus_model::federation::{DOWNSTREAM_NAME, MESH, purpose};
-use isthmus_model::{QueueDef, QueueId};
 
 use super::super::view::apart;
 use super::super::{Api, ApiError};
@@ -14,22 +15,37 @@ use crate::pace;
 /// A buffer and its statistics.
 pub(in crate::api) struct Buffer {
     pub(in crate::api) vhost: Arc<str>,
+    pub(in crate::api) entry: QueueEntry,
     /// The cluster name of the broker whose link has declared it.
     pub(in crate::api) downstream: String,
     pub(in crate::api) is_mesh: bool,
     pub(in crate::api) figures: QueueFigures,
     /// Messages that the link acknowledges per second.
     pub(in crate::api) rate: f64,
-    id: QueueId,
 }
 
-/// The cluster name of the broker whose link has declared this queue, if a link has.
-pub(in crate::api) fn downstream(
-    topology: &Topology,
-    vhost: &str,
-    def: &QueueDef,
-) -> Option<String> {
-    purpose(&def.arguments)?;
+/// The buffers of a topology, so that only changed queues are looked at again.
+#[derive(Default)]
+pub(in crate::api) struct Index {
+    topology: Topology,
+    queues: BTreeMap<(Arc<str>, Arc<str>), QueueEntry>,
+}
+
+impl Index {
+    fn follow(&mut self, topology: Topology) {
+        let is_buffer = |(_, queue): &(_, &QueueEntry)| purpose(&queue.def.arguments).is_some();
+        for (vhost, queue) in pace::each(self.topology.queues_not_in(&topology)).filter(is_buffer) {
+            self.queues.remove(&(Arc::clone(vhost), Arc::clone(&queue.def.name)));
+        }
+        for (vhost, queue) in pace::each(topology.queues_not_in(&self.topology)).filter(is_buffer) {
+            self.queues.insert((Arc::clone(vhost), Arc::clone(&queue.def.name)), queue.clone());
+        }
+        self.topology = topology;
+    }
+}
+
+/// The cluster name of the broker whose link has declared this queue.
+fn downstream(topology: &Topology, vhost: &str, def: &QueueDef) -> Option<String> {
     let in_exchange = |letter| {
         let exchange = topology.exchange(vhost, &format!("{} {letter}", def.name)).ok()?;
         exchange.arguments.get(DOWNSTREAM_NAME)?.as_str()
@@ -39,28 +55,28 @@ pub(in crate::api) fn downstream(
     in_exchange('A').or_else(|| in_exchange('B')).or_else(in_name).map(str::to_owned)
 }
 
-/// The buffers in `vhosts`.
-pub(in crate::api) async fn of_vhosts(
+/// The buffers by virtual host and name: all, or those in `vhosts`.
+pub(in crate::api) async fn all(
     api: &Api,
     topology: Topology,
-    vhosts: Vec<Arc<str>>,
+    vhosts: Option<HashSet<Arc<str>>>,
 ) -> Result<Vec<Buffer>, ApiError> {
+    let mut index = Arc::clone(&api.buffers).lock_owned().await;
     let find = move || {
-        let mut buffers = Vec::new();
-        for vhost in &vhosts {
-            let queues = pace::each(topology.unsorted_queues(vhost).into_iter().flatten());
-            buffers.extend(queues.filter_map(|queue| {
-                Some(Buffer {
-                    downstream: downstream(&topology, vhost, &queue.def)?,
-                    vhost: Arc::clone(vhost),
-                    is_mesh: purpose(&queue.def.arguments) == Some(MESH),
-                    figures: QueueFigures::default(),
-                    rate: 0.0,
-                    id: queue.id,
-                })
-            }));
-        }
-        buffers
+        index.follow(topology);
+        let wanted = pace::each(&index.queues)
+            .filter(|((vhost, _), _)| vhosts.as_ref().is_none_or(|all| all.contains(vhost)));
+        let buffers = wanted.filter_map(|((vhost, _), entry)| {
+            Some(Buffer {
+                downstream: downstream(&index.topology, vhost, &entry.def)?,
+                vhost: Arc::clone(vhost),
+                entry: entry.clone(),
+                is_mesh: purpose(&entry.def.arguments) == Some(MESH),
+                figures: QueueFigures::default(),
+                rate: 0.0,
+            })
+        });
+        buffers.collect::<Vec<_>>()
     };
     let mut buffers = apart(find).await?;
     if buffers.is_empty() {
@@ -69,7 +85,7 @@ pub(in crate::api) async fn of_vhosts(
     let queues = api.mirror.queues(api.broker()?).await.ok_or(ApiError::Unavailable)?;
     let (acks, at_ms) = (QUEUE_SERIES.iter().position(|name| *name == "ack"), now_ms());
     for buffer in &mut buffers {
-        let Some(known) = queues.get(buffer.id) else { continue };
+        let Some(known) = queues.get(buffer.entry.id) else { continue };
         buffer.figures = known.figures;
         buffer.rate = acks.map_or(0.0, |series| known.rate(series, at_ms));
     }

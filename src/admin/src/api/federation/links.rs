@@ -10,6 +10,7 @@ use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::super::activity::Action;
 use super::super::caller::Caller;
 use super::super::pages::{Key, Part, Row};
 use super::super::view::apart;
@@ -35,6 +36,16 @@ pub enum LinkState {
 }
 
 impl LinkState {
+    pub(in crate::api) const ALL: [LinkState; 7] = [
+        LinkState::Running,
+        LinkState::Starting,
+        LinkState::Paused,
+        LinkState::Blocked,
+        LinkState::Full,
+        LinkState::Retrying,
+        LinkState::Refused,
+    ];
+
     pub(in crate::api) fn name(self) -> &'static str {
         match self {
             LinkState::Running => "running",
@@ -237,8 +248,9 @@ pub(in crate::api) async fn restart(
     Path((vhost, id, _node)): Path<(String, String, String)>,
 ) -> Result<StatusCode, ApiError> {
     caller.must_manage(&api, &vhost).await?;
-    match api.federation()?.restart(&vhost, &id) {
-        true => Ok(StatusCode::NO_CONTENT),
-        false => Err(ApiError::NotFound),
+    if !api.federation()?.restart(&vhost, &id) {
+        return Err(ApiError::NotFound);
     }
+    api.audit(Action::Restarted, "federation_link", &vhost, &id);
+    Ok(StatusCode::NO_CONTENT)
 }

@@ -3,6 +3,7 @@
 
 pub(super) mod buffers;
 pub(super) mod links;
+pub(super) mod metrics;
 pub(super) mod summary;
 pub(super) mod upstreams;
 

@@ -43,8 +43,8 @@ impl<'l> Incoming<'l> {
         states
     }
 
-    pub(in crate::api) fn sum(&self, of: impl Fn(&FederationLink) -> u64) -> u64 {
-        self.0.iter().map(|link| of(link)).sum()
+    pub(in crate::api) fn rate(&self) -> f64 {
+        self.0.iter().fold(0.0, |sum, link| sum + link.rate)
     }
 
     /// `None` if no link knows its backlog.
@@ -61,8 +61,8 @@ impl<'l> Incoming<'l> {
             "state": worst.map_or("unused", |link| link.state.name()),
             "error": worst.and_then(|link| link.error.as_deref()),
             "since": worst.map(|link| link.since_ms),
-            "rate": self.0.iter().fold(0.0, |sum, link| sum + link.rate),
-            "forwarded": self.sum(|link| link.forwarded),
+            "rate": self.rate(),
+            "forwarded": self.0.iter().map(|link| link.forwarded).sum::<u64>(),
             "backlog": self.backlog(),
         })
     }
@@ -89,12 +89,16 @@ impl<'b> Outgoing<'b> {
         self.0.iter().map(|buffer| of(buffer)).sum()
     }
 
+    pub(in crate::api) fn backlog(&self) -> u64 {
+        self.sum(|buffer| buffer.figures.ready)
+    }
+
     fn show(&self) -> Value {
         json!({
             "queues": self.0.len(),
             "consumers": self.sum(|buffer| buffer.figures.consumers.into()),
             "queues_without_consumer": self.sum(|buffer| (buffer.figures.consumers == 0).into()),
-            "backlog": self.sum(|buffer| buffer.figures.ready),
+            "backlog": self.backlog(),
             "backlog_bytes": self.sum(|buffer| buffer.figures.ready_bytes),
             "rate": self.0.iter().fold(0.0, |sum, buffer| sum + buffer.rate),
         })
@@ -107,8 +111,8 @@ pub(in crate::api) async fn get(
     caller: Caller,
 ) -> Result<Json<Value>, ApiError> {
     let (seen, view) = (vhosts::seen_by(&caller, &api).await?, api.view().await?);
-    let buffers = buffers::of_vhosts(&api, view.topology.clone(), seen.clone()).await?;
     let seen: HashSet<Arc<str>> = seen.into_iter().collect();
+    let buffers = buffers::all(&api, view.topology.clone(), Some(seen.clone())).await?;
     let mut links = links::all(&api).await?;
     links.retain(|link| seen.contains(&link.vhost));
     let federation = api.federation()?;

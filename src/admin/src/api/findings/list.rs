@@ -52,6 +52,9 @@ fn parts(about: &About) -> (&'static str, Option<&str>, Option<&str>) {
         About::DeliveryStream(name) => ("delivery_stream", name),
         About::Exchange(name) => ("exchange", name),
         About::Bridge(name) => ("bridge", name),
+        About::Upstream(name) => ("upstream", name),
+        About::MeshMember(name) => ("mesh_member", name),
+        About::Policy(name) => ("policy", name),
         About::Topic(name) | About::Subscription(name, _) => ("topic", name),
     };
     (kind, Some(vhost), Some(name))
@@ -75,6 +78,9 @@ impl Viewer {
             | About::DeliveryStream(name)
             | About::Exchange(name)
             | About::Bridge(name)
+            | About::Upstream(name)
+            | About::MeshMember(name)
+            | About::Policy(name)
             | About::Topic(name)
             | About::Subscription(name, _) => self.vhosts.contains(&name.0),
         }

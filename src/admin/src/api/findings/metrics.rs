@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::Api;
+use super::super::{Api, LinkState};
 use super::finding::Kind;
 use crate::metrics::{Page, Type};
 
@@ -30,6 +30,21 @@ impl Api {
         page.gauge("isthmus_bridges_backlog_messages", help, bridges.backlog);
         let help = "Messages per second that all bridges forward";
         page.gauge("isthmus_bridges_forward_rate", help, bridges.rate);
+
+        let (name, links) = ("isthmus_federation_links", &report.links);
+        page.family(name, Type::Gauge, "Federation and mesh links, by state");
+        for state in LinkState::ALL {
+            page.sample(name, &[("state", state.name())], links.count(|other| other == state));
+        }
+        let name = "rabbitmq_federation_links";
+        page.family(name, Type::Gauge, "Federation and mesh links, by RabbitMQ's status");
+        for status in ["starting", "running", "error"] {
+            page.sample(name, &[("status", status)], links.count(|state| state.status() == status));
+        }
+        let help = "Messages per second that all federation and mesh links forward";
+        page.gauge("isthmus_federation_forward_rate", help, links.rate);
+        let help = "Messages that wait here for the exchange links of other brokers";
+        page.gauge("isthmus_federation_buffered_messages", help, links.buffered);
 
         let (name, deliveries) = ("isthmus_delivery_streams", &report.deliveries);
         page.family(name, Type::Gauge, "Delivery streams that are running or failing");

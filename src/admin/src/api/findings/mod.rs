@@ -7,7 +7,9 @@
 mod bridges;
 mod cluster;
 mod dead_letters;
+mod downstreams;
 mod encryption;
+mod federation;
 mod finding;
 mod firehose;
 mod kinesis;
@@ -33,7 +35,8 @@ pub use self::encryption::{EncryptionRequest, EncryptionRequests, RequestedFor};
 use self::finding::{About, Finding, Kind};
 pub(super) use self::list::list;
 use super::aws_streams::Usage;
-use super::view::apart;
+use super::federation::{buffers, links};
+use super::view::{View, apart};
 use super::{Api, ApiError, nodes};
 use crate::mirror::now_ms;
 
@@ -65,6 +68,7 @@ struct State {
     encryption: encryption::Checks,
     queues: queues::Checks,
     bridges: bridges::Checks,
+    downstreams: downstreams::Checks,
     sns: sns::Checks,
     kinesis: kinesis::Checks,
     firehose: firehose::Checks,
@@ -79,6 +83,7 @@ struct Report {
     findings: Vec<(Finding, u64)>,
     bridges: bridges::Totals,
     deliveries: firehose::Totals,
+    links: federation::Totals,
 }
 
 /// Since when each condition has held without interruption.
@@ -191,6 +196,8 @@ impl Api {
         found.extend(state.kinesis.check_apart(shards, view.topology.clone(), now).await?);
         found.extend(state.traffic.check(self, &view, &snapshot, now).await?);
         found.extend(state.streams.check(self, view.clone(), now).await?);
+        let (of_links, links) = self.check_federation(state, view.clone(), now).await?;
+        found.extend(of_links);
         let mut roles = bridges::queue_roles(&all_bridges);
         roles.dead_letter_queues.extend(deliveries.dead_letter_queues());
         found.extend(state.queues.check(self, view, roles, now).await?);
@@ -198,7 +205,27 @@ impl Api {
         let findings = state.onsets.confirm(found, now);
         let (bridges, deliveries) =
             (bridges::Totals::of(&all_bridges), firehose::Totals::of(&delivery_streams));
-        Ok(Report { findings, bridges, deliveries })
+        Ok(Report { findings, bridges, deliveries, links })
+    }
+
+    async fn check_federation(
+        &self,
+        state: &mut State,
+        view: View,
+        now: Instant,
+    ) -> Result<(Vec<Finding>, federation::Totals), ApiError> {
+        let links = links::all(self).await?;
+        let buffers = buffers::all(self, view.topology.clone(), None).await?;
+        let mut downstreams = std::mem::take(&mut state.downstreams);
+        let (downstreams, result) = apart(move || {
+            let mut found = federation::check(&links, &view.settings, now_ms());
+            found.extend(downstreams.check(&buffers, &view.policies, now));
+            let buffered = buffers.iter().map(|buffer| buffer.figures.ready).sum();
+            (downstreams, (found, federation::Totals::of(&links, buffered)))
+        })
+        .await?;
+        state.downstreams = downstreams;
+        Ok(result)
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use isthmus_broker::{Backlog, ConsumerStatus, Leader, QueueEntry};
+use isthmus_model::federation::{FEDERATION, MESH};
 use isthmus_model::{IdMap, QueueId};
 
 use super::super::view::{View, apart};
@@ -138,6 +139,8 @@ fn is_meant_to_wait(queue: &QueueEntry, consumers: u32) -> bool {
     match internal::purpose(&queue.def) {
         // Devices come and go, and SNS reports its own deliveries.
         Some("mqtt-session" | "sns") => true,
+        // They are reported for their downstream broker.
+        Some(FEDERATION | MESH) => true,
         // The subscriber is offline.
         Some(_) => consumers == 0,
         None => queue.def.is_stream(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use isthmus_broker::Stop;
 use isthmus_broker::topology::SERVICE_QUEUE_PREFIX;
+use isthmus_model::federation::{self, FEDERATION, MESH};
 use isthmus_model::{
     BindingDef, Destination, ExchangeKind, IdMap, QueueDef, QueueId, SessionId, SettingKey,
     SettingKind, Table, Value,
@@ -99,6 +100,9 @@ impl<'a> Builder<'a> {
 
     fn exchange(&mut self, name: &str) -> Option<usize> {
         let def = self.facts.view.topology.exchange(&self.facts.vhost, name).ok()?;
+        if federation::purpose(&def.arguments).is_some() {
+            return None;
+        }
         let new = || {
             let node = Node::new("exchange", ROUTERS, name).with("type", def.kind.name());
             if def.is_super_stream() { node.with("super_stream", true) } else { node }
@@ -121,7 +125,7 @@ impl<'a> Builder<'a> {
         let at = match internal::purpose(def) {
             Some("sns") => self.subscription(&def.name),
             Some("service-stream") => None,
-            None | Some("bridge") => Some(self.plain_queue(id, &def.name)),
+            None | Some("bridge" | FEDERATION | MESH) => Some(self.plain_queue(id, &def.name)),
             Some(purpose) => {
                 self.owner(id, purpose).or_else(|| Some(self.plain_queue(id, &def.name)))
             }
@@ -269,7 +273,7 @@ impl<'a> Builder<'a> {
         let facts = self.facts;
         let mut sources = pace::each(facts.bindings_to(queue)).map(|binding| &*binding.source);
         let only = sources.next().filter(|first| sources.all(|source| source == *first));
-        self.exchange(only.unwrap_or(entrance))
+        only.and_then(|only| self.exchange(only)).or_else(|| self.exchange(entrance))
     }
 
     /// A bridge is a consumer at its source and a producer at its destination.

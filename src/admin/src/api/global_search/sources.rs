@@ -8,7 +8,7 @@ use std::sync::Arc;
 use isthmus_auth::Directory;
 use isthmus_broker::clients::Clients;
 use isthmus_broker::retained::Retained;
-use isthmus_model::{ExchangeDef, QueueDef, SettingKey, SettingKind, Table};
+use isthmus_model::{ExchangeDef, QueueDef, SettingKey, SettingKind, Table, federation};
 use serde_json::{Value, json};
 
 use super::ranking::{Group, Rank, Wanted};
@@ -115,7 +115,7 @@ impl Sources {
     pub(super) fn exchanges(&self) -> Group {
         self.wanted.group(
             "exchange",
-            self.all_exchanges(),
+            self.all_exchanges().filter(|(_, def)| federation::purpose(&def.arguments).is_none()),
             |(_, exchange)| &exchange.name,
             |(_, exchange)| self.wanted.rank(&exchange.name),
             |(vhost, exchange)| json!({ "vhost": &***vhost, "detail": exchange.kind.name() }),
