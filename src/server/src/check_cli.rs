@@ -78,6 +78,7 @@ fn examine(config: &Arc<Config>) -> Vec<String> {
     errors.extend(error_of(Collector::new(&config.traces)));
     errors.extend(error_of(crate::sns::options(config)));
     errors.extend(error_of(crate::firehose::unconnected(config)));
+    crate::federation::warn_of_logins(config);
     let data_dir = config.data_dir();
     if data_dir.exists() && !data_dir.is_dir() {
         errors.push(format!("data_dir: {} is not a directory", data_dir.display()));

@@ -44,6 +44,19 @@ pub(crate) fn prepare(
     federation
 }
 
+/// Logs the mesh members whose secret cannot be read on this machine.
+pub(crate) fn warn_of_logins(config: &Config) {
+    let Some(mesh) = config.mesh.settings() else { return };
+    let Some(vhost) = mesh.vhosts.first() else { return };
+    for (member, uris) in mesh.peers() {
+        let mut uris = uris.iter().filter_map(|uri| AmqpUri::parse(uri).ok());
+        if let Some(failure) = uris.find_map(|uri| config.bridges.login(vhost, &uri).err()) {
+            let reason = failure.text();
+            tracing::warn!("mesh.members: {member}: {reason}; its links would not start");
+        }
+    }
+}
+
 fn without_credentials(uri: &str) -> Option<String> {
     AmqpUri::parse(uri).ok().map(|uri| uri.to_string())
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use isthmus_admin::DEFINITIONS_BYTES_MAX;
+use isthmus_definitions::objects::parameter::{BRIDGE_COMPONENT, UPSTREAM_COMPONENT};
 use serde_json::Value;
 
 use super::access::failed;
@@ -57,7 +58,7 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
             let answer = broker.api.send("import", "POST", &path, Some(content))?;
             let listed = answer["left_out"].as_array().into_iter().flatten();
             let (paused, left_out): (Vec<_>, Vec<_>) =
-                listed.partition(|one| is_paused_bridge(one));
+                listed.partition(|one| paused_kind(one).is_some());
             if broker.json {
                 say(&format!("{answer:#}"));
             } else {
@@ -88,18 +89,21 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// The API lists a bridge that it has imported and paused with what it has left out.
-fn is_paused_bridge(entry: &Value) -> bool {
-    entry["object"]["component"] == "shovel"
-        && entry["code"] == "unsupported"
-        && entry["field"] == "value"
+/// The API lists a bridge or an upstream that it has imported and paused with what it has left out.
+fn paused_kind(entry: &Value) -> Option<&'static str> {
+    let kind = match entry["object"]["component"].as_str()? {
+        BRIDGE_COMPONENT => "bridge",
+        UPSTREAM_COMPONENT => "upstream",
+        _ => return None,
+    };
+    (entry["code"] == "unsupported" && entry["field"] == "value").then_some(kind)
 }
 
 fn report(paused: &[&Value], left_out: &[&Value]) {
     for one in paused {
         let [vhost, name] = ["vhost", "name"].map(|part| cell(&one["object"][part]));
-        let action = cell(&one["action"]);
-        say(&format!("bridge '{name}' in virtual host '{vhost}' is imported and paused; {action}"));
+        let (kind, action) = (paused_kind(one).unwrap_or_default(), cell(&one["action"]));
+        say(&format!("{kind} '{name}' in virtual host '{vhost}' is imported and paused; {action}"));
     }
     for one in left_out {
         // If only a field is left out, the rest of the object is imported.

@@ -11,6 +11,7 @@ mod definitions;
 mod delivery_streams;
 mod demo;
 mod encryption;
+mod federation;
 mod iam;
 mod json_file;
 mod keys;
@@ -132,6 +133,10 @@ pub(crate) enum ManageCommand {
     /// List, define, test, pause and drain bridges to other brokers and AWS
     #[command(alias = "bridge")]
     Bridges(bridges::BridgesArgs),
+    /// List and restart federation links, and resume imported upstreams
+    Federation(federation::FederationArgs),
+    /// Show the members of the mesh and their links
+    Mesh(federation::MeshArgs),
     /// Export and import definitions
     Definitions(definitions::DefinitionsArgs),
     /// Show or rotate the key ring that encrypts console sessions and access keys
@@ -227,6 +232,8 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Permissions(args) => access::permissions(&to(&args.target)?, args),
         ManageCommand::Policies(args) => access::policies(&to(&args.target)?, args),
         ManageCommand::Bridges(args) => bridges::bridges(&to(&args.target)?, args),
+        ManageCommand::Federation(args) => federation::federation(&to(&args.target)?, args),
+        ManageCommand::Mesh(args) => federation::mesh(&to(&args.target)?, args),
         ManageCommand::Definitions(args) => definitions::run(&to(&args.target)?, args),
         ManageCommand::Encryption(args) => encryption::run(args, config),
         ManageCommand::Backup(args) => backup::back_up(args, config),
