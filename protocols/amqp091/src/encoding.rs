@@ -42,6 +42,10 @@ impl Encoding for Amqp091Encoding {
         convert::to_neutral(head)
     }
 
+    fn is_well_formed(&self, head: &[u8], _body: &[u8]) -> bool {
+        Head::read(head).is_ok()
+    }
+
     fn head_of(&self, properties: &Properties) -> Option<Vec<u8>> {
         Some(convert::from_neutral(properties))
     }

@@ -25,10 +25,14 @@ impl Encoding for AwsEncoding {
     }
 
     fn property(&self, head: &[u8], name: &str) -> Option<String> {
-        let head = Head::read(head)?;
+        let (bytes, head) = (head, Head::read(head)?);
         // Queues with groups ask this of every message.
         if name == "group_id" {
             return head.text(Field::Group).map(str::to_owned);
+        }
+        // Mesh links ask this of every message.
+        if name == "reply_to" && !bytes.windows(7).any(|part| part == b"ReplyTo") {
+            return None;
         }
         let properties = head.properties();
         let text = |value: Option<Value>| value?.as_str().map(str::to_owned);
@@ -47,6 +51,10 @@ impl Encoding for AwsEncoding {
             "timestamp" => properties.timestamp_ms.map(|ms| ms.div_euclid(1000).to_string()),
             _ => None,
         }
+    }
+
+    fn is_well_formed(&self, head: &[u8], _body: &[u8]) -> bool {
+        Head::read(head).is_some()
     }
 
     fn properties(&self, head: &[u8]) -> Properties {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use isthmus_model::{
     Annotations, Death, DeathReason, EncodingId, IdSalt, NO_TTL, RecordFlags, RecordOptions, Stamp,
-    TTL_MS_MAX, Table, Time, TtlMs,
+    TTL_MS_MAX, Time, TtlMs,
 };
 
 use super::table::{self, with_length};
@@ -20,9 +20,6 @@ const HEADER: &str = "x-isthmus-envelope";
 
 /// Changes with the layout. Members negotiate it by the capability and the consumer argument.
 const VERSION: u8 = 1;
-
-/// As for the headers that consumers add.
-const NESTING_MAX: usize = 16;
 
 const REASONS: [DeathReason; 4] = [
     DeathReason::Rejected,
@@ -196,18 +193,9 @@ fn annotations(r: &mut Reader<'_>) -> Result<Annotations, Malformed> {
         recalled: r.u8()? != 0,
         stamp: optional(r, |r| Ok(Stamp { salt: IdSalt(r.u64()?), at: Time(r.u64()?) }))?,
         deaths: list(r, death)?,
-        headers: added_headers(r.long_string()?)?,
+        // Its limit on nesting is above that of consumers' headers (64), and below the log's (256).
+        headers: table::read(r.long_string()?)?,
     })
-}
-
-/// The log stores less deeply nested tables than AMQP 0-9-1 can carry.
-fn added_headers(bytes: &[u8]) -> Result<Table, Malformed> {
-    let headers = table::read(bytes)?;
-    if headers.nests_deeper_than(NESTING_MAX) {
-        Err(Malformed("table that is nested too deeply"))
-    } else {
-        Ok(headers)
-    }
 }
 
 fn put_death(out: &mut Vec<u8>, death: &Death) {
@@ -234,7 +222,7 @@ fn death(r: &mut Reader<'_>) -> Result<Death, Malformed> {
 
 #[cfg(test)]
 mod tests {
-    use isthmus_model::Value;
+    use isthmus_model::{Table, Value};
 
     use super::*;
 
@@ -249,13 +237,14 @@ mod tests {
             routing_keys: vec!["a".into(), "b".into()],
             original_ttl_ms: Some(9),
         };
+        let nested = (0..64).fold(Value::Int(4), |inner, _| Value::List(vec![inner]));
         let annotations = Annotations {
             routing_key: Some("dead".into()),
             deaths: vec![death],
             delay_spent: true,
             mark: Some("mark".into()),
             stamp: Some(Stamp { salt: IdSalt(1), at: Time(2) }),
-            headers: Table(vec![("reason".into(), Value::Int(4))]),
+            headers: Table(vec![("reason".into(), nested)]),
             ..Annotations::default()
         };
         let envelope = Envelope {

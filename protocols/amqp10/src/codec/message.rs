@@ -131,6 +131,26 @@ impl<'a> Body<'a> {
         }
     }
 
+    /// Whether it is one section of bytes or text that lacks only its content, which is `content`.
+    pub(crate) fn is_completed_by(self, content: &[u8]) -> bool {
+        let mut rest = self.0;
+        let Ok(section) = take_descriptor(&mut rest) else { return false };
+        let (code, len) = match *rest {
+            [code @ (code::BINARY8 | code::STRING8 | code::SYMBOL8), len] => (code, len.into()),
+            [code @ (code::BINARY32 | code::STRING32 | code::SYMBOL32), a, b, c, d] => {
+                (code, u32::from_be_bytes([a, b, c, d]))
+            }
+            _ => return false,
+        };
+        let value = Item { code, data: content };
+        content.len() == len as usize
+            && match section {
+                descriptor::DATA => value.as_binary().is_some(),
+                descriptor::AMQP_VALUE => value.as_binary().is_some() || value.as_str().is_some(),
+                _ => false,
+            }
+    }
+
     /// Checks its sections and calls `each` with the value of all but the footer.
     ///
     /// # Errors

@@ -127,6 +127,10 @@ impl Encoding for EntryEncoding {
         Amqp10Encoding.typed_headers(sections(head))
     }
 
+    fn is_well_formed(&self, head: &[u8], body: &[u8]) -> bool {
+        sections(head).is_empty() || Amqp10Encoding.is_well_formed(sections(head), body)
+    }
+
     fn may_have_group(&self, head: &[u8]) -> bool {
         Amqp10Encoding.may_have_group(sections(head))
     }

@@ -156,7 +156,8 @@ impl Encoding for Amqp10Encoding {
             "user_id" => verified_user(&properties),
             "message_id" => text(neutral().message_id),
             "correlation_id" => text(neutral().correlation_id),
-            "reply_to" => neutral().reply_to,
+            // Mesh links ask this of every message.
+            "reply_to" => properties.reply_to.and_then(|_| neutral().reply_to),
             "expiration" => neutral().expiry_ms.map(|ms| ms.to_string()),
             "delivery_mode" => Some(if sections.header.durable { "2" } else { "1" }.to_owned()),
             "priority" => sections.header.priority.map(|priority| priority.to_string()),
@@ -190,6 +191,16 @@ impl Encoding for Amqp10Encoding {
         Some(headers(&sections, &properties))
     }
 
+    fn is_well_formed(&self, head: &[u8], body: &[u8]) -> bool {
+        let Ok(sections) = Sections::read(head) else { return false };
+        let has_valid_body = match sections.body {
+            Body([]) => body.is_empty(),
+            own if own.is_completed_by(body) => true,
+            own => own.plain().is_some() || own.for_each(drop).is_ok(),
+        };
+        has_valid_body && sections.check().is_ok() && sections.properties().is_ok()
+    }
+
     fn job_head(&self, head: &[u8], copy: &JobCopy) -> Option<Vec<u8>> {
         super::job::job_head(head, copy)
     }
@@ -217,5 +228,20 @@ impl Encoding for Amqp10Encoding {
             group.is_some_and(|group| group != Ok(Item::NULL))
                 || !sections.application.get("JMSXGroupID").is_null()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_head_is_well_formed_only_with_the_body_that_it_announces() {
+        let is_fine = |head: &[u8], body: &[u8]| Amqp10Encoding.is_well_formed(head, body);
+        let (data, text, list) = (b"\0\x53\x75\xa0\x02", b"\0\x53\x77\xa1\x02", b"\0\x53\x76\x45");
+        assert!(is_fine(data, b"\xff\xff") && is_fine(text, b"ab") && is_fine(list, b"[]"));
+        assert!(is_fine(b"", b"") && !is_fine(b"", b"a"));
+        assert!(!is_fine(data, b"abc") && !is_fine(text, b"\xff\xff"));
+        assert!(!is_fine(b"\0\x53\x74\xc1\x02\x02\x40", b""));
     }
 }

@@ -371,6 +371,12 @@ impl<'a> Properties<'a> {
         Ok(properties)
     }
 
+    /// Whether `bytes` are the properties of a PUBLISH behind their length. Bridges store a server's.
+    pub(crate) fn are_of_publish(bytes: &[u8]) -> bool {
+        let mut r = Reader::new(bytes, Kind::Publish);
+        Properties::read(&mut r, Owner::publish(Sender::Server)).is_ok() && r.is_empty()
+    }
+
     /// Properties that were validated when they were stored.
     #[inline]
     pub(crate) fn stored(bytes: &'a [u8]) -> Properties<'a> {

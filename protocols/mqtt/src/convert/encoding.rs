@@ -4,7 +4,7 @@ use isthmus_model::{Encoding, Properties, Table, may_name_group};
 
 use super::properties::{Carried, delivery_mode, reply_to};
 use super::stored::Head;
-use crate::codec::Property;
+use crate::codec::{self, Property};
 
 /// Reads heads of stored MQTT messages
 /// ([`EncodingId::MQTT`](isthmus_model::EncodingId::MQTT)).
@@ -50,7 +50,28 @@ impl Encoding for MqttEncoding {
         }
     }
 
+    fn is_well_formed(&self, head: &[u8], _body: &[u8]) -> bool {
+        match head {
+            // QoS 0 to 2, and RETAIN.
+            [0..=5, rest @ ..] => rest.is_empty() || codec::Properties::are_of_publish(rest),
+            _ => false,
+        }
+    }
+
     fn properties(&self, head: &[u8]) -> Properties {
         super::properties::to_neutral(head).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_properties_of_a_publish_are_well_formed() {
+        let is_fine = |head: &&[u8]| MqttEncoding.is_well_formed(head, b"");
+        assert!([&b"\x05"[..], b"\0\0", b"\x02\x04\x08\0\x01t"].iter().all(is_fine));
+        let wrong = [&b""[..], b"\x06", b"\0\0\0", b"\0\x04\x08\0\x01#", b"\0\x02\x24\x01"];
+        assert!(!wrong.iter().any(is_fine));
     }
 }

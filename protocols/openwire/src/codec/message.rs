@@ -7,6 +7,15 @@ use super::{
 /// A local transaction id up to its connection: two bytes for the type, and the number.
 const LOCAL_ID_BYTES: usize = 10;
 
+/// Whether `id` is a valid [`Message::transaction_id`], which is copied into frames as it is.
+pub(crate) fn is_transaction_id(id: &[u8]) -> bool {
+    let mut r = Reader(id);
+    match id {
+        [1..=255, types::LOCAL_TRANSACTION_ID, ..] => id.len() == LOCAL_ID_BYTES,
+        _ => matches!(TransactionRef::read(&mut r), Ok(Some(_))) && r.0.is_empty(),
+    }
+}
+
 /// The JMS header fields, which are adjacent on the wire and the same in all versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fields<'a> {

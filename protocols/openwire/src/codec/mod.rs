@@ -20,6 +20,7 @@ pub(crate) use command::{
 };
 pub(crate) use ids::TransactionRef;
 pub use ids::{EndpointId, MessageId, WireDestination};
+pub(crate) use message::is_transaction_id;
 pub use message::{Fields, Message};
 pub use reader::Reader;
 pub use text::Text;

@@ -12,7 +12,7 @@ use super::{
     JSON, MESSAGE_ID, SHAPE, USER_ID, shape,
 };
 use crate::codec::values::{self, to_value};
-use crate::codec::{Reader, Text, TransactionRef, types};
+use crate::codec::{Reader, Text, TransactionRef, is_transaction_id, types};
 
 /// Reads the heads of stored OpenWire messages
 /// ([`EncodingId::OPENWIRE`](isthmus_model::EncodingId::OPENWIRE)).
@@ -35,6 +35,10 @@ impl Encoding for OpenWireEncoding {
         if name == TRANSACTION_PROPERTY {
             return transaction_text(&Head::read(head).ok()?);
         }
+        // Mesh links ask this of every message.
+        if name == "reply_to" {
+            return reply_to(&Head::read(head).ok()?);
+        }
         let all = self.properties(head);
         match name {
             "message_id" => all.message_id?.as_str().map(str::to_owned),
@@ -43,7 +47,6 @@ impl Encoding for OpenWireEncoding {
             "timestamp" => Some(all.timestamp_ms?.div_euclid(1000).to_string()),
             "expiration" => Some(all.expiry_ms?.to_string()),
             "priority" => Some(all.priority?.to_string()),
-            "reply_to" => all.reply_to,
             "type" => all.subject,
             "content_type" => all.content_type,
             "content_encoding" => all.content_encoding,
@@ -76,6 +79,14 @@ impl Encoding for OpenWireEncoding {
         Some(split(&Head::read(head).ok()?).1)
     }
 
+    /// Properties and content travel behind their lengths, and are checked wherever they are read.
+    fn is_well_formed(&self, head: &[u8], _body: &[u8]) -> bool {
+        Head::read(head).is_ok_and(|head| {
+            (types::MESSAGE..types::BLOB_MESSAGE).contains(&head.kind)
+                && head.extras.transaction_id.is_none_or(is_transaction_id)
+        })
+    }
+
     fn job_head(&self, head: &[u8], copy: &JobCopy) -> Option<Vec<u8>> {
         super::job::job_head(head, copy)
     }
@@ -91,6 +102,11 @@ impl Encoding for OpenWireEncoding {
 
 fn owned(text: Option<Text<'_>>) -> Option<String> {
     text.map(|text| text.decode().into_owned())
+}
+
+fn reply_to(head: &Head<'_>) -> Option<String> {
+    let to = head.fields.reply_to?;
+    Some(Destination::parse(&to.name.decode(), to.kind).ok()?.reply_to())
 }
 
 /// `JMSXProducerTXID`, as ActiveMQ's client prints it.
@@ -121,14 +137,12 @@ fn split(head: &Head<'_>) -> (Properties, Vec<(String, Typed)>) {
         types::OBJECT_MESSAGE => (Some(JAVA_OBJECT), Some(false)),
         _ => (None, Some(false)),
     };
-    let reply_to =
-        fields.reply_to.and_then(|to| Destination::parse(&to.name.decode(), to.kind).ok());
     let timestamp_ms = Some(fields.timestamp).filter(|ms| *ms > 0);
     let lifetime = |sent: i64| u64::try_from(fields.expiration.saturating_sub(sent)).ok();
     let mut neutral = Properties {
         message_id: Some(Value::String(head.id.to_text())),
         correlation_id: owned(fields.correlation_id).map(Value::String),
-        reply_to: reply_to.map(|to| to.reply_to()),
+        reply_to: reply_to(head),
         expiry_ms: timestamp_ms.and_then(lifetime),
         durable: fields.persistent,
         priority: Some(fields.priority),

@@ -421,6 +421,14 @@ fn read_head<'a>(
     .map_err(|fault| fault.with_receipt(receipt_in(block)))
 }
 
+/// Whether `headers` could be those of a SEND.
+pub(crate) fn are_valid(headers: Headers<'_>) -> bool {
+    let block = headers.block().as_bytes();
+    block.last().is_none_or(|last| *last == b'\n')
+        && memchr(0, block).is_none()
+        && check_block(block, Command::Send, headers.rules(), drop).is_ok()
+}
+
 /// Looks at the header lines in `block` and gives each to `see`. Returns as well whether there are
 /// escape sequences in them.
 fn check_block<'a>(

@@ -5,6 +5,7 @@ use isthmus_model::{Encoding, Properties, Table};
 
 use super::properties::{DELAY, GROUP_ID, header_of, timestamp_ms, to_neutral, user_headers};
 use super::stored::read_head;
+use crate::codec::frame::are_valid;
 use crate::codec::truth;
 use crate::destination::address_of;
 
@@ -39,6 +40,14 @@ impl Encoding for StompEncoding {
         }
     }
 
+    fn is_well_formed(&self, head: &[u8], body: &[u8]) -> bool {
+        read_head(head).is_some_and(|headers| {
+            // Without a length, a NUL in the body would end the subscriber's frame.
+            are_valid(headers)
+                && (headers.get("content-length").is_some() || memchr::memchr(0, body).is_none())
+        })
+    }
+
     fn job_head(&self, head: &[u8], copy: &JobCopy) -> Option<Vec<u8>> {
         super::job::job_head(head, copy)
     }
@@ -55,5 +64,20 @@ impl Encoding for StompEncoding {
 
     fn properties(&self, head: &[u8]) -> Properties {
         to_neutral(head).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_would_break_a_frame_is_not_well_formed() {
+        let is_fine = |head: &[u8], body: &[u8]| StompEncoding.is_well_formed(head, body);
+        assert!(is_fine(b"\x02a:b\n", b"c") && is_fine(b"\x02content-length:1\n", b"\0"));
+        assert!(!is_fine(b"\x02a:b\n", b"\0"));
+        for head in ["", "\x03a:b\n", "\x02a:b", "\x02a:\0\n", "\x02a:b\n\nc:d\n", "\x02a:\\x\n"] {
+            assert!(!is_fine(head.as_bytes(), b""), "{head:?}");
+        }
     }
 }
