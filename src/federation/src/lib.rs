@@ -13,6 +13,8 @@ mod status;
 mod supervisor;
 mod upstream;
 
+#[doc(hidden)]
+pub use link::fuzzing;
 pub use mesh::MeshConfig;
 pub use service::{Federation, Options};
 pub use status::{LinkKind, LinkStatus};

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::amqp::Pool;
+use crate::link::Routes;
 use crate::mesh::MeshConfig;
 use crate::rules::{EXTERNAL_OWNER, OWNER, VALUE};
 use crate::status::LinkStatus;
@@ -22,6 +23,9 @@ use crate::upstream::{Settings, UPSTREAM_SET, Upstream, read_set};
 
 /// How long a broker that stops waits for its links.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The user of links that have no owner.
+pub(crate) const ITSELF: &str = "(federation)";
 
 /// What federation needs from the server.
 pub struct Options {
@@ -48,6 +52,8 @@ type ClientKey = (Arc<str>, Option<Arc<str>>);
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) pool: Pool,
+    /// Set while this node leads a member of a mesh.
+    pub(crate) reply_routes: Mutex<Weak<Routes>>,
     clients: tokio::sync::Mutex<BTreeMap<ClientKey, Weak<Client>>>,
 }
 
@@ -63,17 +69,25 @@ impl Shared {
         }
         let user: Arc<dyn User> = match &upstream.user {
             Some(name) => (self.options.users)(name),
-            None => Arc::new(Itself("(federation)".into())),
+            None => Arc::new(Itself(ITSELF.into())),
         };
-        let peer = Peer::plain(([127, 0, 0, 1], 0).into());
-        let client =
-            Arc::new(self.options.broker.connect(user, &upstream.vhost, peer, "federation").await?);
-        client.describe(Description {
-            client_name: Some("Federation links".to_owned()),
-            ..Description::default()
-        });
+        let client = Arc::new(self.connect(user, &upstream.vhost, "Federation links").await?);
         clients.retain(|_, client| client.strong_count() > 0);
         clients.insert(key, Arc::downgrade(&client));
+        Ok(client)
+    }
+
+    /// Opens a session at this broker, which operators see as `name`.
+    pub(crate) async fn connect(
+        &self,
+        user: Arc<dyn User>,
+        vhost: &Arc<str>,
+        name: &str,
+    ) -> Result<Client, CommandError> {
+        let peer = Peer::plain(([127, 0, 0, 1], 0).into());
+        let client = self.options.broker.connect(user, vhost, peer, "federation").await?;
+        client
+            .describe(Description { client_name: Some(name.to_owned()), ..Description::default() });
         Ok(client)
     }
 }
@@ -106,7 +120,12 @@ impl LeaderService for Service {
 impl Federation {
     /// Nothing runs before [`Federation::start`].
     pub fn new(options: Options) -> Federation {
-        let shared = Shared { options, pool: Pool::default(), clients: Default::default() };
+        let shared = Shared {
+            options,
+            pool: Pool::default(),
+            reply_routes: Mutex::default(),
+            clients: Default::default(),
+        };
         Federation { shared: Arc::new(shared), slots: Mutex::new(Some(Slots::default())) }
     }
 

@@ -8,7 +8,9 @@ use isthmus_broker::{Federated, Topology};
 use isthmus_model::{BindingDef, Destination, QueueId, SettingKey, Table, Value};
 use tokio::time::{Instant, sleep};
 
-use crate::link::{self, Inputs as LinkInputs, Object, ObjectKey, Plan, Record, Task, wanted};
+use crate::link::{
+    self, Inputs as LinkInputs, Object, ObjectKey, Plan, Record, Replies, Task, wanted,
+};
 use crate::rules::{Inputs, Rules, VALUE, cluster_name_key};
 use crate::service::{Federation, Shared};
 use crate::status::{LinkKind, Meter};
@@ -37,6 +39,7 @@ pub(crate) struct Slots {
     queues: BTreeMap<QueueId, ObjectKey>,
     /// Deleted links that are cleaning up, by the keys of their records.
     retiring: BTreeMap<SettingKey, Task>,
+    replies: Replies,
 }
 
 /// The rules and the topology at one time.
@@ -183,6 +186,7 @@ impl Slots {
         if has_new_rules {
             self.retire_orphans(shared, new.rules);
         }
+        self.replies.update(shared, new);
         changes
     }
 

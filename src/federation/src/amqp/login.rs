@@ -31,7 +31,7 @@ pub(crate) struct Server {
     pub(crate) vhost: Arc<str>,
     /// Its cluster's name; empty if it tells none.
     pub(crate) cluster: Arc<str>,
-    pub(super) channels_max: u16,
+    pub(crate) channels_max: u16,
 }
 
 /// Tries the URIs of `upstream`, from a random one on, until a login succeeds. `cluster` is this one's name.

@@ -7,6 +7,6 @@ mod login;
 mod pool;
 
 pub(crate) use self::channel::Channel;
-pub(crate) use self::decode::Delivery;
+pub(crate) use self::decode::{Decoder, Delivery, Said, closed};
 pub(crate) use self::login::Server;
 pub(crate) use self::pool::Pool;

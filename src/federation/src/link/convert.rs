@@ -9,7 +9,6 @@ use isthmus_amqp091::codec::fields::Fields;
 use isthmus_amqp091::codec::head::Head;
 use isthmus_amqp091::codec::table::{self, Entries};
 use isthmus_bridge::remote::Echoes;
-use isthmus_broker::Broker;
 use isthmus_model::federation::{HopLimit, POSSIBLE_DUPLICATE, RECEIVED_FROM, Relay};
 use isthmus_model::{Annotations, EncodingId, Encodings, RecordFlags, RecordOptions, Table, Value};
 
@@ -19,6 +18,7 @@ use crate::amqp::{Delivery, Server};
 use crate::status::LinkKind;
 
 /// A message that is ready to be published.
+#[derive(Clone)]
 pub(super) struct Message<'d> {
     /// Its id upstream, if that is a member of the mesh.
     pub(super) id: Option<MessageId>,
@@ -41,7 +41,7 @@ pub(super) struct Converter {
     encodings: Encodings,
     trusts_user_id: bool,
     limit: HopLimit,
-    echoes: Echoes,
+    echoes: Option<Echoes>,
     /// This link's entry in `x-received-from`, without what differs between messages.
     origin: Table,
     /// The whole header of a message that comes straight from its publisher, and was not redelivered.
@@ -56,7 +56,12 @@ fn marked_as_duplicate(mut annotations: Annotations) -> Arc<Annotations> {
 }
 
 impl Converter {
-    pub(super) fn new(plan: &Plan, server: &Server, broker: &Broker) -> Converter {
+    pub(super) fn new(
+        plan: &Plan,
+        server: &Server,
+        encodings: Encodings,
+        echoes: Option<Echoes>,
+    ) -> Converter {
         let (kind, name, settings) =
             (plan.key.kind, Arc::clone(&plan.key.name), &plan.upstream.settings);
         // RabbitMQ's links write the local name here, even if the one upstream differs.
@@ -75,8 +80,8 @@ impl Converter {
             },
             kind,
             name,
-            encodings: broker.encodings(),
-            echoes: Echoes::new(broker, &plan.key.vhost),
+            encodings,
+            echoes,
             trusts_user_id: settings.trusts_user_id,
             limit: HopLimit {
                 hops_max: settings.hops_max,
@@ -233,7 +238,7 @@ impl Converter {
     fn is_echo(&self, headers: &[u8], delivery: &Delivery) -> bool {
         table::find(headers, Echoes::HEADER).is_some_and(|path| {
             let [path, key] = [path.value, &delivery.routing_key].map(String::from_utf8_lossy);
-            self.echoes.is_echo(&path, &self.name, &key)
+            self.echoes.as_ref().is_some_and(|echoes| echoes.is_echo(&path, &self.name, &key))
         })
     }
 

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isthmus_bridge::remote::Echoes;
 use isthmus_bridge::{Failure, State};
 use isthmus_broker::Client;
 use isthmus_model::federation::Relay;
 use isthmus_model::{Batch, BatchBuilder, BatchMarks, PublishRefusal};
 
-use super::Link;
 use super::convert::{Converter, Message};
 use super::recent::Recent;
+use super::{Link, replies};
 use crate::amqp::{Channel, Server};
 
 /// The first and the longest pause while a queue here is full.
@@ -33,7 +34,9 @@ impl<'l> Forwarder<'l> {
         recent: &'l mut Recent,
     ) -> Result<Forwarder<'l>, Failure> {
         let client = link.shared.client(&link.plan.upstream).await?;
-        let converter = Converter::new(&link.plan, server, &link.shared.options.broker);
+        let broker = &link.shared.options.broker;
+        let echoes = Echoes::new(broker, &link.plan.key.vhost);
+        let converter = Converter::new(&link.plan, server, broker.encodings(), Some(echoes));
         Ok(Forwarder { link, client, converter, recent, stored_upto: None })
     }
 
@@ -106,8 +109,10 @@ async fn publish(
     if shortage.is_lasting() {
         link.fail(&Failure::new(State::Blocked, format!("this broker is {}", shortage.reason())));
     }
-    let runs = messages.chunk_by(|one, next| one.encoding == next.encoding);
-    let batches: Vec<Arc<Batch>> = runs.map(|run| batch_of(relay, run)).collect();
+    if link.plan.upstream.is_mesh {
+        replies::prepare(link, messages).await?;
+    }
+    let batches = batches_of(relay, messages);
     let (mut refusals, mut first) = (vec![None; messages.len()], 0);
     for (batch, exceptions) in batches.iter().zip(client.publish_all(&batches).await?) {
         exceptions
@@ -136,6 +141,12 @@ async fn publish(
         status.repeated += repeated;
     });
     Ok(failure)
+}
+
+/// One batch for each run of messages that have the same encoding.
+pub(super) fn batches_of(relay: &Relay, messages: &[Message<'_>]) -> Vec<Arc<Batch>> {
+    let runs = messages.chunk_by(|one, next| one.encoding == next.encoding);
+    runs.map(|run| batch_of(relay, run)).collect()
 }
 
 /// A batch of messages that have the same encoding.

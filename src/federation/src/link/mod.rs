@@ -6,10 +6,12 @@ mod convert;
 mod demand;
 mod exchange;
 mod forward;
+pub mod fuzzing;
 mod plan;
 mod queue;
 mod recent;
 mod record;
+mod replies;
 pub(crate) mod wanted;
 
 use std::sync::Arc;
@@ -29,6 +31,7 @@ use self::demand::DemandCell;
 pub(crate) use self::plan::{Object, ObjectKey, Plan};
 use self::recent::Recent;
 pub(crate) use self::record::{Record, buffers_of_members};
+pub(crate) use self::replies::{Replies, Routes};
 use self::wanted::Wanted;
 use crate::amqp::{Channel, Pool};
 use crate::service::Shared;
@@ -177,6 +180,7 @@ impl Link {
         match &self.plan.object {
             Object::Exchange(def) => exchange::run(self, def, recent).await,
             Object::Queue(queue) => queue::run(self, queue, recent).await,
+            Object::Replies => replies::run(self, recent).await,
         }
     }
 

@@ -31,6 +31,8 @@ impl ObjectKey {
 pub(crate) enum Object {
     Exchange(Arc<ExchangeDef>),
     Queue(QueueEntry),
+    /// The temporary queues and topics of this member.
+    Replies,
 }
 
 /// See the module's documentation.

@@ -45,7 +45,7 @@ fn fitted(name: &str) -> Arc<str> {
     format!("{start}~{:08x}", crc32c::crc32c(name.as_bytes())).into()
 }
 
-fn mesh_name(kind: LinkKind, name: &str, member: &str) -> Arc<str> {
+pub(super) fn mesh_name(kind: LinkKind, name: &str, member: &str) -> Arc<str> {
     let of = if kind == LinkKind::Queue { "queue " } else { "" };
     fitted(&format!("{MESH_PREFIX}{of}{name} -> {member}"))
 }

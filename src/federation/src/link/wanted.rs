@@ -102,6 +102,7 @@ pub(crate) fn all(view: View<'_>, plan: &Plan) -> Counts {
             .into_iter()
             .flatten()
             .collect(),
+        Object::Replies => Vec::new(),
     };
     let mut counts = Counts::new();
     for binding in local.into_iter().filter_map(|def| upstream_binding(view, plan, def)) {

@@ -1,0 +1,108 @@
+//! The entry points of the fuzz targets.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use isthmus_bridge::remote::Trust;
+use isthmus_model::{Batch, Encodings, Value};
+
+use super::convert::Converter;
+use super::forward::batches_of;
+use super::replies::{Address, Path};
+use super::{Object, ObjectKey, Plan};
+use crate::amqp::{Decoder, Delivery, Said, Server, closed};
+use crate::status::LinkKind;
+use crate::upstream::{Settings, Upstream, read_set};
+
+/// Decodes `bytes` as an upstream's frames, and converts each delivery as every kind of link does.
+/// Returns what the links would store.
+///
+/// # Panics
+/// If a parser does, if frames decode differently when they arrive in pieces, or if a link would
+/// store a malformed message.
+pub fn frames(bytes: &[u8], encodings: Encodings) -> Vec<Arc<Batch>> {
+    let (whole, is_valid) = decoded(bytes, usize::MAX);
+    // A malformed frame also discards the valid ones that arrived with it.
+    if is_valid {
+        assert_eq!(format!("{whole:?}"), format!("{:?}", decoded(bytes, 3).0));
+    }
+    let mut batches = Vec::new();
+    for said in whole {
+        match said {
+            Said::Delivery(delivery) => batches.extend(converted(&delivery, encodings)),
+            Said::Method(_, arguments) => drop(closed(&arguments)),
+            Said::TooLarge(_) => {}
+        }
+    }
+    batches
+}
+
+/// The same for one delivery.
+///
+/// # Panics
+/// As [`frames`].
+pub fn message(
+    head: &[u8],
+    body: &[u8],
+    redelivered: bool,
+    encodings: Encodings,
+) -> Vec<Arc<Batch>> {
+    let [head, body] = [head, body].map(Bytes::copy_from_slice);
+    converted(&Delivery { head, body, redelivered, ..Delivery::default() }, encodings)
+}
+
+/// Reads `value` as an upstream and as an upstream set.
+pub fn parameter(value: &Value) {
+    if let Ok(settings) = Settings::read(value) {
+        settings.allow(&isthmus_bridge::Config::default(), "/", Trust::Policymaker).ok();
+        settings.parsed_uris().iter().for_each(|uri| drop((uri.to_string(), uri.heartbeat_s())));
+    }
+    read_set(value).ok();
+}
+
+fn decoded(bytes: &[u8], piece_bytes: usize) -> (Vec<Said>, bool) {
+    let (mut decoder, mut input, mut all) = (Decoder::new(1 << 10), BytesMut::new(), Vec::new());
+    let is_valid = bytes.chunks(piece_bytes).all(|piece| {
+        input.extend_from_slice(piece);
+        decoder.decode(&mut input, |_, said| all.push(said)).is_ok()
+    });
+    (all, is_valid)
+}
+
+fn converted(delivery: &Delivery, encodings: Encodings) -> Vec<Arc<Batch>> {
+    let mut batches = Vec::new();
+    for kind in [LinkKind::Exchange, LinkKind::Queue] {
+        for converter in [false, true].map(|is_mesh| converter(kind, is_mesh, encodings)) {
+            let Ok(Some(message)) = converter.convert(delivery) else { continue };
+            let encoding = encodings.get(message.encoding).expect("a known encoding");
+            assert!(encoding.is_well_formed(&message.head, message.body));
+            Address::of_reply(encodings, &message);
+            Path::read(&message.exchange);
+            batches.extend(batches_of(&converter.relay, &[message]));
+        }
+    }
+    batches
+}
+
+fn converter(kind: LinkKind, is_mesh: bool, encodings: Encodings) -> Converter {
+    let vhost = Arc::from("/");
+    let upstream = Upstream {
+        vhost: Arc::clone(&vhost),
+        name: "west".into(),
+        is_mesh,
+        settings: Settings { hops_max: 3, ..Settings::default() },
+        user: None,
+        trust: Ok(Trust::File),
+        logged: Default::default(),
+    };
+    let plan = Plan {
+        key: ObjectKey::new(kind, &vhost, &"name".into()),
+        // The conversion goes by the key.
+        object: Object::Replies,
+        upstream: Arc::new(upstream),
+        cluster: "east".into(),
+    };
+    let server =
+        Server { uri: "amqp://west".into(), vhost, cluster: "west".into(), channels_max: 1 };
+    Converter::new(&plan, &server, encodings, None)
+}
