@@ -118,9 +118,9 @@ impl AmqpUri {
         &self.0.host
     }
 
-    /// Its virtual host.
-    pub fn vhost(&self) -> &str {
-        self.0.vhost()
+    /// Its virtual host, if it names one.
+    pub fn vhost(&self) -> Option<&str> {
+        (!self.0.path.is_empty()).then(|| self.0.vhost())
     }
 
     /// The heartbeat timeout that it asks for, in seconds.

@@ -85,7 +85,7 @@ impl MeshConfig {
         }
         for uri in uris {
             let uri = AmqpUri::parse(uri).map_err(|problem| format!("a URI {problem}"))?;
-            if uri.vhost() != "/" {
+            if uri.vhost().is_some_and(|vhost| vhost != "/") {
                 return Err(format!("{uri} names a virtual host; list it in mesh.vhosts instead"));
             }
             // A member never connects to itself, so it need not have that secret.

@@ -241,9 +241,9 @@ impl Upstream {
         (&self.settings, &self.user, &self.trust) == (&other.settings, &other.user, &other.trust)
     }
 
-    /// The virtual host at `uri`.
+    /// The virtual host at `uri`. As in RabbitMQ, it defaults to the local one.
     pub(crate) fn remote_vhost<'u>(&'u self, uri: &'u AmqpUri) -> &'u str {
-        if self.is_mesh { &self.vhost } else { uri.vhost() }
+        uri.vhost().filter(|_| !self.is_mesh).unwrap_or(&self.vhost)
     }
 
     /// Whether a failure is worth logging. All links of an upstream fail alike when it is down.

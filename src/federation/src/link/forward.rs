@@ -17,6 +17,10 @@ use crate::amqp::{Channel, Server};
 /// The first and the longest pause while a queue here is full.
 const PAUSES: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
 
+/// The link shows as full once its pause has grown to this. A queue that is being consumed may be
+/// full for a moment with every batch.
+const FULL_AT_PAUSE: Duration = Duration::from_millis(300);
+
 /// See the module's documentation.
 pub(super) struct Forwarder<'l> {
     link: &'l Link,
@@ -57,7 +61,7 @@ impl<'l> Forwarder<'l> {
         let dropped = (taken.deliveries.len() - messages.len()) as u64;
         self.link.meter.update(|status| status.dropped += dropped);
         let mut pause = PAUSES[0];
-        while !messages.is_empty() {
+        while let before @ 1.. = messages.len() {
             let Some(failure) =
                 publish(self.link, &self.client, &self.converter.relay, &mut messages, self.recent)
                     .await?
@@ -68,7 +72,11 @@ impl<'l> Forwarder<'l> {
             if failure.state() != State::Full || channel.connection.is_congested() {
                 return Err(failure);
             }
-            self.link.fail(&failure);
+            if messages.len() < before {
+                pause = PAUSES[0];
+            } else if pause >= FULL_AT_PAUSE {
+                self.link.fail(&failure);
+            }
             tokio::time::sleep(pause).await;
             pause = PAUSES[1].min(2 * pause);
         }

@@ -69,7 +69,7 @@ impl Record {
         let (remote, uris) = (plan.remote_name(), upstream.settings.parsed_uris());
         let name = match uris.first() {
             _ if upstream.is_mesh => mesh_name(*kind, name, cluster),
-            Some(uri) if uri.vhost() != &**vhost => {
+            Some(uri) if upstream.remote_vhost(uri) != &**vhost => {
                 fitted(&format!("federation: {remote} -> {cluster}:{vhost}:{name}"))
             }
             _ if remote != name => fitted(&format!("federation: {remote} -> {cluster}:{name}")),
