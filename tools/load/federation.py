@@ -133,7 +133,7 @@ def by_policy(up: Client, down: Client, backlog: int) -> Iterator[Linked]:
 def by_mesh(directory: Path, backlog: int) -> Iterator[Linked]:
     shared = dict.fromkeys(("queues", "exchanges"), r"^fed\.")
     with Mesh(directory, ["up", "down"], is_relayed=True, **shared) as mesh:
-        yield Linked(*mesh, mesh.relays["down", "up"], backlog).prepare()
+        yield Linked(mesh["up"], mesh["down"], mesh.relays["down", "up"], backlog).prepare()
 
 
 def alternate(measures: dict[str, Callable[[], Figures]], pairs: int) -> dict[str, list[Figures]]:

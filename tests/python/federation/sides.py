@@ -87,19 +87,19 @@ class Servers(ExitStack):
         if name not in self.running:
             path = self.directory / name
             server = Member(path) if kind == ISTHMUS else Rabbit(path, RABBITS[kind])
-            self.enter_context(server).api("PUT", "cluster-name", {"name": name})
-            self.running[name] = server
+            self.running[name] = self.enter_context(server)
         return name, self.running[name]
 
 
 class Site(Client):
-    """A new virtual host."""
+    """A new virtual host at a broker, which gets the name `cluster`."""
 
     def __init__(self, cluster, server, vhost):
         super().__init__(server.ports, vhost)
         self.cluster = cluster
-        self.server = server
         self.is_isthmus = isinstance(server, Member)
+        if self.api("GET", "cluster-name")["name"] != cluster:
+            self.api("PUT", "cluster-name", {"name": cluster})
         self.api("PUT", "vhosts/{vhost}", {})
         everything = dict.fromkeys(("configure", "write", "read"), ".*")
         self.api("PUT", "permissions/{vhost}/guest", everything)
