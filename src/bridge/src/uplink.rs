@@ -56,9 +56,10 @@ impl Uplink {
         self.vhost == vhost && self.queue == queue
     }
 
-    /// Whether it publishes to this exchange at `uri`. It drops all that comes from there.
-    pub fn leads_to(&self, AmqpUri(uri): &AmqpUri, exchange: &str) -> bool {
-        self.exchange == exchange && self.servers.contains(&(uri.origin(), uri.vhost().to_owned()))
+    /// Whether it publishes to this exchange at an upstream's `uri`. It drops all that comes from there.
+    pub fn leads_to(&self, uri: &AmqpUri, exchange: &str) -> bool {
+        let vhost = uri.vhost().unwrap_or(&self.vhost);
+        self.exchange == exchange && self.servers.contains(&(uri.0.origin(), vhost.to_owned()))
     }
 }
 
