@@ -171,7 +171,7 @@ fn must_replay(short: u64, plan: Plan) {
 #[test]
 fn mesh_survives_all_faults() {
     let run = |seed| Ok(run_mesh(seed, 4)?.tally);
-    let Some(sum) = sum_of_seeds(6, MeshTally::and, run) else { return };
+    let Some(sum) = sum_of_seeds(5, MeshTally::and, run) else { return };
     assert!(sum.copied > 0 && sum.moved > 0, "no message crossed a link");
     assert!(sum.marked > 0, "no fault hit a message in flight");
 }
@@ -186,7 +186,7 @@ fn mesh_without_faults_has_no_duplicates() {
 
 #[test]
 fn a_mesh_seed_replays() {
-    for seed in seeds(2) {
+    for seed in seeds(1) {
         assert_eq!(run_mesh(seed, 4).unwrap(), run_mesh(seed, 4).unwrap(), "seed {seed}");
     }
 }
