@@ -94,8 +94,8 @@ export function stateOf(state) {
 /** @param {{ tone: Tone } | undefined} state */
 export const isFailing = (state) => state?.tone === 'warning' || state?.tone === 'danger'
 
-/** The broker's errors begin in lower case. @param {string} error */
-export const sentence = (error) => error.charAt(0).toUpperCase() + error.slice(1)
+/** Capitalises the broker's text, unless it begins with a URI or a host. @param {string} text */
+export const sentence = (text) => text.replace(/^[a-z](?=[a-z]*( |$))/, (first) => first.toUpperCase())
 
 /** @param {string} vhost */
 export const inVhost = (vhost) => vhost === '/' ? '' : `in ${vhost}`
