@@ -70,7 +70,8 @@ export function lookOf(node, vhost) {
     case 'queue': {
       const [, exchange, peer] = LINK_BUFFER.exec(name) ?? []
       if (peer) {
-        return { title: `To ${peer}`, detail: backlog || `Link of ${exchange}`, icon: 'mesh', href: link('queues', vhost, name) }
+        const what = exchange === '(replies)' ? 'Replies' : `Link of ${exchange}`
+        return { title: `To ${peer}`, detail: backlog || what, icon: 'mesh', href: link('queues', vhost, name) }
       }
       if (node.stream_messages !== undefined) {
         return { title: name, detail: `Stream · ${counted(node.stream_messages, 'message')}`,

@@ -21,7 +21,7 @@ import { table } from '../../ui/table.js'
  */
 
 /** About that of the table beside it. */
-const CHART_HEIGHT = 228
+const CHART_HEIGHT = 318
 
 /** @param {Traffic} one */
 const isUsed = ({ connections, received, delivered }) => (connections ?? 0) + received + delivered > 0
