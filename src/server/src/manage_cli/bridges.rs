@@ -107,7 +107,8 @@ pub(super) fn bridges(broker: &Broker, args: &BridgesArgs) -> Result<(), ManageE
     }
 }
 
-fn body(definition: &str) -> Result<Value, ManageError> {
+/// The request that sets a parameter to `definition`; `-` reads it from standard input.
+pub(super) fn body(definition: &str) -> Result<Value, ManageError> {
     let text =
         if definition == "-" { io::read_to_string(io::stdin()) } else { Ok(definition.to_owned()) };
     let value = text.and_then(|text| Ok(serde_json::from_str::<Value>(&text)?));

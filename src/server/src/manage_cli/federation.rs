@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use super::bridges::body;
 use super::objects::list_path;
 use super::table::cell;
 use super::{Broker, ManageError, Target, say};
@@ -12,7 +13,7 @@ use crate::api_client::segment;
 pub(crate) struct FederationArgs {
     #[command(flatten)]
     pub(super) target: Target,
-    /// Only this virtual host
+    /// The virtual host; defaults to "/" for set and delete, and to all otherwise
     #[arg(long, value_name = "NAME", global = true)]
     vhost: Option<String>,
     #[command(subcommand)]
@@ -26,6 +27,19 @@ enum FederationCommand {
         /// Only the links that are down
         #[arg(long)]
         only_down: bool,
+    },
+    /// Create or replace an upstream. Its links run with your permissions
+    Set {
+        /// The upstream
+        name: String,
+        /// JSON, such as {"uri": "amqps://user:password@host"}; with - it is read from standard
+        /// input, which keeps passwords off the command line
+        definition: String,
+    },
+    /// Delete an upstream and its links
+    Delete {
+        /// The upstream
+        name: String,
     },
     /// Restart a link, or all links of an upstream or mesh member
     Restart {
@@ -79,8 +93,19 @@ const MEMBER_COLUMNS: [(&str, &str); 8] = [
 
 pub(super) fn federation(broker: &Broker, args: &FederationArgs) -> Result<(), ManageError> {
     let vhost = args.vhost.as_deref();
+    let parameter = |name: &str| {
+        format!(
+            "/api/parameters/federation-upstream/{}/{}",
+            segment(vhost.unwrap_or("/")),
+            segment(name)
+        )
+    };
     match args.command.as_ref().unwrap_or(&FederationCommand::Status { only_down: false }) {
         FederationCommand::Status { only_down } => status(broker, vhost, *only_down),
+        FederationCommand::Set { name, definition } => {
+            broker.put(&parameter(name), &body(definition)?).map(drop)
+        }
+        FederationCommand::Delete { name } => broker.delete(&parameter(name)),
         FederationCommand::Restart { name } => restart(broker, vhost, name),
         FederationCommand::Resume { name } => resume(broker, vhost, name.as_deref()),
     }

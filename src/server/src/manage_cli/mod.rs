@@ -133,7 +133,7 @@ pub(crate) enum ManageCommand {
     /// List, define, test, pause and drain bridges to other brokers and AWS
     #[command(alias = "bridge")]
     Bridges(bridges::BridgesArgs),
-    /// List and restart federation links, and resume imported upstreams
+    /// List and restart federation links, and define and resume upstreams
     Federation(federation::FederationArgs),
     /// Show the members of the mesh and their links
     Mesh(federation::MeshArgs),
