@@ -23,10 +23,15 @@ impl<K: Ord + Clone, V> Expiring<K, V> {
     }
 
     pub(super) fn insert(&mut self, key: K, value: V, deadline: Instant) {
-        if let Some((old, _)) = self.entries.insert(key.clone(), (deadline, value)) {
-            self.deadlines.remove(&(old, key.clone()));
-        }
+        self.remove(&key);
+        self.entries.insert(key.clone(), (deadline, value));
         self.deadlines.insert((deadline, key));
+    }
+
+    pub(super) fn remove(&mut self, key: &K) {
+        if let Some((key, (deadline, _))) = self.entries.remove_entry(key) {
+            self.deadlines.remove(&(deadline, key));
+        }
     }
 
     /// Gives an entry a new deadline, and returns it.

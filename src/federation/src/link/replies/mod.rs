@@ -40,7 +40,7 @@ const RESOURCE_LOCKED: u16 = 405;
 /// Each lookup needs a channel, because a refusal closes that.
 const LOOKUPS_AT_ONCE: usize = 64;
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A virtual host and a member.
 type LinkKey = (Arc<str>, Arc<str>);

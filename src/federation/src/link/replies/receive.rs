@@ -68,11 +68,15 @@ async fn store(
     let mut onward: BTreeMap<Arc<str>, Vec<Message<'_>>> = BTreeMap::new();
     for (reply, path) in replies.iter().zip(paths.iter().filter_map(|path| Path::read(path))) {
         let address = Address { exchange: path.exchange.into(), key: (*reply.routing_key).into() };
-        if let Some(via) = routes.use_proxy(&address)
-            && !path.has_left(&via.upstream.name)
-        {
-            let passed = Message { exchange: path.leaving(&via.cluster).into(), ..reply.clone() };
-            onward.entry(Arc::clone(&via.upstream.name)).or_default().push(passed);
+        match routes.use_proxy(&address) {
+            None => {}
+            // In a cycle, each proxy would confirm the next one for as long as requests arrive.
+            Some(via) if path.has_left(&via.upstream.name) => routes.remove_proxy(&address),
+            Some(via) => {
+                let exchange = path.leaving(&via.cluster).into();
+                let passed = Message { exchange, ..reply.clone() };
+                onward.entry(Arc::clone(&via.upstream.name)).or_default().push(passed);
+            }
         }
     }
     let client = routes.client.clone();

@@ -126,6 +126,10 @@ impl VhostRoutes {
         self.proxies.renew(address, Instant::now() + PROXY_LIFETIME)?.via()
     }
 
+    pub(super) fn remove_proxy(&mut self, address: &Address) {
+        self.proxies.remove(address);
+    }
+
     /// Adds the routes for requests that `link` has brought, as far as this member can decide alone.
     pub(super) async fn add(
         &mut self,
