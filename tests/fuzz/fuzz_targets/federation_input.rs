@@ -114,9 +114,9 @@ fn parameter(bytes: &[u8]) {
 fn read(batch: &Arc<Batch>) {
     let encoding = ENCODINGS.get(batch.encoding).expect("a known encoding");
     let (head, body) = (batch.head(&batch.records[0]), batch.body(&batch.records[0]));
-    let reply_to = encoding.properties(head).reply_to;
+    encoding.properties(head);
     drop((encoding.headers(head), encoding.typed_headers(head), encoding.typed_body(head, body)));
-    drop((encoding.more_routing_keys(head), encoding.stream_filter_value(head), reply_to));
+    drop((encoding.more_routing_keys(head), encoding.stream_filter_value(head)));
     for name in ["reply_to", "group_id", "expiration", isthmus_model::jms::TRANSACTION_PROPERTY] {
         encoding.property(head, name);
     }
@@ -149,7 +149,8 @@ fn deliver_by_stomp(delivery: Delivery) {
     let bytes = rig.session.outbox().to_vec();
     // Other protocols' headers may have names that STOMP's own parser refuses, such as empty ones.
     if is_stomp {
-        let frame = Decoder::default().next(&bytes, Some(Version::V1_2), &Limits::default());
+        let limits = Limits { headers_max: bytes.len(), ..Limits::default() };
+        let frame = Decoder::default().next(&bytes, Some(Version::V1_2), &limits);
         let frame = frame.expect("a valid frame").expect("a whole frame");
         assert_eq!((frame.wire_len, frame.body), (bytes.len(), &body[..]));
     }
