@@ -91,7 +91,13 @@ def test_two_machines_switch_over_and_back(tmp_path):
 
         succeeds(first, "drain")
         assert_refuses_clients(first, "drained")
-        succeeds(first, "resume")
+        # The replica misses the end of the drain.
+        with replica.link.outage():
+            succeeds(first, "resume")
+            publish(first, sent, 1)
+            assert replica.status()["drain"] == "complete"
+            assert "has data that this replica lacks" in fails(replica, "promote", "--yes")
+        wait_caught_up(first, replica)
         with Load([first], "load", consumes=False) as load:
             switch(first, replica)
         assert load.promise.confirmed <= set(held(replica, "load"))

@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 
 use super::clients::Clients;
 use super::forming::Forming;
-use super::replica::{check_promotion, has_all_data};
+use super::replica::check_promotion;
 
 /// How long handing over leadership may take.
 const HAND_OVER: Duration = Duration::from_secs(5);
@@ -322,11 +322,10 @@ async fn promote(
     }
     let (forming, status) = (&operations.forming, operations.membership()?.status());
     let replica = forming.identity().ok_or(Refusal::NoMember)?;
-    check_promotion(forming, &status, force).await.map_err(Refusal::Conflict)?;
+    let drained = check_promotion(forming, &status, force).await.map_err(Refusal::Conflict)?;
     let cluster = forming.promote(replica).map_err(|error| Refusal::Conflict(error.to_string()))?;
-    let drained = has_all_data(&status);
     tracing::warn!(
-        address = %peer.address, old_cluster = %replica.cluster, %cluster, drained, force,
+        address = %peer.address, old_cluster = %replica.cluster, %cluster, ?drained, force,
         "an operator is promoting this replica"
     );
     Ok(Json(json!({ "cluster": cluster.to_string(), "drained": drained })))

@@ -98,6 +98,9 @@ pub(super) struct Hello {
     pub(super) has_begun: bool,
     /// The leader's address for peers.
     pub(super) leader: Option<String>,
+    /// The last entry of its log. Earlier releases do not send it.
+    #[serde(default)]
+    pub(super) last: Option<u64>,
 }
 
 /// Sends a request to the node at `addr`.

@@ -128,7 +128,8 @@ impl Handling {
             let peer = status.peers.iter().find(|peer| peer.peer.id == leader)?;
             Some(peer.peer.addr.clone())
         });
-        Hello { cluster, has_begun: self.has_begun().await, leader }
+        let last = status.map(|status| status.last);
+        Hello { cluster, has_begun: self.has_begun().await, leader, last }
     }
 
     /// Whether this node has entries of its cluster's log.

@@ -13,10 +13,11 @@ use isthmus_broker::storage::{SharedStorage, Storage};
 use isthmus_broker::{Authenticate, Login, Peer, Promoted, RecoveryError};
 use isthmus_contract::Credentials;
 use isthmus_model::CommandError;
+use serde::Serialize;
 use tokio::sync::watch;
 
 use super::ClusterError;
-use super::control::Question;
+use super::control::{Answer, Hello, Question};
 use super::forming::Forming;
 use super::identity::{self, Kind, Known};
 use crate::config::NodeRole;
@@ -82,9 +83,16 @@ pub(crate) fn check_standalone(storage: &dyn Storage) -> Result<(), ClusterError
     }
 }
 
-/// Whether the old cluster is drained, and this replica has committed all entries before that.
-pub(super) fn has_all_data(status: &ClusterStatus) -> bool {
-    status.drain == Drain::Complete && status.committed + 1 >= status.last
+/// What a replica knows about the drain of its old cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Drained {
+    /// The replica has no complete drain, or a voter has entries after it.
+    No,
+    /// Its log ends with a drain, but too few voters respond to rule out a later resume.
+    Unconfirmed,
+    /// A majority of the voters has no later entries, so nothing is missing.
+    Confirmed,
 }
 
 /// Checks that this node may be promoted. With `force`, the old site may still be running.
@@ -95,26 +103,36 @@ pub(super) async fn check_promotion(
     forming: &Forming,
     status: &ClusterStatus,
     force: bool,
-) -> Result<(), String> {
+) -> Result<Drained, String> {
     if !forming.is_replica() {
         return Err("this node is not a replica: give the replica's URL with --url".to_owned());
     }
     if !status.peers.iter().any(|peer| peer.peer.id == status.id) {
         return Err("this replica has not received a complete copy of the data yet".to_owned());
     }
-    if force || has_all_data(status) {
-        return Ok(());
-    }
+    // The last entry may be the drain itself, whose commit is still on its way.
+    let ends_drained = status.drain == Drain::Complete && status.committed + 1 >= status.last;
     let voters = status.peers.iter().filter(|peer| peer.is_voter).map(|peer| &peer.peer);
-    let asked = voters.map(|voter| async move {
-        forming.ask(&voter.addr, &Question::Hello).await.ok().map(|_| voter.id.node())
-    });
-    match join_all(asked).await.into_iter().flatten().next() {
-        Some(node) => Err(format!(
-            "node {node} of the old site is still running: run `isthmus cluster drain` there, or \
-             stop it; with --force both sites serve clients"
+    let answers = join_all(voters.map(|voter| async move {
+        // A resume is a later entry, which this replica may not have received.
+        let agrees = match forming.ask(&voter.addr, &Question::Hello).await.ok()? {
+            Answer::Hello(Hello { last: Some(last), .. }) => ends_drained && last <= status.last,
+            _ => false,
+        };
+        Some((voter.id.node(), agrees))
+    }))
+    .await;
+    let responding = || answers.iter().flatten();
+    match responding().find(|(_, agrees)| !agrees) {
+        Some(_) if force => Ok(Drained::No),
+        Some((node, _)) => Err(format!(
+            "node {node} of the old site is still running, and is not drained or has data that \
+             this replica lacks: run `isthmus cluster drain` there, or stop it; with --force both \
+             sites may serve clients"
         )),
-        None => Ok(()),
+        None if !ends_drained => Ok(Drained::No),
+        None if responding().count() * 2 > answers.len() => Ok(Drained::Confirmed),
+        None => Ok(Drained::Unconfirmed),
     }
 }
 

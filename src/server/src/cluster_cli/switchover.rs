@@ -46,11 +46,13 @@ impl Node {
         ))?;
         let cluster = promoted["cluster"].as_str().unwrap_or("-");
         say(&format!("promoted: this node leads the new cluster {cluster} and serves clients"));
-        say(match promoted["drained"] == true {
-            true => "the old cluster was drained, so no confirmed message is missing",
-            false => {
-                "the old cluster was not drained: changes within the replica's lag are missing"
+        say(match promoted["drained"].as_str() {
+            Some("confirmed") => "the old cluster is drained, so no confirmed message is missing",
+            Some("unconfirmed") => {
+                "the old cluster was drained when this replica last heard from it: if it was \
+                 resumed after that, the later changes are missing"
             }
+            _ => "the old cluster was not drained: changes within the replica's lag are missing",
         });
         say("bridges and outgoing deliveries are paused until `isthmus resume-outgoing`");
         Ok(())
