@@ -124,6 +124,7 @@ class Linked(NamedTuple):
 @contextmanager
 def by_policy(up: Client, down: Client, backlog: int) -> Iterator[Linked]:
     with up, down, Relay(up.ports["amqp"]) as relay:
+        down.api("PUT", "cluster-name", {"name": "down"})
         down.add_upstream("up", up.uri(relay.port), reconnect_delay=1)
         down.add_policy("fed", r"^fed\.", federation_upstream="up")
         yield Linked(up, down, relay, backlog).prepare()
