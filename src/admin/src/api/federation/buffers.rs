@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use isthmus_broker::{QueueEntry, QueueFigures, Topology};
-use isthmus_model::QueueDef;
 use isthmus_model::federation::{DOWNSTREAM_NAME, MESH, purpose};
+use isthmus_model::{Lifetime, QueueDef};
 
 use super::super::view::apart;
 use super::super::{Api, ApiError};
@@ -33,7 +33,10 @@ pub(in crate::api) struct Index {
 
 impl Index {
     fn follow(&mut self, topology: Topology) {
-        let is_buffer = |(_, queue): &(_, &QueueEntry)| purpose(&queue.def.arguments).is_some();
+        // The queues that carry replies through a mesh are transient.
+        let is_buffer = |(_, queue): &(_, &QueueEntry)| {
+            queue.def.lifetime == Lifetime::Durable && purpose(&queue.def.arguments).is_some()
+        };
         for (vhost, queue) in pace::each(self.topology.queues_not_in(&topology)).filter(is_buffer) {
             self.queues.remove(&(Arc::clone(vhost), Arc::clone(&queue.def.name)));
         }
