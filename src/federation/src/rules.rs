@@ -165,7 +165,7 @@ impl Rules {
             let base = self.upstreams.get(&(Arc::clone(vhost), name.into()))?;
             let mut settings = base.settings.clone();
             settings.apply(keys, "upstream").ok()?;
-            if author == Some(Trust::Policymaker) {
+            if author != Some(Trust::Administrator) {
                 settings.trusts_user_id &= base.settings.trusts_user_id;
             }
             Some(Arc::new(Upstream {

@@ -198,7 +198,15 @@ impl Federation {
             }
         };
         if component == UPSTREAM_SET {
-            read_set(&value).map_err(CommandError::Invalid)?;
+            let trusts =
+                |(_, keys): &(&str, &Table)| keys.get("trust-user-id") == Some(&Value::Bool(true));
+            if read_set(&value).map_err(CommandError::Invalid)?.iter().any(trusts)
+                && trust == Trust::Policymaker
+            {
+                return Err(CommandError::Refused(
+                    "only administrators may set 'trust-user-id'".to_owned(),
+                ));
+            }
         } else {
             let settings = Settings::read(&value).map_err(CommandError::Invalid)?;
             settings

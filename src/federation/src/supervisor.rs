@@ -134,7 +134,7 @@ async fn follow_demand(federation: &Federation) -> Option<()> {
 #[derive(Default)]
 struct Changes {
     federated: Vec<(QueueId, Option<Federated>)>,
-    /// Queues of other members' links whose exchange was created again, without their bindings.
+    /// Queues whose links have lost their bindings, because an exchange was created again.
     outdated_buffers: Vec<QueueId>,
     /// New links. They wait until the broker knows which queues are in the mesh.
     started: Vec<Arc<LinkInputs>>,
@@ -179,6 +179,9 @@ impl Slots {
             self.follow_bindings(&touched, old, new);
             changes.outdated_buffers =
                 touched.iter().flat_map(|key| link::buffers_of_members(new, key)).collect();
+            if !changes.outdated_buffers.is_empty() {
+                changes.outdated_buffers.extend(self.queues_bound_by_members(new));
+            }
         }
         for key in touched {
             self.sync(shared, key, new, &mut changes);
@@ -188,6 +191,16 @@ impl Slots {
         }
         self.replies.update(shared, new);
         changes
+    }
+
+    /// The local queues to which other members have copied bindings.
+    fn queues_bound_by_members(&self, view: View<'_>) -> Vec<QueueId> {
+        let is_bound = |key: &ObjectKey| {
+            let bindings =
+                view.topology.bindings_to(&key.vhost, &Destination::Queue(Arc::clone(&key.name)));
+            bindings.into_iter().flatten().any(|def| def.source.starts_with(link::MESH_PREFIX))
+        };
+        self.queues.iter().filter(|(_, key)| is_bound(key)).map(|(id, _)| *id).collect()
     }
 
     /// Passes on the bindings that were added or removed at federated exchanges.

@@ -34,6 +34,10 @@ pub const POSSIBLE_DUPLICATE: &str = "x-isthmus-possible-duplicate";
 /// The consumer argument of mesh links, and the server capability that says it is understood.
 pub const MESH_CONSUMER: &str = "x-isthmus-mesh";
 
+/// The argument of a mesh link's consumer that wants no messages, only to be cancelled when the queue
+/// is deleted. If it is true, it also keeps the queue in use.
+pub const MESH_WATCHER: &str = "x-isthmus-watch";
+
 /// The argument of `queue.declare` with the attributes of a queue, if that is new.
 pub const QUEUE_ATTRIBUTES: &str = "x-isthmus-attributes";
 

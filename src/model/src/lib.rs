@@ -66,7 +66,7 @@ pub use leased::{
     ChangeLeases, Enqueue, EnqueueOptions, Enqueued, Identity, LeaseAnswer, LeaseChange, LeaseEnd,
     QueueDescription, Take, Taken, attributes,
 };
-pub use marks::{BatchMarks, Stamp};
+pub use marks::{BatchMarks, Halt, Stamp};
 pub use message::{
     Annotations, Batch, Death, DeathReason, NO_TTL, Record, RecordFlags, Span, TtlMs,
 };

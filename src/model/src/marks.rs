@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::federation::Relay;
 use crate::{Annotations, IdSalt, Time};
@@ -25,6 +26,23 @@ struct Carried {
     /// One item for each record; empty if none is marked.
     marked: Vec<Option<Arc<Annotations>>>,
     relay: Option<Relay>,
+    halt: Option<Halt>,
+}
+
+/// Shared by batches that must stay in order: once one of their messages is refused, all later ones are.
+#[derive(Clone, Debug, Default)]
+pub struct Halt(Arc<AtomicBool>);
+
+impl Halt {
+    /// A message was refused.
+    pub fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether one was.
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 impl BatchMarks {
@@ -32,21 +50,31 @@ impl BatchMarks {
     pub fn new<'a>(each: impl Iterator<Item = Option<&'a Arc<Annotations>>> + Clone) -> BatchMarks {
         let has_any = each.clone().any(|marked| marked.is_some());
         let marked = || each.map(Option::<&_>::cloned).collect();
-        BatchMarks(has_any.then(|| Arc::new(Carried { marked: marked(), relay: None })))
+        BatchMarks(has_any.then(|| Arc::new(Carried { marked: marked(), relay: None, halt: None })))
     }
 
     /// For a batch that has crossed a federation link. `marked` has one item for each record.
-    pub fn relayed(relay: Relay, mut marked: Vec<Option<Arc<Annotations>>>) -> BatchMarks {
+    pub fn relayed(
+        relay: Relay,
+        halt: Option<Halt>,
+        mut marked: Vec<Option<Arc<Annotations>>>,
+    ) -> BatchMarks {
         if marked.iter().all(Option::is_none) {
             marked = Vec::new();
         }
-        BatchMarks(Some(Arc::new(Carried { marked, relay: Some(relay) })))
+        BatchMarks(Some(Arc::new(Carried { marked, relay: Some(relay), halt })))
     }
 
     /// The federation link that the batch has crossed, if any.
     #[inline]
     pub fn relay(&self) -> Option<&Relay> {
         self.0.as_ref()?.relay.as_ref()
+    }
+
+    /// What keeps a link's batches in order, if they must be.
+    #[inline]
+    pub fn halt(&self) -> Option<&Halt> {
+        self.0.as_ref()?.halt.as_ref()
     }
 
     /// Whether no record is marked.
@@ -65,9 +93,11 @@ impl BatchMarks {
     #[must_use]
     pub fn part(&self, records: Range<u32>) -> BatchMarks {
         match self.relay() {
-            Some(relay) => {
-                BatchMarks::relayed(relay.clone(), records.map(|at| self.of(at).cloned()).collect())
-            }
+            Some(relay) => BatchMarks::relayed(
+                relay.clone(),
+                self.halt().cloned(),
+                records.map(|at| self.of(at).cloned()).collect(),
+            ),
             None => BatchMarks::new(records.map(|record| self.of(record))),
         }
     }

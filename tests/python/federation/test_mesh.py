@@ -230,3 +230,59 @@ def test_a_queue_that_cannot_be_shared_says_why(mesh):
     assert "FIFO queues cannot be federated" in links[0]["error"]
     assert west.count("q-orders.fifo") is None
     east.api("DELETE", "queues/{vhost}/q-orders.fifo")
+
+
+def test_a_queue_that_is_created_again_gets_the_members_bindings_back(mesh):
+    east, west, _ = mesh
+    with east.channel() as channel:
+        channel.exchange_declare("x.bound", "direct", durable=True)
+    mesh.wait_links(exchange="x.bound")
+    queue = shared_queue(mesh, "q.bound")
+    east.bind(queue, "x.bound", "k")
+    wait_bound(west, "k", 1, "x.bound")
+    with west.channel() as channel:
+        channel.queue_delete(queue)
+        channel.queue_declare(queue, durable=True)
+        wait_bound(west, "k", 1, "x.bound")
+        channel.exchange_delete("x.bound")
+        channel.exchange_declare("x.bound", "direct", durable=True)
+    wait_bound(west, "k", 1, "x.bound")
+    west.publish("k", [b"back"], "x.bound")
+    assert east.bodies(queue, 1) == [b"back"]
+    for member in mesh:
+        until(lambda member=member: not any(link["consuming"] for link in member.links(queue=queue)))
+    for member in mesh:
+        member.api("DELETE", f"queues/{{vhost}}/{queue}")
+    until(lambda: [member.count(queue) for member in mesh], lambda counts: counts == [None] * 3)
+
+
+def test_a_mesh_queue_behind_a_local_exchange_gets_remote_messages(mesh):
+    east, west, _ = mesh
+    queue = shared_queue(mesh, "q.behind")
+    east.bind(queue, "amq.topic", "behind.a")
+    with east.channel() as channel:
+        channel.exchange_declare("inner", "fanout", durable=True)
+        channel.exchange_bind("inner", "amq.topic", "behind.b")
+    east.bind(queue, "inner")
+    for key in ["behind.a", "behind.b"]:
+        wait_bound(west, key, 1)
+        west.publish(key, [key.encode()], "amq.topic")
+    with east.channel() as channel:
+        consumer = Consumer(channel, queue, arguments={"x-priority": -1})
+        assert sorted(body for *_, body in consumer.wait_for(2)) == [b"behind.a", b"behind.b"]
+
+
+def test_a_full_subscriber_holds_the_link_and_keeps_the_order(mesh):
+    east, west, _ = mesh
+    west.declare("full", x_max_length=1, x_overflow="reject-publish")
+    west.declare("roomy")
+    west.bind("full", "amq.topic", "held.a")
+    west.bind("roomy", "amq.topic", "held.*")
+    for key in ["held.a", "held.*"]:
+        wait_bound(east, key, 1)
+    with mesh.relays["west", "east"].outage():
+        for number, key in enumerate("ababab"):
+            east.publish(f"held.{key}", [b"%d" % number], "amq.topic")
+    until(lambda: west.links(exchange="amq.topic", upstream="east", state="full"))
+    assert west.bodies("full", 3) == [b"0", b"2", b"4"]
+    assert west.bodies("roomy", 6) == numbers(6)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use amq_protocol::protocol::{AMQPClass, basic};
 use isthmus_contract::{Attach, AttachMode, Command, Credit, Delivery, Outbox, Reply};
-use isthmus_model::federation::MESH_CONSUMER;
+use isthmus_model::federation::{MESH_CONSUMER, MESH_WATCHER};
 use isthmus_model::stream::{NEEDS_PREFETCH, Offset};
 use isthmus_model::{
     Annotations, ConsumerId, DiscardReason, EncodingId, Encodings, Outcome, Record, RecordFlags,
@@ -145,7 +145,10 @@ impl Amqp091Session {
             )),
         };
         let shared = channel.windowed.then_some(WindowId(u32::from(number)));
-        let (mode, credit) = (consumer.mode, consumer.credit(shared));
+        let (mode, mut credit, mut look) = (consumer.mode, consumer.credit(shared), false);
+        if let Some(Value::Bool(holds)) = arguments.get(MESH_WATCHER).filter(|_| is_link) {
+            (credit, look) = (Credit::UpTo { total: 0, drain: false }, !holds);
+        }
         if consume.no_ack || consumer.limit.is_none() {
             arguments.0.insert(0, (NEEDS_PREFETCH.to_owned(), Value::Bool(true)));
         }
@@ -161,7 +164,7 @@ impl Amqp091Session {
             credit,
             lease_ms: None,
             exclusive: consume.exclusive,
-            look: false,
+            look,
             no_local: false,
             filter,
             arguments,

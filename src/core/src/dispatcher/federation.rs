@@ -18,6 +18,9 @@ const CONSUMERS_FIRST_FOR: Duration = Duration::from_millis(200);
 /// The same for pollers, which are away between requests.
 const POLLERS_FIRST_FOR: Duration = Duration::from_secs(1);
 
+/// What the consumer tags of federation links begin with, unless an upstream sets another.
+const LINK_TAG: &str = "federation-link";
+
 /// Adds up the receivers that are waiting.
 #[derive(Default)]
 struct Waiting {
@@ -49,8 +52,9 @@ impl Dispatcher {
 
     /// Cancels the consumers of a queue that are mesh links, which then set themselves up again.
     pub fn cancel_links(&mut self, id: QueueId) {
-        let links = self.queues.get(id).and_then(|queue| Some(queue.federation()?.links.clone()));
-        for key in links.unwrap_or_default() {
+        let mut links = self.queues.get(id).map(|queue| queue.receivers()).unwrap_or_default();
+        links.retain(|key| self.consumers[*key].is_link);
+        for key in links {
             self.consumer_manager().cancel_consumer(key, DetachReason::QueueDeleted);
         }
     }
@@ -87,10 +91,15 @@ impl Dispatcher {
                 waiting.add(1, poll.selector.clone(), is_empty);
             }
         }
+        // Outside of the mesh any negative priority marks a link, as in RabbitMQ.
+        let is_in_mesh = queue.is_in_mesh();
         let served: Vec<usize> = queue.consumers.iter().filter(|key| queue.serves(*key)).collect();
         for key in served {
             let consumer = &self.consumers[key];
-            if consumer.priority < 0 || consumer.is_link || consumer.mode == AttachMode::Browse {
+            if consumer.is_link
+                || consumer.priority < 0 && (!is_in_mesh || consumer.tag.starts_with(LINK_TAG))
+                || consumer.mode == AttachMode::Browse
+            {
                 continue;
             }
             has_receivers = true;

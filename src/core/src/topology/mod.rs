@@ -414,6 +414,23 @@ impl Topology {
         self.vhost(vhost)?.route(exchange, &mut message, out)
     }
 
+    /// Puts into `out`, in order, the queues that a message reaches by bindings of `exchange` itself,
+    /// or by the copies that other members of a mesh have made of theirs.
+    pub(crate) fn route_directly(
+        &self,
+        vhost: &str,
+        exchange: &str,
+        keys: &[&str],
+        properties: &mut dyn Properties,
+        out: &mut Vec<QueueId>,
+    ) {
+        let mut message =
+            Message { keys, properties, headers: None, may_wait: false, is_own: false };
+        if let Ok(vhost) = self.vhost(vhost) {
+            vhost.route_directly(exchange, &mut message, out);
+        }
+    }
+
     /// Declares the topic exchange for announcements of the broker itself, if it does not exist. Other
     /// messages never pass it, whether they are published to it or reach it by a binding, as its alternate
     /// or as dead letters.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use isthmus_model::federation::{MESH, purpose};
 use isthmus_model::shards::ShardRoutes;
 use isthmus_model::{BindingDef, Destination, ExchangeDef, Lifetime, QueueDef, QueueId, SessionId};
 use rpds::HashTrieMapSync;
@@ -429,6 +430,26 @@ impl VirtualHost {
             out.dedup();
         }
         Ok(())
+    }
+
+    /// See [`Topology::route_directly`](super::Topology::route_directly).
+    pub(super) fn route_directly(
+        &self,
+        exchange: &str,
+        message: &mut Message<'_>,
+        out: &mut Vec<QueueId>,
+    ) {
+        let Ok(start) = self.exchange(exchange) else { return };
+        let mut reached = Reached::new(out);
+        start.reach(message, &mut reached);
+        for name in std::mem::take(&mut reached.exchanges) {
+            if let Some(next) =
+                self.exchanges.get(name).filter(|next| purpose(&next.def.arguments) == Some(MESH))
+            {
+                next.reach(message, &mut reached);
+            }
+        }
+        out.sort_unstable();
     }
 
     /// Adds what a message follows from `exchange`: its bindings, or else its alternate.

@@ -34,6 +34,13 @@ pub(crate) struct Taken {
     _held: Vec<Held>,
 }
 
+impl Taken {
+    /// The deliveries, and what counts them.
+    pub(crate) fn split(self) -> (Vec<Delivery>, Vec<Held>) {
+        (self.deliveries, self._held)
+    }
+}
+
 /// Dropping it closes the channel, and the upstream requeues what was not acknowledged.
 pub(crate) struct Channel {
     pub(crate) connection: Arc<Connection>,
@@ -46,6 +53,8 @@ pub(crate) struct Channel {
     lookups: u32,
     backlog: Option<u32>,
     closed: Option<(Option<u16>, Failure)>,
+    /// Whether the upstream has cancelled a consumer, which ends the channel's use.
+    pub(crate) was_cancelled: bool,
 }
 
 /// The numbers of messages and consumers in `queue.declare-ok`.
@@ -70,6 +79,7 @@ impl Channel {
             lookups: 0,
             backlog: None,
             closed: None,
+            was_cancelled: false,
         };
         channel.expect(method::reply_to(method::CHANNEL_OPEN)).await?;
         Ok(channel)
@@ -87,6 +97,17 @@ impl Channel {
             tokio::task::yield_now().await;
         }
         Err(Failure::temporary("the connection has no free channel"))
+    }
+
+    /// Closes the channel and drops what has arrived, so that the connection is read again.
+    pub(crate) fn give_up(&mut self, failure: &Failure) {
+        if self.number != 0 {
+            self.connection.requests.send(Request::Release(std::mem::take(&mut self.number))).ok();
+            self.events.close();
+            while self.events.try_recv().is_ok() {}
+            self.inbox.clear();
+            self.closed = Some((None, failure.clone()));
+        }
     }
 
     pub(crate) fn server(&self) -> &Server {
@@ -150,7 +171,7 @@ impl Channel {
             Event::Closed(code, failure) => self.closed = Some((code, failure)),
             Event::Method(method::CANCEL, _) => {
                 let text = "the upstream has cancelled the consumer; its queue or exchange was deleted, or has moved";
-                self.closed = Some((None, Failure::temporary(text)));
+                (self.closed, self.was_cancelled) = (Some((None, Failure::temporary(text))), true);
             }
             Event::Method(method::DECLARE_OK, arguments) if self.lookups > 0 => {
                 self.lookups -= 1;

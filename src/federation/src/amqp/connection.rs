@@ -238,12 +238,6 @@ impl Task {
                     self.accounts.held_bytes.fetch_add(bytes, Ordering::Relaxed);
                     Event::Deliveries(run, Held(Arc::clone(&self.accounts), bytes))
                 }
-                Said::TooLarge(bytes) => {
-                    let text = format!(
-                        "a message has {bytes} bytes; raise limits.message_bytes_max, or remove it upstream"
-                    );
-                    Event::Closed(None, Failure::refused(text))
-                }
                 Said::Method(method @ (method::CLOSE | method::CHANNEL_CLOSE), arguments) => {
                     write_on(&mut self.wire.output, number, method::reply_to(method), &[]);
                     let (code, failure) = closed(&arguments);

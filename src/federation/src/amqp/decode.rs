@@ -21,6 +21,8 @@ pub(crate) struct Delivery {
     pub(crate) routing_key: Bytes,
     pub(crate) head: Bytes,
     pub(crate) body: Bytes,
+    /// The size of a body that is above the limit, and was skipped.
+    pub(crate) skipped_bytes: Option<u64>,
 }
 
 impl Delivery {
@@ -34,8 +36,6 @@ impl Delivery {
 #[derive(Debug)]
 pub(crate) enum Said {
     Delivery(Delivery),
-    /// A message with a body of this size is above the limit, and is skipped.
-    TooLarge(u64),
     /// Any other method, with its arguments.
     Method(MethodId, Bytes),
 }
@@ -48,7 +48,6 @@ struct Partial {
     missing: Option<u64>,
     /// The body so far, if it has several frames.
     parts: Vec<u8>,
-    is_skipped: bool,
 }
 
 /// See the module's documentation.
@@ -95,29 +94,29 @@ impl Decoder {
             _ => {}
         }
         let Some(partial) = self.partial.get_mut(&frame.channel) else { return Err(out_of_order) };
-        let (mut said, len) = (None, frame.payload.len() as u64);
+        let len = frame.payload.len() as u64;
         match (frame.kind, partial.missing) {
             (frame::HEADER, None) => {
                 let header = read_header(frame.payload)?;
                 partial.delivery.head = chunk.slice_ref(header.head);
                 partial.missing = Some(header.body_size);
-                partial.is_skipped = header.body_size > self.body_bytes_max;
-                said = partial.is_skipped.then_some(Said::TooLarge(header.body_size));
+                partial.delivery.skipped_bytes =
+                    Some(header.body_size).filter(|bytes| *bytes > self.body_bytes_max);
             }
             (frame::BODY, Some(missing)) if len <= missing => {
                 partial.missing = Some(missing - len);
                 if len == missing && partial.parts.is_empty() {
                     partial.delivery.body = chunk.slice_ref(frame.payload);
-                } else if !partial.is_skipped {
+                } else if partial.delivery.skipped_bytes.is_none() {
                     partial.parts.extend_from_slice(frame.payload);
                 }
             }
             _ => return Err(out_of_order),
         }
         if partial.missing != Some(0) {
-            return Ok(said);
+            return Ok(None);
         }
-        let whole = self.partial.remove(&frame.channel).filter(|whole| !whole.is_skipped);
+        let whole = self.partial.remove(&frame.channel);
         Ok(whole.map(|Partial { mut delivery, parts, .. }| {
             if !parts.is_empty() {
                 delivery.body = parts.into();

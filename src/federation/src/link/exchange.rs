@@ -100,6 +100,10 @@ async fn ensure_exchange(
 async fn ensure_queue(link: &Link, channel: &mut Channel, name: &str) -> Result<u32, Failure> {
     let mut arguments = link.plan.upstream.settings.queue_arguments.clone();
     arguments.merge(&purpose(link));
+    if arguments.get("x-queue-type").and_then(Value::as_str) == Some("quorum") {
+        // Lost connections would use up the default limit. RabbitMQ 3 refuses -1.
+        arguments.merge(&table_of([("x-delivery-limit", Value::Int(i32::MAX.into()))]));
+    }
     let declared = channel.declare_queue(name, DURABLE, &arguments).await;
     let refusal = declared.as_ref().err().cloned();
     let (messages, consumers) = match (

@@ -1,20 +1,21 @@
 //! Stores a link's deliveries at this broker. They are acknowledged only after that.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use isthmus_bridge::remote::Echoes;
 use isthmus_bridge::{Failure, State};
 use isthmus_broker::Client;
 use isthmus_model::federation::Relay;
-use isthmus_model::{Batch, BatchBuilder, BatchMarks, PublishRefusal};
+use isthmus_model::{Batch, BatchBuilder, BatchMarks, Halt, PublishRefusal};
 
 use super::convert::{Converter, Message};
 use super::recent::Recent;
 use super::{Link, replies};
-use crate::amqp::{Channel, Server};
+use crate::amqp::{Channel, Delivery, Server};
 
-/// The first and the longest pause while a queue here is full.
+/// The first and the longest pause while this broker refuses a message.
 const PAUSES: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
 
 /// The link shows as full once its pause has grown to this. A queue that is being consumed may be
@@ -46,43 +47,52 @@ impl<'l> Forwarder<'l> {
 
     /// Stores the deliveries that have arrived, and returns how many there were.
     pub(super) async fn store(&mut self, channel: &mut Channel) -> Result<usize, Failure> {
-        let taken = channel.take();
-        let Some(last) = taken.deliveries.last() else { return Ok(0) };
-        let mut messages = Vec::with_capacity(taken.deliveries.len());
-        for delivery in &taken.deliveries {
-            let converted = self.converter.convert(delivery).map_err(|malformed| {
-                Failure::refused(format!("the upstream sent a {malformed}; upgrade this broker, or remove the message upstream"))
-            })?;
+        let (deliveries, mut held) = channel.take().split();
+        let (mut messages, mut count, mut poison) = (Vec::with_capacity(deliveries.len()), 0, None);
+        for delivery in &deliveries {
+            let converted = match convert(&self.converter, delivery) {
+                Ok(converted) => converted,
+                Err(failure) => {
+                    poison = Some(failure);
+                    break;
+                }
+            };
             let is_known = |message: &Message<'_>| {
                 message.redelivered && message.id.is_some_and(|id| self.recent.contains(&id))
             };
             messages.extend(converted.filter(|message| !is_known(message)));
+            count += 1;
         }
-        let dropped = (taken.deliveries.len() - messages.len()) as u64;
+        let dropped = (count - messages.len()) as u64;
         self.link.meter.update(|status| status.dropped += dropped);
         let mut pause = PAUSES[0];
-        while let before @ 1.. = messages.len() {
-            let Some(failure) =
+        // Fetching them again instead would use up their delivery limit upstream.
+        while let before @ 1.. = messages.len()
+            && let Some(failure) =
                 publish(self.link, &self.client, &self.converter.relay, &mut messages, self.recent)
                     .await?
-            else {
-                break;
-            };
-            // What this link holds must not keep the connection from serving the others.
-            if failure.state() != State::Full || channel.connection.is_congested() {
-                return Err(failure);
-            }
+        {
             if messages.len() < before {
                 pause = PAUSES[0];
             } else if pause >= FULL_AT_PAUSE {
                 self.link.fail(&failure);
+                held.clear();
+                if channel.connection.is_congested() {
+                    // What waits behind them must not keep the connection from serving other links.
+                    channel.give_up(&failure);
+                }
             }
             tokio::time::sleep(pause).await;
             pause = PAUSES[1].min(2 * pause);
         }
-        self.link.recover();
-        self.stored_upto = Some(last.tag);
-        Ok(taken.deliveries.len())
+        if let Some(last) = deliveries[..count].last() {
+            self.link.recover();
+            self.stored_upto = Some(last.tag);
+        }
+        let Some(failure) = poison else { return Ok(count) };
+        self.acknowledge(channel);
+        self.link.is_stuck.store(true, Ordering::Relaxed);
+        Err(failure)
     }
 
     /// Acknowledges what is stored.
@@ -105,6 +115,19 @@ impl<'l> Forwarder<'l> {
     }
 }
 
+/// Fails if the message can never be stored here.
+fn convert<'d>(
+    converter: &'d Converter,
+    delivery: &'d Delivery,
+) -> Result<Option<Message<'d>>, Failure> {
+    let problem = match (delivery.skipped_bytes, converter.convert(delivery)) {
+        (Some(bytes), _) => format!("a message has {bytes} bytes; raise limits.message_bytes_max"),
+        (None, Err(malformed)) => format!("the upstream sent a {malformed}; upgrade this broker"),
+        (None, Ok(message)) => return Ok(message),
+    };
+    Err(Failure::refused(format!("{problem}, or remove the message upstream and restart the link")))
+}
+
 /// Publishes `messages`, and leaves those that were refused. Returns why the first of them was.
 async fn publish(
     link: &Link,
@@ -120,7 +143,7 @@ async fn publish(
     if link.plan.upstream.is_mesh {
         replies::prepare(link, messages).await?;
     }
-    let batches = batches_of(relay, messages);
+    let batches = batches_of(relay, Some(&Halt::default()), messages);
     let (mut refusals, mut first) = (vec![None; messages.len()], 0);
     for (batch, exceptions) in batches.iter().zip(client.publish_all(&batches).await?) {
         exceptions
@@ -152,13 +175,17 @@ async fn publish(
 }
 
 /// One batch for each run of messages that have the same encoding.
-pub(super) fn batches_of(relay: &Relay, messages: &[Message<'_>]) -> Vec<Arc<Batch>> {
+pub(super) fn batches_of(
+    relay: &Relay,
+    halt: Option<&Halt>,
+    messages: &[Message<'_>],
+) -> Vec<Arc<Batch>> {
     let runs = messages.chunk_by(|one, next| one.encoding == next.encoding);
-    runs.map(|run| batch_of(relay, run)).collect()
+    runs.map(|run| batch_of(relay, halt, run)).collect()
 }
 
 /// A batch of messages that have the same encoding.
-fn batch_of(relay: &Relay, messages: &[Message<'_>]) -> Arc<Batch> {
+fn batch_of(relay: &Relay, halt: Option<&Halt>, messages: &[Message<'_>]) -> Arc<Batch> {
     let bytes =
         messages.iter().map(|message| message.head.len() + message.body.len()).sum::<usize>();
     let mut batch = BatchBuilder::with_capacity(
@@ -175,6 +202,7 @@ fn batch_of(relay: &Relay, messages: &[Message<'_>]) -> Arc<Batch> {
     }
     let marks = BatchMarks::relayed(
         relay.clone(),
+        halt.cloned(),
         messages.iter().map(|message| message.annotations.clone()).collect(),
     );
     Arc::new(Batch { marks, ..batch.finish() })

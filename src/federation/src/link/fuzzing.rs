@@ -31,7 +31,6 @@ pub fn frames(bytes: &[u8], encodings: Encodings) -> Vec<Arc<Batch>> {
         match said {
             Said::Delivery(delivery) => batches.extend(converted(&delivery, encodings)),
             Said::Method(_, arguments) => drop(closed(&arguments)),
-            Said::TooLarge(_) => {}
         }
     }
     batches
@@ -78,7 +77,7 @@ fn converted(delivery: &Delivery, encodings: Encodings) -> Vec<Arc<Batch>> {
             assert!(encoding.is_well_formed(&message.head, message.body));
             Address::of_reply(encodings, &message);
             Path::read(&message.exchange);
-            batches.extend(batches_of(&converter.relay, &[message]));
+            batches.extend(batches_of(&converter.relay, None, &[message]));
         }
     }
     batches

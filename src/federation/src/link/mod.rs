@@ -5,6 +5,7 @@ mod bindings;
 mod convert;
 mod demand;
 mod exchange;
+mod flow;
 mod forward;
 pub mod fuzzing;
 mod plan;
@@ -30,7 +31,7 @@ use tracing::Instrument;
 use self::demand::DemandCell;
 pub(crate) use self::plan::{Object, ObjectKey, Plan};
 use self::recent::Recent;
-pub(crate) use self::record::{Record, buffers_of_members};
+pub(crate) use self::record::{MESH_PREFIX, Record, buffers_of_members};
 pub(crate) use self::replies::{Replies, Routes};
 use self::wanted::Wanted;
 use crate::amqp::{Channel, Pool};
@@ -127,6 +128,9 @@ struct Link {
     inputs: Arc<Inputs>,
     meter: Arc<Meter>,
     stop: Arc<Signal>,
+    /// Whether the next message can never be stored. Each attempt would count against the delivery
+    /// limit of all messages in flight, so the link waits for an operator.
+    is_stuck: AtomicBool,
 }
 
 pub(crate) fn spawn(
@@ -141,18 +145,26 @@ pub(crate) fn spawn(
         tracing::warn_span!(parent: None, "federation", vhost = &**vhost, link = &**name, upstream);
     let (shared, plan, inputs, meter) =
         (Arc::clone(shared), Arc::clone(plan), Arc::clone(inputs), Arc::clone(meter));
-    Task::after(old, |stop| Link { shared, plan, inputs, meter, stop }.run().instrument(span))
+    Task::after(old, |stop| {
+        Link { shared, plan, inputs, meter, stop, is_stuck: AtomicBool::new(false) }
+            .run()
+            .instrument(span)
+    })
 }
 
 impl Link {
     async fn run(self) {
-        let (mut backoff, mut recent) = (Backoff::default(), Recent::default());
+        let (mut backoff, mut recent, mut deleted_at) =
+            (Backoff::default(), Recent::default(), None);
         self.inputs.started.wait().await;
         loop {
             let began = Instant::now();
-            let Err(failure) = self.attempt(&mut recent).await else { return };
+            let Err(failure) = self.attempt(&mut recent, &mut deleted_at).await else { return };
             self.meter.update(|status| (status.is_consuming, status.backlog) = (false, None));
             self.fail(&failure);
+            if self.is_stuck.load(Ordering::Relaxed) {
+                return self.stop.wait().await;
+            }
             if began.elapsed() > STABLE_AFTER {
                 backoff.failures = 0;
             }
@@ -172,14 +184,18 @@ impl Link {
     }
 
     /// Moves messages until the link is stopped.
-    async fn attempt(&self, recent: &mut Recent) -> Result<(), Failure> {
+    async fn attempt(
+        &self,
+        recent: &mut Recent,
+        deleted_at: &mut Option<Instant>,
+    ) -> Result<(), Failure> {
         self.plan.upstream.trust.clone()?;
         if self.shared.options.broker.format().in_use < FORMAT_4 {
             return Err(Failure::new(State::Starting, format!("links cannot run yet: {NOT_YET}")));
         }
         match &self.plan.object {
             Object::Exchange(def) => exchange::run(self, def, recent).await,
-            Object::Queue(queue) => queue::run(self, queue, recent).await,
+            Object::Queue(queue) => queue::run(self, queue, recent, deleted_at).await,
             Object::Replies => replies::run(self, recent).await,
         }
     }

@@ -1,22 +1,16 @@
 //! The link of a queue: it consumes upstream while receivers wait here.
-//!
-//! Acknowledgements are its flow control. After storing messages it acknowledges them only once the
-//! receivers wait again, or after cancelling its consumer. So no more move than the window holds.
-//! The window starts at the receivers' credit, and doubles while they keep up.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_bridge::Failure;
 use isthmus_broker::QueueEntry;
-use isthmus_model::binding::SELECTOR;
-use isthmus_model::federation::{Demand, MESH_CONSUMER, QUEUE_ATTRIBUTES};
+use isthmus_model::federation::{Demand, QUEUE_ATTRIBUTES};
 use isthmus_model::{Lifetime, QueueDef, Value};
-use isthmus_selector::Selector;
 use tokio::time::{Instant, sleep_until};
 
 use super::backlog::BacklogWatch;
-use super::bindings::{Bound, table_of, text};
+use super::bindings::{Bound, table_of};
+use super::flow::Flow;
 use super::forward::Forwarder;
 use super::recent::Recent;
 use super::record::Record;
@@ -25,21 +19,16 @@ use crate::amqp::Channel;
 
 const DURABLE: u8 = 2;
 
-/// How long receivers may take for the messages of a window before the link pauses.
-const HOLD: Duration = Duration::from_millis(250);
-
-/// How long the consumer stays while receivers are busy with other messages. Their demand comes and
-/// goes with each message, and must not cause a round trip each time.
-const LINGER: Duration = Duration::from_secs(1);
-
-/// Sorted selectors; `None` for all messages.
-type Selectors = Option<Arc<[Arc<str>]>>;
+/// How long a mesh queue that was deleted at the other member stays deleted, unless receivers wait
+/// here. That leaves time to delete it at all members.
+const DELETION_GRACE: Duration = Duration::from_secs(60);
 
 /// Moves messages until the link is stopped.
 pub(super) async fn run(
     link: &Link,
     queue: &QueueEntry,
     recent: &mut Recent,
+    deleted_at: &mut Option<Instant>,
 ) -> Result<(), Failure> {
     let (broker, demand, name) =
         (&link.shared.options.broker, &link.inputs.demand, link.plan.remote_name());
@@ -47,7 +36,9 @@ pub(super) async fn run(
     check(&demand.get(), name)?;
     let set_up = async {
         let mut channel = link.channel().await?;
-        ensure_queue(link, &mut channel, &queue.def).await?;
+        let is_spared = deleted_at.is_some_and(|at| at.elapsed() < DELETION_GRACE)
+            && demand.get() == Demand::Absent;
+        ensure_queue(link, &mut channel, &queue.def, is_spared).await?;
         let bound = copy_bindings(link, &mut channel).await?;
         let forwarder = Forwarder::new(link, channel.server(), recent).await?;
         Ok((channel, bound, forwarder))
@@ -61,22 +52,23 @@ pub(super) async fn run(
         let current = demand.get();
         check(&current, name)?;
         let held_until = flow.adjust(link, &channel, &current);
+        flow.watch(link, &channel, &current, bound.is_some());
         if held_until.is_none() {
             forwarder.acknowledge(&channel);
         }
         tokio::select! {
             biased;
             () = link.stop.wait() => {
-                let tag = flow.consumer.map(|consumer| consumer.tag).unwrap_or_default();
-                return forwarder.finish(&mut channel, &tag).await;
+                return forwarder.finish(&mut channel, flow.tag().unwrap_or_default()).await;
             }
             () = link.inputs.bindings.changed() => match &bound {
                 Some(bound) => bound.update(link, &channel),
                 None => bound = copy_bindings(link, &mut channel).await?,
             },
             () = sleep_until(held_until.unwrap_or_else(Instant::now)), if held_until.is_some() => {}
-            () = backlog.wait(), if flow.consumer.is_some() => channel.ask_for_backlog(name),
+            () = backlog.wait(), if flow.tag().is_some() => channel.ask_for_backlog(name),
             ready = channel.ready() => {
+                *deleted_at = (channel.was_cancelled && link.plan.upstream.is_mesh).then(Instant::now);
                 ready?;
                 let stored = forwarder.store(&mut channel).await?;
                 if stored > 0 {
@@ -86,7 +78,7 @@ pub(super) async fn run(
                 }
                 match channel.take_backlog() {
                     // What no selector matches may stay there for good, and is not asked about again.
-                    Some(_) if flow.consumer.as_ref().is_none_or(|consumer| consumer.selectors.is_some()) => {}
+                    Some(_) if !flow.takes_everything() => {}
                     Some(count) => backlog.set(link, &channel, count),
                     None => {}
                 }
@@ -107,11 +99,20 @@ fn check(demand: &Demand, name: &str) -> Result<(), Failure> {
 }
 
 /// Declares the queue upstream as it is here, unless it exists.
-async fn ensure_queue(link: &Link, channel: &mut Channel, def: &QueueDef) -> Result<(), Failure> {
+async fn ensure_queue(
+    link: &Link,
+    channel: &mut Channel,
+    def: &QueueDef,
+    is_spared: bool,
+) -> Result<(), Failure> {
     let name = link.plan.remote_name();
     let found = channel.look_up_queue(name).await;
     if channel.unless(NOT_FOUND, found).await?.is_some() {
         return Ok(());
+    }
+    if is_spared {
+        let text = "the queue was deleted at that member; delete it here too, or it is declared there again within a minute";
+        return Err(Failure::temporary(text));
     }
     let (mut arguments, is_durable) = (def.arguments.clone(), def.lifetime == Lifetime::Durable);
     if link.plan.upstream.is_mesh {
@@ -146,131 +147,4 @@ async fn copy_bindings(link: &Link, channel: &mut Channel) -> Result<Option<Boun
         None => Record::new(&link.plan),
     };
     Bound::replace(link, channel, record, link.plan.remote_name()).await.map(Some)
-}
-
-/// The link's consumer upstream.
-struct Consumer {
-    tag: String,
-    selectors: Selectors,
-}
-
-/// Decides when the link consumes, and with which window.
-#[derive(Default)]
-struct Flow {
-    consumer: Option<Consumer>,
-    consumers_started: u64,
-    window: u16,
-    /// Messages that are stored here and not acknowledged.
-    unacknowledged: usize,
-    /// Since when the consumer asks for more than the receivers do.
-    unwanted_since: Option<Instant>,
-    paused_at: Option<Instant>,
-    /// The last selectors, and the one expression that they make, if they do.
-    union: (Selectors, Option<String>),
-}
-
-/// Whether a consumer with the selectors `own` gets all that `other` selects.
-fn covers(own: &Selectors, other: &Selectors) -> bool {
-    match (own, other) {
-        (None, _) => true,
-        (Some(_), None) => false,
-        (Some(own), Some(other)) => {
-            other.iter().all(|selector| own.binary_search(selector).is_ok())
-        }
-    }
-}
-
-impl Flow {
-    /// Follows `demand`. Returns until when acknowledgements are held back, if they are.
-    fn adjust(&mut self, link: &Link, channel: &Channel, demand: &Demand) -> Option<Instant> {
-        let (wanted, now) = (self.wanted(link, demand), Instant::now());
-        let window_max = link.plan.upstream.settings.prefetch;
-        let is_exceeded = self.consumer.as_ref().is_some_and(|consumer| match &wanted {
-            Some((_, selectors)) => {
-                *selectors != consumer.selectors && covers(&consumer.selectors, selectors)
-            }
-            None => *demand != Demand::Absent,
-        });
-        if is_exceeded {
-            let until = *self.unwanted_since.get_or_insert(now)
-                + if self.unacknowledged > 0 { HOLD } else { LINGER };
-            if now < until {
-                return Some(until);
-            }
-        }
-        self.unwanted_since = None;
-        let was_filled = std::mem::take(&mut self.unacknowledged) > usize::from(self.window / 2);
-        let Some((credit, selectors)) = wanted else {
-            if self.cancel(channel) {
-                self.paused_at = Some(now);
-                link.meter.update(|status| (status.is_consuming, status.backlog) = (false, None));
-            }
-            return None;
-        };
-        let window = match &self.consumer {
-            Some(consumer) if consumer.selectors != selectors => self.window / 2,
-            Some(_) if was_filled && self.window < window_max => self.window.saturating_mul(2),
-            Some(_) => return None,
-            None if self.paused_at.is_some_and(|at| now < at + LINGER) => self.window / 2,
-            None => 0,
-        };
-        self.window = window.max(u16::try_from(credit).unwrap_or(u16::MAX)).clamp(1, window_max);
-        self.cancel(channel);
-        self.consume(link, channel, selectors);
-        None
-    }
-
-    /// The credit and the selectors to consume with.
-    fn wanted(&mut self, link: &Link, demand: &Demand) -> Option<(u32, Selectors)> {
-        let Demand::Waiting { credit, selectors, is_empty } = demand else { return None };
-        match selectors {
-            Some(selectors) if link.plan.upstream.is_mesh && self.union_of(selectors).is_some() => {
-                Some((*credit, Some(Arc::clone(selectors))))
-            }
-            // Without selectors upstream, the link would pull everything that nobody here wants.
-            _ => is_empty.then_some((*credit, None)),
-        }
-    }
-
-    /// `None` if they are too many for one selector.
-    fn union_of(&mut self, selectors: &Arc<[Arc<str>]>) -> Option<&str> {
-        if self.union.0.as_ref() != Some(selectors) {
-            let union = match &**selectors {
-                [only] => only.to_string(),
-                all => all
-                    .iter()
-                    .map(|selector| format!("({selector})"))
-                    .collect::<Vec<_>>()
-                    .join(" OR "),
-            };
-            self.union =
-                (Some(Arc::clone(selectors)), Selector::parse(&union).is_ok().then_some(union));
-        }
-        self.union.1.as_deref()
-    }
-
-    fn consume(&mut self, link: &Link, channel: &Channel, selectors: Selectors) {
-        let upstream = &link.plan.upstream;
-        self.consumers_started += 1;
-        let tag = match &upstream.settings.consumer_tag {
-            Some(tag) => tag.to_string(),
-            None => {
-                format!("federation-link-{}-{:.200}", self.consumers_started, link.plan.cluster)
-            }
-        };
-        let mut arguments = table_of([("x-priority", Value::Int(-1))]);
-        if upstream.is_mesh {
-            arguments.0.push((MESH_CONSUMER.to_owned(), Value::Bool(true)));
-        }
-        let union = selectors.as_ref().and_then(|selectors| self.union_of(selectors));
-        arguments.0.extend(union.map(|union| (SELECTOR.to_owned(), text(union))));
-        channel.consume(link.plan.remote_name(), &tag, self.window, &arguments);
-        self.consumer = Some(Consumer { tag, selectors });
-        link.meter.update(|status| status.is_consuming = true);
-    }
-
-    /// Returns whether there was a consumer.
-    fn cancel(&mut self, channel: &Channel) -> bool {
-        self.consumer.take().inspect(|consumer| channel.cancel(&consumer.tag, false)).is_some()
-    }
 }

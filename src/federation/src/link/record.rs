@@ -17,7 +17,7 @@ use crate::upstream::Upstream;
 pub(super) const PREFIX: &str = "federation link: ";
 
 /// What the names begin with that mesh links declare.
-pub(super) const MESH_PREFIX: &str = "mesh: ";
+pub(crate) const MESH_PREFIX: &str = "mesh: ";
 
 /// The longest name that leaves room for a letter.
 const NAME_BYTES_MAX: usize = 253;

@@ -61,7 +61,7 @@ impl ConsumerManager<'_> {
                 attach.queue, session.vhost
             )));
         }
-        let is_link = attach.asks_for(MESH_CONSUMER) && !attach.look;
+        let is_link = attach.asks_for(MESH_CONSUMER);
         if let Some(reason) = queue.why_not_federated().filter(|_| is_link) {
             return Err(CommandError::Precondition(reason.to_owned()));
         }
@@ -109,7 +109,7 @@ impl ConsumerManager<'_> {
             queue.ready.show_held_to(key);
         }
 
-        if is_link {
+        if is_link && !attach.look {
             queue.federation_mut().links.push(key);
         }
         session.consumers.insert(attach.consumer, key);

@@ -194,6 +194,13 @@ impl Ingress<'_> {
         self.stats.counters.published_bytes += batch.body_bytes(0, records.len() as u32);
         let mut first = 0;
         while first < records.len() {
+            if let Some(halt) = batch.marks.halt()
+                && (halt.is_set() || !routed.exceptions.is_empty())
+            {
+                let rest = (records.len() - first) as u32;
+                routed.refuse(batch, first as u32, rest, PublishRefusal::Full);
+                break;
+            }
             let record = &records[first];
             if record.flags.has(RecordFlags::DELAYED) {
                 self.topology_editor().declare_holding_queue_of_vhost(vhost);
@@ -235,6 +242,10 @@ impl Ingress<'_> {
         }
         routed.exceptions.sort_by_key(|e| e.record);
         routed.exceptions.dedup_by_key(|e| e.record);
+        if let Some(halt) = batch.marks.halt().filter(|_| !routed.exceptions.is_empty()) {
+            // The link sends them again, so nothing is discarded.
+            return halt.set();
+        }
         let refused = routed.exceptions.iter().filter(|e| e.refusal != PublishRefusal::Unroutable);
         self.stats.count_discards(DiscardReason::Refused, refused.count() as u64);
     }

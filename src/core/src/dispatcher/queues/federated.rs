@@ -67,6 +67,11 @@ impl Queue {
         self.rare_mut().federation.get_or_insert_default()
     }
 
+    /// Whether the members of the mesh share it.
+    pub(crate) fn is_in_mesh(&self) -> bool {
+        self.federation().is_some_and(|state| state.federated == Some(Federated::InMesh))
+    }
+
     /// Why its messages must not be spread over several brokers, if they must not.
     pub(crate) fn why_not_federated(&self) -> Option<&'static str> {
         if self.ready.groups().is_some() {

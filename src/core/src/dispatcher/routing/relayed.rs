@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use isthmus_model::federation::{MESH, Relay, purpose};
-use isthmus_model::{Batch, Destination, Overflow, PublishRefusal, QueueId};
+use isthmus_model::{Batch, Overflow, PublishRefusal, QueueId};
 
 use super::{Route, Router};
-use crate::dispatcher::queues::{Federated, Queue};
+use crate::dispatcher::queues::Queue;
+
+fn may_refuse(queue: &Queue) -> bool {
+    queue.options().overflow != Overflow::DropHead
+}
 
 impl Router<'_> {
     /// As [`Router::route`].
@@ -24,15 +28,11 @@ impl Router<'_> {
             Relay::MeshExchange => self.route_again(vhost, batch, record, queues),
             Relay::MeshQueue(name) => return self.route_to(vhost, name, batch, record, queues),
         };
-        let exchange = batch.exchange(&batch.records[record]);
         let mut may_be_full = false;
         queues.retain(|id| {
             let Some(queue) = self.queues.get(*id) else { return false };
-            let has_its_copy = *relay == Relay::MeshExchange
-                && route.marks.of(*id).is_none()
-                && self.is_bound_at_all_members(queue, exchange);
-            let is_kept = !has_its_copy && purpose(&queue.def.arguments) != Some(MESH);
-            may_be_full |= is_kept && queue.options().overflow != Overflow::DropHead;
+            let is_kept = purpose(&queue.def.arguments) != Some(MESH);
+            may_be_full |= is_kept && may_refuse(queue);
             is_kept
         });
         // The link sends a refused message again, which must not duplicate it in the other queues.
@@ -58,11 +58,20 @@ impl Router<'_> {
         let topology = self.catalog.topology();
         let found = topology.route_now(vhost, batch.exchange(own), &keys, &mut message, queues);
         queues.retain(|queue| !self.catalog.is_dying(*queue));
+        let is_in_mesh = |id: &QueueId| self.queues.get(*id).is_some_and(Queue::is_in_mesh);
+        let mut served = Vec::new();
+        if queues.iter().any(is_in_mesh) {
+            // The first member has these bindings too.
+            let mut again = self.turn.routed(batch, record as u32);
+            topology.route_directly(vhost, batch.exchange(own), &keys, &mut again, &mut served);
+            served.retain(is_in_mesh);
+        }
         if message.needs_stamp() || !batch.marks.is_empty() {
             message.set_apart();
         }
         let (len, filtered_out) = (message.alike() as usize, message.filtered_out);
         let marks = self.end_routing(message, queues);
+        queues.retain(|id| marks.of(*id).is_some() || served.binary_search(id).is_err());
         let refusal = found.is_err().then_some(PublishRefusal::NoExchange);
         Route { refusal, len, marks, filtered_out, ..Route::default() }
     }
@@ -81,29 +90,14 @@ impl Router<'_> {
             self.catalog.ensure_policies(self.turn, self.queues, id);
             queues.push(id);
         }
+        // Otherwise a small message could overtake one that does not fit.
+        let may_be_full = id.and_then(|id| self.queues.get(id)).is_some_and(may_refuse);
         let flags = batch.records[record].flags;
         let alike = batch.records[record..].iter().take_while(|other| other.flags == flags);
         Route {
             refusal: id.is_none().then_some(PublishRefusal::Unroutable),
-            len: if batch.marks.is_empty() { alike.count() } else { 1 },
+            len: if batch.marks.is_empty() && !may_be_full { alike.count() } else { 1 },
             ..Route::default()
         }
-    }
-
-    /// Whether it is a mesh queue whose bindings to `exchange` the links have copied to all members.
-    fn is_bound_at_all_members(&self, queue: &Queue, exchange: &str) -> bool {
-        if queue.federation().is_none_or(|state| state.federated != Some(Federated::InMesh)) {
-            return false;
-        }
-        let (topology, vhost) = (self.catalog.topology(), &queue.vhost);
-        let is_of_mesh = |source: &str| {
-            topology.exchange(vhost, source).is_ok_and(|def| purpose(&def.arguments) == Some(MESH))
-        };
-        let bindings =
-            topology.bindings_to(vhost, &Destination::Queue(Arc::clone(&queue.def.name)));
-        bindings
-            .into_iter()
-            .flatten()
-            .any(|def| *def.source == *exchange || is_of_mesh(&def.source))
     }
 }

@@ -48,7 +48,7 @@ pub(super) async fn declare_buffer(client: &Client, via: &Plan) -> Result<(), Co
 
 /// Batches that put `replies` into the queue for `member`.
 pub(super) fn batches_for(member: &str, replies: &[Message<'_>]) -> Vec<Arc<Batch>> {
-    batches_of(&Relay::MeshQueue(buffer_name(member)), replies)
+    batches_of(&Relay::MeshQueue(buffer_name(member)), None, replies)
 }
 
 pub(super) fn is_proxy(def: &QueueDef) -> bool {

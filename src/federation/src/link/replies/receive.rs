@@ -51,7 +51,8 @@ async fn store(
     recent: &mut Recent,
 ) -> Result<(), Failure> {
     let (mut replies, mut paths) = (Vec::new(), Vec::new());
-    for mut reply in deliveries.iter().filter_map(|each| converter.convert(each).ok().flatten()) {
+    let whole = deliveries.iter().filter(|each| each.skipped_bytes.is_none());
+    for mut reply in whole.filter_map(|each| converter.convert(each).ok().flatten()) {
         let path = std::mem::take(&mut reply.exchange);
         let is_known = reply.redelivered && reply.id.is_some_and(|id| recent.contains(&id));
         let Some(Path { exchange, .. }) = Path::read(&path).filter(|_| !is_known) else { continue };
@@ -82,7 +83,7 @@ async fn store(
     let client = routes.client.clone();
     drop(routes);
     // Relayed messages pass proxies by, like all queues of the mesh.
-    let mut batches = batches_of(&Relay::MeshExchange, &replies);
+    let mut batches = batches_of(&Relay::MeshExchange, None, &replies);
     batches.extend(onward.iter().flat_map(|(member, replies)| batches_for(member, replies)));
     client.publish_all(&batches).await?;
     replies.iter().filter_map(|reply| reply.id).for_each(|id| recent.insert(id));
