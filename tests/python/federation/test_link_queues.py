@@ -63,7 +63,7 @@ def test_a_stalled_consumer_pulls_only_a_few(sites):
 @isthmus_downstream
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
 def test_a_consumer_with_prefetch_1_gets_everything_once(sites, kind):
-    """The link starts a new consumer whenever it changes its window, here with the same tag."""
+    """The link starts a new consumer whenever it changes its window, and must not reuse a tag."""
     up, down = link(sites, {"consumer_tag": "fixed"}, x_queue_type=kind)
     up.publish("fed", numbers(60))
     with down.channel() as channel:

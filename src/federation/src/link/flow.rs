@@ -176,7 +176,11 @@ impl Flow {
         let upstream = &link.plan.upstream;
         self.consumers_started += 1;
         let tag = match &upstream.settings.consumer_tag {
-            Some(tag) => tag.to_string(),
+            Some(tag) if self.consumers_started == 1 => tag.to_string(),
+            // RabbitMQ 3 closes the connection if a cancelled tag is reused at a quorum queue.
+            Some(tag) => {
+                format!("{}-{}", &tag[..tag.floor_char_boundary(230)], self.consumers_started)
+            }
             None => {
                 format!("federation-link-{}-{:.200}", self.consumers_started, link.plan.cluster)
             }
