@@ -192,6 +192,18 @@ def test_a_full_queue_downstream_loses_nothing(sites):
     assert (got if down.is_isthmus else sorted(got, key=int)) == numbers(20)
 
 
+@isthmus_downstream
+def test_small_messages_do_not_overtake_one_that_does_not_fit(sites):
+    up, down = sites
+    down.subscribe("#", x_max_length_bytes=100, x_overflow="reject-publish")
+    down.federate(up.uri())
+    up.wait_bound("fed", "#")
+    bodies = [b"a" * 60, b"b" * 60, b"c", b"d" * 60, b"e"]
+    up.publish("a", bodies, "fed")
+    until(lambda: down.links(state="full"))
+    assert down.bodies("inbox", 5) == bodies
+
+
 def wait_subscribed(up, count):
     """Waits until `count` links have bindings at `fed`."""
 
