@@ -70,10 +70,15 @@ pub(super) fn is_of_link(definition: &Definition) -> bool {
     };
     match definition {
         Definition::Exchange { def, .. } => def.internal && is_link_exchange(&def.name),
-        Definition::Binding { def, .. } => {
-            is_link_exchange(&def.source)
-                || matches!(&def.destination, Destination::Exchange(name) if is_link_exchange(name))
-        }
+        Definition::Binding { def, .. } => match &def.destination {
+            Destination::Exchange(name) => is_link_exchange(name) && !is_link_exchange(&def.source),
+            // A link's exchange is named after its queue. Binding another queue to it is a tap.
+            Destination::Queue(name) => {
+                let of_mesh = || def.source.starts_with(&format!("mesh: queue {name} -> "));
+                is_link_exchange(&def.source)
+                    && (def.source[..def.source.len() - 2] == **name || of_mesh())
+            }
+        },
         _ => false,
     }
 }
