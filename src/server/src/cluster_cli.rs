@@ -67,7 +67,11 @@ enum ClusterCommand {
         timeout: u64,
     },
     /// Serve clients again after `drain`
-    Resume,
+    Resume {
+        /// Resume even if a replica does not respond, and may have been promoted
+        #[arg(long)]
+        force: bool,
+    },
     /// Make this disaster-recovery replica the only node of a new cluster
     Promote {
         /// Confirm that the old site is off or drained
@@ -161,7 +165,7 @@ pub(crate) fn run(args: &ClusterArgs, config: &Config) -> Result<(), ClusterCliE
             say(&node.new_leader(before.filter(|before| id != Some(*before))));
         }
         ClusterCommand::Drain { timeout } => node.drain(Duration::from_secs(*timeout))?,
-        ClusterCommand::Resume => node.resume()?,
+        ClusterCommand::Resume { force } => node.resume(*force)?,
         ClusterCommand::Promote { yes, force } => node.promote(*yes, *force)?,
     }
     Ok(())

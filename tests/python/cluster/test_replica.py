@@ -93,7 +93,9 @@ def test_two_machines_switch_over_and_back(tmp_path):
         assert_refuses_clients(first, "drained")
         # The replica misses the end of the drain.
         with replica.link.outage():
-            succeeds(first, "resume")
+            eventually(lambda: seen_by(first, replica)["silent_ms"] >= 2000, WITHIN_S)
+            assert "may have been promoted" in fails(first, "resume")
+            succeeds(first, "resume", "--force")
             publish(first, sent, 1)
             assert replica.status()["drain"] == "complete"
             assert "has data that this replica lacks" in fails(replica, "promote", "--yes")
@@ -263,7 +265,7 @@ def test_roles_survive_mistakes_joins_and_failovers(tmp_path):
         eventually(lambda: any(s["role"] == "leader" for s in cluster.statuses().values()), WITHIN_S)
         for node in cluster.running:
             assert_refuses_clients(node, "drained")
-        succeeds(cluster.running[0], "resume")
+        succeeds(cluster.running[0], "resume", "--force")
         publish(cluster.leader(), [], 1)
         succeeds(cluster.leader(), "remove", 9)
         words(replica, "removed from its cluster", within_s=WITHIN_S)

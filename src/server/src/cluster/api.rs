@@ -29,6 +29,9 @@ use super::replica::check_promotion;
 /// How long handing over leadership may take.
 const HAND_OVER: Duration = Duration::from_secs(5);
 
+/// A replica that has not answered for this long may have been promoted.
+const PROMOTED_IF_SILENT: Duration = Duration::from_secs(2);
+
 /// A cluster is drained only if a replica has answered within this time.
 const REPLICA_SILENT_MAX: Duration = Duration::from_secs(10);
 
@@ -289,12 +292,29 @@ async fn drain(
     Ok(StatusCode::NO_CONTENT)
 }
 
+#[derive(Deserialize)]
+struct Resume {
+    /// Resume even if a replica does not respond.
+    #[serde(default)]
+    force: bool,
+}
+
 async fn resume(
     State(operations): State<Arc<Operations>>,
     Extension(peer): Extension<Peer>,
+    Json(Resume { force }): Json<Resume>,
 ) -> Result<StatusCode, Refusal> {
     let membership = operations.membership()?;
-    if membership.status().drain != Drain::Off {
+    let status = membership.status();
+    if status.drain != Drain::Off {
+        let is_silent = |peer: &PeerStatus| {
+            peer.is_replica && peer.silent.is_none_or(|silent| silent >= PROMOTED_IF_SILENT)
+        };
+        if !force && status.role == Role::Leader && status.peers.iter().any(is_silent) {
+            let reason = "a replica does not respond, and may have been promoted: both sites would then \
+                          serve clients. If it was not, resume with --force";
+            return Err(Refusal::Conflict(reason.to_owned()));
+        }
         membership.member().set_drain(Drain::Off).await?;
         tracing::warn!(address = %peer.address, "an operator has ended the drain of the cluster");
     }

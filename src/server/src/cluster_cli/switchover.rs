@@ -13,6 +13,10 @@ impl Node {
     /// Stops all clients, and waits until the running replicas have everything.
     pub(super) fn drain(&self, timeout: Duration) -> Result<(), ClusterCliError> {
         self.ask("/drain", Some(json!({})))?;
+        say(&format!(
+            "clients are stopped; waiting up to {} s for the replicas",
+            timeout.as_secs()
+        ));
         let ready = wait(timeout, || caught_up(&self.ask("/leader", None).ok()?));
         let ready = ready.ok_or(ClusterCliError::Unfinished(
             "the cluster is being drained, but a replica is still behind: run this command again, \
@@ -23,8 +27,8 @@ impl Node {
     }
 
     /// Ends a drain.
-    pub(super) fn resume(&self) -> Result<(), ClusterCliError> {
-        self.ask("/resume", Some(json!({})))?;
+    pub(super) fn resume(&self, force: bool) -> Result<(), ClusterCliError> {
+        self.ask("/resume", Some(json!({ "force": force })))?;
         let is_serving = || self.ask("/leader", None).ok().filter(|now| now["serving"] == true);
         wait(SERVING_WITHIN, is_serving).ok_or(ClusterCliError::Unfinished(
             "the drain has ended, but the leader does not serve clients yet: see its log",
