@@ -84,6 +84,9 @@ impl MeshConfig {
             return Err("needs at least one URI".to_owned());
         }
         for uri in uris {
+            if uri.contains("${") && !uri.contains("${secret.") {
+                return Err("a URI has '${'; a secret is written ${secret.NAME}".to_owned());
+            }
             let uri = AmqpUri::parse(uri).map_err(|problem| format!("a URI {problem}"))?;
             if uri.vhost().is_some_and(|vhost| vhost != "/") {
                 return Err(format!("{uri} names a virtual host; list it in mesh.vhosts instead"));

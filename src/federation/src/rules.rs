@@ -307,8 +307,10 @@ fn read_upstream(
         ))),
         (_, None, None) => Err(Failure::new(
             State::Paused,
-            "the upstream was imported, or stored by a release without federation; once no other broker \
-             with this cluster name uses it, run `isthmus federation resume`",
+            format!(
+                "the upstream was imported, or stored by a release without federation; once no other broker \
+             with this cluster name uses it, run `isthmus federation resume {name}`"
+            ),
         )),
     };
     Upstream {

@@ -4,7 +4,7 @@ from urllib.parse import quote
 
 import pytest
 
-from members import until
+from members import numbers, until
 from sides import ISTHMUS, PAIRS, any_pair, isthmus_downstream, pair_id
 
 
@@ -205,3 +205,19 @@ def test_upstreams_as_tools_define_them(sites, tool):
     up.wait_bound("fed", "#")
     up.publish("a", [b"hello"], "fed")
     assert down.bodies("inbox", 1) == [b"hello"]
+
+
+@isthmus_downstream
+def test_a_typo_in_a_policy_keeps_the_backlog_upstream(sites):
+    up, down = sites
+    down.subscribe("#", x_max_length=1, x_overflow="reject-publish")
+    down.subscribe("#", queue="other")
+    down.federate(up.uri())
+    up.wait_bound("fed", "#")
+    up.publish("a", numbers(3), "fed")
+    down.wait_count("inbox", 1)
+    down.add_policy("typo", "^fed$", priority=9, federation_upstream="nobody")
+    up.wait_bound("fed")
+    down.api("DELETE", "queues/{vhost}/inbox")
+    down.api("DELETE", "policies/{vhost}/typo")
+    until(lambda: down.count("other") >= 3)

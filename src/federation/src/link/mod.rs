@@ -230,7 +230,7 @@ impl Link {
         self.meter.set_state(Some(failure));
         let is_expected = matches!(failure.state(), State::Paused | State::Starting);
         if !is_expected && self.plan.upstream.is_news(failure) {
-            tracing::warn!(error = %failure.text(), "the link is down; retrying");
+            tracing::warn!(error = %failure.text(), "the link cannot forward messages");
         }
     }
 

@@ -90,7 +90,7 @@ pub(super) async fn run(
 
 fn check(demand: &Demand, name: &str) -> Result<(), Failure> {
     match demand {
-        Demand::Refused(reason) => Err(Failure::refused(reason)),
+        Demand::Refused(reason) => Err(Failure::refused(format!("queue '{name}': {reason}"))),
         _ if name.len() > 255 => {
             Err(Failure::refused("queues with names of more than 255 bytes cannot be federated"))
         }

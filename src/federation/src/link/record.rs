@@ -7,7 +7,9 @@ use isthmus_bridge::remote::method::Argument::{Bits, Name};
 use isthmus_bridge::remote::method::{self, TICKET};
 use isthmus_model::{CommandError, QueueId, SettingKey, SettingKind, Table, Value};
 
+use super::NOT_FOUND;
 use super::plan::{ObjectKey, Plan};
+use crate::amqp::Channel;
 use crate::service::Shared;
 use crate::status::LinkKind;
 use crate::supervisor::View;
@@ -131,6 +133,24 @@ impl Record {
         format!("{} {}", self.name, if is_b { 'B' } else { 'A' })
     }
 
+    /// A queue with messages stays: a typo in a policy or a pattern must not delete them.
+    async fn delete_queue(&self, channel: &mut Channel) -> Result<(), Failure> {
+        let found = channel.look_up_queue(&self.name).await;
+        match channel.unless(NOT_FOUND, found).await? {
+            None => {}
+            Some((0, _)) => {
+                drop(channel.call(method::DELETE, &[TICKET, Name(&self.name), Bits(0)]).await?)
+            }
+            Some((messages, _)) => tracing::warn!(
+                upstream = &*self.upstream,
+                queue = &*self.name,
+                messages,
+                "a deleted link has left messages upstream; define the link again to get them, or delete the queue there"
+            ),
+        }
+        Ok(())
+    }
+
     /// Deletes what it names upstream, and then itself.
     pub(super) async fn remove(&self, shared: &Shared, upstream: &Upstream) -> Result<(), Failure> {
         if !upstream.settings.keeps_queue {
@@ -143,7 +163,7 @@ impl Record {
                 channel.delete_exchange(&self.exchange(is_b)).await?;
             }
             if self.has_queue {
-                channel.call(method::DELETE, &[TICKET, Name(&self.name), Bits(0)]).await?;
+                self.delete_queue(&mut channel).await?;
             }
         }
         match shared.options.broker.operator().await?.set(self.key.clone(), None).await {
