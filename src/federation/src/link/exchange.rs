@@ -6,6 +6,7 @@ use isthmus_model::{ExchangeDef, ExchangeKind, Table, Value};
 
 use super::backlog::BacklogWatch;
 use super::bindings::{Bound, purpose, table_of, text};
+use super::flow::{start_watcher, stop_watcher};
 use super::forward::Forwarder;
 use super::recent::Recent;
 use super::record::Record;
@@ -26,6 +27,9 @@ pub(super) async fn run(
         let mut channel = link.channel().await?;
         ensure_exchange(link, &mut channel, def).await?;
         let waiting = ensure_queue(link, &mut channel, &record.name).await?;
+        if link.plan.upstream.is_mesh {
+            start_watcher(link, &channel, &record.name, false);
+        }
         let bound = Bound::replace(link, &mut channel, record.clone(), &record.name).await?;
         let forwarder = Forwarder::new(link, channel.server(), recent).await?;
         Ok((channel, bound, forwarder, waiting))
@@ -46,6 +50,9 @@ pub(super) async fn run(
         Table::default()
     };
     channel.consume(&record.name, &tag, upstream.settings.prefetch, &arguments);
+    if upstream.is_mesh {
+        stop_watcher(link, &channel);
+    }
     link.meter.update(|status| status.is_consuming = true);
     link.recover();
     let mut backlog = BacklogWatch::default();

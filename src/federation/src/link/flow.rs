@@ -61,6 +61,22 @@ fn covers(own: &Selectors, other: &Selectors) -> bool {
     }
 }
 
+fn watcher_tag(link: &Link) -> String {
+    format!("federation-link-watcher-{}", link.plan.cluster)
+}
+
+/// Starts a consumer that gets no messages. The other member cancels it if it recreates an exchange,
+/// so it must exist before the link binds there.
+pub(super) fn start_watcher(link: &Link, channel: &Channel, queue: &str, holds: bool) {
+    let arguments =
+        table_of([(MESH_CONSUMER, Value::Bool(true)), (MESH_WATCHER, Value::Bool(holds))]);
+    channel.consume(queue, &watcher_tag(link), 1, &arguments);
+}
+
+pub(super) fn stop_watcher(link: &Link, channel: &Channel) {
+    channel.cancel(&watcher_tag(link), false);
+}
+
 impl Flow {
     /// The consumer's tag, if there is one.
     pub(super) fn tag(&self) -> Option<&str> {
@@ -88,14 +104,11 @@ impl Flow {
         if wanted == self.watcher {
             return;
         }
-        let tag = format!("federation-link-watcher-{}", link.plan.cluster);
         if std::mem::replace(&mut self.watcher, wanted).is_some() {
-            channel.cancel(&tag, false);
+            stop_watcher(link, channel);
         }
         if is_needed {
-            let arguments =
-                table_of([(MESH_CONSUMER, Value::Bool(true)), (MESH_WATCHER, Value::Bool(holds))]);
-            channel.consume(link.plan.remote_name(), &tag, 1, &arguments);
+            start_watcher(link, channel, link.plan.remote_name(), holds);
         }
     }
 

@@ -34,12 +34,13 @@ pub(super) async fn run(
         (&link.shared.options.broker, &link.inputs.demand, link.plan.remote_name());
     demand.refresh(broker, queue.id).await;
     check(&demand.get(), name)?;
+    let (mut flow, mut backlog) = (Flow::default(), BacklogWatch::default());
     let set_up = async {
         let mut channel = link.channel().await?;
         let is_spared = deleted_at.is_some_and(|at| at.elapsed() < DELETION_GRACE)
             && demand.get() == Demand::Absent;
         ensure_queue(link, &mut channel, &queue.def, is_spared).await?;
-        let bound = copy_bindings(link, &mut channel).await?;
+        let bound = copy_bindings(link, &mut channel, &mut flow).await?;
         let forwarder = Forwarder::new(link, channel.server(), recent).await?;
         Ok((channel, bound, forwarder))
     };
@@ -47,7 +48,6 @@ pub(super) async fn run(
         return Ok(());
     };
     link.recover();
-    let (mut flow, mut backlog) = (Flow::default(), BacklogWatch::default());
     loop {
         let current = demand.get();
         check(&current, name)?;
@@ -63,7 +63,7 @@ pub(super) async fn run(
             }
             () = link.inputs.bindings.changed() => match &bound {
                 Some(bound) => bound.update(link, &channel),
-                None => bound = copy_bindings(link, &mut channel).await?,
+                None => bound = copy_bindings(link, &mut channel, &mut flow).await?,
             },
             () = sleep_until(held_until.unwrap_or_else(Instant::now)), if held_until.is_some() => {}
             () = backlog.wait(), if flow.tag().is_some() => channel.ask_for_backlog(name),
@@ -140,11 +140,16 @@ async fn ensure_queue(
 
 /// Gives a mesh queue its bindings at the other member, if it has or had any. A message then enters
 /// the queue once, where it is published.
-async fn copy_bindings(link: &Link, channel: &mut Channel) -> Result<Option<Bound>, Failure> {
+async fn copy_bindings(
+    link: &Link,
+    channel: &mut Channel,
+    flow: &mut Flow,
+) -> Result<Option<Bound>, Failure> {
     let record = match Record::of(&link.shared, &link.plan) {
         Some(record) => record,
         None if link.inputs.bindings.is_empty() => return Ok(None),
         None => Record::new(&link.plan),
     };
+    flow.watch(link, channel, &link.inputs.demand.get(), true);
     Bound::replace(link, channel, record, link.plan.remote_name()).await.map(Some)
 }
