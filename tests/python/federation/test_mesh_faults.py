@@ -126,7 +126,7 @@ def test_killing_each_leader_loses_nothing(tmp_path):
         for name, cluster in clusters.items():
             for node in cluster.nodes.values():
                 node.settings |= {"mesh.name": name, "mesh.members": f"{{ {members} }}"}
-                node.settings |= {f"mesh.{key}": json.dumps(text) for key, text in SHARED.items()}
+                node.settings |= {f"mesh.{key}": text for key, text in SHARED.items()}
                 node.restart()
                 cluster.wait_whole()
         here, there = (Client({"amqp": each.nodes[1].amqp_port, "http": each.nodes[1].http_port})
