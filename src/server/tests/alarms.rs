@@ -8,7 +8,8 @@ use crate::program::{GUEST, Program};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-const MEMORY_LIMIT: u64 = 96 << 20;
+/// An idle debug build has about 80 MiB resident, most of it code.
+const MEMORY_LIMIT: u64 = 160 << 20;
 
 /// The body of the last message.
 const LAST: &[u8] = b"last";
@@ -51,9 +52,9 @@ fn metric(program: &Program, name: &str) -> String {
 
 #[test]
 fn memory_alarm_holds_publishers_back_until_consumers_free_memory() {
-    let program = Program::start(&["--set", "alarms.memory=96 MiB"], &[]);
+    let program = Program::start(&["--set", "alarms.memory=160 MiB"], &[]);
     assert_eq!(metric(&program, r#"isthmus_alarm{kind="memory"}"#), "0");
-    assert_eq!(metric(&program, "isthmus_memory_limit_bytes "), "100663296.0");
+    assert_eq!(metric(&program, "isthmus_memory_limit_bytes "), "167772160.0");
     let mut consumer = Client::connect(program.port("amqp")).expect("connected");
     consumer.declare("q").expect("declared");
     let mut publisher = Client::connect(program.port("amqp")).expect("connected");
@@ -67,7 +68,7 @@ fn memory_alarm_holds_publishers_back_until_consumers_free_memory() {
     assert!(health.contains(r#""alarms":["memory"]"#), "{health}");
     let resident = resident_bytes(&program);
     // A busy machine delays the check.
-    assert!(resident <= MEMORY_LIMIT / 2 * 3, "{resident} resident");
+    assert!(resident <= MEMORY_LIMIT + (48 << 20), "{resident} resident");
 
     // Clients can still connect, and do everything but publish.
     let mut other = Client::connect(program.port("amqp")).expect("connected");
