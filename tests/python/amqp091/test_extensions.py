@@ -396,7 +396,9 @@ CAPABILITIES = {
 
 
 def test_the_capabilities_are_those_of_rabbitmq(connection):
-    assert connection._impl.server_capabilities == dict.fromkeys(CAPABILITIES, True)
+    capabilities = dict(connection._impl.server_capabilities)
+    capabilities.pop("x-isthmus-mesh", None)
+    assert capabilities == dict.fromkeys(CAPABILITIES, True)
 
 
 def amqplain(**fields):
