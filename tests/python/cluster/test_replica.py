@@ -80,6 +80,8 @@ def test_two_machines_switch_over_and_back(tmp_path):
     with cluster, replica_of(cluster, 2, **encrypted(tmp_path / "replica.key")) as replica:
         first = cluster.nodes[1]
         assert "no replica is following" in fails(first, "drain")
+        # This encrypts the standalone broker's key ring with the token now, not a second later.
+        assert "id" in ask(first, "POST", "access-keys", {"user": "guest"}).json
         wait_caught_up(first, replica.start())
         assert_refuses_clients(replica, "disaster-recovery replica")
         assert "replica node 2: lag 0.0 s, 0 bytes" in succeeds(first, "status")
@@ -105,7 +107,8 @@ def test_two_machines_switch_over_and_back(tmp_path):
         assert load.promise.confirmed <= set(held(replica, "load"))
         assert replica.status()["cluster"] != first.status()["cluster"]
         assert ask(replica, "GET", "overview").json["paused_after_restore"]
-        assert "key_ring_locked" not in findings(replica) and "key ring" not in replica.log()
+        assert "key_ring_locked" not in findings(replica)
+        assert ask(replica, "GET", "keys").json["state"] == "open"
         assert access_key in json.dumps(ask(replica, "GET", "access-keys").json)
         publish(replica, sent, 20)
 
