@@ -104,6 +104,15 @@ class Site(Client):
         everything = dict.fromkeys(("configure", "write", "read"), ".*")
         self.api("PUT", "permissions/{vhost}/guest", everything)
 
+    def ask(self, method, path, body=None, user="guest"):
+        def send():
+            return Client.ask(self, method, path, body, user)
+
+        if self.is_isthmus or not path.startswith("federation-links"):
+            return send()
+        # RabbitMQ 3.10 can answer 500 while a link restarts.
+        return until(send, lambda reply: reply[0] != 500)
+
     def add_upstream(self, name, uri, **keys):
         quick = {} if self.is_isthmus else {"reconnect_delay": 1}
         super().add_upstream(name, uri, **quick | keys)
