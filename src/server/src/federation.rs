@@ -52,7 +52,9 @@ pub(crate) fn warn_of_logins(config: &Config) {
         let mut uris = uris.iter().filter_map(|uri| AmqpUri::parse(uri).ok());
         if let Some(failure) = uris.find_map(|uri| config.bridges.login(vhost, &uri).err()) {
             let reason = failure.text();
-            tracing::warn!("mesh.members: {member}: {reason}; its links would not start");
+            tracing::warn!(
+                "mesh.members: {member}: {reason}; links to this member cannot start until that is fixed"
+            );
         }
     }
 }

@@ -286,7 +286,7 @@ async fn drain(
             let reason = "no replica is following the leader: see `isthmus cluster status`";
             return Err(Refusal::Conflict(reason.to_owned()));
         }
-        tracing::warn!(address = %peer.address, "an operator is draining the cluster");
+        tracing::warn!(address = %peer.address, "an operator is draining the cluster: clients are refused until `isthmus cluster resume`");
         membership.member().set_drain(Drain::Requested).await?;
     }
     Ok(StatusCode::NO_CONTENT)
@@ -316,7 +316,7 @@ async fn resume(
             return Err(Refusal::Conflict(reason.to_owned()));
         }
         membership.member().set_drain(Drain::Off).await?;
-        tracing::warn!(address = %peer.address, "an operator has ended the drain of the cluster");
+        tracing::warn!(address = %peer.address, "an operator has resumed the cluster: clients can connect again");
     }
     Ok(StatusCode::NO_CONTENT)
 }
