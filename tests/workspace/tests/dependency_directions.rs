@@ -96,6 +96,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-amqp091",
             "isthmus-amqp10",
             "isthmus-mqtt",
+            "isthmus-openwire",
         ],
     ),
     // Links connect under the rules of bridges.
@@ -111,6 +112,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-selector",
         ],
     ),
+    ("isthmus-migrate", &["isthmus-auth", "isthmus-definitions", "isthmus-outbound"]),
     ("isthmus-bench", &["isthmus-allocator", "isthmus-ciphers", "isthmus-platform"]),
     ("isthmus-test-cluster", &[]),
     ("isthmus-test-simulation", &["isthmus-storage"]),

@@ -1,0 +1,1 @@
+//! The queues and topics of an AWS account.

@@ -1,0 +1,155 @@
+//! Reads the files of a source as editors save them.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use encoding_rs::{Encoding, WINDOWS_1252};
+
+use crate::{Error, Origin};
+
+/// Larger files are refused: a broker would not import their definitions.
+const BYTES_MAX: u64 = 256 << 20;
+
+/// Where files come from.
+pub trait Disk {
+    /// The content of a regular file.
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+    /// Whether `path` is a regular file.
+    fn is_file(&self, path: &Path) -> bool;
+    /// The entries of a directory, sorted.
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
+}
+
+/// This machine's file system.
+pub struct LocalDisk;
+
+impl Disk for LocalDisk {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let metadata = std::fs::metadata(path)?;
+        if !metadata.is_file() {
+            return Err(io::Error::other("not a regular file"));
+        }
+        if metadata.len() > BYTES_MAX {
+            return Err(io::Error::other(format!("larger than {} MiB", BYTES_MAX >> 20)));
+        }
+        let mut bytes = Vec::new();
+        std::fs::File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn is_file(&self, path: &Path) -> bool {
+        path.is_file()
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let entries = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
+        let mut paths = entries.collect::<io::Result<Vec<_>>>()?;
+        paths.sort();
+        Ok(paths)
+    }
+}
+
+/// Files in memory, for tests and fuzzing.
+#[derive(Default)]
+pub struct MemoryDisk(pub BTreeMap<PathBuf, Vec<u8>>);
+
+impl Disk for MemoryDisk {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.0.get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn is_file(&self, path: &Path) -> bool {
+        self.0.contains_key(path)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let below = self.0.keys().filter_map(|path| path.strip_prefix(directory).ok());
+        let mut paths: Vec<_> =
+            below.filter_map(|rest| Some(directory.join(rest.components().next()?))).collect();
+        paths.dedup();
+        if paths.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(paths) }
+    }
+}
+
+/// A decoded file, without a byte order mark and with LF line ends.
+#[derive(Clone, Debug)]
+pub struct SourceFile {
+    /// As it was opened.
+    pub path: PathBuf,
+    /// The content.
+    pub text: String,
+    /// The offset of each line.
+    line_starts: Vec<usize>,
+}
+
+impl SourceFile {
+    /// Decodes UTF-8, UTF-16 with a byte order mark, or else Windows-1252.
+    pub fn new(path: PathBuf, bytes: &[u8]) -> SourceFile {
+        let text = match (Encoding::for_bom(bytes), str::from_utf8(bytes)) {
+            (None, Ok(text)) => text.into(),
+            // `decode` follows a byte order mark.
+            _ => WINDOWS_1252.decode(bytes).0,
+        };
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let later = text.match_indices('\n').map(|(offset, _)| offset + 1);
+        SourceFile { path, line_starts: [0].into_iter().chain(later).collect(), text }
+    }
+
+    /// The file's name without its directory.
+    pub fn name(&self) -> &str {
+        self.path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+    }
+
+    /// The whole file.
+    pub fn origin(&self) -> Origin {
+        Origin::whole(self.path.display())
+    }
+
+    /// A line, counted from 1.
+    pub fn line(&self, line: usize) -> Origin {
+        Origin { line: Some(line), ..self.origin() }
+    }
+
+    /// The line of a byte offset in `text`.
+    pub fn at(&self, offset: usize) -> Origin {
+        self.line(self.line_starts.partition_point(|start| *start <= offset))
+    }
+}
+
+/// The files and variables of a source.
+pub struct Files<'a> {
+    /// Where the files are.
+    pub disk: &'a dyn Disk,
+    /// Values for placeholders, from `--var`. The planner's own environment is never used.
+    pub variables: BTreeMap<String, String>,
+}
+
+impl Files<'_> {
+    /// Reads and decodes a file.
+    pub fn read(&self, path: &Path) -> Result<SourceFile, Error> {
+        let bytes = self.disk.read(path);
+        let bytes =
+            bytes.map_err(|error| Error::new(Origin::whole(path.display()), error.to_string()))?;
+        Ok(SourceFile::new(path.to_owned(), &bytes))
+    }
+
+    /// Finds a file that `from` names.
+    pub fn find(&self, named: &str, from: &SourceFile) -> Option<PathBuf> {
+        candidates(named, from).find(|path| self.disk.is_file(path))
+    }
+
+    /// Finds a directory that `from` names.
+    pub fn find_directory(&self, named: &str, from: &SourceFile) -> Option<PathBuf> {
+        candidates(named, from).find(|path| self.disk.list(path).is_ok())
+    }
+}
+
+/// A configuration is mostly planned from a copy, where its absolute paths are wrong or name another
+/// broker's files. So each tail of the path is tried beside `from`, before the path itself.
+fn candidates(named: &str, from: &SourceFile) -> impl Iterator<Item = PathBuf> {
+    let directory = from.path.parent().unwrap_or(Path::new("")).to_owned();
+    let parts: Vec<&str> = named.split(['/', '\\']).filter(|part| !part.is_empty()).collect();
+    let tails = (0..parts.len()).map(move |start| directory.join(parts[start..].join("/")));
+    tails.chain(Some(PathBuf::from(named)).filter(|path| path.is_absolute()))
+}

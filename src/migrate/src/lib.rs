@@ -1,0 +1,22 @@
+//! Plans a migration: reads another broker's configuration, and says what becomes of each item.
+//!
+//! A [`Plan`] has the items, and the settings and definitions for Isthmus. Each kind of source has a
+//! module that fills it in. Planning changes nothing; bridges move the messages.
+
+pub mod activemq;
+mod api;
+mod artemis;
+pub mod aws;
+mod elasticmq;
+mod error;
+mod files;
+mod mosquitto;
+mod plan;
+pub mod rabbitmq;
+mod source;
+
+pub use api::Api;
+pub use error::Error;
+pub use files::{Disk, Files, LocalDisk, MemoryDisk, SourceFile};
+pub use plan::{Item, Origin, Outcome, Plan};
+pub use source::{Kind, plan_path};

@@ -1,0 +1,108 @@
+//! The result of planning.
+
+use std::fmt;
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+/// What becomes of an item.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    /// It works as before.
+    Same,
+    /// Isthmus has the effect by other means, or with a difference that the item names.
+    Changed,
+    /// The operator must do something.
+    Manual,
+    /// Isthmus has no counterpart.
+    Unsupported,
+}
+
+/// Where an item comes from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Origin {
+    /// A path or a URL.
+    pub file: String,
+    /// Counted from 1.
+    pub line: Option<usize>,
+}
+
+impl Origin {
+    /// A whole file, or a URL.
+    pub fn whole(file: impl fmt::Display) -> Origin {
+        Origin { file: file.to_string(), line: None }
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            Some(line) => write!(f, "{}:{line}", self.file),
+            None => f.write_str(&self.file),
+        }
+    }
+}
+
+/// One setting or object of the source. No field contains a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Item {
+    /// What becomes of it.
+    pub outcome: Outcome,
+    /// Its name in the source's terms, such as `queue orders`.
+    pub subject: String,
+    /// What it becomes, or what to do.
+    pub detail: String,
+    /// Where it is.
+    #[serde(flatten)]
+    pub origin: Origin,
+    /// Whether it is as in the vendor's template. Reports summarise these.
+    pub vendor_default: bool,
+}
+
+/// What a source becomes.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    /// The product, and its version if that is known.
+    pub product: String,
+    /// In the order in which they were read.
+    pub items: Vec<Item>,
+    /// The content of `isthmus.toml`.
+    pub settings: toml::Table,
+    /// The content of `definitions.json`.
+    pub definitions: Map<String, Value>,
+}
+
+impl Plan {
+    /// Adds an item.
+    pub fn note(
+        &mut self,
+        outcome: Outcome,
+        origin: Origin,
+        subject: impl Into<String>,
+        detail: impl Into<String>,
+    ) -> &mut Item {
+        let (subject, detail) = (subject.into(), detail.into());
+        self.items.push_mut(Item { outcome, subject, detail, origin, vendor_default: false })
+    }
+
+    /// Sets a configuration key, such as `listeners.mqtt`.
+    pub fn set(&mut self, key: &str, value: impl Into<toml::Value>) {
+        let (sections, name) = key.rsplit_once('.').unwrap_or(("", key));
+        let mut table = &mut self.settings;
+        for section in sections.split('.').filter(|section| !section.is_empty()) {
+            let entry = table.entry(section).or_insert_with(|| toml::Table::new().into());
+            let toml::Value::Table(inner) = entry else { return };
+            table = inner;
+        }
+        table.insert(name.to_owned(), value.into());
+    }
+
+    /// Adds an object to a section of the definitions, such as `queues`.
+    pub fn define(&mut self, section: &str, object: Value) {
+        let list = self.definitions.entry(section).or_insert_with(|| Value::Array(Vec::new()));
+        if let Value::Array(list) = list {
+            list.push(object);
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! Plans of configurations in memory.
+
+mod activemq;
+mod artemis;
+mod elasticmq;
+mod files;
+mod mosquitto;
+mod rabbitmq;
+
+use std::path::Path;
+
+use isthmus_migrate::{Error, Files, MemoryDisk, Plan, plan_path};
+
+/// Plans the folder `conf`, which has these files.
+fn plan(contents: &[(&str, &str)]) -> Result<Plan, Error> {
+    let folder = Path::new("conf");
+    let contents =
+        contents.iter().map(|(name, text)| (folder.join(name), text.as_bytes().to_vec()));
+    let disk = MemoryDisk(contents.collect());
+    plan_path(folder, None, &Files { disk: &disk, variables: Default::default() })
+}
