@@ -1,9 +1,35 @@
-//! Detects the kind of a file or folder.
+//! Detects the kind of a file or folder, and reports the files that the plan does not cover.
 
-use std::path::Path;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
-use crate::{Error, Files, Origin, Plan, SourceFile};
+use crate::{Disk, Error, Files, Origin, Outcome, Plan, SourceFile};
 use crate::{activemq, artemis, elasticmq, mosquitto, rabbitmq};
+
+/// Where installations keep their configuration, in the order of the search.
+const SUBFOLDERS: [&str; 6] = ["conf", "etc", "config", "etc/rabbitmq", "etc/mosquitto", "conf.d"];
+
+/// How the names begin of the files that vendors ship for their JVM, log and web console.
+const VENDOR_FILES: [&str; 15] = [
+    "artemis-utility.profile",
+    "artemis.profile",
+    "bootstrap.xml",
+    "broker-localhost.cert",
+    "client.ks",
+    "client.ts",
+    "java.security",
+    "jetty",
+    "jmx.",
+    "jolokia-access.xml",
+    "log4j",
+    "logback",
+    "logging.properties",
+    "management.xml",
+    "README",
+];
 
 /// A broker whose files can be planned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +51,36 @@ impl Kind {
     pub const ALL: [Kind; 5] =
         [Kind::Artemis, Kind::ActiveMq, Kind::RabbitMq, Kind::ElasticMq, Kind::Mosquitto];
 
+    /// The value of `--kind`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::ActiveMq => "activemq",
+            Kind::Artemis => "artemis",
+            Kind::RabbitMq => "rabbitmq",
+            Kind::ElasticMq => "elasticmq",
+            Kind::Mosquitto => "mosquitto",
+        }
+    }
+
+    /// By its content, or else by its name, so that a broken file gets its reader's error.
+    fn of(file: &SourceFile) -> Option<Kind> {
+        let by_content = Kind::ALL.into_iter().find(|kind| kind.detects(file));
+        by_content.or_else(|| Kind::of_name(&file.path))
+    }
+
+    fn of_name(path: &Path) -> Option<Kind> {
+        Some(match path.file_name()?.to_str()? {
+            "activemq.xml" => Kind::ActiveMq,
+            "broker.xml" => Kind::Artemis,
+            "rabbitmq.conf" | "rabbitmq.config" | "advanced.config" | "definitions.json" => {
+                Kind::RabbitMq
+            }
+            "elasticmq.conf" => Kind::ElasticMq,
+            "mosquitto.conf" => Kind::Mosquitto,
+            _ => return None,
+        })
+    }
+
     fn detects(self, file: &SourceFile) -> bool {
         match self {
             Kind::ActiveMq => activemq::detects(file),
@@ -35,7 +91,8 @@ impl Kind {
         }
     }
 
-    /// `found` has the given file, or those of the given folder that this kind detects.
+    /// `found` has the given file, or those of the given folder that are of this kind. It is never
+    /// empty.
     fn plan(self, found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Error> {
         match self {
             Kind::ActiveMq => activemq::plan(found, files),
@@ -47,17 +104,138 @@ impl Kind {
     }
 }
 
+impl FromStr for Kind {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Kind, String> {
+        let kind = Kind::ALL.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(text));
+        kind.ok_or_else(|| format!("use one of {}", kind_names()))
+    }
+}
+
+fn kind_names() -> String {
+    Kind::ALL.map(Kind::name).join(", ")
+}
+
 /// Plans a file or a folder. Without `kind` it is detected.
 pub fn plan_path(path: &Path, kind: Option<Kind>, files: &Files<'_>) -> Result<Plan, Error> {
-    let all = match files.disk.list(path) {
-        Ok(paths) => paths.iter().filter_map(|path| files.read(path).ok()).collect(),
-        Err(_) => vec![files.read(path)?],
+    let failed = |what: String| Error::new(Origin::whole(path.display()), what);
+    if files.disk.is_file(path) {
+        let file = files.read(path)?;
+        let kind = kind.or_else(|| Kind::of(&file)).ok_or_else(|| {
+            failed(format!("not a known broker's configuration; set --kind ({})", kind_names()))
+        })?;
+        return kind.plan(&[file], files);
+    }
+    files.disk.list(path).map_err(|error| failed(error.to_string()))?;
+    let folders = [path.to_owned()].into_iter().chain(SUBFOLDERS.map(|name| path.join(name)));
+    let mut unreadable = None;
+    for folder in folders {
+        let entries = entries(&folder, files);
+        if let Some(kind) = choose(&entries, kind) {
+            return plan_folder(kind, entries, files);
+        }
+        unreadable = unreadable.or(entries.into_iter().find_map(|entry| entry.file.err()));
+    }
+    Err(unreadable.unwrap_or_else(|| {
+        failed(format!(
+            "found no configuration of {} here, in conf/ or in etc/; name the file, with --kind",
+            kind.map_or("a known broker", Kind::name)
+        ))
+    }))
+}
+
+/// A file of a folder.
+struct Entry {
+    path: PathBuf,
+    kind: Option<Kind>,
+    /// Kept only if it has a kind: a folder may also hold large data files.
+    file: Result<Option<SourceFile>, Error>,
+}
+
+fn entries(folder: &Path, files: &Files<'_>) -> Vec<Entry> {
+    let paths = files.disk.list(folder).unwrap_or_default().into_iter();
+    let entry = |path: PathBuf| match files.read(&path) {
+        Ok(file) => {
+            let kind = Kind::of(&file);
+            Entry { path, kind, file: Ok(kind.map(|_| file)) }
+        }
+        Err(error) => Entry { kind: Kind::of_name(&path), path, file: Err(error) },
     };
-    let detected = || Kind::ALL.into_iter().find(|kind| all.iter().any(|file| kind.detects(file)));
-    let kind = kind.or_else(detected).ok_or_else(|| {
-        Error::new(Origin::whole(path.display()), "not the configuration of a known broker")
-    })?;
-    let is_single = all.len() == 1;
-    let found: Vec<_> = all.into_iter().filter(|file| is_single || kind.detects(file)).collect();
-    kind.plan(&found, files)
+    paths.filter(|path| files.disk.list(path).is_err()).map(entry).collect()
+}
+
+/// The kind to plan, if the folder has a file of it. A file with its usual name decides first.
+fn choose(entries: &[Entry], wanted: Option<Kind>) -> Option<Kind> {
+    let kinds = || Kind::ALL.into_iter().filter(|kind| wanted.is_none_or(|only| only == *kind));
+    let of = |kind| entries.iter().filter(move |entry| entry.kind == Some(kind));
+    kinds()
+        .find(|kind| of(*kind).any(|entry| Kind::of_name(&entry.path).is_some()))
+        .or_else(|| kinds().find(|kind| of(*kind).next().is_some()))
+}
+
+fn plan_folder(kind: Kind, entries: Vec<Entry>, files: &Files<'_>) -> Result<Plan, Error> {
+    let (own, others): (Vec<_>, Vec<_>) =
+        entries.into_iter().partition(|entry| entry.kind == Some(kind));
+    let found: Vec<_> =
+        own.into_iter().filter_map(|entry| entry.file.transpose()).collect::<Result<_, _>>()?;
+    let disk = Recording { disk: files.disk, read: RefCell::default() };
+    let mut plan = kind.plan(&found, &Files { disk: &disk, variables: files.variables.clone() })?;
+    let read = disk.read.into_inner();
+    for entry in others.iter().filter(|entry| !read.contains(&entry.path)) {
+        note_unread(&mut plan, entry);
+    }
+    Ok(plan)
+}
+
+fn note_unread(plan: &mut Plan, entry: &Entry) {
+    let origin = Origin::whole(entry.path.display());
+    let name = entry.path.file_name().unwrap_or_default().to_string_lossy();
+    // A reader has already said what becomes of it.
+    if plan.items.iter().any(|item| item.origin.file == origin.file) {
+        return;
+    }
+    let is_vendors = VENDOR_FILES.iter().any(|start| name.starts_with(start));
+    let (outcome, detail) = match (&entry.file, entry.kind) {
+        (Err(error), _) => (
+            Outcome::Manual,
+            format!("cannot be read ({}); if the broker uses it, fix that and plan again", error.what),
+        ),
+        (_, Some(kind)) => (
+            Outcome::Manual,
+            format!("belongs to another broker; plan it separately with --kind {}", kind.name()),
+        ),
+        _ if is_vendors => {
+            (Outcome::Changed, "not needed: Isthmus has its own log and web console".to_owned())
+        }
+        _ => (
+            Outcome::Changed,
+            "not read, because no planned setting refers to it; check that the broker does not use it"
+                .to_owned(),
+        ),
+    };
+    plan.note(outcome, origin, format!("file {name}"), detail).vendor_default =
+        is_vendors && outcome == Outcome::Changed;
+}
+
+/// Remembers which files were read.
+struct Recording<'a> {
+    disk: &'a dyn Disk,
+    read: RefCell<BTreeSet<PathBuf>>,
+}
+
+impl Disk for Recording<'_> {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let bytes = self.disk.read(path)?;
+        self.read.borrow_mut().insert(path.to_owned());
+        Ok(bytes)
+    }
+
+    fn is_file(&self, path: &Path) -> bool {
+        self.disk.is_file(path)
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        self.disk.list(directory)
+    }
 }

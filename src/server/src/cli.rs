@@ -14,7 +14,7 @@ use crate::cluster_cli::{self, ClusterArgs};
 use crate::config::{Config, Problem, Sources};
 use crate::default_user::DefaultUser;
 use crate::health_cli::{self, HealthArgs};
-use crate::manage_cli::{self, ManageCommand};
+use crate::manage_cli::{self, ManageCommand, ManageError};
 use crate::protocols::Protocols;
 use crate::storage_cli::{self, StorageCommand};
 use crate::{logging, run};
@@ -90,7 +90,10 @@ enum Command {
 
 /// Runs the command in the arguments of the process.
 pub(crate) fn main() -> ExitCode {
-    let Cli { config, serve, command } = Cli::parse();
+    let Cli { config, serve, command } = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) => return usage_error(&error),
+    };
     match command.unwrap_or(Command::Serve(ServeArgs::default())) {
         Command::Serve(args) => {
             let resume_outgoing = serve.resume_outgoing || args.resume_outgoing;
@@ -132,14 +135,34 @@ pub(crate) fn main() -> ExitCode {
                 Config::load(&sources, Protocols::default()).map_err(|problems| summary(&problems))
             })
         }
-        Command::Manage(command) => with_config(&config.sources(), |config| {
-            manage_cli::run(&command, &config).map_err(|error| error.to_string())
-        }),
+        Command::Manage(command) => manage(&command, &config.sources()),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Cli::command(), "isthmus", &mut io::stdout());
             ExitCode::SUCCESS
         }
     }
+}
+
+/// Clap exits with 2, which for `migrate` means a plan with manual items.
+fn usage_error(error: &clap::Error) -> ExitCode {
+    let matches = Cli::command().ignore_errors(true).try_get_matches();
+    if error.use_stderr() && matches.is_ok_and(|found| found.subcommand_name() == Some("migrate")) {
+        error.print().ok();
+        return ExitCode::FAILURE;
+    }
+    error.exit()
+}
+
+fn manage(command: &ManageCommand, sources: &Sources) -> ExitCode {
+    let mut is_manual = false;
+    let status = with_config(sources, |config| match manage_cli::run(command, &config) {
+        Err(ManageError::Manual) => {
+            is_manual = true;
+            Ok(())
+        }
+        result => result.map_err(|error| error.to_string()),
+    });
+    if is_manual { ExitCode::from(2) } else { status }
 }
 
 impl ConfigArgs {

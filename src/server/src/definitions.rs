@@ -69,10 +69,7 @@ impl Definitions {
         let Some(json) = &self.json else { return };
         // It was read before: there is nothing wrong with the file itself.
         let Ok(document) = Document::parse(json) else { return };
-        let left_out = preview(document, &config.amqp.default_vhost, &|sections| {
-            aws::preview(config, sections)
-        })
-        .unwrap_or_default();
+        let left_out = left_out(document, config).unwrap_or_default();
         for one in left_out.iter().take(LOGGED_MAX) {
             let (object, reason, action) = (one.described(), &one.reason, &one.action);
             tracing::warn!(file = self.file, object, reason, action, "definition would be skipped");
@@ -131,6 +128,14 @@ impl Definitions {
             );
         }
     }
+}
+
+/// What a new broker with `config` would leave out of `document`.
+pub(crate) fn left_out(
+    document: Document,
+    config: &Config,
+) -> Result<Vec<LeftOut>, isthmus_definitions::Error> {
+    preview(document, &config.amqp.default_vhost, &|sections| aws::preview(config, sections))
 }
 
 /// The administrator whom the file brings at the first start, if it does.

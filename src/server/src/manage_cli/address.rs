@@ -49,7 +49,7 @@ impl Address {
 /// A URL whose credentials are kept apart, so that no message shows them.
 #[derive(Clone, Debug)]
 pub(super) struct ApiUrl {
-    base: String,
+    pub(super) base: String,
     pub(super) user: Option<String>,
     pub(super) password: Option<Secret>,
 }

@@ -63,6 +63,11 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
                 say(&format!("{answer:#}"));
             } else {
                 report(&paused, &left_out);
+                say(&match left_out.len() {
+                    0 => "all definitions are imported".to_owned(),
+                    1 => "the other definitions are imported; 1 was left out".to_owned(),
+                    count => format!("the other definitions are imported; {count} were left out"),
+                });
             }
             if *strict && !left_out.is_empty() {
                 let what = "not all definitions were imported, and --strict is set".to_owned();
@@ -73,7 +78,7 @@ pub(super) fn run(broker: &Broker, args: &DefinitionsArgs) -> Result<(), ManageE
     Ok(())
 }
 
-fn read(file: &Path) -> io::Result<Vec<u8>> {
+pub(super) fn read(file: &Path) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> = match file.as_os_str() == "-" {
         true => Box::new(io::stdin().lock()),
         false => Box::new(std::fs::File::open(file)?),
@@ -90,7 +95,7 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// The API lists a bridge or an upstream that it has imported and paused with what it has left out.
-fn paused_kind(entry: &Value) -> Option<&'static str> {
+pub(super) fn paused_kind(entry: &Value) -> Option<&'static str> {
     let kind = match entry["object"]["component"].as_str()? {
         BRIDGE_COMPONENT => "bridge",
         UPSTREAM_COMPONENT => "upstream",
@@ -99,7 +104,8 @@ fn paused_kind(entry: &Value) -> Option<&'static str> {
     (entry["code"] == "unsupported" && entry["field"] == "value").then_some(kind)
 }
 
-fn report(paused: &[&Value], left_out: &[&Value]) {
+/// Prints a line for each entry of an import's `left_out`.
+pub(super) fn report(paused: &[&Value], left_out: &[&Value]) {
     for one in paused {
         let [vhost, name] = ["vhost", "name"].map(|part| cell(&one["object"][part]));
         let (kind, action) = (paused_kind(one).unwrap_or_default(), cell(&one["action"]));
@@ -118,11 +124,6 @@ fn report(paused: &[&Value], left_out: &[&Value]) {
             ["section", "reason", "action"].map(|part| cell(&one[part]));
         say(&format!("left out: {field}{section}{object}: {reason}; {action}"));
     }
-    say(&match left_out.len() {
-        0 => "all definitions are imported".to_owned(),
-        1 => "the other definitions are imported; 1 was left out".to_owned(),
-        count => format!("the other definitions are imported; {count} were left out"),
-    });
 }
 
 fn write_private(path: &Path, text: &str) -> io::Result<()> {

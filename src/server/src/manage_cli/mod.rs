@@ -16,6 +16,7 @@ mod iam;
 mod json_file;
 mod keys;
 mod messages;
+mod migrate;
 mod mobile;
 mod objects;
 mod queues;
@@ -139,6 +140,8 @@ pub(crate) enum ManageCommand {
     Mesh(federation::MeshArgs),
     /// Export and import definitions
     Definitions(definitions::DefinitionsArgs),
+    /// Plan and carry out a migration from ActiveMQ, Artemis, RabbitMQ, Mosquitto, ElasticMQ or AWS
+    Migrate(migrate::MigrateArgs),
     /// Show or rotate the key ring that encrypts console sessions and access keys
     Keys(keys::KeysArgs),
     /// Show the state of encryption at rest, rotate its keys, and generate a master key
@@ -197,6 +200,12 @@ pub(crate) enum ManageError {
     /// The broker is not well; the output says why.
     #[error("the broker needs attention")]
     Unwell,
+    /// The source of a migration cannot be read.
+    #[error("{}", table::printable(&.0.to_string()))]
+    Source(#[from] isthmus_migrate::Error),
+    /// The output lists what is left to the operator. The exit status is 2.
+    #[error("some items need manual work")]
+    Manual,
 }
 
 /// Runs the command.
@@ -235,6 +244,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::Federation(args) => federation::federation(&to(&args.target)?, args),
         ManageCommand::Mesh(args) => federation::mesh(&to(&args.target)?, args),
         ManageCommand::Definitions(args) => definitions::run(&to(&args.target)?, args),
+        ManageCommand::Migrate(args) => migrate::run(args, config),
         ManageCommand::Encryption(args) => encryption::run(args, config),
         ManageCommand::Backup(args) => backup::back_up(args, config),
         ManageCommand::ResumeOutgoing(target) => backup::resume(&to(target)?),

@@ -44,6 +44,11 @@ pub(super) fn cell(value: &Value) -> String {
         Value::Object(fields) if fields.is_empty() => String::new(),
         other => other.to_string(),
     };
+    printable(&text)
+}
+
+/// `text` with its control characters escaped.
+pub(super) fn printable(text: &str) -> String {
     let plain =
         |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
     text.chars().map(plain).collect()

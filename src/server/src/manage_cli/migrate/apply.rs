@@ -1,0 +1,95 @@
+//! `isthmus migrate apply`.
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::existing::{self, Kept, Reason};
+use super::source::SourceArgs;
+use super::verify::keys;
+use super::{folder, report};
+use crate::config::Config;
+use crate::manage_cli::definitions::{self, paused_kind};
+use crate::manage_cli::table::{cell, printable};
+use crate::manage_cli::{Broker, ManageError, Target, say};
+
+const PATH: &str = "/api/definitions";
+
+#[derive(Debug, Args)]
+#[command(mut_arg("source", |source| source.value_name("DIR|SOURCE").help(
+    "The folder that `plan --out` wrote, or a source as for `plan`"
+)))]
+pub(super) struct ApplyArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Replace users, permissions, policies and bridges that exist; never your own login
+    #[arg(long)]
+    overwrite: bool,
+}
+
+pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<(), ManageError> {
+    let plan = match args.source.path().filter(|path| folder::is_plan(path)) {
+        Some(path) => folder::read(path)?,
+        None => args.source.plan(config)?,
+    };
+    let broker = Broker::new(target, config)?;
+    let whoami = broker.get("/api/whoami")?;
+    let operator = whoami["name"].as_str().unwrap_or(target.user());
+    let before = broker.get(PATH)?;
+    let selection = existing::select(&plan.definitions, &before, operator, args.overwrite);
+    let response = broker.api.ask("import", "POST", PATH, Some(&json!(selection.import)))?;
+    let after = broker.get(PATH)?;
+    let created = existing::created(&before, &after);
+    let listed = response["left_out"].as_array().into_iter().flatten();
+    let listed = listed.filter(|one| one["code"] != "reserved");
+    let (paused, refused): (Vec<_>, Vec<_>) = listed.partition(|one| paused_kind(one).is_some());
+    let (settings, open_items) = (keys(&plan.settings), report::open_items(&plan));
+    if broker.json {
+        say(&report::json_text(&json!({
+            "created": created,
+            "existing": selection.existing,
+            "kept": selection.kept,
+            "paused": paused,
+            "left_out": refused,
+            "settings": settings,
+            "open_items": open_items,
+        })));
+    } else {
+        say(&match created.is_empty() {
+            true => "Created nothing.".to_owned(),
+            false => format!("Created {}.", report::counted(&created)),
+        });
+        if !selection.existing.is_empty() {
+            say(&printable(&format!("Already there: {}.", report::counted(&selection.existing))));
+        }
+        say_kept(&selection.kept);
+        definitions::report(&paused, &refused);
+        if !settings.is_empty() {
+            say(&printable(&format!(
+                "These settings take effect only in the configuration file, after a restart: {}. \
+                 Copy them from the isthmus.toml that `plan --out` writes.",
+                settings.join(", ")
+            )));
+        }
+        if open_items > 0 {
+            say(&format!("Manual or unsupported items: {open_items}. `plan` lists them."));
+        }
+    }
+    let differs = selection.kept.iter().any(|kept| kept.reason == Reason::Differs);
+    if differs || open_items > 0 || !refused.is_empty() { Err(ManageError::Manual) } else { Ok(()) }
+}
+
+fn say_kept(kept: &[Kept<'_>]) {
+    if kept.iter().any(|one| one.reason == Reason::Password) {
+        say("Existing users keep their passwords; --overwrite sets those of the plan.");
+    }
+    for Kept { section, object, reason } in kept {
+        let why = match reason {
+            Reason::Password => continue,
+            Reason::OwnLogin => "it is your own login; change it as another administrator",
+            Reason::Differs => "it differs from the plan; --overwrite replaces it",
+        };
+        let field = |(name, value): (&String, &Value)| format!("{name} '{}'", cell(value));
+        let fields: Vec<_> = object.iter().map(field).collect();
+        say(&format!("kept: {} {}: {why}", printable(section), fields.join(", ")));
+    }
+}

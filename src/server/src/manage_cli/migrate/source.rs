@@ -1,0 +1,80 @@
+//! The source of a plan: files, a running broker or an AWS account.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use isthmus_migrate::{Files, Kind, LocalDisk, Plan, plan_path};
+
+use super::running::SourceLogin;
+use super::verify::verify;
+use crate::config::Config;
+use crate::manage_cli::ManageError;
+use crate::manage_cli::address::ApiUrl;
+use crate::manage_cli::table::printable;
+
+#[derive(Debug, Args)]
+pub(super) struct SourceArgs {
+    /// A configuration file or folder, http(s)://USER@HOST:PORT of a running RabbitMQ or ActiveMQ,
+    /// or aws://REGION
+    source: PathBuf,
+    /// The kind of the files, if it is not detected: activemq, artemis, rabbitmq, mosquitto or
+    /// elasticmq
+    #[arg(long)]
+    kind: Option<Kind>,
+    /// The value of a placeholder in the files; the environment is not used
+    #[arg(long = "var", value_name = "NAME=VALUE")]
+    variables: Vec<String>,
+    #[command(flatten)]
+    login: SourceLogin,
+}
+
+impl SourceArgs {
+    /// The file or folder, unless the source is a URL.
+    pub(super) fn path(&self) -> Option<&Path> {
+        self.url().is_none().then_some(&self.source)
+    }
+
+    fn url(&self) -> Option<ApiUrl> {
+        self.source.to_str().filter(|text| text.contains("://"))?.parse().ok()
+    }
+
+    /// The source without credentials.
+    pub(super) fn name(&self) -> String {
+        self.url().map_or_else(|| self.source.display().to_string(), |url| url.base)
+    }
+
+    /// Reads the source, and checks the result as a broker would.
+    pub(super) fn plan(&self, _config: &Config) -> Result<Plan, ManageError> {
+        let mut plan = match self.url() {
+            None => {
+                let files = Files { disk: &LocalDisk, variables: self.variables()? };
+                plan_path(&self.source, self.kind, &files)?
+            }
+            Some(_) if self.kind.is_some() || !self.variables.is_empty() => {
+                return Err(ManageError::Usage("--kind and --var apply only to files".to_owned()));
+            }
+            Some(url) => match url.base.split_once("://") {
+                Some(("http" | "https", _)) => self.login.plan(&url)?,
+                _ => {
+                    return Err(ManageError::Usage(format!(
+                        "{}: use the management API, such as http://USER@HOST:15672 for RabbitMQ or \
+                         http://USER@HOST:8161 for ActiveMQ, or aws://REGION",
+                        printable(&url.base)
+                    )));
+                }
+            },
+        };
+        verify(&mut plan, &self.name())?;
+        Ok(plan)
+    }
+
+    /// Clap does not parse them, because its errors would print a secret value.
+    fn variables(&self) -> Result<BTreeMap<String, String>, ManageError> {
+        let pair = |text: &String| match text.split_once('=') {
+            Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+            _ => Err(ManageError::Usage("--var needs NAME=VALUE".to_owned())),
+        };
+        self.variables.iter().map(pair).collect()
+    }
+}

@@ -1,0 +1,100 @@
+//! Checks a plan with the broker's own configuration loader and definitions import.
+
+use std::io::Write;
+
+use isthmus_definitions::{Document, LeftOut, LeftOutCode};
+use isthmus_migrate::{Origin, Outcome, Plan};
+use serde_json::{Value, json};
+use toml::Table;
+
+use crate::config::{Config, Problem, Sources};
+use crate::definitions::left_out;
+use crate::manage_cli::ManageError;
+use crate::manage_cli::definitions::paused_kind;
+use crate::protocols::Protocols;
+
+/// Adds a manual item for everything that a broker would refuse. Such settings are removed, because
+/// they would stop its start. Such definitions stay, for the operator to fix.
+pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
+    let config = loop {
+        let problem = match load(&plan.settings)? {
+            Ok(config) => break config,
+            Err(problem) => problem,
+        };
+        let key = cause(&plan.settings, &problem)?;
+        remove(&mut plan.settings, &key);
+        let origin = origin(plan, source, |_, detail| detail.contains(&key));
+        let Problem { key: refused, message, .. } = problem;
+        let detail = format!("left out of isthmus.toml; set it yourself ({refused}: {message})");
+        plan.note(Outcome::Manual, origin, format!("setting {key}"), detail);
+    };
+    let mut document = Document::default();
+    plan.definitions.iter().for_each(|(name, value)| document.set(name, value.clone()));
+    let refused = left_out(document, &config).map_err(|error| failed(&error))?;
+    for one in refused.iter().filter(|one| needs_work(one)) {
+        let name = one.object.get("name").and_then(Value::as_str);
+        let kind = one.section.get(..4).unwrap_or_default();
+        let is_it = |subject: &str, _: &str| {
+            subject.starts_with(kind) && subject.split([' ', '\'']).any(|word| Some(word) == name)
+        };
+        let origin = origin(plan, source, is_it);
+        let detail = format!("the import refuses it: {}; {}", one.reason, one.action);
+        plan.note(Outcome::Manual, origin, one.described(), detail);
+    }
+    Ok(())
+}
+
+fn needs_work(one: &LeftOut) -> bool {
+    one.code != LeftOutCode::Reserved && paused_kind(&json!(one)).is_none()
+}
+
+/// The origin of the first item whose subject and detail match, or else the whole source.
+fn origin(plan: &Plan, source: &str, matches: impl Fn(&str, &str) -> bool) -> Origin {
+    let item = plan.items.iter().find(|item| matches(&item.subject, &item.detail));
+    item.map_or_else(|| Origin::whole(source), |item| item.origin.clone())
+}
+
+fn failed(error: &dyn std::fmt::Display) -> ManageError {
+    ManageError::Usage(format!("cannot check the plan: {error}"))
+}
+
+/// The configuration, or its first problem.
+fn load(settings: &Table) -> Result<Result<Config, Problem>, ManageError> {
+    let mut file = tempfile::NamedTempFile::new().map_err(|error| failed(&error))?;
+    file.write_all(settings.to_string().as_bytes()).map_err(|error| failed(&error))?;
+    let sources = Sources { file: Some(file.path().to_owned()), ..Sources::default() };
+    Ok(Config::load(&sources, Protocols::default()).map_err(|mut problems| problems.remove(0)))
+}
+
+/// The key to remove. A problem may name a key that is missing, and that another one requires.
+fn cause(settings: &Table, problem: &Problem) -> Result<String, ManageError> {
+    for key in [problem.key.clone()].into_iter().chain(keys(settings)) {
+        let mut rest = settings.clone();
+        if remove(&mut rest, &key) && !load(&rest)?.is_err_and(|next| is_same(&next, problem)) {
+            return Ok(key);
+        }
+    }
+    Err(failed(&format_args!("{}: {}", problem.key, problem.message)))
+}
+
+fn is_same(one: &Problem, other: &Problem) -> bool {
+    one.key == other.key && one.message == other.message
+}
+
+/// Whether the key was there.
+fn remove(table: &mut Table, key: &str) -> bool {
+    table.remove(key).is_some()
+        || key.split_once('.').is_some_and(|(section, rest)| {
+            let inner = table.get_mut(section).and_then(toml::Value::as_table_mut);
+            inner.is_some_and(|inner| remove(inner, rest))
+        })
+}
+
+/// The paths of all keys, such as `listeners.mqtt`.
+pub(super) fn keys(table: &Table) -> Vec<String> {
+    let paths = |(name, value): (&String, &toml::Value)| match value.as_table() {
+        Some(inner) => keys(inner).iter().map(|key| format!("{name}.{key}")).collect(),
+        None => vec![name.clone()],
+    };
+    table.iter().flat_map(paths).collect()
+}
