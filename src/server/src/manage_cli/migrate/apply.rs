@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::existing::{self, Kept, Reason};
 use super::source::SourceArgs;
 use super::verify::keys;
-use super::{folder, report};
+use super::{aws, folder, report};
 use crate::config::Config;
 use crate::manage_cli::definitions::{self, paused_kind};
 use crate::manage_cli::table::{cell, printable};
@@ -35,6 +35,7 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
     let whoami = broker.get("/api/whoami")?;
     let operator = whoami["name"].as_str().unwrap_or(target.user());
     let before = broker.get(PATH)?;
+    aws::check_accounts(&broker, &plan, &before)?;
     let selection = existing::select(&plan.definitions, &before, operator, args.overwrite);
     let response = broker.api.ask("import", "POST", PATH, Some(&json!(selection.import)))?;
     let after = broker.get(PATH)?;

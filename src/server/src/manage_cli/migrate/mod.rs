@@ -1,6 +1,7 @@
 //! `isthmus migrate`.
 
 mod apply;
+mod aws;
 mod existing;
 mod folder;
 mod plan;

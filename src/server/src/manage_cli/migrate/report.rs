@@ -139,5 +139,8 @@ fn heading(item: &Item, source: &str) -> String {
         (Err(_), _) => path.to_string_lossy(),
     };
     let line = item.origin.line.map(|line| format!(":{line}")).unwrap_or_default();
+    if line.is_empty() && item.subject == format!("file {file}") {
+        return format!("  {}", item.subject);
+    }
     format!("  {}  ({file}{line})", item.subject)
 }

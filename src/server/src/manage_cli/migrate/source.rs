@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use isthmus_migrate::aws::Options;
 use isthmus_migrate::{Files, Kind, LocalDisk, Plan, plan_path};
 
+use super::aws::AwsLogin;
 use super::running::SourceLogin;
 use super::verify::verify;
 use crate::config::Config;
@@ -27,6 +29,12 @@ pub(super) struct SourceArgs {
     variables: Vec<String>,
     #[command(flatten)]
     login: SourceLogin,
+    #[command(flatten)]
+    aws: AwsLogin,
+    /// For aws://: also import subscriptions of webhooks, email, SMS, push, Lambda and Firehose,
+    /// which the broker then calls
+    #[arg(long)]
+    external_subscriptions: bool,
 }
 
 impl SourceArgs {
@@ -45,7 +53,13 @@ impl SourceArgs {
     }
 
     /// Reads the source, and checks the result as a broker would.
-    pub(super) fn plan(&self, _config: &Config) -> Result<Plan, ManageError> {
+    pub(super) fn plan(&self, config: &Config) -> Result<Plan, ManageError> {
+        if (self.aws.is_given() || self.external_subscriptions)
+            && !self.name().starts_with("aws://")
+        {
+            let what = "--endpoint-url, --profile and --external-subscriptions need aws://REGION";
+            return Err(ManageError::Usage(what.to_owned()));
+        }
         let mut plan = match self.url() {
             None => {
                 let files = Files { disk: &LocalDisk, variables: self.variables()? };
@@ -56,6 +70,13 @@ impl SourceArgs {
             }
             Some(url) => match url.base.split_once("://") {
                 Some(("http" | "https", _)) => self.login.plan(&url)?,
+                Some(("aws", region)) => {
+                    let options = Options {
+                        region: region.trim_end_matches('/'),
+                        external_subscriptions: self.external_subscriptions,
+                    };
+                    self.aws.plan(&options, config)?
+                }
                 _ => {
                     return Err(ManageError::Usage(format!(
                         "{}: use the management API, such as http://USER@HOST:15672 for RabbitMQ or \
