@@ -10,6 +10,7 @@ pub mod aws;
 mod elasticmq;
 mod error;
 mod files;
+mod jms;
 mod mosquitto;
 mod plan;
 pub mod rabbitmq;

@@ -1,16 +1,57 @@
-//! activemq
+//! ActiveMQ Classic: `activemq.xml`, also Amazon MQ's, and a running broker.
 
-use crate::{Error, Files, Plan, SourceFile};
+mod catalog;
+mod connectors;
+mod destinations;
+mod policies;
+mod running;
+mod security;
+mod spring;
 
-pub(crate) fn detects(_file: &SourceFile) -> bool {
-    false
+pub use running::plan_running;
+
+use self::catalog::CATALOG;
+use crate::jms::xml::Node;
+use crate::jms::{self, load, users};
+use crate::{Error, Files, Origin, Outcome, Plan, SourceFile};
+
+pub(crate) fn detects(file: &SourceFile) -> bool {
+    let has = |text| file.text.contains(text);
+    file.name() == "activemq.xml"
+        || file.text.trim_start().starts_with('<')
+            && has("activemq.apache.org/schema/core")
+            && (has("<broker") || has(":broker"))
 }
 
-pub(crate) fn plan(_found: &[SourceFile], _files: &Files<'_>) -> Result<Plan, Error> {
-    Ok(Plan::default())
-}
+pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Error> {
+    let main = jms::main_file(found, "activemq.xml")
+        .ok_or_else(|| Error::new(Origin::whole("activemq.xml"), "the file was not found"))?;
+    let mut plan = jms::new_plan("ActiveMQ");
+    let mut root = load::tree(main, files, &mut plan)?;
+    spring::placeholders(&root, files, &mut plan)?.apply(&mut root, &mut plan);
 
-/// Plans a running broker; `None` if `api` is not its management API.
-pub fn plan_running(_api: &dyn crate::Api) -> Result<Option<Plan>, Error> {
-    Ok(None)
+    let broker = if root.name == "broker" { Some(&root) } else { root.child("broker") };
+    let broker = broker.ok_or_else(|| {
+        Error::new(root.origin(), "there is no <broker> element here or in the imported files")
+    })?;
+    // Amazon MQ allows neither Spring beans nor the URIs of connectors.
+    let has_uri = |node: &&Node| node.name == "transportConnector" && node.peek("uri").is_some();
+    let is_amazon = root.name == "broker" && !root.descendants().iter().any(has_uri);
+    if is_amazon {
+        plan.product = "Amazon MQ for ActiveMQ".to_owned();
+    }
+
+    let security = security::plan(broker, is_amazon, files, &mut plan)?;
+    let listeners = connectors::plan(broker, is_amazon, &mut plan);
+    listeners.set(&mut plan, users::anonymous(&security.users));
+    let mut entries = policies::Entries::read(broker, &mut plan);
+    let queues = destinations::plan(broker, security.has_authorization, &mut entries, &mut plan);
+    entries.define(broker, &queues, &mut plan);
+    if let Some(is_on) = broker.flag("populateJMSXUserID") {
+        let key = "openwire.populate_user_id";
+        plan.set(key, is_on);
+        broker.note(&mut plan, Outcome::Same, "broker populateJMSXUserID", format!("Sets {key}."));
+    }
+    CATALOG.report(&root, &mut plan);
+    Ok(jms::finish(plan, main, found))
 }

@@ -1,0 +1,75 @@
+//! `<transportConnectors>`.
+
+use super::CATALOG;
+use crate::jms::listeners::{Connector, Listeners, Uri};
+use crate::jms::xml::Node;
+use crate::{Origin, Outcome, Plan};
+
+/// Every Amazon MQ broker has these.
+const AMAZON: [(&str, &str); 5] = [
+    ("OpenWire", "ssl://0.0.0.0:61617"),
+    ("AMQP", "amqp+ssl://0.0.0.0:5671"),
+    ("STOMP", "stomp+ssl://0.0.0.0:61614"),
+    ("MQTT", "mqtt+ssl://0.0.0.0:8883"),
+    ("WebSocket", "wss://0.0.0.0:61619"),
+];
+
+pub(super) fn plan(broker: &Node, is_amazon: bool, plan: &mut Plan) -> Listeners {
+    let mut listeners = Listeners::default();
+    for connector in broker.all(&["transportConnectors", "transportConnector"]) {
+        let name = connector.value("name").unwrap_or("without a name");
+        if !is_amazon {
+            let uri = connector.value("uri").unwrap_or_default();
+            add(&mut listeners, name, uri, connector.origin(), plan);
+        }
+    }
+    // Each of its connectors is reported from the catalog.
+    broker.all(&["networkConnectors"]);
+    if is_amazon {
+        for (name, uri) in AMAZON {
+            add(&mut listeners, name, uri, broker.origin(), plan);
+        }
+    }
+    listeners
+}
+
+pub(super) fn add(
+    listeners: &mut Listeners,
+    name: &str,
+    uri: &str,
+    origin: Origin,
+    plan: &mut Plan,
+) {
+    let subject = format!("transportConnector {name}");
+    let Some(uri) = Uri::parse(uri) else {
+        plan.note(
+            Outcome::Manual,
+            origin,
+            subject,
+            "Its URI cannot be read. Set a listener for it.",
+        );
+        return;
+    };
+    let scheme = uri.scheme.to_ascii_lowercase();
+    let transport = scheme.split('+').next().unwrap_or_default();
+    let listener = match transport {
+        "tcp" | "nio" | "ssl" | "auto" | "ws" | "wss" => "any",
+        "amqp" => "amqp",
+        "stomp" => "stomp",
+        "mqtt" => "mqtt",
+        _ => {
+            let detail = format!("Isthmus has no {transport} transport. Use tcp:// or ssl://.");
+            plan.note(Outcome::Unsupported, origin, subject, detail);
+            return;
+        }
+    };
+    if transport.starts_with("ws") {
+        let detail =
+            "Browsers are refused unless websocket.origins lists the origin of their page.";
+        let is_default = scheme == "ws" && name == "ws" || name == "WebSocket";
+        plan.note(Outcome::Changed, origin.clone(), format!("{subject}: browsers"), detail)
+            .vendor_default = is_default;
+    }
+    let has_tls = transport == "wss" || scheme.split('+').any(|part| part == "ssl");
+    listeners.add(plan, &CATALOG, Connector { subject, origin, uri, listener, has_tls });
+}

@@ -1,0 +1,150 @@
+//! Declared, virtual and composite destinations.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::policies::{Entries, Source};
+use crate::jms::policies::{self, Definition, TARGETS_MAX};
+use crate::jms::wildcard::Wildcard;
+use crate::jms::xml::Node;
+use crate::jms::{INVALID_NAME, is_valid_name, list};
+use crate::{Outcome, Plan};
+
+pub(super) const TOPIC: &str = "Topics need no declaration.";
+
+/// Adds virtual and composite destinations to `entries`. Returns the queues to create.
+pub(super) fn plan<'a>(
+    broker: &'a Node,
+    has_authorization: bool,
+    entries: &mut Entries,
+    plan: &mut Plan,
+) -> BTreeSet<&'a str> {
+    let mut queues = BTreeSet::new();
+    for kind in ["queue", "topic"] {
+        for node in broker.all(&["destinations", kind]) {
+            node.child("name");
+            let names = node.value("physicalName").unwrap_or_default();
+            for name in names.split(',').map(str::trim) {
+                let (outcome, detail) = match kind {
+                    "topic" => (Outcome::Same, TOPIC),
+                    _ if !is_valid_name(name) => (Outcome::Manual, INVALID_NAME),
+                    _ => {
+                        queues.insert(name);
+                        (Outcome::Same, "A durable queue.")
+                    }
+                };
+                node.note(plan, outcome, format!("{kind} {name}"), detail);
+            }
+        }
+    }
+
+    let path = ["destinationInterceptors", "virtualDestinationInterceptor", "virtualDestinations"];
+    for parent in broker.all(&path) {
+        for node in parent.all(&["virtualTopic"]) {
+            virtual_topic(node, entries, plan);
+        }
+        for node in parent.all(&["compositeQueue"]) {
+            queues.extend(composite(node, Source::CompositeQueue, entries, plan));
+        }
+        for node in parent.all(&["compositeTopic"]) {
+            composite(node, Source::CompositeTopic, entries, plan);
+        }
+    }
+
+    let uses_default = broker.flag("useVirtualTopics");
+    if let Some(is_on) = uses_default {
+        let outcome = if is_on { Outcome::Same } else { Outcome::Changed };
+        let detail = "Queues named Consumer.*.VirtualTopic.> collect their topics, unless you \
+                      disable the behaviour flag virtual-topic-queues.";
+        broker.note(plan, outcome, "broker useVirtualTopics", detail);
+    }
+    // Without this policy, their consumers would also need permission to read the topic.
+    if has_authorization && uses_default != Some(false) && broker.peek(path[0]).is_none() {
+        subscribe_queues("Consumer.*.", "VirtualTopic.>", entries);
+    }
+    queues
+}
+
+/// Returns false if the queues' names cannot be expressed.
+fn subscribe_queues(prefix: &str, topics: &str, entries: &mut Entries) -> bool {
+    let is_prefix =
+        prefix.strip_suffix('.').and_then(Wildcard::classic).is_some_and(|it| !it.has_tail());
+    let queues = Wildcard::classic(&format!("{prefix}{topics}")).filter(|_| is_prefix);
+    let definition = Definition::from_iter([("virtual-topic-prefix".into(), prefix.into())]);
+    queues.map(|queues| entries.add(Source::VirtualTopic, queues, definition)).is_some()
+}
+
+fn virtual_topic(node: &Node, entries: &mut Entries, plan: &mut Plan) {
+    let name = node.value("name").unwrap_or(">");
+    let prefix = node.value("prefix").unwrap_or("Consumer.*.");
+    let has_postfix = node.value("postfix").is_some_and(|postfix| !postfix.is_empty());
+    let is_selective = node.flag("selectorAware") == Some(true);
+    let (outcome, detail) = if has_postfix || !subscribe_queues(prefix, name, entries) {
+        (
+            Outcome::Manual,
+            "Isthmus needs a prefix that ends with a dot, and no postfix. Bind each consumer's \
+             queue to amq.topic instead."
+                .to_owned(),
+        )
+    } else if is_selective {
+        (
+            Outcome::Manual,
+            "selectorAware has no counterpart: the queues also collect messages that no selector \
+             matches. Set a message-ttl, or bind the queues with a selector."
+                .to_owned(),
+        )
+    } else {
+        (Outcome::Same, format!("A policy subscribes the queues {prefix}{name} to their topics."))
+    };
+    node.note(plan, outcome, format!("virtualTopic {name}"), detail);
+}
+
+/// Returns its name if a queue of that name must exist.
+fn composite<'a>(
+    node: &'a Node,
+    source: Source,
+    entries: &mut Entries,
+    plan: &mut Plan,
+) -> Option<&'a str> {
+    let name = node.value("name").unwrap_or_default();
+    let subject = format!("{} {name}", node.name);
+    let mode = match (node.flag("forwardOnly"), node.flag("sendWhenNotMatched")) {
+        (Some(false), _) => "copy",
+        (_, Some(true)) => "divert",
+        _ => "only",
+    };
+    let targets = targets(node).filter(|targets| (1..=TARGETS_MAX).contains(&targets.len()));
+    let (Some(names), Some(targets)) = (Wildcard::classic(name), targets) else {
+        let detail = format!(
+            "It was not imported: a policy needs a valid name, and 1 to {TARGETS_MAX} targets \
+             without wildcards."
+        );
+        node.note(plan, Outcome::Manual, subject, detail);
+        return None;
+    };
+    let queue = (source == Source::CompositeQueue && is_valid_name(name)).then_some(name);
+    let keys = [("forward-to".into(), targets.into()), ("forward-mode".into(), mode.into())];
+    entries.add(source, names, Definition::from_iter(keys));
+    node.note(plan, Outcome::Same, subject, format!("A policy with forward-to, in mode {mode}."));
+    queue
+}
+
+/// `None` if one of them cannot be expressed.
+fn targets(composite: &Node) -> Option<Vec<Value>> {
+    let mut targets = Vec::new();
+    for kind in ["queue", "topic"] {
+        for node in composite.all(&["forwardTo", kind]) {
+            let names = list(node.value("physicalName").unwrap_or_default());
+            targets.extend(names.map(|name| policies::target(kind, name, None)));
+        }
+    }
+    for node in composite.all(&["forwardTo", "filteredDestination"]) {
+        let selector = node.value("selector");
+        for kind in ["queue", "topic"] {
+            let names = list(node.value(kind).unwrap_or_default());
+            targets.extend(names.map(|name| policies::target(kind, name, selector)));
+        }
+    }
+    targets.into_iter().collect()
+}

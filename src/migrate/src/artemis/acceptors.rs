@@ -1,0 +1,62 @@
+//! `<acceptors>`.
+
+use super::CATALOG;
+use crate::jms::list;
+use crate::jms::listeners::{Connector, Listeners, Uri};
+use crate::jms::xml::Node;
+use crate::{Outcome, Plan};
+
+/// The prefixes of destinations that Isthmus understands.
+const PREFIXES: [(&str, [&str; 2]); 2] =
+    [("anycastPrefix", ["/queue/", "queue://"]), ("multicastPrefix", ["/topic/", "topic://"])];
+
+pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
+    let (mut listeners, mut with_core) = (Listeners::default(), None);
+    for node in core.all(&["acceptors", "acceptor"]) {
+        let name = node.value("name").unwrap_or("without a name");
+        let subject = format!("acceptor {name}");
+        let Some(mut uri) = Uri::parse(&node.text).filter(|uri| uri.scheme == "tcp") else {
+            let detail = "Isthmus accepts only tcp:// connections.";
+            node.note(plan, Outcome::Unsupported, subject, detail);
+            continue;
+        };
+        let protocols = uri.take("protocols").unwrap_or("CORE,OPENWIRE").to_ascii_uppercase();
+        let (native, served): (Vec<_>, Vec<_>) =
+            list(&protocols).partition(|protocol| matches!(*protocol, "CORE" | "HORNETQ"));
+        if !native.is_empty() {
+            with_core.get_or_insert(node);
+        }
+        // Every acceptor takes WebSockets, but only `any` does here.
+        let is_for_websockets = name.split(['-', '_']).any(|word| {
+            matches!(&*word.to_ascii_lowercase(), "ws" | "wss" | "websocket" | "websockets")
+        });
+        let listener = match served[..] {
+            _ if is_for_websockets => "any",
+            ["AMQP"] => "amqp",
+            ["STOMP"] => "stomp",
+            ["MQTT"] => "mqtt",
+            _ => "any",
+        };
+        for (option, understood) in PREFIXES {
+            let Some(prefixes) = uri.take(option) else { continue };
+            let (outcome, detail) = match list(prefixes).all(|it| understood.contains(&it)) {
+                true => (Outcome::Same, "Isthmus understands this prefix."),
+                false => (
+                    Outcome::Manual,
+                    "Isthmus keeps this prefix as part of the name. Remove it in the clients.",
+                ),
+            };
+            node.note(plan, outcome, format!("{subject}: {option}"), detail).vendor_default =
+                name.starts_with("hornetq");
+        }
+        let has_tls = uri.take_switch("sslEnabled");
+        let connector = Connector { subject, origin: node.origin(), uri, listener, has_tls };
+        listeners.add(plan, &CATALOG, connector);
+    }
+    if let Some(node) = with_core {
+        let detail = "Applications that use artemis-jms-client need another library: Qpid JMS \
+                      (AMQP 1.0) or activemq-client (OpenWire).";
+        node.note(plan, Outcome::Unsupported, "the Core and HornetQ protocols", detail);
+    }
+    listeners
+}

@@ -1,0 +1,174 @@
+//! Transport connectors and acceptors become listeners.
+
+use std::collections::{BTreeMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use super::unread::Catalog;
+use crate::{Origin, Outcome, Plan};
+
+/// Isthmus's listeners for clients, without the `s` of their TLS variants.
+const NAMES: [&str; 6] = ["amqp", "mqtt", "stomp", "any", "stream", "aws"];
+
+/// A connector's URI. Its credentials are dropped, and option values are never reported.
+pub(crate) struct Uri<'a> {
+    pub(crate) scheme: &'a str,
+    host: &'a str,
+    port: Option<u16>,
+    options: Vec<(&'a str, &'a str)>,
+}
+
+impl<'a> Uri<'a> {
+    pub(crate) fn parse(text: &'a str) -> Option<Uri<'a>> {
+        let (scheme, rest) = text.trim().split_once("://")?;
+        let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let address = address.rsplit('@').next()?.split('/').next()?;
+        let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+        // What has no `=` may be the rest of a password.
+        let options = query.split(['&', ';']).filter_map(|option| option.split_once('='));
+        let options = options.map(|(name, value)| {
+            let name = name.trim();
+            (name.strip_prefix("transport.").unwrap_or(name), value.trim())
+        });
+        let is_plain = scheme.chars().all(|c| c.is_ascii_alphanumeric() || c == '+');
+        is_plain.then(|| Uri { scheme, host, port: port.parse().ok(), options: options.collect() })
+    }
+
+    /// Removes an option, and returns its last value.
+    pub(crate) fn take(&mut self, name: &str) -> Option<&'a str> {
+        self.options.extract_if(.., |(key, _)| *key == name).last().map(|(_, value)| value)
+    }
+
+    /// A security option is on unless it is clearly off: its value may be a placeholder.
+    pub(crate) fn take_switch(&mut self, name: &str) -> bool {
+        let values = Vec::from_iter(self.options.extract_if(.., |(key, _)| *key == name));
+        values.iter().any(|(_, value)| !value.eq_ignore_ascii_case("false"))
+    }
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum ClientAuth {
+    #[default]
+    Off,
+    Wanted,
+    Required,
+}
+
+#[derive(Default)]
+struct Listener {
+    addresses: Vec<String>,
+    client_auth: ClientAuth,
+}
+
+/// A connector or an acceptor.
+pub(crate) struct Connector<'a> {
+    pub(crate) subject: String,
+    pub(crate) origin: Origin,
+    pub(crate) uri: Uri<'a>,
+    /// The listener for its protocols, such as `amqp`.
+    pub(crate) listener: &'static str,
+    pub(crate) has_tls: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Listeners {
+    by_name: BTreeMap<String, Listener>,
+    used: HashSet<SocketAddr>,
+    /// The first connector with TLS.
+    tls: Option<Origin>,
+}
+
+impl Listeners {
+    /// Adds a connector, and reports the options that its URI still has.
+    pub(crate) fn add(&mut self, plan: &mut Plan, catalog: &Catalog, connector: Connector<'_>) {
+        let Connector { subject, origin, mut uri, listener, has_tls } = connector;
+        let client_auth =
+            match (uri.take_switch("needClientAuth"), uri.take_switch("wantClientAuth")) {
+                (true, _) if has_tls => ClientAuth::Required,
+                (_, true) if has_tls => ClientAuth::Wanted,
+                _ => ClientAuth::Off,
+            };
+        let name = format!("{listener}{}", if has_tls { "s" } else { "" });
+        let (outcome, detail) = self.listen(&name, &uri, client_auth);
+        plan.note(outcome, origin.clone(), &subject, detail);
+        if has_tls {
+            self.tls.get_or_insert_with(|| origin.clone());
+        }
+
+        let mut by_detail: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+        for (option, value) in &uri.options {
+            let is_default = catalog.has_in_template(option, value);
+            by_detail
+                .entry((catalog.describe("URI", option, &[]), is_default))
+                .or_default()
+                .push(option);
+        }
+        for (((outcome, detail), is_default), options) in by_detail {
+            let subject = format!("{subject}: {}", options.join(", "));
+            plan.note(outcome, origin.clone(), subject, detail).vendor_default = is_default;
+        }
+    }
+
+    fn listen(&mut self, name: &str, uri: &Uri<'_>, client_auth: ClientAuth) -> (Outcome, String) {
+        let Some(port) = uri.port else {
+            return (Outcome::Manual, format!("Its port is not a number. Set listeners.{name}."));
+        };
+        let host = uri.host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+        let address = SocketAddr::new(host.unwrap_or(Ipv4Addr::LOCALHOST.into()), port);
+        if !self.used.insert(address) {
+            return (
+                Outcome::Manual,
+                format!("{address} is already in use. Set listeners.{name}."),
+            );
+        }
+        let listener = self.by_name.entry(name.to_owned()).or_default();
+        let is_mixed = !listener.addresses.is_empty() && listener.client_auth != client_auth;
+        listener.addresses.push(address.to_string());
+        listener.client_auth = listener.client_auth.max(client_auth);
+        let detail = format!("The listener {name} on {address}.");
+        if is_mixed {
+            let more = "All its addresses get the strictest requirement for client certificates.";
+            (Outcome::Changed, format!("{detail} {more}"))
+        } else if host.is_none() && uri.host != "localhost" {
+            let more = "The old broker has a host name here: set the address for remote clients.";
+            (Outcome::Manual, format!("{detail} {more}"))
+        } else {
+            (Outcome::Same, detail)
+        }
+    }
+
+    /// Sets the listeners, and turns off those that the source does not have.
+    pub(crate) fn set(self, plan: &mut Plan, anonymous: Option<&str>) {
+        for name in NAMES.into_iter().flat_map(|name| [name.to_owned(), format!("{name}s")]) {
+            let key = format!("listeners.{name}");
+            let Some(listener) = self.by_name.get(&name) else {
+                plan.set(&key, "off");
+                continue;
+            };
+            match listener.addresses.as_slice() {
+                [address] => plan.set(&key, address.as_str()),
+                addresses => plan.set(&key, addresses.to_vec()),
+            }
+            if let Some(user) = anonymous {
+                plan.set(&format!("listeners.anonymous_users.{name}"), user);
+            }
+            let client_auth = match listener.client_auth {
+                ClientAuth::Off => continue,
+                ClientAuth::Wanted => "wanted",
+                ClientAuth::Required => "required",
+            };
+            plan.set(&format!("listeners.client_auth.{name}"), client_auth);
+            plan.set("tls.client_ca", "tls/client-ca.pem");
+            // With the common name, a certificate could replace the password of a user of that name.
+            plan.set("auth.certificate_user", "distinguished_name");
+        }
+        let Some(origin) = self.tls else { return };
+        plan.set("tls.directory", "tls");
+        let mut detail = "TLS listeners stay closed until you save the certificate chain and its \
+                          key in PEM format as tls/tls.crt and tls/tls.key."
+            .to_owned();
+        if self.by_name.values().any(|listener| listener.client_auth != ClientAuth::Off) {
+            detail += " Save the CAs of client certificates as tls/client-ca.pem.";
+        }
+        plan.note(Outcome::Manual, origin, "TLS certificate", detail);
+    }
+}
