@@ -4,6 +4,7 @@ mod activemq;
 mod artemis;
 mod elasticmq;
 mod files;
+mod jms;
 mod mosquitto;
 mod rabbitmq;
 

@@ -1,7 +1,7 @@
 //! `<transportConnectors>`.
 
 use super::CATALOG;
-use crate::jms::listeners::{Connector, Listeners, Uri};
+use crate::jms::listeners::{Connector, Listeners, UNREADABLE_URI, Uri};
 use crate::jms::xml::Node;
 use crate::{Origin, Outcome, Plan};
 
@@ -42,12 +42,7 @@ pub(super) fn add(
 ) {
     let subject = format!("transportConnector {name}");
     let Some(uri) = Uri::parse(uri) else {
-        plan.note(
-            Outcome::Manual,
-            origin,
-            subject,
-            "Its URI cannot be read. Set a listener for it.",
-        );
+        plan.note(Outcome::Manual, origin, subject, UNREADABLE_URI);
         return;
     };
     let scheme = uri.scheme.to_ascii_lowercase();

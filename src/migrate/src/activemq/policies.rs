@@ -276,7 +276,7 @@ impl Entries {
         let mut define = |apply_to, entries: &[&Entry]| {
             let names: Vec<_> = entries.iter().map(|entry| &entry.names).collect();
             policies::define_merged(plan, broker.origin(), apply_to, &names, |matching| {
-                chosen(entries, matching).iter().flat_map(|it| it.definition.clone()).collect()
+                merged(&chosen(entries, matching))
             })
         };
         define("topics", &topics);
@@ -315,4 +315,13 @@ fn chosen<'a>(entries: &[&'a Entry], matching: &[usize]) -> Vec<&'a Entry> {
         }
     }
     chosen
+}
+
+fn merged(chosen: &[&Entry]) -> Definition {
+    let mut definition: Definition = chosen.iter().flat_map(|it| it.definition.clone()).collect();
+    // A policy does not apply to its own dead-letter queues.
+    if chosen.iter().any(|entry| entry.source == Source::DeadLetterExpiration) {
+        definition.retain(|key, _| !key.starts_with("dead-letter-"));
+    }
+    definition
 }

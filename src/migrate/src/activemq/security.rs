@@ -90,6 +90,7 @@ fn unknown_restriction<'a>(broker: &'a Node, plugins: &[&'a Node]) -> Option<&'a
 }
 
 fn users_of(plugin: &Node, files: &Files<'_>, plan: &mut Plan) -> Result<Vec<User>, Error> {
+    plugin.note(plan, Outcome::Same, &plugin.name, "Logins are checked against the plan's users.");
     if plugin.name == "simpleAuthenticationPlugin" {
         return Ok(simple_users(plugin));
     }
@@ -180,7 +181,8 @@ impl<'a> Acl<'a> {
             self.temporary = Some([""; 3]);
         }
         for map in maps {
-            let is_usable = |entry| has_default_class(map) & has_default_class(entry);
+            let has_groups = has_default_class(map);
+            let is_usable = |entry| has_default_class(entry) && has_groups;
             let entries = [
                 (map.all(&["authorizationEntries", "authorizationEntry"]), false),
                 (map.all(&["authorizationEntry"]), false),

@@ -26,11 +26,15 @@ pub(super) fn placeholders<'a>(
         for node in locations {
             for named in list(&placeholders.resolve(&node.text).0) {
                 let name = load::file_name(named);
+                let is_default = name == "credentials.properties";
                 let (outcome, detail) = match load::find(named, &node.file, files) {
                     Some(path) => {
                         let properties = load::properties(&files.read(&path)?)?.into_iter();
                         placeholders.properties.extend(properties.map(|it| (it.key, it.value)));
                         (Outcome::Same, "Its values were used for placeholders.")
+                    }
+                    None if is_default => {
+                        (Outcome::Changed, "The file was not found, so its values were not used.")
                     }
                     None => (
                         Outcome::Manual,
@@ -38,8 +42,7 @@ pub(super) fn placeholders<'a>(
                          beside this one, and plan again.",
                     ),
                 };
-                node.note(plan, outcome, name, detail).vendor_default =
-                    name == "credentials.properties";
+                node.note(plan, outcome, name, detail).vendor_default = is_default;
             }
         }
     }

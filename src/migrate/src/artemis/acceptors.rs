@@ -2,7 +2,7 @@
 
 use super::CATALOG;
 use crate::jms::list;
-use crate::jms::listeners::{Connector, Listeners, Uri};
+use crate::jms::listeners::{Connector, Listeners, UNREADABLE_URI, Uri};
 use crate::jms::xml::Node;
 use crate::{Outcome, Plan};
 
@@ -15,11 +15,15 @@ pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
     for node in core.all(&["acceptors", "acceptor"]) {
         let name = node.value("name").unwrap_or("without a name");
         let subject = format!("acceptor {name}");
-        let Some(mut uri) = Uri::parse(&node.text).filter(|uri| uri.scheme == "tcp") else {
+        let Some(mut uri) = Uri::parse(&node.text) else {
+            node.note(plan, Outcome::Manual, subject, UNREADABLE_URI);
+            continue;
+        };
+        if uri.scheme != "tcp" {
             let detail = "Isthmus accepts only tcp:// connections.";
             node.note(plan, Outcome::Unsupported, subject, detail);
             continue;
-        };
+        }
         let protocols = uri.take("protocols").unwrap_or("CORE,OPENWIRE").to_ascii_uppercase();
         let (native, served): (Vec<_>, Vec<_>) =
             list(&protocols).partition(|protocol| matches!(*protocol, "CORE" | "HORNETQ"));
@@ -37,17 +41,18 @@ pub(super) fn plan(core: &Node, plan: &mut Plan) -> Listeners {
             ["MQTT"] => "mqtt",
             _ => "any",
         };
+        let is_default = name == "hornetq";
         for (option, understood) in PREFIXES {
             let Some(prefixes) = uri.take(option) else { continue };
             let (outcome, detail) = match list(prefixes).all(|it| understood.contains(&it)) {
                 true => (Outcome::Same, "Isthmus understands this prefix."),
                 false => (
-                    Outcome::Manual,
+                    if is_default { Outcome::Changed } else { Outcome::Manual },
                     "Isthmus keeps this prefix as part of the name. Remove it in the clients.",
                 ),
             };
             node.note(plan, outcome, format!("{subject}: {option}"), detail).vendor_default =
-                name.starts_with("hornetq");
+                is_default;
         }
         let has_tls = uri.take_switch("sslEnabled");
         let connector = Connector { subject, origin: node.origin(), uri, listener, has_tls };

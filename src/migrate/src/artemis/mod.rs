@@ -1,6 +1,7 @@
 //! ActiveMQ Artemis: `broker.xml`, with the files of its users and roles.
 
 mod acceptors;
+mod acl;
 mod addresses;
 mod catalog;
 mod security;

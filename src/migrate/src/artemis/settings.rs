@@ -249,8 +249,10 @@ impl Settings {
 
     /// Defines the queues and the policies.
     pub(super) fn define(&self, core: &Node, addresses: &Addresses<'_>, plan: &mut Plan) {
-        // Artemis always delivers by priority.
         plan.set("openwire.prioritized_messages", true);
+        let detail = "Messages get 10 delivery attempts. The queues in this plan, and those that \
+                      OpenWire clients create, deliver by priority.";
+        core.note(plan, Outcome::Changed, "defaults of queues", detail).vendor_default = true;
         let mut of_queues = HashMap::new();
         for queue in &addresses.queues {
             let values = self.of_queue(queue);

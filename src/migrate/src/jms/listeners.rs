@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use super::placeholders::is_unresolved;
 use super::unread::Catalog;
 use crate::{Origin, Outcome, Plan};
 
 /// Isthmus's listeners for clients, without the `s` of their TLS variants.
 const NAMES: [&str; 6] = ["amqp", "mqtt", "stomp", "any", "stream", "aws"];
+
+pub(crate) const UNREADABLE_URI: &str = "Its URI cannot be read, so it has no listener.";
 
 /// A connector's URI. Its credentials are dropped, and option values are never reported.
 pub(crate) struct Uri<'a> {
@@ -23,6 +26,13 @@ impl<'a> Uri<'a> {
         let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
         let address = address.rsplit('@').next()?.split('/').next()?;
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+        // A placeholder in place of an option may stand for the options of TLS.
+        if query
+            .split(['&', ';'])
+            .any(|option| is_unresolved(option.split('=').next().unwrap_or("")))
+        {
+            return None;
+        }
         // What has no `=` may be the rest of a password.
         let options = query.split(['&', ';']).filter_map(|option| option.split_once('='));
         let options = options.map(|(name, value)| {
