@@ -7,6 +7,7 @@ pub mod activemq;
 mod api;
 mod artemis;
 pub mod aws;
+mod conf;
 mod elasticmq;
 mod error;
 mod files;

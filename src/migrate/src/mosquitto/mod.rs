@@ -1,11 +1,47 @@
-//! mosquitto
+//! Mosquitto: `mosquitto.conf` with its includes, password files, ACL files and bridges.
+
+mod acl;
+mod bridges;
+mod file;
+mod keys;
+mod limits;
+mod listeners;
+mod passwords;
+mod patterns;
+mod security;
+mod users;
+
+use serde_json::json;
 
 use crate::{Error, Files, Plan, SourceFile};
 
-pub(crate) fn detects(_file: &SourceFile) -> bool {
-    false
+/// The virtual host of all users and bridges.
+const VHOST: &str = "/";
+
+pub(crate) fn detects(file: &SourceFile) -> bool {
+    let lines = file.text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    let words: Vec<&str> =
+        lines.filter_map(|line| line.split_whitespace().next()).take(50).collect();
+    // ACL files have `user` and `topic` too.
+    let is_own =
+        |word: &&&str| keys::KEYS.group(word).is_some() && !["user", "topic"].contains(word);
+    let own = words.iter().filter(is_own).count();
+    let is_bridge = words.contains(&"connection") && own > 1;
+    file.name().starts_with("mosquitto.conf") || is_bridge || own * 2 > words.len()
 }
 
-pub(crate) fn plan(_found: &[SourceFile], _files: &Files<'_>) -> Result<Plan, Error> {
-    Ok(Plan::default())
+pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Error> {
+    let mut plan = Plan { product: "Mosquitto".to_owned(), ..Plan::default() };
+    plan.define("vhosts", json!({ "name": VHOST }));
+    let config = file::read(found, files, &mut plan)?;
+    let listeners = listeners::plan(&config, &mut plan);
+    limits::plan(&config.entries, &mut plan);
+    bridges::plan(&config.entries, &mut plan);
+    // The items of the files that it names follow those of the configuration.
+    let first_of_users = plan.items.len();
+    users::plan(&config, &listeners, files, &mut plan)?;
+    let of_users = plan.items.split_off(first_of_users);
+    keys::KEYS.report(&config.entries, &mut plan);
+    plan.items.extend(of_users);
+    Ok(plan)
 }

@@ -1,16 +1,46 @@
-//! rabbitmq
+//! RabbitMQ: its configuration files, its definitions, and a running broker.
 
+mod advanced;
+mod backends;
+mod definitions;
+mod erlang;
+mod file;
+mod keys;
+mod ldap;
+mod listeners;
+mod objects;
+mod plugins;
+mod running;
+mod settings;
+mod shovels;
+mod source;
+mod users;
+
+pub use running::plan_running;
+
+use self::source::Source;
 use crate::{Error, Files, Plan, SourceFile};
 
-pub(crate) fn detects(_file: &SourceFile) -> bool {
-    false
+pub(crate) fn detects(file: &SourceFile) -> bool {
+    source::format(file).is_some()
 }
 
-pub(crate) fn plan(_found: &[SourceFile], _files: &Files<'_>) -> Result<Plan, Error> {
-    Ok(Plan::default())
+pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Error> {
+    let mut plan = Plan { product: "RabbitMQ".to_owned(), ..Plan::default() };
+    let source = Source::read(found, files, &mut plan)?;
+    translate(source, &mut plan)?;
+    Ok(plan)
 }
 
-/// Plans a running broker; `None` if `api` is not its management API.
-pub fn plan_running(_api: &dyn crate::Api) -> Result<Option<Plan>, Error> {
-    Ok(None)
+/// Adds the settings, the definitions and their items.
+fn translate(mut source: Source, plan: &mut Plan) -> Result<(), Error> {
+    let mut objects = std::mem::take(&mut source.objects);
+    plugins::plan(&source, plan);
+    settings::plan(&source, plan);
+    let listeners = listeners::plan(&source, plan);
+    let has_internal_logins = backends::plan(&source, plan);
+    users::plan(&source, &listeners, has_internal_logins, &mut objects, plan);
+    objects::add_implied(&mut objects, &source);
+    keys::KEYS.report(&source.entries, plan);
+    objects::plan(objects, &source, plan)
 }

@@ -1,0 +1,14 @@
+//! What the planners for RabbitMQ and Mosquitto share: both read lists of keys and values.
+
+mod entry;
+mod keys;
+mod listeners;
+mod objects;
+pub(crate) mod placeholders;
+mod users;
+
+pub(crate) use entry::{Entry, Limit, last};
+pub(crate) use keys::{Group, Keys, nearest};
+pub(crate) use listeners::{ClientAuth, Listeners, Tls, address, is_loopback};
+pub(crate) use objects::Objects;
+pub(crate) use users::{hashing, turn_guest_off, unused_name};

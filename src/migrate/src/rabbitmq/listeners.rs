@@ -1,0 +1,314 @@
+//! Listeners and TLS.
+
+use super::plugins::is_enabled;
+use super::source::Source;
+use crate::conf::{self, ClientAuth, Entry, Listeners, Tls};
+use crate::{Outcome, Plan};
+
+/// The plugin (none for AMQP), the listeners of Isthmus, and the default port.
+const PROTOCOLS: [(&str, [&str; 2], &str); 4] = [
+    ("", ["amqp", "amqps"], "5672"),
+    ("mqtt", ["mqtt", "mqtts"], "1883"),
+    ("stomp", ["stomp", "stomps"], "61613"),
+    ("stream", ["stream", "streams"], "5552"),
+];
+
+/// The same for the plugins that serve HTTP.
+const WEB: [(&str, [&str; 2], &str); 3] = [
+    ("management", ["http", "https"], "15672"),
+    ("web_mqtt", ["any", "anys"], "15675"),
+    ("web_stomp", ["any", "anys"], "15674"),
+];
+
+/// A listener of the source.
+struct Wanted<'a> {
+    name: &'static str,
+    /// `None` if it is unknown.
+    address: Option<String>,
+    /// The parent of its TLS options.
+    tls: Option<String>,
+    /// The entries that set its address; none for a default.
+    entries: Vec<&'a Entry>,
+}
+
+pub(super) fn plan<'a>(source: &'a Source, plan: &mut Plan) -> Listeners<'a> {
+    let mut listeners = Listeners::default();
+    if !source.is_complete {
+        let detail = "listeners accept only local clients, because settings that may restrict \
+                      logins are missing; plan the folder with all of rabbitmq.conf, or edit [listeners]";
+        plan.note(Outcome::Manual, source.origin.clone(), "rabbitmq.conf", detail);
+    }
+    for wanted in PROTOCOLS.iter().flat_map(|protocol| of_protocol(source, protocol)) {
+        open(source, &wanted, false, &mut listeners, plan);
+    }
+    // These serve AMQP too, over WebSockets, and must not offer a way around its certificates.
+    let is_guarded =
+        !["amqp", "amqps"].iter().any(|name| listeners.admits_without_certificate(name))
+            && client_auth(source, "ssl_options") == ClientAuth::Required;
+    for wanted in WEB.iter().flat_map(|plugin| of_web(source, plugin)) {
+        let has_certificates =
+            wanted.tls.as_ref().is_some_and(|tls| client_auth(source, tls) == ClientAuth::Required);
+        open(source, &wanted, is_guarded && !has_certificates, &mut listeners, plan);
+    }
+    listeners.write(plan);
+    certificate_logins(source, &listeners, plan);
+    listeners
+}
+
+fn of_protocol<'a>(
+    source: &'a Source,
+    (plugin, names, port): &(&str, [&'static str; 2], &str),
+) -> Vec<Wanted<'a>> {
+    if !plugin.is_empty() && !is_enabled(source, plugin) {
+        return Vec::new();
+    }
+    let mut all = Vec::new();
+    for (kind, name) in ["tcp", "ssl"].into_iter().zip(*names) {
+        let parent = format!("{plugin}.listeners.{kind}");
+        let parent = parent.trim_start_matches('.');
+        let (listed, tls) =
+            (source.below(parent), (kind == "ssl").then(|| "ssl_options".to_owned()));
+        if let Some(none) = source.get(parent) {
+            none.say(Outcome::Same, format!("listeners.{name} is off"));
+            continue;
+        }
+        if listed.is_empty() && tls.is_none() {
+            all.push(Wanted {
+                name,
+                address: conf::address("0.0.0.0", port),
+                tls: None,
+                entries: Vec::new(),
+            });
+        }
+        for (_, entry) in listed {
+            let parts = entry.text().map(|text| text.rsplit_once(':').unwrap_or(("0.0.0.0", text)));
+            let address = parts.and_then(|(host, port)| conf::address(host, port));
+            all.push(Wanted { name, address, tls: tls.clone(), entries: vec![entry] });
+        }
+    }
+    all
+}
+
+fn of_web<'a>(
+    source: &'a Source,
+    (plugin, names, default_port): &(&str, [&'static str; 2], &str),
+) -> Vec<Wanted<'a>> {
+    if !is_enabled(source, plugin) {
+        return Vec::new();
+    }
+    let get = |key: &str| source.get(&format!("{plugin}.{key}"));
+    let wanted = |section: &str, tls: Option<&str>, default_port: &str| {
+        let (ip, port) = (
+            get(&format!("{section}.ip")),
+            get(&format!("{section}.port")).or_else(|| get("port")),
+        );
+        let (host, number) =
+            (ip.map_or(Some("0.0.0.0"), Entry::text), port.map_or(Some(default_port), Entry::text));
+        Wanted {
+            name: names[usize::from(tls.is_some())],
+            address: host.zip(number).and_then(|(host, port)| conf::address(host, port)),
+            tls: tls.map(|tls| format!("{plugin}.{tls}")),
+            entries: ip.into_iter().chain(port).collect(),
+        }
+    };
+    let has = |section: &str| !source.below(&format!("{plugin}.{section}")).is_empty();
+    let mut all = Vec::new();
+    if has("listener") {
+        let has_tls = get("listener.ssl").is_some_and(|entry| entry.flag() != Some(false));
+        let mut legacy = wanted("listener", has_tls.then_some("listener.ssl_opts"), default_port);
+        legacy.entries.extend(get("listener.ssl"));
+        all.push(legacy);
+    }
+    if get("ssl.port").is_some() {
+        all.push(wanted("ssl", Some("ssl"), ""));
+    }
+    // With another listener, the management plugin has no default one.
+    if get("tcp.listener").is_none() && (has("tcp") || all.is_empty() || *plugin != "management") {
+        all.push(wanted("tcp", None, default_port));
+    }
+    all
+}
+
+fn open<'a>(
+    source: &'a Source,
+    wanted: &Wanted<'a>,
+    is_guarded: bool,
+    listeners: &mut Listeners<'a>,
+    plan: &mut Plan,
+) {
+    let name = wanted.name;
+    let mut open = || {
+        let mut address = wanted.address.clone().ok_or("its address is invalid")?;
+        let is_confined = (is_guarded || !source.is_complete) && !conf::is_loopback(&address);
+        if is_confined && let Some((_, port)) = address.rsplit_once(':') {
+            address = format!("127.0.0.1:{port}");
+        }
+        let tls = wanted.tls.as_ref().map(|parent| tls(source, parent)).transpose()?;
+        listeners.open(name, &address, tls.as_ref())?;
+        Ok::<_, &str>((address, is_confined))
+    };
+    let opened = open();
+    if let Some(parent) = wanted.tls.as_ref().filter(|_| opened.is_ok()) {
+        describe_tls(source, parent, plan);
+    }
+    let (outcome, detail) = match opened {
+        Err(why) => (Outcome::Manual, format!("listeners.{name} is not opened: {why}")),
+        Ok((address, true)) if is_guarded => (
+            Outcome::Manual,
+            format!(
+                "listeners.{name} is bound to {address}, because it also serves AMQP, which needs a \
+                 client certificate; require one here too before you change that"
+            ),
+        ),
+        Ok((address, _)) if name.starts_with("any") => (
+            Outcome::Manual,
+            format!(
+                "{address} becomes listeners.{name}, which serves all protocols. Browsers are refused \
+                 until websocket.origins lists the origins of their pages"
+            ),
+        ),
+        Ok((address, true)) => {
+            (Outcome::Changed, format!("listeners.{name} is bound to {address}"))
+        }
+        Ok((address, false)) => (Outcome::Same, format!("{address} becomes listeners.{name}")),
+    };
+    wanted.entries.iter().for_each(|entry| entry.say(outcome, &detail));
+    if wanted.entries.is_empty() {
+        plan.note(outcome, source.origin.clone(), "default listener", detail).vendor_default =
+            outcome < Outcome::Manual;
+    }
+}
+
+/// Unknown values count as the strictest. So does a missing `fail_if_no_peer_cert`, as in Erlang 26.
+fn client_auth(source: &Source, parent: &str) -> ClientAuth {
+    let get = |key| source.get(&format!("{parent}.{key}"));
+    let verifies = |entry: &Entry| {
+        let parse = |text| ["verify_none", "verify_peer"].iter().position(|known| *known == text);
+        entry.parsed("verify_peer or verify_none", parse) != Some(0)
+    };
+    match (get("verify").is_some_and(verifies), get("fail_if_no_peer_cert").and_then(Entry::flag)) {
+        (false, _) => ClientAuth::Off,
+        (true, Some(false)) => ClientAuth::Wanted,
+        (true, _) => ClientAuth::Required,
+    }
+}
+
+fn tls<'a>(source: &'a Source, parent: &str) -> Result<Tls<'a>, &'static str> {
+    let get = |key| source.get(&format!("{parent}.{key}"));
+    let client_auth = client_auth(source, parent);
+    if client_auth != ClientAuth::Off
+        && get("crl_check").is_some_and(|entry| entry.text() != Some("false"))
+    {
+        return Err("it checks revocation lists, which Isthmus does not download; set tls.crls");
+    }
+    if is_enabled(source, "trust_store") || get("verify_fun").is_some() {
+        return Err(
+            "it has its own rules for client certificates, and Isthmus verifies only their CAs",
+        );
+    }
+    let text = |key| get(key).and_then(Entry::text);
+    // Without `keyfile`, the key is in the certificate's file.
+    let key = get("keyfile").map_or(text("certfile"), Entry::text);
+    Ok(Tls {
+        certificate: text("certfile"),
+        key,
+        client_auth,
+        client_ca: text("cacertfile"),
+        crl: None,
+    })
+}
+
+fn describe_tls(source: &Source, parent: &str, plan: &mut Plan) {
+    let say = |key, outcome, detail: &str| {
+        if let Some(entry) = source.get(&format!("{parent}.{key}")) {
+            entry.say(outcome, detail);
+        }
+    };
+    say(
+        "certfile",
+        Outcome::Same,
+        "becomes tls.certificate; of several, a client's host name (SNI) selects one",
+    );
+    say("keyfile", Outcome::Same, "becomes tls.key");
+    say("verify", Outcome::Same, "becomes listeners.client_auth");
+    say("fail_if_no_peer_cert", Outcome::Same, "becomes listeners.client_auth");
+    match client_auth(source, parent) {
+        ClientAuth::Off => say(
+            "cacertfile",
+            Outcome::Changed,
+            "is not used; append intermediate CAs to tls.certificate",
+        ),
+        _ => say("cacertfile", Outcome::Same, "becomes tls.client_ca"),
+    }
+    let versions = source.below(&format!("{parent}.versions"));
+    let is_only_newest = versions.iter().all(|(_, entry)| entry.text() == Some("tlsv1.3"));
+    for (_, entry) in versions {
+        match entry.text() {
+            _ if is_only_newest => entry.set(plan, "tls.min_version", "1.3"),
+            Some("tlsv1.2" | "tlsv1.3") => entry.say(Outcome::Same, "TLS 1.2 and 1.3 are accepted"),
+            _ => entry.say(Outcome::Changed, "Isthmus needs TLS 1.2 or later"),
+        }
+    }
+}
+
+/// In Isthmus, a certificate replaces the password at all listeners or at none.
+fn certificate_logins(source: &Source, listeners: &Listeners<'_>, plan: &mut Plan) {
+    let (mut switches, mut is_everywhere) = (Vec::new(), true);
+    let mechanisms = source.below("auth_mechanisms");
+    let is_plain = |entry: &Entry| entry.text().is_some_and(|text| text.ends_with("PLAIN"));
+    let has_passwords =
+        mechanisms.is_empty() || mechanisms.iter().any(|(_, entry)| is_plain(entry));
+    for (_, entry) in mechanisms {
+        match entry.text() {
+            Some("EXTERNAL") => switches.push(entry),
+            _ if is_plain(entry) => entry.say(Outcome::Same, "is always offered"),
+            _ => entry.say(
+                Outcome::Manual,
+                "is not offered; see listeners.anonymous_users, or use PLAIN",
+            ),
+        }
+    }
+    is_everywhere &= !switches.is_empty() || !listeners.is_open("amqps");
+    for (plugin, [_, name], _) in &PROTOCOLS[1..] {
+        let switch = source
+            .get(&format!("{plugin}.ssl_cert_login"))
+            .filter(|entry| entry.flag() == Some(true));
+        is_everywhere &= switch.is_some() || !listeners.is_open(name);
+        switches.extend(switch);
+    }
+    if !listeners.verifies_clients() {
+        return;
+    }
+    let from =
+        ["from", "san_type", "san_index"].map(|key| source.get(&format!("ssl_cert_login_{key}")));
+    let field = match from.map(|entry| entry.map(|entry| entry.text().unwrap_or_default())) {
+        _ if switches.is_empty() || !is_everywhere => None,
+        [None | Some("distinguished_name"), ..] => Some("distinguished_name"),
+        [Some("common_name"), ..] => Some("common_name"),
+        [Some("subject_alternative_name" | "subject_alt_name"), kind, None | Some("0")] => {
+            match kind {
+                None | Some("dns") => Some("dns_name"),
+                kind => kind.filter(|kind| ["email", "uri"].contains(kind)),
+            }
+        }
+        _ => None,
+    };
+    // Users are hardly ever named by URIs, so "uri" keeps certificates from replacing passwords.
+    plan.set("auth.certificate_user", field.unwrap_or("uri"));
+    for entry in
+        switches.iter().copied().chain(from.into_iter().flatten().filter(|_| !switches.is_empty()))
+    {
+        match field {
+            Some(_) if has_passwords => entry.say(Outcome::Same, "becomes auth.certificate_user"),
+            Some(_) => entry.say(
+                Outcome::Manual,
+                "becomes auth.certificate_user. Isthmus also accepts passwords; remove those of users who need none",
+            ),
+            None => entry.say(
+                Outcome::Manual,
+                "certificate logins are off, because another listener needs passwords too, or the \
+                 name's field is not supported; set auth.certificate_user if all may use them",
+            ),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Plugins.
+
+use super::source::Source;
+use crate::Outcome::{self, Changed, Manual, Same, Unsupported};
+use crate::Plan;
+use crate::conf::nearest;
+
+/// Names without `rabbitmq_`.
+const PLUGINS: [(Outcome, &str, &str); 8] = [
+    (
+        Same,
+        "is built in",
+        "management management_agent web_dispatch mqtt stomp stream stream_management amqp1_0 shovel \
+         shovel_management federation federation_management federation_common exchange_federation \
+         queue_federation auth_backend_ldap auth_backend_http auth_backend_oauth2 auth_backend_cache \
+         auth_mechanism_ssl random_exchange jms_topic_exchange delayed_message_exchange \
+         message_deduplication web_mqtt web_stomp",
+    ),
+    (Changed, "is built in, but a key may go to a different queue", "consistent_hash_exchange"),
+    (
+        Changed,
+        "metrics are at /metrics on the management port; update the scrape target",
+        "prometheus shovel_prometheus federation_prometheus",
+    ),
+    (Changed, "Isthmus does not need it", "top web_mqtt_examples web_stomp_examples"),
+    (
+        Manual,
+        "list the nodes in cluster.nodes",
+        "peer_discovery_common peer_discovery_k8s peer_discovery_aws peer_discovery_consul peer_discovery_etcd",
+    ),
+    (
+        Manual,
+        "x-modulus-hash is built in, but sharding policies are not: declare the queues",
+        "sharding",
+    ),
+    (Unsupported, "there is no firehose; use `isthmus trace`", "tracing"),
+    (
+        Unsupported,
+        "Isthmus has no counterpart",
+        "event_exchange recent_history_exchange trust_store message_timestamp",
+    ),
+];
+
+pub(super) fn plan(source: &Source, plan: &mut Plan) {
+    for (origin, name) in source.plugins.iter().flatten() {
+        let short = name.strip_prefix("rabbitmq_").unwrap_or(name);
+        let group = PLUGINS.iter().find(|(.., names)| names.split(' ').any(|known| known == short));
+        let (outcome, detail) =
+            match (group, nearest(short, PLUGINS.iter().flat_map(|group| group.2.split(' ')))) {
+                (Some((outcome, detail, _)), _) => (*outcome, (*detail).to_owned()),
+                (None, Some(nearest)) => {
+                    (Manual, format!("unknown plugin; did you mean rabbitmq_{nearest}?"))
+                }
+                (None, None) => {
+                    (Unsupported, "unknown plugin; Isthmus cannot load plugins".to_owned())
+                }
+            };
+        plan.note(outcome, origin.clone(), format!("plugin {name}"), detail).vendor_default =
+            ["management", "management_agent", "web_dispatch"].contains(&short);
+    }
+}
+
+/// Whether the plugin whose keys begin with `name` runs. Without `enabled_plugins`, a key shows that.
+pub(super) fn is_enabled(source: &Source, name: &str) -> bool {
+    let Some(plugins) = &source.plugins else {
+        return source.entries.iter().any(|entry| entry.key.split('.').next() == Some(name));
+    };
+    // Plugins enable those that they depend on.
+    plugins.iter().filter_map(|(_, plugin)| plugin.strip_prefix("rabbitmq_")).any(|plugin| {
+        plugin == name
+            || plugin.strip_prefix("web_") == Some(name)
+            || plugin
+                .strip_suffix("_management")
+                .is_some_and(|base| [base, "management"].contains(&name))
+    })
+}
