@@ -3,10 +3,12 @@
 //!
 //! [`codec`] reads and writes frames. [`OpenWireSession`] is a sans-IO server session
 //! ([`isthmus_contract::Session`]). [`OpenWireEncoding`] lets other protocols read stored messages.
+//! Bridges use [`client`].
 //!
 //! Nothing here builds an object from a name on the wire: the class names of exceptions are text, and
 //! the bodies of object messages are bytes.
 
+pub mod client;
 pub mod codec;
 mod convert;
 mod fault;

@@ -176,7 +176,7 @@ pub(super) fn read_name<'a>(r: &mut Reader<'a>, kind: u8) -> Result<Option<Text<
 }
 
 /// Skips the list of brokers that a command has passed.
-pub(super) fn skip_brokers(r: &mut Reader<'_>) -> Result<(), Malformed> {
+pub(crate) fn skip_brokers(r: &mut Reader<'_>) -> Result<(), Malformed> {
     let count = if r.bool()? { r.u16()? } else { 0 };
     (0..count).try_for_each(|_| read_name(r, types::BROKER_ID).map(drop))
 }

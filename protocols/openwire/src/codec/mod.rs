@@ -18,8 +18,8 @@ use thiserror::Error;
 pub(crate) use command::{
     Ack, AckKind, Command, ConnectionInfo, ConsumerInfo, Removed, Request, Throwable, TransactionOp,
 };
-pub(crate) use ids::TransactionRef;
 pub use ids::{EndpointId, MessageId, WireDestination};
+pub(crate) use ids::{TransactionRef, skip_brokers};
 pub(crate) use message::is_transaction_id;
 pub use message::{Fields, Message};
 pub use reader::Reader;

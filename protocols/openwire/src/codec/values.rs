@@ -131,6 +131,26 @@ pub(crate) fn write_map(out: &mut Vec<u8>, entries: &[(impl AsRef<str>, Typed)])
     }
 }
 
+/// The options of a `WireFormatInfo`, with `idle_ms` as the longest silence.
+pub(crate) fn write_options(out: &mut Vec<u8>, idle_ms: u32) {
+    let entries = [
+        ("TightEncodingEnabled", Typed::Bool(false)),
+        ("CacheEnabled", Typed::Bool(false)),
+        ("CacheSize", Typed::Int(0)),
+        ("StackTraceEnabled", Typed::Bool(false)),
+        ("SizePrefixDisabled", Typed::Bool(false)),
+        ("TcpNoDelayEnabled", Typed::Bool(true)),
+        ("MaxInactivityDuration", Typed::Long(idle_ms.into())),
+        // Spelled as in ActiveMQ. The client sends its first keep-alive after this.
+        ("MaxInactivityDurationInitalDelay", Typed::Long((idle_ms / 3).into())),
+        // Clients apply it to what they receive too, so it must not be the limit for sends.
+        ("MaxFrameSize", Typed::Long(i64::MAX)),
+        ("ProviderName", Typed::String("Isthmus".into())),
+        ("ProviderVersion", Typed::String(env!("CARGO_PKG_VERSION").into())),
+    ];
+    write_map(out, &entries);
+}
+
 /// A checked map with `added`, and with those of its own entries that it `keeps`. These are copied:
 /// decoding would change text that is not valid Unicode.
 pub(crate) fn edited_map(

@@ -87,7 +87,7 @@ fn is_replaced(name: &str, added: &[(String, Typed)], annotations: &Annotations)
         || added.iter().any(|(other, _)| other == name)
 }
 
-fn with_properties(head: Head<'_>, entries: &[(String, Typed)]) -> Vec<u8> {
+pub(crate) fn with_properties(head: Head<'_>, entries: &[(String, Typed)]) -> Vec<u8> {
     let (mut properties, mut out) = (Vec::new(), Vec::with_capacity(256));
     if !entries.is_empty() {
         values::write_map(&mut properties, entries);
@@ -104,53 +104,16 @@ pub(crate) fn converted(
     sequence: Sequence,
     unix_ms: i64,
 ) -> Vec<u8> {
-    let (batch, annotations) = (&delivery.batch, delivery.annotations.as_deref());
+    let batch = &delivery.batch;
     let (encoding, stored, body) =
         (encodings.get(batch.encoding), batch.head(record), batch.body(record));
-    let mut neutral = encoding.map(|e| e.properties(stored)).unwrap_or_default();
-    let (kind, original) =
-        body_of(&mut neutral, body, encoding.and_then(|e| e.typed_body(stored, body)));
-    let number = |value: &Value| value.as_i64().or_else(|| value.as_str()?.parse().ok());
-    let group_sequence = neutral.headers.get(GROUP_SEQUENCE).and_then(number).unwrap_or(0);
-    let mut entries = properties_of(&mut neutral, encoding.and_then(|e| e.typed_headers(stored)));
-    if encoding.is_some_and(|encoding| encoding.is_jms(stored)) {
-        entries.retain(|(name, _)| !IN_JMS_HEADERS.contains(&&**name));
-    }
-    if let Some(annotations) = annotations {
-        let added = added_properties(annotations);
-        entries.retain(|(name, _)| !is_replaced(name, &added, annotations));
-        entries.extend(added);
-    }
-    let reply_to = neutral.reply_to.as_deref().filter(|to| !to.is_empty());
-    let reply_to = reply_to.map(Destination::from_reply_to);
-    let texts = [
-        neutral
-            .message_id
-            .as_ref()
-            .and_then(id_text)
-            .or_else(|| delivery.jms_message_id(sequence))
-            .or_else(|| neutral.durable.then(|| unsalted_id(delivery, record, sequence))),
-        neutral.correlation_id.as_ref().and_then(id_text),
-        neutral.group_id,
-        neutral.subject,
-        reply_to.as_ref().map(Destination::name),
-    ];
-    let encoded: [Option<Cow<'_, [u8]>>; 5] =
-        texts.each_ref().map(|t| t.as_deref().map(Text::encode));
-    let [text, correlation_id, group, subject, reply_name] =
-        encoded.each_ref().map(|bytes| bytes.as_deref().map(Text));
-    let fields = Fields {
-        group,
-        group_sequence: group_sequence as i32,
-        correlation_id,
-        persistent: neutral.durable,
-        expiration: expiration(delivery, record, unix_ms),
-        priority: neutral.priority.map_or(DEFAULT_PRIORITY, |priority| priority.min(PRIORITY_MAX)),
-        reply_to: reply_to
-            .zip(reply_name)
-            .map(|(to, name)| WireDestination { kind: to.kind(), name }),
-        timestamp: neutral.timestamp_ms.unwrap_or(0),
-        subject,
+    let foreign = Foreign {
+        neutral: encoding.map(|e| e.properties(stored)).unwrap_or_default(),
+        body,
+        typed_body: encoding.and_then(|e| e.typed_body(stored, body)),
+        typed_headers: encoding.and_then(|e| e.typed_headers(stored)),
+        is_jms: encoding.is_some_and(|e| e.is_jms(stored)),
+        annotations: delivery.annotations.as_deref(),
     };
     // Clients treat a message as poison if they have seen its producer and sequence. Sequences repeat
     // under a new leader and after a restore, so the producer includes the term and the salt.
@@ -158,16 +121,93 @@ pub(crate) fn converted(
     let value = (term ^ (delivery.salt.0 >> 1)).cast_signed();
     let session = delivery.queue.0.cast_signed();
     let producer = EndpointId { connection: Text(b"ID:isthmus"), session, value };
-    let id = MessageId { text, producer, sequence: sequence.cast_signed(), tag: 0 };
-    let content = match &original {
-        Some(bytes) => Content::Original(bytes, Text::default()),
-        None if body.is_empty() && kind != types::TEXT_MESSAGE => Content::Null,
-        None => Content::Body,
+    let id = MessageId { text: None, producer, sequence: sequence.cast_signed(), tag: 0 };
+    let made_id = |is_durable: bool| {
+        let unsalted = || is_durable.then(|| unsalted_id(delivery, record, sequence));
+        delivery.jms_message_id(sequence).or_else(unsalted)
     };
-    with_properties(
-        Head { kind, fields, id, user: None, properties: None, content, extras: Extras::default() },
-        &entries,
-    )
+    foreign.head(id, made_id, expiration(delivery, record, unix_ms))
+}
+
+/// A message of another protocol.
+pub(crate) struct Foreign<'a> {
+    pub(crate) neutral: Properties,
+    pub(crate) body: &'a [u8],
+    pub(crate) typed_body: Option<Typed>,
+    pub(crate) typed_headers: Option<Vec<(String, Typed)>>,
+    /// Whether a JMS client has sent it.
+    pub(crate) is_jms: bool,
+    pub(crate) annotations: Option<&'a Annotations>,
+}
+
+impl Foreign<'_> {
+    /// Its OpenWire head. If it has no id, `made_id` is asked for one, and told whether it is durable.
+    pub(crate) fn head(
+        self,
+        id: MessageId<'_>,
+        made_id: impl FnOnce(bool) -> Option<String>,
+        expiration: i64,
+    ) -> Vec<u8> {
+        let Foreign { mut neutral, body, typed_body, typed_headers, is_jms, annotations } = self;
+        let (kind, original) = body_of(&mut neutral, body, typed_body);
+        let number = |value: &Value| value.as_i64().or_else(|| value.as_str()?.parse().ok());
+        let group_sequence = neutral.headers.get(GROUP_SEQUENCE).and_then(number).unwrap_or(0);
+        let mut entries = properties_of(&mut neutral, typed_headers);
+        if is_jms {
+            entries.retain(|(name, _)| !IN_JMS_HEADERS.contains(&&**name));
+        }
+        if let Some(annotations) = annotations {
+            let added = added_properties(annotations);
+            entries.retain(|(name, _)| !is_replaced(name, &added, annotations));
+            entries.extend(added);
+        }
+        let reply_to = neutral.reply_to.as_deref().filter(|to| !to.is_empty());
+        let reply_to = reply_to.map(Destination::from_reply_to);
+        let texts = [
+            neutral.message_id.as_ref().and_then(id_text).or_else(|| made_id(neutral.durable)),
+            neutral.correlation_id.as_ref().and_then(id_text),
+            neutral.group_id,
+            neutral.subject,
+            reply_to.as_ref().map(Destination::name),
+        ];
+        let encoded: [Option<Cow<'_, [u8]>>; 5] =
+            texts.each_ref().map(|t| t.as_deref().map(Text::encode));
+        let [text, correlation_id, group, subject, reply_name] =
+            encoded.each_ref().map(|bytes| bytes.as_deref().map(Text));
+        let fields = Fields {
+            group,
+            group_sequence: group_sequence as i32,
+            correlation_id,
+            persistent: neutral.durable,
+            expiration,
+            priority: neutral
+                .priority
+                .map_or(DEFAULT_PRIORITY, |priority| priority.min(PRIORITY_MAX)),
+            reply_to: reply_to
+                .zip(reply_name)
+                .map(|(to, name)| WireDestination { kind: to.kind(), name }),
+            timestamp: neutral.timestamp_ms.unwrap_or(0),
+            subject,
+        };
+        let id = MessageId { text, ..id };
+        let content = match &original {
+            Some(bytes) => Content::Original(bytes, Text::default()),
+            None if body.is_empty() && kind != types::TEXT_MESSAGE => Content::Null,
+            None => Content::Body,
+        };
+        with_properties(
+            Head {
+                kind,
+                fields,
+                id,
+                user: None,
+                properties: None,
+                content,
+                extras: Extras::default(),
+            },
+            &entries,
+        )
+    }
 }
 
 /// A message id or correlation id as text.

@@ -22,8 +22,8 @@ const USER_ID: &str = "isthmus-user-id";
 const APP_ID: &str = "isthmus-app-id";
 
 // Headers for what other protocols have no field for.
-const GROUP_SEQUENCE: &str = "JMSXGroupSeq";
-const DELAY: &str = "x-delay";
+pub(crate) const GROUP_SEQUENCE: &str = "JMSXGroupSeq";
+pub(crate) const DELAY: &str = "x-delay";
 
 const JSON: &str = "application/json";
 const JAVA_OBJECT: &str = "application/x-java-serialized-object";

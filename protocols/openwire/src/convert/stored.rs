@@ -79,7 +79,7 @@ impl<'a> Head<'a> {
     }
 
     #[inline]
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.push(self.kind);
         self.fields.write(out);
         self.id.write(out, VERSION);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use isthmus_contract::jms::{self, NAME_BYTES_MAX};
 use isthmus_contract::{Command as Ask, Description, HANDSHAKE_GRACE, HeartbeatTimer, IdleTimer};
 use isthmus_model::{
-    CloseReason, CommandError, Credentials, IfOpen, OpenSession, Reply, Secret, Time, Typed, Value,
+    CloseReason, CommandError, Credentials, IfOpen, OpenSession, Reply, Secret, Time, Value,
 };
 
 use super::OpenWireSession;
@@ -131,22 +131,7 @@ impl OpenWireSession {
             self.peer.description.heartbeat_s = idle_ms.div_ceil(1000);
         }
         let mut options = Vec::new();
-        let entries = [
-            ("TightEncodingEnabled", Typed::Bool(false)),
-            ("CacheEnabled", Typed::Bool(false)),
-            ("CacheSize", Typed::Int(0)),
-            ("StackTraceEnabled", Typed::Bool(false)),
-            ("SizePrefixDisabled", Typed::Bool(false)),
-            ("TcpNoDelayEnabled", Typed::Bool(true)),
-            ("MaxInactivityDuration", Typed::Long(idle_ms.into())),
-            // Spelled as in ActiveMQ. The client sends its first keep-alive after this.
-            ("MaxInactivityDurationInitalDelay", Typed::Long((idle_ms / 3).into())),
-            // Clients apply it to what they receive too, so it must not be the limit for sends.
-            ("MaxFrameSize", Typed::Long(i64::MAX)),
-            ("ProviderName", Typed::String("Isthmus".into())),
-            ("ProviderVersion", Typed::String(env!("CARGO_PKG_VERSION").into())),
-        ];
-        values::write_map(&mut options, &entries);
+        values::write_options(&mut options, idle_ms);
         self.outbox.buf().put_frame(types::WIRE_FORMAT_INFO, |out| {
             out.extend_from_slice(MAGIC);
             out.put_i32(self.peer.version.into());

@@ -1,0 +1,192 @@
+//! Turns a move around, and ends it.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use isthmus_broker::{Client, Unrestricted, User};
+use isthmus_contract::jms::TOPIC_EXCHANGE;
+use isthmus_contract::{Command, Recall};
+use isthmus_model::{CommandError, Value, json as convert};
+use serde_json::{Map, Value as Json};
+
+use super::{Kind, Leg, Move, bridge_name};
+use crate::manage::Action;
+use crate::meter::{Part, State};
+use crate::supervisor::Bridges;
+
+/// How long a bridge may take to start or to stop.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Who changes moves, and where.
+pub(super) struct Acting<'a> {
+    pub(super) bridges: &'a Bridges,
+    pub(super) user: &'a dyn User,
+    pub(super) operator: &'a Client,
+    pub(super) vhost: &'a str,
+}
+
+impl Bridges {
+    /// Starts moves in `vhost` as `body` describes them. With a `target`, which is a move's name and
+    /// `rollback`, `resume` or `finish`, it does that instead.
+    ///
+    /// # Errors
+    /// If the request is invalid, there is no such move, or the move is not ready for the action.
+    #[inline(never)]
+    pub fn migrate<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        vhost: &'a str,
+        target: Option<(&'a str, &'a str)>,
+        body: Json,
+    ) -> BoxFuture<'a, Result<Json, CommandError>> {
+        Box::pin(async move {
+            let Some((name, action)) = target else {
+                return self.start_moves(user, operator, vhost, body).await;
+            };
+            let acting = Acting { bridges: self, user, operator, vhost };
+            let missing = || CommandError::NotFound(format!("no move '{name}' in vhost '{vhost}'"));
+            let (found, is_forced) = (acting.find(name).ok_or_else(missing)?, body["force"] == true);
+            match action {
+                "rollback" => acting.roll_back(&found, is_forced).await?,
+                "resume" => acting.forward(name, None).await?,
+                "finish" => acting.finish(&found, is_forced).await?,
+                _ => return Err(CommandError::NotFound(format!("there is no action '{action}'"))),
+            }
+            Ok(Json::Null)
+        })
+    }
+}
+
+/// Waits until the bridge is in a state that `is_reached` accepts.
+async fn wait_for(leg: &Leg, is_reached: impl Fn(State) -> bool) -> Result<(), CommandError> {
+    let waiting = async {
+        while !is_reached(leg.meter.lock().state) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(CHANGE_TIMEOUT, waiting).await.map_err(|_| {
+        let name = &leg.key.name;
+        CommandError::Precondition(format!("bridge '{name}' is slow to react; try again"))
+    })
+}
+
+fn value(keys: Map<String, Json>) -> Value {
+    Value::Map(convert::table(keys))
+}
+
+impl Acting<'_> {
+    fn find(&self, name: &str) -> Option<Move> {
+        self.bridges.moves(Some(self.vhost), Some(name)).pop()
+    }
+
+    async fn act(&self, bridge: &str, action: Action) -> Result<(), CommandError> {
+        self.bridges.act(self.user, self.operator, (self.vhost, bridge), action).await.map(drop)
+    }
+
+    /// Waits until it has settled what is under way, so that no message goes in a circle.
+    async fn stop(&self, leg: &Leg) -> Result<(), CommandError> {
+        self.act(&leg.key.name, Action::Pause).await?;
+        wait_for(leg, |state| state == State::Paused).await
+    }
+
+    /// Connects to the old broker as the bridge with these `keys` would.
+    pub(super) async fn test(&self, name: &str, keys: &Map<String, Json>) -> Result<(), CommandError> {
+        let (bridge, definition) = (bridge_name(name, false), value(keys.clone()));
+        let result = self.bridges.test(self.user, (self.vhost, &bridge), Some(definition)).await?;
+        match result["source"]["error"].as_str() {
+            Some(error) => Err(CommandError::Invalid(format!("the old broker: {error}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs the move `name` towards this broker, defined anew if there are `keys`.
+    pub(super) async fn forward(
+        &self,
+        name: &str,
+        keys: Option<Map<String, Json>>,
+    ) -> Result<(), CommandError> {
+        let (bridge, found) = (bridge_name(name, false), self.find(name));
+        if let (Some(found), Some(keys)) = (&found, &keys) {
+            self.check_same_source(found, keys)?;
+        }
+        match found.as_ref().and_then(|it| Some((it.kind(), it.back.as_ref()?))) {
+            // Paused, its own queue would keep collecting copies.
+            Some((Kind::Topic, back)) => self.act(&back.key.name, Action::Delete).await?,
+            Some((_, back)) if back.is_running() => self.stop(back).await?,
+            _ => {}
+        }
+        if let Some(keys) = keys {
+            self.act(&bridge, Action::Define(value(keys))).await?;
+        }
+        self.act(&bridge, Action::Resume).await
+    }
+
+    /// A second old broker with a queue of the same name must not silently replace the first.
+    fn check_same_source(&self, found: &Move, keys: &Map<String, Json>) -> Result<(), CommandError> {
+        let (config, bridge) = (&self.bridges.shared.config, &found.forward.key.name);
+        let new = config.read(self.vhost, bridge, &value(keys.clone()));
+        let new = new.map_err(CommandError::Invalid)?;
+        match found.forward.definition.shown("src-uri") {
+            Some(old) if found.forward.is_running() && Some(old) != new.shown("src-uri") => {
+                Err(CommandError::Precondition(format!(
+                    "it is being moved from {old}; finish that move first"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn roll_back(&self, found: &Move, is_forced: bool) -> Result<(), CommandError> {
+        let (kind, bridge) = (found.kind(), bridge_name(&found.name, true));
+        let failure = found.forward.meter.lock().failures[Part::Source as usize].clone();
+        if let Some(failure) = failure.filter(|_| kind == Kind::Queue && !is_forced) {
+            return Err(CommandError::Precondition(format!(
+                "messages that are at both brokers would be duplicated without a marker; wait \
+                 until the move works again, or force the rollback ({})",
+                failure.text
+            )));
+        }
+        // Publishers and subscribers of a topic may be at either broker from now on.
+        if kind != Kind::Topic {
+            self.stop(&found.forward).await?;
+        }
+        let Some(keys) = found.reversed() else { return Ok(()) };
+        self.act(&bridge, Action::Define(value(keys))).await?;
+        self.act(&bridge, Action::Resume).await?;
+        match (found.binding_key(), self.find(&found.name).and_then(|now| now.back)) {
+            (Some(pattern), Some(back)) if found.back.is_none() => self.recall(&back, &pattern).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends retained messages back. Loop detection drops those that came from the old broker.
+    async fn recall(&self, back: &Leg, pattern: &str) -> Result<(), CommandError> {
+        let client = self.bridges.shared.broker.client(self.vhost.into(), Box::new(Unrestricted));
+        let (client, queue) = (client.await?, format!("bridge.{}", back.key.name));
+        let deadline = tokio::time::Instant::now() + CHANGE_TIMEOUT;
+        loop {
+            let recall = |token| {
+                let (exchange, pattern) = (TOPIC_EXCHANGE.into(), pattern.into());
+                Command::Recall(Recall { token, exchange, pattern, queue: queue.as_str().into() })
+            };
+            match client.ask(recall).await {
+                // The bridge declares its queue when it starts.
+                Err(CommandError::NotFound(_)) if tokio::time::Instant::now() < deadline => {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+                result => return result.map(drop),
+            }
+        }
+    }
+
+    async fn finish(&self, found: &Move, is_forced: bool) -> Result<(), CommandError> {
+        if !is_forced && let Some(reason) = self.bridges.why_unfinished(found).await {
+            return Err(CommandError::Precondition(reason));
+        }
+        for leg in found.back.iter().chain([&found.forward]) {
+            self.act(&leg.key.name, Action::Delete).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,128 @@
+//! The definitions of a move's bridges.
+
+use isthmus_contract::jms::{TOPIC_EXCHANGE, binding_key};
+use isthmus_model::json as convert;
+use isthmus_mqtt::convert::topic::swapped_text;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Map, Value as Json, json};
+
+use super::{Kind, Move};
+use crate::definition::migration::{IS_ROLLBACK, NAME};
+use crate::definition::{Input, JmsSource};
+
+/// The keys of a bridge forward that the bridge back has too, beside those for AWS.
+const SHARED: [&str; 3] = [NAME, "src-prefetch-count", "reconnect-delay"];
+
+/// The protocol that the old broker is reached by.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    OpenWire,
+    Amqp,
+    Mqtt,
+    Sqs,
+}
+
+impl Protocol {
+    pub(super) fn of(uri: &str) -> Result<Protocol, String> {
+        Ok(match uri.split_once("://").map(|(scheme, _)| scheme) {
+            Some("tcp" | "ssl") => Protocol::OpenWire,
+            Some("amqp" | "amqps") => Protocol::Amqp,
+            Some("mqtt" | "mqtts") => Protocol::Mqtt,
+            Some("http" | "https") => Protocol::Sqs,
+            _ if uri.starts_with("failover:") => {
+                return Err("give each URI of a failover pair by itself".to_owned());
+            }
+            _ => {
+                return Err("the old broker's URI must begin with tcp:// or ssl:// (ActiveMQ), \
+                            amqp(s):// (RabbitMQ), mqtt(s):// (Mosquitto) or https:// (SQS)"
+                    .to_owned());
+            }
+        })
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Protocol::OpenWire => "openwire",
+            Protocol::Amqp => "amqp091",
+            Protocol::Mqtt => "mqtt",
+            Protocol::Sqs => "sqs",
+        }
+    }
+}
+
+/// `uri` with `password`, if it has a user and no password of its own.
+pub(super) fn with_password(uri: &str, password: Option<&str>) -> String {
+    let completed = password.and_then(|password| {
+        let (scheme, rest) = uri.split_once("://")?;
+        let at = rest[..rest.find(['/', '?']).unwrap_or(rest.len())].rfind('@')?;
+        let (user, server) = rest.split_at(at);
+        let password = utf8_percent_encode(password, NON_ALPHANUMERIC);
+        (!user.contains(':')).then(|| format!("{scheme}://{user}:{password}{server}"))
+    });
+    completed.unwrap_or_else(|| uri.to_owned())
+}
+
+/// Adds the keys of the object `more`.
+pub(super) fn add(keys: &mut Map<String, Json>, more: Json) {
+    if let Json::Object(more) = more {
+        keys.extend(more);
+    }
+}
+
+impl Move {
+    /// The definition of the bridge back; `None` if the messages cannot go back.
+    pub(super) fn reversed(&self) -> Option<Map<String, Json>> {
+        let forward = convert::json(&self.forward.plan.value);
+        let is_shared = |key: &str| SHARED.contains(&key) || key.starts_with("aws-");
+        let shared = forward.as_object()?.iter().filter(|(key, _)| is_shared(key));
+        let mut keys: Map<_, _> = shared.map(|(key, value)| (key.clone(), value.clone())).collect();
+        add(
+            &mut keys,
+            json!({
+                IS_ROLLBACK: true,
+                "dest-protocol": forward["src-protocol"],
+                "dest-uri": forward["src-uri"],
+                "dest-version": forward["src-version"],
+            }),
+        );
+        let ends = match self.kind() {
+            Kind::Topic => {
+                json!({ "src-exchange": TOPIC_EXCHANGE, "src-exchange-key": self.binding_key()? })
+            }
+            Kind::Queue => json!({
+                "src-queue": self.local_queues().first()?,
+                "src-predeclared": true,
+                "dest-address": forward["src-address"],
+                "dest-queue": forward["src-queue"],
+                "dest-predeclared": forward["src-predeclared"],
+            }),
+            Kind::Stream | Kind::Subscriptions | Kind::Scheduled => return None,
+        };
+        add(&mut keys, ends);
+        keys.retain(|_, value| !value.is_null());
+        Some(keys)
+    }
+
+    /// The topics of a move of topics, as the key of a binding.
+    pub(super) fn binding_key(&self) -> Option<String> {
+        match &self.forward.definition.input {
+            Input::Mqtt(_, filters) => filters.first().map(|filter| swapped_text(filter)),
+            Input::OpenWire(_, JmsSource::Topic(from)) => Some(binding_key(&from.destination).into()),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_added_only_to_a_user_without_one() {
+        let with = |uri| with_password(uri, Some("a/b@"));
+        assert_eq!(with("amqp://u@host/v@w"), "amqp://u:a%2Fb%40@host/v@w");
+        for unchanged in ["amqp://u:own@host", "tcp://host:1", "amqp://host/v@w", "host"] {
+            assert_eq!(with(unchanged), unchanged);
+        }
+    }
+}

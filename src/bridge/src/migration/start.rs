@@ -1,0 +1,282 @@
+//! Starts moves.
+
+use isthmus_broker::{Client, FORMAT_4, Unrestricted, User};
+use isthmus_contract::Command;
+use isthmus_contract::jms::{Destination, Setup, Step, Subscription, SubscriptionName};
+use isthmus_model::{CommandError, TopologyChange};
+use serde::Deserialize;
+use serde_json::{Map, Value as Json, json};
+
+use super::actions::Acting;
+use super::definitions::{Protocol, add, with_password};
+use super::survey::{self, OldSubscription, Product, Survey};
+use super::{Move, names};
+use crate::definition::migration::{MANAGEMENT, NAME};
+use crate::definition::{AMQP, HTTP, Input, JmsSource, Uri, declares_stream, openwire};
+use crate::supervisor::Bridges;
+
+/// The body of `POST /api/migrations/VHOST`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Request {
+    /// The old broker's URI, or several of a failover pair.
+    from: Vec<String>,
+    password: Option<String>,
+    management: Option<String>,
+    management_password: Option<String>,
+    names: Vec<String>,
+    all: bool,
+    /// For an old broker without a management API.
+    subscriptions: Vec<OldSubscription>,
+    /// The user whom new durable subscriptions belong to.
+    owner: Option<String>,
+    /// More keys for the bridges.
+    options: Map<String, Json>,
+}
+
+struct Starting<'a> {
+    acting: Acting<'a>,
+    request: &'a Request,
+    protocol: Protocol,
+    survey: Option<&'a Survey>,
+    client: Client,
+}
+
+fn invalid(text: impl Into<String>) -> CommandError {
+    CommandError::Invalid(text.into())
+}
+
+impl Request {
+    fn read(body: Json) -> Result<(Request, Protocol), CommandError> {
+        let mut request: Request = serde_json::from_value(body).map_err(|e| invalid(e.to_string()))?;
+        let first = request.from.first().ok_or_else(|| invalid("name the old broker in `from`"))?;
+        let protocol = Protocol::of(first).map_err(invalid)?;
+        let password = request.password.as_deref();
+        request.from = request.from.iter().map(|uri| with_password(uri, password)).collect();
+        let password = request.management_password.as_deref().or(password);
+        request.management = request.management.as_ref().map(|uri| with_password(uri, password));
+        if request.management.is_some() && matches!(protocol, Protocol::Mqtt | Protocol::Sqs) {
+            return Err(invalid("only ActiveMQ and RabbitMQ have a management API"));
+        }
+        if protocol != Protocol::OpenWire && !request.subscriptions.is_empty() {
+            return Err(invalid("only ActiveMQ has durable subscriptions"));
+        }
+        Ok((request, protocol))
+    }
+}
+
+impl Bridges {
+    /// Starts the moves that `body` asks for. Returns the result of each.
+    pub(super) async fn start_moves(
+        &self,
+        user: &dyn User,
+        operator: &Client,
+        vhost: &str,
+        body: Json,
+    ) -> Result<Json, CommandError> {
+        let (request, protocol) = Request::read(body)?;
+        if self.shared.broker.format().in_use < FORMAT_4 {
+            return Err(CommandError::Precondition("upgrade all nodes of the cluster first".into()));
+        }
+        let mut surveyed = None;
+        if let Some(management) = &request.management {
+            let uri = Uri::parse_remote(management, HTTP)
+                .map_err(|problem| invalid(format!("the management URI {problem}")))?;
+            let old = Uri::parse(&request.from[0], AMQP).ok();
+            let product = old.as_ref().map_or(Product::ActiveMq, |it| Product::RabbitMq(it.vhost()));
+            surveyed = Some(survey::fresh(&self.shared, vhost, &uri, product).await);
+        }
+        let survey = surveyed.as_deref().map(Result::as_ref).transpose().map_err(invalid)?;
+        let client = self.shared.broker.client(vhost.into(), Box::new(Unrestricted)).await?;
+        let acting = Acting { bridges: self, user, operator, vhost };
+        let starting = Starting { acting, request: &request, protocol, survey, client };
+        let (mut results, mut is_tested) = (Vec::new(), false);
+        for name in starting.names()? {
+            let mut result = starting.keys(&name).await;
+            // A wrong address or password would fail them all.
+            if let (Ok(keys), false) = (&result, is_tested) {
+                match starting.acting.test(&name, keys).await {
+                    Ok(()) => is_tested = true,
+                    Err(error) if request.all => return Err(error),
+                    Err(error) => result = Err(error),
+                }
+            }
+            let result = async { starting.acting.forward(&name, Some(result?)).await }.await;
+            results.push(json!({ "name": name, "error": result.err().map(|e| e.to_string()) }));
+        }
+        Ok(results.into())
+    }
+}
+
+impl Starting<'_> {
+    /// The moves to start, each once. The scheduler's depends on the others, and comes last.
+    fn names(&self) -> Result<Vec<String>, CommandError> {
+        let Request { all, names, subscriptions, .. } = self.request;
+        let of_client = |each: &OldSubscription| format!("{}{}", names::CLIENT, each.client_id);
+        let mut names = names.clone();
+        names.extend(subscriptions.iter().map(of_client));
+        match (all, self.protocol, self.survey) {
+            (false, ..) => {}
+            (true, Protocol::Mqtt, _) => names.push("#".to_owned()),
+            (true, Protocol::Sqs, _) => return Err(invalid("name the SQS queues to move")),
+            (true, _, None) => {
+                return Err(invalid("to move everything, give the old broker's management URI"));
+            }
+            (true, protocol, Some(survey)) => {
+                let lasting = survey.queues.iter().filter(|(_, queue)| !queue.is_temporary);
+                names.extend(lasting.map(|(name, _)| name.clone()));
+                names.extend(survey.subscriptions.iter().map(of_client));
+                names.extend((protocol == Protocol::OpenWire).then(|| names::SCHEDULER.into()));
+            }
+        }
+        names.sort_by(|a, b| (a == names::SCHEDULER, a).cmp(&(b == names::SCHEDULER, b)));
+        names.dedup();
+        if names.is_empty() { Err(invalid("there is nothing to move; name a queue")) } else { Ok(names) }
+    }
+
+    /// The definition of the bridge that moves `name`.
+    async fn keys(&self, name: &str) -> Result<Map<String, Json>, CommandError> {
+        let Request { from, management, options, .. } = self.request;
+        let mut keys = options.clone();
+        add(&mut keys, json!({ NAME: name, "src-protocol": self.protocol.name(), "src-uri": from }));
+        keys.extend(management.clone().map(|uri| (MANAGEMENT.to_owned(), uri.into())));
+        let ends = match self.protocol {
+            Protocol::Mqtt => json!({ "src-topics": [name] }),
+            Protocol::Sqs => {
+                self.local_queue(name).await?;
+                let url = format!("{}/{name}", from[0].trim_end_matches('/'));
+                json!({ "src-uri": url, "dest-queue": name, "dest-predeclared": true })
+            }
+            Protocol::Amqp => {
+                self.check_old_queue(name)?;
+                let is_stream = self.local_queue(name).await?;
+                let arguments = is_stream.then(|| json!({ "x-stream-offset": "first" }));
+                json!({
+                    "src-queue": name, "src-predeclared": true, "src-consumer-args": arguments,
+                    "dest-queue": name, "dest-predeclared": true,
+                })
+            }
+            Protocol::OpenWire => self.jms_ends(name).await?,
+        };
+        add(&mut keys, ends);
+        keys.retain(|_, value| !value.is_null());
+        Ok(keys)
+    }
+
+    async fn jms_ends(&self, name: &str) -> Result<Json, CommandError> {
+        if let Some(client_id) = name.strip_prefix(names::CLIENT) {
+            return self.subscription_ends(client_id).await;
+        }
+        if name == names::SCHEDULER {
+            let moves = self.acting.bridges.moves(Some(self.acting.vhost), None);
+            let moved: Vec<_> = moves.iter().flat_map(Move::jms_destinations).collect();
+            if moved.is_empty() && !self.request.all {
+                return Err(invalid("move the queues or topics of the scheduled messages first"));
+            }
+            let only = (!self.request.all).then_some(moved);
+            return Ok(json!({ "src-scheduled": true, "src-address": only }));
+        }
+        let from = openwire::destination(name).map_err(invalid)?;
+        if !from.is_queue() {
+            return Ok(json!({ "src-address": name }));
+        }
+        if from.is_queue_pattern() || *from.key != *name {
+            return Err(invalid("name each queue by itself, without a wildcard or a prefix"));
+        }
+        self.check_old_queue(name)?;
+        Ok(json!({ "src-address": name, "dest-queue": name }))
+    }
+
+    fn check_old_queue(&self, name: &str) -> Result<(), CommandError> {
+        match self.survey.map(|survey| survey.queues.get(name)) {
+            Some(None) => Err(CommandError::NotFound("the old broker has no such queue".into())),
+            Some(Some(queue)) if queue.is_temporary => {
+                Err(invalid("it is exclusive or auto-delete; its consumer declares it again here"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether it is a stream. A bridge would declare a missing queue without its arguments.
+    async fn local_queue(&self, name: &str) -> Result<bool, CommandError> {
+        match self.client.describe_queue(name).await {
+            Err(CommandError::NotFound(_)) => Err(CommandError::NotFound(format!(
+                "vhost '{}' has no such queue; create it with `isthmus migrate apply`",
+                self.acting.vhost
+            ))),
+            queue => Ok(declares_stream(&queue?.arguments)),
+        }
+    }
+
+    async fn subscription_ends(&self, client_id: &str) -> Result<Json, CommandError> {
+        // What the old broker reports is exact, and a wrong selector would discard the backlog.
+        let known = self.survey.map_or(&self.request.subscriptions, |it| &it.subscriptions);
+        let mut entries = Vec::new();
+        for old in known.iter().filter(|each| each.client_id == client_id) {
+            entries.push(json!({
+                "name": old.name, "topic": old.topic, "selector": old.selector,
+                "no-local": old.no_local, "queue": self.subscribe(old).await?,
+            }));
+        }
+        if entries.is_empty() {
+            return Err(CommandError::NotFound(match self.survey {
+                Some(_) => "the old broker has no durable subscription of this client id".into(),
+                None => "give the management URI, or describe the client's subscriptions".into(),
+            }));
+        }
+        Ok(json!({ "src-client-id": client_id, "src-subscriptions": entries }))
+    }
+
+    /// Creates the same subscription here, unless its subscriber has. Returns its queue.
+    async fn subscribe(&self, old: &OldSubscription) -> Result<String, CommandError> {
+        let owner = self.request.owner.as_ref().or(old.user.as_ref());
+        let name = SubscriptionName {
+            client_id: Some(&old.client_id),
+            name: &old.name,
+            user: owner.map_or("", String::as_str),
+            durable: true,
+        };
+        if let Step::Ask(TopologyChange::DescribeQueue { name }) =
+            Setup::find_subscription(name)?.start()
+            && self.client.describe_queue(&name).await.is_ok()
+        {
+            return Ok(name.to_string());
+        }
+        if owner.is_none() {
+            return Err(invalid("name the user that the subscriber logs in as here (--owner)"));
+        }
+        let wanted = Subscription {
+            topics: Destination::parse_list(&old.topic, isthmus_contract::jms::Kind::Topic)?,
+            selector: Some(old.selector.clone()).filter(|text| !text.trim().is_empty()),
+            no_local: old.no_local,
+            shared: false,
+        };
+        let mut setup = Setup::named_subscriber(name, wanted)?;
+        let mut step = setup.start();
+        loop {
+            step = match step {
+                Step::Done(queue) => return Ok(queue.to_string()),
+                Step::Failed(error) => return Err(error),
+                Step::Ask(change) => {
+                    setup.answered(self.client.ask(|token| Command::Topology { token, change }).await)
+                }
+            };
+        }
+    }
+}
+
+impl Move {
+    /// The addresses of the JMS queues and topics that it moves.
+    pub(super) fn jms_destinations(&self) -> Vec<String> {
+        let topic = |name: &str| format!("{}{name}", names::TOPIC);
+        match &self.forward.definition.input {
+            Input::OpenWire(_, JmsSource::Queue(from)) => vec![from.destination.clone()],
+            Input::OpenWire(_, JmsSource::Topic(from)) => vec![topic(&from.destination)],
+            Input::OpenWire(_, JmsSource::Subscriptions { consumers, .. }) => {
+                let all = consumers.iter().flat_map(|(from, _)| from.destination.split(','));
+                all.map(topic).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Moves as the management API shows them. No password is in it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use isthmus_broker::Unrestricted;
+use serde_json::{Value as Json, json};
+
+use super::survey::{self, OldClient, Product, Survey, Surveyed};
+use super::{Kind, Leg, Move, names};
+use crate::definition::Uri;
+use crate::meter::{Figures, State};
+use crate::remote::Trust;
+use crate::supervisor::Bridges;
+
+/// A source that reports only its lag has no backlog below this.
+const CAUGHT_UP_LAG: Duration = Duration::from_secs(2);
+
+/// The most clients that are listed for a move.
+const CLIENTS_MAX: usize = 50;
+
+/// Whether ActiveMQ's `pattern` matches `name`.
+fn matches(pattern: &str, name: &str) -> bool {
+    let mut words = name.split('.');
+    for part in pattern.split('.') {
+        if part.ends_with('>') {
+            return true;
+        }
+        if !words.next().is_some_and(|word| part == word || part.ends_with('*')) {
+            return false;
+        }
+    }
+    words.next().is_none()
+}
+
+impl Leg {
+    fn figures(&self) -> Figures {
+        self.meter.lock().clone()
+    }
+
+    /// What waits at its source, with what is in flight.
+    fn left(&self) -> Option<u64> {
+        let figures = self.figures();
+        figures.backlog.filter(|_| self.is_running()).map(|ready| ready + figures.in_flight)
+    }
+
+    fn totals(&self) -> Json {
+        let mut totals = self.figures().tally.map_or_else(|| json!({}), |tally| tally.show());
+        totals["bridge"] = self.key.name.to_string().into();
+        totals["dead_letter_queue"] = self.definition.dead_letter_queue.as_str().into();
+        totals
+    }
+}
+
+impl Move {
+    /// The messages at the old broker, if that is known.
+    fn left(&self, survey: Option<&Survey>) -> Option<u64> {
+        let surveyed = || match self.kind() {
+            Kind::Queue => Some(survey?.queues.get(&self.name)?.messages),
+            Kind::Subscriptions => {
+                let client = self.name.strip_prefix(names::CLIENT)?;
+                let own = survey?.subscriptions.iter().filter(|each| each.client_id == client);
+                Some(own.map(|each| each.messages).sum())
+            }
+            Kind::Scheduled | Kind::Stream | Kind::Topic => None,
+        };
+        // Browsing misses jobs whose time to live is shorter than their age.
+        let moves_all_jobs = self.forward.definition.shown("src-address").is_none();
+        let jobs = survey.filter(|_| self.kind() == Kind::Scheduled && moves_all_jobs);
+        jobs.and_then(|it| it.scheduled).or(self.forward.left()).or_else(surveyed)
+    }
+
+    /// The clients of the old broker that use what it moves.
+    fn clients<'s>(&self, survey: &'s Survey) -> Vec<&'s OldClient> {
+        let mut clients: Vec<_> = survey.clients.get(&self.name).into_iter().flatten().collect();
+        let patterns = self.jms_destinations();
+        if patterns.iter().any(|pattern| pattern.starts_with(names::TOPIC)) {
+            let topics = survey.clients.iter().filter(|(name, _)| {
+                name.starts_with(names::TOPIC)
+                    && **name != self.name
+                    && patterns.iter().any(|pattern| matches(pattern, name))
+            });
+            // Other subscribers of a topic do not concern a subscription.
+            let concerns = |it: &&OldClient| it.role == "producer" || self.kind() == Kind::Topic;
+            clients.extend(topics.flat_map(|(_, clients)| clients).filter(concerns));
+        }
+        clients
+    }
+
+    /// Whether the running bridge forwards new messages as they come.
+    fn is_caught_up(&self, left: Option<u64>) -> bool {
+        let leg = self.rollback().unwrap_or(&self.forward);
+        let (figures, left) = (leg.figures(), self.rollback().map_or(left, Leg::left));
+        match (figures.state, left, figures.lag) {
+            // What an idle bridge has left is held by other consumers, or is about to fire.
+            (State::Idle, ..) => true,
+            (State::Running, Some(left), _) => {
+                self.kind() != Kind::Scheduled && left <= figures.rate as u64 / 10
+            }
+            (State::Running, None, Some(lag)) => figures.rate > 0.0 && lag < CAUGHT_UP_LAG,
+            (State::Running, None, None) => self.kind() == Kind::Topic && figures.rate > 0.0,
+            _ => false,
+        }
+    }
+
+    fn failure(&self) -> Option<Arc<str>> {
+        let legs = self.back.iter().chain([&self.forward]).filter(|leg| leg.is_running());
+        let mut failures = legs.flat_map(|leg| leg.figures().failures).flatten();
+        failures.next().map(|failure| failure.text)
+    }
+
+    fn status(&self, surveyed: Option<&Surveyed>, here: Option<u64>) -> Json {
+        let survey = surveyed.and_then(|result| result.as_ref().as_ref().ok());
+        let (left, failure) = (self.left(survey), self.failure());
+        let state = match (self.rollback().is_some(), self.is_caught_up(left)) {
+            _ if failure.is_some() => "failing",
+            (true, true) => "rolled back",
+            (true, false) => "rolling back",
+            _ if !self.forward.is_running() => "paused",
+            (false, true) => "forwarding",
+            (false, false) => "moving",
+        };
+        let figures = self.rollback().unwrap_or(&self.forward).figures();
+        let clients = survey.map(|survey| self.clients(survey));
+        let publishers = survey.map(|survey| &survey.publishers[..]);
+        json!({
+            "vhost": &*self.forward.key.vhost,
+            "name": self.name,
+            "kind": self.kind(),
+            "from": self.forward.definition.shown("src-uri"),
+            "state": state,
+            "direction": if self.rollback().is_some() { "back" } else { "forward" },
+            "reason": failure.as_deref(),
+            "left": left,
+            "here": here,
+            "rate": figures.rate.round() as u64,
+            "last_moved_seconds": figures.progress_at.map(|at| at.elapsed().as_secs()),
+            "forward": self.forward.totals(),
+            "back": self.back.as_ref().map(Leg::totals),
+            "client_count": clients.as_ref().map(Vec::len),
+            "clients": clients.as_ref().map(|all| &all[..all.len().min(CLIENTS_MAX)]),
+            "publishers": publishers.map(|all| &all[..all.len().min(CLIENTS_MAX)]),
+            "survey_error": surveyed.and_then(|result| result.as_ref().as_ref().err()),
+        })
+    }
+}
+
+impl Bridges {
+    /// The status of all moves, or of those of a virtual host. It waits for the old brokers'
+    /// management APIs.
+    #[inline(never)]
+    pub fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<Json>> {
+        Box::pin(async move {
+            let (mut all, mut surveys) = (Vec::new(), HashMap::new());
+            for each in self.moves(vhost, None) {
+                let (vhost, mut surveyed) = (&each.forward.key.vhost, None);
+                if let Some((uri, product)) = self.trusted_management(&each) {
+                    let key = survey::key(vhost, uri, product);
+                    if !surveys.contains_key(&key) {
+                        let made = survey::recent(&self.shared, vhost, uri, product).await;
+                        surveys.insert(key.clone(), made);
+                    }
+                    surveyed = surveys.get(&key);
+                }
+                all.push(each.status(surveyed, self.messages_here(&each).await));
+            }
+            all
+        })
+    }
+
+    /// Nobody has checked where an imported move may connect, until an administrator resumes it.
+    fn trusted_management<'m>(
+        &self,
+        each: &'m Move,
+    ) -> Option<(&'m Uri, Product<'m>)> {
+        let trust = self.shared.trust(&each.forward.plan.owner)?;
+        each.management().filter(|_| trust != Trust::Policymaker)
+    }
+
+    async fn messages_here(&self, each: &Move) -> Option<u64> {
+        let queues = Some(each.local_queues()).filter(|queues| !queues.is_empty())?;
+        let vhost = Arc::clone(&each.forward.key.vhost);
+        let (client, mut count) =
+            (self.shared.broker.client(vhost, Box::new(Unrestricted)).await.ok()?, 0);
+        for name in queues {
+            let queue = client.describe_queue(name).await.ok()?;
+            count += queue.ready + queue.taken + queue.delayed;
+        }
+        Some(count)
+    }
+
+    /// Why messages would be stranded if the move's bridges were deleted now.
+    pub(super) async fn why_unfinished(&self, each: &Move) -> Option<String> {
+        if let Some(failure) = each.failure() {
+            return Some(format!("it is failing: {failure}"));
+        }
+        let legs = || each.back.iter().chain([&each.forward]);
+        if legs().any(|leg| leg.is_running() && leg.figures().state != State::Idle) {
+            return Some("messages are still being moved".to_owned());
+        }
+        if each.rollback().is_some() {
+            let here = self.messages_here(each).await.filter(|count| *count > 0)?;
+            return Some(format!("{here} messages are still here"));
+        }
+        if !each.forward.is_running() {
+            // Pausing is the rollback of the other kinds.
+            let is_stranding = matches!(each.kind(), Kind::Queue | Kind::Topic);
+            return is_stranding.then(|| "it is paused".to_owned());
+        }
+        let mut surveyed = None;
+        if let Some((uri, product)) = self.trusted_management(each) {
+            surveyed = Some(survey::fresh(&self.shared, &each.forward.key.vhost, uri, product).await);
+        }
+        let survey = match surveyed.as_deref().map(Result::as_ref).transpose() {
+            Ok(survey) => survey,
+            Err(problem) => return Some(problem.clone()),
+        };
+        if let Some(left) = each.left(survey).filter(|left| *left > 0) {
+            return Some(format!("{left} messages are still at the old broker"));
+        }
+        let client = *each.clients(survey?).first()?;
+        let address = client.address.as_deref().unwrap_or("an unknown address");
+        Some(format!("the {} '{}' at {address} still uses the old broker", client.role, client.name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_match_as_in_activemq() {
+        let topic = "topic://a.b";
+        assert!(["topic://a.b", "topic://a.*", "topic://*.b", "topic://>", "topic://a.b.>"]
+            .iter()
+            .all(|pattern| matches(pattern, topic)));
+        assert!(!["topic://a", "topic://*", "topic://a.b.*", "topic://b.>"]
+            .iter()
+            .any(|pattern| matches(pattern, topic)));
+    }
+}

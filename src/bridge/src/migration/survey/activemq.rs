@@ -1,0 +1,99 @@
+//! A survey of ActiveMQ, through Jolokia.
+
+use std::collections::HashMap;
+
+use serde_json::{Value as Json, json};
+
+use super::{Management, OldClient, OldQueue, OldSubscription, Survey, text};
+use crate::migration::names;
+use crate::openwire::CONNECTION_PREFIX;
+
+/// The MBeans that are read, each with its attributes.
+const READS: [(&str, &str); 6] = [
+    ("destinationType=Queue,destinationName=*", "Name QueueSize"),
+    (
+        "endpoint=Consumer,*",
+        "ClientId ConnectionId UserName DestinationName DestinationTopic Durable Active \
+         SubscriptionName Selector NoLocal PendingQueueSize DispatchedQueueSize",
+    ),
+    ("endpoint=Producer,*", "ClientId ConnectionId UserName DestinationName DestinationTopic"),
+    ("endpoint=dynamicProducer,*", "ClientId ConnectionId UserName DestinationName DestinationTopic"),
+    ("connectionViewType=*,*", "ClientId RemoteAddress"),
+    ("service=JobScheduler,name=JMS", "ScheduledMessageCount"),
+];
+
+/// The attributes of each MBean in a response. A pattern that matches nothing is an error there.
+fn beans(response: &Json) -> Result<Vec<&Json>, String> {
+    match (response["status"].as_u64(), response["value"].as_object()) {
+        (Some(200), Some(beans)) => Ok(beans.values().collect()),
+        (Some(404), _) => Ok(Vec::new()),
+        _ => Err(text(&response["error"]).unwrap_or_else(|| "this is not Jolokia".to_owned())),
+    }
+}
+
+fn subscription(bean: &Json) -> Option<OldSubscription> {
+    let count = |name: &str| bean[name].as_u64().unwrap_or(0);
+    Some(OldSubscription {
+        // Bridges have subscriptions of their own.
+        client_id: text(&bean["ClientId"]).filter(|id| !id.starts_with("isthmus-move."))?,
+        name: text(&bean["SubscriptionName"]).filter(|_| bean["Durable"] == true)?,
+        topic: text(&bean["DestinationName"])?,
+        selector: text(&bean["Selector"]).unwrap_or_default(),
+        no_local: bean["NoLocal"] == true,
+        user: text(&bean["UserName"]).filter(|_| is_application(bean)),
+        messages: count("PendingQueueSize") + count("DispatchedQueueSize"),
+    })
+}
+
+/// Whether a consumer or producer is connected, and is no bridge.
+fn is_application(bean: &Json) -> bool {
+    let is_bridge = |id: &str| id.starts_with(CONNECTION_PREFIX);
+    bean["Active"] != false && !bean["ConnectionId"].as_str().is_some_and(is_bridge)
+}
+
+pub(super) async fn survey(api: &Management<'_>) -> Result<Survey, String> {
+    let requests = READS.map(|(pattern, attributes)| {
+        json!({
+            "type": "read",
+            "mbean": format!("org.apache.activemq:type=Broker,brokerName=*,{pattern}"),
+            "attribute": attributes.split_whitespace().collect::<Vec<_>>(),
+        })
+    });
+    let all = api.ask("api/jolokia", "", Some(&json!(requests))).await?;
+    let mut survey = Survey::default();
+    for queue in beans(all.get(0).unwrap_or(&all))? {
+        let messages = queue["QueueSize"].as_u64().unwrap_or(0);
+        let found = OldQueue { messages, is_temporary: false };
+        survey.queues.extend(text(&queue["Name"]).map(|name| (name, found)));
+    }
+    let (consumers, producers) = (beans(&all[1])?, [beans(&all[2])?, beans(&all[3])?].concat());
+    survey.subscriptions = consumers.iter().copied().filter_map(subscription).collect();
+    survey.subscriptions.sort_by(|a, b| (&a.client_id, &a.name).cmp(&(&b.client_id, &b.name)));
+    let addresses = beans(&all[4])?.into_iter();
+    let addresses: HashMap<_, _> =
+        addresses.map(|it| (it["ClientId"].as_str(), it["RemoteAddress"].as_str())).collect();
+    let roles = consumers.iter().map(|bean| ("consumer", bean));
+    for (role, bean) in roles.chain(producers.iter().map(|bean| ("producer", bean))) {
+        let Some(destination) = text(&bean["DestinationName"]).filter(|_| is_application(bean))
+        else {
+            continue;
+        };
+        let address = addresses.get(&bean["ClientId"].as_str()).copied().flatten();
+        let client = OldClient {
+            role,
+            name: text(&bean["ClientId"]).unwrap_or_default(),
+            user: text(&bean["UserName"]),
+            address: address.map(|at| at.split_once("://").map_or(at, |(_, at)| at).to_owned()),
+        };
+        let key = match () {
+            () if bean["Durable"] == true => format!("{}{}", names::CLIENT, client.name),
+            () if bean["DestinationTopic"] == true => format!("{}{destination}", names::TOPIC),
+            () => destination,
+        };
+        survey.clients.entry(key).or_default().push(client);
+    }
+    // Older releases lack this attribute.
+    let scheduler = beans(&all[5]).unwrap_or_default();
+    survey.scheduled = scheduler.first().and_then(|it| it["ScheduledMessageCount"].as_u64());
+    Ok(survey)
+}

@@ -1,0 +1,169 @@
+//! Asks the old broker's management API what it holds, and who uses it.
+
+mod activemq;
+mod rabbitmq;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use hyper::{Request, StatusCode, header};
+use isthmus_outbound::HttpClient;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use tokio::time::Instant;
+
+use crate::definition::Uri;
+use crate::remote::{Trust, connector};
+use crate::supervisor::Shared;
+
+/// How long a result is reused, so that a watching console does not load the old broker.
+const FRESH_FOR: Duration = Duration::from_secs(2);
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// A queue of the old broker.
+#[derive(Clone, Copy, Default)]
+pub(super) struct OldQueue {
+    /// With those that are not acknowledged.
+    pub(super) messages: u64,
+    /// Whether it ends with its connection or its last consumer.
+    pub(super) is_temporary: bool,
+}
+
+/// A durable JMS subscription.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OldSubscription {
+    pub(super) client_id: String,
+    pub(super) name: String,
+    pub(super) topic: String,
+    /// Empty for none. It has no default: attaching with another selector discards the backlog.
+    pub(super) selector: String,
+    #[serde(default)]
+    pub(super) no_local: bool,
+    /// Known only while its subscriber is connected.
+    #[serde(skip)]
+    pub(super) user: Option<String>,
+    #[serde(skip)]
+    pub(super) messages: u64,
+}
+
+/// A client that still uses the old broker.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct OldClient {
+    /// `consumer` or `producer`; `publisher` if the broker does not tell what it sends to.
+    pub(super) role: &'static str,
+    pub(super) name: String,
+    pub(super) user: Option<String>,
+    pub(super) address: Option<String>,
+}
+
+/// The old broker at one moment.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) queues: BTreeMap<String, OldQueue>,
+    pub(super) subscriptions: Vec<OldSubscription>,
+    /// By the name of the move that they concern.
+    pub(super) clients: HashMap<String, Vec<OldClient>>,
+    /// Clients that have published to any exchange.
+    pub(super) publishers: Vec<OldClient>,
+    pub(super) scheduled: Option<u64>,
+}
+
+pub(super) type Surveyed = Arc<Result<Survey, String>>;
+
+/// The latest surveys, by whom they were made for.
+#[derive(Default)]
+pub(crate) struct Surveys(tokio::sync::Mutex<HashMap<String, (Instant, Surveyed)>>);
+
+/// The product behind a management API.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Product<'a> {
+    ActiveMq,
+    /// With the virtual host there.
+    RabbitMq(&'a str),
+}
+
+struct Management<'a> {
+    client: HttpClient,
+    uri: &'a Uri,
+    login: Option<String>,
+}
+
+impl Management<'_> {
+    /// A POST if there is a `body`. `path` follows that of the URI, less the `usual` part.
+    async fn ask(&self, usual: &str, path: &str, body: Option<&Json>) -> Result<Json, String> {
+        let (origin, base) = (self.uri.origin(), self.uri.path.trim_end_matches('/'));
+        let base = base.strip_suffix(usual).unwrap_or(base).trim_end_matches('/');
+        let separator = if base.is_empty() { "" } else { "/" };
+        let mut request = Request::builder()
+            .method(if body.is_some() { "POST" } else { "GET" })
+            .uri(format!("{origin}{separator}{base}/{usual}/{path}"))
+            // Jolokia refuses requests without it.
+            .header(header::ORIGIN, &origin);
+        if let Some(login) = &self.login {
+            request = request.header(header::AUTHORIZATION, format!("Basic {login}"));
+        }
+        let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
+        let request = request.body(body).map_err(|_| "the URI is not valid".to_owned())?;
+        let response = self.client.send(request, REQUEST_TIMEOUT).await;
+        let response = response.map_err(|error| error.to_string())?;
+        match response.status() {
+            StatusCode::OK => serde_json::from_slice(response.body())
+                .map_err(|_| "the response is not JSON; check the URI".to_owned()),
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                Err(format!("{status}; check the user and the password"))
+            }
+            status => Err(format!("{status}; check the URI and the virtual host")),
+        }
+    }
+}
+
+async fn make(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Result<Survey, String> {
+    let password = uri.password.as_ref().map(|it| shared.config.reveal(vhost, it, uri));
+    let password = password.transpose()?.unwrap_or_default();
+    let login = uri.user.as_ref().map(|user| BASE64_STANDARD.encode(format!("{user}:{password}")));
+    let connector = connector(&shared.network, Trust::Administrator, uri);
+    let connector = connector.map_err(|failure| failure.text.to_string())?;
+    let api = Management { client: HttpClient::new(connector, RESPONSE_BYTES_MAX), uri, login };
+    let mut survey = match of {
+        Product::ActiveMq => activemq::survey(&api).await?,
+        Product::RabbitMq(vhost) => rabbitmq::survey(&api, vhost).await?,
+    };
+    for clients in survey.clients.values_mut().chain([&mut survey.publishers]) {
+        clients.sort();
+        clients.dedup();
+    }
+    Ok(survey)
+}
+
+/// The old broker as it is now, for a move in `vhost`. Only administrators define moves.
+pub(super) async fn fresh(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Surveyed {
+    let made = make(shared, vhost, uri, of).await;
+    Arc::new(made.map_err(|problem| format!("the management API at {uri}: {problem}")))
+}
+
+/// Identifies a survey.
+pub(super) fn key(vhost: &str, uri: &Uri, of: Product<'_>) -> String {
+    format!("{vhost}\n{uri}\n{:?}\n{of:?}", uri.user)
+}
+
+/// As [`fresh`], or a recent result.
+pub(super) async fn recent(shared: &Shared, vhost: &str, uri: &Uri, of: Product<'_>) -> Surveyed {
+    let (mut latest, key) = (shared.surveys.0.lock().await, key(vhost, uri, of));
+    latest.retain(|_, (at, _)| at.elapsed() < FRESH_FOR);
+    if let Some((_, survey)) = latest.get(&key) {
+        return Arc::clone(survey);
+    }
+    let survey = fresh(shared, vhost, uri, of).await;
+    latest.insert(key, (Instant::now(), Arc::clone(&survey)));
+    survey
+}
+
+fn text(value: &Json) -> Option<String> {
+    value.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
+}

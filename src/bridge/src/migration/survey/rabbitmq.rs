@@ -1,0 +1,51 @@
+//! A survey of RabbitMQ, through its management API.
+
+use std::collections::HashMap;
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value as Json;
+
+use super::{Management, OldClient, OldQueue, Survey, text};
+
+/// The client behind a connection; `None` for a bridge.
+fn client(role: &'static str, connection: &Json) -> Option<OldClient> {
+    let properties = &connection["client_properties"];
+    let names = [&properties["connection_name"], &properties["client_id"], &properties["product"]];
+    (properties["product"] != "Isthmus").then(|| OldClient {
+        role,
+        name: names.into_iter().find_map(text).unwrap_or_default(),
+        user: text(&connection["user"]),
+        address: text(&connection["peer_host"]).map(|at| format!("{at}:{}", connection["peer_port"])),
+    })
+}
+
+pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, String> {
+    let vhost = utf8_percent_encode(vhost, NON_ALPHANUMERIC).to_string();
+    let list = async |path: String| match api.ask("api", &path, None).await? {
+        Json::Array(items) => Ok(items),
+        _ => Err("this is not RabbitMQ's management API".to_owned()),
+    };
+    let (queues, consumers, connections, channels) = tokio::try_join!(
+        list(format!("queues/{vhost}?columns=name,messages,exclusive,auto_delete")),
+        list(format!("consumers/{vhost}")),
+        list(format!("vhosts/{vhost}/connections?columns=name,user,peer_host,peer_port,client_properties")),
+        list(format!("vhosts/{vhost}/channels?columns=connection_details.name,message_stats.publish")),
+    )?;
+    let connections: HashMap<_, _> = connections.iter().map(|it| (it["name"].as_str(), it)).collect();
+    let client_of = |role, name: &Json| client(role, connections.get(&name.as_str())?);
+    let mut survey = Survey::default();
+    for queue in &queues {
+        let is_temporary = queue["exclusive"] == true || queue["auto_delete"] == true;
+        let found = OldQueue { messages: queue["messages"].as_u64().unwrap_or(0), is_temporary };
+        survey.queues.extend(text(&queue["name"]).map(|name| (name, found)));
+    }
+    for consumer in &consumers {
+        let found = client_of("consumer", &consumer["channel_details"]["connection_name"]);
+        let queue = text(&consumer["queue"]["name"]).unwrap_or_default();
+        survey.clients.entry(queue).or_default().extend(found);
+    }
+    let publishing = channels.iter().filter(|it| it["message_stats"]["publish"].as_u64() > Some(0));
+    survey.publishers =
+        publishing.filter_map(|it| client_of("publisher", &it["connection_details"]["name"])).collect();
+    Ok(survey)
+}

@@ -1,0 +1,87 @@
+//! Sends to a queue or topic of another broker, and waits for the response to each message.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use isthmus_contract::jms::{self, Kind};
+use isthmus_openwire::client::Event;
+
+use super::{Connection, head_of};
+use crate::context::Context;
+use crate::definition::Uri;
+use crate::end::{Destination, Failure, Verdict, Work};
+use crate::message::Message;
+
+struct OpenWireDestination {
+    cx: Arc<Context>,
+    connection: Connection,
+}
+
+pub(crate) async fn open(
+    cx: &Arc<Context>,
+    uris: &[Uri],
+    to: Option<&jms::Destination>,
+) -> Result<Box<dyn Destination>, Failure> {
+    let mut connection = Connection::open(cx, uris, None).await?;
+    // A producer creates its destination.
+    connection.call(|it, out| it.open_producer(out, to.filter(|_| !cx.is_test))).await?;
+    Ok(Box::new(OpenWireDestination { cx: Arc::clone(cx), connection }))
+}
+
+impl OpenWireDestination {
+    /// Returns the id of the response, or why the message cannot be sent.
+    fn write(&mut self, message: &Message) -> Result<i32, String> {
+        let name = &*message.routing_key;
+        // ActiveMQ would send it to several destinations.
+        if name.is_empty() || name.contains(',') || jms::is_pattern(name) {
+            return Err(format!("'{}' is not the name of one queue or topic", name.escape_debug()));
+        }
+        let kind = if message.exchange.is_empty() { Kind::Queue } else { Kind::Topic };
+        let head = head_of(message, self.cx.shared.broker.encodings(), self.cx.env().now_ms());
+        let sent = self.connection.send(|it, out| it.send(out, (kind, name), &head, &message.body));
+        sent.map_err(|error| error.to_string())
+    }
+}
+
+impl Destination for OpenWireDestination {
+    fn send<'a>(&'a mut self, batch: &'a [Message], verdicts: &'a mut [Verdict]) -> Work<'a> {
+        Box::pin(async move {
+            let mut awaited = HashMap::new();
+            for (at, message) in batch.iter().enumerate() {
+                let sent = self.write(message).map(|id| awaited.insert(id, at));
+                verdicts[at] = sent.map_or_else(Verdict::Rejected, |_| Verdict::InDoubt);
+            }
+            self.connection.wire.note_progress();
+            while !awaited.is_empty() {
+                let Some(frame) = self.connection.frame()? else {
+                    // Flow control holds responses back for as long as the server is full. A new
+                    // connection would only repeat the batch.
+                    self.connection.wire.exchange(true).await?;
+                    continue;
+                };
+                if let Event::Response(id, result) = self.connection.event(&frame)?
+                    && let Some(at) = awaited.remove(&id)
+                {
+                    verdicts[at] = result
+                        .map_or_else(|refusal| Verdict::Retry(refusal.into()), |()| Verdict::Accepted);
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn idle(&mut self) -> Work<'_> {
+        Box::pin(async {
+            loop {
+                while let Some(frame) = self.connection.frame()? {
+                    self.connection.event(&frame)?;
+                }
+                self.connection.wire.exchange(true).await?;
+            }
+        })
+    }
+
+    fn close(self: Box<Self>) -> Work<'static> {
+        Box::pin(self.connection.close())
+    }
+}
