@@ -145,7 +145,7 @@ fn flatten(table: &Table, prefix: &str, out: &mut Table) {
             }
             (
                 "src-" | "dest-",
-                "amqp" | "amqp10" | "mqtt" | "sqs" | "sns" | "kinesis" | "lambda",
+                "amqp" | "amqp10" | "mqtt" | "openwire" | "sqs" | "sns" | "kinesis" | "lambda",
                 _,
             ) => {
                 add(
@@ -221,6 +221,10 @@ impl Config {
         trust: Trust,
         definition: &Definition,
     ) -> Result<(), String> {
+        // A move takes the old broker's word for the user who sent a message.
+        if definition.migration.is_some() && trust == Trust::Policymaker {
+            return Err("only administrators may define the bridges of a migration".to_owned());
+        }
         definition.uris().try_for_each(|uri| self.allow_uri(vhost, trust, uri))?;
         for service in definition.input.service().into_iter().chain(definition.output.service()) {
             self.allow_service(vhost, trust, service)?;

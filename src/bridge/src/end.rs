@@ -177,6 +177,12 @@ pub trait Source: Send {
     /// Settles messages, in any order. Their ids must come back as [`Received::Confirmed`].
     fn accept(&mut self, receipts: &[Receipt]);
 
+    /// Called before `accept` for a message that the destination has stored, now if `is_new`.
+    fn note_stored(&mut self, _message: &Message, _is_new: bool) {}
+
+    /// Called before `accept` for a message that is not wanted at the destination.
+    fn note_dropped(&mut self, _message: &Message) {}
+
     /// Returns expired messages to their queue, which expires them by its own rules. False if this
     /// source cannot do that.
     fn return_expired(&mut self, _receipts: &[Receipt]) -> bool {

@@ -2,7 +2,9 @@
 
 use bytes::BytesMut;
 use hyper::StatusCode;
-use isthmus_model::{Table, Value};
+use isthmus_contract::jms::Kind;
+use isthmus_model::{Encoding, EncodingId, Table, Value};
+use isthmus_openwire::{OpenWireEncoding, client};
 
 use crate::amqp091::decode::{Decoder, Event};
 use crate::aws::errors::Error;
@@ -20,6 +22,7 @@ use crate::definition::Definition;
 /// If a parser does, or if frames decode differently when they arrive in pieces.
 pub fn parse(bytes: &[u8]) {
     assert_eq!(events(bytes, usize::MAX), events(bytes, 3));
+    openwire_frame(bytes);
     Error::of_response(StatusCode::BAD_REQUEST, bytes);
     BatchResult::of_sns(bytes).ok();
     response::function_error(bytes);
@@ -34,6 +37,21 @@ pub fn parse(bytes: &[u8]) {
         records.into_iter().flat_map(|record| record.unpack(true)).for_each(drop);
     }
     definition(&String::from_utf8_lossy(bytes)).ok();
+}
+
+/// A delivery is stored, and sent again.
+fn openwire_frame(bytes: &[u8]) {
+    let Ok(client::Event::Dispatch(dispatch)) = client::Event::read(bytes, 12) else { return };
+    let job = dispatch.job().map(|(_, _, schedule)| dispatch.store_job(&schedule, 1, 1 << 20));
+    for stored in [dispatch.store(1 << 20, true)].into_iter().chain(job).flatten() {
+        let (head, body) = stored.bytes.split_at(stored.body_at);
+        let properties = &OpenWireEncoding.properties(head);
+        let original = Some((EncodingId::OPENWIRE, &OpenWireEncoding as &dyn Encoding, head));
+        let head = client::Outgoing { properties, body, original, expiration: Some(0) }.head();
+        let sent =
+            client::Commands::new(12, "c").send(&mut Vec::new(), (Kind::Queue, "q"), &head, body);
+        assert!(sent.is_ok());
+    }
 }
 
 pub(crate) fn definition(lines: &str) -> Result<Definition, String> {

@@ -5,7 +5,8 @@
 //! settles a message at the source only after the destination has accepted that message.
 //!
 //! Each kind of end implements [`Source`] and [`Destination`]. Built in are `local` (this broker),
-//! `amqp091`, `amqp10`, `mqtt` and `aws`. Sources with shards share `sharded`.
+//! `amqp091`, `amqp10`, `mqtt`, `openwire` and `aws`. Sources with shards share `sharded`.
+//! `migration` defines and watches the bridges that move queues from another broker.
 //!
 //! Another crate adds a kind by implementing [`EndKind`] and registering it in [`Config::kinds`].
 //! Definitions then name it as `src-protocol` or `dest-protocol`, and its bridges get what all have:
@@ -29,10 +30,13 @@ mod local;
 mod manage;
 mod message;
 mod meter;
+mod migration;
 mod mqtt;
 mod open;
+mod openwire;
 mod outline;
 mod pump;
+mod recent;
 pub mod remote;
 mod sharded;
 mod status;

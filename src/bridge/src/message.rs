@@ -1,13 +1,14 @@
 //! A message on its way over a bridge.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use isthmus_aws_mapping::head::Head;
 use isthmus_contract::typed;
 pub(crate) use isthmus_model::federation::POSSIBLE_DUPLICATE;
-use isthmus_model::{EncodingId, Properties, Value};
+use isthmus_model::{Annotations, EncodingId, Properties, RecordFlags, Value};
 
 use crate::expiry::Expiry;
 
@@ -58,8 +59,11 @@ pub struct Message {
     pub property_bytes: usize,
     /// The body.
     pub body: Bytes,
-    /// Holds the envelope of an SNS notification, which only SQS receivers get.
-    pub(crate) notification: Option<std::sync::Arc<isthmus_model::Annotations>>,
+    /// What this broker stores beside it: the envelope of an SNS notification, which only SQS
+    /// receivers get, or the address that consumers see.
+    pub(crate) annotations: Option<Arc<Annotations>>,
+    /// Set if it is a job for this broker's scheduler.
+    pub(crate) scheduling: Option<RecordFlags>,
     /// Whether it is a retained message, as in MQTT.
     pub retain: bool,
     /// Whether the source, or the bridge, may have delivered it before.
@@ -113,6 +117,13 @@ impl Message {
     /// What it stays in order with.
     pub(crate) fn order_key(&self) -> Option<&String> {
         self.partition_key.as_ref().or(self.properties.group_id.as_ref())
+    }
+
+    /// Shows this address to the consumers of a local queue, instead of the queue's name.
+    pub(crate) fn keep_address(&mut self, exchange: &str, routing_key: &str) {
+        let (exchange, routing_key) = (Some(exchange.into()), Some(routing_key.into()));
+        self.annotations =
+            Some(Arc::new(Annotations { exchange, routing_key, ..Default::default() }));
     }
 
     /// Adds a header, or replaces it.

@@ -8,9 +8,10 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::amqp10::recent::Recent;
 use crate::aws::outbound::History;
 use crate::end::Failure;
+use crate::migration::tally::Tally;
+use crate::recent::Recent;
 
 /// Upper bounds of the histogram of request durations, in seconds.
 pub(crate) const REQUEST_BUCKETS_S: [f64; 8] = [0.002, 0.01, 0.025, 0.1, 0.25, 1.0, 5.0, 30.0];
@@ -123,6 +124,8 @@ pub(crate) struct Figures {
     pub(crate) was_stuck: Option<bool>,
     /// Identifies the session that an MQTT source has had last.
     pub(crate) mqtt_session: Option<u128>,
+    /// Only a migration's bridge has one.
+    pub(crate) tally: Option<Tally>,
     logged_at: Option<Instant>,
 }
 

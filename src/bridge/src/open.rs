@@ -6,21 +6,27 @@ use crate::context::Context;
 use crate::definition::{Input, Output};
 use crate::end::{Destination, Failure, Source, Work};
 use crate::extension::EndContext;
-use crate::{amqp10, amqp091, aws, local, mqtt};
+use crate::migration::tally::Tallied;
+use crate::{amqp10, amqp091, aws, local, mqtt, openwire};
 
 /// Opens the source of a bridge.
 pub(crate) async fn open_source(cx: &Arc<Context>) -> Result<Box<dyn Source>, Failure> {
-    within_time(match &cx.definition.input {
+    let source = within_time(match &cx.definition.input {
         Input::Local(place, queue) => Box::pin(local::source::open(cx, place, queue)),
         Input::Amqp091(uris, queue) => Box::pin(amqp091::source::open(cx, uris, queue)),
         Input::Amqp10(uris, address) => Box::pin(amqp10::source::open(cx, uris, address)),
         Input::Mqtt(server, topics) => Box::pin(mqtt::source::open(cx, server, topics)),
+        Input::OpenWire(uris, from) => Box::pin(openwire::source::open(cx, uris, from)),
         Input::Sqs(service, how) => Box::pin(aws::source::open(cx, service, how)),
         Input::Kinesis(service, how) => Box::pin(aws::kinesis::source::open(cx, service, how)),
         Input::SuperStream(place, from) => Box::pin(local::super_stream::open(cx, place, from)),
         Input::Registered(factory) => factory.open(EndContext(cx)),
     })
-    .await
+    .await?;
+    match cx.definition.migration {
+        Some(_) if !cx.is_test => Tallied::open(cx, source).await,
+        _ => Ok(source),
+    }
 }
 
 /// Opens the destination of a bridge.
@@ -34,6 +40,7 @@ pub(crate) async fn open_destination(cx: &Arc<Context>) -> Result<Box<dyn Destin
         }
         Output::Amqp10(uris, address) => Box::pin(amqp10::destination::open(cx, uris, address)),
         Output::Mqtt(server) => Box::pin(mqtt::destination::open(cx, server)),
+        Output::OpenWire(uris, to) => Box::pin(openwire::destination::open(cx, uris, to.as_ref())),
         Output::Aws(service, how) => Box::pin(aws::destination::open(cx, service, how)),
         Output::Kinesis(service, bytes_max) => {
             Box::pin(aws::kinesis::destination::open(cx, service, *bytes_max))
@@ -65,6 +72,9 @@ pub(crate) async fn retire_source(cx: &Arc<Context>, next: Option<&Input>) -> Re
         // Attaching to another topic replaces the subscription.
         Input::Amqp10(uris, address) if input.subscribes() && next.is_none() => {
             Box::pin(amqp10::source::retire(cx, uris, address))
+        }
+        Input::OpenWire(uris, _) if input.subscribes() && next.is_none() => {
+            Box::pin(openwire::source::retire(cx, uris))
         }
         _ => return Ok(()),
     })

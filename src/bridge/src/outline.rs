@@ -71,10 +71,7 @@ impl Bridges {
             }
             _ => None,
         };
-        let kind = |key: &str| {
-            let shown = definition.shown.iter().find(|(name, _)| name == key);
-            shown.map(|(_, kind)| kind.clone()).unwrap_or_default()
-        };
+        let kind = |key| definition.shown(key).unwrap_or_default().to_owned();
         Some([(kind("src-protocol"), source), (kind("dest-protocol"), destination)])
     }
 }

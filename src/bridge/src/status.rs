@@ -39,7 +39,7 @@ fn in_words(status: &Json, end: &str) -> String {
     if field("protocol") == Some("kinesis") {
         return format!("Kinesis {}", uri.rsplit('/').next().unwrap_or(uri));
     }
-    let kinds = ["super_stream", "queue", "exchange", "address", "topic", "topics"];
+    let kinds = ["super_stream", "queue", "exchange", "address", "topic", "topics", "client_id"];
     let mut words = kinds
         .iter()
         .find_map(|kind| Some(format!("{} {}", kind.replace('_', " "), field(kind)?)))

@@ -15,6 +15,7 @@ use tracing::Instrument;
 
 use crate::config::Config;
 use crate::meter::{Meter, State};
+use crate::migration::survey::Surveys;
 use crate::remote::Trust;
 use crate::sharded::checkpoint;
 use crate::stored::{Key, Mode, Owner, Plan};
@@ -38,6 +39,7 @@ pub(crate) struct Shared {
     pub(crate) endpoint: OnceLock<Box<dyn Notifications>>,
     /// Held while a bridge's setting is read, changed and written back.
     pub(crate) changing: tokio::sync::Mutex<()>,
+    pub(crate) surveys: Surveys,
 }
 
 impl Shared {
@@ -125,6 +127,7 @@ impl Bridges {
             message_bytes_max,
             endpoint: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),
+            surveys: Surveys::default(),
         };
         Bridges {
             shared: Arc::new(shared),
@@ -225,6 +228,10 @@ impl Bridges {
             if let Some(plan) = restored {
                 // If this node no longer leads, the next leader does it.
                 worker.forget_frontier(&plan).await.ok();
+            }
+            if let Some(plan) = &next {
+                // Opening the source tries again.
+                worker.load_tally(plan).await.ok();
             }
             if let Some(plan) = next.filter(|plan| plan.mode.moves_messages()) {
                 worker.run(&plan, stopped).await;

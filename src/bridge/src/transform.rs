@@ -41,20 +41,25 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
         cx.meter.lock().counts.filtered += 1;
         return Fate::Drop;
     }
-    if !matches!(output, Output::Local(..) | Output::Amqp10(..)) {
+    if !matches!(output, Output::Local(..) | Output::Amqp10(..) | Output::OpenWire(..)) {
         add_shape(message);
     }
     let rendered_key = partition::by_template(&cx.definition, message);
     let source_key = input.is_sharded().then(|| message.routing_key.clone());
+    let is_move = cx.definition.migration.is_some();
+    let published_to = is_move.then(|| (message.exchange.clone(), message.routing_key.clone()));
     let fate = loops::around(cx, message, |message| change(changes, message));
     if fate != Fate::Forward {
         cx.meter.lock().counts.looped += 1;
         return fate;
     }
+    if let Some((exchange, routing_key)) = published_to {
+        crate::migration::address::restore(cx, message, &exchange, routing_key);
+    }
     crate::aws::outbound::adopt_group(message, output);
     partition::assign(cx, message, rendered_key.as_deref(), source_key);
     // A destination drops whatever repeats this id, and publishers may repeat a message id on purpose.
-    let is_unique = matches!(input, Input::Local(..) | Input::Sqs(..))
+    let is_unique = matches!(input, Input::Local(..) | Input::Sqs(..) | Input::OpenWire(..))
         || input.is_sharded()
         || message.properties.headers.get(DEDUPLICATION).is_some();
     message.retry_id = message
@@ -67,7 +72,10 @@ pub(crate) fn apply(cx: &Context, message: &mut Message) -> Fate {
     if message.redelivered && !(is_local && message.properties.durable) {
         message.mark_possible_duplicate();
     }
-    if !matches!(output, Output::Local(..)) && output.service().is_none() {
+    if !is_move
+        && !matches!(output, Output::Local(..) | Output::OpenWire(..))
+        && output.service().is_none()
+    {
         // An earlier bridge's id is replaced: an application may have copied it to a new message.
         let given = message.properties.headers.get(DEDUPLICATION);
         if given.is_none_or(|id| id.as_str().is_some_and(|id| id.starts_with(OWN_ID))) {
@@ -100,7 +108,8 @@ fn change(changes: &Changes, message: &mut Message) {
     let texts = changes.text_headers.iter().map(|(name, text)| (name, text.render(message)));
     let texts: Vec<_> = texts.collect();
     message.remove_headers(|name| {
-        matches_any(&changes.removed_headers, name) || name == "CC" && key.is_some()
+        matches_any(&changes.removed_headers, name)
+            || name == "CC" && key.is_some() && !changes.keeps_cc
     });
     for (name, text) in texts {
         message.set_header(name, Value::String(text));

@@ -4,17 +4,18 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::CommandError;
+use isthmus_model::{CommandError, Value};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backoff::Backoff;
 use crate::context::Context;
-use crate::definition::{Definition, Input, Output};
+use crate::definition::{Definition, Input, Output, migration};
 use crate::end::Failure;
 use crate::local::destination::end_session;
 use crate::local::source::Frontier;
 use crate::meter::{Meter, Part};
+use crate::migration::tally;
 use crate::open::{open_source, retire_source};
 use crate::pump::{Goal, Pump};
 use crate::stored::{Key, Mode, Owner, Plan, store};
@@ -141,6 +142,14 @@ impl Worker {
         store(&self.shared.broker.operator().await?, &self.key, next.as_ref()).await
     }
 
+    /// Lets a move show its tally while it is paused, or cannot connect.
+    pub(crate) async fn load_tally(&self, plan: &Plan) -> Result<(), CommandError> {
+        if matches!(&plan.value, Value::Map(keys) if keys.get(migration::NAME).is_some()) {
+            tally::load(&*self.context(plan).await?).await?;
+        }
+        Ok(())
+    }
+
     /// The original of a restored copy has forwarded more than the copy knows.
     pub(crate) async fn forget_frontier(&self, plan: &Plan) -> Result<(), CommandError> {
         let cx = self.context(plan).await?;
@@ -171,6 +180,9 @@ impl Worker {
             }
             if next.is_none() {
                 crate::stream::forget(&cx).await?;
+                if cx.definition.migration.is_some() {
+                    tally::delete(&cx).await?;
+                }
             }
             // A restored copy shares its remote queues and sessions with the original.
             if self.shared.is_paused_by_restore(old)
@@ -178,6 +190,9 @@ impl Worker {
             {
                 tracing::info!("paused after a restore: the remote source is left unchanged");
                 return Ok(());
+            }
+            if let (Output::Amqp091(uris, _), None) = (&cx.definition.output, &next) {
+                crate::amqp091::destination::retire(&cx, uris).await?;
             }
             // The new subscription begins before the old one ends, so that nothing falls between them.
             if let (Some(plan), Some(next)) = (next_plan, &next)

@@ -88,4 +88,19 @@ impl isthmus_admin::Bridges for Managed {
     ) -> BoxFuture<'a, Result<Json, CommandError>> {
         self.0.test(user, bridge, value)
     }
+
+    fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<Json>> {
+        self.0.migrations(vhost)
+    }
+
+    fn migrate<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        vhost: &'a str,
+        target: Option<(&'a str, &'a str)>,
+        body: Json,
+    ) -> BoxFuture<'a, Result<Json, CommandError>> {
+        self.0.migrate(user, operator, vhost, target, body)
+    }
 }

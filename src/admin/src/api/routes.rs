@@ -355,6 +355,12 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/shovels/vhost/{vhost}/{name}" policymaker bridges::delete "Delete a bridge";
     delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker bridges::restart "Restart a bridge";
 
+    // Moves from an old broker. Each is a bridge, and after a rollback two.
+    get    "/api/migrations" monitoring bridges::migrations::get "All moves: what is left, who still uses the old broker, counts and checksums";
+    get    "/api/migrations/{vhost}" monitoring bridges::migrations::get "The moves of a virtual host";
+    post   "/api/migrations/{vhost}" administrator bridges::migrations::start "Start moving queues, subscriptions or topics from an old broker";
+    post   "/api/migrations/{vhost}/{name}/{action}" administrator bridges::migrations::act "Roll back, resume or finish a move";
+
     // Federation. The parameters `federation-upstream` and `federation-upstream-set` define upstreams.
     get    "/api/mesh" management federation::summary::get "The mesh members, upstreams and downstream brokers, each with the totals of its links";
     get    "/api/federation-links" monitoring federation::links::list "All federation links; filter with `queue`, `exchange` or `upstream`";

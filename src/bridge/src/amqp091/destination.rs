@@ -6,19 +6,22 @@ use std::time::Duration;
 
 use isthmus_amqp091::ReplyCode;
 use isthmus_amqp091::codec::frame;
+use isthmus_model::Table;
 
 use super::connection::Connection;
 use super::decode::{Content, Event};
 use super::head;
-use super::method::Argument::{Bits, Name};
+use super::method::Argument::{Bits, Fields, Name};
 use super::method::{self, CHANNEL, TICKET};
 use crate::context::Context;
 use crate::definition::{Queue, Uri};
 use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::Message;
 use crate::meter::{Part, State};
+use crate::migration::address::rollback_exchange;
 
 const MANDATORY: u8 = 1;
+const DURABLE_AUTO_DELETE: u8 = 0b110;
 
 /// A content header begins with the class, a weight of 0, and 8 bytes for the body's size.
 const HEADER_START: [u8; 4] = [0, 60, 0, 0];
@@ -55,6 +58,13 @@ pub(crate) async fn open(
         }
         found => found.map(drop)?,
     }
+    if let (Some(exchange), Some(queue), false) = (rollback_exchange(cx), queue, cx.is_test) {
+        let (name, none) = (Name(&exchange), Table::default());
+        let declare = [TICKET, name, Name("fanout"), Bits(DURABLE_AUTO_DELETE), Fields(&none)];
+        connection.call(method::EXCHANGE_DECLARE, &declare).await?;
+        let bind = [TICKET, Name(&queue.name), Name(&exchange), Name(""), Bits(0), Fields(&none)];
+        connection.call(method::BIND, &bind).await?;
+    }
     connection.call(method::CONFIRM_SELECT, &[Bits(0)]).await?;
     Ok(Box::new(AmqpDestination {
         cx: Arc::clone(cx),
@@ -62,6 +72,14 @@ pub(crate) async fn open(
         has_queue: queue.is_some(),
         last_tag: 0,
     }))
+}
+
+/// Deletes the exchange of a rollback, if the bridge has one.
+pub(crate) async fn retire(cx: &Context, uris: &[Uri]) -> Result<(), Failure> {
+    let Some(exchange) = rollback_exchange(cx) else { return Ok(()) };
+    let mut connection = Connection::open(cx, uris).await?;
+    connection.call(method::EXCHANGE_DELETE, &[TICKET, Name(&exchange), Bits(0)]).await?;
+    connection.close().await
 }
 
 impl AmqpDestination {

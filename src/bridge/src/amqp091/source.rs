@@ -146,10 +146,12 @@ impl AmqpSource {
             properties: to_neutral(&head),
             rejection: Head::read(&head).err().map(|error| format!("it has a {error}")),
             head: Some((EncodingId::AMQP_0_9_1, head.into())),
+            keeps_head: self.cx.definition.migration.is_some(),
             body: body.into(),
             redelivered,
             ..Message::default()
         };
+        message.keeps_head &= message.rejection.is_none();
         message.receipt = Receipt { tag: self.last_tag, id: message.publishers_id() };
         message.check_size(self.cx.shared.message_bytes_max);
         message.start_expiry();

@@ -4,5 +4,4 @@ mod activemq;
 mod connection;
 pub(crate) mod destination;
 mod probe;
-pub(crate) mod recent;
 pub(crate) mod source;

@@ -64,6 +64,11 @@ impl Default for EndKinds {
                 |reader, _, changes| reader.mqtt_destination(changes),
             ),
             Kind::new(
+                "openwire",
+                |reader| reader.openwire_source(),
+                |reader, _, changes| reader.openwire_destination(changes),
+            ),
+            Kind::new(
                 "sqs",
                 |reader| reader.sqs_source(),
                 |reader, _, _| reader.aws_destination(false),

@@ -6,6 +6,8 @@ mod environment;
 mod keys;
 mod kinds;
 mod lambda;
+pub(crate) mod migration;
+pub(crate) mod openwire;
 mod read;
 mod sharded;
 mod stream;
@@ -16,6 +18,7 @@ mod uri;
 
 use std::time::Duration;
 
+use isthmus_contract::jms;
 use isthmus_model::Table;
 use isthmus_mqtt::codec::Version;
 use isthmus_selector::Selector;
@@ -25,10 +28,12 @@ pub use self::keys::Keys;
 pub(crate) use self::keys::Spelling;
 pub use self::kinds::EndKinds;
 pub(crate) use self::lambda::Invoking;
+use self::migration::Migration;
+pub(crate) use self::openwire::JmsSource;
 pub(crate) use self::sharded::{Partitioning, Polling, SuperStream};
 pub(crate) use self::stream::{FilterValues, stream_argument};
 pub(crate) use self::template::Template;
-pub(crate) use self::uri::{AMQP, Password, Uri};
+pub(crate) use self::uri::{AMQP, HTTP, Password, Uri};
 use crate::extension::{DestinationFactory, SourceFactory};
 use crate::pump::Goal;
 pub(crate) use isthmus_model::stream::declares_stream;
@@ -56,6 +61,7 @@ pub(crate) struct Definition {
     pub(crate) reconnect_delay: Option<Duration>,
     pub(crate) delete_after: Goal,
     pub(crate) lifetime: Option<Duration>,
+    pub(crate) migration: Option<Migration>,
     /// The keys that say where it leads, without passwords.
     pub(crate) shown: Vec<(String, String)>,
 }
@@ -68,6 +74,7 @@ pub(crate) enum Input {
     Amqp10(Vec<Uri>, String),
     /// With topic filters.
     Mqtt(MqttServer, Vec<String>),
+    OpenWire(Vec<Uri>, JmsSource),
     Sqs(Box<Service>, Receiving),
     Kinesis(Box<Service>, Polling),
     SuperStream(Place, SuperStream),
@@ -82,6 +89,8 @@ pub(crate) enum Output {
     /// With the address, which is the same for all messages.
     Amqp10(Vec<Uri>, String),
     Mqtt(MqttServer),
+    /// With the destination, if it is the same for all messages.
+    OpenWire(Vec<Uri>, Option<jms::Destination>),
     Aws(Box<Service>, Sending),
     /// With the size limit of a record, if the definition sets one.
     Kinesis(Box<Service>, Option<u64>),
@@ -159,6 +168,8 @@ pub(crate) struct Changes {
     pub(crate) properties: Table,
     pub(crate) adds_forward_headers: bool,
     pub(crate) adds_timestamp: bool,
+    /// Whether the header `CC` stays although the routing key is replaced.
+    pub(crate) keeps_cc: bool,
 }
 
 impl Changes {
@@ -196,7 +207,8 @@ impl Input {
                 service.resource.rsplit('/').next()
             }
             Input::SuperStream(_, from) => Some(&from.name),
-            Input::Mqtt(..) | Input::Registered(_) => None,
+            Input::OpenWire(_, JmsSource::Queue(from)) => Some(&from.destination),
+            Input::Mqtt(..) | Input::OpenWire(..) | Input::Registered(_) => None,
         }
     }
 
@@ -208,7 +220,7 @@ impl Input {
 
     /// Whether the bridge gets copies of messages, instead of emptying somebody's queue.
     pub(crate) fn subscribes(&self) -> bool {
-        matches!(self, Input::Mqtt(..))
+        matches!(self, Input::Mqtt(..) | Input::OpenWire(_, JmsSource::Topic(_)))
             || matches!(self, Input::Amqp10(_, address) if crate::amqp10::source::is_topic(address))
             || self.binding().is_some()
     }
@@ -233,6 +245,11 @@ impl Input {
 }
 
 impl Definition {
+    /// One of the keys that say where it leads.
+    pub(crate) fn shown(&self, key: &str) -> Option<&str> {
+        self.shown.iter().find(|(name, _)| name == key).map(|(_, text)| text.as_str())
+    }
+
     /// Whether it is asked to change headers or properties.
     pub(crate) fn changes_content(&self) -> bool {
         let changes = &self.changes;
@@ -257,6 +274,9 @@ impl Definition {
             Input::Local(place, from) => (place.vhost.clone(), from.queue.name.clone()),
             Input::Amqp091(uris, from) => (remote(uris)?, from.queue.name.clone()),
             Input::Amqp10(uris, address) => (remote(uris)?, address.clone()),
+            Input::OpenWire(uris, JmsSource::Queue(from)) if from.selector.is_none() => {
+                (remote(uris)?, from.destination.clone())
+            }
             Input::Sqs(service, _) | Input::Kinesis(service, _) => {
                 (service.endpoint.origin(), service.resource.clone())
             }
@@ -266,6 +286,7 @@ impl Definition {
             Output::Local(place, Some(queue)) => (place.vhost.clone(), queue.name.clone()),
             Output::Amqp091(uris, Some(queue)) => (remote(uris)?, queue.name.clone()),
             Output::Amqp10(uris, address) => (remote(uris)?, address.clone()),
+            Output::OpenWire(uris, Some(to)) if to.is_queue() => (remote(uris)?, to.name()),
             Output::Local(place, None) => exchange(place, self.changes.fixed_exchange()?),
             Output::Aws(service, _) | Output::Kinesis(service, _) => {
                 (service.endpoint.origin(), service.resource.clone())
@@ -298,15 +319,17 @@ impl Definition {
         let from = match &self.input {
             Input::Amqp091(uris, _)
             | Input::Amqp10(uris, _)
+            | Input::OpenWire(uris, _)
             | Input::Mqtt(MqttServer { uris, .. }, _) => uris.as_slice(),
             _ => &[],
         };
         let to = match &self.output {
             Output::Amqp091(uris, _)
             | Output::Amqp10(uris, _)
+            | Output::OpenWire(uris, _)
             | Output::Mqtt(MqttServer { uris, .. }) => uris.as_slice(),
             _ => &[],
         };
-        from.iter().chain(to)
+        from.iter().chain(to).chain(self.migration.iter().flat_map(|it| &it.management))
     }
 }

@@ -15,7 +15,10 @@ pub(crate) enum JmsSource {
     /// By a durable subscription of the bridge's own.
     Topic(Consumer),
     /// Existing durable subscriptions, each perhaps with the local queue that it goes to.
-    Subscriptions { client_id: String, consumers: Vec<(Consumer, Option<String>)> },
+    Subscriptions {
+        client_id: String,
+        consumers: Vec<(Consumer, Option<String>)>,
+    },
     /// The jobs of the scheduler: those for these destinations, or all if there are none.
     Jobs(Vec<Destination>),
 }

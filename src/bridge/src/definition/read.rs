@@ -14,10 +14,11 @@ use super::keys::{Keys, Spelling};
 use super::kinds::{EndKinds, Kind};
 use super::sharded::kinesis_output;
 use super::stream::{consumer_arguments, link_arguments, stream_argument};
-use super::uri::{AMQP, MQTT, Scheme};
+use super::uri::{AMQP, MQTT, OPENWIRE, Scheme};
 use super::{
-    Changes, Consuming, Definition, Input, Invoking, MqttServer, Order, Output, Partitioning,
-    Place, Polling, Queue, Receiving, Sending, Service, SuperStream, Template, Unroutable, Uri,
+    Changes, Consuming, Definition, Input, Invoking, JmsSource, Migration, MqttServer, Order,
+    Output, Partitioning, Place, Polling, Queue, Receiving, Sending, Service, SuperStream,
+    Template, Unroutable, Uri,
 };
 use crate::message::hash;
 use crate::pump::Goal;
@@ -36,8 +37,16 @@ const OWN_QUEUE_BYTES_MAX: i64 = 1 << 30;
 const IGNORED: [&str; 2] = ["internal", "internal_owner"];
 
 /// Keys that the status shows, for each end.
-const SHOWN: [&str; 7] =
-    ["super-stream", "queue", "exchange", "exchange-key", "address", "topic", "topics"];
+const SHOWN: [&str; 8] = [
+    "super-stream",
+    "queue",
+    "exchange",
+    "exchange-key",
+    "address",
+    "topic",
+    "topics",
+    "client-id",
+];
 
 /// The kind of an end that names none.
 const DEFAULT_KIND: &str = "amqp091";
@@ -108,7 +117,10 @@ impl Reader<'_> {
             keys.parsed("filter", |text| Selector::parse(text).map_err(|e| e.to_string()))?;
         let (order, linger) = self.batching(&input, &output)?;
         let leaves_unselected = selector.is_some() && self.leaves_unselected(&input)?;
+        let migration = Migration::read(keys)?;
+        changes.keeps_cc = migration.as_ref().is_some_and(|it| !it.is_rollback);
         let usual_hops = match (&input, &output) {
+            _ if migration.is_some() && !input.subscribes() => 0,
             // Loops among these are refused when they are defined, so messages stay untouched.
             (Input::Local(..), Output::Local(_, Some(_)))
                 if selector.is_none() && !input.subscribes() =>
@@ -123,9 +135,13 @@ impl Reader<'_> {
             ("dead-letter", Unroutable::DeadLetter),
             ("drop", Unroutable::Drop),
         ];
-        // In MQTT, a message without subscribers is no error.
+        // In MQTT and JMS, a message without subscribers is no error.
         let usual_policy = match input {
-            Input::Mqtt(..) if keys.text("dest-queue")?.is_none() => Unroutable::Drop,
+            Input::Mqtt(..) | Input::OpenWire(_, JmsSource::Topic(_))
+                if keys.text("dest-queue")?.is_none() =>
+            {
+                Unroutable::Drop
+            }
             _ => Unroutable::Hold,
         };
         let seconds = |key, max| {
@@ -151,6 +167,7 @@ impl Reader<'_> {
             reconnect_delay: seconds("reconnect-delay", 86_400)?,
             delete_after: self.delete_after()?,
             lifetime: seconds("src-delete-after-duration", u32::MAX.into())?,
+            migration,
             shown: std::mem::take(&mut self.shown),
             input,
             output,
@@ -271,6 +288,25 @@ impl Reader<'_> {
     pub(super) fn mqtt_destination(&mut self, changes: &mut Changes) -> Result<Output, String> {
         changes.routing_key = self.keys.parsed("dest-topic", Template::parse_topic)?;
         Ok(Output::Mqtt(self.mqtt_server("dest")?))
+    }
+
+    pub(super) fn openwire_source(&mut self) -> Result<Input, String> {
+        if matches!(self.delete_after()?, Goal::Backlog(_)) {
+            let problem = "OpenWire does not report the length of a queue; use a number";
+            return Err(self.keys.error("src-delete-after", problem));
+        }
+        let uris = self.uris("src", OPENWIRE)?;
+        Ok(Input::OpenWire(self.remote("src", uris)?, JmsSource::read(&self.keys)?))
+    }
+
+    pub(super) fn openwire_destination(&mut self, changes: &mut Changes) -> Result<Output, String> {
+        let uris = self.uris("dest", OPENWIRE)?;
+        let to = self.keys.parsed("dest-address", super::openwire::destination)?;
+        if let Some(to) = &to {
+            changes.exchange = Some(Template::literal(&to.exchange));
+            changes.routing_key = Some(Template::literal(&to.key));
+        }
+        Ok(Output::OpenWire(self.remote("dest", uris)?, to))
     }
 
     pub(super) fn sqs_source(&mut self) -> Result<Input, String> {

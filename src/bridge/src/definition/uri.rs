@@ -28,12 +28,13 @@ impl Password {
 
 const WHOLE_PASSWORD: &str = "${secret.NAME} can only stand for a whole password";
 
-/// A scheme without TLS, its port, and the port with TLS.
-pub(crate) type Scheme = (&'static str, u16, u16);
+/// A scheme and its usual port, without TLS and with it.
+pub(crate) type Scheme = [(&'static str, u16); 2];
 
-pub(crate) const AMQP: Scheme = ("amqp", 5672, 5671);
-pub(crate) const MQTT: Scheme = ("mqtt", 1883, 8883);
-pub(crate) const HTTP: Scheme = ("http", 80, 443);
+pub(crate) const AMQP: Scheme = [("amqp", 5672), ("amqps", 5671)];
+pub(crate) const MQTT: Scheme = [("mqtt", 1883), ("mqtts", 8883)];
+pub(crate) const HTTP: Scheme = [("http", 80), ("https", 443)];
+pub(crate) const OPENWIRE: Scheme = [("tcp", 61616), ("ssl", 61617)];
 
 /// A URI, with percent escapes decoded.
 #[derive(Clone)]
@@ -57,10 +58,10 @@ fn decoded(text: &str) -> Result<String, String> {
 
 impl Uri {
     pub(crate) fn parse(text: &str, scheme: Scheme) -> Result<Uri, String> {
-        let (name, plain_port, tls_port) = scheme;
-        let (tls, rest) = match text.strip_prefix(name).and_then(|rest| rest.split_once("://")) {
-            Some((suffix @ ("" | "s"), rest)) => (suffix == "s", rest),
-            _ => return Err(format!("must begin with {name}:// or {name}s://")),
+        let [(plain, plain_port), (secure, tls_port)] = scheme;
+        let (tls, rest) = match text.split_once("://") {
+            Some((name, rest)) if name == plain || name == secure => (name == secure, rest),
+            _ => return Err(format!("must begin with {plain}:// or {secure}://")),
         };
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -118,10 +119,9 @@ impl Uri {
 
     /// Scheme and host, and the port unless it is the usual one.
     pub(crate) fn origin(&self) -> String {
-        let Uri { scheme: (name, plain_port, tls_port), host, port, .. } = self;
-        let (suffix, usual) = if self.tls { ("s", tls_port) } else { ("", plain_port) };
-        let port = if port == usual { String::new() } else { format!(":{port}") };
-        format!("{name}{suffix}://{host}{port}")
+        let (name, usual) = self.scheme[usize::from(self.tls)];
+        let port = if self.port == usual { String::new() } else { format!(":{}", self.port) };
+        format!("{name}://{}{port}", self.host)
     }
 
     /// Whether `pattern` names this server: `HOST`, `HOST:PORT` or `SCHEME://HOST[:PORT]`.

@@ -26,7 +26,7 @@ pub(crate) async fn store(cx: Arc<Context>, mut messages: Vec<Message>) -> Vec<R
         message.set_header("x-isthmus-error", Value::String(reason.clone()));
         message.set_header("x-isthmus-exchange", Value::String(exchange));
         message.set_header("x-isthmus-routing-key", Value::String(key));
-        message.properties.durable = true;
+        (message.properties.durable, message.scheduling) = (true, None);
         message.clear_expiry();
     }
     let queue = Queue { name, arguments: Table::default(), is_predeclared: false };
@@ -48,9 +48,9 @@ async fn publish(cx: &Context, queue: &Queue, left: &mut Vec<&Message>) -> Resul
     let client = cx.client(&place).await?;
     ensure_queue(cx, &client, &cx.vhost, queue).await?;
     while !left.is_empty() {
-        let (encoding, count) = first_run(&cx.shared.broker, left.iter().copied());
+        let (encoding, count) = first_run(cx, left.iter().copied());
         let alike = &left[..count];
-        let exceptions = client.publish(batch_of(encoding, alike)).await?;
+        let exceptions = client.publish(batch_of(cx, encoding, alike)).await?;
         let refused: Vec<_> = exceptions.iter().map(|each| alike[each.record as usize]).collect();
         left.splice(..count, refused);
         if let Some(first) = exceptions.first() {

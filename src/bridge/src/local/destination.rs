@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use isthmus_amqp10::convert::Foreign;
 use isthmus_aws_mapping::edits::rewrite;
-use isthmus_broker::{Broker, Client, FORMAT_4};
+use isthmus_broker::{Client, FORMAT_4};
 use isthmus_model::{
     Batch, BatchBuilder, BatchMarks, CommandError, EncodingId, NO_TTL, Note, PublishRefusal,
     RecordFlags, RecordOptions, TTL_MS_MAX, TopologyChange, TtlMs,
@@ -25,6 +25,7 @@ use crate::definition::{Place, Queue};
 use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::{Id, Message};
 use crate::meter::State;
+use crate::openwire;
 use crate::transform::{MARKS, unix_ms};
 
 /// If a source got a settlement and its confirmation was lost, the message never comes again. Notes of
@@ -35,7 +36,7 @@ const INHERITED_FOR: Duration = Duration::from_secs(2 * 3600);
 const INHERITED_MAX: usize = 70_000;
 
 struct LocalDestination {
-    broker: Broker,
+    cx: Arc<Context>,
     client: Client,
     vhost: String,
     user: Arc<str>,
@@ -57,7 +58,7 @@ fn session_name(cx: &Context) -> String {
 }
 
 pub(crate) async fn open(
-    cx: &Context,
+    cx: &Arc<Context>,
     place: &Place,
     queue: Option<&Queue>,
 ) -> Result<Box<dyn Destination>, Failure> {
@@ -88,7 +89,7 @@ pub(crate) async fn open(
         notes.iter().filter_map(|note| Some(Id::from_be_bytes(*note.key.first_chunk()?))).collect();
     let (newest, oldest) = ids.split_at(ids.len().min(INHERITED_MAX));
     let mut destination = LocalDestination {
-        broker: cx.shared.broker.clone(),
+        cx: Arc::clone(cx),
         client,
         vhost: place.vhost.clone(),
         user: Arc::clone(cx.user(place)?.name()),
@@ -110,13 +111,14 @@ pub(crate) async fn end_session(cx: &Context, place: &Place) -> Result<(), Comma
 
 /// The encoding in which the first of `messages` is stored, and how many in a row have it.
 pub(super) fn first_run<'m>(
-    broker: &Broker,
+    cx: &Context,
     messages: impl IntoIterator<Item = &'m Message>,
 ) -> (EncodingId, usize) {
     // Earlier releases would show other protocols the wrong view of a rewritten head.
-    let rewrites = LazyCell::new(|| broker.format().in_use >= FORMAT_4);
+    let rewrites = LazyCell::new(|| cx.shared.broker.format().in_use >= FORMAT_4);
     let mut encodings = messages.into_iter().map(|message| match &message.head {
         Some((id, _)) if message.keeps_head || *id == EncodingId::AMQP_1_0 => *id,
+        _ if openwire::is_native(cx, message) => EncodingId::OPENWIRE,
         _ if message.aws_head().is_some() && *rewrites => EncodingId::AWS,
         _ => EncodingId::AMQP_0_9_1,
     });
@@ -125,37 +127,44 @@ pub(super) fn first_run<'m>(
 }
 
 /// A batch of `messages`, which all have this `encoding`.
-pub(super) fn batch_of(encoding: EncodingId, messages: &[&Message]) -> Arc<Batch> {
+pub(super) fn batch_of(cx: &Context, encoding: EncodingId, messages: &[&Message]) -> Arc<Batch> {
     let bytes = messages.iter().map(|each| each.bytes() + 96).sum();
     let mut batch = BatchBuilder::with_capacity(encoding, messages.len(), bytes);
     for message in messages {
         let properties = &message.properties;
         // A retained message has arrived even if no queue takes it.
-        let flags = if message.retain && !message.exchange.is_empty() {
-            RecordFlags::RETAIN
-        } else {
-            RecordFlags::MANDATORY
+        let flags = match (message.scheduling, message.exchange.is_empty()) {
+            (None, false) if message.retain => RecordFlags::RETAIN,
+            // Subscribers may come before it fires.
+            (Some(flags), false) => flags,
+            (flags, _) => RecordFlags::MANDATORY.with(flags.unwrap_or_default()),
         };
         let options = RecordOptions {
             ttl_ms: properties.expiry_ms.map_or(NO_TTL, |ms| TtlMs::new(ms.min(TTL_MS_MAX))),
             priority: properties.priority.unwrap_or(0),
             flags: if properties.durable { flags.with(RecordFlags::DURABLE) } else { flags },
         };
+        // The old broker of a move has verified the user.
+        let trusts_user_id = cx.definition.migration.is_some()
+            && matches!(message.head, Some((EncodingId::AMQP_0_9_1, _)));
         let head: &[u8] = match &message.head {
             Some((_, head)) if message.keeps_head => head,
+            _ if encoding == EncodingId::OPENWIRE => {
+                &openwire::head_of(message, cx.shared.broker.encodings(), cx.env().now_ms())
+            }
             // Only this encoding keeps the types of a map message.
             Some((EncodingId::AMQP_1_0, head)) => {
                 &Foreign::new(properties, &message.body).with_original(head).head()
             }
             _ => &match message.aws_head().filter(|_| encoding == EncodingId::AWS) {
                 Some(head) => rewrite(head, properties, &MARKS),
-                None => head::encode(message, false),
+                None => head::encode(message, trusts_user_id),
             },
         };
         let address = batch.address(&message.exchange, &message.routing_key);
         batch.add(address, head, &message.body, options);
     }
-    let marks = BatchMarks::new(messages.iter().map(|each| each.notification.as_ref()));
+    let marks = BatchMarks::new(messages.iter().map(|each| each.annotations.as_ref()));
     Arc::new(Batch { marks, ..batch.finish() })
 }
 
@@ -201,9 +210,9 @@ impl LocalDestination {
             verdicts.fill(Verdict::Retry(Failure::new(State::Blocked, text)));
             return Ok(());
         }
-        let now: Arc<[u8]> = unix_ms(self.broker.wall_clock()).to_be_bytes().into();
+        let now: Arc<[u8]> = unix_ms(self.cx.shared.broker.wall_clock()).to_be_bytes().into();
         let (mut messages, mut awaited, mut notes) = (Vec::new(), Vec::new(), Vec::new());
-        let (encoding, count) = first_run(&self.broker, batch);
+        let (encoding, count) = first_run(&self.cx, batch);
         for (message, verdict) in batch[..count].iter().zip(verdicts) {
             // The note of a transient message would outlive it, and its redelivery would be dropped.
             let id = message.receipt.id.filter(|_| message.properties.durable || self.is_stream);
@@ -226,7 +235,8 @@ impl LocalDestination {
         if messages.is_empty() {
             return Ok(());
         }
-        let exceptions = self.client.publish_noted(batch_of(encoding, &messages), notes).await?;
+        let exceptions =
+            self.client.publish_noted(batch_of(&self.cx, encoding, &messages), notes).await?;
         awaited.iter_mut().for_each(|verdict| **verdict = Verdict::Accepted);
         let mut result = Ok(());
         for exception in exceptions {

@@ -220,7 +220,7 @@ impl LocalSource {
             let removes =
                 |name: &str| matches_any(&self.cx.definition.changes.removed_headers, name);
             match forwarder.annotations(&self.vhost, &self.from.queue.name, delivery, &removes) {
-                Ok(annotations) => message.notification = annotations,
+                Ok(annotations) => message.annotations = annotations,
                 Err(reason) => message.rejection = Some(reason),
             }
         }
@@ -273,7 +273,7 @@ impl LocalSource {
             Some(delivered) = async { Some(consumer?.next_up_to(room).await) } => {
                 let delivered = delivered.map_err(|end| Failure::temporary(end.to_string()))?;
                 let messages: Vec<_> = delivered.iter().map(|each| self.take(each)).collect();
-                self.expects_notifications = messages.iter().any(|one| one.notification.is_some());
+                self.expects_notifications = messages.iter().any(|one| one.annotations.is_some());
                 self.must_yield = self.expects_notifications;
                 let Some(frontier) = &mut self.frontier else {
                     return Ok(Some(Received::Messages(messages)));

@@ -46,7 +46,8 @@ impl Bridges {
             };
             let acting = Acting { bridges: self, user, operator, vhost };
             let missing = || CommandError::NotFound(format!("no move '{name}' in vhost '{vhost}'"));
-            let (found, is_forced) = (acting.find(name).ok_or_else(missing)?, body["force"] == true);
+            let (found, is_forced) =
+                (acting.find(name).ok_or_else(missing)?, body["force"] == true);
             match action {
                 "rollback" => acting.roll_back(&found, is_forced).await?,
                 "resume" => acting.forward(name, None).await?,
@@ -91,7 +92,11 @@ impl Acting<'_> {
     }
 
     /// Connects to the old broker as the bridge with these `keys` would.
-    pub(super) async fn test(&self, name: &str, keys: &Map<String, Json>) -> Result<(), CommandError> {
+    pub(super) async fn test(
+        &self,
+        name: &str,
+        keys: &Map<String, Json>,
+    ) -> Result<(), CommandError> {
         let (bridge, definition) = (bridge_name(name, false), value(keys.clone()));
         let result = self.bridges.test(self.user, (self.vhost, &bridge), Some(definition)).await?;
         match result["source"]["error"].as_str() {
@@ -123,7 +128,11 @@ impl Acting<'_> {
     }
 
     /// A second old broker with a queue of the same name must not silently replace the first.
-    fn check_same_source(&self, found: &Move, keys: &Map<String, Json>) -> Result<(), CommandError> {
+    fn check_same_source(
+        &self,
+        found: &Move,
+        keys: &Map<String, Json>,
+    ) -> Result<(), CommandError> {
         let (config, bridge) = (&self.bridges.shared.config, &found.forward.key.name);
         let new = config.read(self.vhost, bridge, &value(keys.clone()));
         let new = new.map_err(CommandError::Invalid)?;
@@ -155,7 +164,9 @@ impl Acting<'_> {
         self.act(&bridge, Action::Define(value(keys))).await?;
         self.act(&bridge, Action::Resume).await?;
         match (found.binding_key(), self.find(&found.name).and_then(|now| now.back)) {
-            (Some(pattern), Some(back)) if found.back.is_none() => self.recall(&back, &pattern).await,
+            (Some(pattern), Some(back)) if found.back.is_none() => {
+                self.recall(&back, &pattern).await
+            }
             _ => Ok(()),
         }
     }

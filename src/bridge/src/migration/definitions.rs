@@ -107,7 +107,9 @@ impl Move {
     pub(super) fn binding_key(&self) -> Option<String> {
         match &self.forward.definition.input {
             Input::Mqtt(_, filters) => filters.first().map(|filter| swapped_text(filter)),
-            Input::OpenWire(_, JmsSource::Topic(from)) => Some(binding_key(&from.destination).into()),
+            Input::OpenWire(_, JmsSource::Topic(from)) => {
+                Some(binding_key(&from.destination).into())
+            }
             _ => None,
         }
     }

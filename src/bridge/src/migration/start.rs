@@ -48,7 +48,8 @@ fn invalid(text: impl Into<String>) -> CommandError {
 
 impl Request {
     fn read(body: Json) -> Result<(Request, Protocol), CommandError> {
-        let mut request: Request = serde_json::from_value(body).map_err(|e| invalid(e.to_string()))?;
+        let mut request: Request =
+            serde_json::from_value(body).map_err(|e| invalid(e.to_string()))?;
         let first = request.from.first().ok_or_else(|| invalid("name the old broker in `from`"))?;
         let protocol = Protocol::of(first).map_err(invalid)?;
         let password = request.password.as_deref();
@@ -76,14 +77,17 @@ impl Bridges {
     ) -> Result<Json, CommandError> {
         let (request, protocol) = Request::read(body)?;
         if self.shared.broker.format().in_use < FORMAT_4 {
-            return Err(CommandError::Precondition("upgrade all nodes of the cluster first".into()));
+            return Err(CommandError::Precondition(
+                "upgrade all nodes of the cluster first".into(),
+            ));
         }
         let mut surveyed = None;
         if let Some(management) = &request.management {
             let uri = Uri::parse_remote(management, HTTP)
                 .map_err(|problem| invalid(format!("the management URI {problem}")))?;
             let old = Uri::parse(&request.from[0], AMQP).ok();
-            let product = old.as_ref().map_or(Product::ActiveMq, |it| Product::RabbitMq(it.vhost()));
+            let product =
+                old.as_ref().map_or(Product::ActiveMq, |it| Product::RabbitMq(it.vhost()));
             surveyed = Some(survey::fresh(&self.shared, vhost, &uri, product).await);
         }
         let survey = surveyed.as_deref().map(Result::as_ref).transpose().map_err(invalid)?;
@@ -131,14 +135,21 @@ impl Starting<'_> {
         }
         names.sort_by(|a, b| (a == names::SCHEDULER, a).cmp(&(b == names::SCHEDULER, b)));
         names.dedup();
-        if names.is_empty() { Err(invalid("there is nothing to move; name a queue")) } else { Ok(names) }
+        if names.is_empty() {
+            Err(invalid("there is nothing to move; name a queue"))
+        } else {
+            Ok(names)
+        }
     }
 
     /// The definition of the bridge that moves `name`.
     async fn keys(&self, name: &str) -> Result<Map<String, Json>, CommandError> {
         let Request { from, management, options, .. } = self.request;
         let mut keys = options.clone();
-        add(&mut keys, json!({ NAME: name, "src-protocol": self.protocol.name(), "src-uri": from }));
+        add(
+            &mut keys,
+            json!({ NAME: name, "src-protocol": self.protocol.name(), "src-uri": from }),
+        );
         keys.extend(management.clone().map(|uri| (MANAGEMENT.to_owned(), uri.into())));
         let ends = match self.protocol {
             Protocol::Mqtt => json!({ "src-topics": [name] }),
@@ -257,9 +268,8 @@ impl Starting<'_> {
             step = match step {
                 Step::Done(queue) => return Ok(queue.to_string()),
                 Step::Failed(error) => return Err(error),
-                Step::Ask(change) => {
-                    setup.answered(self.client.ask(|token| Command::Topology { token, change }).await)
-                }
+                Step::Ask(change) => setup
+                    .answered(self.client.ask(|token| Command::Topology { token, change }).await),
             };
         }
     }

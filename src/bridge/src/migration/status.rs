@@ -171,10 +171,7 @@ impl Bridges {
     }
 
     /// Nobody has checked where an imported move may connect, until an administrator resumes it.
-    fn trusted_management<'m>(
-        &self,
-        each: &'m Move,
-    ) -> Option<(&'m Uri, Product<'m>)> {
+    fn trusted_management<'m>(&self, each: &'m Move) -> Option<(&'m Uri, Product<'m>)> {
         let trust = self.shared.trust(&each.forward.plan.owner)?;
         each.management().filter(|_| trust != Trust::Policymaker)
     }
@@ -211,7 +208,8 @@ impl Bridges {
         }
         let mut surveyed = None;
         if let Some((uri, product)) = self.trusted_management(each) {
-            surveyed = Some(survey::fresh(&self.shared, &each.forward.key.vhost, uri, product).await);
+            surveyed =
+                Some(survey::fresh(&self.shared, &each.forward.key.vhost, uri, product).await);
         }
         let survey = match surveyed.as_deref().map(Result::as_ref).transpose() {
             Ok(survey) => survey,
@@ -222,7 +220,10 @@ impl Bridges {
         }
         let client = *each.clients(survey?).first()?;
         let address = client.address.as_deref().unwrap_or("an unknown address");
-        Some(format!("the {} '{}' at {address} still uses the old broker", client.role, client.name))
+        Some(format!(
+            "the {} '{}' at {address} still uses the old broker",
+            client.role, client.name
+        ))
     }
 }
 
@@ -233,11 +234,15 @@ mod tests {
     #[test]
     fn wildcards_match_as_in_activemq() {
         let topic = "topic://a.b";
-        assert!(["topic://a.b", "topic://a.*", "topic://*.b", "topic://>", "topic://a.b.>"]
-            .iter()
-            .all(|pattern| matches(pattern, topic)));
-        assert!(!["topic://a", "topic://*", "topic://a.b.*", "topic://b.>"]
-            .iter()
-            .any(|pattern| matches(pattern, topic)));
+        assert!(
+            ["topic://a.b", "topic://a.*", "topic://*.b", "topic://>", "topic://a.b.>"]
+                .iter()
+                .all(|pattern| matches(pattern, topic))
+        );
+        assert!(
+            !["topic://a", "topic://*", "topic://a.b.*", "topic://b.>"]
+                .iter()
+                .any(|pattern| matches(pattern, topic))
+        );
     }
 }

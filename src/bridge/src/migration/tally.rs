@@ -116,7 +116,8 @@ impl Tallied {
         source: Box<dyn Source>,
     ) -> Result<Box<dyn Source>, Failure> {
         let (client, notes) = load(cx).await?;
-        let mut ids = notes.iter().filter_map(|note| Some(Id::from_be_bytes(*note.key.first_chunk()?)));
+        let mut ids =
+            notes.iter().filter_map(|note| Some(Id::from_be_bytes(*note.key.first_chunk()?)));
         let inherited = ids.by_ref().take(INHERITED_MAX).collect();
         client.note(ids.map(|id| id_note(id, false)).collect()).await?;
         Ok(Box::new(Tallied {

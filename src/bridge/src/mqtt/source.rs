@@ -3,6 +3,7 @@
 //! A server answers in order, so a PINGRESP confirms the acknowledgements before its PINGREQ.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use isthmus_model::EncodingId;
@@ -18,6 +19,7 @@ use crate::context::Context;
 use crate::definition::{Input, MqttServer};
 use crate::end::{Failure, Received, Source, Work};
 use crate::message::{Id, Message, Receipt, Unread, hash};
+use crate::meter::Meter;
 
 /// The exchange at which topics of all protocols meet.
 const TOPIC_EXCHANGE: &str = "amq.topic";
@@ -47,6 +49,8 @@ struct Inbox {
     unacknowledged: BTreeMap<u64, (u16, Option<Receipt>)>,
     pongs: u64,
     message_bytes_max: u64,
+    /// For a move, what recognises the messages that a restarted server sends again, and the prefetch.
+    recent: Option<(Arc<Meter>, u16)>,
 }
 
 pub(crate) async fn open(
@@ -69,9 +73,12 @@ pub(crate) async fn open(
         topics: topics.to_vec(),
         skips_retained: terms.has_session && !is_5,
         message_bytes_max: cx.shared.message_bytes_max,
+        recent: (cx.definition.migration.as_ref())
+            .map(|_| (Arc::clone(&cx.meter), cx.definition.prefetch)),
         ..Inbox::default()
     };
     if !cx.is_test {
+        cx.meter.recent.lock().reconnect();
         note_session(cx, server, terms.has_session);
         let subscriptions = subscriptions.as_subscriptions();
         connection.send(&Packet::Subscribe(Subscribe {
@@ -196,6 +203,9 @@ impl Inbox {
         };
         let id = message.publishers_id().filter(|_| publish.qos == Qos::AtLeastOnce);
         message.receipt = Receipt { tag: self.last_tag, id };
+        if let Some((meter, prefetch)) = &self.recent {
+            message.redelivered |= meter.recent.lock().add(&message, *prefetch);
+        }
         message.check_size(self.message_bytes_max);
         message.start_expiry();
         self.unread.push(message);

@@ -62,8 +62,10 @@ impl Destination for OpenWireDestination {
                 if let Event::Response(id, result) = self.connection.event(&frame)?
                     && let Some(at) = awaited.remove(&id)
                 {
-                    verdicts[at] = result
-                        .map_or_else(|refusal| Verdict::Retry(refusal.into()), |()| Verdict::Accepted);
+                    verdicts[at] = result.map_or_else(
+                        |refusal| Verdict::Retry(refusal.into()),
+                        |()| Verdict::Accepted,
+                    );
                 }
             }
             Ok(())

@@ -249,7 +249,10 @@ impl<'g> Pump<'g> {
             match transform::apply(&self.cx, &mut message) {
                 Fate::Forward => self.lanes.push(message),
                 Fate::DeadLetter => self.rejected.push(message),
-                Fate::Drop => dropped.push(message.receipt),
+                Fate::Drop => {
+                    self.source.note_dropped(&message);
+                    dropped.push(message.receipt);
+                }
             }
         }
         self.settle(&dropped);

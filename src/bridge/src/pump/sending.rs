@@ -124,6 +124,9 @@ impl Pump<'_> {
         for (mut message, verdict) in batch.into_iter().zip(verdicts) {
             let tag = message.receipt.tag;
             let mut is_done = matches!(verdict, Verdict::Accepted | Verdict::Known);
+            if is_done {
+                self.source.note_stored(&message, verdict == Verdict::Accepted);
+            }
             match verdict {
                 Verdict::Accepted => {
                     counts.forwarded += 1;
@@ -146,6 +149,7 @@ impl Pump<'_> {
                 Verdict::Retry(failure) => match (failure.state, policy) {
                     (State::Unroutable, Unroutable::Drop) => {
                         counts.unroutable += 1;
+                        self.source.note_dropped(&message);
                         is_done = true;
                     }
                     (State::Unroutable, Unroutable::DeadLetter) => {

@@ -8,6 +8,7 @@
 //! an address in the list. Chains of bridges pass, and a pair in both directions makes no echo.
 //! It also drops a copy that a federation link has brought from the exchange that it would go to.
 
+use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::Value;
 use isthmus_model::federation::RECEIVED_FROM;
 
@@ -101,6 +102,7 @@ fn source_address(cx: &Context, message: &Message) -> Option<String> {
         }
         Input::Amqp091(uris, _) => remote_address(uris, &input.binding()?.0, key),
         Input::Amqp10(uris, topic) => topic_address(uris, topic, key),
+        Input::OpenWire(uris, _) if input.subscribes() => remote_address(uris, TOPIC_EXCHANGE, key),
         Input::Mqtt(server, _) => remote_address(&server.uris, "", key),
         _ => None,
     }
@@ -113,6 +115,9 @@ fn destination_address(cx: &Context, message: &Message) -> Option<String> {
         Output::Local(place, _) => Some(address([&cx.vhost_mark, &place.vhost, exchange, key])),
         Output::Amqp091(uris, _) => remote_address(uris, exchange, key),
         Output::Amqp10(uris, topic) => topic_address(uris, topic, key),
+        Output::OpenWire(uris, _) if !exchange.is_empty() => {
+            remote_address(uris, TOPIC_EXCHANGE, key)
+        }
         Output::Mqtt(server) => remote_address(&server.uris, "", key),
         _ => None,
     }

@@ -2,6 +2,7 @@
 //! them. They are defined as the parameter `shovel`.
 
 pub(super) mod metrics;
+pub(super) mod migrations;
 mod summaries;
 
 use std::collections::HashSet;
@@ -60,6 +61,19 @@ pub trait Bridges: crate::BridgeSource {
         user: &'a dyn User,
         bridge: (&str, &str),
         value: Option<ModelValue>,
+    ) -> BoxFuture<'a, Result<Value, CommandError>>;
+
+    /// The status of all moves, or of those of a virtual host. It asks the old brokers.
+    fn migrations<'a>(&'a self, vhost: Option<&'a str>) -> BoxFuture<'a, Vec<Value>>;
+
+    /// Starts the moves that `body` describes, or does an action to the move that `target` names.
+    fn migrate<'a>(
+        &'a self,
+        user: &'a dyn User,
+        operator: &'a Client,
+        vhost: &'a str,
+        target: Option<(&'a str, &'a str)>,
+        body: Value,
     ) -> BoxFuture<'a, Result<Value, CommandError>>;
 }
 

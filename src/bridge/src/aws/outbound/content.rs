@@ -38,7 +38,7 @@ pub(super) struct Content<'m> {
 impl<'m> Content<'m> {
     /// SQS gets a notification's envelope, and SNS the message itself.
     pub(super) fn of(message: &'m Message, service: &Service, how: &Sending) -> Content<'m> {
-        let notification = message.notification.as_deref().filter(|_| !service.is_sns);
+        let notification = message.annotations.as_deref().filter(|_| !service.is_sns);
         let body = sqs_body(notification, &message.body);
         match message.aws_head() {
             Some(head) => Content::as_sent(message, head, body, service, how),
@@ -118,7 +118,7 @@ impl<'m> Content<'m> {
         let marks = all.extract_if(.., is_mark).collect();
         let mut candidates = Candidates::new(all, marks, Vec::new());
 
-        let (label, is_plain) = (header(JMS_TYPE), message.notification.is_none());
+        let (label, is_plain) = (header(JMS_TYPE), message.annotations.is_none());
         let is_bytes = is_plain && properties.body_is_text == Some(false);
         let is_object = is_plain && properties.content_type.as_deref() == Some(JAVA_OBJECT);
         // The SQS JMS library expects base64 in all but text messages.

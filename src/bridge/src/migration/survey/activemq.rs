@@ -17,7 +17,10 @@ const READS: [(&str, &str); 6] = [
          SubscriptionName Selector NoLocal PendingQueueSize DispatchedQueueSize",
     ),
     ("endpoint=Producer,*", "ClientId ConnectionId UserName DestinationName DestinationTopic"),
-    ("endpoint=dynamicProducer,*", "ClientId ConnectionId UserName DestinationName DestinationTopic"),
+    (
+        "endpoint=dynamicProducer,*",
+        "ClientId ConnectionId UserName DestinationName DestinationTopic",
+    ),
     ("connectionViewType=*,*", "ClientId RemoteAddress"),
     ("service=JobScheduler,name=JMS", "ScheduledMessageCount"),
 ];

@@ -15,7 +15,8 @@ fn client(role: &'static str, connection: &Json) -> Option<OldClient> {
         role,
         name: names.into_iter().find_map(text).unwrap_or_default(),
         user: text(&connection["user"]),
-        address: text(&connection["peer_host"]).map(|at| format!("{at}:{}", connection["peer_port"])),
+        address: text(&connection["peer_host"])
+            .map(|at| format!("{at}:{}", connection["peer_port"])),
     })
 }
 
@@ -28,10 +29,15 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
     let (queues, consumers, connections, channels) = tokio::try_join!(
         list(format!("queues/{vhost}?columns=name,messages,exclusive,auto_delete")),
         list(format!("consumers/{vhost}")),
-        list(format!("vhosts/{vhost}/connections?columns=name,user,peer_host,peer_port,client_properties")),
-        list(format!("vhosts/{vhost}/channels?columns=connection_details.name,message_stats.publish")),
+        list(format!(
+            "vhosts/{vhost}/connections?columns=name,user,peer_host,peer_port,client_properties"
+        )),
+        list(format!(
+            "vhosts/{vhost}/channels?columns=connection_details.name,message_stats.publish"
+        )),
     )?;
-    let connections: HashMap<_, _> = connections.iter().map(|it| (it["name"].as_str(), it)).collect();
+    let connections: HashMap<_, _> =
+        connections.iter().map(|it| (it["name"].as_str(), it)).collect();
     let client_of = |role, name: &Json| client(role, connections.get(&name.as_str())?);
     let mut survey = Survey::default();
     for queue in &queues {
@@ -45,7 +51,8 @@ pub(super) async fn survey(api: &Management<'_>, vhost: &str) -> Result<Survey, 
         survey.clients.entry(queue).or_default().extend(found);
     }
     let publishing = channels.iter().filter(|it| it["message_stats"]["publish"].as_u64() > Some(0));
-    survey.publishers =
-        publishing.filter_map(|it| client_of("publisher", &it["connection_details"]["name"])).collect();
+    survey.publishers = publishing
+        .filter_map(|it| client_of("publisher", &it["connection_details"]["name"]))
+        .collect();
     Ok(survey)
 }
