@@ -4,15 +4,18 @@ mod apply;
 mod aws;
 mod existing;
 mod folder;
+mod moves;
 mod plan;
+mod progress;
 mod report;
 mod running;
 mod source;
+mod status;
 mod verify;
 
 use clap::{Args, Subcommand};
 
-use super::{ManageError, Target};
+use super::{Broker, ManageError, Target};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
@@ -31,6 +34,14 @@ enum MigrateCommand {
     /// Create a plan's users, queues and other definitions on a running Isthmus; exits with 2 if
     /// something is left to do
     Apply(apply::ApplyArgs),
+    /// Move queues from the old broker with their backlog, and keep forwarding what arrives there
+    Move(moves::MoveArgs),
+    /// Show what is left of each move, its counts and checksums, and the old broker's clients
+    Status(status::StatusArgs),
+    /// Move queues back to the old broker, and keep forwarding what arrives here
+    Rollback(moves::RollbackArgs),
+    /// Stop forwarding, once nothing is left
+    Finish(moves::FinishArgs),
 }
 
 pub(super) fn run(args: &MigrateArgs, config: &Config) -> Result<(), ManageError> {
@@ -38,5 +49,9 @@ pub(super) fn run(args: &MigrateArgs, config: &Config) -> Result<(), ManageError
     match &args.command {
         MigrateCommand::Plan(args) => plan::run(args, target.json, config),
         MigrateCommand::Apply(args) => apply::run(args, target, config),
+        MigrateCommand::Move(args) => moves::start(&Broker::new(target, config)?, args),
+        MigrateCommand::Status(args) => status::run(&Broker::new(target, config)?, args),
+        MigrateCommand::Rollback(args) => moves::roll_back(&Broker::new(target, config)?, args),
+        MigrateCommand::Finish(args) => moves::finish(&Broker::new(target, config)?, args),
     }
 }

@@ -68,7 +68,9 @@ impl SourceLogin {
         };
         let authorization = match &url.user {
             Some(user) => {
-                let credentials = format!("{user}:{}", self.password(url, user)?);
+                let in_url = url.password.as_ref().map(|password| password.0.clone());
+                let file = self.source_password_file.as_ref();
+                let credentials = format!("{user}:{}", source_password(file, in_url, user, &base)?);
                 Some(format!("Basic {}", STANDARD.encode(credentials)))
             }
             None => None,
@@ -78,23 +80,27 @@ impl SourceLogin {
             .map_err(|error| Error::new(Origin::whole(&base), error.to_string()))?;
         Ok(SourceApi { client, base, authorization })
     }
+}
 
-    /// The password of `user` at the old broker.
-    pub(super) fn password(&self, url: &ApiUrl, user: &str) -> Result<String, ManageError> {
-        if let Some(file) = &self.source_password_file {
-            return Ok(password_from_file(file)?);
-        }
-        let in_url = url.password.as_ref().map(|password| password.0.clone());
-        if let Some(password) = in_url.or_else(|| std::env::var(PASSWORD_VARIABLE).ok()) {
-            return Ok(password);
-        }
-        password_from_terminal(&format!("Password for {user} at {}", url.base)).map_err(|_| {
-            ManageError::Usage(format!(
-                "no password for {user} at the old broker: set {PASSWORD_VARIABLE} or \
-                 --source-password-file"
-            ))
-        })
+/// The password of `user` at the old broker `server`.
+pub(super) fn source_password(
+    file: Option<&PathBuf>,
+    in_url: Option<String>,
+    user: &str,
+    server: &str,
+) -> Result<String, ManageError> {
+    if let Some(file) = file {
+        return Ok(password_from_file(file)?);
     }
+    if let Some(password) = in_url.or_else(|| std::env::var(PASSWORD_VARIABLE).ok()) {
+        return Ok(password);
+    }
+    password_from_terminal(&format!("Password for {user} at {server}")).map_err(|_| {
+        ManageError::Usage(format!(
+            "no password for {user} at the old broker: set {PASSWORD_VARIABLE} or \
+             --source-password-file"
+        ))
+    })
 }
 
 pub(super) struct SourceApi {
