@@ -2,6 +2,7 @@
 
 mod activemq;
 mod artemis;
+mod aws;
 mod elasticmq;
 mod files;
 mod jms;

@@ -29,11 +29,11 @@ impl Outgoing {
     }
 
     /// As [`Outgoing::network`], but always with the proxy variables: their feature flag is in the
-    /// data, which cannot be read before the key service has answered.
+    /// data, which the command line lacks, and the broker cannot read before the key service answers.
     ///
     /// # Errors
     /// If the CA file cannot be used.
-    pub(crate) fn network_for_keys(&self) -> Result<Network, isthmus_outbound::Error> {
+    pub(crate) fn network_with_variables(&self) -> Result<Network, isthmus_outbound::Error> {
         Network::new(&self.settings).inspect(|network| network.follow_variables_while(|| true))
     }
 }

@@ -45,7 +45,7 @@ impl MasterKeys {
             warn_if_public(setting, path);
         }
         let network = || {
-            config.outgoing.network_for_keys().map_err(|error| EncryptionError::Setting {
+            config.outgoing.network_with_variables().map_err(|error| EncryptionError::Setting {
                 setting: "outgoing.ca_file",
                 what: error.to_string(),
             })

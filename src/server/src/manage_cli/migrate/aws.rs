@@ -47,7 +47,7 @@ impl AwsLogin {
 
     fn client(&self, region: &str, config: &Config) -> Result<AwsClient, Error> {
         let failed = |what: String| Error::new(Origin::whole(format!("aws://{region}")), what);
-        let network = config.outgoing.network_for_keys();
+        let network = config.outgoing.network_with_variables();
         let network = network.map_err(|error| failed(error.to_string()))?;
         let source =
             self.profile.clone().map_or(CredentialSource::Default, CredentialSource::Profile);

@@ -1,0 +1,48 @@
+//! Other brokers' configurations: nothing breaks the readers, and the settings are valid TOML.
+//!
+//! The first byte selects the kind, and NUL bytes separate the files of its folder.
+
+#![no_main]
+
+use std::path::Path;
+
+use isthmus_migrate::{Files, Kind, MemoryDisk, plan_path};
+use libfuzzer_sys::fuzz_target;
+
+fn names(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        Kind::ActiveMq => {
+            &["activemq.xml", "users.properties", "groups.properties", "login.config", "a"]
+        }
+        Kind::Artemis => &[
+            "broker.xml",
+            "artemis-users.properties",
+            "artemis-roles.properties",
+            "login.config",
+            "a",
+        ],
+        Kind::RabbitMq => &[
+            "rabbitmq.conf",
+            "advanced.config",
+            "definitions.json",
+            "enabled_plugins",
+            "conf.d/a.conf",
+        ],
+        Kind::ElasticMq => &["elasticmq.conf", "a", "b.conf"],
+        Kind::Mosquitto => &["mosquitto.conf", "acl", "passwd", "d/a.conf"],
+    }
+}
+
+fuzz_target!(|input: &[u8]| {
+    let Some((selector, content)) = input.split_first() else { return };
+    let kind = Kind::ALL[usize::from(*selector) % Kind::ALL.len()];
+    let folder = Path::new("conf");
+    let contents = content.splitn(names(kind).len(), |byte| *byte == 0);
+    let files = names(kind).iter().zip(contents).filter(|(_, bytes)| !bytes.is_empty());
+    let disk = MemoryDisk(files.map(|(name, bytes)| (folder.join(name), bytes.to_vec())).collect());
+    let files = Files { disk: &disk, variables: [("v".to_owned(), "1".to_owned())].into() };
+    let given = (*selector < 128).then_some(kind);
+    if let Ok(plan) = plan_path(folder, given, &files) {
+        assert!(plan.items.iter().all(|item| item.origin.line != Some(0)));
+    }
+});
