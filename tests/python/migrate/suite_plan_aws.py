@@ -292,6 +292,7 @@ def test_the_guide(tmp_path):
 moto_server -H 127.0.0.1 -p 5000
 ```
 ```sh
+export AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test AWS_EC2_METADATA_DISABLED=true
 {aws} sqs create-queue --queue-name billing --attributes '{json.dumps({"Policy": FROM_SNS})}'
 {aws} sns create-topic --name orders
 {aws} sns subscribe --topic-arn {SNS}:orders --protocol sqs \\

@@ -95,8 +95,10 @@ fn plan_topic(account: &mut Account<'_>, arn: &str, mut attributes: Texts, tags:
     });
     let tags = tags.unwrap_or_default();
     account.note(Outcome::Same, subject, kept(&attributes, &tags));
-    // It follows from the name, and exports do not have it.
-    attributes.remove("FifoTopic");
+    // Exports have neither the type, which follows from the name, nor defaults.
+    attributes.retain(|name, value| {
+        name != "FifoTopic" && (&**name, &**value) != ("ContentBasedDeduplication", "false")
+    });
     let topic = json!({
         "vhost": VHOST,
         "name": name_of(arn),

@@ -57,7 +57,7 @@ pub(super) fn select<'p>(
                 *selection.existing.entry(section).or_default() += 1;
             }
             let reason = match old {
-                Some(old) if section != "users" && contains(old, object) => continue,
+                Some(old) if contains(old, object) => continue,
                 _ if restricts(section, object, operator, old.is_some()) => Reason::OwnLogin,
                 Some(_) if overwrites || DECLARED.contains(&section.as_str()) => {
                     import.push(object.clone());
