@@ -127,16 +127,20 @@ pub fn plan_path(path: &Path, kind: Option<Kind>, files: &Files<'_>) -> Result<P
         })?;
         return kind.plan(&[file], files);
     }
-    files.disk.list(path).map_err(|error| failed(error.to_string()))?;
-    let folders = [path.to_owned()].into_iter().chain(SUBFOLDERS.map(|name| path.join(name)));
-    let mut unreadable = None;
-    for folder in folders {
-        let entries = entries(&folder, files);
-        if let Some(kind) = choose(&entries, kind) {
-            return plan_folder(kind, entries, files);
-        }
-        unreadable = unreadable.or(entries.into_iter().find_map(|entry| entry.file.err()));
+    files.disk.list(path).map_err(|error| match error.kind() {
+        io::ErrorKind::NotADirectory => failed("not a regular file; save it as one".to_owned()),
+        _ => failed(error.to_string()),
+    })?;
+    let paths = [path.to_owned()].into_iter().chain(SUBFOLDERS.map(|name| path.join(name)));
+    let mut folders: Vec<_> = paths.map(|folder| entries(&folder, files)).collect();
+    let chosen = |(index, entries): (usize, &Vec<Entry>)| Some((index, choose(entries, kind)?));
+    if let Some((index, kind)) = folders.iter().enumerate().find_map(chosen) {
+        let (own, mut others): (Vec<_>, Vec<_>) =
+            folders.remove(index).into_iter().partition(|entry| entry.kind == Some(kind));
+        others.extend(folders.into_iter().flatten().filter(|entry| entry.kind.is_some()));
+        return plan_folder(kind, own, &others, files);
     }
+    let unreadable = folders.into_iter().flatten().find_map(|entry| entry.file.err());
     Err(unreadable.unwrap_or_else(|| {
         failed(format!(
             "found no configuration of {} here, in conf/ or in etc/; name the file, with --kind",
@@ -174,9 +178,12 @@ fn choose(entries: &[Entry], wanted: Option<Kind>) -> Option<Kind> {
         .or_else(|| kinds().find(|kind| of(*kind).next().is_some()))
 }
 
-fn plan_folder(kind: Kind, entries: Vec<Entry>, files: &Files<'_>) -> Result<Plan, Error> {
-    let (own, others): (Vec<_>, Vec<_>) =
-        entries.into_iter().partition(|entry| entry.kind == Some(kind));
+fn plan_folder(
+    kind: Kind,
+    own: Vec<Entry>,
+    others: &[Entry],
+    files: &Files<'_>,
+) -> Result<Plan, Error> {
     let found: Vec<_> =
         own.into_iter().filter_map(|entry| entry.file.transpose()).collect::<Result<_, _>>()?;
     let disk = Recording { disk: files.disk, read: RefCell::default() };
@@ -203,7 +210,7 @@ fn note_unread(plan: &mut Plan, entry: &Entry) {
         ),
         (_, Some(kind)) => (
             Outcome::Manual,
-            format!("belongs to another broker; plan it separately with --kind {}", kind.name()),
+            format!("not part of this plan; plan it separately, with --kind {}", kind.name()),
         ),
         _ if is_vendors => {
             (Outcome::Changed, "not needed: Isthmus has its own log and web console".to_owned())

@@ -74,6 +74,7 @@ fn an_installation_is_searched() {
 fn files_outside_the_plan_are_items() {
     let contents = [
         ("c/elasticmq.conf", "include \"more\""),
+        ("c/etc/broker.xml", ""),
         ("c/log4j2.properties", ""),
         ("c/more", QUEUES),
         ("c/mosquitto.conf", "listener 1883"),
@@ -86,6 +87,7 @@ fn files_outside_the_plan_are_items() {
         ("file mosquitto.conf", Outcome::Manual, false),
         ("file notes.txt", Outcome::Changed, false),
         ("file secrets", Outcome::Manual, false),
+        ("file broker.xml", Outcome::Manual, false),
     ];
     assert_eq!(file_items(&plan), expected);
     let plan = plan_at("c", Some(Kind::Mosquitto), &contents).expect("a plan");

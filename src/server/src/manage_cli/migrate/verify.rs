@@ -7,10 +7,10 @@ use isthmus_migrate::{Origin, Outcome, Plan};
 use serde_json::{Value, json};
 use toml::Table;
 
-use crate::config::{Config, Problem, Sources};
+use crate::config::{Backend, Config, Problem, Sources};
 use crate::definitions::left_out;
-use crate::manage_cli::ManageError;
 use crate::manage_cli::definitions::paused_kind;
+use crate::manage_cli::{GUEST, ManageError};
 use crate::protocols::Protocols;
 
 /// Adds a manual item for everything that a broker would refuse. Such settings are removed, because
@@ -30,6 +30,11 @@ pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
     };
     let mut document = Document::default();
     plan.definitions.iter().for_each(|(name, value)| document.set(name, value.clone()));
+    if lacks_administrator(&document, &config) {
+        let detail = "a new broker with these files has none. Set ISTHMUS_DEFAULT_USER and \
+                      ISTHMUS_DEFAULT_PASS for its first start, or use `migrate apply`";
+        plan.note(Outcome::Changed, Origin::whole(source), "administrator", detail);
+    }
     let refused = left_out(document, &config).map_err(|error| failed(&error))?;
     for one in refused.iter().filter(|one| needs_work(one)) {
         let name = one.object.get("name").and_then(Value::as_str);
@@ -42,6 +47,14 @@ pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
         plan.note(Outcome::Manual, origin, one.described(), detail);
     }
     Ok(())
+}
+
+/// Whether the plan removes or replaces `guest`, and brings no other administrator.
+fn lacks_administrator(document: &Document, config: &Config) -> bool {
+    let replaces_guest = document.section("users").iter().any(|user| user["name"] == GUEST);
+    config.auth.backends.0 == [Backend::Internal]
+        && (replaces_guest || !config.auth.guest)
+        && document.administrator().is_none()
 }
 
 fn needs_work(one: &LeftOut) -> bool {
