@@ -15,10 +15,10 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 from moto.server import ThreadedMotoServer
-from test_plan import isthmus, manage, planned
 
 from broker import Broker, binary
 from helpers import eventually
+from test_plan import isthmus, manage, planned
 
 ROOT = Path(__file__).resolve().parents[3]
 REGION, ACCOUNT = "eu-west-1", "123456789012"

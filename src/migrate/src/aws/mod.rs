@@ -62,7 +62,7 @@ impl Account<'_> {
     }
 
     fn error(&self, action: &str, failure: &Failure) -> Error {
-        Error::new(self.origin.clone(), format!("{action} failed: {}", failure.advice(action)))
+        Error::new(self.origin.clone(), failure.advice(action))
     }
 
     /// The result of a call. A refusal becomes an item, and only a lost connection ends the plan.
