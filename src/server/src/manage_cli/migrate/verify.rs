@@ -30,7 +30,8 @@ pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
     };
     let mut document = Document::default();
     plan.definitions.iter().for_each(|(name, value)| document.set(name, value.clone()));
-    if lacks_administrator(&document, &config) {
+    let is_reported = plan.items.iter().any(|item| item.subject == "administrator");
+    if !is_reported && lacks_administrator(&document, &config) {
         let detail = "a new broker with these files has none. Set ISTHMUS_DEFAULT_USER and \
                       ISTHMUS_DEFAULT_PASS for its first start, or use `migrate apply`";
         plan.note(Outcome::Changed, Origin::whole(source), "administrator", detail);
