@@ -5,6 +5,7 @@ mod artemis;
 mod aws;
 mod elasticmq;
 mod files;
+mod inspect;
 mod jms;
 mod mosquitto;
 mod rabbitmq;

@@ -9,6 +9,7 @@ mod keys;
 mod ldap;
 mod listeners;
 mod objects;
+mod permissions;
 mod plugins;
 mod running;
 mod settings;

@@ -10,7 +10,8 @@ use super::source::{Source, is_name};
 use crate::Outcome::{self, Changed, Manual, Same, Unsupported};
 use crate::{Error, Plan};
 
-const BUILT_IN: [&str; 5] = ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
+pub(super) const BUILT_IN: [&str; 5] =
+    ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
 
 /// The beginnings of the names that Amazon MQ gives its own users and policies.
 const OF_AMAZON: [&str; 3] =

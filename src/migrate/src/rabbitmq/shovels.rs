@@ -88,7 +88,11 @@ impl Shovel<'_> {
             match (end, key) {
                 ("", "source" | "sources") => self.options("src", value),
                 ("", "destination" | "destinations") => self.options("dest", value),
-                ("", "ack_mode" | "reconnect_delay") => self.set(key, value),
+                ("", "reconnect_delay") => self.set(key, value),
+                ("", "ack_mode") => {
+                    let mode = value.text().unwrap_or_default().replace('_', "-");
+                    self.value.insert("ack-mode".to_owned(), mode.into());
+                }
                 ("src" | "dest", "uris" | "brokers" | "broker") => {
                     self.set(&format!("{end}-uri"), value)
                 }

@@ -39,6 +39,9 @@ pub(super) fn format(file: &SourceFile) -> Option<Format> {
     {
         return Some(Format::Erlang);
     }
+    if name == "definitions.json" {
+        return Some(Format::Definitions);
+    }
     let is_json = first.starts_with('{') && !first.starts_with("{{") && !first.starts_with("{%");
     if is_json {
         let words =

@@ -1,12 +1,12 @@
-//! Users: the default user, passwords, `loopback_users`, anonymous clients, and permissions that would
-//! grant more in Isthmus.
+//! Users: the default user, passwords, `loopback_users` and anonymous clients.
 
 use std::collections::HashMap;
 
 use isthmus_auth::{GUEST, HashMemory, PasswordHash};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::definitions::Object;
+use super::permissions;
 use super::source::Source;
 use crate::conf::{self, Entry, Listeners};
 use crate::{Outcome, Plan};
@@ -40,16 +40,7 @@ pub(super) fn plan(
             );
         }
     }
-    let has_subscribers = ["mqtt", "mqtts", "stomp", "stomps", "any", "anys", "http", "https"]
-        .iter()
-        .any(|name| listeners.is_open(name));
-    for object in objects.iter_mut() {
-        if object.is("topic_permissions") {
-            escape_variables(object);
-        } else if object.is("permissions") && has_subscribers {
-            withhold_subscriptions(object);
-        }
-    }
+    permissions::narrow(listeners, objects);
     for protocol in ["mqtt", "stomp"] {
         anonymous(source, protocol, listeners, objects, plan);
     }
@@ -137,40 +128,6 @@ fn hash_password(user: &mut Object) {
         }
         None => user.note(Outcome::Manual, "its password is too long or not text; set another"),
     }
-}
-
-/// `%u` and `%c` are variables only in Isthmus.
-fn escape_variables(permission: &mut Object) {
-    for field in ["write", "read"] {
-        if let Value::String(pattern) = &mut permission.value[field] {
-            *pattern = pattern.replace("%u", r"\x25u").replace("%c", r"\x25c");
-        }
-    }
-}
-
-/// In RabbitMQ a subscriber needs write permission on its queue. Over MQTT and STOMP, Isthmus asks only for
-/// read permission on the exchange.
-fn withhold_subscriptions(permission: &mut Object) {
-    let is_nothing = |pattern| ["", "^$"].contains(&pattern);
-    if !is_nothing(permission.text("write")) || is_nothing(permission.text("read")) {
-        return;
-    }
-    let read = permission.text("read");
-    if regex::Regex::new(read).is_ok_and(|pattern| {
-        !["amq.topic", "amq.direct", "amq.fanout", "amq.headers", "amq.match"]
-            .iter()
-            .any(|name| pattern.is_match(name))
-    }) {
-        return;
-    }
-    permission.value["read"] =
-        format!(r"^(?!amq\.(?:topic|direct|fanout|headers|match|mqtt\.system)$)(?s:.*?)(?:{read})")
-            .into();
-    permission.note(
-        Outcome::Manual,
-        "read now excludes the built-in exchanges: over MQTT and STOMP it would allow subscriptions, \
-         which RabbitMQ refuses without write. Exclude your own exchanges too",
-    );
 }
 
 /// Clients without credentials get a copy of the default user that has no tags, and no password.

@@ -1,0 +1,86 @@
+//! Permissions that would grant more in Isthmus than in RabbitMQ.
+
+use std::collections::{BTreeSet, HashMap};
+
+use regex::Regex;
+use serde_json::Value;
+
+use super::definitions::Object;
+use super::objects::BUILT_IN;
+use crate::Outcome;
+use crate::conf::Listeners;
+
+/// With more exchanges in a virtual host, only the built-in ones are excluded: the cost is their
+/// number times that of the users.
+const EXCHANGES_MAX: usize = 200;
+
+/// The listeners that serve MQTT or STOMP.
+const SUBSCRIBING: [&str; 8] = ["mqtt", "mqtts", "stomp", "stomps", "any", "anys", "http", "https"];
+
+pub(super) fn narrow(listeners: &Listeners<'_>, objects: &mut [Object]) {
+    let has_subscribers = SUBSCRIBING.iter().any(|name| listeners.is_open(name));
+    let exchanges = exchanges(objects);
+    for object in objects {
+        if object.is("topic_permissions") {
+            escape_variables(object);
+        } else if object.is("permissions") && has_subscribers {
+            let own = exchanges.get(object.text("vhost"));
+            withhold_subscriptions(object, own.unwrap_or(&BTreeSet::new()));
+        }
+    }
+}
+
+/// By virtual host, without those that have a queue's name.
+fn exchanges(objects: &[Object]) -> HashMap<String, BTreeSet<String>> {
+    let mut exchanges: HashMap<String, BTreeSet<String>> = HashMap::new();
+    for exchange in objects.iter().filter(|object| object.is("exchanges")) {
+        exchanges
+            .entry(exchange.text("vhost").to_owned())
+            .or_default()
+            .insert(exchange.text("name").to_owned());
+    }
+    for queue in objects.iter().filter(|object| object.is("queues")) {
+        exchanges.get_mut(queue.text("vhost")).map(|names| names.remove(queue.text("name")));
+    }
+    exchanges
+}
+
+/// `%u` and `%c` are variables only in Isthmus.
+fn escape_variables(permission: &mut Object) {
+    for field in ["write", "read"] {
+        if let Some(Value::String(pattern)) = permission.value.get_mut(field) {
+            *pattern = pattern.replace("%u", r"\x25u").replace("%c", r"\x25c");
+        }
+    }
+}
+
+/// In RabbitMQ, a subscriber needs permissions on its queue. Over MQTT and STOMP, Isthmus asks only for
+/// read permission on the exchange.
+fn withhold_subscriptions(permission: &mut Object, own: &BTreeSet<String>) {
+    let has = |field| !["", "^$"].contains(&permission.text(field));
+    let (has_write, read) = (has("write"), permission.text("read").to_owned());
+    if !has("read") || has_write && has("configure") {
+        return;
+    }
+    let is_listed = own.len() <= EXCHANGES_MAX;
+    let names = BUILT_IN.into_iter().chain(["amq.mqtt.system"]);
+    let names = names.chain(own.iter().filter(|_| is_listed).map(String::as_str));
+    // A pattern with look-around may match any of them.
+    let pattern = Regex::new(&read).ok();
+    let readable =
+        names.filter(|name| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)));
+    let readable: Vec<String> = readable.map(regex::escape).collect();
+    if !has_write && !readable.is_empty() {
+        permission.value["read"] =
+            format!("^(?!(?:{})$)(?s:.*?)(?:{read})", readable.join("|")).into();
+        let detail = "read excludes the exchanges, because it would allow MQTT and STOMP subscriptions; \
+                      exclude those that you add, too";
+        permission.note(Outcome::Changed, detail);
+    }
+    // With write it may bind an existing queue, which needs read permission on the exchange.
+    if !is_listed || has_write && !readable.is_empty() {
+        let detail = "over MQTT and STOMP it can subscribe to the exchanges that read matches, without \
+                      permissions on a queue; narrow read if it must not";
+        permission.note(Outcome::Manual, detail);
+    }
+}
