@@ -282,3 +282,35 @@ fn a_user_without_write_gets_no_subscriptions() {
         r"^(?!(?:orders\.in)$)(?s:.*?)(?:^orders)"
     );
 }
+
+#[test]
+fn files_that_rabbitmq_does_not_read_add_nothing() {
+    let users = |name| json!({ "vhosts": [], "users": [{ "name": name }] }).to_string();
+    let plan = plan(&[
+        ("rabbitmq.conf", "listeners.tcp = none\nload_definitions = /etc/rabbitmq/live.json"),
+        ("rabbitmq.conf.bak", "mqtt.listeners.tcp.1 = 1"),
+        ("test.conf", "stomp.listeners.tcp.1 = 2"),
+        ("live.json", &users("app")),
+        ("test.json", &users("tester")),
+    ]);
+    assert_eq!(names(&plan, "users"), ["app"]);
+    assert_eq!([setting(&plan, "listeners.mqtt"), setting(&plan, "listeners.stomp")], ["off"; 2]);
+    for name in ["rabbitmq.conf.bak", "test.conf", "test.json"] {
+        assert_eq!(item(&plan, name).outcome, Outcome::Manual);
+    }
+}
+
+#[test]
+fn an_unresolved_topic_permission_leaves_no_exchange_unrestricted() {
+    for (user, exchange) in [("a", "${EXCHANGE}"), ("${USER}", "e")] {
+        let definitions = json!({
+            "users": [{ "name": "a" }],
+            "permissions": [{ "user": "a", "vhost": "/", "configure": "", "write": ".*", "read": "" }],
+            "topic_permissions": [{ "user": user, "vhost": "/", "exchange": exchange, "write": "^a", "read": "" }],
+        });
+        assert!(
+            defined(&plan(&[("definitions.json", &definitions.to_string())]), "permissions")
+                .is_empty()
+        );
+    }
+}

@@ -122,20 +122,9 @@ pub(super) fn read(
         else {
             continue;
         };
-        if object.is("topic_permissions") {
-            // Without it the exchange would be unrestricted.
-            refuse_all_keys(object);
-            object.note(Outcome::Manual, format!("allows no routing key: it {problem}"));
-        } else {
-            object.leave_out(Outcome::Manual, &format!("it {problem}"));
-        }
+        object.leave_out(Outcome::Manual, &format!("it {problem}"));
     }
     Ok(objects)
-}
-
-pub(super) fn refuse_all_keys(permission: &mut Object) {
-    permission.value["write"] = "".into();
-    permission.value["read"] = "".into();
 }
 
 /// The objects of a document. What is not an object gets its item at once.

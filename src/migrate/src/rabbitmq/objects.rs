@@ -5,7 +5,8 @@ use std::collections::{HashMap, HashSet};
 use isthmus_definitions::{Document, LeftOut, LeftOutCode, preview};
 use serde_json::{Map, Value, json};
 
-use super::definitions::{Object, SECTIONS, refuse_all_keys};
+use super::definitions::{Object, SECTIONS};
+use super::permissions;
 use super::source::{Source, is_name};
 use crate::Outcome::{self, Changed, Manual, Same, Unsupported};
 use crate::{Error, Plan};
@@ -24,6 +25,7 @@ pub(super) fn plan(
 ) -> Result<(), Error> {
     objects.iter_mut().filter(|object| !object.is_dropped).for_each(classify);
     check(&mut objects, source)?;
+    permissions::drop_unrestricted(&mut objects);
     drop_dangling_bindings(&mut objects);
     for object in objects {
         let outcome = object.notes.iter().map(|(outcome, _)| *outcome).max().unwrap_or(Same);
@@ -203,7 +205,6 @@ fn check(objects: &mut [Object], source: &Source) -> Result<(), Error> {
     for one in left_out.map_err(|error| Error::new(source.origin.clone(), error.to_string()))? {
         by_object.entry(identity(&one.section, &one.object)).or_default().push(one);
     }
-    let mut unrestricted = HashSet::new();
     for object in objects.iter_mut().filter(|object| !object.is_dropped && !by_object.is_empty()) {
         let found = object
             .value
@@ -211,15 +212,6 @@ fn check(objects: &mut [Object], source: &Source) -> Result<(), Error> {
             .and_then(|fields| by_object.get(&identity(object.section, fields)));
         for left_out in found.into_iter().flatten() {
             adapt(object, left_out);
-        }
-        if object.section == "topic_permissions" && object.is_dropped {
-            unrestricted.insert((object.text("user").to_owned(), object.text("vhost").to_owned()));
-        }
-    }
-    for object in objects.iter_mut().filter(|object| object.is("permissions")) {
-        if unrestricted.contains(&(object.text("user").to_owned(), object.text("vhost").to_owned()))
-        {
-            object.leave_out(Manual, "a topic permission that restricts it is invalid");
         }
     }
     Ok(())
@@ -246,7 +238,8 @@ fn adapt(object: &mut Object, left_out: &LeftOut) {
             object.note(Manual, format!("{reason}; {}", left_out.action))
         }
         ("topic_permissions", _) => {
-            refuse_all_keys(object);
+            object.value["write"] = "".into();
+            object.value["read"] = "".into();
             object.note(Manual, format!("allows no routing key: {reason}"));
         }
         ("users", Some("password_hash")) => {

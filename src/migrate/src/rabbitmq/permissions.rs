@@ -1,6 +1,6 @@
 //! Permissions that would grant more in Isthmus than in RabbitMQ.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use regex::Regex;
 use serde_json::Value;
@@ -9,6 +9,7 @@ use super::definitions::Object;
 use super::objects::BUILT_IN;
 use crate::Outcome;
 use crate::conf::Listeners;
+use crate::conf::placeholders::Syntax;
 
 /// With more exchanges in a virtual host, only the built-in ones are excluded: the cost is their
 /// number times that of the users.
@@ -26,6 +27,30 @@ pub(super) fn narrow(listeners: &Listeners<'_>, objects: &mut [Object]) {
         } else if object.is("permissions") && has_subscribers {
             let own = exchanges.get(object.text("vhost"));
             withhold_subscriptions(object, own.unwrap_or(&BTreeSet::new()));
+        }
+    }
+}
+
+/// Drops the permissions that a topic permission would have restricted, if that is not imported.
+pub(super) fn drop_unrestricted(objects: &mut [Object]) {
+    // An unknown user or virtual host may be any.
+    let known = |object: &Object, field| {
+        let name = object.text(field);
+        (!name.is_empty() && Syntax::Bracketed.unresolved(name, true).is_none())
+            .then(|| name.to_owned())
+    };
+    let dropped =
+        objects.iter().filter(|object| object.section == "topic_permissions" && object.is_dropped);
+    let dropped: HashSet<_> =
+        dropped.map(|object| (known(object, "user"), known(object, "vhost"))).collect();
+    for object in objects.iter_mut().filter(|object| object.is("permissions")) {
+        let [users, vhosts] =
+            ["user", "vhost"].map(|field| [None, Some(object.text(field).to_owned())]);
+        if users
+            .iter()
+            .any(|user| vhosts.iter().any(|vhost| dropped.contains(&(user.clone(), vhost.clone()))))
+        {
+            object.leave_out(Outcome::Manual, "neither is a topic permission that restricts it");
         }
     }
 }

@@ -135,35 +135,46 @@ impl Source {
         let mut all: Vec<_> =
             found.iter().map(|file| (format(file).unwrap_or(Format::Conf), file.clone())).collect();
         let is_main = |file: &SourceFile| file.name().starts_with("rabbitmq.conf");
-        if let Some(main) = found.iter().find(|file| is_main(file)) {
-            all.extend(companions(main, files)?);
-        }
-        all.sort_by_key(|(format, file)| (*format, !is_main(file)));
-        let first = all.first().map(|(_, file)| file.clone());
-        let first = first.ok_or_else(|| Error::new(Origin::whole("rabbitmq.conf"), "not found"))?;
-        let mut source = Source::new(first.origin());
-        source.is_complete =
-            all.iter().any(|(format, file)| *format == Format::Conf || is_main(file));
-        for (format, file) in &all {
-            // Such as `rabbitmq.conf.bak`.
-            let is_copy = |(_, other): &(Format, SourceFile)| {
+        let main = found.iter().find(|file| is_main(file));
+        // Files of another environment, or `rabbitmq.conf.bak`, must not add their users or listeners.
+        all.retain(|(format, file)| {
+            let is_copy_of = |other: &SourceFile| {
                 file.name()
                     .strip_prefix(other.name())
                     .is_some_and(|rest| rest.starts_with(['.', '~', '-']))
             };
-            if all.iter().any(is_copy) {
-                plan.note(
-                    Outcome::Manual,
-                    file.origin(),
-                    file.name(),
-                    "is not planned, because it looks like a copy",
-                );
-                continue;
-            }
+            let is_usual = is_main(file)
+                || file.name().starts_with("advanced.config")
+                || *format > Format::Erlang;
+            (is_usual || main.is_none()) && !found.iter().any(is_copy_of)
+        });
+        all.extend(main.map(|main| companions(main, files)).transpose()?.into_iter().flatten());
+        all.sort_by_key(|(format, file)| (*format, !is_main(file)));
+        let (_, first) =
+            all.first().ok_or_else(|| Error::new(Origin::whole("rabbitmq.conf"), "not found"))?;
+        let mut source = Source::new(first.origin());
+        source.is_complete =
+            main.is_some() || all.iter().any(|(format, _)| *format == Format::Conf);
+        let (settings, exports) =
+            all.split_at(all.partition_point(|(format, _)| *format < Format::Definitions));
+        for (format, file) in settings {
             source.read_file(*format, file, files, plan, 0)?;
         }
-        for key in DEFINITIONS {
-            source.load_definitions(key, &first, files, plan)?;
+        let mut paths = Vec::new();
+        for entry in DEFINITIONS.into_iter().filter_map(|key| source.get(key)) {
+            paths.push(named_definitions(entry, first, files, !exports.is_empty()));
+        }
+        source.has_definitions = !paths.is_empty();
+        let mut paths = paths.concat();
+        if paths.is_empty() {
+            paths.extend(exports.iter().map(|(_, file)| file.path.clone()));
+        }
+        for path in paths {
+            source.read_file(Format::Definitions, &files.read(&path)?, files, plan, 0)?;
+        }
+        for file in found.iter().filter(|file| !source.seen.contains(&file.path)) {
+            let detail = "is not planned, because RabbitMQ does not read it; plan it separately if you need it";
+            plan.note(Outcome::Manual, file.origin(), file.name(), detail);
         }
         Ok(source)
     }
@@ -242,31 +253,31 @@ impl Source {
         }
         paths.unwrap_or_default()
     }
+}
 
-    fn load_definitions(
-        &mut self,
-        key: &str,
-        from: &SourceFile,
-        files: &Files<'_>,
-        plan: &mut Plan,
-    ) -> Result<(), Error> {
-        let had_definitions = self.has_definitions;
-        let Some(entry) = self.get(key) else { return Ok(()) };
-        let paths = entry.text().and_then(|named| match files.find(named, from) {
-            Some(path) => Some(vec![path]),
-            None => Some(listed(&files.find_directory(named, from)?, ".json", files)),
-        });
-        match &paths {
-            Some(_) => entry.say(Outcome::Same, "its objects are planned"),
-            None if had_definitions => entry.say(Outcome::Changed, "was not found; the definitions in this folder are planned instead"),
-            None => entry.say(Outcome::Manual, "was not found, so users and queues are missing; copy it next to this file and plan again"),
+/// The file that `entry` names, or the files of that directory.
+fn named_definitions(
+    entry: &Entry,
+    from: &SourceFile,
+    files: &Files<'_>,
+    has_exports: bool,
+) -> Vec<PathBuf> {
+    let paths = entry.text().and_then(|named| match files.find(named, from) {
+        Some(path) => Some(vec![path]),
+        None => Some(listed(&files.find_directory(named, from)?, ".json", files)),
+    });
+    let (outcome, detail) = match paths {
+        Some(_) => (Outcome::Same, "its objects are planned"),
+        None if has_exports => {
+            (Outcome::Changed, "was not found; the definitions in this folder are planned instead")
         }
-        self.has_definitions = true;
-        for path in paths.unwrap_or_default() {
-            self.read_file(Format::Definitions, &files.read(&path)?, files, plan, 0)?;
-        }
-        Ok(())
-    }
+        None => (
+            Outcome::Manual,
+            "was not found, so users and queues are missing; copy it next to this file and plan again",
+        ),
+    };
+    entry.say(outcome, detail);
+    paths.unwrap_or_default()
 }
 
 /// Whether a virtual host or an exchange can have this name.
