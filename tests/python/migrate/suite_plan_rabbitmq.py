@@ -200,7 +200,8 @@ def old(tmp_path_factory):
             channel.queue_declare("private", exclusive=True)
             channel.basic_consume("amq.rabbitmq.reply-to", print, auto_ack=True)
             eventually(lambda: api(server, "queues/shop/orders").get("messages") == 2
-                       and any("protocol" in each for each in api(server, "connections")), 30)
+                       and any(each["user"] == "admin" and each.get("channels") == 1
+                               for each in api(server, "connections")), 30)
             server.consumers = api(server, "consumers") + api(server, "channels")
             url = f"http://admin:admin-password@127.0.0.1:{server.more_ports[0]}"
             server.plan = Plan(url, tmp_path_factory.mktemp("running") / "plan")
