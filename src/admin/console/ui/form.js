@@ -122,6 +122,48 @@ export function jsonField(label, { value: initial = '', hint, placeholder, rows 
   return { node: field(label, input, hint), input, value }
 }
 
+/**
+ * Rows of inputs that the user adds and removes.
+ * @template Item
+ * @param {string} what one of them: "tag"
+ * @param {Partial<Item>[]} initial
+ * @param {(item: Partial<Item>) => { inputs: HTMLElement[], read: () => Item }} build makes one row
+ */
+export function rowsField(what, initial, build) {
+  /** @type {Set<() => Item>} */
+  const readers = new Set()
+  const rows = el('div', { class: 'pairs' })
+  const changed = () => rows.dispatchEvent(new Event('input', { bubbles: true }))
+
+  /** @param {Partial<Item>} item */
+  function add(item) {
+    const { inputs, read } = build(item)
+    const line = el('div', {}, ...inputs,
+      el('button', { type: 'button', class: 'icon-button', 'aria-label': `Remove ${what}`, onclick: () => {
+        readers.delete(read)
+        line.remove()
+        adder.focus()
+        changed()
+      } }, icon('close')))
+    readers.add(read)
+    rows.append(line)
+    changed()
+    return inputs[0]
+  }
+
+  /** @param {Partial<Item>[]} items */
+  function reset(items) {
+    readers.clear()
+    rows.replaceChildren()
+    items.forEach(add)
+  }
+
+  const adder = el('button', { type: 'button', class: 'quiet', onclick: () => add({}).focus() },
+    icon('plus'), `Add ${what}`)
+  reset(initial)
+  return { node: el('div', { class: 'pairs-field' }, rows, adder), reset, value: () => [...readers].map((read) => read()) }
+}
+
 /** @typedef {{ name: string, value: string, type: string }} Pair */
 
 /**
@@ -131,32 +173,18 @@ export function jsonField(label, { value: initial = '', hint, placeholder, rows 
  * @param {string[]} [types] offered for each value; the first is the default
  */
 export function pairsField(what, initial = [], types = []) {
-  /** @type {Set<() => Pair>} */
-  const readers = new Set()
-  const rows = el('div', { class: 'pairs' })
   const title = what[0].toUpperCase() + what.slice(1)
-
-  /** @param {Partial<Pair>} pair */
-  function add(pair) {
+  const rows = rowsField(what, initial, (pair) => {
     const name = el('input', { 'aria-label': `${title} name`, placeholder: 'Name', value: pair.name,
       autocapitalize: 'none', spellcheck: 'false' })
     const text = el('input', { 'aria-label': `${title} value`, placeholder: 'Value', value: pair.value })
     const type = select({ 'aria-label': `${title} type` }, types, pair.type)
-    const read = () => ({ name: name.value.trim(), value: text.value, type: type.value })
-    const line = el('div', {}, name, text, types.length > 0 && type,
-      el('button', { type: 'button', class: 'icon-button', 'aria-label': `Remove ${what}`, onclick: () => {
-        readers.delete(read)
-        line.remove()
-        adder.focus()
-        rows.dispatchEvent(new Event('input', { bubbles: true }))
-      } }, icon('close')))
-    readers.add(read)
-    rows.append(line)
-    return name
-  }
+    return { inputs: types.length > 0 ? [name, text, type] : [name, text],
+      read: () => ({ name: name.value.trim(), value: text.value, type: type.value }) }
+  })
 
   function value() {
-    const all = [...readers].map((read) => read()).filter(({ name, value }) => name || value)
+    const all = rows.value().filter(({ name, value }) => name || value)
     const names = new Set()
     for (const { name, value } of all) {
       if (!name) throw new Error(`The ${what} with the value “${value}” needs a name.`)
@@ -166,10 +194,7 @@ export function pairsField(what, initial = [], types = []) {
     return all
   }
 
-  const adder = el('button', { type: 'button', class: 'quiet', onclick: () => add({}).focus() },
-    icon('plus'), `Add ${what}`)
-  initial.forEach(add)
-  return { node: el('div', { class: 'pairs-field' }, rows, adder), value }
+  return { node: rows.node, value }
 }
 
 /**

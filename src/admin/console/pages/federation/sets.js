@@ -5,8 +5,7 @@ import { el, field, select } from '../../dom.js'
 import { actions, button } from '../../ui/button.js'
 import { card, emptyState } from '../../ui/card.js'
 import { ask } from '../../ui/dialog.js'
-import { row, section, vhostField } from '../../ui/form.js'
-import { icon } from '../../ui/icons.js'
+import { row, rowsField, section, vhostField } from '../../ui/form.js'
 import { localList } from '../../ui/list.js'
 import { may } from '../../user.js'
 import { inVhost } from './model.js'
@@ -54,40 +53,17 @@ export function setsTab(upstreams) {
 
 /** @param {Entry[]} initial @param {() => string[]} names of the upstreams to offer */
 function entriesField(initial, names) {
-  /** @type {Set<() => Entry>} */
-  const readers = new Set()
-  const rows = el('div', { class: 'pairs set-entries' })
-
-  /** @param {Entry} entry */
-  function add(entry) {
+  const rows = rowsField('upstream', initial, (/** @type {Entry} */ entry) => {
     const offered = new Set([...names(), ...entry.upstream ? [entry.upstream] : []])
     const upstream = select({ 'aria-label': 'Upstream', required: true }, [...offered], entry.upstream)
     const [exchange, queue] = /** @type {const} */ (['exchange', 'queue']).map((key) => el('input', { value: entry[key],
       'aria-label': `Upstream ${key}`, placeholder: `Upstream ${key} (optional)`, autocapitalize: 'none', spellcheck: 'false' }))
+    /** @returns {Entry} */
     const read = () => ({ ...entry, upstream: upstream.value, exchange: exchange.value || undefined, queue: queue.value || undefined })
-    const line = el('div', {}, upstream, exchange, queue,
-      el('button', { type: 'button', class: 'icon-button', 'aria-label': 'Remove upstream', onclick: () => {
-        readers.delete(read)
-        line.remove()
-        adder.focus()
-        rows.dispatchEvent(new Event('input', { bubbles: true }))
-      } }, icon('close')))
-    readers.add(read)
-    rows.append(line)
-    rows.dispatchEvent(new Event('input', { bubbles: true }))
-    return upstream
-  }
-
-  /** @param {Entry[]} entries */
-  function reset(entries) {
-    readers.clear()
-    rows.replaceChildren()
-    entries.forEach(add)
-  }
-
-  const adder = el('button', { type: 'button', class: 'quiet', onclick: () => add({}).focus() }, icon('plus'), 'Add upstream')
-  reset(initial)
-  return { node: el('div', { class: 'pairs-field' }, rows, adder), reset, value: () => [...readers].map((read) => read()) }
+    return { inputs: [upstream, exchange, queue], read }
+  })
+  rows.node.classList.add('set-entries')
+  return rows
 }
 
 /** @param {Upstream[]} upstreams @param {UpstreamSet} [stored] the set to edit */
