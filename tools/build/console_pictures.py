@@ -1,4 +1,4 @@
-"""Takes the screenshots of the manual, of a broker that `isthmus demo` fills, and of a mesh."""
+"""Takes the screenshots of the manual: of `isthmus demo`, a mesh and a migration."""
 
 import os
 import signal
@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from broker import Broker, binary
-from members import Mesh
+from members import Member, Mesh
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -69,6 +69,33 @@ def of_mesh() -> None:
             raise subprocess.CalledProcessError(browser.returncode, command)
 
 
+def of_migration() -> None:
+    """One queue has a consumer at the old broker, one is full here, and one is rolled back."""
+    backlogs = {"emails": 9_000, "invoices": 0, "orders": 12_480, "payments": 2_150}
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Member(Path(directory) / "old") as old,
+        Member(Path(directory) / "new") as new,
+        old.channel() as channel,
+    ):
+        for queue, count in backlogs.items():
+            limits = {"x_max_length": 5_000, "x_overflow": "reject-publish"}
+            new.declare(queue, **limits if queue == "emails" else {})
+            old.declare(queue)
+            old.publish(queue, [b"{}"] * count)
+        channel.basic_consume("invoices", lambda *_: None)
+        management = f"http://guest:guest@127.0.0.1:{old.ports['http']}"
+        request = {"from": [old.uri()], "management": management, "all": True}
+        new.api("POST", "migrations/{vhost}", request)
+        for queue in ("orders", "payments"):
+            new.wait_count(queue, backlogs[queue])
+        new.api("POST", "migrations/{vhost}/payments/rollback", {})
+        old.wait_count("payments", backlogs["payments"])
+        address = f"http://127.0.0.1:{new.ports['http']}/"
+        subprocess.run(screenshots(address, "migration"), check=True)
+
+
 if __name__ == "__main__":
     of_demo()
     of_mesh()
+    of_migration()

@@ -18,8 +18,8 @@ const TIMEOUT_MS = 30_000
  * Only an answer beside `api/login` can renew the cookie, and the page of a queue, say, asks for none.
  */
 const RENEW_EVERY_MS = 900_000
-/** Imports of large definitions take minutes. */
-const IMPORT_TIMEOUT_MS = 600_000
+/** Importing large definitions and starting many moves take minutes. */
+const LONG_TIMEOUT_MS = 600_000
 
 /** @typedef {{ name: string, tags: string[] }} User */
 
@@ -191,10 +191,10 @@ async function send(method, target, body) {
   /** @type {Record<string, string>} */
   const headers = { ...CONSOLE }
   if (body !== undefined) headers['content-type'] = 'application/json'
-  const isImport = method === 'POST' && target.startsWith('definitions')
+  const isLong = method === 'POST' && /^(definitions|migrations)/.test(target)
   const answer = await reach(`api/${safe(target)}`, {
     method, headers, body: typeof body === 'string' ? body : JSON.stringify(body),
-    signal: AbortSignal.timeout(isImport ? IMPORT_TIMEOUT_MS : TIMEOUT_MS),
+    signal: AbortSignal.timeout(isLong ? LONG_TIMEOUT_MS : TIMEOUT_MS),
   })
   const text = await answer.text()
   const json = parsed(text)

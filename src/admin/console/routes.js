@@ -18,6 +18,8 @@ import { deliveryStreams } from './pages/firehose/delivery-streams.js'
 import { flow } from './pages/flow/flow.js'
 import { dataStream } from './pages/kinesis/data-stream.js'
 import { dataStreams } from './pages/kinesis/data-streams.js'
+import { migration } from './pages/migration/migration.js'
+import { move } from './pages/migration/move.js'
 import { application } from './pages/mobile/application.js'
 import { mobile } from './pages/mobile/mobile.js'
 import { device } from './pages/mqtt/device.js'
@@ -76,6 +78,7 @@ export const PAGES = [
     open: (r) => r.names.length > 1 ? deliveryStream(r) : deliveryStreams() },
   { page: 'bridges', label: 'Bridges', icon: 'bridge', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },
   { page: 'federation', label: 'Federation', icon: 'mesh', open: federation },
+  { page: 'migration', label: 'Migration', icon: 'arrow', open: (r) => r.names.length > 1 ? move(r) : migration() },
   { page: 'scheduled', label: 'Scheduled', icon: 'clock', open: scheduled },
   { page: 'transactions', label: 'Transactions', icon: 'transaction', open: transactions },
   { page: 'mobile', label: 'SMS and push', icon: 'phone',

@@ -11,6 +11,7 @@ import { announce } from './toast.js'
  * @property {'POST' | 'PUT' | 'DELETE'} method
  * @property {string} path
  * @property {unknown} [body]
+ * @property {unknown} [redacted] the body without its secrets, for the command
  * @property {string} [file] where the body comes from, if it is too long for a command
  */
 
@@ -23,6 +24,8 @@ import { announce } from './toast.js'
  * @property {boolean} [isWide]
  * @property {string} [typed] a name that must be typed first
  * @property {() => Request[]} requests what is sent, in order; read again whenever a field changes
+ * @property {boolean} [isBatch] the requests are independent: a refusal becomes an answer, as an `ApiError`,
+ *   and closing the dialog skips the rest
  * @property {string} done what is said afterwards; nothing if it is empty
  * @property {(answers: any[]) => string | null} [check] why it did not do what it was for, though the
  *   broker refused nothing
@@ -33,12 +36,12 @@ import { announce } from './toast.js'
  * A command that sends `request`. The password is asked for by curl.
  * @param {Request} request
  */
-function command({ method, path, body, file }) {
+function command({ method, path, body, redacted, file }) {
   const quoted = (/** @type {string} */ text) => `'${text.replaceAll("'", "'\\''")}'`
   const url = new URL(`api/${path}`, document.baseURI)
   const data = file !== undefined
     ? ` -H 'content-type: application/json' --data-binary ${quoted(`@${file}`)}`
-    : body === undefined ? '' : ` -d ${quoted(JSON.stringify(body))}`
+    : body === undefined ? '' : ` -d ${quoted(JSON.stringify(redacted ?? body))}`
   return `curl --fail-with-body -u USER -X ${method} ${quoted(url.href)}${data}`
 }
 
@@ -69,7 +72,7 @@ function present(content, isWide) {
 
 /** A dialog that makes a change. @param {Question} question */
 export function ask(question) {
-  const { title, content, action, isDangerous, isWide, typed, requests, done, check, then } = question
+  const { title, content, action, isDangerous, isWide, isBatch, typed, requests, done, check, then } = question
   const typing = el('input', { autocomplete: 'off', spellcheck: 'false', required: true })
   const error = el('p', { class: 'error', role: 'alert' })
   const commands = el('pre')
@@ -105,7 +108,10 @@ export function ask(question) {
     try {
       all = requests()
       for (const { method, path, body } of all) {
+        if (isBatch && !dialog.open) break
+        if (isBatch && all.length > 1) setText(submit, `${answers.length} of ${all.length} done`)
         answers.push(await change(method, path, body).catch((failure) => {
+          if (isBatch && [400, 404].includes(failure.status)) return failure
           // One of several may be gone, by an earlier try or by others. The rest is still to be deleted.
           if (all.length > 1 && method === 'DELETE' && failure.status === 404) return null
           throw failure
@@ -117,6 +123,7 @@ export function ask(question) {
       const before = answers.length && answers.length < all.length
         ? `${answers.length} of ${all.length} steps completed. ` : ''
       fill(error, before + (failure instanceof Error ? failure.message : String(failure)))
+      setText(submit, action)
       submit.disabled = false
       return
     }

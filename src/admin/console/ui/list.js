@@ -37,7 +37,7 @@ const TYPING_MS = 150
 /**
  * One page, as the API answers it.
  * @template Row
- * @typedef {{ items: Row[], total_count: number, filtered_count: number, page_count: number }} Paged
+ * @typedef {{ items: Row[], total_count: number, filtered_count: number, page_count: number, matches?: Row[] }} Paged
  */
 
 /**
@@ -58,6 +58,7 @@ const TYPING_MS = 150
  * @property {Child[]} [actions] beside the filter
  * @property {HTMLElement} [above] between the filter and the rows
  * @property {(rows: Row[]) => void} [prepare] called with the rows before they are shown
+ * @property {(rows: Row[]) => void} [onMatches] called with the matching rows of all pages; only in a `localList`
  * @property {string} [prefix] for its keys in the address, if the view has more than one list
  */
 
@@ -106,7 +107,7 @@ function pageOf(all, { columns }, { page, name, vhost, sort, isReverse }) {
     (!wanted || texts.some((text) => text?.(row).toLowerCase().includes(wanted))))
   found.sort((a, b) => compare(valueAt(a, sort), valueAt(b, sort)) * (isReverse ? -1 : 1))
   return { items: found.slice((page - 1) * PAGE_SIZE, page * PAGE_SIZE), total_count: all.length,
-    filtered_count: found.length, page_count: Math.ceil(found.length / PAGE_SIZE) }
+    filtered_count: found.length, page_count: Math.ceil(found.length / PAGE_SIZE), matches: found }
 }
 
 /** @param {any} row @param {string} field */
@@ -163,6 +164,7 @@ function list(options, fetchPage) {
     // The rows of this page are gone.
     if (!answer || (answer.items.length === 0 && selection.page > 1)) return change({ page: 1 })
     prepare?.(answer.items)
+    if (answer.matches) options.onMatches?.(answer.matches)
     const isFiltered = selection.name || selection.kind || selection.vhost
     rows.update(answer.items, isFiltered ? noMatch : undefined)
     rows.markSort(selection.sort, selection.isReverse)

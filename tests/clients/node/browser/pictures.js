@@ -1,5 +1,5 @@
 // Takes the screenshots of the manual: the console at the first argument, into the directory at the second.
-// The third is the broker's scenario: `demo` or `mesh`.
+// The third is the broker's scenario: `demo`, `mesh` or `migration`.
 
 import { join } from 'node:path'
 
@@ -13,10 +13,14 @@ const DEMO = [
   { name: 'messages', page: 'queues/demo/orders.dead-letters/messages', colorScheme: 'light', opens: true },
   { name: 'phone', page: 'queues/demo/invoices', colorScheme: 'dark', width: 390 },
 ]
-const MESH = [{ name: 'mesh', page: 'federation', colorScheme: 'light', isWhole: true }]
+const SCENARIOS = {
+  demo: DEMO,
+  mesh: [{ name: 'mesh', page: 'federation', colorScheme: 'light', isWhole: true }],
+  migration: [{ name: 'migration', page: 'migration', colorScheme: 'light', isWhole: true }],
+}
 
 const browser = await launch()
-for (const { name, page: hash, colorScheme, width = 1360, opens, isWhole } of scenario === 'mesh' ? MESH : DEMO) {
+for (const { name, page: hash, colorScheme, width = 1360, opens, isWhole } of SCENARIOS[scenario]) {
   const page = await visit(browser, address, { colorScheme, width })
   await page.setViewportSize({ width, height: 860 })
   await logIn(page)

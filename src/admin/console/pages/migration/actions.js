@@ -1,0 +1,101 @@
+// Roll back, resume and finish, for one move or for many.
+
+import { ApiError, path } from '../../api.js'
+import { el } from '../../dom.js'
+import { counted } from '../../format.js'
+import { refreshNow } from '../../poll.js'
+import { button } from '../../ui/button.js'
+import { notice } from '../../ui/card.js'
+import { ask, inform } from '../../ui/dialog.js'
+import { announce } from '../../ui/toast.js'
+import { isReversible } from './model.js'
+import { resultsTable } from './results.js'
+
+/** @typedef {import('./model.js').Move} Move */
+
+/**
+ * @typedef {object} Action
+ * @property {string} name in the API
+ * @property {string} label
+ * @property {import('../../ui/icons.js').IconName} icon
+ * @property {string} done
+ * @property {(move: Move) => boolean} appliesTo
+ * @property {(move: Move) => string} effect
+ * @property {{ label: string, risk: string }} [force]
+ */
+
+/** @type {Action[]} */
+const ACTIONS = [{
+  name: 'rollback', label: 'Roll back', icon: 'undo', done: 'Rollback started',
+  appliesTo: (move) => move.direction === 'forward' && (isReversible(move) || move.state !== 'paused'),
+  effect: ({ kind }) => kind === 'queue'
+    ? 'A queue’s messages are moved back to the old broker, including those that arrive here later. Switch its consumers back too.'
+    : kind === 'topic'
+      ? 'A topic’s messages are forwarded in both directions, so its clients can use either broker. Retained messages are sent back.'
+      : 'Moves of streams, durable subscriptions and scheduled messages are only paused. Messages that are already here stay here.',
+  force: { label: 'Force rollback', risk: 'If you force the rollback, messages may be duplicated without being marked.' },
+}, {
+  name: 'resume', label: 'Resume', icon: 'play', done: 'Resumed',
+  appliesTo: (move) => move.direction === 'back' || move.state === 'paused',
+  effect: ({ direction }) => direction === 'back'
+    ? 'The rollback stops, and messages are moved from the old broker to this broker again.'
+    : 'Messages are moved from the old broker to this broker again.',
+}, {
+  name: 'finish', label: 'Finish', icon: 'check', done: 'Finished',
+  appliesTo: () => true,
+  effect: ({ direction }) => 'Finishing deletes the bridges of a move, with its counts and checksums. ' + (direction === 'back'
+    ? 'After a rollback, messages that arrive here later stay here.'
+    : 'Messages that arrive at the old broker later stay there, and the move can no longer be rolled back.'),
+  force: { label: 'Force finish',
+    risk: 'If you force it, forwarding stops at once. Remaining messages stay where they are, and consumers at the other broker do not receive them.' },
+}]
+
+/** @param {Move[]} moves */
+const subject = (moves) => moves.length === 1 ? `the move of ${moves[0].name}` : counted(moves.length, 'move')
+
+/** @param {Action} action @param {Move[]} moves @param {() => void} [onFinished] */
+function confirm(action, moves, onFinished) {
+  /** @param {Move[]} chosen @param {boolean} force */
+  const sending = (chosen, force) => ({
+    isBatch: true, done: '',
+    /** @returns {import('../../ui/dialog.js').Request[]} */
+    requests: () => chosen.map(({ vhost, name }) =>
+      ({ method: 'POST', path: path`migrations/${vhost}/${name}/${action.name}`, body: { force } })),
+    then: (/** @type {unknown[]} */ answers) => report(chosen, answers, force),
+  })
+
+  /** @param {Move[]} chosen @param {unknown[]} answers @param {boolean} wasForced */
+  function report(chosen, answers, wasForced) {
+    const refused = answers.flatMap((answer, i) => answer instanceof ApiError ? [{ ...chosen[i], error: answer.message }] : [])
+    const accepted = answers.length - refused.length
+    if (accepted > 0) announce(`${action.done}: ${chosen.length === 1 ? chosen[0].name : counted(accepted, 'move')}.`)
+    if (accepted > 0 && action.name === 'finish') onFinished?.()
+    refreshNow()
+    if (refused.length === 0) return
+    const title = `Cannot ${action.label.toLowerCase()} ${subject(refused)}`
+    const isWide = refused.length > 1
+    const reasons = isWide ? resultsTable(refused) : notice('warning', `Reason: ${refused[0].error}`)
+    if (!action.force || wasForced) return inform({ title, isWide, content: [reasons] })
+    ask({ title, isWide, content: [el('p', {}, action.force.risk), reasons], action: action.force.label, isDangerous: true,
+      ...sending(refused, true) })
+  }
+
+  ask({ title: `${action.label} ${subject(moves)}?`, action: action.label,
+    content: [...new Set(moves.map(action.effect))].map((text) => el('p', {}, text)), ...sending(moves, false) })
+}
+
+/**
+ * A button for each action. `update` hides those that apply to none of the moves.
+ * @param {() => Move[]} moves
+ * @param {(action: Action) => import('../../ui/button.js').Look & { label?: string }} look
+ * @param {() => void} [onFinished]
+ */
+export function actionButtons(moves, look, onFinished) {
+  const nodes = ACTIONS.map((action) => {
+    const { label = action.label, ...rest } = look(action)
+    return button(label, () => confirm(action, moves().filter(action.appliesTo), onFinished), rest)
+  })
+  const update = () => ACTIONS.forEach((action, i) => { nodes[i].hidden = !moves().some(action.appliesTo) })
+  update()
+  return { nodes, update }
+}

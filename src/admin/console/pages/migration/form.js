@@ -1,0 +1,83 @@
+// The dialog that starts moves.
+
+import { path } from '../../api.js'
+import { el, field } from '../../dom.js'
+import { count, counted } from '../../format.js'
+import { refreshNow } from '../../poll.js'
+import { ask, inform } from '../../ui/dialog.js'
+import { choice, optional, pairsField, picker, row, section, vhostField } from '../../ui/form.js'
+import { resultsTable } from './results.js'
+
+/** @typedef {import('./results.js').Result} Result */
+
+const REFUSALS_SHOWN = 3
+
+/** @param {import('../../dom.js').Attributes} attributes */
+const input = (attributes) => el('input', { autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false', ...attributes })
+
+const passwordInput = () => input({ type: 'password', autocomplete: 'new-password' })
+
+/** If nothing has started, the form stays open to be corrected. @param {Result[]} results */
+function whyNoneStarted(results) {
+  if (results.some((one) => !one.error)) return null
+  const more = results.length - REFUSALS_SHOWN
+  return results.slice(0, REFUSALS_SHOWN).map(({ name, error }) => `${name}: ${error}.`).join(' ') +
+    (more > 0 ? ` Also refused: ${counted(more, 'other name')}.` : '')
+}
+
+/** @param {Result[]} results */
+function showResults(results) {
+  const started = results.filter((one) => !one.error).length
+  inform({ title: `Started ${count(started)} of ${counted(results.length, 'move')}`, isWide: true, content: [resultsTable(results)] })
+  refreshNow()
+}
+
+export async function startMoves() {
+  const vhost = await vhostField()
+  const from = input({ required: true, placeholder: 'tcp://admin@old-broker:61616' })
+  const management = input({ placeholder: 'http://admin@old-broker:8161' })
+  const [password, managementPassword] = [passwordInput(), passwordInput()]
+  const names = el('textarea', { rows: 3, required: true, autocapitalize: 'none', spellcheck: 'false' })
+  const namesField = field('Names', names, 'One per line: queues or MQTT topic filters. From ActiveMQ also topic://NAME, ' +
+    'client://CLIENT_ID for durable subscriptions, and scheduler:// for scheduled messages.')
+  const scope = choice('Scope', [
+    { name: 'names', label: 'Selected names', hint: 'Move a few at a time.' },
+    { name: 'all', label: 'Everything', hint: 'ActiveMQ and RabbitMQ need the management URL.' },
+  ], 'names', (chosen) => { namesField.hidden = names.disabled = chosen === 'all' })
+  const owner = picker('Subscription owner', () => 'users', { hint: 'The user that durable subscribers log in as on this broker.' })
+  const options = pairsField('bridge option')
+
+  /** @param {(password: string) => string} secret */
+  function body(secret) {
+    const all = scope.value() === 'all'
+    const pairs = options.value().map(({ name, value }) => [name, ['true', 'false'].includes(value) ? value === 'true' : value])
+    return {
+      from: from.value.trim().split(/\s+/),
+      password: password.value ? secret(password.value) : undefined,
+      management: management.value.trim() || undefined,
+      management_password: managementPassword.value ? secret(managementPassword.value) : undefined,
+      ...all ? { all } : { names: names.value.split('\n').map((name) => name.trim()).filter(Boolean) },
+      owner: owner.value() || undefined,
+      options: pairs.length > 0 ? Object.fromEntries(pairs) : undefined,
+    }
+  }
+
+  ask({
+    title: 'Move from an old broker', action: 'Start moving', isWide: true, done: '',
+    content: [
+      el('p', {}, 'Messages are removed from the old broker as they are stored here. New messages are forwarded until you finish the move.'),
+      section('Old broker',
+        row(field('URI', from, 'tcp:// or ssl:// for ActiveMQ, amqp(s):// for RabbitMQ, mqtt(s):// for Mosquitto, or an SQS ' +
+          'queue URL without the queue’s name. Separate a failover pair with a space.'),
+        field('Management URL', management, 'Optional: RabbitMQ’s management API or ActiveMQ’s Jolokia, to list queues and clients.')),
+        row(field('Password', password, 'For the user in the URI.'),
+          field('Management password', managementPassword, 'Only if it differs from the password.'))),
+      section('What to move', scope.node, namesField, row(owner.node, vhost.node)),
+      optional('Bridge options', false, el('p', { class: 'muted' }, 'More keys for the bridges, such as aws-credentials.'), options.node),
+    ],
+    requests: () => [{ method: 'POST', path: path`migrations/${vhost.value()}`, body: body((text) => text),
+      redacted: body(() => 'PASSWORD') }],
+    check: ([results]) => whyNoneStarted(results),
+    then: ([results]) => showResults(results),
+  })
+}

@@ -1,0 +1,127 @@
+// The list of moves from old brokers.
+
+import { get } from '../../api.js'
+import { el, link } from '../../dom.js'
+import { count, counted } from '../../format.js'
+import { actions, button } from '../../ui/button.js'
+import { emptyState, slot, stats } from '../../ui/card.js'
+import { localList } from '../../ui/list.js'
+import { explained } from '../../ui/object-page.js'
+import { may } from '../../user.js'
+import { actionButtons } from './actions.js'
+import { startMoves } from './form.js'
+import { countOrDash, currentLeg, kindOf, locked, notStored, progress, stateOf } from './model.js'
+import { oldBrokerNotices } from './old-brokers.js'
+
+/** @typedef {import('./model.js').Move} Move */
+
+const HEADING = { title: 'Migration', description: 'Move messages from ActiveMQ, RabbitMQ, Mosquitto or SQS to this broker, and back.' }
+
+/** @type {{ name: string, label: string, has: (move: Move) => boolean }[]} */
+const FILTERS = [
+  { name: 'moving', label: 'Moving', has: (move) => move.state === 'moving' },
+  { name: 'forwarding', label: 'Forwarding', has: (move) => move.state === 'forwarding' },
+  { name: 'back', label: 'Rolled back or paused', has: (move) => move.direction === 'back' || move.state === 'paused' },
+  { name: 'failing', label: 'Failing', has: (move) => move.state === 'failing' },
+]
+
+/** @param {Move} move */
+const stateCell = (move) => el('div', { class: 'move-state' }, stateOf(move).badge,
+  move.reason && el('small', { class: 'cell' }, move.reason))
+
+/** @param {Move} move */
+const progressCell = (move) => el('div', {}, progress(move), move.rate > 0 && el('small', { class: 'cell' }, `${count(move.rate)}/s`))
+
+/** A problem in either direction comes first. @param {Move} move */
+function checksCell(move) {
+  const legs = move.back ? [move.forward, move.back] : [move.forward]
+  const { taken } = currentLeg(move)
+  if (!taken) return '–'
+  const missing = legs.find(notStored)
+  const marked = legs.reduce((sum, leg) => sum + (leg.marked ?? 0), 0)
+  return el('div', {}, missing
+    ? el('a', { href: link('queues', move.vhost, missing.dead_letter_queue) }, `${count(notStored(missing))} not stored`)
+    : legs.every((leg) => leg.taken?.checksum === leg.stored?.checksum) ? 'Match' : el('b', { class: 'error' }, 'Mismatch'),
+  marked > 0 && el('small', { class: 'cell' }, counted(marked, 'possible duplicate')))
+}
+
+/** @returns {import('../../ui/table.js').Column<Move>} */
+function actionsColumn() {
+  /** @type {WeakMap<Element, () => void>} */
+  const updates = new WeakMap()
+  return { label: '', isWide: true, draw: (_, td) => updates.get(td.children[0])?.(), control: ({ name }, latest) => {
+    const buttons = actionButtons(() => [latest()], ({ label }) => ({ kind: 'quiet', name: `${label} ${name}` }))
+    const node = actions(...buttons.nodes)
+    updates.set(node, buttons.update)
+    return node
+  } }
+}
+
+/** @param {Move[]} moves @returns {import('../../ui/card.js').Stat[]} */
+function totals(moves) {
+  /** @param {string} label @param {(move: Move) => number | null | undefined} read */
+  function total(label, read) {
+    const known = moves.map(read).filter((n) => typeof n === 'number')
+    const unknown = moves.length - known.length
+    return { label, value: known.length > 0 ? count(known.reduce((a, b) => a + b)) : '–',
+      note: unknown > 0 ? `Unknown for ${counted(unknown, 'move')}` : '' }
+  }
+  const failing = moves.filter((move) => move.state === 'failing').length
+  return [
+    { label: 'Moves', value: count(moves.length) },
+    { label: 'Failing', value: count(failing), tone: failing > 0 && 'danger' },
+    total('At old brokers', (move) => move.left),
+    total('Moved here', (move) => move.forward.stored?.count),
+    { ...total('Rate', (move) => move.rate), unit: '/s' },
+  ]
+}
+
+/** @returns {import('../../routes.js').Page} */
+export function migration() {
+  if (!may('monitoring')) return { ...HEADING, content: locked() }
+  const canAct = may('administrator')
+  const start = () => canAct && button('Move from an old broker', startMoves, { kind: 'primary', icon: 'plus' })
+  const [notices, numbers] = [slot(), stats()]
+  numbers.node.hidden = true
+  /** @type {Move[]} */
+  let matching = []
+  const bulk = actionButtons(() => matching, ({ label }) => ({ label: `${label} all` }))
+
+  /** @param {import('../../ui/list.js').Selection} selection */
+  async function load({ kind }) {
+    /** @type {Move[]} */
+    const moves = await get('migrations')
+    notices.update(...oldBrokerNotices(moves))
+    numbers.node.hidden = moves.length === 0
+    numbers.update(totals(moves))
+    return moves.filter(FILTERS.find(({ name }) => name === kind)?.has ?? (() => true))
+  }
+
+  const list = localList({
+    what: 'moves', sort: 'name', hasVhosts: true, placeholder: 'Filter by name or old broker', load,
+    kinds: FILTERS.map(({ name, label }) => ({ name, label, query: '' })),
+    key: (/** @type {Move} */ move) => JSON.stringify([move.vhost, move.name]),
+    actions: canAct ? bulk.nodes : [],
+    onMatches: (moves) => {
+      matching = moves.length > 1 ? moves : []
+      bulk.update()
+    },
+    columns: [
+      { label: 'Name', sort: 'name', text: (move) => move.name, href: (move) => link('migration', move.vhost, move.name),
+        note: (move) => `${kindOf(move)}${move.vhost === '/' ? '' : ` in ${move.vhost}`} from ${move.from}` },
+      { label: 'State', sort: 'state', content: stateCell },
+      { label: 'Progress', content: progressCell, isWide: true },
+      { label: 'At old broker', sort: 'left', text: (move) => countOrDash(move.left), isNumber: true },
+      { label: 'Here', sort: 'here', text: (move) => countOrDash(move.here), isNumber: true, isWide: true },
+      { label: 'Old clients', sort: 'client_count', text: (move) => countOrDash(move.client_count), isNumber: true, isWide: true },
+      { label: 'Checksums', content: checksCell, isWide: true },
+      canAct && actionsColumn(),
+    ],
+    empty: emptyState({ icon: 'arrow', title: 'No moves yet', actions: canAct ? [start()] : [], text: el('span', {},
+      'Run ', el('code', {}, 'isthmus migrate plan'), ' to see what changes from your old broker, and ',
+      el('code', {}, 'isthmus migrate apply'), ' to create its queues and users here. ',
+      'A move then transfers the messages, keeps forwarding new ones, and can be rolled back.') }),
+  })
+  list.node.classList.add('moves')
+  return { ...HEADING, actions: [start()], ...explained({ content: [notices.node, numbers.node, list.node], refresh: list.refresh }) }
+}

@@ -1,0 +1,17 @@
+// The result of a request for each of several moves.
+
+import { status } from '../../ui/badge.js'
+import { rowsOf } from '../../ui/table.js'
+
+/** @typedef {{ vhost?: string, name: string, error: string | null }} Result */
+
+/** Refusals come first. @param {Result[]} results */
+export function resultsTable(results) {
+  const rows = rowsOf({ caption: 'Results', key: (/** @type {Result} */ one) => JSON.stringify([one.vhost, one.name]), columns: [
+    { label: 'Name', text: (one) => one.name, note: ({ vhost = '/' }) => vhost === '/' ? '' : vhost },
+    { label: 'Result', isWide: true, content: (one) => one.error ? status('Refused', 'danger') : status('Started', 'ok') },
+    { label: 'Details', text: (one) => one.error ?? 'The move has started.' },
+  ] })
+  rows.update(results.toSorted((a, b) => Number(!a.error) - Number(!b.error)))
+  return rows.node
+}

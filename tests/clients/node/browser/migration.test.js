@@ -1,0 +1,40 @@
+// The Migration page. At the old broker, the queue MARKUP has 7 messages, and `invoices` has a consumer.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+
+import { MARKUP, checkPage, messages, open, session } from './console.js'
+
+const s = session()
+const press = (name) => s.page.getByRole('button', { name, exact: true }).last().click()
+const row = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), s.page.locator('tbody tr'))
+
+test('moves are started, finished by force, and rolled back', async () => {
+  const { page, dialog } = s
+  await open(page, 'migration')
+  await press('Move from an old broker')
+  await dialog.getByLabel('URI', { exact: true }).fill(process.env.ISTHMUS_TEST_OLD_BROKER)
+  await dialog.getByLabel('Password', { exact: true }).fill('guest')
+  await dialog.getByLabel('Management URL', { exact: true }).fill(process.env.ISTHMUS_TEST_OLD_MANAGEMENT)
+  await dialog.getByLabel('Names', { exact: true }).fill(`${MARKUP}\ninvoices\nmissing`)
+  assert.match(await dialog.locator('pre').textContent(), /"password":"PASSWORD"/)
+  await press('Start moving')
+  await row('missing', 'the old broker has no such queue').waitFor()
+  await press('Close')
+  await row(MARKUP, 'Forwarding', '7 of 7', 'Match').waitFor()
+  await checkPage(page)
+
+  await press('Finish invoices')
+  await press('Finish')
+  await dialog.getByText('still uses the old broker').waitFor()
+  assert.match(messages.pop(), /status of 400/)
+  await press('Force finish')
+  await row('invoices').waitFor({ state: 'detached' })
+
+  await page.getByRole('link', { name: MARKUP }).click()
+  await row('To this broker', /(7[0-9a-f]{16})\1/).waitFor()
+  await press('Roll back')
+  await press('Roll back')
+  await row('Back to the old broker').waitFor()
+  await page.getByRole('button', { name: 'Resume' }).waitFor()
+})
