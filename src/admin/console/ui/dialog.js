@@ -20,6 +20,7 @@ import { announce } from './toast.js'
  * @property {string} title
  * @property {import('../dom.js').Child[]} content what will happen, and fields
  * @property {string} action the label of the button that does it
+ * @property {string} [busy] its label while a slow request runs
  * @property {boolean} [isDangerous]
  * @property {boolean} [isWide]
  * @property {string} [typed] a name that must be typed first
@@ -101,6 +102,7 @@ export function ask(question) {
   async function send(event) {
     event.preventDefault()
     submit.disabled = true
+    if (question.busy) setText(submit, question.busy)
     fill(error)
     /** @type {Request[]} */
     let all = []

@@ -63,7 +63,7 @@ export async function startMoves() {
   }
 
   ask({
-    title: 'Move from an old broker', action: 'Start moving', isWide: true, done: '',
+    title: 'Move from an old broker', action: 'Start moving', busy: 'Starting…', isWide: true, done: '',
     content: [
       el('p', {}, 'Messages are removed from the old broker as they are stored here. New messages are forwarded until you finish the move.'),
       section('Old broker',

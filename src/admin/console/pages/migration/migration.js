@@ -15,6 +15,8 @@ import { oldBrokerNotices } from './old-brokers.js'
 
 /** @typedef {import('./model.js').Move} Move */
 
+const PUBLISHERS_SHOWN = 3
+
 const HEADING = { title: 'Migration', description: 'Move messages from ActiveMQ, RabbitMQ, Mosquitto or SQS to this broker, and back.' }
 
 /** @type {{ name: string, label: string, has: (move: Move) => boolean }[]} */
@@ -91,7 +93,7 @@ export function migration() {
   async function load({ kind }) {
     /** @type {Move[]} */
     const moves = await get('migrations')
-    notices.update(...oldBrokerNotices(moves))
+    notices.update(...oldBrokerNotices(moves, PUBLISHERS_SHOWN))
     numbers.node.hidden = moves.length === 0
     numbers.update(totals(moves))
     return moves.filter(FILTERS.find(({ name }) => name === kind)?.has ?? (() => true))

@@ -1,11 +1,9 @@
 // What concerns an old broker as a whole, and is repeated in the status of each of its moves.
 
-import { el } from '../../dom.js'
+import { el, link } from '../../dom.js'
 import { notice } from '../../ui/card.js'
 
 /** @typedef {import('./model.js').Move} Move */
-
-const PUBLISHERS_SHOWN = 5
 
 /** @param {import('./model.js').OldClient} client */
 const describe = ({ name, user, address }) => [name, user && `user ${user}`, address !== name && address].filter(Boolean).join(', ')
@@ -14,21 +12,20 @@ const describe = ({ name, user, address }) => [name, user && `user ${user}`, add
 const surveyNotice = ({ from, survey_error: error }) => notice('warning',
   el('b', {}, `The clients of ${from} are unknown`), el('p', {}, error))
 
-/** @param {Move} move */
-function publishersNotice({ from, publishers }) {
+/** @param {Move} move @param {number} limit */
+function publishersNotice({ vhost, name, from, publishers }, limit) {
   const all = (publishers ?? []).map(describe)
   return notice('info', el('b', {}, `Publishers still use ${from}`),
     el('p', {}, 'The old broker does not report which queues they send to.'),
-    el('ul', {}, ...all.slice(0, PUBLISHERS_SHOWN).map((text) => el('li', {}, text))),
-    all.length > PUBLISHERS_SHOWN && el('details', {}, el('summary', {}, 'More publishers'),
-      el('ul', {}, ...all.slice(PUBLISHERS_SHOWN).map((text) => el('li', {}, text)))))
+    el('ul', {}, ...all.slice(0, limit).map((text) => el('li', {}, text))),
+    all.length > limit && el('a', { href: link('migration', vhost, name) }, 'More publishers'))
 }
 
 /** @param {Move[]} moves */
 const onePerBroker = (moves) => [...new Map(moves.map((move) => [move.from, move])).values()]
 
-/** @param {Move[]} moves */
-export const oldBrokerNotices = (moves) => [
+/** @param {Move[]} moves @param {number} [limit] of the publishers listed for each old broker */
+export const oldBrokerNotices = (moves, limit = Infinity) => [
   ...onePerBroker(moves.filter((move) => move.survey_error)).map(surveyNotice),
-  ...onePerBroker(moves.filter((move) => move.publishers?.length)).map(publishersNotice),
+  ...onePerBroker(moves.filter((move) => move.publishers?.length)).map((move) => publishersNotice(move, limit)),
 ]
