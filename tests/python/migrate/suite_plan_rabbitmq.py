@@ -3,12 +3,14 @@
 import contextlib
 import json
 import socket
+import subprocess
 import urllib.request
 from base64 import b64encode
 
 import pika
 import pytest
 
+from broker import Broker, binary
 from helpers import eventually, get_all, message_count
 from migrate.from_plan import Plan
 from rawmqtt import Mqtt
@@ -221,6 +223,21 @@ def test_the_plan_of_the_files_allows_the_same(old, tmp_path):
     assert old.amqp_seen["limited by policy"] == 2
     assert old.mqtt_seen[None, "sensors/1"] == (True, True)
     assert old.mqtt_seen["reader", "sensors/1"] == (False, False)
+
+
+def test_the_plan_can_be_applied_twice_to_a_running_broker(old, tmp_path):
+    plan = Plan(old.directory, tmp_path / "plan")
+    broker = Broker(tmp_path / "data").start()
+    try:
+        for _ in range(2):
+            done = subprocess.run([binary(), "migrate", "apply", plan.out, "--url",
+                                   f"http://guest:guest@127.0.0.1:{broker.ports['http']}"],
+                                  capture_output=True, text=True, check=False)
+            assert done.returncode == 0, done.stdout + done.stderr
+        # This broker keeps its own guest.
+        assert observe_amqp(broker.ports["amqp"]) == old.amqp_seen | {("guest", "guest", "/"): True}
+    finally:
+        broker.stop()
 
 
 def test_a_static_shovel_runs_only_once_it_is_resumed(old, tmp_path):

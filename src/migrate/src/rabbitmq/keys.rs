@@ -234,7 +234,7 @@ const GROUPS: &[Group] = &[
     Group(
         Unsupported,
         "Isthmus has no such option",
-        "management.{path_prefix,cors.*,disable_basic_auth,restrictions.*} ssl_options.psk_identity \
+        "management.{path_prefix,cors.*,disable_basic_auth,restrictions.*} {ssl_options,management.listener.ssl_opts}.psk_identity \
          mqtt.{sparkplug,ssl_cert_client_id_from} stomp.{implicit_connect,default_topic_exchange} \
          web_{stomp,mqtt}.use_http_auth auth_ldap.anon_auth message_interceptors.* event_exchange.*",
     ),
