@@ -6,6 +6,7 @@ import subprocess
 from contextlib import contextmanager
 
 import pytest
+
 from broker import Broker, binary
 from java import JARS, QUICK_START, SOURCES
 from old_activemq import OldActiveMq, xml_with
@@ -149,8 +150,7 @@ def compare(probe, old, probes, *options):
         before = probe(old.url, probes)
     with planned(old.conf, old.directory / "plan", *options):
         after = probe(old.url, probes)
-    differences = [f"{it}: {before[it]}, now {after[it]}" for it in probes if before[it] != after[it]]
-    assert not differences, "\n".join(differences)
+    assert [(it, before[it], after[it]) for it in probes if before[it] != after[it]] == []
     assert not [result for result in before.values() if result.startswith("failed")]
     return before
 
@@ -199,65 +199,73 @@ def test_what_cannot_be_expressed_is_refused(probe, tmp_path):
         assert probe(old.url, list(expected)) == expected
 
 
-def key_store(folder, name):
-    """Java's options for a key store with the certificate `name`."""
-    store = folder / f"{name}.p12"
-    files = ["-in", folder / f"{name}.pem", "-inkey", folder / f"{name}.key", "-out", store]
-    subprocess.run(["openssl", "pkcs12", "-export", *files, "-passout", "pass:store-pw"], check=True)
-    return [f"-Djavax.net.ssl.keyStore={store}", "-Djavax.net.ssl.keyStorePassword=store-pw"]
+# The client's common name is that of a user with a password.
+KEY_STORES = """
+openssl req -x509 -nodes -newkey rsa:2048 -subj /O=Example/CN=root -CA ca.pem -CAkey ca.key \
+  -addext basicConstraints=CA:FALSE -out shop.pem -keyout shop.key
+keytool -importcert -noprompt -file ca.pem -keystore trust.p12 -storepass store-pw
+for name in server shop; do
+  openssl pkcs12 -export -in $name.pem -inkey $name.key -out $name.p12 -passout pass:store-pw
+done
+"""
 
+# As in docs/guides/migrate-activemq.md.
+CONVERSION = """
+openssl pkcs12 -in ../conf/server.p12 -passin pass:store-pw -nokeys -out tls/tls.crt
+openssl pkcs12 -in ../conf/server.p12 -passin pass:store-pw -nocerts -nodes -out tls/tls.key
+"""
 
 TLS = """
 <sslContext><sslContext keyStore="file:${activemq.conf}/server.p12" keyStorePassword="store-pw"
   trustStore="file:${activemq.conf}/trust.p12" trustStorePassword="store-pw"/></sslContext>"""
 
+CERTIFICATE_FILES = {
+    "login.config": """tls {
+        org.apache.activemq.jaas.TextFileCertificateLoginModule required
+            org.apache.activemq.jaas.textfiledn.user="users.properties"
+            org.apache.activemq.jaas.textfiledn.group="groups.properties";
+    };""",
+    "users.properties": "shop=CN=root, O=Example\n",
+    "groups.properties": "shops=shop\n",
+}
 
-@pytest.mark.parametrize("plugin", ["certificates", "passwords"])
-def test_client_certificates(probe, tmp_path, plugin):
-    plugins = {"certificates": '<jaasCertificateAuthenticationPlugin configuration="tls"/>'}
-    plugins = plugins.get(plugin, SIMPLE.replace('Allowed="true"', 'Allowed="false"'))
-    plugins += AUTHORIZATION.format(temporary="")
+
+@pytest.mark.parametrize(
+    ("plugin", "login"),
+    [('<jaasCertificateAuthenticationPlugin configuration="tls"/>', "-"), (SIMPLE, SHOP)],
+    ids=["certificates", "passwords"],
+)
+def test_client_certificates(probe, tmp_path, plugin, login):
+    plugins = plugin + AUTHORIZATION.format(temporary="")
+    address = "://127.0.0.1:${openwire.port}"
     xml = xml_with(f"{DESTINATIONS}{TLS}<plugins>{plugins}</plugins>")
-    xml = xml.replace("tcp://127.0.0.1:${openwire.port}", "ssl://127.0.0.1:${openwire.port}?needClientAuth=true")
-    old = OldActiveMq(tmp_path, xml)
-    old.url = f"ssl://localhost:{old.port}"
-    files = {
-        "login.config": """tls {
-            org.apache.activemq.jaas.TextFileCertificateLoginModule required
-                org.apache.activemq.jaas.textfiledn.user="users.properties"
-                org.apache.activemq.jaas.textfiledn.group="groups.properties";
-        };""",
-        "users.properties": "shop=CN=root, O=Example\n",
-        "groups.properties": "shops=shop\n",
-    }
-    write(old.conf, files)
+    old = OldActiveMq(tmp_path, xml.replace(f"tcp{address}", f"ssl{address}?needClientAuth=true"))
+    url, out = f"ssl://localhost:{old.port}", tmp_path / "plan"
+    write(old.conf, CERTIFICATE_FILES)
+    subprocess.run([binary(), "certs", "dev", "--out", old.conf], check=True)
+    subprocess.run(["sh", "-ec", KEY_STORES], cwd=old.conf, check=True)
 
-    def run(*command):
-        subprocess.run(command, cwd=old.conf, check=True, capture_output=True)
-
-    run(binary(), "certs", "dev", "--out", ".")
-    # Its common name is that of a user with a password.
-    run(*"openssl req -x509 -nodes -newkey rsa:2048 -subj /O=Example/CN=root -CA ca.pem -CAkey ca.key"
-        " -addext basicConstraints=CA:FALSE -out shop.pem -keyout shop.key".split())
-    run(*"keytool -importcert -noprompt -file ca.pem -keystore trust.p12 -storepass store-pw".split())
-    key_store(old.conf, "server")
-    trust = [f"-Djavax.net.ssl.trustStore={old.conf}/trust.p12", "-Djavax.net.ssl.trustStorePassword=store-pw"]
-    login = "-" if plugin == "certificates" else SHOP
-    expected = {
-        f"{login} send orders": "allowed",
-        f"{login} consume orders": "refused",
-        "- send ordersx": "refused",
-    }
+    def store(kind, name):
+        option = f"-Djavax.net.ssl.{kind}Store"
+        return [f"{option}={old.conf}/{name}.p12", f"{option}Password=store-pw"]
 
     def check():
-        assert probe(old.url, list(expected), [*trust, *key_store(old.conf, "shop")]) == expected
-        assert "allowed" not in probe(old.url, [f"{login} connect"], trust).values()
+        expected = {
+            f"{login} send orders": "allowed",
+            f"{login} consume orders": "refused",
+            "- send ordersx": "refused",
+        }
+        trust = store("trust", "trust")
+        assert probe(url, list(expected), trust + store("key", "shop")) == expected
+        assert "allowed" not in probe(url, [f"{login} connect"], trust).values()
 
     with old:
         check()
-    names = {"tls.crt": "server.pem", "tls.key": "server.key", "client-ca.pem": "ca.pem"}
-    write(tmp_path / "plan" / "tls", {new: (old.conf / name).read_text() for new, name in names.items()})
-    with planned(old.conf, tmp_path / "plan"):
+    with planned(old.conf, out) as without_certificate:
+        assert "anys" not in without_certificate.ports
+    write(out / "tls", {"client-ca.pem": (old.conf / "ca.pem").read_text()})
+    subprocess.run(["sh", "-ec", CONVERSION], cwd=out, check=True)
+    with planned(old.conf, out, "--force"):
         check()
 
 
@@ -281,7 +289,9 @@ POLICIES = """
     <filteredDestination selector="total &gt; 9" queue="large"/>
     <filteredDestination selector="total &lt; 9" topic="small"/>
   </forwardTo></compositeQueue>
-  <compositeTopic name="alerts"><forwardTo><queue physicalName="pager"/></forwardTo></compositeTopic>
+  <compositeTopic name="alerts">
+    <forwardTo><queue physicalName="pager"/></forwardTo>
+  </compositeTopic>
 </virtualDestinations></virtualDestinationInterceptor></destinationInterceptors>"""
 
 

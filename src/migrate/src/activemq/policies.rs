@@ -281,7 +281,7 @@ impl Entries {
         };
         define("topics", &topics);
         let has_wide_policy = define("queues", &others).iter().any(|it| it.first_word().is_none());
-        let subscriptions: Definition = self.subscriptions.iter().cloned().flatten().collect();
+        let subscriptions: Definition = self.subscriptions.iter().flat_map(Clone::clone).collect();
         if has_wide_policy || !subscriptions.is_empty() {
             let policy = ("subscriptions", SUBSCRIPTIONS);
             policies::define(plan, policy, "queues", SUBSCRIPTIONS_PRIORITY, &subscriptions);

@@ -174,7 +174,8 @@ impl Listeners {
         let Some(origin) = self.tls else { return };
         plan.set("tls.directory", "tls");
         let mut detail = "TLS listeners stay closed until you save the certificate chain and its \
-                          key in PEM format as tls/tls.crt and tls/tls.key."
+                          key in PEM format as tls/tls.crt and tls/tls.key in the broker's \
+                          working directory."
             .to_owned();
         if self.by_name.values().any(|listener| listener.client_auth != ClientAuth::Off) {
             detail += " Save the CAs of client certificates as tls/client-ca.pem.";
