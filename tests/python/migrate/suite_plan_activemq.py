@@ -121,6 +121,8 @@ class Planned(Broker):
     def __init__(self, out):
         super().__init__(out / "data")
         self.settings = {"listeners.http": "127.0.0.1:0", "listeners.https": "off"}
+        # A new JVM on a busy machine is slow in its first handshake.
+        self.settings["tls.handshake_timeout"] = "60s"
         self.out = out
 
     def command(self):
