@@ -169,7 +169,9 @@ impl Bridges {
         };
         let cx = self.checked(key, &plan, "").await?;
         let mut others = self.shared.plans();
-        if others.remove(key).is_none() && others.len() >= BRIDGES_MAX {
+        // Each move must be able to go back.
+        let is_rollback = cx.definition.migration.as_ref().is_some_and(|it| it.is_rollback);
+        if others.remove(key).is_none() && others.len() >= BRIDGES_MAX && !is_rollback {
             return Err(CommandError::Limit(format!("a broker has at most {BRIDGES_MAX} bridges")));
         }
         let moving = others

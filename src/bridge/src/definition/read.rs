@@ -108,7 +108,7 @@ impl Reader<'_> {
     fn definition(&mut self, kinds: &EndKinds) -> Result<Definition, String> {
         let input = (self.kind("src", kinds)?.source)(self)?;
         let mut changes = self.changes(&input)?;
-        let output = (self.kind("dest", kinds)?.destination)(self, &input, &mut changes)?;
+        let mut output = (self.kind("dest", kinds)?.destination)(self, &input, &mut changes)?;
         let keys = &self.keys;
         for key in IGNORED {
             keys.get(key);
@@ -119,6 +119,10 @@ impl Reader<'_> {
         let leaves_unselected = selector.is_some() && self.leaves_unselected(&input)?;
         let migration = Migration::read(keys)?;
         changes.keeps_cc = migration.as_ref().is_some_and(|it| !it.is_rollback);
+        if let (Some(_), Output::Aws(_, how)) = (&migration, &mut output) {
+            // A FIFO queue would drop a message that returns within five minutes with its own id.
+            how.deduplication_id.get_or_insert_with(|| Template::literal(""));
+        }
         let usual_hops = match (&input, &output) {
             _ if migration.is_some() && !input.subscribes() => 0,
             // Loops among these are refused when they are defined, so messages stay untouched.

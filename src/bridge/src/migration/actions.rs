@@ -9,7 +9,8 @@ use isthmus_contract::{Command, Recall};
 use isthmus_model::{CommandError, Value, json as convert};
 use serde_json::{Map, Value as Json};
 
-use super::{Kind, Leg, Move, bridge_name};
+use super::{Kind, Leg, Move, bridge_name, topics};
+use crate::definition::Definition;
 use crate::manage::Action;
 use crate::meter::{Part, State};
 use crate::supervisor::Bridges;
@@ -112,37 +113,56 @@ impl Acting<'_> {
         keys: Option<Map<String, Json>>,
     ) -> Result<(), CommandError> {
         let (bridge, found) = (bridge_name(name, false), self.find(name));
-        if let (Some(found), Some(keys)) = (&found, &keys) {
-            self.check_same_source(found, keys)?;
+        if let Some(keys) = &keys {
+            let new = self.bridges.shared.config.read(self.vhost, &bridge, &value(keys.clone()));
+            self.check_conflicts(name, &new.map_err(CommandError::Invalid)?, found.as_ref())?;
         }
         match found.as_ref().and_then(|it| Some((it.kind(), it.back.as_ref()?))) {
             // Paused, its own queue would keep collecting copies.
-            Some((Kind::Topic, back)) => self.act(&back.key.name, Action::Delete).await?,
+            Some((Kind::Topic, back)) => {
+                self.act(&back.key.name, Action::Drain).await?;
+                wait_for(back, |state| state == State::Drained).await?;
+                self.act(&back.key.name, Action::Delete).await?;
+            }
             Some((_, back)) if back.is_running() => self.stop(back).await?,
             _ => {}
         }
         if let Some(keys) = keys {
             self.act(&bridge, Action::Define(value(keys))).await?;
         }
-        self.act(&bridge, Action::Resume).await
+        // A new bridge runs already.
+        if found.is_some() { self.act(&bridge, Action::Resume).await } else { Ok(()) }
     }
 
-    /// A second old broker with a queue of the same name must not silently replace the first.
-    fn check_same_source(
+    fn check_conflicts(
         &self,
-        found: &Move,
-        keys: &Map<String, Json>,
+        name: &str,
+        new: &Definition,
+        found: Option<&Move>,
     ) -> Result<(), CommandError> {
-        let (config, bridge) = (&self.bridges.shared.config, &found.forward.key.name);
-        let new = config.read(self.vhost, bridge, &value(keys.clone()));
-        let new = new.map_err(CommandError::Invalid)?;
-        match found.forward.definition.shown("src-uri") {
-            Some(old) if found.forward.is_running() && Some(old) != new.shown("src-uri") => {
-                Err(CommandError::Precondition(format!(
-                    "it is being moved from {old}; finish that move first"
-                )))
-            }
-            _ => Ok(()),
+        let source = new.shown("src-uri");
+        // A second old broker with a queue of the same name must not silently replace the first.
+        if let Some(Leg { definition, .. }) =
+            found.map(|it| &it.forward).filter(|it| it.is_running())
+            && let Some(old) = definition.shown("src-uri").filter(|old| Some(*old) != source)
+        {
+            let text = format!("it is being moved from {old}; finish or pause that move first");
+            return Err(CommandError::Precondition(text));
+        }
+        // A move of a topic publishes here, which also fills the queues that other moves fill.
+        let keys = topics::of(&new.input);
+        let repeats = |other: &Move| {
+            other.name != name
+                && other.forward.definition.shown("src-uri") == source
+                && (new.input.subscribes() || other.kind() == Kind::Topic)
+                && other.topics().iter().any(|one| keys.iter().any(|key| topics::overlap(one, key)))
+        };
+        let others = (!keys.is_empty()).then(|| self.bridges.moves(Some(self.vhost), None));
+        match others.iter().flatten().find(|other| repeats(other)) {
+            Some(Move { name, .. }) => Err(CommandError::Precondition(format!(
+                "the move '{name}' brings messages of the same topic, so they would arrive twice"
+            ))),
+            None => Ok(()),
         }
     }
 
@@ -162,8 +182,13 @@ impl Acting<'_> {
         }
         let Some(keys) = found.reversed() else { return Ok(()) };
         self.act(&bridge, Action::Define(value(keys))).await?;
-        self.act(&bridge, Action::Resume).await?;
-        match (found.binding_key(), self.find(&found.name).and_then(|now| now.back)) {
+        if found.back.is_some() {
+            self.act(&bridge, Action::Resume).await?;
+        }
+        match (
+            found.topics().pop().filter(|_| kind == Kind::Topic),
+            self.find(&found.name).and_then(|now| now.back),
+        ) {
             (Some(pattern), Some(back)) if found.back.is_none() => {
                 self.recall(&back, &pattern).await
             }

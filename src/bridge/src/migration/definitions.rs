@@ -1,14 +1,12 @@
 //! The definitions of a move's bridges.
 
-use isthmus_contract::jms::{TOPIC_EXCHANGE, binding_key};
+use isthmus_contract::jms::TOPIC_EXCHANGE;
 use isthmus_model::json as convert;
-use isthmus_mqtt::convert::topic::swapped_text;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value as Json, json};
 
 use super::{Kind, Move};
 use crate::definition::migration::{IS_ROLLBACK, NAME};
-use crate::definition::{Input, JmsSource};
 
 /// The keys of a bridge forward that the bridge back has too, beside those for AWS.
 const SHARED: [&str; 3] = [NAME, "src-prefetch-count", "reconnect-delay"];
@@ -87,7 +85,7 @@ impl Move {
         );
         let ends = match self.kind() {
             Kind::Topic => {
-                json!({ "src-exchange": TOPIC_EXCHANGE, "src-exchange-key": self.binding_key()? })
+                json!({ "src-exchange": TOPIC_EXCHANGE, "src-exchange-key": self.topics().first()? })
             }
             Kind::Queue => json!({
                 "src-queue": self.local_queues().first()?,
@@ -101,17 +99,6 @@ impl Move {
         add(&mut keys, ends);
         keys.retain(|_, value| !value.is_null());
         Some(keys)
-    }
-
-    /// The topics of a move of topics, as the key of a binding.
-    pub(super) fn binding_key(&self) -> Option<String> {
-        match &self.forward.definition.input {
-            Input::Mqtt(_, filters) => filters.first().map(|filter| swapped_text(filter)),
-            Input::OpenWire(_, JmsSource::Topic(from)) => {
-                Some(binding_key(&from.destination).into())
-            }
-            _ => None,
-        }
     }
 }
 

@@ -10,6 +10,7 @@ mod start;
 mod status;
 pub(crate) mod survey;
 pub(crate) mod tally;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,6 +83,10 @@ impl Move {
             input if input.subscribes() => Kind::Topic,
             _ => Kind::Queue,
         }
+    }
+
+    fn topics(&self) -> Vec<String> {
+        topics::of(&self.forward.definition.input)
     }
 
     /// The bridge back, while it runs.

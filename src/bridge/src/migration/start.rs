@@ -254,7 +254,7 @@ impl Starting<'_> {
             return Ok(name.to_string());
         }
         if owner.is_none() {
-            return Err(invalid("name the user that the subscriber logs in as here (--owner)"));
+            return Err(invalid("name the owner: the user that the subscriber logs in as here"));
         }
         let wanted = Subscription {
             topics: Destination::parse_list(&old.topic, isthmus_contract::jms::Kind::Topic)?,
@@ -277,7 +277,7 @@ impl Starting<'_> {
 
 impl Move {
     /// The addresses of the JMS queues and topics that it moves.
-    pub(super) fn jms_destinations(&self) -> Vec<String> {
+    fn jms_destinations(&self) -> Vec<String> {
         let topic = |name: &str| format!("{}{name}", names::TOPIC);
         match &self.forward.definition.input {
             Input::OpenWire(_, JmsSource::Queue(from)) => vec![from.destination.clone()],

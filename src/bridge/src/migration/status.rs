@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use isthmus_broker::Unrestricted;
+use isthmus_contract::jms::binding_key;
 use serde_json::{Value as Json, json};
 
 use super::survey::{self, OldClient, Product, Survey, Surveyed};
-use super::{Kind, Leg, Move, names};
+use super::{Kind, Leg, Move, names, topics};
 use crate::definition::Uri;
 use crate::meter::{Figures, State};
 use crate::remote::Trust;
@@ -20,20 +21,6 @@ const CAUGHT_UP_LAG: Duration = Duration::from_secs(2);
 
 /// The most clients that are listed for a move.
 const CLIENTS_MAX: usize = 50;
-
-/// Whether ActiveMQ's `pattern` matches `name`.
-fn matches(pattern: &str, name: &str) -> bool {
-    let mut words = name.split('.');
-    for part in pattern.split('.') {
-        if part.ends_with('>') {
-            return true;
-        }
-        if !words.next().is_some_and(|word| part == word || part.ends_with('*')) {
-            return false;
-        }
-    }
-    words.next().is_none()
-}
 
 impl Leg {
     fn figures(&self) -> Figures {
@@ -75,17 +62,18 @@ impl Move {
     /// The clients of the old broker that use what it moves.
     fn clients<'s>(&self, survey: &'s Survey) -> Vec<&'s OldClient> {
         let mut clients: Vec<_> = survey.clients.get(&self.name).into_iter().flatten().collect();
-        let patterns = self.jms_destinations();
-        if patterns.iter().any(|pattern| pattern.starts_with(names::TOPIC)) {
-            let topics = survey.clients.iter().filter(|(name, _)| {
-                name.starts_with(names::TOPIC)
-                    && **name != self.name
-                    && patterns.iter().any(|pattern| matches(pattern, name))
-            });
+        for key in self.topics() {
+            let is_filled_by = |name: &str| {
+                let topic = name.strip_prefix(names::TOPIC).filter(|_| name != self.name);
+                topic.is_some_and(|topic| topics::overlap(&key, &binding_key(topic)))
+            };
+            let users = survey.clients.iter().filter(|(name, _)| is_filled_by(name));
             // Other subscribers of a topic do not concern a subscription.
             let concerns = |it: &&OldClient| it.role == "producer" || self.kind() == Kind::Topic;
-            clients.extend(topics.flat_map(|(_, clients)| clients).filter(concerns));
+            clients.extend(users.flat_map(|(_, clients)| clients).filter(concerns));
         }
+        clients.sort();
+        clients.dedup();
         clients
     }
 
@@ -224,25 +212,5 @@ impl Bridges {
             "the {} '{}' at {address} still uses the old broker",
             client.role, client.name
         ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn wildcards_match_as_in_activemq() {
-        let topic = "topic://a.b";
-        assert!(
-            ["topic://a.b", "topic://a.*", "topic://*.b", "topic://>", "topic://a.b.>"]
-                .iter()
-                .all(|pattern| matches(pattern, topic))
-        );
-        assert!(
-            !["topic://a", "topic://*", "topic://a.b.*", "topic://b.>"]
-                .iter()
-                .any(|pattern| matches(pattern, topic))
-        );
     }
 }

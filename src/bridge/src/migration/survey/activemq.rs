@@ -39,7 +39,8 @@ fn subscription(bean: &Json) -> Option<OldSubscription> {
     Some(OldSubscription {
         // Bridges have subscriptions of their own.
         client_id: text(&bean["ClientId"]).filter(|id| !id.starts_with("isthmus-move."))?,
-        name: text(&bean["SubscriptionName"]).filter(|_| bean["Durable"] == true)?,
+        // `Durable` is false while its subscriber is offline.
+        name: text(&bean["SubscriptionName"])?,
         topic: text(&bean["DestinationName"])?,
         selector: text(&bean["Selector"]).unwrap_or_default(),
         no_local: bean["NoLocal"] == true,
