@@ -43,7 +43,7 @@ FUZZ_SECONDS ?= 60
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
 
 .PHONY: test test-rust test-doc test-clients test-aws test-bridges tools check fix audit pictures
-.PHONY: check-macos bench soak soak-federation soak-kinesis sim fuzz build optimised dist deb
+.PHONY: check-macos bench soak soak-federation soak-kinesis soak-migrate sim fuzz build optimised dist deb
 
 test: test-rust test-doc test-clients test-aws test-bridges
 
@@ -218,7 +218,7 @@ soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(PYTEST) -m soak --timeout=3600 -rP
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
-	$(MAKE) soak-federation soak-kinesis
+	$(MAKE) soak-federation soak-kinesis soak-migrate
 	tools/build/conda-install opentofu terraform-provider-aws
 	$(PYTEST_SQS) firehose/soak_tofu.py --timeout=3600
 	command -v vault || tools/build/conda-install vault
@@ -244,6 +244,11 @@ soak-federation: build $(VENV)/requirements.txt
 	RABBITMQ_PREFIX=$${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}; \
 	export RABBITMQ_PREFIX ISTHMUS_SOAK=1; \
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider federation/test_link_*.py
+
+# Plans and moves with the real ActiveMQ, RabbitMQ and Mosquitto, and with moto as AWS.
+soak-migrate: build $(VENV)/requirements.txt
+	tools/build/apt-install activemq libjolokia-core-java default-jdk-headless rabbitmq-server mosquitto jq
+	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider migrate/suite_*.py -rP
 
 # Amazon's KCL on three nodes, and the lifetimes and memory of readers. Needs Java and a network
 # namespace. The jars come from LocalStack's package of KCL, and are used only by this test.

@@ -80,7 +80,8 @@ def live(broker, has_id):
     def produce():
         number = 0
         while not stop.wait(0.2):
-            with contextlib.suppress(pika.exceptions.AMQPError, OSError):
+            # A broker that is starting has no ports.
+            with contextlib.suppress(pika.exceptions.AMQPError, OSError, KeyError):
                 with connect(broker, "shop-1") as connection:
                     channel = connection.channel()
                     channel.confirm_delivery()
