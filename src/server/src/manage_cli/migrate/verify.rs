@@ -13,19 +13,30 @@ use crate::manage_cli::definitions::paused_kind;
 use crate::manage_cli::{GUEST, ManageError};
 use crate::protocols::Protocols;
 
+/// Without one of these settings, a broker could admit more clients than the source did.
+const RESTRICTING: [&str; 2] = ["auth.", "tls."];
+
 /// Adds a manual item for everything that a broker would refuse. Such settings are removed, because
-/// they would stop its start. Such definitions stay, for the operator to fix.
+/// they would stop its start, unless they restrict clients. Such definitions stay, for the operator
+/// to fix.
 pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
+    let mut accepted = plan.settings.clone();
     let config = loop {
-        let problem = match load(&plan.settings)? {
+        let problem = match load(&accepted)? {
             Ok(config) => break config,
             Err(problem) => problem,
         };
-        let key = cause(&plan.settings, &problem)?;
-        remove(&mut plan.settings, &key);
+        let key = cause(&accepted, &problem)?;
+        remove(&mut accepted, &key);
+        let action = if RESTRICTING.iter().any(|section| key.starts_with(section)) {
+            "the broker does not start until you fix it in isthmus.toml"
+        } else {
+            remove(&mut plan.settings, &key);
+            "left out of isthmus.toml; set it yourself"
+        };
         let origin = origin(plan, source, |_, detail| detail.contains(&key));
         let Problem { key: refused, message, .. } = problem;
-        let detail = format!("left out of isthmus.toml; set it yourself ({refused}: {message})");
+        let detail = format!("{action} ({refused}: {message})");
         plan.note(Outcome::Manual, origin, format!("setting {key}"), detail);
     };
     let mut document = Document::default();
