@@ -69,7 +69,7 @@ impl Kind {
     }
 
     fn of_name(path: &Path) -> Option<Kind> {
-        Some(match path.file_name()?.to_str()? {
+        Some(match &*path.file_name()?.to_str()?.to_ascii_lowercase() {
             "activemq.xml" => Kind::ActiveMq,
             "broker.xml" => Kind::Artemis,
             "rabbitmq.conf" | "rabbitmq.config" | "advanced.config" | "definitions.json" => {
@@ -94,13 +94,21 @@ impl Kind {
     /// `found` has the given file, or those of the given folder that are of this kind. It is never
     /// empty.
     fn plan(self, found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Error> {
-        match self {
+        let mut plan = match self {
             Kind::ActiveMq => activemq::plan(found, files),
             Kind::Artemis => artemis::plan(found, files),
             Kind::RabbitMq => rabbitmq::plan(found, files),
             Kind::ElasticMq => elasticmq::plan(found, files),
             Kind::Mosquitto => mosquitto::plan(found, files),
+        }?;
+        for file in found.iter().filter(|file| file.text.trim().is_empty()) {
+            // A configuration may be empty on purpose, but an export has failed.
+            let is_export = file.name().ends_with(".json");
+            let outcome = if is_export { Outcome::Manual } else { Outcome::Changed };
+            let detail = "is empty; check that the export or copy succeeded";
+            plan.note(outcome, file.origin(), format!("file {}", file.name()), detail);
         }
+        Ok(plan)
     }
 }
 

@@ -103,6 +103,15 @@ fn a_broken_file_of_a_known_name_gets_its_line() {
 }
 
 #[test]
+fn an_empty_file_is_reported() {
+    let items = |name| file_items(&plan(&[(name, "\n")]).expect(name))[0].1;
+    assert_eq!(
+        ["definitions.json", "ElasticMQ.CONF"].map(items),
+        [Outcome::Manual, Outcome::Changed]
+    );
+}
+
+#[test]
 fn errors_say_what_is_missing() {
     let error = |path, contents| plan_at(path, None, contents).expect_err(path).to_string();
     assert!(error("c/x", &[("c/x", "hello")]).contains("set --kind"));

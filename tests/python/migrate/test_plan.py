@@ -14,7 +14,7 @@ ELASTICMQ = "queues { jobs { defaultVisibilityTimeout = 2 minutes } }\n"
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 DEFINITIONS = {
     "rabbit_version": "3.13.0",
-    "vhosts": [{"name": "/"}],
+    "vhosts": [{"name": "/", "metadata": {"tags": [], "default_queue_type": "undefined"}}],
     "users": [
         {"name": "app", "password": "old-secret", "tags": ["management"]},
         {"name": "guest", "password": "other-secret", "tags": []},
@@ -110,6 +110,7 @@ def test_settings_that_the_broker_refuses_are_manual(source, tmp_path):
     ([], "SOURCE"),
     (["missing"], "missing: No such file"),
     (["amqp://me:hunter2@127.0.0.1"], "use the management API"),
+    (["me:hunter2@127.0.0.1:1"], "use the management API"),
     (["http://me@127.0.0.1:1"], "ISTHMUS_SOURCE_PASSWORD"),
     (["http://me:hunter2@127.0.0.1:1"], "refused"),
     ([".", "--var", "hunter2"], "NAME=VALUE"),
@@ -147,8 +148,10 @@ def test_apply_can_be_repeated_and_keeps_the_operators_login(own_isthmus, tmp_pa
     def apply(*args, status=0):
         return json.loads(run("migrate", "apply", tmp_path, "--json", *args, status=status))
 
-    (tmp_path / "isthmus.toml").write_text("[listeners]\nmqtt = '127.0.0.1:1'")
-    (tmp_path / "definitions.json").write_text(json.dumps(DEFINITIONS))
+    file, settings = tmp_path / "definitions.json", tmp_path / "isthmus.toml"
+    file.write_text(json.dumps(DEFINITIONS))
+    settings.write_text(f"definitions.file = '{file}'\nlisteners.mqtt = '127.0.0.1:1'")
+    isthmus("check", "--strict", settings)
     first = apply()
     assert first["created"] == {
         "bindings": 1, "parameters": 1, "permissions": 1, "queues": 2, "users": 1,

@@ -17,10 +17,10 @@ pub(crate) fn detects(file: &SourceFile) -> bool {
                 || section != "queues" && rest.starts_with('.')
         })
     };
-    let is_conf = file.path.extension().is_some_and(|extension| extension == "conf");
-    is_conf && file.name().starts_with("elasticmq")
-        || file.name().contains(".conf")
-            && file.text.lines().any(|line| MARKS.iter().any(|section| opens(line, section)))
+    let name = file.name().to_ascii_lowercase();
+    let has_mark = || file.text.lines().any(|line| MARKS.iter().any(|mark| opens(line, mark)));
+    name.starts_with("elasticmq") && name.ends_with(".conf")
+        || (name.contains(".conf") || name.ends_with(".hocon")) && has_mark()
 }
 
 pub(crate) fn plan(found: &[SourceFile], files: &Files<'_>) -> Result<Plan, Error> {

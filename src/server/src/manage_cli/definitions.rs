@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use isthmus_admin::DEFINITIONS_BYTES_MAX;
-use isthmus_definitions::objects::parameter::{BRIDGE_COMPONENT, UPSTREAM_COMPONENT};
 use serde_json::Value;
 
 use super::access::failed;
 use super::objects::list_path;
 use super::table::cell;
 use super::{Broker, ManageError, Target, say};
+use crate::definitions::paused_kind;
 
 #[derive(Debug, Args)]
 pub(crate) struct DefinitionsArgs {
@@ -92,16 +92,6 @@ pub(super) fn read(file: &Path) -> io::Result<Vec<u8>> {
         )));
     }
     Ok(content)
-}
-
-/// The API lists a bridge or an upstream that it has imported and paused with what it has left out.
-pub(super) fn paused_kind(entry: &Value) -> Option<&'static str> {
-    let kind = match entry["object"]["component"].as_str()? {
-        BRIDGE_COMPONENT => "bridge",
-        UPSTREAM_COMPONENT => "upstream",
-        _ => return None,
-    };
-    (entry["code"] == "unsupported" && entry["field"] == "value").then_some(kind)
 }
 
 /// Prints a line for each entry of an import's `left_out`.

@@ -8,7 +8,8 @@ use super::source::SourceArgs;
 use super::verify::keys;
 use super::{aws, folder, report};
 use crate::config::Config;
-use crate::manage_cli::definitions::{self, paused_kind};
+use crate::definitions::paused_kind;
+use crate::manage_cli::definitions;
 use crate::manage_cli::table::{cell, printable};
 use crate::manage_cli::{Broker, ManageError, Target, say};
 

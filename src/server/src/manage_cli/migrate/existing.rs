@@ -145,7 +145,8 @@ fn contains(old: &Value, planned: &Value) -> bool {
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
-        Value::String(text) => text.is_empty(),
+        // RabbitMQ's word for a property that is not set.
+        Value::String(text) => text.is_empty() || text == "undefined",
         Value::Array(items) => items.is_empty(),
         Value::Object(fields) => fields.is_empty(),
         _ => false,

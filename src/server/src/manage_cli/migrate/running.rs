@@ -126,10 +126,10 @@ impl Api for SourceApi {
         let request = request.body(Bytes::new()).map_err(|error| failed(error.to_string()))?;
         let response = self.client.send(request, Some(RESPONSE_TIMEOUT));
         let response = response.map_err(|error| match error.to_string() {
-            what if what.contains("certificate") => {
-                failed(format!("{what}; for a private CA, set --source-ca-file"))
+            what if what.contains("certificate") => failed(format!("{what} (--source-ca-file)")),
+            what => {
+                failed(format!("{what}; check the scheme, and that this is the management port"))
             }
-            what => failed(what),
         })?;
         let status = response.status();
         let advice = match status.as_u16() {

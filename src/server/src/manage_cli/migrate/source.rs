@@ -44,7 +44,10 @@ impl SourceArgs {
     }
 
     fn url(&self) -> Option<ApiUrl> {
-        self.source.to_str().filter(|text| text.contains("://"))?.parse().ok()
+        let text = self.source.to_str()?;
+        // An address without its scheme gets advice, and its password is not printed.
+        let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        (text.contains("://") || has_port && !self.source.exists()).then(|| text.parse().ok())?
     }
 
     /// The source without credentials.

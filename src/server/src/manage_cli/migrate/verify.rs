@@ -2,14 +2,13 @@
 
 use std::io::Write;
 
-use isthmus_definitions::{Document, LeftOut, LeftOutCode};
+use isthmus_definitions::{Document, LeftOutCode};
 use isthmus_migrate::{Origin, Outcome, Plan};
-use serde_json::{Value, json};
+use serde_json::Value;
 use toml::Table;
 
 use crate::config::{Backend, Config, Problem, Sources};
 use crate::definitions::left_out;
-use crate::manage_cli::definitions::paused_kind;
 use crate::manage_cli::{GUEST, ManageError};
 use crate::protocols::Protocols;
 
@@ -48,7 +47,7 @@ pub(super) fn verify(plan: &mut Plan, source: &str) -> Result<(), ManageError> {
         plan.note(Outcome::Changed, Origin::whole(source), "administrator", detail);
     }
     let refused = left_out(document, &config).map_err(|error| failed(&error))?;
-    for one in refused.iter().filter(|one| needs_work(one)) {
+    for one in refused.iter().filter(|one| one.code != LeftOutCode::Reserved) {
         let name = one.object.get("name").and_then(Value::as_str);
         let kind = one.section.get(..4).unwrap_or_default();
         let is_it = |subject: &str, _: &str| {
@@ -67,10 +66,6 @@ fn lacks_administrator(document: &Document, config: &Config) -> bool {
     config.auth.backends.0 == [Backend::Internal]
         && (replaces_guest || !config.auth.guest)
         && document.administrator().is_none()
-}
-
-fn needs_work(one: &LeftOut) -> bool {
-    one.code != LeftOutCode::Reserved && paused_kind(&json!(one)).is_none()
 }
 
 /// The origin of the first item whose subject and detail match, or else the whole source.
