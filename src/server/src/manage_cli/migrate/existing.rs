@@ -137,7 +137,13 @@ fn key(section: &str, object: &Value) -> String {
 /// Whether `old` has everything that `planned` has. An export adds defaults, and omits empty fields.
 fn contains(old: &Value, planned: &Value) -> bool {
     match planned {
-        Value::Object(fields) => fields.iter().all(|(name, value)| contains(&old[name], value)),
+        Value::Object(fields) => fields.iter().all(|(name, value)| {
+            // RabbitMQ exports these for a virtual host that has the defaults.
+            matches!(
+                (&**name, value.as_str()),
+                ("default_queue_type", Some("undefined")) | ("description", Some(""))
+            ) || contains(&old[name], value)
+        }),
         _ => old == planned || is_empty(old) && is_empty(planned),
     }
 }
@@ -145,8 +151,7 @@ fn contains(old: &Value, planned: &Value) -> bool {
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
-        // RabbitMQ's word for a property that is not set.
-        Value::String(text) => text.is_empty() || text == "undefined",
+        Value::String(text) => text.is_empty(),
         Value::Array(items) => items.is_empty(),
         Value::Object(fields) => fields.is_empty(),
         _ => false,
