@@ -102,11 +102,8 @@ impl Kind {
             Kind::Mosquitto => mosquitto::plan(found, files),
         }?;
         for file in found.iter().filter(|file| file.text.trim().is_empty()) {
-            // A configuration may be empty on purpose, but an export has failed.
-            let is_export = file.name().ends_with(".json");
-            let outcome = if is_export { Outcome::Manual } else { Outcome::Changed };
-            let detail = "is empty; check that the export or copy succeeded";
-            plan.note(outcome, file.origin(), format!("file {}", file.name()), detail);
+            let detail = "is empty; check that it was copied completely";
+            plan.note(Outcome::Changed, file.origin(), format!("file {}", file.name()), detail);
         }
         Ok(plan)
     }

@@ -104,11 +104,9 @@ fn a_broken_file_of_a_known_name_gets_its_line() {
 
 #[test]
 fn an_empty_file_is_reported() {
-    let items = |name| file_items(&plan(&[(name, "\n")]).expect(name))[0].1;
-    assert_eq!(
-        ["definitions.json", "ElasticMQ.CONF"].map(items),
-        [Outcome::Manual, Outcome::Changed]
-    );
+    let empty = plan(&[("ElasticMQ.CONF", "\n")]).expect("a plan");
+    assert_eq!(file_items(&empty), [("file ElasticMQ.CONF", Outcome::Changed, false)]);
+    assert!(plan(&[("definitions.json", "\n")]).is_err());
 }
 
 #[test]
