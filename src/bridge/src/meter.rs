@@ -124,6 +124,8 @@ pub(crate) struct Figures {
     pub(crate) was_stuck: Option<bool>,
     /// Identifies the session that an MQTT source has had last.
     pub(crate) mqtt_session: Option<u128>,
+    /// Whether both ends had answered everything when the bridge last stopped.
+    pub(crate) has_stopped_cleanly: bool,
     /// Only a migration's bridge has one.
     pub(crate) tally: Option<Tally>,
     logged_at: Option<Instant>,

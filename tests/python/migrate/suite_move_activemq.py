@@ -165,7 +165,7 @@ def test_durable_subscriptions_move_with_their_backlog(jms, old, new, restarts):
         assert (check(expected, received), len(received)) == (0, len(expected))
     # A rollback releases the client id, and deleting the bridge does not unsubscribe.
     new.migrate("rollback", "client://billing:1")
-    new.migrate("finish", "client://billing:1")
+    new.migrate("finish", "client://billing:1", "--force")
     last = jms.send(old.url, "topic://prices.eu", "last", 3)
     assert check(last, jms.receive(old.url, *subscriptions["all"])) == 0
     new.migrate("move", "--from", old.url, "--owner", "guest",
@@ -181,6 +181,7 @@ def test_scheduled_messages_fire_on_time(jms, old, new):
     sent += jms.send(old.url, "orders", "thrice", 1, delay, *repeats)
     sent += jms.send(old.url, "topic://news", "topic", 2, delay)
     jms.send(old.url, "invoices", "yearly", 1, "AMQ_SCHEDULED_CRON=0 0 1 1 *")
+    start(new, old, "topic://news")
     start(new, old, "--all")
     move = new.wait("scheduler://", lambda move: move["left"] == 0)
     assert taken(move) == 1204

@@ -177,6 +177,25 @@ def test_a_queue_goes_back_through_kills(old, new):
     print(f"{len(sent + later)} confirmed, {duplicates} duplicates, {totals['marked']} marked")
 
 
+def test_messages_that_went_back_are_stored_when_they_come_again(old, new):
+    for broker in (old, new):
+        declare(broker, "classic")
+    sent = fill(old, 30_000, has_id=True)
+    start(new, old, "orders", "--detach")
+    new.wait_taken("orders", "forward", 1000)
+    new.migrate("rollback", "orders")
+    new.wait_idle("orders")
+    # It flags all messages as redelivered.
+    old.kill()
+    new.wait("orders", lambda move: move["state"] == "failing")
+    assert "both brokers" in new.migrate("move", "orders", status=1)
+    old.start()
+    new.wait_idle("orders")
+    new.migrate("move", "orders")
+    new.wait_idle("orders")
+    assert check(sent, receive(new), runs=2) == 0
+
+
 def test_a_stream_is_copied_from_its_start(old, new):
     for broker in (old, new):
         declare(broker, "stream")

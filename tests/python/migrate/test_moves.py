@@ -57,6 +57,8 @@ def test_a_queue_moves_and_goes_back(isthmus, new, scheme, listener):
     assert "paused" in new.migrate("finish", queue, status=1)
     assert read(new, queue) == expected
 
+    assert "both brokers" in new.migrate("rollback", queue, status=1)
+    new.migrate("move", queue, "--detach")
     new.migrate("rollback", queue, "--detach")
     assert new.wait_taken(queue, "back", len(BODIES))["back"]["stored"] == totals
     assert read(isthmus, queue) == expected

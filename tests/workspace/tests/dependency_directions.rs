@@ -112,7 +112,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "isthmus-selector",
         ],
     ),
-    ("isthmus-migrate", &["isthmus-auth", "isthmus-definitions", "isthmus-outbound"]),
+    ("isthmus-migrate", &["isthmus-auth", "isthmus-definitions"]),
     ("isthmus-bench", &["isthmus-allocator", "isthmus-ciphers", "isthmus-platform"]),
     ("isthmus-test-cluster", &[]),
     ("isthmus-test-simulation", &["isthmus-storage"]),

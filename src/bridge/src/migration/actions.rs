@@ -1,5 +1,6 @@
 //! Turns a move around, and ends it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -9,8 +10,10 @@ use isthmus_contract::{Command, Recall};
 use isthmus_model::{CommandError, Value, json as convert};
 use serde_json::{Map, Value as Json};
 
-use super::{Kind, Leg, Move, bridge_name, topics};
-use crate::definition::Definition;
+use super::{Kind, Leg, Move, bridge_name, tally, topics};
+use crate::context::Context;
+use crate::definition::{Definition, Output};
+use crate::local::destination::end_session;
 use crate::manage::Action;
 use crate::meter::{Part, State};
 use crate::supervisor::Bridges;
@@ -51,7 +54,7 @@ impl Bridges {
                 (acting.find(name).ok_or_else(missing)?, body["force"] == true);
             match action {
                 "rollback" => acting.roll_back(&found, is_forced).await?,
-                "resume" => acting.forward(name, None).await?,
+                "resume" => acting.forward(name, None, is_forced).await?,
                 "finish" => acting.finish(&found, is_forced).await?,
                 _ => return Err(CommandError::NotFound(format!("there is no action '{action}'"))),
             }
@@ -92,6 +95,56 @@ impl Acting<'_> {
         wait_for(leg, |state| state == State::Paused).await
     }
 
+    /// Stops a bridge whose messages are about to go the other way. One that both brokers hold
+    /// would then be duplicated without a marker, so the bridge's `remote` end must be working.
+    async fn stop_to_turn(
+        &self,
+        leg: &Leg,
+        remote: Part,
+        is_forced: bool,
+    ) -> Result<(), CommandError> {
+        let refuse = |why: &str| {
+            Err(CommandError::Precondition(format!(
+                "messages may be at both brokers, because {why}; let bridge '{}' settle them \
+                 first, or use force and accept duplicates without a marker",
+                leg.key.name
+            )))
+        };
+        if is_forced {
+            return self.stop(leg).await;
+        }
+        if !leg.is_running() {
+            return refuse("the move is paused");
+        }
+        let failure = || leg.meter.lock().failures[remote as usize].clone();
+        if failure().is_none() {
+            wait_for(leg, |state| state != State::Starting).await.ok();
+        }
+        if let Some(failure) = failure() {
+            return refuse(&format!("the move is failing ({})", failure.text));
+        }
+        self.stop(leg).await?;
+        if leg.meter.lock().has_stopped_cleanly {
+            return Ok(());
+        }
+        self.act(&leg.key.name, Action::Resume).await?;
+        refuse("the old broker has not answered in time")
+    }
+
+    /// A message that goes back keeps its id, and must not count as stored when it comes again.
+    async fn forget_ids(&self, leg: &Leg) -> Result<(), CommandError> {
+        let (shared, meter) = (&self.bridges.shared, Arc::clone(&leg.meter));
+        let cx = Context::new(shared, &leg.key, &leg.plan, &shared.origin().await?, meter)?;
+        if let Output::Local(place, _) = &cx.definition.output {
+            end_session(&cx, place).await?;
+        }
+        // The paused bridge opens the same session once, to show its tally.
+        match tally::forget_ids(&cx).await {
+            Err(_) => tally::forget_ids(&cx).await,
+            done => done,
+        }
+    }
+
     /// Connects to the old broker as the bridge with these `keys` would.
     pub(super) async fn test(
         &self,
@@ -111,6 +164,7 @@ impl Acting<'_> {
         &self,
         name: &str,
         keys: Option<Map<String, Json>>,
+        is_forced: bool,
     ) -> Result<(), CommandError> {
         let (bridge, found) = (bridge_name(name, false), self.find(name));
         if let Some(keys) = &keys {
@@ -124,7 +178,9 @@ impl Acting<'_> {
                 wait_for(back, |state| state == State::Drained).await?;
                 self.act(&back.key.name, Action::Delete).await?;
             }
-            Some((_, back)) if back.is_running() => self.stop(back).await?,
+            Some((_, back)) if back.is_running() => {
+                self.stop_to_turn(back, Part::Destination, is_forced).await?;
+            }
             _ => {}
         }
         if let Some(keys) = keys {
@@ -168,17 +224,15 @@ impl Acting<'_> {
 
     async fn roll_back(&self, found: &Move, is_forced: bool) -> Result<(), CommandError> {
         let (kind, bridge) = (found.kind(), bridge_name(&found.name, true));
-        let failure = found.forward.meter.lock().failures[Part::Source as usize].clone();
-        if let Some(failure) = failure.filter(|_| kind == Kind::Queue && !is_forced) {
-            return Err(CommandError::Precondition(format!(
-                "messages that are at both brokers would be duplicated without a marker; wait \
-                 until the move works again, or force the rollback ({})",
-                failure.text
-            )));
-        }
-        // Publishers and subscribers of a topic may be at either broker from now on.
-        if kind != Kind::Topic {
-            self.stop(&found.forward).await?;
+        match kind {
+            // Its publishers and subscribers may be at either broker from now on.
+            Kind::Topic => {}
+            Kind::Queue if found.rollback().is_some() => {}
+            Kind::Queue => {
+                self.stop_to_turn(&found.forward, Part::Source, is_forced).await?;
+                self.forget_ids(&found.forward).await?;
+            }
+            _ => self.stop(&found.forward).await?,
         }
         let Some(keys) = found.reversed() else { return Ok(()) };
         self.act(&bridge, Action::Define(value(keys))).await?;

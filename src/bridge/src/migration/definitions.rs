@@ -9,7 +9,8 @@ use super::{Kind, Move};
 use crate::definition::migration::{IS_ROLLBACK, NAME};
 
 /// The keys of a bridge forward that the bridge back has too, beside those for AWS.
-const SHARED: [&str; 3] = [NAME, "src-prefetch-count", "reconnect-delay"];
+const SHARED: [&str; 5] =
+    [NAME, "src-prefetch-count", "reconnect-delay", "order", "dead-letter-queue"];
 
 /// The protocol that the old broker is reached by.
 #[derive(Clone, Copy, PartialEq, Eq)]

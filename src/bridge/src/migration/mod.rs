@@ -10,7 +10,7 @@ mod start;
 mod status;
 pub(crate) mod survey;
 pub(crate) mod tally;
-mod topics;
+pub(crate) mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,9 @@
 
 use isthmus_broker::{Client, FORMAT_4, Unrestricted, User};
 use isthmus_contract::Command;
-use isthmus_contract::jms::{Destination, Setup, Step, Subscription, SubscriptionName};
+use isthmus_contract::jms::{
+    Destination, Setup, Step, Subscription, SubscriptionName, virtual_topic,
+};
 use isthmus_model::{CommandError, TopologyChange};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
@@ -105,7 +107,7 @@ impl Bridges {
                     Err(error) => result = Err(error),
                 }
             }
-            let result = async { starting.acting.forward(&name, Some(result?)).await }.await;
+            let result = async { starting.acting.forward(&name, Some(result?), false).await }.await;
             results.push(json!({ "name": name, "error": result.err().map(|e| e.to_string()) }));
         }
         Ok(results.into())
@@ -130,7 +132,8 @@ impl Starting<'_> {
                 let lasting = survey.queues.iter().filter(|(_, queue)| !queue.is_temporary);
                 names.extend(lasting.map(|(name, _)| name.clone()));
                 names.extend(survey.subscriptions.iter().map(of_client));
-                names.extend((protocol == Protocol::OpenWire).then(|| names::SCHEDULER.into()));
+                let has_jobs = protocol == Protocol::OpenWire && !names.is_empty();
+                names.extend(has_jobs.then(|| names::SCHEDULER.into()));
             }
         }
         names.sort_by(|a, b| (a == names::SCHEDULER, a).cmp(&(b == names::SCHEDULER, b)));
@@ -145,7 +148,7 @@ impl Starting<'_> {
     /// The definition of the bridge that moves `name`.
     async fn keys(&self, name: &str) -> Result<Map<String, Json>, CommandError> {
         let Request { from, management, options, .. } = self.request;
-        let mut keys = options.clone();
+        let mut keys = Map::new();
         add(
             &mut keys,
             json!({ NAME: name, "src-protocol": self.protocol.name(), "src-uri": from }),
@@ -171,6 +174,10 @@ impl Starting<'_> {
         };
         add(&mut keys, ends);
         keys.retain(|_, value| !value.is_null());
+        if let Some(key) = options.keys().find(|key| keys.contains_key(*key)) {
+            return Err(invalid(format!("the option {key} is set by the move itself")));
+        }
+        keys.extend(options.clone());
         Ok(keys)
     }
 
@@ -181,11 +188,10 @@ impl Starting<'_> {
         if name == names::SCHEDULER {
             let moves = self.acting.bridges.moves(Some(self.acting.vhost), None);
             let moved: Vec<_> = moves.iter().flat_map(Move::jms_destinations).collect();
-            if moved.is_empty() && !self.request.all {
+            if moved.is_empty() {
                 return Err(invalid("move the queues or topics of the scheduled messages first"));
             }
-            let only = (!self.request.all).then_some(moved);
-            return Ok(json!({ "src-scheduled": true, "src-address": only }));
+            return Ok(json!({ "src-scheduled": true, "src-address": moved }));
         }
         let from = openwire::destination(name).map_err(invalid)?;
         if !from.is_queue() {
@@ -280,7 +286,10 @@ impl Move {
     fn jms_destinations(&self) -> Vec<String> {
         let topic = |name: &str| format!("{}{name}", names::TOPIC);
         match &self.forward.definition.input {
-            Input::OpenWire(_, JmsSource::Queue(from)) => vec![from.destination.clone()],
+            Input::OpenWire(_, JmsSource::Queue(from)) => {
+                let filled_by = virtual_topic(&from.destination).map(topic);
+                filled_by.into_iter().chain([from.destination.clone()]).collect()
+            }
             Input::OpenWire(_, JmsSource::Topic(from)) => vec![topic(&from.destination)],
             Input::OpenWire(_, JmsSource::Subscriptions { consumers, .. }) => {
                 let all = consumers.iter().flat_map(|(from, _)| from.destination.split(','));

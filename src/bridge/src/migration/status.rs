@@ -10,6 +10,7 @@ use isthmus_contract::jms::binding_key;
 use serde_json::{Value as Json, json};
 
 use super::survey::{self, OldClient, Product, Survey, Surveyed};
+use super::tally::Tally;
 use super::{Kind, Leg, Move, names, topics};
 use crate::definition::Uri;
 use crate::meter::{Figures, State};
@@ -33,6 +34,17 @@ impl Leg {
         figures.backlog.filter(|_| self.is_running()).map(|ready| ready + figures.in_flight)
     }
 
+    /// Whether it has nothing to move. If it `gets_echoes`, those keep it from being idle.
+    async fn is_quiet(&self, gets_echoes: bool) -> bool {
+        let taken = || self.figures().tally.map(Tally::taken);
+        let before = taken();
+        if gets_echoes && self.figures().state == State::Running {
+            tokio::time::sleep(CAUGHT_UP_LAG).await;
+            return taken() == before;
+        }
+        self.figures().state == State::Idle
+    }
+
     fn totals(&self) -> Json {
         let mut totals = self.figures().tally.map_or_else(|| json!({}), |tally| tally.show());
         totals["bridge"] = self.key.name.to_string().into();
@@ -54,8 +66,7 @@ impl Move {
             Kind::Scheduled | Kind::Stream | Kind::Topic => None,
         };
         // Browsing misses jobs whose time to live is shorter than their age.
-        let moves_all_jobs = self.forward.definition.shown("src-address").is_none();
-        let jobs = survey.filter(|_| self.kind() == Kind::Scheduled && moves_all_jobs);
+        let jobs = survey.filter(|_| self.kind() == Kind::Scheduled);
         jobs.and_then(|it| it.scheduled).or(self.forward.left()).or_else(surveyed)
     }
 
@@ -181,18 +192,19 @@ impl Bridges {
         if let Some(failure) = each.failure() {
             return Some(format!("it is failing: {failure}"));
         }
-        let legs = || each.back.iter().chain([&each.forward]);
-        if legs().any(|leg| leg.is_running() && leg.figures().state != State::Idle) {
+        let leg = each.rollback().unwrap_or(&each.forward);
+        if !leg.is_running() {
+            return Some("it is paused".to_owned());
+        }
+        if !leg.is_quiet(each.rollback().is_some() && each.kind() == Kind::Topic).await {
             return Some("messages are still being moved".to_owned());
         }
         if each.rollback().is_some() {
-            let here = self.messages_here(each).await.filter(|count| *count > 0)?;
-            return Some(format!("{here} messages are still here"));
-        }
-        if !each.forward.is_running() {
-            // Pausing is the rollback of the other kinds.
-            let is_stranding = matches!(each.kind(), Kind::Queue | Kind::Topic);
-            return is_stranding.then(|| "it is paused".to_owned());
+            return match self.messages_here(each).await {
+                Some(here @ 1..) => Some(format!("{here} messages are still here")),
+                None if each.kind() != Kind::Topic => Some("its queue cannot be read".to_owned()),
+                _ => None,
+            };
         }
         let mut surveyed = None;
         if let Some((uri, product)) = self.trusted_management(each) {

@@ -65,6 +65,10 @@ impl Tally {
         Note { key: TOTALS.into(), value: Some(value.into()) }
     }
 
+    pub(super) fn taken(self) -> u64 {
+        self.taken.0
+    }
+
     pub(super) fn show(self) -> Json {
         json!({ "taken": self.taken.show(), "stored": self.stored.show(), "marked": self.marked })
     }
@@ -80,6 +84,14 @@ pub(crate) async fn load(cx: &Context) -> Result<(Client, Vec<Note>), CommandErr
     let notes = client.open_bridge_session(&session_name(cx)).await?;
     cx.meter.lock().tally = Some(Tally::read(&notes));
     Ok((client, notes))
+}
+
+/// Keeps only the totals.
+pub(super) async fn forget_ids(cx: &Context) -> Result<(), CommandError> {
+    let (client, mut notes) = load(cx).await?;
+    notes.retain(|note| *note.key != *TOTALS);
+    notes.iter_mut().for_each(|note| note.value = None);
+    client.note(notes).await.map(drop)
 }
 
 pub(crate) async fn delete(cx: &Context) -> Result<(), CommandError> {

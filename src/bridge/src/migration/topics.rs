@@ -23,7 +23,7 @@ pub(super) fn of(input: &Input) -> Vec<String> {
 }
 
 /// Whether a topic can match both keys.
-pub(super) fn overlap(one: &str, other: &str) -> bool {
+pub(crate) fn overlap(one: &str, other: &str) -> bool {
     let (mut one, mut other) = (one.split('.'), other.split('.'));
     loop {
         match (one.next(), other.next()) {

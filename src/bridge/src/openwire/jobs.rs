@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use isthmus_contract::jms::{Destination, Kind, Schedule};
+use isthmus_contract::jms::{Destination, Kind, Schedule, binding_key};
 use isthmus_model::jobs::JOB_ID;
 use isthmus_openwire::client::{Consumer, Dispatch, Event, Ticket, request_head};
 use tokio::time::Instant;
@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::definition::Uri;
 use crate::end::{Failure, Received, Source, Work};
 use crate::message::{Id, Receipt, Unread, hash};
+use crate::migration::topics::overlap;
 
 const SCHEDULER: (Kind, &str) = (Kind::Topic, "ActiveMQ.Scheduler.Management");
 const ACTION: &str = "AMQ_SCHEDULER_ACTION";
@@ -113,7 +114,10 @@ impl JobSource {
                 (Some(self.skipped), Some(Instant::now() + ROUND_PAUSE));
             return false;
         };
-        let is_wanted = self.destinations.is_empty() || self.destinations.contains(&to);
+        let matches = |each: &Destination| {
+            each.exchange == to.exchange && overlap(&binding_key(&each.key), &to.key)
+        };
+        let is_wanted = self.destinations.is_empty() || self.destinations.iter().any(matches);
         if !is_wanted || to.kind().is_temporary() {
             return false;
         }

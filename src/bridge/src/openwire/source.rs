@@ -111,7 +111,7 @@ impl OpenWireSource {
     fn deliver(&mut self, dispatch: &Dispatch<'_>, frame: &Bytes) -> Result<(), Failure> {
         let cx = &*self.cx;
         let consumer = usize::try_from(dispatch.consumer).ok().and_then(|n| self.consumers.get(n));
-        let (Some((_, queue)), Some(from)) = (consumer, dispatch.destination()) else {
+        let (Some((consumer, queue)), Some(from)) = (consumer, dispatch.destination()) else {
             return Err(Failure::temporary("the server sent a message that was not asked for"));
         };
         let stored = dispatch.store(bytes_max(cx), cx.definition.migration.is_some());
@@ -122,7 +122,8 @@ impl OpenWireSource {
             message.keep_address(&from.exchange, &from.key);
         }
         // Several subscriptions of one client may get the same message.
-        let id = hash(&[&dispatch.identity(), &dispatch.consumer.to_be_bytes()]);
+        let subscription = consumer.subscription.as_deref().unwrap_or_default();
+        let id = hash(&[&dispatch.identity(), subscription.as_bytes()]);
         self.last_tag += 1;
         message.receipt = Receipt { tag: self.last_tag, id: Some(id) };
         let is_recent = cx.meter.recent.lock().add(&message, cx.definition.prefetch);

@@ -152,11 +152,13 @@ impl<'g> Pump<'g> {
     /// # Errors
     /// If the source fails.
     pub(crate) async fn run(mut self, stop: &mut watch::Receiver<bool>) -> Result<(), Failure> {
+        self.cx.meter.lock().has_stopped_cleanly = false;
         let result = self.pump(stop).await;
         // What the destination has accepted is settled, so that a planned stop repeats nothing.
         timeout(STOP_TIMEOUT, self.finish_batches()).await.ok();
         self.end_intake(result.is_err());
-        timeout(STOP_TIMEOUT, self.source.close()).await.ok();
+        let is_closed = timeout(STOP_TIMEOUT, self.source.close()).await == Ok(Ok(()));
+        self.cx.meter.lock().has_stopped_cleanly = result.is_ok() && self.batches == 0 && is_closed;
         if let Some(destination) = self.destination {
             timeout(STOP_TIMEOUT, destination.close()).await.ok();
         }

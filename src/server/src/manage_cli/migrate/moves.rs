@@ -56,6 +56,9 @@ pub(super) struct MoveArgs {
     /// Another key for the bridges, such as aws-credentials=instance
     #[arg(long, value_name = "KEY=VALUE", requires = "from")]
     option: Vec<String>,
+    /// Turn a rollback around even if it is failing; duplicates may then lack their marker
+    #[arg(long, conflicts_with = "from")]
+    force: bool,
     /// Return at once, instead of waiting for the backlog
     #[arg(long)]
     detach: bool,
@@ -65,7 +68,7 @@ pub(super) struct MoveArgs {
 pub(super) struct RollbackArgs {
     #[command(flatten)]
     chosen: Chosen,
-    /// Also while the move is failing; duplicates may then lack their marker
+    /// Also while the move is failing or paused; duplicates may then lack their marker
     #[arg(long)]
     force: bool,
     /// Return at once, instead of waiting for the backlog
@@ -77,7 +80,7 @@ pub(super) struct RollbackArgs {
 pub(super) struct FinishArgs {
     #[command(flatten)]
     chosen: Chosen,
-    /// Also if messages or clients are left at the old broker
+    /// Also if the move is paused, or messages or clients are left
     #[arg(long)]
     force: bool,
 }
@@ -187,7 +190,7 @@ fn report(results: &Results) -> Result<(), ManageError> {
 
 pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError> {
     let results = if args.from.is_empty() {
-        args.chosen.act(broker, "resume", false)?
+        args.chosen.act(broker, "resume", args.force)?
     } else {
         let answer = broker.post(&args.chosen.path(), &args.request()?)?;
         let each = answer.as_array().into_iter().flatten();
