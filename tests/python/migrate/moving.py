@@ -6,6 +6,7 @@ import os
 import subprocess
 import time
 from collections import defaultdict
+from itertools import pairwise
 from typing import NamedTuple
 
 from broker import Broker, binary
@@ -109,6 +110,6 @@ def check(confirmed, received, runs=1):
     for label, number in first:
         numbers[label].append(number)
     for label, each in numbers.items():
-        steps_back = [(a, b) for a, b in zip(each, each[1:], strict=False) if b < a]
+        steps_back = [(a, b) for a, b in pairwise(each) if b < a]
         assert len(steps_back) < runs, f"{label} is out of order: {steps_back[:10]}"
     return len(received) - len(first)

@@ -81,13 +81,13 @@ def live(broker, has_id):
         number = 0
         while not stop.wait(0.2):
             # A broker that is starting has no ports.
-            with contextlib.suppress(pika.exceptions.AMQPError, OSError, KeyError):
-                with connect(broker, "shop-1") as connection:
-                    channel = connection.channel()
-                    channel.confirm_delivery()
-                    while not stop.wait(0.02):
-                        number += 1
-                        confirmed.append(publish(channel, "live", number, has_id))
+            lost = contextlib.suppress(pika.exceptions.AMQPError, OSError, KeyError)
+            with lost, connect(broker, "shop-1") as connection:
+                channel = connection.channel()
+                channel.confirm_delivery()
+                while not stop.wait(0.02):
+                    number += 1
+                    confirmed.append(publish(channel, "live", number, has_id))
 
     thread = threading.Thread(target=produce)
     thread.start()
