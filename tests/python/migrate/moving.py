@@ -26,19 +26,11 @@ class Seen(NamedTuple):
     at_ms: int = 0
 
 
-class NewBroker(Broker):
-    """An Isthmus that keeps its ports when it is killed."""
+class Commands:
+    """The CLI, for a broker with these ports."""
 
-    def __init__(self, directory, settings=None):
-        self.reserved = Ports()
-        names = ("http", "amqp", "any", "mqtt", "aws")
-        ports = zip(names, self.reserved.take(len(names)), strict=True)
-        super().__init__(directory, {f"listeners.{n}": f"127.0.0.1:{p}" for n, p in ports})
-        self.settings |= settings or {}
-
-    def __exit__(self, *_):
-        super().__exit__()
-        self.reserved.release()
+    def __init__(self, ports):
+        self.ports = ports
 
     def run(self, *words, status=0, password="guest"):
         """The output of a command of the CLI, which must exit with `status`."""
@@ -70,6 +62,21 @@ class NewBroker(Broker):
 
     def wait_taken(self, name, leg, count):
         return self.wait(name, lambda move: taken(move, leg) >= count, 900)
+
+
+class NewBroker(Broker, Commands):
+    """An Isthmus that keeps its ports when it is killed."""
+
+    def __init__(self, directory, settings=None):
+        self.reserved = Ports()
+        names = ("http", "amqp", "any", "mqtt", "aws")
+        ports = zip(names, self.reserved.take(len(names)), strict=True)
+        super().__init__(directory, {f"listeners.{n}": f"127.0.0.1:{p}" for n, p in ports})
+        self.settings |= settings or {}
+
+    def __exit__(self, *_):
+        super().__exit__()
+        self.reserved.release()
 
     def crash(self):
         self.kill()

@@ -7,8 +7,9 @@ import time
 
 import pytest
 
+from cluster import Cluster
 from java import QUICK_START, SOURCES
-from moving import BACKLOG, NewBroker, Seen, check, taken
+from moving import BACKLOG, Commands, NewBroker, Seen, check, taken
 from old_activemq import JARS, OldActiveMq, xml_with
 
 pytestmark = pytest.mark.timeout(3600)
@@ -120,6 +121,20 @@ def test_a_queue_goes_back_through_kills(jms, old, new):
     assert totals["stored"]["count"] == len(received) - duplicates
     assert old.read("TotalMessageCount") == 0
     print(f"{len(sent + live)} confirmed, {duplicates} duplicates, {totals['marked']} marked")
+
+
+def test_a_move_continues_after_a_failover(jms, old, tmp_path):
+    sent = jms.send(old.url, "orders", "backlog", 30_000)
+    with Cluster(tmp_path / "cluster") as cluster:
+        leader = cluster.leader()
+        first = Commands(leader.ports)
+        start(first, old, "orders", "--detach")
+        assert first.wait_taken("orders", "forward", 3000)["state"] == "moving"
+        cluster.kill(leader.number)
+        ports = cluster.leader().ports
+        Commands(ports).migrate("move", "orders")
+        assert taken(Commands(ports).wait_idle("orders")) == len(sent)
+        assert check(sent, jms.receive(f"tcp://127.0.0.1:{ports['any']}", "orders")) == 0
 
 
 def test_a_move_turns_around_while_it_runs(jms, old, new):

@@ -1,6 +1,7 @@
 """Moves queues from SQS and back, with moto as AWS and the grant of the guide."""
 
 import re
+import time
 from pathlib import Path
 
 import boto3
@@ -37,10 +38,12 @@ def new(tmp_path, moto, monkeypatch):
 
 def look(sqs, url):
     """Receives all messages, and makes them visible again."""
-    options = {"MessageAttributeNames": ["n", "raw"], "MaxNumberOfMessages": 10, "WaitTimeSeconds": 1}
-    messages = []
-    while batch := sqs.receive_message(QueueUrl=url, **options).get("Messages"):
-        messages += batch
+    options = {"MessageAttributeNames": ["n", "raw"], "MaxNumberOfMessages": 10,
+               "WaitTimeSeconds": 1, "VisibilityTimeout": 300}
+    # A long poll that the stopped move has left behind hides messages for 30 s.
+    messages, deadline = [], time.monotonic() + 45
+    while len(messages) < 40 and time.monotonic() < deadline:
+        messages += sqs.receive_message(QueueUrl=url, **options).get("Messages", [])
     for message in messages:
         sqs.change_message_visibility(QueueUrl=url, ReceiptHandle=message["ReceiptHandle"],
                                       VisibilityTimeout=0)
