@@ -204,6 +204,8 @@ public class Traffic {
         boolean isMarked = properties.remove(MARKER) != null;
         // Moves of topics add it, to recognise echoes.
         properties.remove("x-isthmus-path");
+        // After a crash, Isthmus counts its whole backlog as delivered once.
+        properties.remove("JMSXDeliveryCount");
         ActiveMQMessage own = (ActiveMQMessage) m;
         List<Object> content = Arrays.asList(
             m.getClass().getSimpleName(), body(m), m.getJMSMessageID(), m.getJMSDestination(),
