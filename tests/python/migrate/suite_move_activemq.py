@@ -6,6 +6,7 @@ import subprocess
 import time
 
 import pytest
+import stomp
 
 from cluster import Cluster
 from java import QUICK_START, SOURCES
@@ -170,6 +171,7 @@ def test_durable_subscriptions_move_with_their_backlog(jms, old, new, restarts):
     if restarts:
         crash(old)
     assert "name the owner" in start(new, old, "client://billing:1", status=1)
+    assert "no user" in start(new, old, "client://billing:1", "--owner", "gust", status=1)
     start(new, old, "client://billing:1", "--owner", "guest")
     later = jms.send(old.url, "topic://prices.eu", "later", 10)
     assert new.wait_idle("client://billing:1")["here"] == 755 + 1540
@@ -186,6 +188,22 @@ def test_durable_subscriptions_move_with_their_backlog(jms, old, new, restarts):
     new.migrate("move", "--from", old.url, "--owner", "guest",
                 "--subscription", "audit", "other", "prices.eu", "")
     assert check(eu + later + last, jms.receive(new.url, *subscriptions["other"])) == 0
+
+
+def test_a_stomp_subscriber_gets_its_backlog(jms, old, new):
+    def subscribe(port):
+        connection, listener = stomp.Connection12([("127.0.0.1", port)]), stomp.listener.TestListener()
+        connection.set_listener("", listener)
+        connection.connect("guest", "guest", wait=True, headers={"client-id": "till"})
+        connection.subscribe("/topic/prices", "1", headers={"activemq.subscriptionName": "s"})
+        time.sleep(2)
+        connection.disconnect()
+        return [headers["n"] for headers, _ in listener.message_list]
+
+    assert subscribe(old.stomp_port) == subscribe(new.ports["any"]) == []
+    jms.send(old.url, "topic://prices", "eu", 1)
+    start(new, old, "client://till")
+    assert subscribe(new.ports["any"]) == ["0"]
 
 
 def test_scheduled_messages_fire_on_time(jms, old, new):

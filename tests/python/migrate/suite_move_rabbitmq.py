@@ -1,13 +1,14 @@
 """Moves from Debian's RabbitMQ and back. RABBITMQ_PREFIX selects another release."""
 
 import contextlib
+import socket
 import threading
 import time
 
 import pika
 import pytest
 
-from moving import BACKLOG, MARKER, NewBroker, Seen, check, checksum, taken
+from moving import BACKLOG, MARKER, Commands, NewBroker, Seen, check, checksum, taken
 from with_rabbitmq import RabbitMq
 
 pytestmark = pytest.mark.timeout(3600)
@@ -19,9 +20,14 @@ def old(tmp_path):
     config = "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {0}\ncollect_statistics_interval = 500\n"
     server = RabbitMq(tmp_path / "old", config=config, plugins=("rabbitmq_management",), more_ports=1)
     server.management = f"http://guest@127.0.0.1:{server.more_ports[0]}"
-    server.start()
-    yield server
-    server.stop()
+    with contextlib.ExitStack() as kept:
+        # While it is down, a client could otherwise get one of its ports to connect from.
+        for port in (server.amqp_port, server.node_port, *server.more_ports):
+            holder = kept.enter_context(socket.socket())
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            holder.bind(("127.0.0.1", port))
+        yield server.start()
+        server.stop()
 
 
 @pytest.fixture
@@ -194,6 +200,12 @@ def test_messages_that_went_back_are_stored_when_they_come_again(old, new):
     new.migrate("move", "orders")
     new.wait_idle("orders")
     assert check(sent, receive(new), runs=2) == 0
+
+
+def test_apply_refuses_the_old_broker(old, tmp_path):
+    (tmp_path / "definitions.json").write_text('{"vhosts": [{"name": "shop"}]}')
+    rabbitmq = Commands({"http": old.more_ports[0]})
+    assert "not Isthmus" in rabbitmq.migrate("apply", tmp_path / "definitions.json", status=1)
 
 
 def test_a_stream_is_copied_from_its_start(old, new):

@@ -46,6 +46,8 @@ def test_a_queue_moves_and_goes_back(isthmus, new, scheme, listener):
     source = f"{scheme}://guest@127.0.0.1:{isthmus.ports[listener]}"
 
     assert "the old broker" in new.migrate("move", queue, "--from", source, password="x", status=1)
+    itself = f"{scheme}://guest@localhost:{new.ports[listener]}"
+    assert "Isthmus itself" in new.migrate("move", queue, "--from", itself, status=1)
     new.migrate("move", queue, "--from", source, "--detach")
     new.wait_taken(queue, "forward", len(BODIES))
     new.run("bridges", "pause", f"move.{queue}")

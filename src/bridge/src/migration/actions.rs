@@ -106,7 +106,7 @@ impl Acting<'_> {
         let refuse = |why: &str| {
             Err(CommandError::Precondition(format!(
                 "messages may be at both brokers, because {why}; let bridge '{}' settle them \
-                 first, or use force and accept duplicates without a marker",
+                 first, or use --force and accept duplicates without a marker",
                 leg.key.name
             )))
         };
@@ -272,7 +272,7 @@ impl Acting<'_> {
 
     async fn finish(&self, found: &Move, is_forced: bool) -> Result<(), CommandError> {
         if !is_forced && let Some(reason) = self.bridges.why_unfinished(found).await {
-            return Err(CommandError::Precondition(reason));
+            return Err(CommandError::Precondition(format!("{reason}; --force finishes anyway")));
         }
         for leg in found.back.iter().chain([&found.forward]) {
             self.act(&leg.key.name, Action::Delete).await?;

@@ -5,7 +5,9 @@ use isthmus_contract::Command;
 use isthmus_contract::jms::{
     Destination, Setup, Step, Subscription, SubscriptionName, virtual_topic,
 };
-use isthmus_model::{CommandError, TopologyChange};
+use isthmus_model::{
+    CommandError, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, TopologyChange, Value,
+};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
@@ -13,9 +15,13 @@ use super::actions::Acting;
 use super::definitions::{Protocol, add, with_password};
 use super::survey::{self, OldSubscription, Product, Survey};
 use super::{Move, names};
+use crate::context::check_access;
 use crate::definition::migration::{MANAGEMENT, NAME};
 use crate::definition::{AMQP, HTTP, Input, JmsSource, Uri, declares_stream, openwire};
 use crate::supervisor::Bridges;
+
+/// How ActiveMQ begins the names of the subscriptions of MQTT clients.
+const MQTT_SUBSCRIPTIONS: [&str; 2] = ["AT_LEAST_ONCE:", "EXACTLY_ONCE:"];
 
 /// The body of `POST /api/migrations/VHOST`.
 #[derive(Default, Deserialize)]
@@ -57,7 +63,9 @@ impl Request {
         let password = request.password.as_deref();
         request.from = request.from.iter().map(|uri| with_password(uri, password)).collect();
         let password = request.management_password.as_deref().or(password);
-        request.management = request.management.as_ref().map(|uri| with_password(uri, password));
+        // People copy it from the address bar.
+        let management = request.management.as_ref().and_then(|uri| uri.split("/#").next());
+        request.management = management.map(|uri| with_password(uri, password));
         if request.management.is_some() && matches!(protocol, Protocol::Mqtt | Protocol::Sqs) {
             return Err(invalid("only ActiveMQ and RabbitMQ have a management API"));
         }
@@ -126,7 +134,7 @@ impl Starting<'_> {
             (true, Protocol::Mqtt, _) => names.push("#".to_owned()),
             (true, Protocol::Sqs, _) => return Err(invalid("name the SQS queues to move")),
             (true, _, None) => {
-                return Err(invalid("to move everything, give the old broker's management URI"));
+                return Err(invalid("to move all queues, give the management URL (--management)"));
             }
             (true, protocol, Some(survey)) => {
                 let lasting = survey.queues.iter().filter(|(_, queue)| !queue.is_temporary);
@@ -218,7 +226,7 @@ impl Starting<'_> {
     async fn local_queue(&self, name: &str) -> Result<bool, CommandError> {
         match self.client.describe_queue(name).await {
             Err(CommandError::NotFound(_)) => Err(CommandError::NotFound(format!(
-                "vhost '{}' has no such queue; create it with `isthmus migrate apply`",
+                "vhost '{}' has no such queue; check --vhost, or create it with `migrate apply`",
                 self.acting.vhost
             ))),
             queue => Ok(declares_stream(&queue?.arguments)),
@@ -238,10 +246,32 @@ impl Starting<'_> {
         if entries.is_empty() {
             return Err(CommandError::NotFound(match self.survey {
                 Some(_) => "the old broker has no durable subscription of this client id".into(),
-                None => "give the management URI, or describe the client's subscriptions".into(),
+                None => "give --management, or describe each --subscription".into(),
             }));
         }
         Ok(json!({ "src-client-id": client_id, "src-subscriptions": entries }))
+    }
+
+    /// The queue of a subscription that exists here. `jms_queue` is its name for a JMS client.
+    async fn existing_subscription(
+        &self,
+        jms_queue: &str,
+        topic: &str,
+    ) -> Result<Option<String>, CommandError> {
+        let identity = jms_queue.strip_prefix(JMS_SUBSCRIPTION_PREFIX).unwrap_or(jms_queue);
+        let stomp_queue = format!("stomp-subscription-{identity}:/topic/{topic}");
+        for name in [stomp_queue, jms_queue.to_owned()] {
+            let Ok(queue) = self.client.describe_queue(&name).await else { continue };
+            let found = queue.arguments.get(JMS_SUBSCRIPTION_OWNER).and_then(Value::as_str);
+            return match (found, &self.request.owner) {
+                (Some(found), Some(wanted)) if found != wanted => Err(invalid(format!(
+                    "queue '{name}' belongs to '{found}'; to change the owner, move its messages \
+                     to another queue and delete it"
+                ))),
+                _ => Ok(Some(name)),
+            };
+        }
+        Ok(None)
     }
 
     /// Creates the same subscription here, unless its subscriber has. Returns its queue.
@@ -253,14 +283,27 @@ impl Starting<'_> {
             user: owner.map_or("", String::as_str),
             durable: true,
         };
+        if MQTT_SUBSCRIPTIONS.iter().any(|prefix| old.name.starts_with(prefix)) {
+            return Err(invalid("MQTT sessions do not move; let the client empty it at ActiveMQ"));
+        }
         if let Step::Ask(TopologyChange::DescribeQueue { name }) =
             Setup::find_subscription(name)?.start()
-            && self.client.describe_queue(&name).await.is_ok()
+            && let Some(queue) = self.existing_subscription(&name, &old.topic).await?
         {
-            return Ok(name.to_string());
+            return Ok(queue);
         }
-        if owner.is_none() {
-            return Err(invalid("name the owner: the user that the subscriber logs in as here"));
+        let Some(owner) = owner else {
+            return Err(invalid(
+                "name the owner (--owner): the user that the subscriber logs in as",
+            ));
+        };
+        // Nobody else could ever read the subscription.
+        let user = (self.acting.bridges.shared.users)(owner);
+        if check_access(&*user, self.acting.vhost, &[]).await.is_err() {
+            return Err(invalid(format!(
+                "the owner '{owner}' is no user with permissions in this vhost; a subscriber of \
+                 another backend must first connect here once"
+            )));
         }
         let wanted = Subscription {
             topics: Destination::parse_list(&old.topic, isthmus_contract::jms::Kind::Topic)?,

@@ -8,17 +8,22 @@ use futures_util::future::BoxFuture;
 use isthmus_broker::Unrestricted;
 use isthmus_contract::jms::binding_key;
 use serde_json::{Value as Json, json};
+use tokio::time::Instant;
 
 use super::survey::{self, OldClient, Product, Survey, Surveyed};
 use super::tally::Tally;
 use super::{Kind, Leg, Move, names, topics};
 use crate::definition::Uri;
+use crate::end::Failure;
 use crate::meter::{Figures, State};
 use crate::remote::Trust;
 use crate::supervisor::Bridges;
 
 /// A source that reports only its lag has no backlog below this.
 const CAUGHT_UP_LAG: Duration = Duration::from_secs(2);
+
+/// A bridge without messages shows as idle within this time.
+const IDLE_WITHIN: Duration = Duration::from_secs(4);
 
 /// The most clients that are listed for a move.
 const CLIENTS_MAX: usize = 50;
@@ -37,12 +42,14 @@ impl Leg {
     /// Whether it has nothing to move. If it `gets_echoes`, those keep it from being idle.
     async fn is_quiet(&self, gets_echoes: bool) -> bool {
         let taken = || self.figures().tally.map(Tally::taken);
-        let before = taken();
-        if gets_echoes && self.figures().state == State::Running {
-            tokio::time::sleep(CAUGHT_UP_LAG).await;
-            return taken() == before;
+        let (before, deadline) = (taken(), Instant::now() + IDLE_WITHIN);
+        while self.figures().state != State::Idle && taken() == before {
+            if Instant::now() >= deadline {
+                return gets_echoes;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        self.figures().state == State::Idle
+        taken() == before
     }
 
     fn totals(&self) -> Json {
@@ -104,10 +111,9 @@ impl Move {
         }
     }
 
-    fn failure(&self) -> Option<Arc<str>> {
+    fn failure(&self) -> Option<Failure> {
         let legs = self.back.iter().chain([&self.forward]).filter(|leg| leg.is_running());
-        let mut failures = legs.flat_map(|leg| leg.figures().failures).flatten();
-        failures.next().map(|failure| failure.text)
+        legs.flat_map(|leg| leg.figures().failures).flatten().next()
     }
 
     fn status(&self, surveyed: Option<&Surveyed>, here: Option<u64>) -> Json {
@@ -131,7 +137,8 @@ impl Move {
             "from": self.forward.definition.shown("src-uri"),
             "state": state,
             "direction": if self.rollback().is_some() { "back" } else { "forward" },
-            "reason": failure.as_deref(),
+            "reason": failure.as_ref().map(|failure| &*failure.text),
+            "refused": failure.is_some_and(|failure| failure.state == State::Refused),
             "left": left,
             "here": here,
             "rate": figures.rate.round() as u64,
@@ -190,7 +197,7 @@ impl Bridges {
     /// Why messages would be stranded if the move's bridges were deleted now.
     pub(super) async fn why_unfinished(&self, each: &Move) -> Option<String> {
         if let Some(failure) = each.failure() {
-            return Some(format!("it is failing: {failure}"));
+            return Some(format!("it is failing: {}", failure.text));
         }
         let leg = each.rollback().unwrap_or(&each.forward);
         if !leg.is_running() {

@@ -115,9 +115,9 @@ impl Management<'_> {
         match response.status() {
             StatusCode::OK => serde_json::from_slice(response.body())
                 .map_err(|_| "the response is not JSON; check the URI".to_owned()),
-            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
-                Err(format!("{status}; check the user and the password"))
-            }
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(format!(
+                "{status}; check the user and its password (ISTHMUS_MANAGEMENT_PASSWORD)"
+            )),
             status => Err(format!("{status}; check the URI and the virtual host")),
         }
     }

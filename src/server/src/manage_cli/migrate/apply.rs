@@ -33,6 +33,11 @@ pub(super) fn run(args: &ApplyArgs, target: &Target, config: &Config) -> Result<
         None => args.source.plan(config)?,
     };
     let broker = Broker::new(target, config)?;
+    // RabbitMQ has the same port, default user and import.
+    if broker.get("/api/overview")?["product_name"] != "Isthmus" {
+        let text = "the broker at this address is not Isthmus; give Isthmus's address with --url";
+        return Err(ManageError::Usage(text.to_owned()));
+    }
     let whoami = broker.get("/api/whoami")?;
     let operator = whoami["name"].as_str().unwrap_or(target.user());
     let before = broker.get(PATH)?;

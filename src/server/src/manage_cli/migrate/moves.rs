@@ -13,6 +13,15 @@ use crate::manage_cli::{Broker, ManageError, say};
 
 const MANAGEMENT_PASSWORD_VARIABLE: &str = "ISTHMUS_MANAGEMENT_PASSWORD";
 
+const USUAL_PORTS: [(&str, u64); 6] = [
+    ("amqp", 5672),
+    ("amqps", 5671),
+    ("mqtt", 1883),
+    ("mqtts", 8883),
+    ("tcp", 61616),
+    ("ssl", 61617),
+];
+
 /// Which moves a command is for.
 #[derive(Debug, Args)]
 pub(super) struct Chosen {
@@ -139,12 +148,14 @@ impl Chosen {
             let text = if self.all { "there are no moves" } else { "name a queue, or use --all" };
             return Err(ManageError::Usage(text.to_owned()));
         }
-        let each = names.into_iter().map(|name| {
+        let (mut display, count) = (progress::Display::new(), names.len());
+        let each = names.into_iter().enumerate().map(|(done, name)| {
+            display.show(&format!("{action}: {done} of {count}; if interrupted, run it again"));
             let path = format!("{}/{}/{action}", self.path(), segment(&name));
             match broker.post(&path, &json!({ "force": force })) {
                 Ok(_) => Ok((name, None)),
                 Err(ManageError::Api(ApiError::Refused { status: 404, .. })) => {
-                    Ok((name, Some("there is no such move; `move --from` starts one".to_owned())))
+                    Ok((name, Some(format!("vhost '{}' has no such move", self.vhost))))
                 }
                 Err(ManageError::Api(ApiError::Refused { status: 400, reason, .. })) => {
                     Ok((name, Some(reason)))
@@ -188,10 +199,36 @@ fn report(results: &Results) -> Result<(), ManageError> {
     }
 }
 
+/// With both brokers on one machine, a forgotten port would make the queue feed itself.
+fn refuse_own_listeners(broker: &Broker, uris: &[String]) -> Result<(), ManageError> {
+    let overview = broker.get("/api/overview")?;
+    let listeners = overview["listeners"].as_array().into_iter().flatten();
+    let own = listeners.filter(|it| {
+        matches!(it["ip_address"].as_str(), Some("127.0.0.1" | "::1" | "0.0.0.0" | "::"))
+    });
+    let ports: Vec<u64> = own.filter_map(|listener| listener["port"].as_u64()).collect();
+    match uris.iter().filter_map(|uri| loopback_port(uri)).find(|port| ports.contains(port)) {
+        Some(port) => Err(ManageError::Usage(format!(
+            "port {port} on the broker's machine is Isthmus itself; give the old broker's port"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The port of a URI that names a loopback address.
+fn loopback_port(uri: &str) -> Option<u64> {
+    let (scheme, rest) = uri.split_once("://")?;
+    let server = rest.split(['/', '?']).next()?.rsplit('@').next()?;
+    let port = ["localhost", "127.0.0.1", "[::1]"].iter().find_map(|it| server.strip_prefix(it))?;
+    let usual = USUAL_PORTS.iter().find(|(name, _)| *name == scheme).filter(|_| port.is_empty());
+    usual.map(|(_, port)| *port).or_else(|| port.strip_prefix(':')?.parse().ok())
+}
+
 pub(super) fn start(broker: &Broker, args: &MoveArgs) -> Result<(), ManageError> {
     let results = if args.from.is_empty() {
         args.chosen.act(broker, "resume", args.force)?
     } else {
+        refuse_own_listeners(broker, &args.from)?;
         let answer = broker.post(&args.chosen.path(), &args.request()?)?;
         let each = answer.as_array().into_iter().flatten();
         each.map(|one| (status::name(one), one["error"].as_str().map(str::to_owned))).collect()

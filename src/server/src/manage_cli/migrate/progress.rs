@@ -12,11 +12,15 @@ use crate::manage_cli::{Broker, ManageError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Without a terminal, a line is printed this often.
+/// Without a terminal, when the first line is printed, and how often after that.
+const FIRST_LOG: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long either broker may be down before the command gives up. The moves do not.
 const OUTAGE_MAX: Duration = Duration::from_secs(120);
+
+/// The same for a failure that an operator must fix, such as a missing permission.
+const REFUSAL_MAX: Duration = Duration::from_secs(5);
 
 const BAR_WIDTH: u64 = 24;
 
@@ -30,34 +34,48 @@ fn counts(one: &Value) -> (u64, Option<u64>) {
     (one[leg]["taken"]["count"].as_u64().unwrap_or(0), one[left].as_u64())
 }
 
-fn bar(moves: &[Value], moved_before: u64) -> String {
-    let moved = moves.iter().map(|one| counts(one).0).sum::<u64>().saturating_sub(moved_before);
-    let rate: u64 = moves.iter().filter_map(|one| one["rate"].as_u64()).sum();
-    let known = moves.iter().filter_map(|one| counts(one).1);
-    let Some(left) = known.reduce(|a, b| a + b) else {
-        return format!("{moved} moved, {rate} messages/s");
-    };
-    let total = moved + left;
-    let filled = (moved * BAR_WIDTH).checked_div(total).unwrap_or(BAR_WIDTH);
-    let (done, rest) = ("#".repeat(filled as usize), "-".repeat((BAR_WIDTH - filled) as usize));
-    let time = left.checked_div(rate).map(|s| format!(", {} left", uptime(s))).unwrap_or_default();
-    format!("[{done}{rest}] {moved} of {total}, {rate} messages/s{time}")
+/// The progress of all moves since the command began.
+#[derive(Default)]
+struct Bar {
+    moved_before: Option<u64>,
+    /// The smallest total so far, because what is left is known only with a delay.
+    total: Option<u64>,
+}
+
+impl Bar {
+    fn line(&mut self, moves: &[Value]) -> String {
+        let moved: u64 = moves.iter().map(|one| counts(one).0).sum();
+        let moved = moved.saturating_sub(*self.moved_before.get_or_insert(moved));
+        let rate: u64 = moves.iter().filter_map(|one| one["rate"].as_u64()).sum();
+        let left: u64 = moves.iter().filter_map(|one| counts(one).1).sum();
+        let seen = (left > 0).then_some(moved + left);
+        self.total = self.total.filter(|total| *total >= moved).into_iter().chain(seen).min();
+        let Some(total) = self.total else { return format!("{moved} moved, {rate} messages/s") };
+        let filled = moved * BAR_WIDTH / total;
+        let (done, rest) = ("#".repeat(filled as usize), "-".repeat((BAR_WIDTH - filled) as usize));
+        let time = (total - moved).checked_div(rate).map(|s| format!(", {} left", uptime(s)));
+        format!("[{done}{rest}] {moved} of {total}, {rate} messages/s{}", time.unwrap_or_default())
+    }
 }
 
 /// Writes to standard error: one line that is redrawn, or a log.
-struct Display {
+pub(super) struct Display {
     is_terminal: bool,
-    logged_at: Instant,
+    log_at: Instant,
 }
 
 impl Display {
-    fn show(&mut self, line: &str) {
+    pub(super) fn new() -> Display {
+        Display { is_terminal: io::stderr().is_terminal(), log_at: Instant::now() + FIRST_LOG }
+    }
+
+    pub(super) fn show(&mut self, line: &str) {
         let line = printable(line);
         if self.is_terminal {
             let line: String = line.chars().take(LINE_CHARS_MAX).collect();
             write!(io::stderr(), "\r\x1b[K{line}").ok();
-        } else if self.logged_at.elapsed() >= LOG_INTERVAL {
-            self.logged_at = Instant::now();
+        } else if Instant::now() >= self.log_at {
+            self.log_at = Instant::now() + LOG_INTERVAL;
             writeln!(io::stderr(), "{line}").ok();
         }
     }
@@ -73,12 +91,11 @@ impl Drop for Display {
 
 /// Returns the status of the moves once none has a backlog.
 pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Value>, ManageError> {
-    let mut display =
-        Display { is_terminal: io::stderr().is_terminal(), logged_at: Instant::now() };
-    let (mut worked_at, mut moved_before) = (Instant::now(), None);
+    let (mut display, mut bar, mut worked_at) = (Display::new(), Bar::default(), Instant::now());
     // Under live load, many moves are never all caught up at the same moment.
     let mut waiting: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
     loop {
+        let mut patience = OUTAGE_MAX;
         let problem = match status::of(broker, path, names) {
             Ok(moves) => {
                 let is_busy = |one: &&Value| {
@@ -89,12 +106,14 @@ pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Va
                 if waiting.is_empty() {
                     return Ok(moves);
                 }
-                let before = moved_before.get_or_insert(moves.iter().map(|it| counts(it).0).sum());
+                if busy.iter().all(|one| one["refused"] == true) {
+                    patience = REFUSAL_MAX;
+                }
                 // One failing move must not hide the progress of the others.
                 let failing = busy.iter().find(|one| one["state"] == "failing");
                 match failing.filter(|_| busy.iter().all(|one| one["state"] == "failing")) {
                     Some(one) => Err(format!("{}: {}", status::name(one), status::reason(one))),
-                    None => Ok(bar(&moves, *before)),
+                    None => Ok(bar.line(&moves)),
                 }
             }
             Err(error) => Err(error.to_string()),
@@ -104,7 +123,7 @@ pub(super) fn wait(broker: &Broker, path: &str, names: &[&str]) -> Result<Vec<Va
                 worked_at = Instant::now();
                 display.show(&line);
             }
-            Err(problem) if worked_at.elapsed() < OUTAGE_MAX => display.show(&problem),
+            Err(problem) if worked_at.elapsed() < patience => display.show(&problem),
             Err(problem) => {
                 return Err(ManageError::Usage(format!(
                     "{}; the broker keeps retrying, see `isthmus migrate status`",
@@ -124,12 +143,16 @@ mod tests {
 
     #[test]
     fn the_bar_shows_this_run_of_all_moves() {
-        let moves = [
-            json!({ "forward": { "taken": { "count": 350 } }, "left": 700, "rate": 10 }),
-            json!({ "direction": "back", "back": { "taken": { "count": 0 } }, "here": 50 }),
-        ];
+        let moves = |taken: u64, left: u64| {
+            [
+                json!({ "forward": { "taken": { "count": taken } }, "left": left, "rate": 10 }),
+                json!({ "direction": "back", "back": { "taken": { "count": 7 } }, "here": 50 }),
+            ]
+        };
+        let mut bar = Bar::default();
+        bar.line(&moves(100, 950));
         let expected = "[######------------------] 250 of 1000, 10 messages/s, 1 min 15 s left";
-        assert_eq!(bar(&moves, 100), expected);
-        assert_eq!(bar(&[json!({ "rate": 3 })], 0), "0 moved, 3 messages/s");
+        assert_eq!(bar.line(&moves(350, 950)), expected);
+        assert_eq!(Bar::default().line(&[json!({ "rate": 3 })]), "0 moved, 3 messages/s");
     }
 }
