@@ -52,18 +52,17 @@ pub(crate) async fn open(
 ) -> Result<Box<dyn Source>, Failure> {
     let (client_id, consumers) = match from {
         JmsSource::Jobs(destinations) => return jobs::open(cx, uris, destinations).await,
-        JmsSource::Queue(consumer) => (None, vec![(consumer.clone(), None)]),
+        // The server refuses this client id until it has requeued what the last connection held.
+        // Otherwise later messages would overtake those.
+        JmsSource::Queue(consumer) => (own_client_id(cx), vec![(consumer.clone(), None)]),
         JmsSource::Topic(consumer) => {
             let subscription = Some(OWN_SUBSCRIPTION.to_owned());
-            (Some(own_client_id(cx)), vec![(Consumer { subscription, ..consumer.clone() }, None)])
+            (own_client_id(cx), vec![(Consumer { subscription, ..consumer.clone() }, None)])
         }
-        JmsSource::Subscriptions { client_id, consumers } => {
-            (Some(client_id.clone()), consumers.clone())
-        }
+        JmsSource::Subscriptions { client_id, consumers } => (client_id.clone(), consumers.clone()),
     };
     // The running bridge has the client id.
-    let client_id = client_id.filter(|_| !cx.is_test);
-    let connection = Connection::open(cx, uris, client_id.as_deref()).await?;
+    let connection = Connection::open(cx, uris, (!cx.is_test).then_some(&client_id)).await?;
     cx.meter.recent.lock().reconnect();
     Ok(Box::new(OpenWireSource {
         cx: Arc::clone(cx),

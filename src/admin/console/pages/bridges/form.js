@@ -26,8 +26,8 @@ import { connectionTest } from './test.js'
 
 /** @type {[string, string][]} */
 const PROTOCOLS = [['local', 'This broker'], ['amqp091', 'AMQP 0-9-1 broker'], ['amqp10', 'AMQP 1.0 broker'],
-  ['mqtt', 'MQTT broker'], ['sqs', 'Amazon SQS'], ['sns', 'Amazon SNS'], ['kinesis', 'Amazon Kinesis'],
-  ['lambda', 'AWS Lambda']]
+  ['mqtt', 'MQTT broker'], ['openwire', 'ActiveMQ (OpenWire)'], ['sqs', 'Amazon SQS'], ['sns', 'Amazon SNS'],
+  ['kinesis', 'Amazon Kinesis'], ['lambda', 'AWS Lambda']]
 const ONLY_DESTINATIONS = ['sns', 'lambda']
 const [AWS, KINESIS, LAMBDA] = [['sqs', 'sns', 'kinesis', 'lambda'], ['kinesis'], ['lambda']]
 const INSTEAD = 'Instead of a queue.'
@@ -45,6 +45,7 @@ const INPUTS = [
   { key: 'uri', label: 'URI', protocols: ['amqp091', 'amqp10'], type: 'list',
     example: 'amqps://user:${secret.NAME}@host' },
   { key: 'uri', label: 'URI', protocols: ['mqtt'], type: 'list', example: 'mqtts://user:${secret.NAME}@host' },
+  { key: 'uri', label: 'URI', protocols: ['openwire'], type: 'list', example: 'ssl://user:${secret.NAME}@host' },
   { key: 'uri', label: 'Queue URL', protocols: ['sqs'], example: 'https://sqs.REGION.amazonaws.com/ACCOUNT/NAME' },
   { key: 'uri', label: 'Topic ARN', protocols: ['sns'], example: 'arn:aws:sns:REGION:ACCOUNT:NAME' },
   { key: 'uri', label: 'Stream ARN', protocols: KINESIS, example: 'arn:aws:kinesis:REGION:ACCOUNT:stream/NAME' },
@@ -67,7 +68,7 @@ const INPUTS = [
     hint: 'Instead of a queue or an exchange. Each Kinesis stream of this broker is one.' },
   { ...SHARDS_START, label: 'Start position', protocols: ['local'], needs: 'super-stream' },
   { ...PARTITION_KEY, protocols: ['local'], needs: 'super-stream' },
-  { key: 'address', label: 'Address', protocols: ['amqp10'], example: 'orders, or topic://prices' },
+  { key: 'address', label: 'Address', protocols: ['amqp10', 'openwire'], example: 'orders, or topic://prices' },
   { key: 'topics', label: 'Topic filters', protocols: ['mqtt'], end: 'src', type: 'list',
     example: 'plant/#, alarms/+' },
   { key: 'topic', label: 'Topic', protocols: ['mqtt'], end: 'dest', example: '${topic}' },
