@@ -6,8 +6,8 @@ import subprocess
 import time
 
 import pytest
-import stomp
 
+import stomp
 from cluster import Cluster
 from java import QUICK_START, SOURCES
 from moving import BACKLOG, Commands, NewBroker, Seen, check, taken
