@@ -16,6 +16,8 @@ EXPECTED = [
     ("heavy.xml", "needs ISTHMUS_OLD_BIN*"),
     ("bridges.xml", "needs ISTHMUS_OLD_BIN*"),
     ("bridges.xml", "waits for 30 s"),
+    # On a new machine. `make peers-tools` installs it, and runs these tests again.
+    ("clients.xml", "nagios-plugins-rabbitmq is not installed*"),
     # The run against RabbitMQ leaves out what Debian's release of it does differently.
     ("peers.xml", "RabbitMQ *"),
     ("peers.xml", "no exchanges of this type"),
