@@ -1,0 +1,150 @@
+//! What a running job asks for: its state, records, and commits.
+//!
+//! To the broker, the state is a string of bytes. A commit appends to it, or replaces it.
+
+use serde::{Deserialize, Serialize};
+
+/// Where a job starts.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Opened {
+    /// One for each partition that the inputs have now: as committed, or else as its input's
+    /// [`Start`](crate::Start) says.
+    pub positions: Vec<Position>,
+    /// The length of the committed state; 0 if there is none, or the SQL has changed since.
+    pub state_bytes: u64,
+}
+
+/// The next record to read in a partition.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Position {
+    /// The index in [`Plan::inputs`](crate::Plan::inputs).
+    pub input: usize,
+    /// [`Partition::id`].
+    pub partition: String,
+    /// The record's offset.
+    pub offset: u64,
+}
+
+/// Asks for the next part of the committed state.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Restore {
+    /// [`Restored::next`] of the part before; `None` for the first.
+    pub cursor: Option<u64>,
+}
+
+/// A part of the committed state.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Restored {
+    /// `None` after the last part.
+    pub next: Option<u64>,
+}
+
+/// Asks for records. Partitions that it does not name are new, and are read from their beginning.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Read {
+    /// The partitions that the job knows.
+    pub partitions: Vec<Wanted>,
+    /// How long to wait if no partition that is not paused has records; at most 1,000.
+    pub wait_ms: u64,
+    /// About how many bytes to return, shared fairly by the partitions; at least one record.
+    pub bytes_max: u64,
+}
+
+/// A partition in a [`Read`].
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Wanted {
+    /// Where to read.
+    #[serde(flatten)]
+    pub position: Position,
+    /// It is ahead of the others in event time: describe it, but return no records.
+    pub is_paused: bool,
+}
+
+/// The answer to a [`Read`].
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Fetched {
+    /// Every partition of every input. Their records follow in the tail, in this order. A shard has
+    /// records only once the request's positions are at the end of its parents.
+    pub partitions: Vec<Partition>,
+    /// The broker's time before it looked at the partitions' ends. Later records are not older.
+    pub now_ms: u64,
+}
+
+/// A stream that is all or part of an input.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Partition {
+    /// The index in [`Plan::inputs`](crate::Plan::inputs).
+    pub input: usize,
+    /// Unique in the input, and different for a stream that was deleted and created again.
+    pub id: String,
+    /// What users call it.
+    pub name: String,
+    /// The offset of the first record here: the one asked for, unless retention has removed that.
+    pub first: u64,
+    /// How many records it has in the tail. Their offsets have no gaps.
+    pub count: u64,
+    /// The offset that the next record to arrive gets.
+    pub end: u64,
+    /// No more records will arrive.
+    pub is_closed: bool,
+}
+
+/// Stores results, positions and state: all or nothing.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Commit {
+    /// All partitions.
+    pub positions: Vec<Position>,
+    /// The results at the start of the tail, in order.
+    pub sections: Vec<Section>,
+    /// Whether the parts that were staged since the last commit, and the rest of the tail, replace
+    /// the state. Otherwise they are appended to it.
+    pub replaces_state: bool,
+    /// What has happened since the last commit.
+    pub counts: Counts,
+    /// The lowest watermark of the inputs, as Unix time.
+    pub watermark_ms: Option<i64>,
+    /// The memory that the job's process uses.
+    pub memory_bytes: u64,
+    /// All inputs are bounded and have been read, and these are the last results.
+    pub is_finished: bool,
+}
+
+/// Results with one destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Section {
+    /// The index in [`Plan::outputs`](crate::Plan::outputs). `None` is the stream of rejected
+    /// records, whose bodies are JSON.
+    pub output: Option<usize>,
+    /// Their length in the tail.
+    pub bytes: usize,
+}
+
+/// Numbers of records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Counts {
+    /// Read from the inputs.
+    pub read: u64,
+    /// Written to the outputs.
+    pub written: u64,
+    /// Rejected, because they came after their window had closed.
+    pub late: u64,
+    /// Rejected, because they do not fit their table.
+    pub unreadable: u64,
+    /// Rejected, because an expression failed on them or the result is too large.
+    pub failed: u64,
+    /// Removed by retention before they were read.
+    pub missed: u64,
+}
+
+impl Counts {
+    /// Adds `other`.
+    pub fn add(&mut self, other: &Counts) {
+        self.read = self.read.saturating_add(other.read);
+        self.written = self.written.saturating_add(other.written);
+        self.late = self.late.saturating_add(other.late);
+        self.unreadable = self.unreadable.saturating_add(other.unreadable);
+        self.failed = self.failed.saturating_add(other.failed);
+        self.missed = self.missed.saturating_add(other.missed);
+    }
+}
