@@ -26,6 +26,9 @@ import { device } from './pages/mqtt/device.js'
 import { mqtt } from './pages/mqtt/mqtt.js'
 import { overview } from './pages/overview/overview.js'
 import { policies } from './pages/policies/policies.js'
+import { editor } from './pages/queries/editor.js'
+import { queries } from './pages/queries/queries.js'
+import { query } from './pages/queries/query.js'
 import { queue } from './pages/queues/queue.js'
 import { queues } from './pages/queues/queues.js'
 import { scheduled } from './pages/scheduled.js'
@@ -76,6 +79,8 @@ export const PAGES = [
   { page: 'data-streams', label: 'Kinesis', icon: 'shards', open: (r) => r.names.length > 1 ? dataStream(r) : dataStreams() },
   { page: 'delivery-streams', label: 'Firehose', icon: 'cloud',
     open: (r) => r.names.length > 1 ? deliveryStream(r) : deliveryStreams() },
+  { page: 'queries', label: 'Queries', icon: 'filter',
+    open: (r) => !r.names[0] ? queries() : r.names.length === 2 ? query(r) : editor(r) },
   { page: 'bridges', label: 'Bridges', icon: 'bridge', open: (r) => r.names.length > 1 ? bridge(r) : bridges() },
   { page: 'federation', label: 'Federation', icon: 'mesh', open: federation },
   { page: 'migration', label: 'Migration', icon: 'arrow', open: (r) => r.names.length > 1 ? move(r) : migration() },

@@ -1,0 +1,57 @@
+// Finds the SQL type that fits a list of values from JSON or CSV.
+
+import { identifier } from './sql-text.js'
+
+/** Deeper or wider objects are more likely documents or maps than rows. */
+const DEPTH_MAX = 8
+export const FIELDS_MAX = 200
+
+const DATE = /^\d{4}-(0[1-9]|1[0-2])-(0[1-9]|[12]\d|3[01])$/
+const TIMESTAMP = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:\.\d+)?)(Z|[+-]\d\d:\d\d)?$/
+
+/** A number as it was written: 21.0 is not an integer, and JavaScript cannot tell it from 21. */
+export class Numeral {
+  /** @param {string} text */
+  constructor(text) {
+    this.value = Number(text)
+    this.isInteger = /^-?\d+$/.test(text) && BigInt.asIntN(64, BigInt(text)) === BigInt(text)
+  }
+}
+
+/** @param {unknown} value @returns {value is Record<string, unknown>} */
+export const isObject = (value) => value instanceof Object && !Array.isArray(value) && !(value instanceof Numeral)
+
+/** Unix time in milliseconds, or NaN. Times without a zone are UTC. @param {unknown} value */
+export function timestampMs(value) {
+  const [, day, time, zone = 'Z'] = (typeof value === 'string' && TIMESTAMP.exec(value)) || []
+  return day ? Date.parse(`${day}T${time}${zone}`) : NaN
+}
+
+/**
+ * The values of each key. Keys that a textarea cannot hold as a name are left out.
+ * @param {Record<string, unknown>[]} objects
+ */
+export function fieldsOf(objects) {
+  /** @type {Map<string, unknown[]>} */
+  const fields = new Map()
+  for (const [key, value] of objects.flatMap(Object.entries)) {
+    if (!/^[^\p{Cc}\p{Cs}]+$/u.test(key)) continue
+    if (!fields.has(key)) fields.set(key, [])
+    fields.get(key)?.push(value)
+  }
+  return fields
+}
+
+/** STRING if they have nothing in common. @param {unknown[]} all @returns {string} */
+export function typeOf(all, depth = 0) {
+  const values = all.filter((value) => value !== null)
+  if (values.length === 0 || depth >= DEPTH_MAX) return 'STRING'
+  if (values.every((value) => typeof value === 'boolean')) return 'BOOLEAN'
+  if (values.every((value) => value instanceof Numeral)) return values.every((n) => n.isInteger) ? 'BIGINT' : 'DOUBLE'
+  if (values.every((value) => timestampMs(value) >= 0)) return 'TIMESTAMP(3)'
+  if (values.every((value) => typeof value === 'string' && DATE.test(value))) return 'DATE'
+  if (values.every(Array.isArray)) return `ARRAY<${typeOf(values.flat(), depth + 1)}>`
+  const fields = values.every(isObject) ? [...fieldsOf(values)] : []
+  if (fields.length === 0 || fields.length > FIELDS_MAX) return 'STRING'
+  return `ROW<${fields.map(([key, inner]) => `${identifier(key)} ${typeOf(inner, depth + 1)}`).join(', ')}>`
+}

@@ -1,0 +1,79 @@
+// A query as the API shows it, and the words for its state, sources and targets.
+
+import { ApiError, path } from '../../api.js'
+import { el, link } from '../../dom.js'
+import { status } from '../../ui/badge.js'
+import { notice } from '../../ui/card.js'
+
+/** @typedef {'stream' | 'topic' | 'exchange' | 'queue' | 'firehose'} Connector */
+/** @typedef {{ connector: Connector, name: string, routing_key?: string }} Endpoint */
+/** @typedef {{ table: string, source: Endpoint, lag?: number }} Input */
+/** @typedef {{ table: string, target: Endpoint | null, format: string, columns: { name: string, type: string }[] }} Output */
+/** @typedef {{ inputs: Input[], outputs: Output[], is_stateful: boolean }} Plan */
+/** @typedef {{ message: string, line?: number | null, column?: number | null }} Problem */
+/** @typedef {Record<'read' | 'written' | 'late' | 'unreadable' | 'failed' | 'missed', number>} Counts */
+
+/**
+ * @typedef {object} Query
+ * @property {string} vhost
+ * @property {string} name
+ * @property {string} sql
+ * @property {string} owner
+ * @property {boolean} paused
+ * @property {number} memory_limit_bytes
+ * @property {string} state
+ * @property {Problem | null} error
+ * @property {string | null} worker
+ * @property {number} restarts
+ * @property {number} lag
+ * @property {number | null} watermark_ms
+ * @property {number | null} last_commit_ms
+ * @property {number} state_bytes
+ * @property {number} memory_bytes
+ * @property {Counts} counts
+ * @property {Input[]} inputs
+ * @property {Output[]} outputs
+ * @property {string} rejected_stream
+ */
+
+/** @type {Record<string, [label: string, tone: import('../../ui/badge.js').Tone]>} */
+const STATES = {
+  waiting: ['Waiting', 'warning'], running: ['Running', 'ok'], paused: ['Paused', 'neutral'],
+  failed: ['Failed', 'danger'], finished: ['Finished', 'info'],
+}
+
+/** @type {Record<Connector, string>} */
+export const CONNECTORS = {
+  stream: 'Stream', topic: 'MQTT topic', exchange: 'Exchange', queue: 'Queue', firehose: 'Delivery stream',
+}
+
+/** @param {{ vhost: string, name: string }} query */
+export const queryPath = ({ vhost, name }) => path`queries/${vhost}/${name}`
+
+/** @param {{ vhost: string, name: string }} query */
+export const keyOf = ({ vhost, name }) => JSON.stringify([vhost, name])
+
+/** @param {Query} query */
+export const stateBadge = ({ state }) => status(...STATES[state] ?? [state, 'neutral'])
+
+/** @param {Counts} counts */
+export const rejected = ({ late, unreadable, failed }) => late + unreadable + failed
+
+/** @param {Problem} problem */
+export const problemText = ({ message, line, column }) => line ? `Line ${line}, column ${column}: ${message}` : message
+
+/** @param {unknown} error of a request with SQL @returns {Problem} */
+export function problemOf(error) {
+  const { line, column } = (error instanceof ApiError && error.body) || {}
+  const message = error instanceof Error ? error.message : String(error)
+  return { message: line ? message.replace(/^line \d+, column \d+: /, '') : message, line, column }
+}
+
+/** Why a check, preview or change failed. @param {unknown} error */
+export function failureNotice(error) {
+  const text = problemText(problemOf(error))
+  if (!(error instanceof ApiError) || error.status !== 503) return notice('danger', text)
+  return notice('warning', el('b', {}, 'No SQL worker is available'), el('p', {}, text),
+    el('p', {}, 'Checks, previews and queries run in a separate program, ', el('code', {}, 'isthmus-sql'), '. ',
+      el('a', { href: `${link('queries')}?tab=workers` }, 'View workers')))
+}

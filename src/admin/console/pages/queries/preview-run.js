@@ -1,0 +1,63 @@
+// Runs a preview in the broker, and passes on its rows until it ends or is stopped.
+
+import { ApiError, change, get, path } from '../../api.js'
+import { problemText } from './model.js'
+
+const POLL_MS = 500
+
+/** @typedef {{ output: number | null, row: Record<string, unknown> }} Row `output` is null for a rejected record */
+
+/**
+ * @typedef {object} Listener
+ * @property {(outputs: import('./model.js').Output[]) => void} [onStart]
+ * @property {(rows: Row[], counts: import('./model.js').Counts) => void} onRows
+ * @property {(error: unknown) => void} onEnd with null if all records were read; not called after `stop`
+ */
+
+/**
+ * @param {string} vhost
+ * @param {string} sql
+ * @param {Listener} listener
+ * @returns {() => void} stops it
+ */
+export function runPreview(vhost, sql, { onStart, onRows, onEnd }) {
+  let isStopped = false
+  let wake = () => {}
+
+  /** @param {string} own */
+  async function follow(own) {
+    for (let after = 0; !isStopped;) {
+      const { state, error, counts, rows, next } = await get(`${own}?after=${after}`).catch((failure) => {
+        const isGone = failure instanceof ApiError && failure.status === 404
+        throw isGone ? new Error('The preview has ended. It runs for at most 10 minutes.') : failure
+      })
+      if (isStopped) return
+      after = next
+      onRows(rows, counts)
+      if (state === 'failed') throw new Error(problemText(error))
+      if (state === 'finished' || isStopped) return
+      await new Promise((resolve) => {
+        wake = () => resolve(null)
+        setTimeout(resolve, POLL_MS)
+      })
+    }
+  }
+
+  async function run() {
+    const { id, outputs } = await change('POST', path`query-previews/${vhost}`, { sql })
+    const own = path`query-previews/${vhost}/${id}`
+    try {
+      if (!isStopped) onStart?.(outputs)
+      await follow(own)
+    } finally {
+      // If this fails, the broker ends the preview when nobody polls it.
+      change('DELETE', own).catch(() => {})
+    }
+  }
+
+  run().then(() => null, (error) => error).then((error) => isStopped || onEnd(error))
+  return () => {
+    isStopped = true
+    wake()
+  }
+}
