@@ -9,13 +9,17 @@ const DELIMITERS = [',', ';', '\t', '|']
 /** Without leading zeros, which belong to codes. */
 const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?(e[+-]?\d+)?$/i
 
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|(-?\d[\d.e+-]*)/gi
+
 /** @param {string} body @returns {Fields | null} */
 function fromJson(body) {
-  /** @param {string} _key @param {unknown} value @param {{ source?: string }} [context] older browsers have none */
-  const revive = (_key, value, context) => typeof value === 'number' ? new Numeral(context?.source ?? String(value)) : value
   try {
-    const value = JSON.parse(body, revive)
-    return isObject(value) ? value : null
+    if (!isObject(JSON.parse(body))) return null
+    // Not every browser gives a reviver the text of a number, so each is replaced by its index.
+    /** @type {Numeral[]} */
+    const numerals = []
+    const indexed = body.replace(STRING_OR_NUMBER, (token, number) => number ? String(numerals.push(new Numeral(number)) - 1) : token)
+    return JSON.parse(indexed, (_, value) => typeof value === 'number' ? numerals[value] : value)
   } catch {
     return null
   }
