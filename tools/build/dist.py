@@ -18,7 +18,8 @@ ROOT = Path(__file__).resolve().parents[2]
 REPOSITORY = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["repository"]
 # They keep their paths, so that relative links between them work.
 DOCUMENTS = ["README.md", "CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT", "docs", "examples",
-             "config", "deploy", "packaging/isthmus.service", "packaging/LICENSE-LUCIDE"]  # fmt: skip
+             "config", "deploy", "packaging/isthmus.service", "packaging/isthmus-sql.service",
+             "packaging/LICENSE-LUCIDE"]  # fmt: skip
 RELATIVE_LINK = re.compile(r"(?<=\]\()(?![a-z]+:)[^)#\s]+")
 
 
@@ -90,7 +91,8 @@ def debian_package(
         install(source, top / "usr/bin" / program)
     install(ROOT / "packaging/deb/copyright", manual / "copyright")
     install(ROOT / "config/production.toml", top / "etc/isthmus/isthmus.toml")
-    install(ROOT / "packaging/isthmus.service", top / "usr/lib/systemd/system/isthmus.service")
+    for unit in (f"{name}.service" for name in ("isthmus", "isthmus-sql") if name in programs):
+        install(ROOT / "packaging" / unit, top / "usr/lib/systemd/system" / unit)
     architecture = output("dpkg", "--print-architecture").strip()
     control = Template((ROOT / "packaging/deb/control").read_text()).substitute(
         # Debian sorts a version with a tilde before the release.
@@ -114,11 +116,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--broker", type=Path, required=True, help="the isthmus binary")
     parser.add_argument("--bench", type=Path, help="the isthmus-bench binary")
+    parser.add_argument("--sql", type=Path, help="the isthmus-sql binary")
     parser.add_argument("--build", required=True, help="the kind of build, such as 'release'")
     parser.add_argument("--out", type=Path, required=True, help="the directory for the packages")
     args = parser.parse_args()
     os.umask(0o022)
-    given = {"isthmus": args.broker, "isthmus-bench": args.bench}
+    given = {"isthmus": args.broker, "isthmus-bench": args.bench, "isthmus-sql": args.sql}
     programs = {name: path.resolve() for name, path in given.items() if path}
     version = output(programs["isthmus"], "--version").split()[1]
     out = args.out.resolve()
@@ -126,7 +129,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=out) as scratch:
         documents = Path(scratch, "documents")
         install_documents(documents)
-        (documents / "THIRD-PARTY-NOTICES").write_text(third_party_notices(ROOT), "utf-8")
+        notices = third_party_notices(ROOT, [ROOT, ROOT / "sql"] if args.sql else [ROOT])
+        (documents / "THIRD-PARTY-NOTICES").write_text(notices, "utf-8")
         print(f"{tarball(documents, programs, version, out)}: the {args.build} build")
         if shutil.which("dpkg-shlibdeps"):
             package = debian_package(documents, programs, version, args.build, out)

@@ -7,7 +7,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
-PROGRAMS = ("isthmus", "isthmus-bench")
+PROGRAMS = ("isthmus", "isthmus-bench", "isthmus-sql")
 LICENCE_FILES = ("LICENSE", "LICENCE", "COPYING", "NOTICE")
 
 
@@ -26,11 +26,12 @@ def dependencies(root: Path) -> list[dict[str, Any]]:
     return [packages[key] for key in sorted(used) if packages[key]["source"]]
 
 
-def third_party_notices(root: Path) -> str:
+def third_party_notices(root: Path, workspaces: list[Path]) -> str:
     """Each licence text once, below the names of those that use it."""
     users = defaultdict(list)
     users[(root / "packaging/LICENSE-LUCIDE").read_text("utf-8")].append("Lucide (the icons)")
-    for crate in dependencies(root):
+    crates = {crate["id"]: crate for each in workspaces for crate in dependencies(each)}
+    for _, crate in sorted(crates.items()):
         # Crates that bundle C code have its licence in a subdirectory.
         files = sorted(Path(crate["manifest_path"]).parent.rglob("*"))
         files = [f for f in files if f.name.upper().startswith(LICENCE_FILES) and f.is_file()]

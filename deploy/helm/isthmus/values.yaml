@@ -97,6 +97,25 @@ minReadySeconds: 10
 podDisruptionBudget:
   enabled: true
 
+# Workers for SQL queries in pods of their own. With 0, the leader runs queries in its own pod.
+sqlWorkers:
+  replicas: 0
+  # A Secret with the keys username and password of a user with the tag sql-worker. It is mounted at
+  # /etc/isthmus/sql-worker.
+  existingSecret: ""
+  # The management API. If empty, the Service's plain-text port.
+  url: ""
+  # Queries for each worker. Together they can use this many times their memory limit.
+  maxQueries: 7
+  # Such as --ca-file=/etc/isthmus/sql-worker/ca.crt.
+  extraArgs: []
+  resources:
+    requests:
+      cpu: 500m
+      memory: 2Gi
+    limits:
+      memory: 2Gi
+
 # Needs the Prometheus Operator.
 serviceMonitor:
   enabled: false

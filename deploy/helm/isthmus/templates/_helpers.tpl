@@ -16,6 +16,10 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
+{{- define "isthmus.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end -}}
+
 {{/* The DNS domain of the pods. */}}
 {{- define "isthmus.domain" -}}
 {{ include "isthmus.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.cluster.domain }}

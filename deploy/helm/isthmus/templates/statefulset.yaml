@@ -71,7 +71,7 @@ spec:
       {{- end }}
       containers:
         - name: isthmus
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "isthmus.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve]
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
@@ -101,6 +101,10 @@ spec:
             {{- if .Values.encryption.existingSecret }}
             - name: ISTHMUS__ENCRYPTION__KEY_FILE
               value: /etc/isthmus/encryption/master.key
+            {{- end }}
+            {{- if .Values.sqlWorkers.replicas }}
+            - name: ISTHMUS__SQL__LOCAL_WORKER
+              value: "false"
             {{- end }}
             # The node finds its number by the pod's name.
             - name: ISTHMUS__CLUSTER__NODE
