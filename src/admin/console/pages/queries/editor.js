@@ -40,7 +40,7 @@ async function form(address, saved, page) {
   if (!page.isConnected) return []
   const name = el('input', { value: draft?.name ?? saved?.name, required: true, readonly: saved !== null,
     autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })
-  const memory = bytesField('Memory limit', { value: saved?.memory_limit_bytes, placeholder: 'Default', min: 1 })
+  const memory = bytesField('Memory limit', { value: saved?.memory_limit_bytes, placeholder: saved ? 'Unchanged' : 'Default', min: 1 })
   const sql = workbench(vhost.value)
   sql.field.set(saved?.sql ?? '')
   // A textarea has changed CRLF to LF, which must not count as an edit: that would discard the state.
@@ -79,7 +79,9 @@ async function form(address, saved, page) {
     failure.update()
     try {
       const text = saved && !isEdited() ? saved.sql : sql.field.input.value
-      await put(query, { sql: text, memory_limit_bytes: memory.value() ?? undefined }, saved === null, () => leave(query))
+      // A limit that is left out stays as it is, and keeps following the broker's default.
+      const limit = memory.value() === saved?.memory_limit_bytes ? undefined : memory.value() ?? undefined
+      await put(query, { sql: text, memory_limit_bytes: limit }, saved === null, () => leave(query))
     } catch (error) {
       if (problemOf(error).line) sql.showFailure(error)
       failure.update(failureNotice(error))
@@ -95,19 +97,17 @@ async function form(address, saved, page) {
 /**
  * Saves a query, after asking if that discards its state.
  * @param {{ vhost: string, name: string }} query
- * @param {{ sql: string, memory_limit_bytes?: number }} definition
+ * @param {{ sql: string, memory_limit_bytes?: number }} body
  * @param {boolean} isNew
  * @param {() => void} then
  */
-async function put(query, definition, isNew, then) {
+async function put(query, body, isNew, then) {
   const path = queryPath(query)
-  /** @type {Query | null} */
-  const existing = await get(path).catch((error) => {
+  // PUT would replace it.
+  const isTaken = isNew && await get(path).catch((error) => {
     if (error.status !== 404) throw error
-    return null
   })
-  if (isNew && existing) throw new Error(`A query named “${query.name}” exists already.`)
-  const body = { ...definition, paused: existing?.paused }
+  if (isTaken) throw new Error(`A query named “${query.name}” exists already.`)
   const done = isNew ? 'Query created.' : 'Query saved.'
   try {
     await change('PUT', path, body)

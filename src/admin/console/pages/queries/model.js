@@ -7,9 +7,9 @@ import { notice } from '../../ui/card.js'
 
 /** @typedef {'stream' | 'topic' | 'exchange' | 'queue' | 'firehose'} Connector */
 /** @typedef {{ connector: Connector, name: string, routing_key?: string }} Endpoint */
-/** @typedef {{ table: string, source: Endpoint, lag?: number }} Input */
+/** @typedef {{ table: string, source: Endpoint, lag?: number | null }} Input */
 /** @typedef {{ table: string, target: Endpoint | null, format: string, columns: { name: string, type: string }[] }} Output */
-/** @typedef {{ inputs: Input[], outputs: Output[], is_stateful: boolean }} Plan */
+/** @typedef {{ inputs: Input[], outputs: Output[], is_stateful: boolean, warning?: string }} Plan */
 /** @typedef {{ message: string, line?: number | null, column?: number | null }} Problem */
 /** @typedef {Record<'read' | 'written' | 'late' | 'unreadable' | 'failed' | 'missed', number>} Counts */
 
@@ -18,7 +18,7 @@ import { notice } from '../../ui/card.js'
  * @property {string} vhost
  * @property {string} name
  * @property {string} sql
- * @property {string} owner
+ * @property {string | null} owner
  * @property {boolean} paused
  * @property {number} memory_limit_bytes
  * @property {string} state

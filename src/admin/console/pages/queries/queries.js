@@ -3,7 +3,7 @@
 import { get, path } from '../../api.js'
 import { link } from '../../dom.js'
 import { ago, count } from '../../format.js'
-import { linkButton } from '../../ui/button.js'
+import { button } from '../../ui/button.js'
 import { emptyState } from '../../ui/card.js'
 import { serverList } from '../../ui/list.js'
 import { explained } from '../../ui/object-page.js'
@@ -15,7 +15,8 @@ import { QueryRates } from './rates.js'
 /** @typedef {import('./model.js').Query} Query */
 /** @typedef {{ name: string, user: string, is_local: boolean, queries: number, queries_max: number, last_seen_ms: number }} Worker */
 
-const create = () => linkButton('Create query', link('queries', 'new'), { kind: 'primary', icon: 'plus' })
+const create = () => button('Create query', () => { location.hash = link('queries', 'new') },
+  { tag: 'policymaker', kind: 'primary', icon: 'plus' })
 
 /** @returns {import('../../routes.js').Page} */
 export function queries() {

@@ -4,7 +4,7 @@ import { change, get, path } from '../../api.js'
 import { el, link } from '../../dom.js'
 import { ago, bytes, count, date } from '../../format.js'
 import { refreshNow } from '../../poll.js'
-import { actions, button, linkButton } from '../../ui/button.js'
+import { actions, button } from '../../ui/button.js'
 import { card, grid, notice, properties, slot, stats } from '../../ui/card.js'
 import { codeBlock } from '../../ui/copy.js'
 import { ask } from '../../ui/dialog.js'
@@ -25,21 +25,22 @@ const DATE_MS_MAX = 8.64e15
 /** @param {import('../../routes.js').Route} route @returns {import('../../routes.js').Page} */
 export function query({ names: [vhost, name] }) {
   const own = queryPath({ vhost, name })
-  const act = (/** @type {string} */ label, /** @type {import('../../ui/icons.js').IconName} */ icon) =>
-    button(label, async () => {
-      await change('POST', `${own}/${label.toLowerCase()}`)
-      announce(`Query ${label.toLowerCase()}d.`)
-      refreshNow()
-    }, { icon })
-  const [pause, resume] = [act('Pause', 'pause'), act('Resume', 'play')]
+  const tag = 'policymaker'
+  /** @param {string} label @param {'pause' | 'resume'} action @param {import('../../ui/icons.js').IconName} icon */
+  const act = (label, action, icon) => button(label, async () => {
+    await change('POST', `${own}/${action}`)
+    announce(`Query ${action}d.`)
+    refreshNow()
+  }, { tag, icon })
+  const [pause, resume, retry] = [act('Pause', 'pause', 'pause'), act('Resume', 'resume', 'play'), act('Retry now', 'resume', 'refresh')]
 
   return { title: name, description: `Query in virtual host ${vhost}`, ...objectPage({
     what: 'Query', path: own, back: ['All queries', link('queries')],
     badges: (/** @type {Query} */ now) => [stateBadge(now)],
     actions: (latest) => [
-      button('Delete', () => deleteQuery(latest()), { kind: 'danger', icon: 'trash', name: 'Delete query' }),
-      actions(pause, resume),
-      linkButton('Edit', link('queries', vhost, name, 'edit'), { kind: 'primary', icon: 'edit' }),
+      button('Delete', () => deleteQuery(latest()), { tag, kind: 'danger', icon: 'trash', name: 'Delete query' }),
+      actions(retry, pause, resume),
+      button('Edit', () => { location.hash = link('queries', vhost, name, 'edit') }, { tag, kind: 'primary', icon: 'edit' }),
     ],
     build(latest) {
       const view = content(vhost)
@@ -47,6 +48,7 @@ export function query({ names: [vhost, name] }) {
         const { paused, state } = latest()
         pause.hidden = paused || state === 'finished'
         resume.hidden = !paused
+        retry.hidden = state !== 'failed'
         await view.update(latest())
       } }
     },
@@ -77,7 +79,7 @@ function content(vhost) {
   const inputs = table({ caption: 'Sources', empty: 'Shown once the query has run',
     key: (/** @type {import('./model.js').Input} */ input) => input.table, columns: [
       { label: 'Table', text: (input) => input.table }, endpointColumn('Source', (input) => input.source),
-      { label: 'Lag', text: (input) => count(input.lag ?? 0), isNumber: true }] })
+      { label: 'Lag', text: (input) => typeof input.lag === 'number' ? count(input.lag) : '–', isNumber: true }] })
   const outputs = table({ caption: 'Targets', empty: 'Shown once the query has run',
     key: (/** @type {import('./model.js').Output} */ output) => output.table, columns: [
       { label: 'Table', text: (output) => output.table },
@@ -111,9 +113,9 @@ function content(vhost) {
 
 /** @param {Query} query */
 function problem({ state, error }) {
-  const reason = error && el('p', {}, problemText(error))
+  if (!error) return null
+  const reason = el('p', {}, problemText(error))
   if (state === 'failed') return notice('danger', el('b', {}, 'The query failed, and will be retried'), reason)
-  if (state !== 'waiting') return reason && notice('warning', el('b', {}, 'Last error'), reason)
   return notice('warning', el('b', {}, 'Waiting for a worker'), reason,
     el('p', {}, el('a', { href: `${link('queries')}?tab=workers` }, 'View workers')))
 }

@@ -36,13 +36,13 @@ export function workbench(vhost) {
   }
 
   /** @param {import('./model.js').Plan} plan */
-  function showPlan({ inputs, outputs }) {
+  function showPlan({ inputs, outputs, warning }) {
     const select = outputs.find(({ target }) => target === null)
     field.mark(null)
-    verdict.update(select
+    verdict.update(warning && notice('warning', warning), select
       ? notice('info', 'The SQL is valid, and can be previewed. To save it, write its results to a target.',
         actions(button('Add a target', () => addTarget(vhost(), field.input.value, select, field.replace))))
-      : notice('ok', `The SQL is valid: ${counted(inputs.length, 'source')}, ${counted(outputs.length, 'target')}.`))
+      : !warning && notice('ok', `The SQL is valid: ${counted(inputs.length, 'source')}, ${counted(outputs.length, 'target')}.`))
     preview.follow()
   }
 
