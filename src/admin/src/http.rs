@@ -36,6 +36,9 @@ pub const REQUEST_BODY_BYTES_MAX: usize = 64 * 1024;
 /// The largest body of a request that publishes a message or names many of them, in bytes.
 const MESSAGE_BODY_BYTES_MAX: usize = 16 << 20;
 
+/// The largest body of a request with SQL, which grows as JSON, or of a worker's poll.
+const SQL_BODY_BYTES_MAX: usize = 512 << 10;
+
 /// The largest head of a request and the most that is buffered of a connection, in bytes.
 const BUFFER_BYTES_MAX: usize = 16 * 1024;
 
@@ -67,16 +70,19 @@ impl Admin {
 /// - `/` and `/console/…`: the web console.
 pub fn router(admin: Admin, api: Option<Arc<Api>>) -> Router {
     let admin = Admin { api: api.clone(), ..admin };
-    Router::new()
+    let routes = Router::new()
         .route("/health/live", get(live))
         .route("/health/ready", get(ready))
         .route("/metrics", get(scrape))
         .with_state(admin)
         .merge(console::router(api.clone()))
-        .merge(api.map(api::router).unwrap_or_default())
-        // `limit_body` does this.
-        .layer(DefaultBodyLimit::disable())
-        .layer(middleware::from_fn(limit_body))
+        .merge(api.map(api::router).unwrap_or_default());
+    with_body_limits(routes)
+}
+
+/// Replaces axum's limit on bodies with those of [`limit_body`].
+pub(crate) fn with_body_limits(routes: Router) -> Router {
+    routes.layer(DefaultBodyLimit::disable()).layer(middleware::from_fn(limit_body))
 }
 
 async fn live(State(admin): State<Admin>) -> Response {
@@ -143,6 +149,10 @@ async fn limit_body(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let max = if path.starts_with("/api/definitions") {
         api::DEFINITIONS_BYTES_MAX
+    } else if path.starts_with(isthmus_queries::protocol::JOB_PATH) {
+        MESSAGE_BODY_BYTES_MAX
+    } else if path.starts_with("/api/queries/") || path.starts_with("/api/query-") {
+        SQL_BODY_BYTES_MAX
     } else if ["/publish", "/send", "/messages/act"].iter().any(|end| path.ends_with(end)) {
         MESSAGE_BODY_BYTES_MAX
     } else {

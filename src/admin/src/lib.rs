@@ -22,7 +22,7 @@ pub use api::{
     Api, ApiError, AwsStreams, BridgeAction, Bridges, DEFINITIONS_BYTES_MAX, EncryptionFailure,
     EncryptionOperation, EncryptionRequest, EncryptionRequests, EncryptionResult, Federation,
     FederationLink, KeyProblems, LinkState, Mesh, MqttMapping, OtherNodes, RequestedFor, SnsList,
-    Sqs, SqsCaller, StreamService, TopicMetrics, Topics,
+    Sqs, SqsCaller, StreamService, TopicMetrics, Topics, local_worker_router,
 };
 pub use axum::Router;
 pub use health::{Role, Status};

@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 use crate::left_out::{CORRECT, LeftOut, LeftOutCode};
 use crate::objects::binding::{self, BindingBody};
 use crate::objects::exchange::{self, ExchangeBody};
+use crate::objects::query;
 use crate::objects::queue::{self, QueueBody};
 use crate::objects::user::{self, UserBody};
 use crate::objects::{behaviour, parameter, permission, policy, vhost};
@@ -483,13 +484,18 @@ impl Checker {
                 parameter::check_component(component).map_err(|error| {
                     LeftOut::new(SECTION, entry, LeftOutCode::Invalid, error.to_string(), CORRECT)
                 })?;
+                let is_query = component == query::COMPONENT;
+                if is_query && let Err(error) = query::Query::read(name, &value) {
+                    let why = error.to_string();
+                    return Err(LeftOut::new(SECTION, entry, LeftOutCode::Invalid, why, CORRECT));
+                }
                 let key = SettingKey::parameter(vhost, component, name);
                 // An unchanged bridge or upstream keeps its owner, and goes on running.
                 let before =
                     self.existing.parameters.get(&key).map(|table| parameter::value_of(table));
                 let has_owner =
                     component == parameter::BRIDGE_COMPONENT || parameter::is_federation(component);
-                if has_owner && before.as_ref() == Some(&value) {
+                if (has_owner || is_query) && before.as_ref() == Some(&value) {
                     return Ok(None);
                 }
                 self.left_out.extend(unsupported::parameter(component, entry));

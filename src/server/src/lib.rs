@@ -33,6 +33,7 @@ mod memory;
 mod mobile;
 mod net;
 mod protocols;
+mod queries;
 mod ring_secret;
 mod run;
 mod signals;

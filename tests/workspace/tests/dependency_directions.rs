@@ -53,9 +53,15 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "isthmus-definitions",
         &["isthmus-model", "isthmus-contract", "isthmus-auth", "isthmus-broker"],
     ),
+    ("isthmus-query-protocol", &[]),
+    (
+        "isthmus-queries",
+        &["isthmus-model", "isthmus-broker", "isthmus-definitions", "isthmus-query-protocol"],
+    ),
     (
         "isthmus-admin",
         &[
+            "isthmus-queries",
             "isthmus-definitions",
             "isthmus-model",
             "isthmus-contract",

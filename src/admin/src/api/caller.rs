@@ -63,6 +63,16 @@ impl Caller {
         peer: &Peer,
         cost: Duration,
     ) -> Result<Caller, ApiError> {
+        Caller::new(Caller::authenticate(api, credentials, peer, cost).await?, peer)
+    }
+
+    /// As [`Caller::log_in`], whatever the user's tags.
+    pub(super) async fn authenticate(
+        api: &Api,
+        credentials: Credentials,
+        peer: &Peer,
+        cost: Duration,
+    ) -> Result<Arc<dyn User>, ApiError> {
         // Access tokens come without a name. Each counts for itself: nobody can guess one, and one that
         // has expired must not keep out the others of its address.
         let (name, tried) = match &credentials {
@@ -94,7 +104,7 @@ impl Caller {
         if matches!(result, Ok(_) | Err(ApiError::Unauthorized)) {
             broker.logins().count("HTTP", address, &name, result.is_ok());
         }
-        Caller::new(result?, peer)
+        result
     }
 
     /// A user who has logged in from `peer`, if the tags allow using the API.
@@ -260,7 +270,7 @@ impl Caller {
 
 /// The credentials in an `Authorization` header: a name and a password (RFC 7617), or an access token
 /// (RFC 6750), which backends take as a password.
-fn credentials(header: &str) -> Option<Credentials> {
+pub(super) fn credentials(header: &str) -> Option<Credentials> {
     let (scheme, encoded) = header.split_once(' ')?;
     if scheme.eq_ignore_ascii_case("bearer") {
         let (user, password) = (String::new(), Secret(encoded.trim().to_owned()));

@@ -8,6 +8,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use isthmus_definitions::Error as DefinitionsError;
 use isthmus_model::CommandError;
+use isthmus_queries::Error as QueryError;
 use serde_json::json;
 
 /// Why a request is refused.
@@ -46,6 +47,9 @@ pub enum ApiError {
     /// Too many logins have failed; the client must wait this long.
     #[error("too many failed logins; try again in {} s", .0.as_secs() + 1)]
     TooManyFailures(Duration),
+    /// A request about SQL queries has failed for a reason of their own.
+    #[error("{0}")]
+    Query(QueryError),
     /// The broker refuses.
     #[error("{0}")]
     Broker(#[from] CommandError),
@@ -58,6 +62,15 @@ impl From<DefinitionsError> for ApiError {
             DefinitionsError::Failed(why) => ApiError::Failed(why),
             DefinitionsError::Unavailable => ApiError::Unavailable,
             DefinitionsError::Broker(error) => ApiError::Broker(error),
+        }
+    }
+}
+
+impl From<QueryError> for ApiError {
+    fn from(error: QueryError) -> ApiError {
+        match error {
+            QueryError::Broker(error) => ApiError::Broker(error),
+            other => ApiError::Query(other),
         }
     }
 }
@@ -86,7 +99,11 @@ impl IntoResponse for ApiError {
                 (StatusCode::NOT_FOUND, "Object Not Found")
             }
             ApiError::Precondition(_) => (StatusCode::PRECONDITION_FAILED, "precondition_failed"),
-            ApiError::TooManyFailures(_) => (StatusCode::TOO_MANY_REQUESTS, "too_many_requests"),
+            ApiError::Query(QueryError::Conflict(_)) => (StatusCode::CONFLICT, "conflict"),
+            ApiError::Query(QueryError::Void) => (StatusCode::GONE, "gone"),
+            ApiError::TooManyFailures(_) | ApiError::Query(QueryError::Busy(_)) => {
+                (StatusCode::TOO_MANY_REQUESTS, "too_many_requests")
+            }
             ApiError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
             ApiError::Upstream(_) => (StatusCode::BAD_GATEWAY, "bad_gateway"),
             ApiError::Unavailable
@@ -95,10 +112,15 @@ impl IntoResponse for ApiError {
             | ApiError::Broker(CommandError::NotLeader | CommandError::Unavailable(_)) => {
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
             }
-            ApiError::Invalid(_) | ApiError::Broker(_) => (StatusCode::BAD_REQUEST, "bad_request"),
+            ApiError::Invalid(_) | ApiError::Query(_) | ApiError::Broker(_) => {
+                (StatusCode::BAD_REQUEST, "bad_request")
+            }
         };
-        let body = Json(json!({ "error": error, "reason": reason }));
-        let mut response = (status, body).into_response();
+        let mut body = json!({ "error": error, "reason": reason });
+        if let ApiError::Query(QueryError::Sql(problem)) = &self {
+            (body["line"], body["column"]) = (problem.line.into(), problem.column.into());
+        }
+        let mut response = (status, Json(body)).into_response();
         if status == StatusCode::UNAUTHORIZED {
             // Checks made for RabbitMQ log in to this realm only.
             let challenge = HeaderValue::from_static("Basic realm=\"RabbitMQ Management\"");

@@ -57,6 +57,7 @@ mod parameters;
 mod permissions;
 mod policies;
 mod publish;
+mod queries;
 mod queue_index;
 mod queues;
 mod rehash;
@@ -106,6 +107,7 @@ use self::login::{Cookies, Failures};
 pub use self::mqtt::MqttMapping;
 pub use self::nodes::OtherNodes;
 pub use self::object_metrics::TopicMetrics;
+pub use self::queries::workers::local_worker_router;
 pub use self::sns_lists::SnsList;
 pub use self::sqs::{Sqs, SqsCaller};
 pub use self::topics::Topics;
@@ -116,6 +118,7 @@ use crate::{Metrics, Status};
 pub struct Api {
     broker: OnceLock<Broker>,
     bridges: OnceLock<Arc<dyn Bridges>>,
+    queries: OnceLock<isthmus_queries::Queries>,
     federation: OnceLock<Arc<dyn Federation>>,
     buffers: Arc<Mutex<federation::buffers::Index>>,
     logins: Logins,
@@ -168,6 +171,7 @@ impl Api {
         Api {
             broker: OnceLock::new(),
             bridges: OnceLock::new(),
+            queries: OnceLock::new(),
             federation: OnceLock::new(),
             buffers: Arc::default(),
             logins,

@@ -30,7 +30,7 @@ use super::aws_streams::Usage;
 use super::caller::{Caller, Tag};
 use super::federation::metrics as federation;
 use super::view::apart;
-use super::{Api, ApiError, ApiState, bridges, vhosts};
+use super::{Api, ApiError, ApiState, bridges, queries, vhosts};
 use crate::metrics::{Format, Identity, Page, Type, write_identity};
 
 /// Objects that are looked up in one turn of the core, or written at a time.
@@ -197,6 +197,9 @@ async fn page(
     if is_wanted("bridge_metrics") {
         let bridges = bridges::metrics::of_vhosts(api, &sees).await;
         bridges::metrics::write(&mut head, &bridges);
+    }
+    if is_wanted("query_metrics") {
+        queries::write_metrics(&mut head, &queries::of_vhosts(api, &sees).await?);
     }
     let (shown, rows) = rows(api, caller, &sees).await?;
     let mut own = Vec::new();

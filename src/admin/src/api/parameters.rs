@@ -8,6 +8,7 @@ use isthmus_definitions::objects::parameter::{
     BRIDGE_COMPONENT, CLUSTER_NAME, VALUE, all, all_global, check_component, check_global,
     is_federation, table,
 };
+use isthmus_definitions::objects::query;
 use isthmus_model::{SettingKey, SettingKind, Table, json as convert};
 use serde_json::{Map, Value};
 
@@ -18,7 +19,8 @@ use super::federation::upstreams;
 use super::{Api, ApiError, ApiState};
 
 /// Components whose parameters are settings of their own here, and where these are set.
-const SET_ELSEWHERE: [(&str, &str); 3] = [
+const SET_ELSEWHERE: [(&str, &str); 4] = [
+    (query::COMPONENT, "/api/queries"),
     ("policy", "/api/policies"),
     ("operator_policy", "/api/operator-policies"),
     ("vhost-limits", "/api/vhost-limits"),

@@ -19,8 +19,8 @@ use super::{
     checks, cluster_name, columns, connection_groups, connections, consumers, data_streams,
     definitions, delivery_streams, encryption, exchanges, federation, fetch, findings, fixed, flow,
     global_search, history, iam, jms, jobs, keys, limits, login, matches, may, messages, mobile,
-    mqtt, nodes, openapi, overview, parameters, permissions, policies, publish, queues, retained,
-    route, scheduled, sessions, sqs, streams, topics, trace, transactions, users, vhosts,
+    mqtt, nodes, openapi, overview, parameters, permissions, policies, publish, queries, queues,
+    retained, route, scheduled, sessions, sqs, streams, topics, trace, transactions, users, vhosts,
 };
 
 /// A row of the table.
@@ -354,6 +354,22 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/shovels/vhost/{vhost}/{name}" management bridges::get_shovels "One of them";
     delete "/api/shovels/vhost/{vhost}/{name}" policymaker bridges::delete "Delete a bridge";
     delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker bridges::restart "Restart a bridge";
+
+    // Continuous SQL. Workers log in with the tag `sql-worker`, and their jobs have tokens.
+    get    "/api/queries" management queries::list "All queries, with state, lag and last error";
+    get    "/api/queries/{vhost}" management queries::list "The queries of a virtual host";
+    get    "/api/queries/{vhost}/{name}" management queries::get "A query";
+    put    "/api/queries/{vhost}/{name}" policymaker queries::put "Create or replace a query";
+    delete "/api/queries/{vhost}/{name}" policymaker queries::delete "Delete a query with its state";
+    post   "/api/queries/{vhost}/{name}/pause" policymaker queries::pause "Pause a query";
+    post   "/api/queries/{vhost}/{name}/resume" policymaker queries::resume "Resume a query, or retry a failed one now";
+    post   "/api/query-checks/{vhost}" policymaker queries::check "Check SQL, and list what it reads and writes";
+    post   "/api/query-previews/{vhost}" policymaker queries::start_preview "Run SQL without writing its results";
+    get    "/api/query-previews/{vhost}/{id}" policymaker queries::get_preview "The rows of a preview, from the number `after` on";
+    delete "/api/query-previews/{vhost}/{id}" policymaker queries::end_preview "End a preview";
+    get    "/api/query-workers" management queries::workers::list "The connected SQL workers";
+    post   "/api/query-workers/poll" open queries::workers::poll "For SQL workers: wait for jobs; needs a login with the tag sql-worker";
+    post   "/api/query-jobs/{operation}" open queries::workers::job "For SQL workers: read and commit; needs a job's token";
 
     // Moves from an old broker. Each is a bridge, and after a rollback two.
     get    "/api/migrations" monitoring bridges::migrations::get "All moves: what is left, who still uses the old broker, counts and checksums";

@@ -9,6 +9,7 @@ pub mod lenient;
 pub mod parameter;
 pub mod permission;
 pub mod policy;
+pub mod query;
 pub mod queue;
 pub mod user;
 pub mod vhost;

@@ -24,6 +24,7 @@ mod outgoing;
 mod per_listener;
 pub(crate) mod secret_file;
 mod sources;
+mod sql;
 mod stream;
 mod structured;
 mod tls;
@@ -55,6 +56,7 @@ pub(crate) use listen::{
 pub(crate) use mqtt::Mqtt;
 pub(crate) use outgoing::OutgoingError;
 pub(crate) use sources::{Origin, Problem, Sources};
+pub(crate) use sql::Sql;
 pub(crate) use stream::StreamProtocol;
 pub(crate) use tls::{ClientAuth, ExpiredCrls, Tls, TlsVersion};
 pub(crate) use traces::Traces;
@@ -102,6 +104,8 @@ pub(crate) struct Config {
     pub(crate) openwire: openwire::OpenWire,
     /// `[stream]`
     pub(crate) stream: StreamProtocol,
+    /// `[sql]`
+    pub(crate) sql: Sql,
     /// `[aws]`
     pub(crate) aws: Aws,
     /// `[[bridges]]`, `[[bridge_grants]]` and `[secrets]`
@@ -491,6 +495,11 @@ impl Config {
                 ),
             };
             report(key, message);
+        }
+        let Sql { memory_limit, max_memory_limit, .. } = self.sql;
+        if memory_limit > max_memory_limit {
+            let message = format!("must be at most sql.max_memory_limit ({max_memory_limit})");
+            report("sql.memory_limit", message);
         }
         for backend in &self.auth.backends.0 {
             let problem = match backend {

@@ -198,11 +198,13 @@ impl Server {
         users: Users,
         definitions: Definitions,
     ) -> Result<Clients, RunError> {
+        let parts = (self.broker.inner(), &users, &self.management.api);
         let Some(peers) = &self.peers else {
             definitions.import(&self.management.api).await?;
             self.management.api.keep_cluster_name().await.map_err(RunError::ClusterName)?;
             let leads = self.broker.inner().leads();
             Arc::clone(&self.bridges).start(&mut self.leader_services, leads.clone());
+            crate::queries::start(&self.config, parts, &mut self.leader_services, leads.clone());
             Arc::clone(&self.federation).start(&mut self.leader_services, leads);
             return Ok(Clients::alone());
         };
@@ -211,6 +213,7 @@ impl Server {
         let serve = serve_for_peers(&self.broker, &self.connections, &self.management.router);
         Arc::clone(&self.bridges).start(&mut self.leader_services, served.clone());
         Arc::clone(&self.federation).start(&mut self.leader_services, served.clone());
+        crate::queries::start(&self.config, parts, &mut self.leader_services, served.clone());
         peers.set_serve(served.clone(), serve);
         let cluster = &self.config.cluster;
         let (dialer, hold) = (peers.dialer.clone(), cluster.hold.0);

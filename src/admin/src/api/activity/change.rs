@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use isthmus_broker::{Author, Definition};
+use isthmus_definitions::objects::query;
 use isthmus_model::{Destination, SettingKind, Table, Value as Stored};
 use serde_json::{Value, json};
 
@@ -186,6 +187,7 @@ fn changed(action: Action, definition: &Definition) -> Changed {
                 | SettingKind::ComponentParameter => "parameter",
             };
             match key.component_and_name() {
+                Some((query::COMPONENT, name)) => changed("query", &key.vhost, name),
                 Some((component, name)) => {
                     changed(kind, &key.vhost, &format!("{component}: {name}"))
                 }

@@ -50,6 +50,7 @@ impl Keys {
         keys.extend(protocols::stream_keys());
         keys.extend(server::traces_keys());
         keys.extend(server::bridge_keys());
+        keys.extend(server::sql_keys());
         keys.extend(server::mesh_keys());
         keys.extend(server::outgoing_keys());
         keys.extend(cluster::cluster_keys());

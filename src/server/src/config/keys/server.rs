@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use isthmus_definitions::objects::query::MEMORY_LIMITS;
+
 use super::{Apply, Key, REQUEST_TIMEOUT, auto_sized, checked, plain, ranged, vhost_name};
 use crate::config::aws::sns;
 use crate::config::listen::{ListenAddrs, Listeners, ServerNames};
@@ -195,6 +197,17 @@ pub(super) fn bridge_keys() -> Vec<Key> {
         plain("bridges", |c| &mut c.bridges.bridges),
         plain("bridge_grants", |c| &mut c.bridges.grants),
         plain("secrets", |c| &mut c.bridges.secrets),
+    ]
+}
+
+pub(super) fn sql_keys() -> Vec<Key> {
+    let limits = || ByteSize(*MEMORY_LIMITS.start())..=ByteSize(*MEMORY_LIMITS.end());
+    vec![
+        plain("sql.local_worker", |c| &mut c.sql.local_worker),
+        plain("sql.program", |c| &mut c.sql.program),
+        ranged("sql.max_queries", |c| &mut c.sql.max_queries, 1..=1000),
+        ranged("sql.memory_limit", |c| &mut c.sql.memory_limit, limits()),
+        ranged("sql.max_memory_limit", |c| &mut c.sql.max_memory_limit, limits()),
     ]
 }
 

@@ -1,0 +1,256 @@
+//! What operators do to queries. Callers have checked that the user may manage the virtual host.
+//!
+//! A query acts with its owner's permissions, so only the owner and administrators may change it.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use isthmus_broker::{Client, FORMAT_4, RestorePause, User};
+use isthmus_definitions::objects::query::Query as Definition;
+use isthmus_model::{CommandError, NOT_YET};
+use serde::Deserialize;
+
+use crate::board::Outcome;
+use crate::job::Owner;
+use crate::stored::{Key, Progress, Stored};
+use crate::term::Term;
+use crate::{Config, Error, Queries, detached};
+
+/// Queries that a broker may have.
+const QUERIES_MAX: usize = 1_000;
+
+/// A request to create or replace a query.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Change {
+    /// Its statements.
+    pub sql: String,
+    /// If left out it stays as it is; a new query has the broker's default.
+    pub memory_limit_bytes: Option<u64>,
+    /// If left out it stays as it is; a new query runs.
+    pub paused: Option<bool>,
+    /// If left out it stays as it is; a new query belongs to its author.
+    pub owner: Option<String>,
+    /// Allows changed SQL to discard the contents of windows and joins.
+    #[serde(default)]
+    pub discard_state: bool,
+}
+
+/// Something to do to a query.
+#[derive(Debug)]
+pub enum Action {
+    /// Create or replace it.
+    Put(Change),
+    /// Stop it until it is resumed.
+    Pause,
+    /// Let it run, or retry it now. If it has no owner, the user becomes its owner.
+    Resume,
+    /// Delete it, with its state.
+    Delete,
+}
+
+impl Config {
+    pub(crate) fn check_memory_limit(&self, bytes: u64) -> Result<(), Error> {
+        if bytes > self.memory_limit_bytes_max {
+            return Err(Error::invalid(format!(
+                "the memory limit exceeds the broker's sql.max_memory_limit of {} MiB",
+                self.memory_limit_bytes_max >> 20
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Queries {
+    /// Does `action` for `user` to the query with this virtual host and name, and stores the change
+    /// through `operator`. Returns whether the query existed before.
+    #[inline(never)]
+    pub fn act(
+        &self,
+        user: Arc<dyn User>,
+        operator: Client,
+        (vhost, name): (&str, &str),
+        action: Action,
+    ) -> BoxFuture<'_, Result<bool, Error>> {
+        let key = Key::new(vhost, name);
+        Box::pin(async move {
+            let request = Request { term: self.term().await?, user, operator, key };
+            detached(async move {
+                match action {
+                    Action::Put(change) => request.put(&change).await,
+                    Action::Pause => request.pause(true).await.map(|()| true),
+                    Action::Resume => request.pause(false).await.map(|()| true),
+                    Action::Delete => request.delete().await.map(|()| true),
+                }
+            })
+            .await
+        })
+    }
+}
+
+struct Request {
+    term: Arc<Term>,
+    user: Arc<dyn User>,
+    operator: Client,
+    key: Key,
+}
+
+fn refused(why: impl Into<String>) -> Error {
+    CommandError::Refused(why.into()).into()
+}
+
+pub(crate) fn not_found(Key { vhost, name }: &Key) -> Error {
+    CommandError::NotFound(format!("no query '{name}' in vhost '{vhost}'")).into()
+}
+
+impl Request {
+    fn is_administrator(&self) -> bool {
+        self.user.tags().iter().any(|tag| tag == "administrator")
+    }
+
+    /// The query as it is now, if the user may change it.
+    fn current(&self) -> Result<Option<Stored>, Error> {
+        let stored = Stored::of(&self.term.settings(), &self.key);
+        let Some(Definition { owner: Some(owner), owner_is_external, .. }) =
+            stored.as_ref().map(|stored| &stored.definition)
+        else {
+            return Ok(stored);
+        };
+        let is_own = self.user.is_internal() && !owner_is_external && **self.user.name() == **owner;
+        if is_own || self.is_administrator() {
+            return Ok(stored);
+        }
+        Err(refused(format!(
+            "only its owner '{owner}' and administrators may change query '{}'",
+            self.key.name
+        )))
+    }
+
+    /// Sets the owner to the one who is `named`, or to the user if there is none yet.
+    fn choose_owner(&self, query: &mut Definition, named: Option<&str>) -> Result<(), Error> {
+        let is_user = |name: &str| *name == **self.user.name();
+        match named {
+            Some(name) if query.owner.as_deref() == Some(name) => {}
+            None if query.owner.is_some() => {}
+            Some(name) if !is_user(name) => {
+                if !self.is_administrator() {
+                    return Err(refused("only administrators may choose another owner"));
+                }
+                (query.owner, query.owner_is_external) = (Some(name.to_owned()), false);
+            }
+            _ if !self.user.is_internal() && !self.is_administrator() => {
+                return Err(refused(
+                    "a query needs its owner's permissions after the login has ended; log in as one \
+                     of the broker's own users, or as an administrator",
+                ));
+            }
+            _ => {
+                query.owner = Some(self.user.name().to_string());
+                query.owner_is_external = !self.user.is_internal();
+            }
+        }
+        Ok(())
+    }
+
+    /// The query as it is, and as `change` makes it.
+    fn decide(&self, change: &Change) -> Result<(Option<Stored>, Stored), Error> {
+        let (settings, old) = (self.term.settings(), self.current()?);
+        let mut new = old.clone().unwrap_or_else(|| Stored {
+            definition: Definition::default(),
+            resumed_after: RestorePause::of(&settings),
+        });
+        let query = &mut new.definition;
+        self.choose_owner(query, change.owner.as_deref())?;
+        query.sql = change.sql.clone();
+        query.paused = change.paused.unwrap_or(query.paused);
+        query.memory_limit_bytes = change.memory_limit_bytes.or(query.memory_limit_bytes);
+        query.check(&self.key.name).map_err(Error::invalid)?;
+        self.term.shared.config.check_memory_limit(query.memory_limit_bytes.unwrap_or(0))?;
+        if old.is_none() && self.term.board.lock().queries.len() > QUERIES_MAX {
+            return Err(Error::invalid(format!("a broker has at most {QUERIES_MAX} queries")));
+        }
+        Ok((old, new))
+    }
+
+    async fn put(&self, change: &Change) -> Result<bool, Error> {
+        let (term, key, sql) = (&self.term, &self.key, &change.sql);
+        if term.shared.broker.format().in_use < FORMAT_4 {
+            let why = format!("queries are not available yet: {NOT_YET}");
+            return Err(CommandError::Precondition(why).into());
+        }
+        let query = term.query(key);
+        self.decide(change)?;
+        let plan = term.plan(&self.user, &key.vhost, sql).await?;
+        let mut locked = query.lock(term).await?;
+        // It may have changed during the check.
+        let (old, new) = self.decide(change)?;
+        Owner::of(term, &new.definition).check(term, key, &plan).await?;
+        let Some(old) = old else {
+            locked.clean_up().await?;
+            let created = async {
+                locked.prepare(sql, &plan).await?;
+                self.store(Some(&new)).await
+            };
+            return match created.await {
+                Ok(()) => Ok(false),
+                Err(error) => {
+                    // Unless the outcome is unknown. The next leader cleans up then.
+                    if !matches!(error, Error::Broker(CommandError::NotLeader)) {
+                        locked.clean_up().await.ok();
+                    }
+                    Err(error)
+                }
+            };
+        };
+        let old_plan = Progress::plan_of(&term.settings(), key, &old.definition.sql);
+        let is_changed = old.definition.sql != *sql;
+        if is_changed && !change.discard_state && old_plan.as_ref().is_some_and(|it| it.is_stateful)
+        {
+            return Err(Error::Conflict(format!(
+                "changing the SQL of query '{}' discards its open windows and joins; set \
+                 discard_state (--discard-state) to allow that",
+                key.name
+            )));
+        }
+        if new != old {
+            self.store(Some(&new)).await?;
+        }
+        if is_changed || old_plan.as_ref() != Some(&plan) {
+            // Its successor opens once the lock is free.
+            let job = query.live.lock().job.clone();
+            job.iter().for_each(|token| term.end_job(token, Outcome::Stopped));
+            locked.prepare(sql, &plan).await?;
+        }
+        Ok(true)
+    }
+
+    async fn pause(&self, paused: bool) -> Result<(), Error> {
+        let (term, key) = (&self.term, &self.key);
+        let query = term.query(key);
+        let _locked = query.lock(term).await?;
+        let old = self.current()?.ok_or_else(|| not_found(key))?;
+        let mut new = old.clone();
+        new.definition.paused = paused;
+        if !paused {
+            self.choose_owner(&mut new.definition, None)?;
+            new.resumed_after = RestorePause::of(&term.settings());
+            query.live.lock().retry_at = None;
+        }
+        if new != old { self.store(Some(&new)).await } else { Ok(()) }
+    }
+
+    async fn delete(&self) -> Result<(), Error> {
+        let query = self.term.query(&self.key);
+        let mut locked = query.lock(&self.term).await?;
+        self.current()?.ok_or_else(|| not_found(&self.key))?;
+        self.store(None).await?;
+        locked.clean_up().await
+    }
+
+    /// Stores the parameter, and ends the job if it is outdated.
+    async fn store(&self, stored: Option<&Stored>) -> Result<(), Error> {
+        self.operator.set(self.key.parameter(), stored.map(Stored::table)).await?;
+        self.term.follow_settings();
+        Ok(())
+    }
+}

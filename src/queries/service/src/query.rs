@@ -1,0 +1,200 @@
+//! One query on the leader: its live status, and creating and removing what it needs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isthmus_broker::{Client, RestorePause};
+use isthmus_model::{CommandError, Table};
+use isthmus_query_protocol::{Plan, Problem};
+use parking_lot::Mutex;
+use tokio::sync::MutexGuard;
+use tokio::time::Instant;
+
+use crate::sources::Source;
+use crate::store::{Checkpoint, Store};
+use crate::stored::{Hidden, Key, Progress, Stored, digest};
+use crate::term::Term;
+use crate::{Error, buffers};
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
+
+/// A query, or a name under which one is being created or cleaned up.
+pub(crate) struct Query {
+    pub(crate) key: Key,
+    /// Held for every commit and every change. `None` if it must be read from the streams.
+    pub(crate) store: tokio::sync::Mutex<Option<Store>>,
+    /// Locked after the board.
+    pub(crate) live: Mutex<Live>,
+}
+
+/// What the scheduler and operators see of a query.
+#[derive(Default)]
+pub(crate) struct Live {
+    /// The parameter, and what was parsed from it.
+    pub(crate) table: Option<Arc<Table>>,
+    pub(crate) stored: Option<Arc<Stored>>,
+    pub(crate) restore: Option<RestorePause>,
+    /// Whether [`Query::settle`] has succeeded for this definition, and whether it is running.
+    pub(crate) is_settled: bool,
+    pub(crate) is_settling: bool,
+    pub(crate) checkpoint: Option<Arc<Checkpoint>>,
+    /// The token of its job.
+    pub(crate) job: Option<String>,
+    pub(crate) is_open: bool,
+    /// The last failure, until the query makes progress.
+    pub(crate) error: Option<Problem>,
+    pub(crate) restarts: u64,
+    failures: u32,
+    pub(crate) retry_at: Option<Instant>,
+}
+
+impl Live {
+    /// Delays the next attempt, exponentially.
+    pub(crate) fn back_off(&mut self) {
+        let pause = RETRY_AFTER.saturating_mul(1 << self.failures.min(8)).min(RETRY_AFTER_MAX);
+        (self.failures, self.retry_at) = (self.failures + 1, Some(Instant::now() + pause));
+    }
+
+    pub(crate) fn forget_failures(&mut self) {
+        (self.error, self.failures, self.retry_at) = (None, 0, None);
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        let both = self.checkpoint.as_ref().zip(self.stored.as_ref());
+        both.is_some_and(|(at, stored)| at.is_finished && at.sql == digest(&stored.definition.sql))
+    }
+}
+
+/// The exclusive right to change a query and its streams.
+pub(crate) struct Locked<'a> {
+    term: &'a Term,
+    query: &'a Query,
+    pub(crate) store: MutexGuard<'a, Option<Store>>,
+}
+
+impl Query {
+    pub(crate) fn new(key: Key) -> Query {
+        Query { key, store: tokio::sync::Mutex::default(), live: Mutex::default() }
+    }
+
+    /// Waits for the commit or change that is in flight.
+    pub(crate) async fn lock<'a>(&'a self, term: &'a Term) -> Result<Locked<'a>, Error> {
+        let store = self.store.lock().await;
+        term.check_leads()?;
+        Ok(Locked { term, query: self, store })
+    }
+
+    /// Reads its checkpoint if it is defined, and otherwise removes what is left of it.
+    pub(crate) async fn settle(&self, term: &Term) -> Result<(), Error> {
+        let mut locked = self.lock(term).await?;
+        let table = {
+            let live = self.live.lock();
+            if live.is_settled {
+                return Ok(());
+            }
+            live.table.clone()
+        };
+        match Stored::of(&term.settings(), &self.key) {
+            // A job that is open has staged parts, which loading would delete.
+            Some(_) if self.live.lock().is_open => {}
+            Some(_) => drop(locked.load().await?),
+            None => locked.clean_up().await?,
+        }
+        let mut live = self.live.lock();
+        live.is_settled = live.table.as_ref().map(Arc::as_ptr) == table.as_ref().map(Arc::as_ptr);
+        term.wake();
+        Ok(())
+    }
+}
+
+impl Locked<'_> {
+    /// Reads the store from its streams, and returns the names of the query's buffers.
+    async fn load(&mut self) -> Result<(&mut Store, Vec<Arc<str>>), Error> {
+        *self.store = None;
+        let key = &self.query.key;
+        let mut streams = self.term.streams_of(key).await?;
+        let store = Store::load(self.term.client(&key.vhost).await?, key, &streams).await?;
+        streams.retain(|stream| Hidden::Input.parse(stream).is_some());
+        for buffer in &streams {
+            buffers::restore_retention(&store.client, buffer).await?;
+        }
+        self.query.live.lock().checkpoint = store.checkpoint.clone();
+        Ok((self.store.insert(store), streams))
+    }
+
+    /// Creates what `sql` needs, and fixes the start positions of its new sources. If the SQL has
+    /// changed, it discards the state and the old sources. The query must have no other open job.
+    pub(crate) async fn prepare(&mut self, sql: &str, plan: &Plan) -> Result<(), Error> {
+        let Locked { term, query, .. } = *self;
+        let (key, shared) = (&query.key, &term.shared);
+        let progress = Progress { sql: digest(sql), plan: plan.clone() };
+        if Progress::of(&term.settings(), key).as_ref() != Some(&progress) {
+            shared.broker.operator().await?.set(key.progress(), Some(progress.table())).await?;
+        }
+        let (store, mut unused) = self.load().await?;
+        let client = store.client.clone();
+        ensure_rejected_stream(&client, key).await?;
+        let old = store.checkpoint.clone();
+        let mut new = old.as_deref().cloned().unwrap_or_default();
+        let mut known = std::mem::take(&mut new.positions);
+        for source in Source::of_plan(&shared.config, plan, Hidden::Input, &key.name)? {
+            source.provide(&client).await?;
+            unused.retain(|buffer| *buffer != source.stream);
+            let positions: BTreeMap<_, _> = match known.remove(&source.id) {
+                Some(positions) => positions,
+                None => source.start(term, &client, &key.vhost).await?,
+            };
+            new.positions.insert(source.id, positions);
+        }
+        let is_changed = new.sql != progress.sql;
+        if is_changed {
+            let Checkpoint { positions, counts, committed_ms, .. } = new;
+            let sql = progress.sql;
+            new = Checkpoint { sql, positions, counts, committed_ms, ..Checkpoint::default() };
+        }
+        if old.as_deref() != Some(&new) {
+            store.commit(new, Vec::new(), &[], is_changed).await?;
+            query.live.lock().checkpoint = store.checkpoint.clone();
+        }
+        buffers::delete(&client, unused).await
+    }
+
+    /// Removes what is left of a query that is not defined. Rejected records stay, if there are any.
+    pub(crate) async fn clean_up(&mut self) -> Result<(), Error> {
+        let (term, key) = (self.term, &self.query.key);
+        *self.store = None;
+        {
+            let mut live = self.query.live.lock();
+            (live.checkpoint, live.restarts) = (None, 0);
+        }
+        if term.settings().get(&key.progress()).is_none() {
+            return Ok(());
+        }
+        let (client, mut streams) = (term.client(&key.vhost).await?, term.streams_of(key).await?);
+        let rejected = key.rejected_stream();
+        if client.describe_stream(&rejected).await.is_ok_and(|stream| stream.next == 0)
+            && buffers::is_ours(&client, &rejected).await
+        {
+            streams.push(rejected);
+        }
+        buffers::delete(&client, streams).await?;
+        Ok(term.shared.broker.operator().await?.set(key.progress(), None).await?)
+    }
+}
+
+/// A stream that exists is used as it is, so that operators can choose its retention.
+async fn ensure_rejected_stream(client: &Client, key: &Key) -> Result<(), Error> {
+    let name = key.rejected_stream();
+    match client.describe_stream(&name).await {
+        Err(CommandError::NotFound(_)) if client.describe_queue(&name).await.is_ok() => {
+            Err(Error::invalid(format!(
+                "'{name}' is for rejected records and must be a stream; delete that queue, or \
+                 rename the query"
+            )))
+        }
+        Err(CommandError::NotFound(_)) => buffers::declare_rejected(client, name).await,
+        found => Ok(found.map(drop)?),
+    }
+}
