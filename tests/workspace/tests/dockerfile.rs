@@ -61,8 +61,11 @@ fn build_context_matches_the_workspace() {
 #[test]
 fn copied_files_exist() {
     let context = context();
-    let made =
-        BTreeSet::from(["/src/target/release/isthmus", "/etc/ssl/certs/ca-certificates.crt"]);
+    let made = BTreeSet::from([
+        "/src/target/release/isthmus",
+        "/src/target/release/isthmus-sql",
+        "/etc/ssl/certs/ca-certificates.crt",
+    ]);
     let copies = arguments("COPY");
     assert!(copies.len() > 2, "{copies:?}");
     for copy in copies {
