@@ -232,6 +232,39 @@ groups:
         annotations:
           summary: "Delivery streams that write error records: {{ $value }}"
           description: *details
+      - alert: IsthmusQueryMissed
+        expr: isthmus_findings{kind="query_missed", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "SQL queries whose source removed records before they were read: {{ $value }}"
+          description: *details
+      - alert: IsthmusQueryFailed
+        expr: isthmus_findings{kind="query_failed", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "SQL queries that keep failing: {{ $value }}"
+          description: *details
+      - alert: IsthmusQueryWithoutWorker
+        expr: isthmus_findings{kind="query_without_worker", severity!="note"} > 0
+        for: 1m
+        labels: *by_severity
+        annotations:
+          summary: "SQL queries that no worker runs: {{ $value }}"
+          description: *details
+      - alert: IsthmusQueryBehind
+        expr: isthmus_findings{kind="query_behind", severity!="note"} > 0
+        for: 10m
+        labels: *by_severity
+        annotations:
+          summary: "SQL queries whose lag keeps growing: {{ $value }}"
+          description: *details
+      - alert: IsthmusQueryRejects
+        expr: isthmus_findings{kind="query_rejects", severity!="note"} > 0
+        labels: *by_severity
+        annotations:
+          summary: "SQL queries that reject late, unreadable or failing records: {{ $value }}"
+          description: *details
       - alert: IsthmusKinesisThrottled
         expr: isthmus_findings{kind="kinesis_throttled", severity!="note"} > 0
         for: 5m

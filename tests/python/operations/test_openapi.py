@@ -85,6 +85,10 @@ def test_the_example_of_every_request_body_is_valid_and_accepted(tmp_path, monke
                     # They need an old broker; test_moves.py sends them.
                     sent.add(name)
                     continue
+                if path.startswith("/quer"):
+                    # They need an SQL worker; queries/test_service.py sends them.
+                    sent.add(name)
+                    continue
                 if name == "Backup":
                     example = {"directory": str(tmp_path / "backup")}
                 elif name == "DeleteMessage":

@@ -275,9 +275,11 @@ async fn set_with(
     Ok(())
 }
 
-/// The routes under `/api`, those under `/metrics` that need a login, and ActiveMQ's.
+/// The routes under `/api`, those under `/metrics` that need a login, ActiveMQ's, and those of
+/// SQL workers.
 pub(crate) fn router(api: Arc<Api>) -> Router {
     let routes = routes::router(&api).merge(object_metrics::router()).merge(jolokia::router());
+    let routes = routes.merge(queries::workers::router());
     let routes = routes.fallback(error::not_found).with_state(api);
     let retried = TowerToHyperService::new(routes.clone());
     let routes = routes.fallback(move |request: Request| retried.call(without_last_slash(request)));

@@ -199,7 +199,8 @@ async fn page(
         bridges::metrics::write(&mut head, &bridges);
     }
     if is_wanted("query_metrics") {
-        queries::write_metrics(&mut head, &queries::of_vhosts(api, &sees).await?);
+        let all = queries::of_vhosts(api, &sees).await.unwrap_or_default();
+        queries::write_metrics(&mut head, &all);
     }
     let (shown, rows) = rows(api, caller, &sees).await?;
     let mut own = Vec::new();

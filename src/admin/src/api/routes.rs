@@ -355,7 +355,7 @@ pub(super) const ROUTES: &[Route] = table! {
     delete "/api/shovels/vhost/{vhost}/{name}" policymaker bridges::delete "Delete a bridge";
     delete "/api/shovels/vhost/{vhost}/{name}/restart" policymaker bridges::restart "Restart a bridge";
 
-    // Continuous SQL. Workers log in with the tag `sql-worker`, and their jobs have tokens.
+    // Continuous SQL. The binary protocol of its workers has a router of its own.
     get    "/api/queries" management queries::list "All queries, with state, lag and last error";
     get    "/api/queries/{vhost}" management queries::list "The queries of a virtual host";
     get    "/api/queries/{vhost}/{name}" management queries::get "A query";
@@ -368,8 +368,6 @@ pub(super) const ROUTES: &[Route] = table! {
     get    "/api/query-previews/{vhost}/{id}" policymaker queries::get_preview "The rows of a preview, from the number `after` on";
     delete "/api/query-previews/{vhost}/{id}" policymaker queries::end_preview "End a preview";
     get    "/api/query-workers" management queries::workers::list "The connected SQL workers";
-    post   "/api/query-workers/poll" open queries::workers::poll "For SQL workers: wait for jobs; needs a login with the tag sql-worker";
-    post   "/api/query-jobs/{operation}" open queries::workers::job "For SQL workers: read and commit; needs a job's token";
 
     // Moves from an old broker. Each is a bridge, and after a rollback two.
     get    "/api/migrations" monitoring bridges::migrations::get "All moves: what is left, who still uses the old broker, counts and checksums";

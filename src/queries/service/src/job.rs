@@ -1,19 +1,12 @@
 //! One run of a query, check or preview, and the requests of its process.
-//!
-//! A commit holds its query's lock from the check of the token until it is answered, in a task of its
-//! own. The successor's `open` takes the same lock, so it sees the outcome.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use isthmus_broker::{Access, Client, Unrestricted, User};
+use isthmus_broker::Client;
 use isthmus_definitions::objects::query::Query as Definition;
-use isthmus_model::CommandError;
-use isthmus_model::stream::Offset;
 use isthmus_query_protocol::frame::{decode, encode};
 use isthmus_query_protocol::{
     self as protocol, Commit, JobKind, Opened, Plan, Position, Problem, Restore, Restored,
@@ -22,68 +15,18 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::board::Outcome;
+use crate::owner::Owner;
 use crate::query::{Locked, Query};
 use crate::sources::Source;
-use crate::store::{Checkpoint, Store};
-use crate::stored::{Hidden, Key, Progress};
-use crate::targets::{Tail, Writer, check_part};
+use crate::store::Checkpoint;
+use crate::stored::{Hidden, Progress};
+use crate::targets::Tail;
 use crate::term::Term;
 use crate::trials::Trial;
-use crate::{Error, Queries, buffers, detached, random_id};
-
-/// The stored state may be this many times the memory limit: it has a full copy and changes.
-const STATE_PER_MEMORY: u64 = 4;
-
-/// How often a job's buffers are trimmed at most.
-const TRIM_EVERY: Duration = Duration::from_secs(10);
+use crate::{Error, Queries, detached, random_id};
 
 /// The longest message of a worker that is kept.
 const PROBLEM_BYTES_MAX: usize = 4_096;
-
-/// Whose permissions a job has.
-#[derive(Clone)]
-pub(crate) enum Owner {
-    User(Arc<dyn User>),
-    /// An administrator from LDAP or OAuth 2.
-    External,
-}
-
-impl Owner {
-    pub(crate) fn of(term: &Term, definition: &Definition) -> Owner {
-        match &definition.owner {
-            Some(_) if definition.owner_is_external => Owner::External,
-            name => Owner::User((term.shared.users)(name.as_deref().unwrap_or_default())),
-        }
-    }
-
-    /// The owner's permissions now.
-    pub(crate) async fn access(
-        &self,
-        term: &Term,
-        vhost: &Arc<str>,
-    ) -> Result<Box<dyn Access>, Error> {
-        let Owner::User(user) = self else { return Ok(Box::new(Unrestricted)) };
-        match user.enter(vhost).await {
-            Ok(access) => Ok(term.shared.broker.restrict(access)),
-            Err(CommandError::Refused(_)) => Err(Error::Broker(CommandError::Refused(format!(
-                "access refused: the owner '{}' does not exist or has no permissions in vhost \
-                 '{vhost}'; grant them, or choose another owner",
-                user.name()
-            )))),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Checks that all tables of the query `key` exist, and that the owner may use them.
-    pub(crate) async fn check(&self, term: &Term, key: &Key, plan: &Plan) -> Result<(), Error> {
-        let (client, mut access) =
-            (term.client(&key.vhost).await?, self.access(term, &key.vhost).await?);
-        for source in Source::of_plan(&term.shared.config, plan, Hidden::Input, &key.name)? {
-            source.check(term, &client, &key.vhost, &mut *access).await?;
-        }
-        Writer { term, client: &client, key, access: &mut *access }.check(&plan.outputs).await
-    }
-}
 
 /// What a job is for.
 pub(crate) enum Subject {
@@ -98,7 +41,7 @@ pub(crate) struct Job {
     pub(crate) vhost: Arc<str>,
     pub(crate) owner: Owner,
     sql: String,
-    memory_limit_bytes: u64,
+    pub(crate) memory_limit_bytes: u64,
     is_opening: AtomicBool,
     run: OnceLock<Run>,
 }
@@ -113,7 +56,7 @@ pub(crate) struct Run {
     pub(crate) now_ms: AtomicU64,
     pub(crate) reads: AtomicUsize,
     has_read_records: AtomicBool,
-    trimmed_at: Mutex<Instant>,
+    pub(crate) trimmed_at: Mutex<Instant>,
 }
 
 impl Queries {
@@ -204,7 +147,11 @@ impl Job {
     }
 
     /// Locks the query, unless this job has been replaced by then.
-    async fn lock<'a>(&self, term: &'a Term, query: &'a Query) -> Result<Locked<'a>, Error> {
+    pub(crate) async fn lock<'a>(
+        &self,
+        term: &'a Term,
+        query: &'a Query,
+    ) -> Result<Locked<'a>, Error> {
         let locked = query.lock(term).await?;
         self.check_valid(term).map(|()| locked)
     }
@@ -222,18 +169,12 @@ impl Job {
             ("restore", Subject::Query(query)) => {
                 let ((Restore { cursor }, _), _) = (decode(frame)?, run()?);
                 let (mut locked, mut part) = (self.lock(term, query).await?, Vec::new());
-                let next = store(&mut locked)?.restore(cursor, &mut part).await?;
+                let next = locked.store()?.restore(cursor, &mut part).await?;
                 return Ok([encode(&Restored { next }), part].concat());
             }
             ("restore", Subject::Trial(_)) => return Ok(encode(&Restored::default())),
             ("stage", Subject::Query(query)) => {
-                let ((), part) = run().and(Ok(decode(frame)?))?;
-                check_part(part)?;
-                wait_for_room(&run()?.client).await?;
-                let mut locked = self.lock(term, query).await?;
-                let store = store(&mut locked)?;
-                self.check_state(store.staged_bytes() + part.len() as u64, 0)?;
-                store.stage(part).await?;
+                self.stage(term, query, run()?, decode::<()>(frame)?.1).await?;
             }
             ("stage", Subject::Trial(_)) => {}
             ("commit", subject) => {
@@ -305,6 +246,7 @@ impl Job {
         plan: &Plan,
     ) -> Result<Arc<Checkpoint>, Error> {
         term.shared.config.check_memory_limit(self.memory_limit_bytes)?;
+        let mut locked = self.lock(term, query).await?;
         // Otherwise any worker could read and write all that the owner may.
         let targets = |plan: &Plan| Vec::from_iter(plan.outputs.iter().map(|it| it.target.clone()));
         let approved = Progress::plan_of(&term.settings(), &query.key, &self.sql);
@@ -314,9 +256,8 @@ impl Job {
             ));
         }
         self.owner.check(term, &query.key, plan).await?;
-        let mut locked = self.lock(term, query).await?;
         locked.prepare(&self.sql, plan).await?;
-        let checkpoint = store(&mut locked)?.checkpoint.clone().unwrap_or_default();
+        let checkpoint = locked.store()?.checkpoint.clone().unwrap_or_default();
         let mut live = query.live.lock();
         live.is_open = live.job.as_ref() == Some(&self.token);
         drop(live);
@@ -342,103 +283,4 @@ impl Job {
         }
         self.check_valid(term).map(|()| answer)
     }
-
-    fn check_state(&self, new_bytes: u64, kept_bytes: u64) -> Result<(), Error> {
-        let limit = self.memory_limit_bytes;
-        if new_bytes > limit || kept_bytes + new_bytes > limit * STATE_PER_MEMORY {
-            return Err(Error::invalid(format!(
-                "the state exceeds the memory limit of {} MiB; raise the limit, or shorten the windows",
-                limit >> 20
-            )));
-        }
-        Ok(())
-    }
-
-    async fn commit(
-        &self,
-        term: &Term,
-        query: &Query,
-        run: &Run,
-        commit: &Commit,
-        tail: &Tail<'_>,
-    ) -> Result<(), Error> {
-        wait_for_room(&run.client).await?;
-        let mut locked = self.lock(term, query).await?;
-        let store = store(&mut locked)?;
-        let old = store.checkpoint.clone().unwrap_or_default();
-        let kept_bytes = if commit.replaces_state { 0 } else { old.state_bytes };
-        self.check_state(store.staged_bytes() + tail.part.len() as u64, kept_bytes)?;
-        let (mut access, mut counts) = (self.owner.access(term, &self.vhost).await?, commit.counts);
-        let mut writer =
-            Writer { term, client: &run.client, key: &query.key, access: &mut *access };
-        let results = writer.batches(&run.plan.outputs, tail, &mut counts).await?;
-        counts.add(&old.counts);
-        let checkpoint = Checkpoint {
-            sql: old.sql.clone(),
-            positions: run.positions(&commit.positions)?,
-            counts,
-            watermark_ms: commit.watermark_ms,
-            memory_bytes: commit.memory_bytes,
-            committed_ms: Some(term.shared.env.now_ms()),
-            is_finished: commit.is_finished,
-            ..Checkpoint::default()
-        };
-        let committed = store.commit(checkpoint, results, tail.part, commit.replaces_state).await;
-        {
-            let mut live = query.live.lock();
-            live.checkpoint = store.checkpoint.clone();
-            match &committed {
-                _ if live.job.as_ref() != Some(&self.token) => {}
-                Ok(()) => live.forget_failures(),
-                Err(error) => live.error = matches!(error, Error::Busy(_)).then(|| error.problem()),
-            }
-        }
-        committed?;
-        run.trim_buffers(term, &commit.positions).await
-    }
-}
-
-impl Run {
-    /// Positions as a checkpoint has them.
-    fn positions(
-        &self,
-        positions: &[Position],
-    ) -> Result<BTreeMap<String, BTreeMap<String, Offset>>, Error> {
-        let mut by_input = vec![BTreeMap::new(); self.sources.len()];
-        for Position { input, partition, offset } in positions {
-            let known = by_input.get_mut(*input).filter(|_| partition.parse::<u64>().is_ok());
-            let unknown = || Error::invalid("a position names an unknown input or partition");
-            known.ok_or_else(unknown)?.insert(partition.clone(), *offset);
-        }
-        Ok(self.sources.iter().map(|source| source.id.clone()).zip(by_input).collect())
-    }
-
-    async fn trim_buffers(&self, term: &Term, positions: &[Position]) -> Result<(), Error> {
-        if self.trimmed_at.lock().elapsed() < TRIM_EVERY {
-            return Ok(());
-        }
-        *self.trimmed_at.lock() = Instant::now();
-        for position in positions {
-            if let Some(source) = self.sources.get(position.input).filter(|it| it.binding.is_some())
-            {
-                buffers::trim(term, &self.client, &source.stream, position).await?;
-            }
-        }
-        Ok(())
-    }
-}
-
-fn store<'a>(locked: &'a mut Locked<'_>) -> Result<&'a mut Store, Error> {
-    locked.store.as_mut().ok_or(Error::Void)
-}
-
-/// Holds a job back while publishers are.
-async fn wait_for_room(client: &Client) -> Result<(), Error> {
-    for _ in 0..50 {
-        if !client.shortage().is_any() {
-            return Ok(());
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    Err(Error::Busy("publishers are blocked because the broker is low on memory or disk".into()))
 }

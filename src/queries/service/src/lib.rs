@@ -6,7 +6,7 @@
 //! | `stored` | a query's settings, and the names of its streams |
 //! | `term`, `query` | what the leader knows of all queries, and of one |
 //! | `board`, `workers` | which worker has which job; polls |
-//! | `job` | the requests of a job |
+//! | `job`, `commit`, `owner` | the requests of a job, and whose permissions they have |
 //! | `sources`, `reading`, `buffers` | inputs; the hidden streams of topics and exchanges |
 //! | `targets` | outputs |
 //! | `store` | checkpoints and state, committed together with results |
@@ -14,9 +14,11 @@
 
 mod board;
 mod buffers;
+mod commit;
 mod error;
 mod job;
 mod manage;
+mod owner;
 mod query;
 mod reading;
 mod sources;
@@ -108,6 +110,9 @@ impl Queries {
     }
 
     async fn term(&self) -> Result<Arc<Term>, Error> {
+        if !*self.0.broker.leads().borrow() {
+            return Err(CommandError::NotLeader.into());
+        }
         let mut terms = self.0.term.subscribe();
         let term = tokio::time::timeout(TERM_TIMEOUT, terms.wait_for(Option::is_some)).await;
         term.ok().and_then(|term| term.ok()?.clone()).ok_or(CommandError::NotLeader.into())

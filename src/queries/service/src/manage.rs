@@ -11,7 +11,7 @@ use isthmus_model::{CommandError, NOT_YET};
 use serde::Deserialize;
 
 use crate::board::Outcome;
-use crate::job::Owner;
+use crate::owner::Owner;
 use crate::stored::{Key, Progress, Stored};
 use crate::term::Term;
 use crate::{Config, Error, Queries, detached};
@@ -99,7 +99,7 @@ fn refused(why: impl Into<String>) -> Error {
     CommandError::Refused(why.into()).into()
 }
 
-pub(crate) fn not_found(Key { vhost, name }: &Key) -> Error {
+fn not_found(Key { vhost, name }: &Key) -> Error {
     CommandError::NotFound(format!("no query '{name}' in vhost '{vhost}'")).into()
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use isthmus_broker::{Client, RestorePause};
 use isthmus_model::{CommandError, Table};
-use isthmus_query_protocol::{Plan, Problem};
+use isthmus_query_protocol::{Counts, Plan, Problem};
 use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
@@ -45,7 +45,9 @@ pub(crate) struct Live {
     pub(crate) is_open: bool,
     /// The last failure, until the query makes progress.
     pub(crate) error: Option<Problem>,
+    /// These count from the beginning of the term.
     pub(crate) restarts: u64,
+    pub(crate) counts: Counts,
     failures: u32,
     pub(crate) retry_at: Option<Instant>,
 }
@@ -110,6 +112,11 @@ impl Query {
 }
 
 impl Locked<'_> {
+    /// The store of a job that is open.
+    pub(crate) fn store(&mut self) -> Result<&mut Store, Error> {
+        self.store.as_mut().ok_or(Error::Void)
+    }
+
     /// Reads the store from its streams, and returns the names of the query's buffers.
     async fn load(&mut self) -> Result<(&mut Store, Vec<Arc<str>>), Error> {
         *self.store = None;
@@ -167,7 +174,7 @@ impl Locked<'_> {
         *self.store = None;
         {
             let mut live = self.query.live.lock();
-            (live.checkpoint, live.restarts) = (None, 0);
+            (live.checkpoint, live.restarts, live.counts) = (None, 0, Counts::default());
         }
         if term.settings().get(&key.progress()).is_none() {
             return Ok(());

@@ -87,6 +87,9 @@ pub struct Status {
     pub memory_bytes: u64,
     /// Since it was created.
     pub counts: Counts,
+    /// Since this node has led.
+    #[serde(skip)]
+    pub counts_of_term: Counts,
     /// Empty until an imported query has started.
     pub inputs: Vec<InputStatus>,
     /// The same.
@@ -167,6 +170,7 @@ impl Term {
                 state_bytes: at.state_bytes,
                 memory_bytes: if live.is_open { at.memory_bytes } else { 0 },
                 counts: at.counts,
+                counts_of_term: live.counts,
                 inputs: Vec::new(),
                 outputs: Vec::new(),
                 rejected_stream: key.rejected_stream().to_string(),

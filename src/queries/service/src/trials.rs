@@ -17,7 +17,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use crate::board::{Board, Outcome};
-use crate::job::{Job, Owner, Subject};
+use crate::job::{Job, Subject};
+use crate::owner::Owner;
 use crate::sources::Source;
 use crate::stored::{Hidden, Key};
 use crate::targets::{Tail, Writer};

@@ -12,10 +12,18 @@ const BYTES_MAX: u64 = 16 << 20;
 
 /// Reads a file, or standard input if its name is `-`.
 pub(super) fn read(file: &Path) -> Result<Value, ManageError> {
-    let failed = |what: String| ManageError::File { path: file.display().to_string(), what };
-    let bytes = bytes_of(file).map_err(|error| failed(error.to_string()))?;
-    let text = decoded(&bytes).ok_or_else(|| failed("neither UTF-8 nor UTF-16".to_owned()))?;
-    serde_json::from_str(&text).map_err(|error| failed(format!("not valid JSON: {error}")))
+    let text = read_text(file)?;
+    serde_json::from_str(&text).map_err(|error| failed(file, format!("not valid JSON: {error}")))
+}
+
+/// The same for any text.
+pub(super) fn read_text(file: &Path) -> Result<String, ManageError> {
+    let bytes = bytes_of(file).map_err(|error| failed(file, error.to_string()))?;
+    decoded(&bytes).ok_or_else(|| failed(file, "neither UTF-8 nor UTF-16".to_owned()))
+}
+
+fn failed(file: &Path, what: String) -> ManageError {
+    ManageError::File { path: file.display().to_string(), what }
 }
 
 fn bytes_of(file: &Path) -> io::Result<Vec<u8>> {

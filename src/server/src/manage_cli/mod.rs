@@ -19,6 +19,7 @@ mod messages;
 mod migrate;
 mod mobile;
 mod objects;
+mod queries;
 mod queues;
 mod routing;
 mod scheduled;
@@ -95,6 +96,8 @@ pub(crate) enum ManageCommand {
     DeliveryStreams(delivery_streams::FirehoseArgs<delivery_streams::StreamsCommand>),
     /// List, store and delete the table schemas of Firehose's Parquet files
     TableSchemas(delivery_streams::FirehoseArgs<delivery_streams::SchemasCommand>),
+    /// List, create, check, preview, pause and delete continuous SQL queries
+    Queries(queries::QueriesArgs),
     /// List, declare and delete exchanges
     Exchanges(routing::ExchangesArgs),
     /// List, create and delete bindings
@@ -148,7 +151,7 @@ pub(crate) enum ManageCommand {
     Encryption(encryption::EncryptionArgs),
     /// Back up the data of a running broker
     Backup(backup::BackupArgs),
-    /// Resume the bridges and outgoing deliveries that a restore has paused
+    /// Resume the bridges, queries and outgoing deliveries that a restore has paused
     ResumeOutgoing(Target),
     /// List, enable and disable behaviour flags: new defaults that are off after an upgrade
     #[command(alias = "behaviors")]
@@ -221,6 +224,7 @@ pub(crate) fn run(command: &ManageCommand, config: &Config) -> Result<(), Manage
         ManageCommand::DataStreams(args) => data_streams::run(&to(&args.target)?, args),
         ManageCommand::DeliveryStreams(args) => delivery_streams::streams(&to(&args.target)?, args),
         ManageCommand::TableSchemas(args) => delivery_streams::schemas(&to(&args.target)?, args),
+        ManageCommand::Queries(args) => queries::run(&to(&args.target)?, args),
         ManageCommand::Exchanges(args) => routing::exchanges(&to(&args.target)?, args),
         ManageCommand::Bindings(args) => routing::bindings(&to(&args.target)?, args),
         ManageCommand::Vhosts(args) => vhosts::run(&to(&args.target)?, args),

@@ -5,7 +5,7 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ChildStderr, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,7 +107,7 @@ impl LocalWorker {
     async fn run(
         &self,
         env: &Environment,
-        program: &PathBuf,
+        program: &Path,
         is_needed: &mut watch::Receiver<bool>,
     ) -> io::Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;

@@ -50,6 +50,7 @@ fn parts(about: &About) -> (&'static str, Option<&str>, Option<&str>) {
         About::Stream(name) => ("stream", name),
         About::DataStream(name) => ("data_stream", name),
         About::DeliveryStream(name) => ("delivery_stream", name),
+        About::Query(name) => ("query", name),
         About::Exchange(name) => ("exchange", name),
         About::Bridge(name) => ("bridge", name),
         About::Upstream(name) => ("upstream", name),
@@ -76,6 +77,7 @@ impl Viewer {
             | About::Stream(name)
             | About::DataStream(name)
             | About::DeliveryStream(name)
+            | About::Query(name)
             | About::Exchange(name)
             | About::Bridge(name)
             | About::Upstream(name)

@@ -16,6 +16,7 @@ mod kinesis;
 mod list;
 mod metrics;
 mod node;
+mod queries;
 mod queue_rules;
 mod queues;
 mod security;
@@ -72,6 +73,7 @@ struct State {
     sns: sns::Checks,
     kinesis: kinesis::Checks,
     firehose: firehose::Checks,
+    queries: queries::Checks,
     streams: streams::Checks,
     traffic: traffic::Checks,
 }
@@ -182,6 +184,7 @@ impl Api {
         .await?;
         let all_bridges = super::bridges::summaries(self).await?;
         let Usage { shards, deliveries: delivery_streams } = self.stream_usage(None).await?;
+        let all_queries = super::queries::of_vhosts(self, |_| true).await.unwrap_or_default();
         let members = nodes::members(self).await;
         let now = Instant::now();
 
@@ -190,6 +193,7 @@ impl Api {
         found.extend(security::check(self, &snapshot));
         found.extend(state.encryption.check(self, &members, now).await?);
         found.extend(state.bridges.check(&all_bridges, snapshot.is_paused_after_restore, now));
+        found.extend(state.queries.check(&all_queries, now));
         found.extend(state.sns.check(&deliveries, now));
         let is_paused = snapshot.is_paused_after_restore;
         found.extend(state.firehose.check(&delivery_streams, is_paused, (now, now_ms())));

@@ -33,10 +33,7 @@ pub(in crate::api) async fn list(
     Ok(Json(api.queries()?.workers().await?))
 }
 
-pub(in crate::api) async fn poll(
-    State(api): ApiState,
-    request: Request,
-) -> Result<Response, ApiError> {
+async fn poll(State(api): ApiState, request: Request) -> Result<Response, ApiError> {
     let peer = request.extensions().get::<Peer>().cloned().ok_or(ApiError::Unauthorized)?;
     let credentials = credentials_of(&request)?;
     let user = Caller::authenticate(&api, credentials, &peer, OF_REQUESTS).await?;
@@ -57,7 +54,7 @@ async fn answer_poll(
     Ok(respond(frame::encode(&api.queries()?.poll(user, poll).await?)))
 }
 
-pub(in crate::api) async fn job(
+async fn job(
     State(api): ApiState,
     Path(operation): Path<String>,
     request: Request,
@@ -74,6 +71,15 @@ pub(in crate::api) async fn job(
     Ok(respond(queries.job_request(token, operation, body).await?))
 }
 
+fn job_router() -> Router<Arc<Api>> {
+    Router::new().route(&format!("{JOB_PATH}{{operation}}"), post(job))
+}
+
+/// The routes for workers that log in as a user.
+pub(in crate::api) fn router() -> Router<Arc<Api>> {
+    job_router().route(POLL_PATH, post(poll))
+}
+
 /// The routes for the broker's own worker, whose password is `secret`, and nothing else.
 pub fn local_worker_router(api: Arc<Api>, secret: &str) -> Router {
     // Comparing digests reveals nothing of the secret through timing.
@@ -86,8 +92,5 @@ pub fn local_worker_router(api: Arc<Api>, secret: &str) -> Router {
             _ => Err(ApiError::Unauthorized),
         }
     };
-    let routes = Router::new()
-        .route(POLL_PATH, post(poll))
-        .route(&format!("{JOB_PATH}{{operation}}"), post(job));
-    crate::http::with_body_limits(routes.with_state(api))
+    crate::http::with_body_limits(job_router().route(POLL_PATH, post(poll)).with_state(api))
 }
