@@ -1,5 +1,6 @@
 # make test         all tests: Rust, and real clients against the release build. Its parts are
-#                   test-rust, test-doc, test-clients, test-aws and test-bridges
+#                   test-rust, test-doc, test-sql, test-clients, test-aws and test-bridges
+# make sql-release  isthmus-sql, the worker for SQL queries, beside the release broker
 # make check        read-only gate: format, clippy (fuzz targets too), dependency directions,
 #                   licences, tsc for the console, ruff, mypy and the links of the manual
 # make fix          fixes what a tool can fix of that
@@ -37,18 +38,35 @@ PYTEST_SQS = cd $(PYTHON_TESTS)/sqs && $(NAMESPACE) $(VENV)/bin/pytest
 PYTEST_BRIDGES = cd $(PYTHON_TESTS)/bridges && $(NAMESPACE) $(VENV)/bin/pytest
 NODE_MODULES := tests/clients/node/node_modules/.package-lock.json
 HAS_NEXTEST = cargo nextest --version >/dev/null 2>&1
-PACKAGE = python3 tools/build/dist.py --out $(TARGET)/dist --bench $(TARGET)/release/isthmus-bench
+PACKAGE = python3 tools/build/dist.py --out $(TARGET)/dist --bench $(TARGET)/release/isthmus-bench \
+  --sql $(TARGET)/release/isthmus-sql
 FUZZ_SECONDS ?= 60
+# isthmus-sql is a workspace of its own.
+SQL := --manifest-path sql/Cargo.toml --locked --target-dir $(TARGET)/sql
 
 export ISTHMUS_BIN ?= $(TARGET)/release/isthmus
+export ISTHMUS_SQL_BIN ?= $(TARGET)/sql/debug/isthmus-sql
 
+.PHONY: sql sql-release test-sql
 .PHONY: test test-rust test-doc test-clients test-aws test-bridges tools check fix audit pictures
 .PHONY: check-macos bench soak soak-federation soak-kinesis soak-migrate sim fuzz build optimised dist deb
 
-test: test-rust test-doc test-clients test-aws test-bridges
+test: test-rust test-doc test-sql test-clients test-aws test-bridges
 
 build:
 	cargo build --release --package isthmus --package isthmus-bench
+
+# Tests use it unoptimised, which compiles ten times faster.
+sql:
+	cargo build $(SQL)
+
+sql-release:
+	cargo build $(SQL) --release
+	mkdir -p $(TARGET)/release
+	cp -f $(TARGET)/sql/release/isthmus-sql $(TARGET)/release/
+
+test-sql: | $(RESULTS)
+	cargo test $(SQL) 2>&1 | tee $(RESULTS)/sql.log
 
 test-rust: build | $(RESULTS)
 	rm -f $(NEXTEST_RESULTS) $(RESULTS)/nextest.xml $(RESULTS)/cargo-test.log
@@ -64,7 +82,7 @@ test-doc: | $(RESULTS)
 
 # Most tests wait more than they work: four at a time keep two cores busy. Those that kill brokers or
 # run clusters take a core each. What measures time, or memory under load, runs alone.
-test-clients: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
+test-clients: build sql $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	status=0; \
 	( $(PYTEST) -n 4 -m 'not heavy and not serial and not browser and not jms and not mosquitto and not qpid and not reference' \
 	  --junitxml $(RESULTS)/clients.xml ) || status=$$?; \
@@ -120,7 +138,7 @@ peers-ldap: | $(RESULTS)
 	fi
 
 # The tests that need Debian's chromium.
-peers-browser: build $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
+peers-browser: build sql $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	tools/build/apt-install chromium
 	$(PYTEST) -n 2 -m browser --junitxml $(RESULTS)/browser.xml
 
@@ -168,8 +186,11 @@ peers-tools: build $(VENV)/requirements.txt | $(RESULTS)
 check: tools
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
+	cargo fmt --manifest-path sql/Cargo.toml --package isthmus-sql --package isthmus-sql-fuzz --check
+	cargo clippy $(SQL) --workspace --all-targets -- -D warnings
 	cargo test --package isthmus-test-workspace --locked --quiet
 	tools/build/cargo-deny --locked check licenses
+	tools/build/cargo-deny --manifest-path sql/Cargo.toml --locked check licenses
 	tests/clients/node/node_modules/.bin/tsc --project src/admin/tsconfig.json
 	tools/build/lint-python
 	python3 tools/build/check_links.py
@@ -179,10 +200,13 @@ check-macos:
 
 audit:
 	tools/build/cargo-deny --locked check advisories
+	tools/build/cargo-deny --manifest-path sql/Cargo.toml --locked check advisories
 
 fix: tools
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
+	cargo clippy $(SQL) --workspace --all-targets --fix --allow-dirty --allow-staged
+	cargo fmt --manifest-path sql/Cargo.toml --all
 	tools/build/lint-python --fix
 
 pictures: build $(VENV)/requirements.txt $(NODE_MODULES)
@@ -192,7 +216,7 @@ pictures: build $(VENV)/requirements.txt $(NODE_MODULES)
 optimised: build $(VENV)/requirements.txt
 	tools/python tools/build/optimise.py $(TARGET)
 
-dist: build $(VENV)/requirements.txt
+dist: build sql-release $(VENV)/requirements.txt
 	if tools/python tools/build/optimise.py --check; then \
 	  $(MAKE) optimised; \
 	  $(PACKAGE) --broker $(TARGET)/optimised/isthmus --build profile-optimised; \
@@ -200,7 +224,7 @@ dist: build $(VENV)/requirements.txt
 	  $(MAKE) deb; \
 	fi
 
-deb: build
+deb: build sql-release
 	$(PACKAGE) --broker $(TARGET)/release/isthmus --build release
 
 bench: build $(VENV)/requirements.txt
@@ -214,7 +238,7 @@ bench: build $(VENV)/requirements.txt
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 # It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO, and helm and docker-compose on the PATH.
-soak: build $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
+soak: build sql $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	$(PYTEST) -m soak --timeout=3600 -rP
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
@@ -271,6 +295,9 @@ fuzz:
 	for target in $$(cargo fuzz list --fuzz-dir tests/fuzz); do \
 	  cargo fuzz run --fuzz-dir tests/fuzz --sanitizer none $$target -- -max_total_time=$(FUZZ_SECONDS); \
 	done
+	mkdir -p sql/fuzz/corpus/queries
+	cd sql && cargo fuzz run --dev --sanitizer none queries fuzz/corpus/queries fuzz/seeds -- \
+	  -max_total_time=$(FUZZ_SECONDS)
 
 $(RESULTS):
 	mkdir -p $@

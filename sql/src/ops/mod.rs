@@ -1,0 +1,248 @@
+//! The operators of a query, and the graph that passes rows and watermarks through them.
+//!
+//! Columns are known by position. A watermark is a Unix time in milliseconds; `i64::MIN` is none yet,
+//! and `i64::MAX` the end of a bounded input.
+
+pub mod aggregate;
+pub mod calc;
+pub mod join;
+mod keys;
+pub mod rank;
+pub mod session;
+pub mod window;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::compute::{filter_record_batch, take_record_batch};
+use arrow::datatypes::{Field, Schema, TimestampMillisecondType};
+use datafusion_common::{Result, exec_err};
+
+use self::calc::Calc;
+use self::window::Assign;
+use crate::input::{Clock, Decoded, Watermarks};
+use crate::output::{Encoder, Outbox};
+
+/// The most rows that operators put into one batch, where they have the choice.
+pub const BATCH_ROWS: usize = 8_192;
+
+/// An operator with state. The same input always gives it the same state, which is why a journal of
+/// its input can stand for a copy.
+pub trait Operator {
+    /// Takes rows of one input. None of them is late.
+    fn push(&mut self, side: usize, rows: &RecordBatch, out: &mut Out<'_>) -> Result<()>;
+
+    /// Emits and forgets what the inputs' watermarks have closed.
+    fn advance(&mut self, watermarks: &[i64], out: &mut Out<'_>) -> Result<()>;
+
+    /// Writes the state as batches, each for one side.
+    fn save(&mut self, write: &mut dyn FnMut(usize, RecordBatch) -> Result<()>) -> Result<()>;
+
+    /// Adds a batch that `save` has written.
+    fn load(&mut self, side: usize, state: &RecordBatch) -> Result<()>;
+}
+
+/// Where an operator puts its rows, and those that it has failed on.
+pub struct Out<'a> {
+    pub rows: Vec<RecordBatch>,
+    pub outbox: &'a mut Outbox,
+}
+
+/// A time column, whose value closes when the watermark has reached it plus `after`.
+#[derive(Clone, Copy, Debug)]
+pub struct Closing {
+    pub column: usize,
+    pub after: i64,
+}
+
+impl Closing {
+    pub fn is_closed(self, time: i64, watermark: i64) -> bool {
+        time + self.after <= watermark
+    }
+
+    /// Removes the first of `windows` if it is closed.
+    pub fn pop<T>(self, windows: &mut BTreeMap<i64, T>, watermark: i64) -> Option<T> {
+        let first = windows.first_entry().filter(|it| self.is_closed(*it.key(), watermark))?;
+        Some(first.remove())
+    }
+
+    /// The rows for each value of the column, in their order.
+    pub fn split(self, rows: &RecordBatch) -> Result<Vec<(i64, RecordBatch)>> {
+        let times = times(rows, self.column);
+        if times.iter().all(|time| *time == times[0]) {
+            return Ok(times.first().map(|time| (*time, rows.clone())).into_iter().collect());
+        }
+        let mut indices = BTreeMap::<i64, Vec<u32>>::new();
+        times.iter().zip(0..).for_each(|(time, row)| indices.entry(*time).or_default().push(row));
+        indices.into_iter().map(|(time, indices)| Ok((time, take(rows, indices)?))).collect()
+    }
+
+    fn without_late(self, rows: RecordBatch, watermark: i64) -> Result<RecordBatch> {
+        let is_open = times(&rows, self.column).iter().map(|it| !self.is_closed(*it, watermark));
+        if is_open.clone().all(|is_open| is_open) {
+            return Ok(rows);
+        }
+        Ok(filter_record_batch(&rows, &is_open.collect::<BooleanArray>())?)
+    }
+}
+
+pub fn batch(columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch> {
+    let fields = columns.iter().map(|column| Field::new("", column.data_type().clone(), true));
+    let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    Ok(RecordBatch::try_new_with_options(schema, columns, &options)?)
+}
+
+pub fn take(rows: &RecordBatch, indices: Vec<u32>) -> Result<RecordBatch> {
+    match rows.num_columns() {
+        0 => batch(Vec::new(), indices.len()),
+        _ => Ok(take_record_batch(rows, &UInt32Array::from(indices))?),
+    }
+}
+
+/// The values of a time column, which has no nulls.
+pub fn times(rows: &RecordBatch, column: usize) -> &[i64] {
+    rows.column(column).as_primitive::<TimestampMillisecondType>().values()
+}
+
+/// What a node does with the rows of its inputs.
+pub enum Step {
+    Read { input: usize, clock: Clock, columns: Vec<usize> },
+    Calc(Calc),
+    Assign(Assign),
+    Union,
+    Hold(Held),
+    Write { output: usize, encoder: Encoder },
+}
+
+/// An operator, with a time column and a watermark for each input.
+pub struct Held {
+    pub operator: Box<dyn Operator>,
+    pub watermarks: Vec<i64>,
+    closings: Vec<Closing>,
+}
+
+impl Step {
+    pub fn hold(operator: impl Operator + 'static, closings: Vec<Closing>) -> Step {
+        let watermarks = vec![i64::MIN; closings.len()];
+        Step::Hold(Held { operator: Box::new(operator), watermarks, closings })
+    }
+}
+
+/// Is told what changes the state of operators.
+pub trait Journal {
+    /// `rows` enter an operator whose inputs have `watermarks`.
+    fn record(&mut self, node: usize, side: usize, watermarks: &[i64], rows: &RecordBatch);
+}
+
+struct Node {
+    step: Step,
+    inputs: Vec<usize>,
+    rows: Vec<RecordBatch>,
+    watermark: i64,
+}
+
+/// The nodes of all statements. Each comes after its inputs, and is the input of one node at most.
+#[derive(Default)]
+pub struct Graph {
+    nodes: Vec<Node>,
+}
+
+impl Graph {
+    pub fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    pub fn add(&mut self, step: Step, inputs: Vec<usize>) {
+        self.nodes.push(Node { step, inputs, rows: Vec::new(), watermark: i64::MIN });
+    }
+
+    pub fn is_stateful(&self) -> bool {
+        self.nodes.iter().any(|node| matches!(node.step, Step::Hold(_)))
+    }
+
+    /// The most rows that one row becomes before an operator takes them.
+    pub fn expansion(&self) -> usize {
+        let windows = self.nodes.iter().map(|node| match &node.step {
+            Step::Assign(assign) => assign.window.windows_per_row() as usize,
+            _ => 1,
+        });
+        windows.max().unwrap_or(1)
+    }
+
+    /// The operators with state. Checkpoints know them by their index here.
+    pub fn held(&mut self) -> impl Iterator<Item = &mut Held> {
+        self.nodes.iter_mut().filter_map(|node| match &mut node.step {
+            Step::Hold(held) => Some(held),
+            _ => None,
+        })
+    }
+
+    pub fn held_at(&mut self, index: usize) -> Result<&mut Held> {
+        self.held().nth(index).map_or_else(|| exec_err!("the query has no operator {index}"), Ok)
+    }
+
+    /// Passes the rows of one input through all nodes, and then the watermarks of all inputs.
+    pub fn run(
+        &mut self,
+        arrived: Option<(usize, &Decoded)>,
+        watermarks: &[Watermarks],
+        journal: &mut dyn Journal,
+        outbox: &mut Outbox,
+    ) -> Result<()> {
+        let mut held_index = 0;
+        for at in 0..self.nodes.len() {
+            let (before, rest) = self.nodes.split_at_mut(at);
+            let Node { step, inputs, rows, watermark } = &mut rest[0];
+            let marks: Vec<i64> = inputs.iter().map(|input| before[*input].watermark).collect();
+            *watermark = marks.iter().copied().min().unwrap_or(i64::MIN);
+            let mut out = Out { rows: Vec::new(), outbox };
+            if let Step::Read { input, clock, columns } = step {
+                *watermark = watermarks[*input].of(*clock);
+                let decoded = arrived.filter(|(from, _)| from == input);
+                out.rows.extend(decoded.map(|(_, it)| it.project(columns)).transpose()?);
+            }
+            for (side, input) in inputs.iter().enumerate() {
+                for rows in std::mem::take(&mut before[*input].rows) {
+                    step.push(held_index, side, rows, journal, &mut out)?;
+                }
+            }
+            if let Step::Hold(held) = step {
+                held.operator.advance(&marks, &mut out)?;
+                held.watermarks = marks;
+                held_index += 1;
+            }
+            *rows = out.rows;
+            rows.retain(|rows| rows.num_rows() > 0);
+        }
+        Ok(())
+    }
+}
+
+impl Step {
+    fn push(
+        &mut self,
+        held_index: usize,
+        side: usize,
+        rows: RecordBatch,
+        journal: &mut dyn Journal,
+        out: &mut Out<'_>,
+    ) -> Result<()> {
+        match self {
+            Step::Read { .. } | Step::Union => out.rows.push(rows),
+            Step::Calc(calc) => calc.run(&rows, out)?,
+            Step::Assign(assign) => out.rows.push(assign.run(&rows)?),
+            Step::Write { output, encoder } => encoder.write(*output, &rows, out.outbox)?,
+            Step::Hold(held) => {
+                // Their input has reported the late ones.
+                let rows = held.closings[side].without_late(rows, held.watermarks[side])?;
+                if rows.num_rows() > 0 {
+                    journal.record(held_index, side, &held.watermarks, &rows);
+                    held.operator.push(side, &rows, out)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

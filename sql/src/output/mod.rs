@@ -1,0 +1,119 @@
+//! Results and rejected records, until they are committed.
+
+mod encoder;
+
+use std::collections::VecDeque;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use isthmus_query_protocol::frame::Record;
+use isthmus_query_protocol::{Counts, RESULT_BYTES_MAX, RESULTS_MAX};
+use serde::Serialize;
+
+pub use self::encoder::{Encoder, type_name};
+
+/// A chunk is full at a tenth of what a commit takes.
+const CHUNK_BYTES: usize = RESULT_BYTES_MAX / 10;
+const CHUNK_RECORDS: usize = RESULTS_MAX / 10;
+
+/// A rejected record keeps this much of its body. Escaped for JSON, it still fits a result.
+const REJECTED_BODY_BYTES: usize = 128 << 10;
+const ERROR_BYTES: usize = 1_000;
+
+/// Records for one output, as the protocol encodes them. `None` is the stream of rejected records.
+pub struct Chunk {
+    pub output: Option<usize>,
+    pub records: usize,
+    pub bytes: Vec<u8>,
+}
+
+#[derive(Default)]
+pub struct Outbox {
+    pub chunks: VecDeque<Chunk>,
+    /// Since the last commit. `written` is counted when chunks are sent.
+    pub counts: Counts,
+}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    Late,
+    Unreadable,
+    Failed,
+}
+
+/// Where a rejected record came from.
+#[derive(Serialize)]
+pub struct Source<'a> {
+    pub table: &'a str,
+    pub partition: &'a str,
+    pub offset: u64,
+    pub key: &'a str,
+}
+
+#[derive(Serialize)]
+struct Rejected<'a> {
+    reason: Reason,
+    error: &'a str,
+    #[serde(flatten)]
+    source: Option<Source<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    body: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    body_base64: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    truncated: bool,
+}
+
+impl Outbox {
+    pub fn add(&mut self, output: Option<usize>, key: &str, body: &[u8]) {
+        let has_room = |chunk: &Chunk| {
+            chunk.output == output
+                && chunk.records < CHUNK_RECORDS
+                && chunk.bytes.len() < CHUNK_BYTES
+        };
+        if !self.chunks.back().is_some_and(has_room) {
+            self.chunks.push_back(Chunk { output, records: 0, bytes: Vec::new() });
+        }
+        if let Some(chunk) = self.chunks.back_mut() {
+            Record { time_ms: 0, key, body }.write(&mut chunk.bytes);
+            chunk.records += 1;
+        }
+    }
+
+    pub fn reject(&mut self, reason: Reason, error: &str, source: Option<Source<'_>>, body: &[u8]) {
+        *match reason {
+            Reason::Late => &mut self.counts.late,
+            Reason::Unreadable => &mut self.counts.unreadable,
+            Reason::Failed => &mut self.counts.failed,
+        } += 1;
+        let text = str::from_utf8(body).ok();
+        let kept = &body[..body.len().min(REJECTED_BODY_BYTES)];
+        let rejected = Rejected {
+            reason,
+            error: &error[..error.floor_char_boundary(ERROR_BYTES)],
+            source,
+            body: text.map(|text| &text[..text.floor_char_boundary(kept.len())]),
+            body_base64: text.is_none().then(|| STANDARD.encode(kept)),
+            truncated: kept.len() < body.len(),
+        };
+        self.add(None, "", &serde_json::to_vec(&rejected).expect("its keys are strings"));
+    }
+
+    /// How many chunks fit into one commit.
+    pub fn fitting(&self) -> usize {
+        let (mut records, mut bytes) = (0, 0);
+        let fit = self.chunks.iter().take_while(|chunk| {
+            (records, bytes) = (records + chunk.records, bytes + chunk.bytes.len());
+            records <= RESULTS_MAX && bytes <= RESULT_BYTES_MAX
+        });
+        fit.count().max(self.chunks.len().min(1))
+    }
+
+    /// Whether more input would probably not fit into the next commit.
+    pub fn is_half_full(&self) -> bool {
+        let sum = |size: fn(&Chunk) -> usize| self.chunks.iter().map(size).sum::<usize>();
+        sum(|chunk| chunk.records) >= RESULTS_MAX / 2
+            || sum(|chunk| chunk.bytes.len()) >= RESULT_BYTES_MAX / 2
+    }
+}

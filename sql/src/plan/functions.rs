@@ -1,0 +1,202 @@
+//! Flink's functions that DataFusion lacks, or knows by another name.
+
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex};
+
+use arrow::array::{ArrayRef, AsArray, StringBuilder};
+use arrow::datatypes::{DataType, Int64Type};
+use datafusion_common::{DataFusionError, Result, exec_datafusion_err};
+use datafusion_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
+use regex::Regex;
+use sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned, Value, VisitMut,
+    visit_expressions_mut,
+};
+use sqlparser::dialect::GenericDialect;
+use sqlparser::parser::Parser;
+
+use crate::problem::located;
+
+/// DataFusion would evaluate these once, when the query starts.
+const CLOCKS: [&str; 9] = [
+    "now",
+    "today",
+    "current_timestamp",
+    "current_date",
+    "current_time",
+    "current_row_timestamp",
+    "localtime",
+    "localtimestamp",
+    "proctime",
+];
+
+/// The name of a call in lower case, and its arguments.
+pub fn call(expr: &Expr) -> Option<(String, Vec<&Expr>)> {
+    let Expr::Function(function) = expr else { return None };
+    let arguments = match &function.args {
+        FunctionArguments::List(list) => list.args.iter().map(argument).collect::<Option<_>>()?,
+        _ => Vec::new(),
+    };
+    Some((function.name.to_string().to_lowercase(), arguments))
+}
+
+pub fn argument(argument: &FunctionArg) -> Option<&Expr> {
+    match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
+        _ => None,
+    }
+}
+
+/// Replaces calls of Flink's functions in `node`.
+pub fn translate(node: &mut impl VisitMut) -> Result<()> {
+    let visited = visit_expressions_mut(node, |expr| match translated(expr) {
+        Ok(Some(new)) => {
+            *expr = new;
+            ControlFlow::Continue(())
+        }
+        Ok(None) => ControlFlow::Continue(()),
+        Err(error) => ControlFlow::Break(error),
+    });
+    visited.break_value().map_or(Ok(()), Err)
+}
+
+fn translated(expr: &Expr) -> Result<Option<Expr>> {
+    let Some((name, arguments)) = call(expr) else { return Ok(None) };
+    let refuse = |message: &str| located(expr.span(), message);
+    let pattern = |expr| java_pattern(expr).map_err(|message| refuse(&message));
+    let template = match (name.as_str(), arguments.as_slice()) {
+        (name, _) if CLOCKS.contains(&name) => {
+            return Err(refuse(
+                "the current time is not available in expressions: add a column such as \
+                 `arrived AS PROCTIME()` to the table, and use that",
+            ));
+        }
+        ("tumble" | "hop" | "session", [first, ..]) if !matches!(first, Expr::Subquery(_)) => {
+            return Err(refuse(
+                "write a window as a table function: FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), \
+                 INTERVAL '1' MINUTE)) GROUP BY window_start, window_end",
+            ));
+        }
+        ("year" | "quarter" | "month" | "week" | "hour" | "minute" | "second", [_]) => {
+            format!("date_part('{name}', $1)")
+        }
+        ("dayofmonth", [_]) => "date_part('day', $1)".into(),
+        ("dayofyear", [_]) => "date_part('doy', $1)".into(),
+        ("dayofweek", [_]) => "(date_part('dow', $1) + 1)".into(),
+        ("mod", [_, _]) => "($1 % $2)".into(),
+        ("if", [_, _, _]) => "CASE WHEN $1 THEN $2 ELSE $3 END".into(),
+        ("regexp", [_, _]) => "regexp_like($1, $2)".into(),
+        ("regexp_replace", [_, _, _]) => "regexp_replace($1, $2, $3, 'g')".into(),
+        ("regexp_extract", [_, _]) => "regexp_extract($1, $2, 0)".into(),
+        ("date_format", [_, format]) => format!("to_char($1, {})", pattern(format)?),
+        ("to_timestamp", [_, format]) => format!("to_timestamp_millis($1, {})", pattern(format)?),
+        ("to_timestamp_ltz", [_]) => "to_timestamp_millis($1)".into(),
+        ("to_timestamp_ltz", [_, precision]) => match precision.to_string().as_str() {
+            "0" => "to_timestamp_millis(CAST($1 * CAST(1000 AS BIGINT) AS BIGINT))".into(),
+            "3" => "to_timestamp_millis(CAST($1 AS BIGINT))".into(),
+            _ => return Err(refuse("the precision must be 0 for seconds, or 3 for milliseconds")),
+        },
+        _ => return Ok(None),
+    };
+    let parsed = Parser::new(&GenericDialect).try_with_sql(&template)?.parse_expr();
+    let mut new = parsed.map_err(DataFusionError::from)?;
+    let _ = visit_expressions_mut(&mut new, |expr| {
+        if let Expr::Value(value) = expr
+            && let Value::Placeholder(name) = &value.value
+            && let Ok(number) = name[1..].parse::<usize>()
+        {
+            *expr = Expr::Nested(Box::new(arguments[number - 1].clone()));
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    Ok(Some(new))
+}
+
+/// A pattern of Java's `DateTimeFormatter` as a literal for `strftime`.
+fn java_pattern(expr: &Expr) -> Result<Value, String> {
+    let text = if let Expr::Value(value) = expr { value.clone().into_string() } else { None };
+    let text = text.ok_or("the pattern must be a literal, such as 'yyyy-MM-dd HH:mm:ss'")?;
+    let (mut pattern, mut rest, mut is_quoted) = (String::new(), text.as_str(), false);
+    while let Some(first) = rest.chars().next() {
+        let run;
+        (run, rest) = rest.split_at(rest.len() - rest.trim_start_matches(first).len());
+        pattern += &match run {
+            "'" => {
+                is_quoted = !is_quoted;
+                continue;
+            }
+            _ if is_quoted || !first.is_ascii_alphabetic() => {
+                run.replace("''", "'").replace('%', "%%")
+            }
+            letters => specifier(letters)
+                .ok_or_else(|| format!("'{letters}' is not supported in a date pattern"))?
+                .into(),
+        };
+    }
+    Ok(Value::SingleQuotedString(pattern))
+}
+
+fn specifier(letters: &str) -> Option<&'static str> {
+    Some(match letters {
+        "yyyy" => "%Y",
+        "yy" => "%y",
+        "MMMM" => "%B",
+        "MMM" => "%b",
+        "MM" => "%m",
+        "M" => "%-m",
+        "dd" => "%d",
+        "d" => "%-d",
+        "EEEE" => "%A",
+        "EEE" => "%a",
+        "HH" => "%H",
+        "H" => "%-H",
+        "hh" => "%I",
+        "a" => "%p",
+        "mm" => "%M",
+        "ss" => "%S",
+        "SSS" => "%3f",
+        "XXX" => "%:z",
+        _ => return None,
+    })
+}
+
+/// The functions that no expression of DataFusion's can stand for.
+pub fn own() -> [Arc<ScalarUDF>; 2] {
+    let compiled = Mutex::new(None::<Regex>);
+    [
+        text_part("split_index", |text, separator, index| Ok(text.split(separator).nth(index))),
+        text_part("regexp_extract", move |text, pattern, group| {
+            let mut compiled = compiled.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+            let regex = match &mut *compiled {
+                Some(regex) if regex.as_str() == pattern => regex,
+                other => {
+                    other.insert(Regex::new(pattern).map_err(|e| exec_datafusion_err!("{e}"))?)
+                }
+            };
+            Ok(regex.captures(text).and_then(|groups| Some(groups.get(group)?.as_str())))
+        }),
+    ]
+}
+
+/// A function of a text, a pattern and an index, which returns a part of the text.
+fn text_part(
+    name: &str,
+    part: impl for<'a> Fn(&'a str, &str, usize) -> Result<Option<&'a str>> + Send + Sync + 'static,
+) -> Arc<ScalarUDF> {
+    let invoke = move |arguments: &[ColumnarValue]| {
+        let arrays = ColumnarValue::values_to_arrays(arguments)?;
+        let (texts, patterns) = (arrays[0].as_string::<i32>(), arrays[1].as_string::<i32>());
+        let mut parts = StringBuilder::new();
+        for row in texts.iter().zip(patterns).zip(arrays[2].as_primitive::<Int64Type>()) {
+            parts.append_option(match row {
+                ((Some(text), Some(pattern)), Some(index @ 0..)) => {
+                    part(text, pattern, index as usize)?
+                }
+                _ => None,
+            });
+        }
+        Ok(ColumnarValue::Array(Arc::new(parts.finish()) as ArrayRef))
+    };
+    let types = vec![DataType::Utf8, DataType::Utf8, DataType::Int64];
+    Arc::new(create_udf(name, types, DataType::Utf8, Volatility::Immutable, Arc::new(invoke)))
+}

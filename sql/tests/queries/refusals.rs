@@ -1,0 +1,69 @@
+//! A query that cannot run is refused with a reason and a position.
+
+use super::{Broker, JobKind, TABLES, execute};
+
+#[test]
+fn refusals_say_what_and_where() {
+    let session = "SESSION(TABLE a PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' SECOND)";
+    let with = "WITH ('connector' = 'stream', 'stream' = 's'";
+    // `^` marks the position.
+    let cases = [
+        ("^SELECT k, count(*) FROM a GROUP BY k", "without a window would need unbounded state"),
+        ("^SELECT DISTINCT k FROM a", "without a window would need unbounded state"),
+        ("^SELECT k FROM a UNION SELECT k FROM b", "unbounded state"),
+        ("^SELECT a.k FROM a JOIN b ON a.k = b.k", "this join would need unbounded state"),
+        ("^SELECT a.k FROM a, b WHERE a.ts > b.ts", "this join would need unbounded state"),
+        ("^SELECT k FROM a WHERE k IN (SELECT k FROM b)", "subquery"),
+        ("^SELECT k FROM a ORDER BY k", "ORDER BY and LIMIT"),
+        ("^SELECT ROW_NUMBER() OVER (PARTITION BY k ORDER BY v) FROM a", "unbounded state"),
+        ("^SELECT sum(v) OVER (ORDER BY ts) FROM a", "use HOP"),
+        (&format!("^SELECT * FROM {session}"), "must be aggregated"),
+        (
+            &format!("^SELECT count(*) FROM {session} GROUP BY window_start, window_end"),
+            "PARTITION BY",
+        ),
+        ("SELECT ^kk FROM a", "kk"),
+        ("SELECT ^nothing(k) FROM a", "nothing"),
+        ("SELECT k FROM ^A", "case-sensitive"),
+        ("^SELECT k FROM 'events.csv'", "not a table"),
+        ("SELECT k FROM ^read_csv('x')", "use TUMBLE, HOP or SESSION"),
+        ("SELECT ^NOW() FROM a", "PROCTIME()"),
+        ("SELECT k FROM a ^/*+ OPTIONS('x' = 'y') */", "hints"),
+        ("SELECT k FROM a WHERE k = ^;", "Expected: an expression"),
+        ("SELECT ^'open FROM a", "Unterminated"),
+        (
+            "SELECT k FROM TUMBLE(TABLE a, DESCRIPTOR(^v), INTERVAL '1' HOUR)",
+            "not a time attribute",
+        ),
+        (
+            "SELECT k FROM ^TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '1' MONTH)",
+            "milliseconds to days",
+        ),
+        (
+            "SELECT k FROM ^HOP(TABLE a, DESCRIPTOR(ts), INTERVAL '1' SECOND, INTERVAL '1' DAY)",
+            "1000",
+        ),
+        ("INSERT INTO ^o SELECT k, v FROM a", "takes 1 columns (line), but the SELECT has 2"),
+        ("INSERT INTO ^p SELECT k FROM a", "no table 'p'"),
+        ("^COPY a TO 'file'", "CREATE TABLE, CREATE VIEW, INSERT INTO or SELECT"),
+        ("CREATE TABLE t (x INT) WITH (^'connector' = 'filesystem')", "no access to files"),
+        (&format!("CREATE TABLE t (x INT) {with}, ^'scan.mode' = 'x')"), "unknown option"),
+        (&format!("CREATE TABLE t (^x TIMESTAMP(6)) {with})"), "use TIMESTAMP(3)"),
+        (
+            &format!("CREATE TABLE t (x INT, ^PRIMARY KEY (x) NOT ENFORCED) {with})"),
+            "only appended",
+        ),
+        (&format!("CREATE TABLE t (x INT, WATERMARK FOR ^x AS x) {with})"), "TO_TIMESTAMP_LTZ"),
+    ];
+    let mut wrong = Vec::new();
+    for (marked, reason) in cases {
+        let sql = format!("\u{feff}{TABLES}{}", marked.replace('^', "")).replace('\n', "\r\n");
+        let problem = execute(&sql, JobKind::Check, &mut Broker::new(vec![], 0)).err();
+        let problem = problem.unwrap_or_default();
+        let position = (Some(4), marked.find('^').map(|at| at as u64 + 1));
+        if !problem.message.contains(reason) || (problem.line, problem.column) != position {
+            wrong.push(format!("{marked}\n  {problem}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
