@@ -1,0 +1,68 @@
+"""Watermarks of inputs whose partitions are idle, or change."""
+
+from dialects import EPOCH_MS, ISTHMUS, TIME, Insert, timestamp
+from querying import table
+from targets import NEVER_IDLE, create_targets
+
+COLUMNS = "ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
+COUNTED = Insert("counted", {"starts": TIME, "events": "BIGINT"},
+                 f"SELECT window_start, COUNT(*) FROM {ISTHMUS.tumble('t', 'ts', 10)} "
+                 "GROUP BY window_start, window_end")
+
+
+def at(*seconds):
+    return [{"ts": EPOCH_MS + 1000 * second} for second in seconds]
+
+
+def window(second, events):
+    return {"starts": timestamp(EPOCH_MS + 1000 * second), "events": events}
+
+
+def create(sql, name, stream, options):
+    return sql.create(name, table("t", COLUMNS, stream, options) + create_targets(sql, name, [COUNTED]))
+
+
+def wait_for_watermark(sql, name, second):
+    ms = EPOCH_MS + 1000 * second
+    return sql.wait(name, lambda query: (query["lag"], query["watermark_ms"]) == (0, ms))
+
+
+def test_an_idle_partition_holds_windows_back_until_its_timeout(sql, name):
+    busy, quiet = sql.create_super_stream(name, 2)
+    sql.publish(busy, at(1, 2, 11))
+    patient = create(sql, f"{name}.patient", name, NEVER_IDLE)
+    hasty = create(sql, f"{name}.hasty", name, {"scan.watermark.idle-timeout": "1 s"})
+    wait_for_watermark(sql, hasty, 11)
+    assert sql.read(f"{hasty}.counted") == [window(0, 2)]
+    assert sql.wait_caught_up(patient)["counts"]["written"] == 0
+
+    sql.publish(quiet, at(3, 11))
+    assert wait_for_watermark(sql, patient, 11)["counts"]["late"] == 0
+    assert sql.read(f"{patient}.counted") == [window(0, 3)]
+    assert sql.wait_caught_up(hasty)["counts"]["late"] == 1
+    assert sql.read(f"{hasty}.counted") == [window(0, 2)]
+
+
+def test_a_kinesis_shard_is_split_during_a_query(sql, name):
+    def put(*seconds):
+        for second in seconds:
+            for key in range(8):
+                sql.publish(f"truck-{key}", at(second), exchange=name)
+
+    def split(shard):
+        sql.api("POST", f"data-streams/%2F/{name}/split", {"shard": shard})
+
+    sql.api("PUT", f"data-streams/%2F/{name}", {"shards": 1})
+    running = create(sql, f"{name}.running", name, NEVER_IDLE)
+    put(1, 11)
+    wait_for_watermark(sql, running, 11)
+    put(12)
+    split(0)
+    put(13, 21, 31)
+    assert all(sql.length(f"{name}-{shard}") for shard in range(3))
+    # This one finds the parent and its children at once, and must read the parent first.
+    replaying = create(sql, f"{name}.replaying", name, NEVER_IDLE)
+    for query in (running, replaying):
+        counts = wait_for_watermark(sql, query, 31)["counts"]
+        assert (counts["read"], counts["late"]) == (48, 0)
+        assert sql.read(f"{query}.counted") == [window(0, 8), window(10, 24), window(20, 8)]
