@@ -4,12 +4,14 @@ import json
 import time
 from base64 import b64decode
 
-from dialects import EPOCH_MS, Insert, timestamp
+from dialects import EPOCH_MS, ISTHMUS, Insert, timestamp
 from querying import encode, table
 from targets import BOUNDED, create_targets
 
 COLUMNS = "n INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
-COPY = Insert("result", {"n": "INT"}, "SELECT n FROM t")
+# A query decodes only the columns that it uses, and the event time only for windows and joins.
+DISTINCT = Insert("result", {"n": "INT"},
+                  f"SELECT n FROM {ISTHMUS.tumble('t', 'ts', 10)} GROUP BY n, window_start, window_end")
 
 
 def run(sql, name, records, insert, columns=COLUMNS, options=None):
@@ -25,8 +27,8 @@ def check_unreadable(sql, name, good, bad, options=None):
     records = [good(0)]
     for number, record in enumerate(bad, 1):
         records += [record, good(number)]
-    counts, results, rejected = run(sql, name, records, COPY, options=options)
-    assert results == [{"n": n} for n in range(len(bad) + 1)]
+    counts, results, rejected = run(sql, name, records, DISTINCT, options=options)
+    assert sorted(row["n"] for row in results) == list(range(len(bad) + 1))
     assert counts == {"read": len(records), "written": len(results), "unreadable": len(bad)}
     rejected.sort(key=lambda each: each["offset"])
     for index, (each, record) in enumerate(zip(rejected, bad, strict=True)):
@@ -34,7 +36,7 @@ def check_unreadable(sql, name, good, bad, options=None):
         body = each.pop("body").encode() if "body" in each else b64decode(each.pop("body_base64"))
         assert body == encode(record)
         assert each == {"reason": "unreadable", "table": "t", "partition": f"{name}.in",
-                        "offset": 2 * index + 1}
+                        "key": f"{name}.in", "offset": 2 * index + 1}
 
 
 def test_unreadable_json_is_kept(sql, name):
