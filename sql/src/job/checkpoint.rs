@@ -22,7 +22,7 @@ const FORMAT: u32 = 1;
 /// The journal of a small state may grow this long, so that not every commit replaces it.
 const JOURNAL_BYTES_MIN: usize = 64 << 10;
 
-/// About what an entry with rows takes beside their values.
+/// About what an entry with rows takes beside their values, and the broker for a commit.
 const ENTRY_BYTES: usize = 1_000;
 
 #[derive(Deserialize, Serialize)]
@@ -104,7 +104,7 @@ impl Checkpoints {
         // Results are soon obsolete, and the next copy drops them.
         self.room = match room {
             _ if has_unsent => None,
-            Some(room) => room.checked_sub(written),
+            Some(room) => room.checked_sub(written + ENTRY_BYTES),
             None => Some(written.max(JOURNAL_BYTES_MIN)),
         };
         Ok(room.is_none())
