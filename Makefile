@@ -137,10 +137,10 @@ peers-ldap: | $(RESULTS)
 	  cargo test --package isthmus-ldap --package isthmus --test slapd --test integration -- --ignored 2>&1 | tee $(RESULTS)/ldap.log; \
 	fi
 
-# The tests that need Debian's chromium.
+# The tests that need Debian's chromium. Single sign-on takes two minutes, so `make soak` runs it.
 peers-browser: build sql $(VENV)/requirements.txt $(NODE_MODULES) | $(RESULTS)
 	tools/build/apt-install chromium
-	$(PYTEST) -n 2 -m browser --junitxml $(RESULTS)/browser.xml
+	$(PYTEST) -n 2 -m 'browser and not soak' --junitxml $(RESULTS)/browser.xml
 
 # AMQP 1.0 with Debian's Qpid Proton, for Python and C++, and Azure's uamqp.
 peers-qpid: build $(VENV)/requirements.txt | $(RESULTS)
@@ -239,6 +239,7 @@ bench: build $(VENV)/requirements.txt
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 # It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO, and helm and docker-compose on the PATH.
 soak: build sql $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
+	tools/build/apt-install chromium
 	$(PYTEST) -m soak --timeout=3600 -rP
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP

@@ -22,6 +22,7 @@ def oidc(**settings):
 
 
 @pytest.mark.browser
+@pytest.mark.soak
 @pytest.mark.timeout(300)
 def test_in_the_browser(tmp_path):
     secret_file = tmp_path / "secret"

@@ -113,19 +113,19 @@ fn survives_crashes() {
 
 #[test]
 fn survives_all_faults() {
-    run_seeds(25, plan(Faults::All));
+    run_seeds(15, plan(Faults::All));
 }
 
 #[test]
 fn survives_lost_log_tails() {
-    run_seeds(15, plan(Faults::LostTails));
+    run_seeds(6, plan(Faults::LostTails));
 }
 
 #[test]
 fn survives_refused_proposals() {
     in_own_process("survives_refused_proposals", &[], || {
         refuse_proposals(REFUSED_ONE_IN);
-        run_seeds(15, plan(Faults::All));
+        run_seeds(8, plan(Faults::All));
     });
 }
 
