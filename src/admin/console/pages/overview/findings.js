@@ -69,7 +69,7 @@ export function findingsCard() {
   const foot = el('div', { class: 'finding-more' }, more)
   const problems = card({ title: 'Health', isFlush: true }, list, foot)
   const allClear = notice('ok', el('b', {}, 'No problems found. '),
-    el('span', { class: 'muted' }, 'Nodes, queues, streams, bridges, federation, SNS, Kinesis and Firehose are checked continuously.'))
+    el('span', { class: 'muted' }, 'Nodes, queues, streams, queries, bridges, federation, SNS, Kinesis and Firehose are checked continuously.'))
   const node = el('div', { class: 'slot' })
   let isExpanded = false
   /** @type {Finding[]} */
@@ -145,6 +145,7 @@ function target(finding, about) {
     case 'topic':
       return subscription ? ['View subscription', link('topics', vhost, name ?? '', subscription)]
         : ['View topic', link('topics', vhost, name ?? '')]
+    case 'query': return ['View query', link('queries', vhost, name ?? '')]
     case 'bridge': return ['View bridge', link('bridges', vhost, name ?? '')]
     case 'upstream': return ['View upstreams', `${link('federation')}?tab=upstreams`]
     case 'mesh_member': return ['View federation', link('federation')]

@@ -54,7 +54,8 @@ export function addSource(vhost, sql, onInsert) {
         insert.disabled = false
         proposal.update(codeBlock(table.sql, 'proposed table'))
         setText(state, `Inferred from ${counted(samples.length, 'record')}.` +
-          (table.unfit > 0 ? ` The format does not fit ${count(table.unfit)} of them.` : ''))
+          (table.unfit > 0 ? ` The format does not fit ${count(table.unfit)} of them.` : '') +
+          (table.leftOut.length > 0 ? ` Fields left out: ${table.leftOut.slice(0, 10).join(', ')}.` : ''))
       },
       onEnd(error) {
         if (error === null) return

@@ -1,7 +1,7 @@
 // Proposes a table for sample records: its format, columns and watermark.
 
 import { decode } from './infer-format.js'
-import { FIELDS_MAX, Numeral, fieldsOf, timestampMs, typeOf } from './infer-types.js'
+import { FIELDS_MAX, Numeral, columnsOf, fieldsOf, timestampMs, typeOf } from './infer-types.js'
 import { createTable, identifier, unique } from './sql-text.js'
 
 /** @typedef {{ body: string | null, key: string | null, partition: string }} Sample `body` is null if it is not text */
@@ -64,19 +64,20 @@ function eventTime(fields, samples, free) {
  * @param {string} name
  * @param {import('./model.js').Endpoint} source
  * @param {Sample[]} samples at least one
- * @returns {{ sql: string, unfit: number }} `unfit` samples are not in the table's format
+ * @returns {{ sql: string, unfit: number, leftOut: string[] }} `unfit` samples are not in the table's format
  */
 export function inferTable(name, source, samples) {
   const decoded = decode(samples.map(({ body }) => body ?? ''))
   const records = decoded?.records.filter((record) => record !== null) ?? []
-  const fields = [...fieldsOf(records)].slice(0, FIELDS_MAX)
+  const found = [...fieldsOf(records)]
+  const fields = found.filter(([, values]) => typeOf(values)).slice(0, FIELDS_MAX)
   const isRaw = !decoded || fields.length === 0
   const fitting = isRaw ? samples : samples.filter((_, i) => decoded.records[i])
   const free = (/** @type {string} */ wanted) => unique(wanted, (taken) => fields.some(([key]) => key === taken))
   const columns = isRaw ? [`\`body\` ${samples.some(({ body }) => body === null) ? 'BYTES' : 'STRING'}`]
-    : fields.map(([key, values]) => `${identifier(key)} ${typeOf(values)}`)
+    : columnsOf(fields)
   if (samples.some(({ key }) => key)) columns.push(`${identifier(free(KEY_NAMES[source.connector]))} STRING METADATA FROM 'key'`)
   columns.push(...eventTime(fields, fitting, free))
   return { sql: createTable(name, columns, source, isRaw ? { format: 'raw' } : decoded.options),
-    unfit: samples.length - fitting.length }
+    unfit: samples.length - fitting.length, leftOut: found.filter((one) => !fields.includes(one)).map(([key]) => key) }
 }

@@ -42,16 +42,31 @@ export function fieldsOf(objects) {
   return fields
 }
 
-/** STRING if they have nothing in common. @param {unknown[]} all @returns {string} */
+/** `name TYPE` for each field that has a type. @param {[string, unknown[]][]} fields @returns {string[]} */
+export const columnsOf = (fields, depth = 0) => fields.flatMap(([key, values]) => {
+  const type = typeOf(values, depth)
+  return type ? `${identifier(key)} ${type}` : []
+})
+
+/**
+ * Mixed scalars are a STRING. No type can read a mix of objects, arrays and scalars.
+ * @param {unknown[]} all
+ * @returns {string | null}
+ */
 export function typeOf(all, depth = 0) {
   const values = all.filter((value) => value !== null)
-  if (values.length === 0 || depth >= DEPTH_MAX) return 'STRING'
+  if (values.length === 0) return 'STRING'
   if (values.every((value) => typeof value === 'boolean')) return 'BOOLEAN'
   if (values.every((value) => value instanceof Numeral)) return values.every((n) => n.isInteger) ? 'BIGINT' : 'DOUBLE'
   if (values.every((value) => timestampMs(value) >= 0)) return 'TIMESTAMP(3)'
   if (values.every((value) => typeof value === 'string' && DATE.test(value))) return 'DATE'
-  if (values.every(Array.isArray)) return `ARRAY<${typeOf(values.flat(), depth + 1)}>`
+  if (!values.some((value) => isObject(value) || Array.isArray(value))) return 'STRING'
+  if (depth >= DEPTH_MAX) return null
+  if (values.every(Array.isArray)) {
+    const item = typeOf(values.flat(), depth + 1)
+    return item && `ARRAY<${item}>`
+  }
   const fields = values.every(isObject) ? [...fieldsOf(values)] : []
-  if (fields.length === 0 || fields.length > FIELDS_MAX) return 'STRING'
-  return `ROW<${fields.map(([key, inner]) => `${identifier(key)} ${typeOf(inner, depth + 1)}`).join(', ')}>`
+  const columns = fields.length > FIELDS_MAX ? [] : columnsOf(fields, depth + 1)
+  return columns.length > 0 ? `ROW<${columns.join(', ')}>` : null
 }

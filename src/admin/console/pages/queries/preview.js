@@ -32,10 +32,9 @@ function results(title, columns, empty) {
 
   /** @param {Record<string, unknown>[]} rows */
   function add(rows) {
-    if (rows.length === 0) return
     const first = (shown[0]?.number ?? 0) + 1
     shown = [...rows.map((row, i) => ({ number: first + i, row })).reverse(), ...shown].slice(0, ROWS_MAX)
-    node.hidden = false
+    node.hidden = !empty && shown.length === 0
     table.update(shown)
   }
   return { node, add }

@@ -11,6 +11,7 @@ import { ask } from '../../ui/dialog.js'
 import { objectPage } from '../../ui/object-page.js'
 import { table } from '../../ui/table.js'
 import { announce } from '../../ui/toast.js'
+import { findingNotices, getFindings } from '../overview/findings.js'
 import { CONNECTORS, problemText, queryPath, rejected, stateBadge } from './model.js'
 import { QueryRates } from './rates.js'
 
@@ -97,7 +98,6 @@ function content(vhost) {
   /** @param {Query} now */
   async function update(now) {
     rates.add(now.counts)
-    notices.update(problem(now))
     numbers.update(statistics(now, rates))
     list.update(details(now))
     sql.update(codeBlock(now.sql, 'SQL'))
@@ -106,6 +106,10 @@ function content(vhost) {
     }
     inputs.update(now.inputs)
     outputs.update(now.outputs)
+    const about = { kind: 'query', vhost, name: now.name }
+    // The state says these at once, and their findings only after a grace period.
+    const findings = (await getFindings(about)).filter(({ kind }) => !['query_failed', 'query_without_worker'].includes(kind))
+    notices.update(problem(now), ...findingNotices(findings, about))
   }
   return { update, content: [notices.node, numbers.node, grid(inputs.node, outputs.node),
     card({ title: 'Details' }, list.node), card({ title: 'SQL' }, sql.node)] }
