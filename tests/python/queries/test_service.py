@@ -70,8 +70,9 @@ def test_topic_permissions_apply_to_filters_and_to_each_result(sql):
         CREATE TABLE i (t STRING) WITH ('connector' = 'topic', 'topic' = '{}');
         CREATE TABLE o (t STRING, k STRING METADATA FROM 'key')
           WITH ('connector' = 'topic', 'topic' = 'alerts/ok');
-        INSERT INTO o SELECT t, t FROM i"""
-    assert bob.request("PUT", "queries/%2F/topics", {"sql": text.format("#")})[0] == 403
+        INSERT INTO o SELECT t, t AS k FROM i"""
+    status, answer = bob.request("PUT", "queries/%2F/topics", {"sql": text.format("#")})
+    assert status == 403, answer
     bob.create("topics", text.format("site/+"))
     sql.publish("site.a", [{"t": "alerts/ok"}], "amq.topic")
     sql.wait("topics", lambda query: query["counts"]["written"] == 1)
