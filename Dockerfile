@@ -9,12 +9,14 @@ RUN apt-get update \
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --package isthmus
+RUN cargo build --release --locked --manifest-path sql/Cargo.toml --target-dir target
 
 FROM debian:trixie-slim
 LABEL org.opencontainers.image.title="Isthmus" \
       org.opencontainers.image.source="https://github.com/isthmus-mq/isthmus" \
       org.opencontainers.image.licenses="Apache-2.0 OR MIT"
 COPY --from=build /src/target/release/isthmus /usr/bin/isthmus
+COPY --from=build /src/target/release/isthmus-sql /usr/bin/isthmus-sql
 COPY --from=build /src/config/container.toml /etc/isthmus/isthmus.toml
 COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/packaging/LICENSE-LUCIDE /usr/share/doc/isthmus/
 # The CAs for outgoing connections, which slim images lack.
