@@ -126,8 +126,8 @@ def test_the_cli_manages_queries(sql, tmp_path):
     assert sql.wait_caught_up("cli")["memory_limit_bytes"] == 128 << 20
     assert "INSERT INTO o" in run("show", "cli")
     assert json.loads(run("workers", "--json"))[0]["is_local"]
-    run("pause", "cli")
-    run("delete", "cli")
+    assert run("pause", "cli") + run("delete", "cli") == "query cli paused\nquery cli deleted\n"
+    assert "no query 'cli'" in cli(sql, "queries", "show", "cli").stderr
     changes = [entry["changes"][0] for entry in sql.api("GET", "activity")]
     assert [(change["kind"], change["action"]) for change in changes[:4]] == [
         ("query", action) for action in ("deleted", "changed", "changed", "created")]

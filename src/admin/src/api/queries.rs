@@ -10,6 +10,7 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use isthmus_model::CommandError;
 use isthmus_queries::{Action, Change, Queries, Status};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -78,7 +79,8 @@ pub(super) async fn get(
     Path((vhost, name)): Path<(String, String)>,
 ) -> Result<Json<Status>, ApiError> {
     caller.must_see(&api, &vhost).await?;
-    api.queries()?.list(Some(&vhost), Some(&name)).await?.pop().map(Json).ok_or(ApiError::NotFound)
+    let missing = || CommandError::NotFound(format!("no query '{name}' in vhost '{vhost}'"));
+    Ok(Json(api.queries()?.list(Some(&vhost), Some(&name)).await?.pop().ok_or_else(missing)?))
 }
 
 /// Does `action` for a policymaker: 201 if it has created the query.

@@ -110,7 +110,10 @@ const WORKER_COLUMNS: [(&str, &str); 5] = [
 pub(super) fn run(broker: &Broker, args: &QueriesArgs) -> Result<(), ManageError> {
     let vhost = segment(args.vhost.as_deref().unwrap_or("/"));
     let path = |name: &str| format!("/api/queries/{vhost}/{}", segment(name));
-    let act = |name, action| broker.post(&format!("{}/{action}", path(name)), &json!({})).map(drop);
+    let act = |name, action| {
+        let done = broker.post(&format!("{}/{action}", path(name)), &json!({}));
+        done.map(|_| say(&format!("query {name} {action}d")))
+    };
     match args.command.as_ref().unwrap_or(&QueriesCommand::List) {
         QueriesCommand::List => {
             let within = args.vhost.as_ref().map(|_| format!("/{vhost}")).unwrap_or_default();
@@ -122,7 +125,9 @@ pub(super) fn run(broker: &Broker, args: &QueriesArgs) -> Result<(), ManageError
         QueriesCommand::Preview { file, rows } => preview(broker, &vhost, file, *rows),
         QueriesCommand::Pause(Named { name }) => act(name, "pause"),
         QueriesCommand::Resume(Named { name }) => act(name, "resume"),
-        QueriesCommand::Delete(Named { name }) => broker.delete(&path(name)),
+        QueriesCommand::Delete(Named { name }) => {
+            broker.delete(&path(name)).map(|()| say(&format!("query {name} deleted")))
+        }
         QueriesCommand::Workers => {
             broker.get("/api/query-workers").map(|list| broker.show(&list, &WORKER_COLUMNS))
         }
@@ -137,11 +142,14 @@ fn create(broker: &Broker, path: &str, args: &Create) -> Result<(), ManageError>
         "discard_state": args.discard_state,
         "paused": args.paused.then_some(true),
     });
-    if !args.replace && broker.api.answer("GET", path, None)?.0 == 200 {
+    let exists = broker.api.answer("GET", path, None)?.0 == 200;
+    if exists && !args.replace {
         let why = format!("query '{}' exists; add --replace to change it", printable(&args.name));
         return Err(ManageError::Usage(why));
     }
-    broker.put(path, &body).map(drop)
+    broker.put(path, &body)?;
+    say(&format!("query {} {}", args.name, if exists { "replaced" } else { "created" }));
+    Ok(())
 }
 
 fn items(list: &Value) -> &[Value] {
@@ -172,6 +180,7 @@ fn show(broker: &Broker, query: &Value) {
         line(field, &query[field]);
     }
     line("error", &query["error"]["message"]);
+    line("watermark", &ago(&query["watermark_ms"]));
     line("last commit", &ago(&query["last_commit_ms"]));
     line("state size", &size("state_bytes"));
     line("memory", &size("memory_bytes"));
