@@ -167,7 +167,7 @@ peers-go: build $(VENV)/requirements.txt | $(RESULTS)
 	$(PYTEST_SQS) suite_program.py --junit-prefix go --junitxml $(RESULTS)/go.xml
 
 # The tests that need Debian's mosquitto_pub and mosquitto_sub.
-peers-mosquitto: build $(VENV)/requirements.txt | $(RESULTS)
+peers-mosquitto: build sql $(VENV)/requirements.txt | $(RESULTS)
 	tools/build/apt-install mosquitto mosquitto-clients
 	$(PYTEST) -m mosquitto --junitxml $(RESULTS)/mosquitto.xml
 

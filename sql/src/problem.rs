@@ -1,6 +1,7 @@
 //! Errors with their position in the SQL.
 
-use datafusion_common::{DataFusionError, Diagnostic, Span};
+use datafusion_common::{DataFusionError, Diagnostic, SchemaError, Span};
+use indexmap::IndexSet;
 use isthmus_query_protocol::Problem;
 use sqlparser::parser::ParserError;
 use sqlparser::tokenizer::{self, Location};
@@ -40,7 +41,26 @@ pub fn of_planner(error: &DataFusionError, statement: Location) -> Problem {
     let first = error.iter().next().unwrap_or(error);
     let span = first.diagnostic().or(error.diagnostic()).and_then(|diagnostic| diagnostic.span);
     let location = span.map_or(statement, |span| Location::new(span.start.line, span.start.column));
-    at(location, text(first))
+    at(location, explanation(first))
+}
+
+/// Replaces DataFusion's advice where it does not apply here.
+fn explanation(error: &DataFusionError) -> String {
+    if let DataFusionError::SchemaError(cause, _) = error.find_root()
+        && let SchemaError::FieldNotFound { field, valid_fields } = &**cause
+    {
+        let names: IndexSet<_> = valid_fields.iter().map(|it| it.name.as_str()).take(30).collect();
+        return format!(
+            "there is no column '{}' among {}. Names are case-sensitive, and text takes single quotes",
+            field.flat_name(),
+            Vec::from_iter(names).join(", ")
+        );
+    }
+    let diagnostic = error.diagnostic().map(|diagnostic| &diagnostic.message);
+    match diagnostic.filter(|message| message.contains("GROUP BY")) {
+        Some(message) => message.clone(),
+        None => text(error).replace("Utf8", "STRING"),
+    }
 }
 
 /// The cause of `error`, without the names of the stages that it passed through.

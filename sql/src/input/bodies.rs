@@ -10,6 +10,7 @@ use arrow::{csv, json};
 use isthmus_query_protocol::Format;
 use isthmus_query_protocol::frame::Record;
 
+use super::json_text::JsonText;
 use crate::plan::table::{Origin, Table};
 
 pub struct Bodies {
@@ -54,8 +55,8 @@ impl Bodies {
     fn json(&self, records: &[Record<'_>]) -> Result<Option<RecordBatch>, ArrowError> {
         // With room for one more, a body with two objects is noticed in the last record too.
         let builder = json::ReaderBuilder::new(Arc::clone(&self.schema));
-        let builder = builder.with_batch_size(records.len() + 1).with_coerce_primitive(true);
-        let mut decoder = builder.build_decoder()?;
+        let builder = builder.with_batch_size(records.len() + 1);
+        let mut decoder = builder.with_decoder_factory(Arc::new(JsonText)).build_decoder()?;
         for (at, record) in records.iter().enumerate() {
             decoder.decode(without_byte_order_mark(record.body))?;
             if decoder.has_partial_record() || decoder.len() != at + 1 {

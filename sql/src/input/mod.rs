@@ -2,6 +2,7 @@
 
 mod bodies;
 mod decoder;
+mod json_text;
 pub mod progress;
 
 use std::collections::BTreeSet;

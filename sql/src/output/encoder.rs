@@ -156,8 +156,9 @@ pub fn type_name(kind: &DataType) -> String {
         DataType::Timestamp(..) => "TIMESTAMP(3)".into(),
         DataType::List(item) => format!("ARRAY<{}>", type_name(item.data_type())),
         DataType::Struct(fields) => {
-            let fields =
-                fields.iter().map(|it| format!("{} {}", it.name(), type_name(it.data_type())));
+            let fields = fields.iter().map(|it| {
+                format!("`{}` {}", it.name().replace('`', "``"), type_name(it.data_type()))
+            });
             format!("ROW<{}>", fields.collect::<Vec<_>>().join(", "))
         }
         other => other.to_string(),

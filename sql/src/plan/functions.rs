@@ -3,13 +3,14 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 
-use arrow::array::{ArrayRef, AsArray, StringBuilder};
+use arrow::array::{ArrayRef, AsArray, StringArray, StringBuilder};
 use arrow::datatypes::{DataType, Int64Type};
-use datafusion_common::{DataFusionError, Result, exec_datafusion_err};
+use datafusion_common::{DataFusionError, Result, exec_datafusion_err, exec_err};
 use datafusion_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 use regex::Regex;
+use serde_json::Value as Json;
 use sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned, Value, VisitMut,
+    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Spanned, Value, VisitMut,
     visit_expressions_mut,
 };
 use sqlparser::dialect::GenericDialect;
@@ -61,9 +62,20 @@ pub fn translate(node: &mut impl VisitMut) -> Result<()> {
 }
 
 fn translated(expr: &Expr) -> Result<Option<Expr>> {
+    if let Some(aggregate) = string_agg(expr) {
+        return Ok(Some(aggregate));
+    }
     let Some((name, arguments)) = call(expr) else { return Ok(None) };
     let refuse = |message: &str| located(expr.span(), message);
     let pattern = |expr| java_pattern(expr).map_err(|message| refuse(&message));
+    let millis = |time: &str| format!("CAST(to_timestamp_millis({time}) AS BIGINT)");
+    let unit_ms = |unit: &Expr| match unit.to_string().to_uppercase().as_str() {
+        "SECOND" => Ok(1_000),
+        "MINUTE" => Ok(60_000),
+        "HOUR" => Ok(3_600_000),
+        "DAY" => Ok(86_400_000),
+        _ => Err(refuse("the unit must be SECOND, MINUTE, HOUR or DAY")),
+    };
     let template = match (name.as_str(), arguments.as_slice()) {
         (name, _) if CLOCKS.contains(&name) => {
             return Err(refuse(
@@ -83,6 +95,12 @@ fn translated(expr: &Expr) -> Result<Option<Expr>> {
         ("dayofmonth", [_]) => "date_part('day', $1)".into(),
         ("dayofyear", [_]) => "date_part('doy', $1)".into(),
         ("dayofweek", [_]) => "(date_part('dow', $1) + 1)".into(),
+        ("timestampadd", [unit, _, _]) => {
+            format!("to_timestamp_millis({} + $2 * {})", millis("$3"), unit_ms(unit)?)
+        }
+        ("timestampdiff", [unit, _, _]) => {
+            format!("(({} - {}) / {})", millis("$3"), millis("$2"), unit_ms(unit)?)
+        }
         ("mod", [_, _]) => "($1 % $2)".into(),
         ("if", [_, _, _]) => "CASE WHEN $1 THEN $2 ELSE $3 END".into(),
         ("regexp", [_, _]) => "regexp_like($1, $2)".into(),
@@ -110,6 +128,21 @@ fn translated(expr: &Expr) -> Result<Option<Expr>> {
         ControlFlow::<()>::Continue(())
     });
     Ok(Some(new))
+}
+
+/// `LISTAGG` is renamed, since a template would drop its `DISTINCT` and `FILTER`.
+fn string_agg(expr: &Expr) -> Option<Expr> {
+    let Expr::Function(function) = expr else { return None };
+    let is_listagg = function.name.to_string().eq_ignore_ascii_case("listagg");
+    let mut function = is_listagg.then(|| function.clone())?;
+    function.name = vec![Ident::with_span(function.name.span(), "string_agg")].into();
+    if let FunctionArguments::List(list) = &mut function.args
+        && list.args.len() == 1
+    {
+        let comma = Expr::value(Value::SingleQuotedString(",".into()));
+        list.args.push(FunctionArg::Unnamed(FunctionArgExpr::Expr(comma)));
+    }
+    Some(Expr::Function(function))
 }
 
 /// A pattern of Java's `DateTimeFormatter` as a literal for `strftime`.
@@ -161,9 +194,10 @@ fn specifier(letters: &str) -> Option<&'static str> {
 }
 
 /// The functions that no expression of DataFusion's can stand for.
-pub fn own() -> [Arc<ScalarUDF>; 2] {
+pub fn own() -> [Arc<ScalarUDF>; 3] {
     let compiled = Mutex::new(None::<Regex>);
     [
+        json_value(),
         text_part("split_index", |text, separator, index| Ok(text.split(separator).nth(index))),
         text_part("regexp_extract", move |text, pattern, group| {
             let mut compiled = compiled.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -199,4 +233,34 @@ fn text_part(
     };
     let types = vec![DataType::Utf8, DataType::Utf8, DataType::Int64];
     Arc::new(create_udf(name, types, DataType::Utf8, Volatility::Immutable, Arc::new(invoke)))
+}
+
+/// The scalar at a path such as `$.a[0].b`, as text; NULL if there is none.
+fn json_value() -> Arc<ScalarUDF> {
+    let find = |json: &str, path: &str| {
+        let steps = path.strip_prefix("lax ").unwrap_or(path).strip_prefix('$');
+        let Some(steps) = steps.filter(|steps| !steps.contains(['*', '"', '\'', '?'])) else {
+            return exec_err!("the path '{path}' must have the form '$.name[0].name'");
+        };
+        let root: Json = serde_json::from_str(json).unwrap_or_default();
+        let mut steps = steps.split(['.', '[']).skip(1);
+        let found = steps.try_fold(&root, |value, step| match step.strip_suffix(']') {
+            Some(index) => value.get(index.parse::<usize>().ok()?),
+            None => value.get(step),
+        });
+        Ok(match found {
+            Some(Json::String(text)) => Some(text.clone()),
+            Some(scalar @ (Json::Number(_) | Json::Bool(_))) => Some(scalar.to_string()),
+            _ => None,
+        })
+    };
+    let invoke = move |arguments: &[ColumnarValue]| {
+        let arrays = ColumnarValue::values_to_arrays(arguments)?;
+        let rows = arrays[0].as_string::<i32>().iter().zip(arrays[1].as_string::<i32>());
+        let values =
+            rows.map(|(json, path)| json.zip(path).map_or(Ok(None), |it| find(it.0, it.1)));
+        Ok(ColumnarValue::Array(Arc::new(values.collect::<Result<StringArray>>()?)))
+    };
+    let (types, invoke) = (vec![DataType::Utf8; 2], Arc::new(invoke));
+    Arc::new(create_udf("json_value", types, DataType::Utf8, Volatility::Immutable, invoke))
 }

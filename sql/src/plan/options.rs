@@ -53,6 +53,12 @@ impl Options {
             Format::Csv => options.delimiter = delimiter(&mut given)?,
             Format::Raw => {}
         }
+        // Common in Flink's tables, and what always happens here.
+        match options.format {
+            Format::Json => given.choice("json.ignore-parse-errors", &[("true", ())])?,
+            Format::Csv => given.choice("csv.ignore-parse-errors", &[("true", ())])?,
+            Format::Raw => {}
+        }
         if let Endpoint::Stream { .. } = options.endpoint {
             options.start = start(&mut given)?;
             let modes = [("unbounded", false), ("latest-offset", true)];

@@ -4,7 +4,7 @@ mod table;
 mod tokens;
 
 use isthmus_query_protocol::Problem;
-use sqlparser::ast::{Ident, Query};
+use sqlparser::ast::{Ident, Query, SelectItem, SetExpr};
 use sqlparser::dialect::GenericDialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{IsOptional, Parser, ParserError};
@@ -70,12 +70,36 @@ fn statement(parser: &mut Parser<'_>) -> Result<Statement, ParserError> {
             true => Vec::new(),
             false => parser.parse_parenthesized_column_list(IsOptional::Optional, false)?,
         };
-        return Ok(Statement::Insert { table, columns, query: parser.parse_query()? });
+        let mut query = parser.parse_query()?;
+        name_repeated_columns(&mut query.body);
+        return Ok(Statement::Insert { table, columns, query });
     }
     if starts_query(parser) {
         return Ok(Statement::Select(parser.parse_query()?));
     }
     parser.expected("CREATE TABLE, CREATE VIEW, INSERT INTO or SELECT", parser.peek_token())
+}
+
+/// An `INSERT` goes by position and may repeat a column, but DataFusion wants distinct names.
+fn name_repeated_columns(body: &mut SetExpr) {
+    match body {
+        SetExpr::Select(select) => {
+            for at in 1..select.projection.len() {
+                if let SelectItem::UnnamedExpr(expr) = &select.projection[at]
+                    && select.projection[..at].contains(&select.projection[at])
+                {
+                    let (expr, alias) = (expr.clone(), Ident::new(format!("EXPR${at}")));
+                    select.projection[at] = SelectItem::ExprWithAlias { expr, alias };
+                }
+            }
+        }
+        SetExpr::Query(query) => name_repeated_columns(&mut query.body),
+        SetExpr::SetOperation { left, right, .. } => {
+            name_repeated_columns(left);
+            name_repeated_columns(right);
+        }
+        _ => {}
+    }
 }
 
 fn starts_query(parser: &Parser<'_>) -> bool {

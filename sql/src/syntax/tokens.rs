@@ -27,6 +27,10 @@ pub fn read(sql: &str) -> Result<Vec<TokenWithSpan>, Problem> {
             out.last().is_some_and(|last| matches!(last.token, Token::LParen | Token::RArrow));
         match after.first().map(|next| &next.token) {
             Some(Token::Lt) if is_word(&first.token, "ROW") => add(&mut out, first.span, "STRUCT"),
+            Some(Token::Lt) if is_word(&first.token, "MAP") => {
+                let message = "MAP is not supported: use ROW<…>, or STRING and JSON_VALUE";
+                return Err(problem::at(first.span.start, message));
+            }
             _ if is_word(&first.token, "TIMESTAMP_LTZ") => add(&mut out, first.span, "TIMESTAMP"),
             Some(Token::Word(_)) if is_argument && is_word(&first.token, "TABLE") => {
                 rest = table_argument(&mut out, first.span, after);

@@ -118,3 +118,28 @@ fn windows_can_follow_windows_unions_and_processing_time() {
     let union = "WITH u AS (SELECT v, ts FROM t UNION ALL SELECT 10 * v, ts FROM t)";
     assert_eq!(sums(&format!("{union} {}", sum("u", "ts", 2))), [33, 11]);
 }
+
+#[test]
+fn a_string_column_takes_any_json() {
+    let sql = format!(
+        "{TABLES} SELECT s, JSON_VALUE(s, '$.a[1].b') AS b, TIMESTAMPADD(HOUR, 1000, ts) AS later,
+           TIMESTAMPDIFF(MINUTE, TIMESTAMP '1970-01-01 00:00:00', ts) AS minutes FROM a"
+    );
+    let value = r#"{"a":[1.50,{"b":"\"é"},[],null,true],"c":{}}"#;
+    let bodies = [format!(r#"{{"s": {value}, "ts": 179999}}"#), r#"{"s":7}"#.into()];
+    let (results, _) = preview(&sql, &bodies.each_ref().map(|it| it.as_bytes()));
+    let later = "1970-02-11 16:02:59.999";
+    assert_eq!(results[0], json!({"s": value, "b": "\"é", "later": later, "minutes": 2}));
+    assert_eq!(results[1], json!({"s": "7", "b": null, "later": null, "minutes": null}));
+}
+
+#[test]
+fn an_insert_may_repeat_a_column() {
+    let sql = format!(
+        "{TABLES} CREATE TABLE t (x INT, y INT, z STRING) WITH ('connector' = 'queue', 'queue' = 't');
+         INSERT INTO t SELECT k, k, LISTAGG(s) FROM TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '1' DAY)
+         GROUP BY k, window_end"
+    );
+    let (results, _) = preview(&sql, &[br#"{"k":1,"s":"a","ts":0}"#, br#"{"k":1,"s":"b","ts":0}"#]);
+    assert_eq!(results, [json!({"x": 1, "y": 1, "z": "a,b"})]);
+}
