@@ -24,7 +24,7 @@ const CASES = {
     { at: { lat: 1, tags: [] }, list: [{ n: 1, m: null }, { n: null, m: [1, 2.5] }] }],
   'mixed types': [
     ['{"a": 1, "b": {"c": 1}, "empty": {}}', '{"a": "one", "b": "none"}'],
-    ['`a` STRING', ...ARRIVAL], { a: '1' }],
+    ['`a` STRING', '`b` STRING', '`empty` STRING', ...ARRIVAL], { a: '1', b: '{"c":1}', empty: '{}' }],
   "odd names: '); -- \\": [
     ['{"a`b": 1, "select": 2, "x.y z": 3, "__proto__": 4, "größe": 5, "": 6, "a\\nb": 7, "A`B": 8, "\\\\": 9}'],
     ['`a``b` BIGINT', '`select` BIGINT', '`x.y z` BIGINT', '`__proto__` BIGINT', '`größe` BIGINT', '`A``B` BIGINT',
@@ -80,7 +80,8 @@ for (const [name, [bodies, columns, first]] of Object.entries(CASES)) {
 test('what does not fit is reported', () => {
   const source = { connector: 'topic', name: 'a/#' }
   assert.equal(inferTable('t', source, samplesOf(['{"a": 1}', 'offline', '{"a": 2}'])).unfit, 1)
-  assert.deepEqual(inferTable('t', source, samplesOf(CASES['mixed types'][0])).leftOut, ['b', 'empty'])
+  const wide = JSON.stringify(Object.fromEntries(Array.from({ length: 201 }, (_, i) => [`f${i}`, i])))
+  assert.deepEqual(inferTable('t', source, samplesOf([wide])).leftOut, ['f200'])
   assert.match(inferTable('t', source, samplesOf([null, 'text'])).sql, /`body` BYTES/)
 })
 

@@ -70,7 +70,7 @@ export function inferTable(name, source, samples) {
   const decoded = decode(samples.map(({ body }) => body ?? ''))
   const records = decoded?.records.filter((record) => record !== null) ?? []
   const found = [...fieldsOf(records)]
-  const fields = found.filter(([, values]) => typeOf(values)).slice(0, FIELDS_MAX)
+  const fields = found.slice(0, FIELDS_MAX)
   const isRaw = !decoded || fields.length === 0
   const fitting = isRaw ? samples : samples.filter((_, i) => decoded.records[i])
   const free = (/** @type {string} */ wanted) => unique(wanted, (taken) => fields.some(([key]) => key === taken))

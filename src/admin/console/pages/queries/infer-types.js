@@ -42,16 +42,13 @@ export function fieldsOf(objects) {
   return fields
 }
 
-/** `name TYPE` for each field that has a type. @param {[string, unknown[]][]} fields @returns {string[]} */
-export const columnsOf = (fields, depth = 0) => fields.flatMap(([key, values]) => {
-  const type = typeOf(values, depth)
-  return type ? `${identifier(key)} ${type}` : []
-})
+/** `name TYPE` for each field. @param {[string, unknown[]][]} fields @returns {string[]} */
+export const columnsOf = (fields, depth = 0) => fields.map(([key, values]) => `${identifier(key)} ${typeOf(values, depth)}`)
 
 /**
- * Mixed scalars are a STRING. No type can read a mix of objects, arrays and scalars.
+ * What fits no other type is a STRING, which takes objects and arrays as JSON text.
  * @param {unknown[]} all
- * @returns {string | null}
+ * @returns {string}
  */
 export function typeOf(all, depth = 0) {
   const values = all.filter((value) => value !== null)
@@ -60,13 +57,9 @@ export function typeOf(all, depth = 0) {
   if (values.every((value) => value instanceof Numeral)) return values.every((n) => n.isInteger) ? 'BIGINT' : 'DOUBLE'
   if (values.every((value) => timestampMs(value) >= 0)) return 'TIMESTAMP(3)'
   if (values.every((value) => typeof value === 'string' && DATE.test(value))) return 'DATE'
-  if (!values.some((value) => isObject(value) || Array.isArray(value))) return 'STRING'
-  if (depth >= DEPTH_MAX) return null
-  if (values.every(Array.isArray)) {
-    const item = typeOf(values.flat(), depth + 1)
-    return item && `ARRAY<${item}>`
-  }
+  if (depth >= DEPTH_MAX) return 'STRING'
+  if (values.every(Array.isArray)) return `ARRAY<${typeOf(values.flat(), depth + 1)}>`
   const fields = values.every(isObject) ? [...fieldsOf(values)] : []
   const columns = fields.length > FIELDS_MAX ? [] : columnsOf(fields, depth + 1)
-  return columns.length > 0 ? `ROW<${columns.join(', ')}>` : null
+  return columns.length > 0 ? `ROW<${columns.join(', ')}>` : 'STRING'
 }
