@@ -75,7 +75,7 @@ impl Process {
                  windows or fewer keys",
                 self.memory_limit_bytes >> 20
             )
-        } else if complaint.contains("overflowed its stack") {
+        } else if complaint.contains("overflowed its stack") || complaint.contains("mmap failed") {
             "the query is nested too deeply: simplify its expressions".into()
         } else if complaint.is_empty() {
             format!("the query's process ended with {status}")
