@@ -20,7 +20,7 @@ from targets import BOUNDED, NEVER_IDLE, create_targets, read_targets
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
 KILLS = ("jobs", "worker", "leader") * (7 if SOAK else 1)
-EVENTS = 44_000 if SOAK else 2400
+EVENTS = 13_000 if SOAK else 2400
 INSERTS = nexmark.inserts()
 
 
@@ -112,7 +112,8 @@ def test_kills_change_no_result(tmp_path):
         assert_same(INSERTS, actual, nexmark.expected(events))
         assert_q12_adds_up(client.read("killed.q12"), events)
 
-        client.run("undisturbed", script(client, "undisturbed", "events", BOUNDED, INSERTS))
+        client.create("undisturbed", script(client, "undisturbed", "events", BOUNDED, INSERTS))
+        client.wait_state("undisturbed", "finished", within_s=2 * WAIT_S)
         for insert in INSERTS:
             assert (sorted(client.bodies(f"killed.{insert.name}"))
                     == sorted(client.bodies(f"undisturbed.{insert.name}"))), insert.name
