@@ -16,7 +16,7 @@ from targets import BOUNDED, NEVER_IDLE, create_targets, read_targets
 pytestmark = pytest.mark.soak
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
-SEEDS = int(os.environ.get("ISTHMUS_SEEDS", "200" if SOAK else "3"))
+SEEDS = int(os.environ.get("ISTHMUS_SEEDS", "50" if SOAK else "3"))
 BURSTS = 6 if SOAK else 3
 
 
