@@ -243,3 +243,13 @@ def test_a_restored_query_is_paused_and_continues_with_its_state(tmp_path):
         client.api("POST", "restore/resume")
         client.wait_caught_up("q")
         assert client.read("out") == [{"n": 3}]
+
+
+def test_the_key_of_a_result_for_a_stream_routes_nowhere_else(sql, name):
+    source, target = sql.create_stream(f"{name}.in", [{"n": 1}]), sql.create_stream(f"{name}.out")
+    other = sql.create_stream(f"{name}.other")
+    sql.create(name, table("i", "n INT", source)
+               + table("o", "n INT, k STRING METADATA FROM 'key'", target)
+               + f"INSERT INTO o SELECT n, '{other}' FROM i")
+    sql.wait_caught_up(name)
+    assert (sql.read(target), sql.read(other)) == ([{"n": 1}], [])

@@ -9,20 +9,16 @@ use std::time::Duration;
 use isthmus_broker::Client;
 use isthmus_model::stream::Offset;
 use isthmus_query_protocol::{Commit, Position};
-use tokio::time::Instant;
 
+use crate::Error;
 use crate::job::{Job, Run};
 use crate::query::Query;
 use crate::store::Checkpoint;
 use crate::targets::{Tail, Writer, check_part};
 use crate::term::Term;
-use crate::{Error, buffers};
 
 /// The stored state may be this many times the memory limit: it has a full copy and changes.
 const STATE_PER_MEMORY: u64 = 4;
-
-/// How often a job's buffers are trimmed at most.
-const TRIM_EVERY: Duration = Duration::from_secs(10);
 
 impl Job {
     fn check_state(&self, new_bytes: u64, kept_bytes: u64) -> Result<(), Error> {
@@ -94,8 +90,7 @@ impl Job {
                 Err(error) => live.error = matches!(error, Error::Busy(_)).then(|| error.problem()),
             }
         }
-        committed?;
-        run.trim_buffers(term, &commit.positions).await
+        committed
     }
 }
 
@@ -112,20 +107,6 @@ impl Run {
             known.ok_or_else(unknown)?.insert(partition.clone(), *offset);
         }
         Ok(self.sources.iter().map(|source| source.id.clone()).zip(by_input).collect())
-    }
-
-    async fn trim_buffers(&self, term: &Term, positions: &[Position]) -> Result<(), Error> {
-        if self.trimmed_at.lock().elapsed() < TRIM_EVERY {
-            return Ok(());
-        }
-        *self.trimmed_at.lock() = Instant::now();
-        for position in positions {
-            if let Some(source) = self.sources.get(position.input).filter(|it| it.binding.is_some())
-            {
-                buffers::trim(term, &self.client, &source.stream, position).await?;
-            }
-        }
-        Ok(())
     }
 }
 

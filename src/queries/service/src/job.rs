@@ -11,8 +11,6 @@ use isthmus_query_protocol::frame::{decode, encode};
 use isthmus_query_protocol::{
     self as protocol, Commit, JobKind, Opened, Plan, Position, Problem, Restore, Restored,
 };
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::board::Outcome;
 use crate::owner::Owner;
@@ -56,7 +54,6 @@ pub(crate) struct Run {
     pub(crate) now_ms: AtomicU64,
     pub(crate) reads: AtomicUsize,
     has_read_records: AtomicBool,
-    pub(crate) trimmed_at: Mutex<Instant>,
 }
 
 impl Queries {
@@ -230,7 +227,6 @@ impl Job {
             now_ms: AtomicU64::new(0),
             reads: AtomicUsize::new(0),
             has_read_records: AtomicBool::new(false),
-            trimmed_at: Mutex::new(Instant::now()),
         });
         if let Subject::Trial(trial) = &self.subject {
             trial.open(run.plan.clone());

@@ -124,9 +124,6 @@ impl Locked<'_> {
         let mut streams = self.term.streams_of(key).await?;
         let store = Store::load(self.term.client(&key.vhost).await?, key, &streams).await?;
         streams.retain(|stream| Hidden::Input.parse(stream).is_some());
-        for buffer in &streams {
-            buffers::restore_retention(&store.client, buffer).await?;
-        }
         self.query.live.lock().checkpoint = store.checkpoint.clone();
         Ok((self.store.insert(store), streams))
     }
