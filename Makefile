@@ -227,14 +227,15 @@ dist: build sql-release $(VENV)/requirements.txt
 deb: build sql-release
 	$(PACKAGE) --broker $(TARGET)/release/isthmus --build release
 
-bench: build $(VENV)/requirements.txt
+bench: build sql-release $(VENV)/requirements.txt
 	cargo bench --workspace
 	tools/load/load-peers
 	status=0; for load in cluster backlog growth syncs import bridges sqs sns console lists scheduler streams kinesis encryption rotation; do \
 	  tools/python tools/load/load_$$load.py || status=$$?; \
 	done; for load in sns_scale federation; do \
 	  tools/python tools/load/$$load.py || status=$$?; \
-	done; exit $$status
+	done; ISTHMUS_SQL_BIN=$(TARGET)/release/isthmus-sql tools/python tools/load/load_sql.py || status=$$?; \
+	exit $$status
 
 # The long forms: hundreds of kills, of messages, transactions and dead letters under way.
 # It needs MinIO, on the PATH or named by ISTHMUS_TEST_MINIO, and helm and docker-compose on the PATH.
@@ -242,6 +243,7 @@ soak: build sql $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	tools/build/apt-install chromium
 	$(PYTEST) -m soak --timeout=3600 -rP
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
+	$(PYTEST) queries/suite_flink.py --timeout=900
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
 	$(MAKE) soak-federation soak-kinesis soak-migrate
 	tools/build/conda-install opentofu terraform-provider-aws

@@ -77,7 +77,7 @@ def test_a_record_joins_only_open_sessions(events, check):
             late.add(event["id"])
             continue
         touched = [each for each in sessions
-                   if each["k"] == new["k"] and each["ends"] > event["watermark"]
+                   if each["k"] == new["k"] and each["ends"] >= event["watermark"]
                    and each["starts"] <= new["ends"] and new["starts"] <= each["ends"]]
         for each in touched:
             sessions.remove(each)
