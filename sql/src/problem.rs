@@ -13,8 +13,8 @@ pub fn at(location: Location, message: impl Into<String>) -> Problem {
 }
 
 /// A problem that has no position.
-pub fn plain(message: impl ToString) -> Problem {
-    at(Location::empty(), message.to_string())
+pub fn plain(message: String) -> Problem {
+    at(Location::empty(), message)
 }
 
 /// A planning error that keeps its position on the way through DataFusion.

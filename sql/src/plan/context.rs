@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion_common::config::ConfigOptions;
+use datafusion_common::tree_node::TreeNode;
 use datafusion_common::{DFSchema, Result, TableReference, plan_err};
 use datafusion_expr::execution_props::ExecutionProps;
 use datafusion_expr::physical_planning_context::PhysicalPlanningContext;
@@ -43,11 +44,11 @@ pub struct Context {
 }
 
 fn by_name<F>(
-    functions: Vec<Arc<F>>,
+    functions: &[Arc<F>],
     names: impl Fn(&F) -> (&str, &[String]),
 ) -> BTreeMap<String, Arc<F>> {
     let mut map = BTreeMap::new();
-    for function in &functions {
+    for function in functions {
         let (name, aliases) = names(function);
         for name in aliases.iter().map(String::as_str).chain([name]) {
             map.insert(name.to_owned(), Arc::clone(function));
@@ -66,9 +67,9 @@ impl Context {
         Context {
             relations: BTreeMap::new(),
             options: ConfigOptions::default(),
-            scalars: by_name(scalars, |it| (it.name(), it.aliases())),
-            aggregates: by_name(aggregates, |it| (it.name(), it.aliases())),
-            windows: by_name(windows, |it| (it.name(), it.aliases())),
+            scalars: by_name(&scalars, |it| (it.name(), it.aliases())),
+            aggregates: by_name(&aggregates, |it| (it.name(), it.aliases())),
+            windows: by_name(&windows, |it| (it.name(), it.aliases())),
             expr_planners: vec![
                 Arc::new(datafusion_functions::core::planner::CoreFunctionPlanner::default()),
                 Arc::new(datafusion_functions_nested::planner::NestedFunctionPlanner),
@@ -136,7 +137,6 @@ pub fn simplify(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 }
 
 pub fn lower(expr: &Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
-    use datafusion_common::tree_node::TreeNode;
     let is_subquery = |expr: &Expr| {
         Ok(matches!(expr, Expr::Exists(_) | Expr::InSubquery(_) | Expr::ScalarSubquery(_)))
     };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use datafusion_common::{Column, DFSchema, Result, TableReference};
+use datafusion_common::{Column, DFSchema, Result, TableReference, plan_err};
 use datafusion_expr::{Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, TableSource, cast};
 use isthmus_query_protocol::Format;
 use sqlparser::ast::{self, Ident};
@@ -116,7 +116,6 @@ fn stored(
     kind: &ColumnKind,
     format: Format,
 ) -> Result<Option<(DataType, Origin)>> {
-    use datafusion_common::plan_err;
     match kind {
         ColumnKind::Computed(expr) => {
             Ok(is_processing_time(expr).then_some((TIMESTAMP, Origin::ProcessingTime)))
