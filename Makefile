@@ -56,7 +56,7 @@ test: test-rust test-doc test-sql test-clients test-aws test-bridges
 build:
 	cargo build --release --package isthmus --package isthmus-bench
 
-# Tests use it unoptimised, which compiles ten times faster.
+# Tests use it unoptimised, which compiles much faster.
 sql:
 	cargo build $(SQL)
 
