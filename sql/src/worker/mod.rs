@@ -81,7 +81,10 @@ pub fn run(settings: Settings) -> Result<(), String> {
         let pause = match events.recv() {
             Ok(Event::Polled(Ok(assignment))) => {
                 if last_failure.take().is_some() || !has_logged_in {
-                    info!(url = worker.settings.addresses[worker.node].url, "connected");
+                    info!(
+                        url = worker.settings.addresses[worker.node].url,
+                        "connected to the broker"
+                    );
                 }
                 has_logged_in = true;
                 worker.ended.clear();
@@ -150,7 +153,12 @@ impl Worker {
         self.jobs.retain(|token, process| {
             let Some(outcome) = process.outcome() else { return true };
             if let (JobKind::Query, Err(error)) = (process.kind, &outcome) {
-                warn!(vhost = process.vhost, query = process.name, error, "a query has failed");
+                warn!(
+                    vhost = process.vhost,
+                    query = process.name,
+                    error,
+                    "query stopped with an error"
+                );
             }
             self.ended.push(Ended { token: token.clone(), error: outcome.err() });
             false

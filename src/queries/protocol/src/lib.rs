@@ -55,6 +55,3 @@ pub const RESULTS_MAX: usize = 10_000;
 
 /// The largest body of a result. A larger one is rejected.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
-
-/// The longest text of a query.
-pub const SQL_BYTES_MAX: usize = 64 << 10;

@@ -129,7 +129,7 @@ impl Term {
             self.end_job_on(board, &ended.token, outcome);
         }
         if poll.is_leaving {
-            tracing::info!(worker = poll.name, "SQL worker left");
+            tracing::info!(worker = poll.name, "SQL worker shut down; reassigning its queries");
             self.remove_worker(board, id);
             return Ok(());
         }

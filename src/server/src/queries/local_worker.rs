@@ -70,7 +70,7 @@ impl LocalWorker {
                 pause = RESTART_AFTER;
             }
             let Err(error) = ended else { continue };
-            tracing::warn!(%error, retry_after = ?pause, "the local SQL worker has stopped");
+            tracing::warn!(%error, retry_after = ?pause, "the local SQL worker failed; restarting it");
             if pause > RESTART_AFTER {
                 let why = format!("the SQL worker {} does not start: {error}", program.display());
                 self.queries.set_local_problem(Some(why));
@@ -172,7 +172,7 @@ fn log_lines(stderr: ChildStderr) {
     let (mut stderr, mut line) = (BufReader::new(stderr), Vec::new());
     while stderr.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|n| n > 0) {
         let text = String::from_utf8_lossy(&line);
-        tracing::info!(line = text.trim_end(), "local SQL worker");
+        tracing::info!(line = text.trim_end(), "output of the local SQL worker");
         line.clear();
     }
 }
