@@ -265,8 +265,8 @@ soak: build sql $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 soak: export ISTHMUS_SOAK := 1
 
 # Federation links with Isthmus, RabbitMQ 3.10 and RabbitMQ 4 at either end, in their long forms.
-# ISTHMUS_OLD_BIN_3 names the release dfe51ce2; in `make soak` the upgrade tests have built it.
 soak-federation: build $(VENV)/requirements.txt
+	$(VENV)/bin/python $(PYTHON_TESTS)/support/releases.py dfe51ce2
 	tools/build/apt-install rabbitmq-server
 	RABBITMQ_PREFIX=$${RABBITMQ_PREFIX:-$$(tools/build/conda-install rabbitmq-server=4.2.5)}; \
 	export RABBITMQ_PREFIX ISTHMUS_SOAK=1; \

@@ -1,16 +1,11 @@
-"""This release and dfe51ce2 exchange messages through SQS and SNS.
+"""This release and dfe51ce2 exchange messages through SQS and SNS."""
 
-ISTHMUS_OLD_BIN_3 names the old program. In `make soak` the upgrade tests have built it.
-"""
-
-import os
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
-from broker import binary
 from generated_aws import COUNT, attribute, sends
+from releases import release_binary_or_skip
 from sites import KEY, Site, aws_client
 from speakers import Amqp10, Jms, Mqtt, Stomp, use_java_strings
 from suite_amqp import HEADERS, PROPERTIES
@@ -22,12 +17,8 @@ PATH = "x-isthmus-path"
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
-    built = binary().parents[1] / "dfe51ce2" / "debug" / "isthmus"
-    named = os.environ.get("ISTHMUS_OLD_BIN_3")
-    if not named and not os.environ.get("ISTHMUS_SOAK"):
-        pytest.skip("needs ISTHMUS_OLD_BIN_3")
     site = Site(tmp_path_factory.mktemp("old") / "data")
-    site.program = Path(named or built)
+    site.program = release_binary_or_skip("dfe51ce2")
     with site:
         yield site
 

@@ -3,16 +3,15 @@
 import os
 import time
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
-from broker import binary
 from cluster import Cluster
 from helpers import Consumer
 from linkload import RECOVERED_WITHIN_S, Load
 from members import DUPLICATE, Client, Member, numbers, until
 from relay import Relay
+from releases import release_binary_or_skip
 from sides import RABBITS, Site, any_pair, isthmus_downstream
 
 SOAK = os.environ.get("ISTHMUS_SOAK") == "1"
@@ -200,9 +199,8 @@ if RABBITS:
     @pytest.mark.timeout(300)
     def test_rabbitmq_keeps_federating_through_an_upgrade(federation_servers, tmp_path, kind):
         """From dfe51ce2, which has no exchange type `x-federation-upstream`."""
-        built = binary().parents[1] / "dfe51ce2" / "debug" / "isthmus"
         up = Member(tmp_path / "data")
-        up.program = Path(os.environ.get("ISTHMUS_OLD_BIN_3", built))
+        up.program = release_binary_or_skip("dfe51ce2")
         down = Site(*federation_servers.get(kind, "down"), "upgrade")
         with up, Relay(up.ports["amqp"]) as relay:
             down.subscribe("a")

@@ -5,8 +5,6 @@ short form is skipped.
 """
 
 import json
-import os
-import subprocess
 from pathlib import Path
 from urllib.error import HTTPError
 
@@ -17,10 +15,10 @@ from broker import Broker, DidNotStart
 from cluster import Cluster, Node
 from helpers import eventually, get_all
 from rawstomp import Stomp
+from releases import release_binary_or_skip
 from test_mqtt import api
 
-RELEASES = {2: ("6153206", "ISTHMUS_OLD_BIN"), 3: ("dfe51ce2", "ISTHMUS_OLD_BIN_3")}
-ROOT = Path(__file__).resolve().parents[3]
+RELEASES = {2: "6153206", 3: "dfe51ce2"}
 DURABLE = pika.BasicProperties(delivery_mode=2)
 
 # The limit is for the tests, not for building the old release.
@@ -33,21 +31,8 @@ def old_format(request: pytest.FixtureRequest) -> int:
 
 
 @pytest.fixture(scope="module")
-def old_binary(tmp_path_factory: pytest.TempPathFactory, old_format: int) -> Path:
-    commit, variable = RELEASES[old_format]
-    if named := os.environ.get(variable):
-        return Path(named)
-    if not os.environ.get("ISTHMUS_SOAK"):
-        pytest.skip(f"needs {variable}, or ISTHMUS_SOAK=1 to build the old release")
-    source = tmp_path_factory.mktemp("old")
-    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / commit
-    built = target / "debug" / "isthmus"
-    if not built.exists():
-        archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
-        subprocess.run(["tar", "-x"], input=archive, cwd=source, check=True)
-        build = ["cargo", "build", "--locked", "--bin", "isthmus", "--target-dir", str(target)]
-        subprocess.run(build, cwd=source, check=True)
-    return built
+def old_binary(old_format: int) -> Path:
+    return release_binary_or_skip(RELEASES[old_format])
 
 
 def install(broker: Broker, program: Path | None) -> None:

@@ -1,0 +1,80 @@
+"""The binaries of earlier releases, for upgrade tests and benchmarks.
+
+    releases.py [COMMIT…]
+
+prints their paths, and builds those that are missing. A build downloads crates, so run this before
+tests that have no network.
+"""
+
+import fcntl
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parents[3]
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "isthmus" / "releases"
+
+
+class Release(NamedTuple):
+    data_format: int
+    # The environment variable that names another binary.
+    variable: str
+    is_optimised: bool
+
+
+RELEASES = {
+    "6153206": Release(2, "ISTHMUS_OLD_BIN", is_optimised=False),
+    # The benchmarks compare with this one.
+    "dfe51ce2": Release(3, "ISTHMUS_OLD_BIN_3", is_optimised=True),
+}
+
+
+def release_binary(commit: str) -> Path:
+    """The release's binary, which is built from git if the cache does not have it."""
+    if named := os.environ.get(RELEASES[commit].variable):
+        return Path(named)
+    binary = CACHE / commit / "isthmus"
+    if not binary.exists():
+        binary.parent.mkdir(parents=True, exist_ok=True)
+        with (binary.parent / "lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not binary.exists():
+                _build(commit, binary)
+    return binary
+
+
+def release_binary_or_skip(commit: str) -> Path:
+    """For tests. They ignore the cache outside of soak runs, so `make test` is the same everywhere."""
+    # The benchmarks import this module without pytest.
+    import pytest
+
+    variable = RELEASES[commit].variable
+    if not os.environ.get(variable) and not os.environ.get("ISTHMUS_SOAK"):
+        pytest.skip(f"needs {variable}, or ISTHMUS_SOAK=1 to build the old release")
+    return release_binary(commit)
+
+
+def release_file(commit: str, path: str) -> str:
+    """A text file of the release's source tree."""
+    return subprocess.check_output(["git", "show", f"{commit}:{path}"], cwd=ROOT, text=True)
+
+
+def _build(commit: str, binary: Path) -> None:
+    is_optimised = RELEASES[commit].is_optimised
+    with tempfile.TemporaryDirectory(dir=binary.parent) as source:
+        archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+        subprocess.run(["tar", "-x"], input=archive, cwd=source, check=True)
+        build = ["cargo", "build", "--locked", "--bin", "isthmus", "--target-dir", "target"]
+        if is_optimised:
+            build.append("--release")
+        environment = os.environ | {"CARGO_PROFILE_DEV_DEBUG": "false"}
+        subprocess.run(build, cwd=source, env=environment, check=True)
+        Path(source, "target", "release" if is_optimised else "debug", "isthmus").replace(binary)
+
+
+if __name__ == "__main__":
+    for each in sys.argv[1:] or RELEASES:
+        print(release_binary(each))
