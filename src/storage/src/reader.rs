@@ -29,14 +29,6 @@ pub struct Summary {
     pub beyond: u64,
 }
 
-impl Summary {
-    /// Whether durable records are missing.
-    #[must_use]
-    pub fn is_damaged(&self) -> bool {
-        self.last_sequence < self.durable_sequence
-    }
-}
-
 /// Reads a whole segment. Accepts any bytes and uses a fixed amount of memory.
 ///
 /// # Errors

@@ -151,7 +151,6 @@ struct SpareSignal {
 struct SpareState {
     asked: bool,
     stopping: bool,
-    error: Option<Error>,
 }
 
 /// Runs the log on its own thread; another thread makes spare segments.
@@ -264,18 +263,6 @@ impl<P: EncodeEntry> LogWriter<P> {
         self.shared.queue.lock().jobs.len()
     }
 
-    /// How many spare segments are ready: the space that the log still has when the disk is full.
-    #[must_use]
-    pub fn spares_ready(&self) -> usize {
-        self.spares.ready()
-    }
-
-    /// The error of the last attempt to make a spare, if it failed.
-    #[must_use]
-    pub fn spare_error(&self) -> Option<Error> {
-        self.shared.spares.state.lock().error.clone()
-    }
-
     /// Executes all submitted jobs, seals the log and stops.
     ///
     /// # Errors
@@ -340,9 +327,8 @@ impl SpareSignal {
             let made = spares.prepare();
             let again = matches!(made, Ok(true));
             let mut state = self.state.lock();
-            state.error = made.err();
             while !again && !state.asked && !state.stopping {
-                if state.error.is_none() {
+                if made.is_ok() {
                     self.wake.wait(&mut state);
                 } else if self.wake.wait_for(&mut state, SPARE_RETRY) {
                     break;

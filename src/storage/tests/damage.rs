@@ -299,7 +299,8 @@ fn reader_accepts_any_bytes() {
     drop(log);
     let whole = sim.contents(&name).unwrap();
     let summary = reader::scan(&whole).unwrap();
-    assert_eq!((summary.entries, summary.beyond, summary.is_damaged()), (64, 0, false));
+    assert_eq!((summary.entries, summary.beyond), (64, 0));
+    assert!(summary.last_sequence >= summary.durable_sequence);
     for seed in seeds(4000) {
         let _announce = Announce(seed);
         let mut rng = Rng::new(seed);

@@ -115,7 +115,7 @@ fn removes_an_abandoned_file() {
     let storage = shared(&sim);
     let mut writer = PageWriter::create(&storage, 1, PageOptions::default()).unwrap();
     writer.append(&[1; 5000]).unwrap();
-    writer.abandon();
+    drop(writer);
     drop(PageWriter::create(&storage, 2, PageOptions::default()).unwrap());
     assert_eq!(sim.list().unwrap(), [""; 0]);
 }

@@ -167,11 +167,6 @@ impl Dispatcher {
         self.turn.typed_selectors
     }
 
-    /// Entries taken and not committed yet.
-    pub fn entries_in_flight(&self) -> usize {
-        self.turn.proposals.in_flight()
-    }
-
     /// The oldest entry taken is committed, and the ledger has applied it.
     ///
     /// # Panics

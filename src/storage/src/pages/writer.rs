@@ -150,11 +150,6 @@ impl PageWriter {
         Ok(())
     }
 
-    /// Removes the unfinished file, as dropping the writer does.
-    pub fn abandon(self) {
-        drop(self);
-    }
-
     fn attempt(&mut self, write: impl FnOnce(&mut PacedWriter) -> Result<()>) -> Result<()> {
         if let Some(e) = &self.failed {
             return Err(e.clone());

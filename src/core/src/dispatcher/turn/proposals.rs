@@ -170,11 +170,6 @@ impl Proposals {
         number <= self.committed
     }
 
-    /// Entries that are taken and not committed.
-    pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight.len()
-    }
-
     /// Takes the next entry, if it has any facts.
     pub(crate) fn take(&mut self, time: Time) -> Option<LogEntry> {
         if !self.has_facts() {
@@ -244,7 +239,7 @@ mod tests {
                 assert_eq!(entry.facts, [Fact::Term(number)]);
             }
         }
-        assert_eq!((proposals.in_flight(), proposals.newest_number()), (2, 3));
+        assert_eq!((proposals.in_flight.len(), proposals.newest_number()), (2, 3));
         assert!(
             proposals.after(2, resume(20)).is_none() && proposals.after(3, resume(30)).is_none()
         );
