@@ -4,8 +4,6 @@
 pub(crate) mod loops;
 mod partition;
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use isthmus_amqp10::Amqp10Encoding;
 use isthmus_model::shape::{self, SHAPE};
 use isthmus_model::{Encoding, EncodingId, Properties, Table, Value};
@@ -157,11 +155,6 @@ fn add_shovel_headers(cx: &Context, message: &mut Message) {
     if changes.adds_timestamp {
         message.set_header("x-shovelled-timestamp", Value::Int(cx.env().now_s()));
     }
-}
-
-/// Milliseconds since 1970.
-pub(crate) fn unix_ms(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
 /// Sets the property that AMQP 0-9-1 calls `name`. An empty text removes it.

@@ -8,8 +8,9 @@
 
 use std::io;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
+use isthmus_model::unix_ms;
 use isthmus_storage::encryption::{
     Coverage, KeyError, KeyId, Keyring, StoredKey, Usage, active_key, usage,
 };
@@ -128,8 +129,7 @@ impl Encryption {
     }
 
     pub(crate) async fn rotate_data_key(self: &Arc<Self>) -> Result<KeyId, Error> {
-        let now = self.threads.wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let now_ms = unix_ms(self.threads.wall_clock());
         let this = Arc::clone(self);
         // All in one piece, because the caller may stop waiting.
         let rotate = move |keyring: &Keyring| {

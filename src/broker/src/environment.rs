@@ -1,8 +1,8 @@
 //! The clock and the random numbers of services, which a simulation replaces so that it replays.
 
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
+use isthmus_model::unix_ms;
 use isthmus_storage::fs::Rng;
 use isthmus_storage::threads::{Simulation, Threads};
 use parking_lot::Mutex;
@@ -31,8 +31,7 @@ impl Environment {
 
     /// Unix time in milliseconds. A clock before 1970 reads as 1970.
     pub fn now_ms(&self) -> u64 {
-        let now = self.clock.wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
-        u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+        unix_ms(self.clock.wall_clock())
     }
 
     /// Unix time in seconds.

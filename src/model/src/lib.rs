@@ -41,6 +41,7 @@ mod time;
 mod topology;
 mod two_phase;
 mod typed;
+mod utf16;
 mod value;
 
 pub use access::{Action, JMS_SUBSCRIPTION_OWNER, JMS_SUBSCRIPTION_PREFIX, Resource, Use};
@@ -79,11 +80,12 @@ pub use schedule::{
 };
 pub use seed::BatchSeed;
 pub use setting::{SettingKey, SettingKind, VHOST_PROTECTED, VHOST_QUEUE_TYPE};
-pub use time::Time;
+pub use time::{Time, unix_ms};
 pub use topology::{
     BindingDef, Destination, ExchangeDef, ExchangeKind, Lifetime, Overflow, QUORUM_DELIVERY_LIMIT,
     QueueDef, QueueOptions, REPLY_QUEUE_PREFIX, SharedOptions, TTL_MS_MAX,
 };
 pub use two_phase::{BranchKey, BranchState, Resolution, TwoPhaseOp, Xid};
 pub use typed::Typed;
+pub use utf16::utf16_units;
 pub use value::{Table, Value};

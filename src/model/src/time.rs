@@ -1,7 +1,7 @@
 //! Time as the sans-IO parts see it: a number that somebody else read from a clock.
 
 use std::ops::Add;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Nanoseconds on some clock that never goes back. Which clock is the caller's business: the
 /// sessions and the dispatcher see the node's monotonic time, the ledger sees log time.
@@ -26,6 +26,12 @@ impl Time {
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
+}
+
+/// Unix time in milliseconds. A time before 1970 reads as 1970.
+pub fn unix_ms(time: SystemTime) -> u64 {
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Add<Duration> for Time {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isthmus_broker::Author;
+use isthmus_broker::topology::firehose_buffer;
 use isthmus_contract::Command;
 use isthmus_model::stream::StreamOp;
 use isthmus_model::{CommandError, QueueDef, SettingKey, Table, TopologyChange};
@@ -13,7 +14,7 @@ use tokio::sync::OwnedRwLockWriteGuard;
 
 use super::access::no_source;
 use super::catalog::DeliveryStream;
-use super::definition::{Arn, Definition, hidden_stream, key_of, offset_name, to_table};
+use super::definition::{Arn, Definition, key_of, offset_name, to_table};
 use super::delivery::{Progress, look, set_offsets};
 use super::{command_error, not_found, service_client};
 use crate::encryption::Warning;
@@ -130,7 +131,7 @@ impl Change {
         self.set(None, Progress::key(key), Some(to_table(&progress))).await?;
         let client = service_client(&self.shared.broker, &key.vhost).await.map_err(refusal)?;
         let Some(source) = source else {
-            let stream = hidden_stream(&key.name);
+            let stream = firehose_buffer(&key.name);
             let change = TopologyChange::DeclareOwnQueue(QueueDef::stream(Arc::clone(&stream)));
             client.ask(|token| Command::Topology { token, change }).await.map_err(refusal)?;
             let retention = StreamOp::SetMaxAge(Some(RETENTION_MS));
@@ -173,7 +174,7 @@ impl Change {
                 removed => removed.map_err(refusal)?,
             }
         } else {
-            let name = hidden_stream(&key.name);
+            let name = firehose_buffer(&key.name);
             let change = TopologyChange::DeleteQueue { name, if_unused: false, if_empty: false };
             client.ask(|token| Command::Topology { token, change }).await.map_err(refusal)?;
         }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use isthmus_broker::Environment;
 use isthmus_broker::client::FIREHOSE_OFFSET_PREFIX;
-use isthmus_broker::topology::SERVICE_STREAM_PREFIX;
 use isthmus_firehose::Destination;
 use isthmus_iam::Tags;
 use isthmus_model::{SettingKey, SettingKind, Table, Value};
@@ -140,11 +139,6 @@ pub(super) fn from_table<T: DeserializeOwned>(table: &Table) -> Option<T> {
 /// The setting of a delivery stream.
 pub(super) fn key_of(vhost: &str, name: &str) -> SettingKey {
     SettingKey::of_vhost(SettingKind::DeliveryStream, vhost, name)
-}
-
-/// The stream that buffers direct puts.
-pub(super) fn hidden_stream(name: &str) -> Arc<str> {
-    format!("{SERVICE_STREAM_PREFIX}firehose.{name}").into()
 }
 
 /// The name under which a delivery stream stores its offsets.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isthmus_broker::Client;
+use isthmus_broker::topology::firehose_buffer;
 use isthmus_model::stream::{Offset, StreamOp};
 use isthmus_model::{
     Action, Batch, BatchBuilder, CommandError, EncodingId, RecordAddress, RecordFlags, Reply,
@@ -10,7 +11,7 @@ use isthmus_model::{
 
 use super::access::{Requester, check, resource};
 use super::catalog::DeliveryStream;
-use super::definition::{Arn, hidden_stream, key_of};
+use super::definition::{Arn, key_of};
 use super::parameters::stream_name;
 use super::{invalid, not_found, service_client};
 use crate::access::{Subscriber, Target};
@@ -73,7 +74,7 @@ async fn writer(shared: &Shared, stream: &DeliveryStream) -> Result<Client, Erro
 /// Returns the offset of the first record.
 async fn append(writer: &Client, account: &str, name: &str, batch: Batch) -> Result<Offset, Error> {
     let op = StreamOp::Append { batch: Arc::new(batch), publisher: None };
-    match writer.ask_stream(&hidden_stream(name), op).await {
+    match writer.ask_stream(&firehose_buffer(name), op).await {
         Ok(Reply::Number(Some(first))) => Ok(first),
         Ok(_) | Err(CommandError::NotFound(_)) => Err(not_found(account, name)),
         Err(error) => Err(error.into()),

@@ -3,14 +3,13 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use isthmus_broker::{Broker, ConnectionStatus};
-use isthmus_model::{SessionId, json as convert};
+use isthmus_model::{SessionId, json as convert, unix_ms};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -112,7 +111,7 @@ impl Listed {
             "peer_port" => address.port().into(),
             "host" => server()?.ip().to_string().into(),
             "port" => server()?.port().into(),
-            "connected_at" => since_ms(connection.since).into(),
+            "connected_at" => unix_ms(connection.since).into(),
             "recv_oct" => connection.received_bytes.into(),
             "send_oct" => connection.sent_bytes.into(),
             "recv_oct_details" => stats::rate(self.rates()[0]),
@@ -138,12 +137,6 @@ impl Listed {
     }
 }
 
-/// When it was opened, in milliseconds since 1970.
-pub(super) fn since_ms(since: SystemTime) -> u64 {
-    let since = since.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
 fn text(text: Option<&str>) -> Key<'_> {
     Key::Text(Cow::Borrowed(text.unwrap_or_default()))
 }
@@ -166,7 +159,7 @@ impl Row for &Member {
             "vhost" => text(self.vhost.as_deref()),
             "protocol" => text(Some(self.protocol)),
             "peer_host" => text(Some(&self.host)),
-            "connected_at" => Key::Number(since_ms(self.since) as f64),
+            "connected_at" => Key::Number(unix_ms(self.since) as f64),
             _ => return None,
         })
     }
@@ -194,7 +187,7 @@ impl Row for Listed {
             "vhost" => text(self.connection.vhost.as_deref()),
             "protocol" => text(Some(self.connection.protocol)),
             "peer_host" => Key::Text(host_name(self.connection.peer.address).into()),
-            "connected_at" => Key::Number(since_ms(self.connection.since) as f64),
+            "connected_at" => Key::Number(unix_ms(self.connection.since) as f64),
             "recv_oct" => Key::Number(self.connection.received_bytes as f64),
             "send_oct" => Key::Number(self.connection.sent_bytes as f64),
             "recv_oct_details.rate" => Key::Number(self.rates()[0]),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use axum::extract::{Path, Query, State};
@@ -16,7 +16,7 @@ use futures_util::stream;
 use isthmus_broker::{Access, Trace, TraceEvent, Traced, TracedClient, User, decide};
 use isthmus_model::{
     Action, Batch, CommandError, Delivery, Encodings, Outcome, PublishRefusal, QueueId, Resource,
-    Sequence, Settlement,
+    Sequence, Settlement, unix_ms,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -393,7 +393,7 @@ impl Following {
         message: Option<(&Arc<Batch>, u32)>,
         reads: bool,
     ) -> Value {
-        let mut shown = json!({ "timestamp": since_1970_ms(traced.at), "event": event });
+        let mut shown = json!({ "timestamp": unix_ms(traced.at), "event": event });
         if let Some(client) = &traced.client {
             shown["user"] = (&*client.user).into();
             shown["protocol"] = client.protocol.into();
@@ -488,11 +488,6 @@ fn names(queues: &[Arc<str>]) -> Value {
 /// The name of a client in the list of connections; `None` for the broker itself.
 fn connection_name(client: &TracedClient) -> Option<String> {
     client.address.map(|address| crate::mirror::session_name(address, client.session))
-}
-
-fn since_1970_ms(at: SystemTime) -> u64 {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn reason(refusal: PublishRefusal) -> &'static str {

@@ -22,10 +22,10 @@ mod track;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use isthmus_broker::{Broker, Leader, QueueCounters, QueueFigures};
-use isthmus_model::{QueueId, SessionId};
+use isthmus_model::{QueueId, SessionId, unix_ms};
 
 pub(crate) use self::aws_streams::{
     ACTIVE_MS, DATA_STREAM_SERIES, DELIVERY_STREAM_SERIES, StreamHistories,
@@ -114,8 +114,7 @@ pub(crate) type TrafficTrack = Track<{ 2 * PROTOCOLS.len() }>;
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+    unix_ms(SystemTime::now())
 }
 
 pub(crate) fn queue_point(at_ms: u64, figures: &QueueFigures) -> QueuePoint {

@@ -9,11 +9,11 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
 use aws_lc_rs::hmac;
-use isthmus_model::{SettingKey, SettingKind, Table, Value};
+use isthmus_model::{SettingKey, SettingKind, Table, Value, unix_ms};
 use thiserror::Error;
 
 use crate::cipher::{decrypt, encrypt};
@@ -155,8 +155,7 @@ fn open(secret: &hmac::Key, stored: &Table) -> Option<Vec<Key>> {
 }
 
 pub(crate) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    i64::try_from(unix_ms(SystemTime::now())).unwrap_or(i64::MAX)
 }
 
 impl KeyRing {

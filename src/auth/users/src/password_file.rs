@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::str::Chars;
 
+use isthmus_model::utf16_units;
+
 use crate::PasswordHash;
 
 /// The syntax of a password file.
@@ -101,14 +103,9 @@ impl PasswordFile {
 
 /// UTF-16 with a byte order mark, UTF-8, or else Latin-1, which Java writes. Lines end with LF.
 fn decode(content: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let text = match content {
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(content.to_vec())
+    let text = match utf16_units(content) {
+        Some(units) => String::from_utf16_lossy(&units),
+        None => String::from_utf8(content.to_vec())
             .unwrap_or_else(|_| content.iter().copied().map(char::from).collect()),
     };
     // Concatenated files have a byte order mark in the middle, and DOS ends files with Ctrl-Z.

@@ -14,7 +14,7 @@ use isthmus_aws_mapping::edits::rewrite;
 use isthmus_broker::{Client, FORMAT_4};
 use isthmus_model::{
     Batch, BatchBuilder, BatchMarks, CommandError, EncodingId, NO_TTL, Note, PublishRefusal,
-    RecordFlags, RecordOptions, TTL_MS_MAX, TopologyChange, TtlMs,
+    RecordFlags, RecordOptions, TTL_MS_MAX, TopologyChange, TtlMs, unix_ms,
 };
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ use crate::end::{Destination, Failure, Verdict, Work};
 use crate::message::{Id, Message};
 use crate::meter::State;
 use crate::openwire;
-use crate::transform::{MARKS, unix_ms};
+use crate::transform::MARKS;
 
 /// If a source got a settlement and its confirmation was lost, the message never comes again. Notes of
 /// earlier sessions therefore go after this long, which is above the longest visibility timeout.

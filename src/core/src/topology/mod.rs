@@ -64,9 +64,14 @@ use crate::dedup::DedupOptions;
 /// policies nor the limit on queues apply to them.
 pub const SERVICE_QUEUE_PREFIX: &str = "amq.sns.";
 
-/// The same for the streams of services: the buffers of Firehose and the archives of SNS. The default
-/// exchange does not route to them.
+/// The same for the streams of services: the buffers of Firehose, the archives of SNS and the state
+/// of SQL queries. The default exchange does not route to them.
 pub const SERVICE_STREAM_PREFIX: &str = "amq.stream.";
+
+/// The stream that buffers direct puts to the Firehose delivery stream `name`.
+pub fn firehose_buffer(name: &str) -> Arc<str> {
+    format!("{SERVICE_STREAM_PREFIX}firehose.{name}").into()
+}
 
 #[inline]
 fn is_service_stream(name: &str) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use isthmus_broker::topology::SERVICE_STREAM_PREFIX;
+use isthmus_broker::topology::firehose_buffer;
 use isthmus_broker::{Access, Client, Denied, decide};
 use isthmus_model::shards::{ShardRoutes, hash_key};
 use isthmus_model::{
@@ -197,7 +197,7 @@ impl Writer<'_> {
                 "there is no delivery stream '{name}' in vhost '{vhost}'; create it first"
             )));
         }
-        let stream: Arc<str> = format!("{SERVICE_STREAM_PREFIX}firehose.{name}").into();
+        let stream = firehose_buffer(name);
         match find_streams(self.term, self.client, vhost, &stream).await {
             Err(Error::Broker(CommandError::NotFound(_))) => Err(Error::invalid(format!(
                 "delivery stream '{name}' takes no direct puts; write to its source stream"

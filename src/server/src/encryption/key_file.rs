@@ -8,6 +8,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use isthmus_broker::storage::encryption::{KEY_BYTES, LocalMasterKey, Randomness, Secret};
+use isthmus_model::utf16_units;
 
 const BYTES_MAX: u64 = 64 << 10;
 
@@ -65,14 +66,9 @@ pub(super) fn read_text_file(path: &Path) -> Result<Vec<u8>, String> {
 
 /// Decodes UTF-8, or UTF-16 as PowerShell writes it, and unifies line breaks.
 pub(super) fn decode(bytes: &[u8]) -> String {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = rest.as_chunks::<2>().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
+    let text = match utf16_units(bytes) {
+        Some(units) => String::from_utf16_lossy(&units),
+        None => String::from_utf8_lossy(bytes).into_owned(),
     };
     // The zeros of UTF-16 without a mark, byte order marks of joined files, DOS's end of file.
     let text = text.replace(['\0', '\u{feff}', '\u{200b}', '\u{1a}'], "");

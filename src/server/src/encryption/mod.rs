@@ -10,13 +10,14 @@ mod vault;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use isthmus_broker::storage::encryption::{
     self as stored, EncryptionOptions, KeyError, KeyId, Keyring, MasterKey, Mode, Randomness,
     Secret,
 };
 use isthmus_broker::storage::{Error, RealStorage, SharedStorage, Storage};
+use isthmus_model::unix_ms;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::time::Instant;
 
@@ -242,6 +243,5 @@ fn require_outside(path: &Path, data_dir: &Path) -> Result<(), String> {
 }
 
 fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+    unix_ms(SystemTime::now())
 }

@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 use std::path::Path;
 
+use isthmus_model::utf16_units;
 use serde_json::Value;
 
 use super::ManageError;
@@ -40,12 +41,10 @@ fn bytes_of(file: &Path) -> io::Result<Vec<u8>> {
 
 /// Windows editors add a byte order mark, and PowerShell's `>` writes UTF-16.
 fn decoded(bytes: &[u8]) -> Option<String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&Vec::from_iter(rest.as_chunks().0.iter().copied().map(unit))).ok()
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    match utf16_units(bytes) {
+        Some(units) => String::from_utf16(&units).ok(),
+        None => {
+            String::from_utf8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).to_vec()).ok()
+        }
     }
 }

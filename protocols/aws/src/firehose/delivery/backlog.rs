@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isthmus_broker::topology::firehose_buffer;
 use isthmus_broker::{Client, Leader};
 use isthmus_model::shards::Shard;
 use isthmus_model::stream::{Offset, StreamCommand, StreamOp, offset_of};
@@ -11,7 +12,7 @@ use isthmus_model::{Command, CommandError, QueueId, SettingKey};
 use super::plan::Range;
 use crate::endpoint::Shared;
 use crate::firehose::access::find_source;
-use crate::firehose::definition::{hidden_stream, offset_name};
+use crate::firehose::definition::offset_name;
 
 /// Offsets that are set in one turn.
 const SLICE: usize = 256;
@@ -98,7 +99,7 @@ pub(in crate::firehose) async fn look(
         let name = offset_name(&key.name);
         let state = |shard: &Shard| ShardState::of(leader, shard, &name);
         let Some(routes) = routes else {
-            let stream = hidden_stream(&key.name);
+            let stream = firehose_buffer(&key.name);
             let id = leader.dispatcher().topology().queue(&key.vhost, &stream).ok()?.id;
             return Some(vec![state(&Shard {
                 stream,

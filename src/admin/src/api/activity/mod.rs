@@ -8,7 +8,7 @@ mod change;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -16,7 +16,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use isthmus_broker::{Author, Change, Definition, NewChanges};
 use isthmus_definitions::objects::user::owner;
-use isthmus_model::SettingKind;
+use isthmus_model::{SettingKind, unix_ms};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -254,10 +254,9 @@ impl Activity {
 
     fn show(&self, now: SystemTime) -> Value {
         let Author { user, address, protocol, .. } = &self.author;
-        let since = self.at.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         json!({
             "id": self.id,
-            "timestamp": u64::try_from(since).unwrap_or(u64::MAX),
+            "timestamp": unix_ms(self.at),
             "user": &**user,
             "address": address.ip().to_canonical().to_string(),
             "protocol": protocol,

@@ -13,12 +13,12 @@ use axum::response::Response;
 use isthmus_broker::Topology;
 use isthmus_broker::clients::{Client as Stored, ClientKey, Clients, Presence};
 use isthmus_contract::{SubscriptionDescription, jms};
-use isthmus_model::{BRIDGE_CLIENT_PREFIX, NEVER_EXPIRES, SessionId, Time};
+use isthmus_model::{BRIDGE_CLIENT_PREFIX, NEVER_EXPIRES, SessionId, Time, unix_ms};
 use serde_json::{Value, json};
 
 use super::MqttMapping;
 use crate::api::caller::Caller;
-use crate::api::connections::{since_ms, speaks, with_roster};
+use crate::api::connections::{speaks, with_roster};
 use crate::api::pages::{Key, Part, Row};
 use crate::api::view::apart;
 use crate::api::{Api, ApiError, ApiState, sessions};
@@ -172,7 +172,7 @@ impl Row for Listed<'_> {
                 "name": &*member.name,
                 "protocol": member.protocol,
                 "peer_host": &*member.host,
-                "connected_at": since_ms(member.since),
+                "connected_at": unix_ms(member.since),
             })),
             "will": will,
             "messages": self.messages(),
