@@ -58,11 +58,6 @@ impl<'a> EndContext<'a> {
         &self.0.name
     }
 
-    /// Whether the end is only tested: then it must create nothing and subscribe to nothing.
-    pub fn is_test(self) -> bool {
-        self.0.is_test
-    }
-
     /// Whether an administrator or the configuration file owns the bridge. Otherwise the end must
     /// not use the machine's files or credentials.
     pub fn is_privileged(self) -> bool {

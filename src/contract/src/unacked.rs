@@ -273,11 +273,6 @@ impl Unacked {
         settlements.reverse();
         settlements
     }
-
-    /// Unsettled deliveries of `consumer`.
-    pub fn of_consumer(&self, consumer: ConsumerId) -> u64 {
-        self.runs.iter().filter(|r| r.consumer == consumer).map(|r| u64::from(r.len)).sum()
-    }
 }
 
 /// Appends `next`, as part of the last settlement if they are neighbours with the same outcome.
