@@ -19,7 +19,7 @@ x-node: &node
 x-environment: &environment
   ISTHMUS_DEFAULT_USER: ${ISTHMUS_DEFAULT_USER:-admin}
   ISTHMUS_DEFAULT_PASS: ${ISTHMUS_DEFAULT_PASS:?set a password in .env}
-  # Optional: credentials for SQS and SNS clients.
+  # Optional: credentials for AWS clients.
   ISTHMUS_DEFAULT_ACCESS_KEY_ID: ${ISTHMUS_DEFAULT_ACCESS_KEY_ID:-}
   ISTHMUS_DEFAULT_SECRET_ACCESS_KEY: ${ISTHMUS_DEFAULT_SECRET_ACCESS_KEY:-}
   ISTHMUS__CLUSTER__NODES: 1@isthmus-1:7001,2@isthmus-2:7001,3@isthmus-3:7001
@@ -60,7 +60,7 @@ services:
       - 127.0.0.1:5672:5672 # AMQP 0-9-1 and 1.0
       - 127.0.0.1:1883:1883 # MQTT
       - 127.0.0.1:61616:61616 # OpenWire, STOMP, WebSockets
-      - 127.0.0.1:4566:4566 # SQS and SNS
+      - 127.0.0.1:4566:4566 # SQS, SNS, Kinesis and Firehose
       - 127.0.0.1:15672:15672 # console, management API, metrics
     volumes:
       - data-1:/var/lib/isthmus

@@ -14,7 +14,7 @@ services:
     environment:
       ISTHMUS_DEFAULT_USER: ${ISTHMUS_DEFAULT_USER:-admin}
       ISTHMUS_DEFAULT_PASS: ${ISTHMUS_DEFAULT_PASS:?set a password in .env}
-      # Optional: credentials for SQS and SNS clients.
+      # Optional: credentials for AWS clients.
       ISTHMUS_DEFAULT_ACCESS_KEY_ID: ${ISTHMUS_DEFAULT_ACCESS_KEY_ID:-}
       ISTHMUS_DEFAULT_SECRET_ACCESS_KEY: ${ISTHMUS_DEFAULT_SECRET_ACCESS_KEY:-}
       ISTHMUS__LISTENERS__STREAM: 0.0.0.0:5552
@@ -27,7 +27,7 @@ services:
       - 127.0.0.1:61613:61613 # STOMP
       - 127.0.0.1:5552:5552 # RabbitMQ's stream protocol
       - 127.0.0.1:61616:61616 # OpenWire, WebSockets
-      - 127.0.0.1:4566:4566 # SQS and SNS
+      - 127.0.0.1:4566:4566 # SQS, SNS, Kinesis and Firehose
       - 127.0.0.1:15672:15672 # console, management API, metrics
     volumes:
       - data:/var/lib/isthmus

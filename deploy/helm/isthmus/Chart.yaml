@@ -1,6 +1,6 @@
 apiVersion: v2
 name: isthmus
-description: A message broker for AMQP, MQTT, STOMP, OpenWire, SQS and SNS
+description: A message broker for AMQP, MQTT, STOMP, OpenWire, SQS, SNS and Kinesis
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -18,7 +18,7 @@ defaultUser:
   password: ""
   # A virtual host to create beside "/".
   vhost: ""
-  # Whether the user gets an access key for SQS and SNS clients.
+  # Whether the user gets an access key for AWS clients.
   accessKey: true
   # A Secret to use instead, with the keys username and password, and with access-key-id and
   # secret-access-key if accessKey is true.
