@@ -417,8 +417,8 @@ def measure(broker, ways):
     """All tables."""
     yield "### Addresses\n\n"
     yield table(["sent by AMQP 0-9-1 to", *ROWS], measure_addresses(ways))
-    yield "\n### Answers\n\nWhether the answer of each responder reaches who asked.\n\n"
-    yield table(["asked by", "with", *REQUESTS], measure_answers(broker))
+    yield "\n### Replies\n\nWhether the reply of each responder reaches the requester.\n\n"
+    yield table(["requester", "with", *REQUESTS], measure_answers(broker))
     yield "\n"
     yield "### Bodies\n\nText, 255 different bytes, nothing, NULs, and 1 MiB of random bytes.\n\n"
     yield table(["sender \\ receiver", *ROWS], measure_bodies(ways))
