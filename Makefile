@@ -245,7 +245,7 @@ soak: build sql $(VENV)/requirements.txt peers-rabbitmq-all peers-reference
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider deploy/suite_*.py --timeout=600
 	$(PYTEST) queries/suite_flink.py --timeout=900
 	$(PYTEST_SQS) kinesis/suite_memory.py --timeout=3600 -rP
-	$(MAKE) soak-federation soak-kinesis soak-migrate
+	$(MAKE) soak-federation soak-kinesis soak-migrate soak-whole
 	tools/build/conda-install opentofu terraform-provider-aws
 	$(PYTEST_SQS) firehose/soak_tofu.py --timeout=3600
 	command -v vault || tools/build/conda-install vault
@@ -276,6 +276,13 @@ soak-federation: build $(VENV)/requirements.txt
 soak-migrate: build $(VENV)/requirements.txt
 	tools/build/apt-install activemq libjolokia-core-java default-jdk-headless rabbitmq-server mosquitto jq
 	cd $(PYTHON_TESTS) && $(NAMESPACE) $(VENV)/bin/pytest -p no:cacheprovider migrate/suite_*.py -rP
+
+# All features on three encrypted nodes with a replica and a mesh peer, through 30 minutes of faults.
+# Needs user namespaces. ISTHMUS_SOAK_SECONDS sets another duration, and ISTHMUS_SEED the seed.
+.PHONY: soak-whole
+soak-whole: build sql $(VENV)/requirements.txt
+	tools/build/conda-install minio-server
+	cd $(PYTHON_TESTS)/whole && $(NAMESPACE) $(VENV)/bin/pytest --capture=no
 
 # Amazon's KCL on three nodes, and the lifetimes and memory of readers. Needs Java and a network
 # namespace. The jars come from LocalStack's package of KCL, and are used only by this test.

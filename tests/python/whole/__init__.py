@@ -1,0 +1,1 @@
+"""All features together under load and faults; see `make soak-whole`."""

@@ -1,0 +1,127 @@
+"""Three encrypted nodes, their replica, a mesh peer and MinIO."""
+
+import json
+import resource
+from contextlib import ExitStack
+
+from anywhere import SHARED_SECRET, wait_for_sqs
+from cluster import STABLE_LEADER, Cluster
+from distant import replica_of, wait_caught_up
+from encrypted import key_file, new_key
+from firehose.objects import settings as firehose_settings
+from firehose.soak_kills import KEY, Minio
+from members import Member
+from querying import Client, sql_settings
+from relay import Relay
+from wire import connect
+
+from . import disks
+from .clients import Endpoint
+
+DISK_FREE_MIB = 64
+WITHIN_S = 90
+# Storage keeps a share of this limit open. With a high one, that cache grows for the whole run.
+OPEN_FILES = 1024
+# Small sizes make checkpoints, paging and snapshots frequent, and fill the caches early.
+STORAGE = {
+    "storage.segment_bytes": "2 MiB",
+    "storage.checkpoint_after_bytes": "4 MiB",
+    "storage.body_cache_bytes": "8 MiB",
+    "alarms.disk_free": f"{DISK_FREE_MIB} MiB",
+}
+CLUSTER = STORAGE | SHARED_SECRET | STABLE_LEADER | sql_settings() | {
+    "cluster.log_kept_bytes": "4 MiB",
+    "cluster.replica_log_bytes": "8 MiB",
+}
+
+
+class Deployment(ExitStack):
+    """`survivor` and `peer` are not killed while their memory and descriptors are measured."""
+
+    def __init__(self, directory, disk_mib):
+        super().__init__()
+        self.directory, self.disk_mib = directory, disk_mib
+        self.master_keys = {}
+
+    def start(self):
+        disks.enter_mount_namespace()
+        self.cluster = Cluster(self.directory, CLUSTER, is_proxied=True)
+        self.cluster.lay_out()
+        self.voters = list(self.cluster.nodes.values())
+        self.survivor, *self.victims = self.voters
+        for node in self.voters:
+            disk = self.directory / f"disk-{node.number}"
+            node.data_dir = self.enter_context(disks.mounted(disk, self.disk_mib)) / "data"
+        self.callback(self.cluster.close)
+        self.replica = self.enter_context(replica_of(self.cluster))
+        self.peer = Member(self.directory / "peer", STORAGE)
+        self.push(self.peer)
+        self.brokers = {f"node-{node.number}": node for node in self.voters}
+        self.brokers |= {"replica": self.replica, "peer": self.peer}
+
+        self._start_minio()
+        resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
+        for node in [*self.voters, self.replica]:
+            node.settings |= firehose_settings(self.minio.url)
+            # Clients keep their addresses while a node is down.
+            for listener, port in zip(("aws", "mqtt"), self.cluster.ports.take(2), strict=True):
+                node.settings[f"listeners.{listener}"] = f"127.0.0.1:{port}"
+        for name, broker in self.brokers.items():
+            self.master_keys[broker] = new_key()
+            path = key_file(self.directory / f"{name}.key", self.master_keys[broker])
+            broker.settings["encryption.key_file"] = path
+        self._configure_mesh()
+
+        self.peer.start()
+        self.cluster.start_nodes()
+        self.cluster.wait_whole(WITHIN_S)
+        self.cluster.wait_for_guest()
+        self.cluster.wait_for_format()
+        wait_for_sqs(self.cluster)
+        wait_caught_up(self.cluster.leader(), self.replica.start())
+        self.endpoint, self.peer_endpoint = Endpoint(*self.voters), Endpoint(self.peer)
+        return self
+
+    def _start_minio(self):
+        self.minio = Minio(self.directory / "minio", self.cluster.ports.take(1)[0])
+        self.minio.start()
+        self.callback(self.minio.kill)
+        self.s3 = connect(self.minio.url, KEY, KEY, "s3")
+
+    def _configure_mesh(self):
+        """All traffic between the two sites passes through `relays`, that of bridges too."""
+        nodes = [*self.voters, self.replica]
+        ports = [self.peer.fixed_ports["amqp"], *(node.amqp_port for node in nodes)]
+        self.relays = [self.enter_context(Relay(port, 0.01)) for port in ports]
+        self.peer_uri, *uris = (self.peer.uri(relay.port) for relay in self.relays)
+        mesh = {
+            "mesh.members": f'{{ east = {json.dumps(uris)}, west = ["{self.peer_uri}"] }}',
+            "mesh.queues": r"^shared\.",
+            "mesh.exchanges": r"^amq\.topic$",
+        }
+        self.peer.settings |= mesh | {"mesh.name": "west"}
+        for node in nodes:
+            node.settings |= mesh | {"mesh.name": "east"}
+
+    def management(self):
+        return Client(self.cluster.leader(WITHIN_S))
+
+    def lead(self, node):
+        self.cluster.wait_whole(WITHIN_S)
+        leader = self.cluster.transfer(node.number)
+        self.cluster.wait_whole(WITHIN_S)
+        return leader
+
+    def restart(self, *brokers):
+        """Starts brokers that have ended, and keeps the logs of their previous processes."""
+        self.save_logs(brokers)
+        for broker in brokers:
+            broker.begin_start()
+        for broker in brokers:
+            broker.end_start(WITHIN_S)
+
+    def save_logs(self, brokers):
+        for name, broker in self.brokers.items():
+            if broker in brokers:
+                with (self.directory / f"{name}.log").open("a") as log:
+                    log.write(broker.log())
