@@ -8,7 +8,7 @@ from typing import Self
 
 from ports import Ports
 
-SOURCES = Path(__file__).parents[2] / "clients" / "java"
+SOURCES = Path(__file__).resolve().parents[2] / "clients" / "java"
 JARS = [
     "activemq-broker",
     "activemq-client",

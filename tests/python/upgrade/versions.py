@@ -1,0 +1,60 @@
+"""Brokers of an earlier release, and comparisons with what they answered."""
+
+import pytest
+
+from releases import RELEASES, release_binary
+from sites import Site
+
+
+def has_format_3(commit):
+    """AMQP 1.0, OpenWire, SQS, SNS, keys, bridges and most commands came with that format."""
+    return RELEASES[commit].data_format >= 3
+
+
+def old_site(commit, directory, settings=None):
+    """It runs the release under test once `program` is None."""
+    site = Site(directory, settings)
+    site.program, site.commit = release_binary(commit), commit
+    if not has_format_3(commit):
+        site.settings["listeners.aws"] = "off"
+    return site
+
+
+def differences(old, new, path=""):
+    """Where `new` has lost or changed something. It may have more keys."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        return [
+            found
+            for key, value in old.items()
+            for found in (
+                differences(value, new[key], f"{path}/{key}")
+                if key in new
+                else [f"{path}/{key} is missing"]
+            )
+        ]
+    if isinstance(old, list | tuple) and isinstance(new, list | tuple) and len(old) == len(new):
+        return [
+            found
+            for n, pair in enumerate(zip(old, new, strict=True))
+            for found in differences(*pair, f"{path}/{n}")
+        ]
+    return [] if old == new else [f"{path} was {old!r:.300} and is {new!r:.300}"]
+
+
+def assert_kept(old, new):
+    found = differences(old, new)
+    if found:
+        pytest.fail("\n".join(found), pytrace=False)
+
+
+def shape(value, path=""):
+    """The JSON types of a value's fields by their paths, as keys for `differences`."""
+    if isinstance(value, dict | list):
+        members = value.items() if isinstance(value, dict) else (("[]", each) for each in value)
+        found = {f"{path}: {type(value).__name__}": True, path: True}
+        for key, member in members:
+            found |= shape(member, f"{path}.{key}")
+        return found
+    kind = "number" if type(value) in (int, float) else type(value).__name__
+    # A field that was null may have a value now.
+    return {path: True} | ({} if value is None else {f"{path}: {kind}": True})
