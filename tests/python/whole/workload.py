@@ -110,7 +110,9 @@ class Workload:
             self.peer.bind(name, "amq.fanout")
             self._bridge(name, {"src-uri": self.deployment.peer_uri, "src-queue": name,
                                 "dest-queue": self.management.create_stream(name)})
-            self.paths.append(Path(title, flow, Kind.STREAM, readers.stream(name), starts_at_peer=True))
+            # Otherwise the consumer of a frozen leader holds messages that its successor overtakes.
+            self.paths.append(Path(title, flow, Kind.STREAM, readers.stream(name),
+                                   is_ordered=bool(arguments), starts_at_peer=True))
         self.peer.declare("shared.returns")
         self.peer.bind("shared.returns", "amq.fanout")
         until(lambda: self.management.request("GET", "queues/%2F/shared.returns")[0] == 200)
