@@ -173,7 +173,8 @@ class Faults:
         leader = self.cluster.leader()
         node = self.random.choice([node for node in self.deployment.victims if node is not leader])
         with disks.filled(node.data_dir.parent) as fill:
-            until(lambda: fill() or not node.is_running, within_s=2 * WITHIN_S)
+            # Its preallocated log segments last for a minute or two.
+            until(lambda: fill() or not node.is_running, within_s=4 * WITHIN_S)
             assert node.end_stop() != 0
             words(node, "No space left on device")
         self.deployment.restart(node)

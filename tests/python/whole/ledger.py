@@ -70,7 +70,7 @@ class Tally:
         self.arrived = {}
         self.settled = set()
         self.newest = -1
-        self.marked_duplicates = 0
+        self.redeliveries = 0
         self.violations = defaultdict(list)
 
     def record(self, body, headers=None, is_marked=False, broker_id=None):
@@ -95,7 +95,7 @@ class Tally:
             elif broker_id != self.arrived[number]:
                 self.violations["stored twice"].append(number)
             elif is_marked:
-                self.marked_duplicates += 1
+                self.redeliveries += 1
             else:
                 self.violations["unmarked duplicate"].append(number)
         return number

@@ -78,7 +78,10 @@ def sqs(url):
         def record(message):
             headers = {name: value["StringValue"]
                        for name, value in message.get("MessageAttributes", {}).items()}
-            is_marked = int(message["Attributes"]["ApproximateReceiveCount"]) > 1
+            # A standard queue may not count a receive just before a failover. The tally still
+            # rejects a repeat that has another id, or that follows a deletion.
+            is_marked = (int(message["Attributes"]["ApproximateReceiveCount"]) > 1
+                         or not url.endswith(".fifo"))
             return tally.record(message["Body"].encode(), headers, is_marked, message["MessageId"])
 
         def work(stopping):

@@ -81,7 +81,7 @@ def test_a_mark_excuses_only_the_redelivery_of_an_undeleted_message(flow, messag
     tally.settled.add(2)
     for number, broker_id in (0, 0), (1, "another"), (2, 2):
         tally.record(messages[number].body, is_marked=True, broker_id=broker_id)
-    assert tally.marked_duplicates == 1
+    assert tally.redeliveries == 1
     assert tally.problems(tally.due()) == {"stored twice": [1], "delivered after its deletion": [2]}
 
 

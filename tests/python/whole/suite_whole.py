@@ -122,7 +122,7 @@ def audit_deliveries(workload):
     problems = failures_of(workload.publishers + workload.readers)
     for path, tally in workload.tallies.items():
         print(f"{path.name:24} {len(due[tally]):7,} confirmed {len(tally.arrived):7,} arrived "
-              f"{tally.marked_duplicates:5,} marked duplicates")
+              f"{tally.redeliveries:5,} redelivered")
         problems += describe(path.name, tally, due[tally])
         if len(due[tally]) < LEAST_MESSAGES_PER_S * DURATION_S:
             problems.append(f"{path.name}: only {len(due[tally])} messages were confirmed")
