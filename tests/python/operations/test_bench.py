@@ -51,6 +51,8 @@ LOADS = [
     ("amqp", ["--size", "16", "--messages", "20000"]),
     ("amqp", ["--persistent", "--window", "500", "--ack-every", "50", "--messages", "5000",
               "--producers", "2", "--addresses", "4", "--consumers", "3"]),
+    ("amqp", ["--random-keys", "--persistent", "--window", "1", "--ack-every", "1",
+              "--messages", "600", "--producers", "4", "--addresses", "6"]),
     ("amqp", ["--size", "100k-300k", "--fan-out", "2", "--messages", "50"]),
     ("amqp", ["--size", "16:8,1k:2", "--rate", "1000:500ms,500..2000:1s", "--warm-up", "0s"]),
     ("mqtt", ["--size", "16", "--messages", "20000"]),

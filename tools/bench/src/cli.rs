@@ -104,6 +104,10 @@ struct RunArgs {
     /// How many consumers get each message, through a fanout exchange or a topic
     #[arg(long, value_name = "N", default_value_t = 1)]
     fan_out: usize,
+    /// Publish to amq.topic with a random routing key in each message; every producer sends to all
+    /// queues (AMQP)
+    #[arg(long, conflicts_with = "fan_out")]
+    random_keys: bool,
     /// Names of queues or topics; {run} is the run's id and {n} a number
     #[arg(long, value_name = "PATTERN", default_value = "isthmus-bench-{run}-{n}")]
     name: String,
@@ -338,6 +342,7 @@ impl RunArgs {
             consumers,
             addresses: self.addresses,
             fan_out: self.fan_out,
+            random_keys: self.random_keys,
             name: self.name.clone(),
             sizes: self.size.clone(),
             real: self.real,
@@ -371,7 +376,8 @@ impl RunArgs {
     /// Refuses flags that do not apply to the protocol.
     fn check_protocol(&self, protocol: Protocol) -> Result<(), String> {
         use Protocol::{Amqp, Mqtt, Stomp};
-        let flags: [(&str, bool, &[Protocol]); 10] = [
+        let flags: [(&str, bool, &[Protocol]); 11] = [
+            ("--random-keys", self.random_keys, &[Amqp]),
             ("--persistent", self.persistent, &[Amqp, Stomp]),
             ("--durable", self.durable, &[Amqp]),
             ("--qos", self.qos > 0, &[Mqtt]),
@@ -421,7 +427,8 @@ impl RunArgs {
                 self.name
             ));
         }
-        if producers > 0 && addresses > producers && !addresses.is_multiple_of(producers) {
+        let are_divided = producers > 0 && !self.random_keys;
+        if are_divided && addresses > producers && !addresses.is_multiple_of(producers) {
             return Err(format!(
                 "{addresses} addresses cannot be divided evenly among {producers} \
                                 producers: make --addresses a multiple of --producers"

@@ -70,6 +70,8 @@ pub(crate) struct Plan {
     pub(crate) addresses: usize,
     /// How many consumers get each message.
     pub(crate) fan_out: usize,
+    /// Whether messages pass a topic exchange, each with a routing key of its own (AMQP).
+    pub(crate) random_keys: bool,
     /// The names of queues or topics, with `{n}` and `{run}`.
     pub(crate) name: String,
     pub(crate) sizes: Sizes,
@@ -130,6 +132,9 @@ impl Plan {
 
     /// The addresses that a producer sends to, round robin.
     pub(crate) fn producer_addresses(&self, producer: usize) -> Vec<usize> {
+        if self.random_keys {
+            return (0..self.addresses).map(|n| (producer + n) % self.addresses).collect();
+        }
         share(producer, self.producers, self.addresses)
     }
 
@@ -139,7 +144,7 @@ impl Plan {
         match self.producers {
             0 if self.addresses > 1 => 0,
             0 => 1,
-            many => share(0, many, self.addresses).len() as u64,
+            _ => self.producer_addresses(0).len() as u64,
         }
     }
 

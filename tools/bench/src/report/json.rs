@@ -76,6 +76,7 @@ fn plan(plan: &Plan) -> Value {
         "consumers": plan.consumers,
         "addresses": plan.addresses,
         "fan_out": plan.fan_out,
+        "random_keys": plan.random_keys,
         "name": plan.name,
         "size": plan.sizes.as_str(),
         "rate": plan.schedule.as_ref().map(|schedule| schedule.as_str()),

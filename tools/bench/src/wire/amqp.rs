@@ -1,5 +1,7 @@
 //! AMQP 0-9-1, with RabbitMQ's publisher confirms.
 
+use std::hash::{BuildHasher, RandomState};
+
 use super::headers::{CONTENT_TYPE, Encoded};
 use super::{Encoder, Fault, Inbound, Link, Outbound, Receiver, Settler, Sink};
 use crate::net::Dialer;
@@ -23,6 +25,9 @@ const AROUND: usize = 8;
 
 /// The largest frame that is asked for, in bytes.
 const FRAME_MAX: u32 = 131_072;
+
+/// With random keys, a routing key is the queue's name, a dot, and this many hexadecimal digits.
+const KEY_DIGITS: usize = 8;
 
 const START: (u16, u16) = (10, 10);
 const START_OK: (u16, u16) = (10, 11);
@@ -268,6 +273,18 @@ pub(super) async fn login(dialer: &Dialer, access: &Access) -> Result<Link, Faul
     Ok(open(dialer, access).await?.0)
 }
 
+/// The exchange and the key of address `n`. With random keys, `word` is the key's last word.
+fn route(plan: &Plan, n: usize, word: &str) -> (String, String) {
+    let name = plan.name(n);
+    if plan.random_keys {
+        ("amq.topic".to_owned(), format!("{name}.{word}"))
+    } else if plan.fan_out > 1 {
+        (name, String::new())
+    } else {
+        (String::new(), name)
+    }
+}
+
 /// Declares the queues, and with a fan-out the exchanges.
 pub(super) async fn set_up(dialer: &Dialer, plan: &Plan) -> Result<(), Fault> {
     let (mut link, _) = open(dialer, &plan.access).await?;
@@ -291,12 +308,13 @@ pub(super) async fn set_up(dialer: &Dialer, plan: &Plan) -> Result<(), Fault> {
                 put_table(out, &plan.queue_args)
             })?;
             link.call(&request, QUEUE_DECLARE_OK).await?;
-            if plan.fan_out > 1 {
+            let (exchange, key) = route(plan, n, "*");
+            if !exchange.is_empty() {
                 let request = method(1, QUEUE_BIND, |out| {
                     out.extend_from_slice(&[0, 0]);
                     put_short(out, &plan.queue(n, copy))?;
-                    put_short(out, &plan.name(n))?;
-                    put_short(out, "")?;
+                    put_short(out, &exchange)?;
+                    put_short(out, &key)?;
                     out.push(0);
                     put_table(out, &[])
                 })?;
@@ -343,13 +361,11 @@ pub(super) async fn producer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<O
     }
     let mut starts = Vec::new();
     for address in plan.producer_addresses(n) {
-        let name = plan.name(address);
-        let (exchange, key) =
-            if plan.fan_out > 1 { (name.as_str(), "") } else { ("", name.as_str()) };
+        let (exchange, key) = route(plan, address, &"0".repeat(KEY_DIGITS));
         let start = method(1, PUBLISH, |out| {
             out.extend_from_slice(&[0, 0]);
-            put_short(out, exchange)?;
-            put_short(out, key)?;
+            put_short(out, &exchange)?;
+            put_short(out, &key)?;
             out.push(0);
             Ok(())
         })?;
@@ -369,13 +385,16 @@ pub(super) async fn producer(dialer: &Dialer, plan: &Plan, n: usize) -> Result<O
         put_frame(&mut frame, HEADER, 1, &header);
         Ok::<_, Fault>(frame)
     })?;
-    let encoder = Box::new(Publisher { starts, headers, piece: frame_max - AROUND });
+    let keys = plan.random_keys.then(RandomState::new);
+    let encoder = Box::new(Publisher { starts, keys, headers, piece: frame_max - AROUND });
     Ok(Outbound { link, encoder, settler: Box::new(Confirms) })
 }
 
 struct Publisher {
     /// For each address, the method frame.
     starts: Vec<Vec<u8>>,
+    /// The source of random routing keys.
+    keys: Option<RandomState>,
     headers: Encoded,
     /// The most that a frame carries.
     piece: usize,
@@ -388,6 +407,13 @@ impl Encoder for Publisher {
     #[inline]
     fn encode(&mut self, n: u64, slot: usize, body: &Body<'_>, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.starts[slot]);
+        if let Some(keys) = &self.keys {
+            let random = keys.hash_one(n);
+            // The key is followed by the flags and the frame's end.
+            for (at, digit) in out.iter_mut().rev().skip(2).take(KEY_DIGITS).enumerate() {
+                *digit = b"0123456789abcdef"[(random >> (4 * at)) as usize & 15];
+            }
+        }
         let len = body.len();
         let at = out.len() + SIZE_AT;
         out.extend_from_slice(self.headers.of(n));
@@ -576,8 +602,9 @@ impl Receiver for Deliveries {
         if self.ack_every == 0 || self.tag == self.acked {
             return;
         }
+        let multiple = self.tag - self.acked > 1;
         self.acked = self.tag;
-        let mut payload = [0, 60, 0, 80, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+        let mut payload = [0, 60, 0, 80, 0, 0, 0, 0, 0, 0, 0, 0, u8::from(multiple)];
         payload[4..12].copy_from_slice(&self.tag.to_be_bytes());
         put_frame(reply, METHOD, 1, &payload);
     }
