@@ -187,8 +187,8 @@ impl Store {
         results.push(addressed_to(&stream, batch.take()));
 
         if let Some(refused) = self.transact(results).await?.first() {
-            // Nearly all refusals undo the transaction. Those of a target that has vanished or closed
-            // since it was checked do not.
+            // Nearly all refusals undo the transaction. Those of a target that was deleted since
+            // it was checked do not.
             let is_undone = self.client.describe_stream(&stream).await?.next == self.next;
             return Err(explain(refused, is_undone));
         }

@@ -358,7 +358,7 @@ pub(crate) fn explain(refused: &PublishException, is_undone: bool) -> Error {
             return Error::Busy(format!("{target} is full; the query waits until it has room"));
         }
         PublishRefusal::Full | PublishRefusal::Unroutable => {
-            "a target was deleted or closed during a commit".to_owned()
+            "a target was deleted during a commit".to_owned()
         }
         PublishRefusal::TooLarge => format!("a result exceeds the MaximumMessageSize of {target}"),
         PublishRefusal::NoExchange => format!("there is no exchange '{exchange}'"),

@@ -141,12 +141,12 @@ impl Ingress<'_> {
         self.routing.return_buffer(routes);
     }
 
-    /// Whether a queue has limits and refuses messages beyond them.
+    /// Whether a queue is a closed shard, or has limits and refuses messages beyond them.
     fn may_refuse(&self, id: QueueId) -> bool {
         self.queues.get(id).is_some_and(|queue| {
             let options = queue.options();
             let is_limited = options.length_max.is_some() || options.bytes_max.is_some();
-            is_limited && options.overflow != Overflow::DropHead
+            queue.is_closed() || is_limited && options.overflow != Overflow::DropHead
         })
     }
 

@@ -121,6 +121,18 @@ fn a_split_closes_the_parent_for_everybody_also_after_a_failover() {
 }
 
 #[test]
+fn a_shard_that_closes_before_the_commit_undoes_the_whole_transaction() {
+    let mut rig = with_shards();
+    rig.begin("p", 1);
+    rig.publish_in("p", 1, [durable("s-1", "open"), durable("s-0", "closed")]);
+    rig.op("s", split(rig.map())).unwrap();
+    rig.commit_tx("p", 1);
+    let Ok(Reply::Published { exceptions }) = rig.answer() else { panic!("no answer") };
+    assert_eq!((exceptions[0].record, exceptions[0].refusal), (1, PublishRefusal::Full));
+    assert_eq!((rig.described("s-0").next, rig.described("s-1").next), (0, 0));
+}
+
+#[test]
 fn a_closed_shard_ends_behind_records_that_are_not_committed_yet() {
     let mut rig = with_shards();
     let map = rig.map();
