@@ -1,5 +1,6 @@
 //! Reading, searching and filtering a stream. The dispatcher asks for it, and other threads do it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -84,8 +85,8 @@ pub(crate) enum Requester {
 /// What to do.
 #[derive(Debug)]
 pub(crate) enum Task {
-    /// Read about `bytes` of wanted messages, and at least one chunk.
-    Read { segment: Segment, from: Sequence, bytes: u64, selection: Option<Arc<Selection>> },
+    /// Read the chunks that hold `range`: at least one, and at most about `bytes` of wanted messages.
+    Read { segment: Segment, range: Range<Sequence>, bytes: u64, selection: Option<Arc<Selection>> },
     /// Filter consecutive runs of the tail.
     Select { runs: Vec<MessageRun>, selection: Arc<Selection> },
     /// Find a position.
@@ -125,8 +126,8 @@ impl StreamRead {
     /// If a segment is damaged or cannot be read; never [`ReadError::Gone`].
     pub fn run<E>(self, read: ReadPage<'_, E>) -> Result<StreamReadResult, ReadError<E>> {
         let found = match self.task {
-            Task::Read { segment, from, bytes, selection } => {
-                segment.read(from, bytes, selection.as_deref(), read).map(Found::Messages)
+            Task::Read { segment, range, bytes, selection } => {
+                segment.read(range, bytes, selection.as_deref(), read).map(Found::Messages)
             }
             Task::Select { runs, selection } => {
                 let (first, end) = (runs[0].first, runs[runs.len() - 1].end());
@@ -201,7 +202,7 @@ impl Segment {
 
     pub(crate) fn read<E>(
         &self,
-        from: Sequence,
+        Range { start: from, end: until }: Range<Sequence>,
         bytes: u64,
         selection: Option<&Selection>,
         read: ReadPage<'_, E>,
@@ -215,7 +216,8 @@ impl Segment {
             }
             buffer.add(read_chunk(chunk, read)?, selection);
             scanned += u64::from(chunk.0.page.len);
-            if buffer.bytes >= bytes || selection.is_some() && scanned >= SCANNED_BYTES_MAX {
+            let is_enough = buffer.bytes >= bytes || buffer.end >= until;
+            if is_enough || selection.is_some() && scanned >= SCANNED_BYTES_MAX {
                 break;
             }
         }

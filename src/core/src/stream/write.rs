@@ -140,7 +140,7 @@ impl SegmentPlan {
             content: Vec::new(),
         };
         for source in &self.sources {
-            for run in source.read(writer.at.sequence, u64::MAX, None, read)?.runs {
+            for run in source.read(writer.at.sequence..Sequence::MAX, u64::MAX, None, read)?.runs {
                 writer.add(&run).map_err(ReadError::Storage)?;
             }
         }

@@ -61,12 +61,12 @@ impl<'l> Held<'l> {
         Ok(Found::Position(position, ms))
     }
 
-    /// The task that gets a reader its messages from `from` on; `None` if it needs none.
-    fn task(self, reader: &Reader, from: Sequence, room: u64) -> Option<Task> {
-        let selection = reader.selection.clone();
+    /// The task that gets a reader the first messages of `range`; `None` if it needs none.
+    fn task(self, reader: &Reader, range: Range<Sequence>, room: u64) -> Option<Task> {
+        let (from, selection) = (range.start, reader.selection.clone());
         if let Some(segment) = self.stream.segment_of(from) {
             let bytes = room.min(READ_BYTES_MAX);
-            return Some(Task::Read { segment: *segment, from, bytes, selection });
+            return Some(Task::Read { segment: *segment, range, bytes, selection });
         }
         let selection = selection?;
         let runs = self.tail(from).take_while(|run| run.first < from + SELECTED_MAX);
@@ -156,6 +156,11 @@ impl StreamManager<'_> {
         };
         reader.free_buffers(reads, wanted.start);
         let len = wanted.end - wanted.start;
+        // A browser usually leaves when its credit is spent, as each GetRecords of Kinesis does.
+        let until = match consumer.mode == AttachMode::Browse && reader.selection.is_none() {
+            true => wanted.start + u64::from(credit),
+            false => Sequence::MAX,
+        };
         let (run, ahead) = if let Some(buffer) = reader.buffer(reads, wanted.start) {
             let run = buffer.runs.get(buffer.runs.partition_point(|r| r.end() <= wanted.start));
             let Some(run) = run.filter(|run| run.first < wanted.end) else {
@@ -165,7 +170,7 @@ impl StreamManager<'_> {
             (run.part(wanted.start, len), Some(buffer.end))
         } else if reader.is_reading {
             return false;
-        } else if let Some(task) = held.task(reader, wanted.start, room) {
+        } else if let Some(task) = held.task(reader, wanted.start..until, room) {
             self.request(held.id, key, task);
             return false;
         } else {
@@ -176,8 +181,8 @@ impl StreamManager<'_> {
             && !consumer.look
             && reader.buffers.len() < BUFFERS_MAX
             && reads.bytes() < self.turn.options.page_bytes_max / 2;
-        let ahead = ahead.filter(|from| reads_ahead && *from < wanted.end);
-        if let Some(task) = ahead.and_then(|from| held.task(reader, from, room)) {
+        let ahead = ahead.filter(|from| reads_ahead && *from < wanted.end.min(until));
+        if let Some(task) = ahead.and_then(|from| held.task(reader, from..until, room)) {
             self.request(held.id, key, task);
         }
         self.deliver(ledger, held, key, run, (credit, room));

@@ -177,6 +177,21 @@ fn a_browser_ends_where_the_stream_did() {
 }
 
 #[test]
+fn a_browser_reads_only_the_chunks_that_its_credit_covers() {
+    let mut rig = with_stream(&[]);
+    rig.append(0..2000);
+    rig.store(1000);
+    rig.reads_pages = false;
+    let credit = Credit::Explicit { credit: 2, drain: true, deadline: Time(0) };
+    rig.attach("c", Attach { mode: AttachMode::Browse, credit, ..reading(1, Start::First, &[]) });
+    rig.dispatch();
+    assert_eq!(rig.read_streams(), Some(2), "the index and one chunk");
+    rig.dispatch();
+    assert_eq!(rig.read_streams(), None, "it does not read ahead");
+    assert_eq!(offsets(&rig.got("c")), [0, 1]);
+}
+
+#[test]
 fn filters_are_exact_and_skip_chunks_unread() {
     let mut rig = with_stream(&[]);
     let message = |n: u64| match n {

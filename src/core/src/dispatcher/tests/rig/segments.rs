@@ -67,7 +67,8 @@ impl Rig {
         };
         let runs_of = |segment: &Segment| {
             let from = segment.first.max(stream.first).sequence;
-            let runs = segment.read(from, u64::MAX, None, &mut |key| read(&self.pages, key));
+            let runs =
+                segment.read(from..u64::MAX, u64::MAX, None, &mut |key| read(&self.pages, key));
             runs.unwrap().runs.into_iter().map(move |run| run.part(from, u64::MAX))
         };
         stream.segments.iter().flat_map(runs_of).collect()
