@@ -4,20 +4,17 @@
 //! proposed and not committed. Both change through [`Clients::apply`], and share their common parts in
 //! memory.
 
+mod notes;
+
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isthmus_model::stream::OFFSET_NOTE;
-use isthmus_model::{CommandError, NEVER_EXPIRES, Note, QueueId, Time, Will};
+use isthmus_model::{NEVER_EXPIRES, Note, QueueId, Time, Will};
 use rpds::RedBlackTreeMapSync;
 
-/// Notes of one session at the most.
-pub const NOTES_MAX: usize = 200_000;
-
-/// Bytes of the keys and values of one session's notes at the most: all of them are in memory.
-pub const NOTES_BYTES_MAX: u64 = 64 << 20;
+pub use self::notes::{NOTES_BYTES_MAX, NOTES_MAX, Notes};
 
 /// How long clients of a lost leader have at least to come back before their session ends or their will
 /// is published.
@@ -119,91 +116,6 @@ impl Client {
             Presence::Lost(at) => at + after.max(GRACE),
         }
     }
-}
-
-/// Notes of one session, in the order of their keys. A copy costs nothing.
-#[derive(Clone, Debug, Default)]
-pub struct Notes {
-    map: RedBlackTreeMapSync<Arc<[u8]>, Arc<[u8]>>,
-    bytes: u64,
-}
-
-impl Notes {
-    /// How many.
-    pub fn len(&self) -> usize {
-        self.map.size()
-    }
-
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.map.is_empty()
-    }
-
-    /// Every note.
-    pub fn iter(&self) -> impl Iterator<Item = Note> + '_ {
-        let note = |(key, value): (&Arc<[u8]>, &Arc<[u8]>)| Note {
-            key: Arc::clone(key),
-            value: Some(Arc::clone(value)),
-        };
-        self.map.iter().map(note)
-    }
-
-    /// The stored offsets that end with the session: the names of stream and offset.
-    pub(crate) fn offsets(&self) -> impl Iterator<Item = (&str, &str)> {
-        let from = (Bound::Included(OFFSET_NOTE), Bound::Unbounded);
-        self.map.range::<[u8], _>(from).filter_map(|(key, stream)| {
-            let name = key.strip_prefix(OFFSET_NOTE)?;
-            str::from_utf8(stream).ok().zip(str::from_utf8(name).ok())
-        })
-    }
-
-    /// Notes `note`.
-    pub(crate) fn set(&mut self, note: &Note) {
-        if let Some(old) = self.map.get(&*note.key) {
-            self.bytes -= bytes_of(&note.key, old);
-        }
-        match &note.value {
-            Some(value) => {
-                self.bytes += bytes_of(&note.key, value);
-                self.map.insert_mut(Arc::clone(&note.key), Arc::clone(value));
-            }
-            None => {
-                self.map.remove_mut(&*note.key);
-            }
-        }
-    }
-
-    /// Whether all of `notes` may be noted.
-    ///
-    /// # Errors
-    /// [`CommandError::Limit`] if that were too many, or too much.
-    pub(crate) fn check(&self, notes: &[Note]) -> Result<(), CommandError> {
-        let values = || notes.iter().filter_map(|note| Some((&note.key, note.value.as_ref()?)));
-        let bytes: u64 = values().map(|(key, value)| bytes_of(key, value)).sum();
-        let fits = self.len() + values().count() <= NOTES_MAX;
-        if fits && self.bytes + bytes <= NOTES_BYTES_MAX {
-            return Ok(());
-        }
-        // Near the limits, count exactly: notes may replace or remove others.
-        let mut after = self.clone();
-        notes.iter().for_each(|note| after.set(note));
-        if after.len() > NOTES_MAX {
-            return Err(CommandError::Limit(format!(
-                "a session has {NOTES_MAX} notes at the most"
-            )));
-        }
-        if after.bytes > NOTES_BYTES_MAX {
-            return Err(CommandError::Limit(format!(
-                "the notes of a session are {} MiB at the most",
-                NOTES_BYTES_MAX >> 20
-            )));
-        }
-        Ok(())
-    }
-}
-
-fn bytes_of(key: &[u8], value: &[u8]) -> u64 {
-    (key.len() + value.len()) as u64
 }
 
 /// Every lasting session, in the order of the keys. A copy costs nothing.
