@@ -14,6 +14,10 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// for tens of milliseconds each time it has something to say.
 const EVENT_INTERVAL: u32 = 8;
 
+/// How long an idle blocking thread stays; each keeps megabytes of freed memory. They take the checks
+/// of the alarms in turn, so with tokio's 10 s none would ever end.
+const BLOCKING_KEEP_ALIVE: Duration = Duration::from_millis(400);
+
 /// How long [`on_each`] tries to reach the last worker.
 const VISIT_MAX: Duration = Duration::from_millis(5);
 
@@ -25,6 +29,7 @@ pub(crate) fn start() -> io::Result<Runtime> {
     Builder::new_multi_thread()
         .enable_all()
         .event_interval(EVENT_INTERVAL)
+        .thread_keep_alive(BLOCKING_KEEP_ALIVE)
         .thread_name("isthmus")
         .on_thread_park(|| SUBMITTERS.note_idle())
         .build()
